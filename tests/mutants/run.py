@@ -5,6 +5,7 @@ Stops at the first test that fails, and prints who caught what. A defect that no
 
 import argparse
 import compileall
+import math
 import os
 import py_compile
 import re
@@ -13,6 +14,8 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
@@ -20,6 +23,8 @@ from tests.mutants.mutant import ROOT, Mutant, load
 from tests.services import ASKED_FOR
 
 TEST_S, RUN_S, SEEDS = 30, 120, 500
+SLOWER = 3  # a test hangs where it takes so many times as long as without the defect
+_LATE = "from pytest-timeout"
 _CAUGHT, _PASSED, _WRONG = "caught", "survived", "wrong"
 _FAILED = re.compile(r"^(?:FAILED|ERROR) (tests/.+?)(?: - .*)?$", re.MULTILINE)
 
@@ -76,29 +81,51 @@ def pytest_of(tests: tuple[str, ...], test_s: int = TEST_S) -> list[str]:
     return [sys.executable, "-m", "pytest", *options, f"--timeout={test_s}", *tests]
 
 
-def judge(root: Path, mutant: Mutant, seeds: int, only_seeds: bool = False) -> Verdict:
-    """Plant, ask, take out again. `only_seeds` asks the simulator alone: whether its checkers can fail."""
-    began = time.monotonic()
+@contextmanager
+def planted(root: Path, mutant: Mutant) -> Iterator[None]:
+    """The copy has the defect meanwhile. Raises LookupError where its text is not there."""
     before = {edit.file: (root / edit.file).read_bytes() for edit in mutant.edits}
     try:
         for edit in mutant.edits:
             edit.apply(root)
-        code, output = (0, "") if only_seeds else ask(root, pytest_of(mutant.by), RUN_S)
-        failed = _FAILED.search(output)
-        if code is None:
-            how, by = _CAUGHT, f"{mutant.by[0]} (hangs)"
-        elif code == 1 and failed:
-            how, by = _CAUGHT, failed.group(1)
-        elif code == 0:
-            how, by = _ask_seeds(root, seeds) if seeds and (mutant.seeds or only_seeds) else (_PASSED, "")
-        else:
-            how, by = _WRONG, output[-2000:]
-    except LookupError as error:
-        how, by = _WRONG, str(error)
+        yield
     finally:
         for name, text in before.items():
             (root / name).write_bytes(text)
+
+
+def judge(root: Path, mutant: Mutant, seeds: int, only_seeds: bool = False) -> Verdict:
+    """Plant, ask, take out again. `only_seeds` asks the simulator alone: whether its checkers can fail."""
+    began = time.monotonic()
+    try:
+        how, by = (_PASSED, "") if only_seeds else ask_tests(root, mutant)
+        if how == _PASSED and seeds and (mutant.seeds or only_seeds):
+            with planted(root, mutant):
+                how, by = _ask_seeds(root, seeds)
+    except LookupError as error:
+        how, by = _WRONG, str(error)
     return Verdict(mutant, how, by, time.monotonic() - began)
+
+
+def ask_tests(root: Path, mutant: Mutant, test_s: int = TEST_S, run_s: float = RUN_S) -> tuple[str, str]:
+    """A test that runs out of time has caught the defect only if it is much quicker without it, on this machine, now."""
+    with planted(root, mutant):
+        code, output = ask(root, pytest_of(mutant.by, test_s), run_s)
+    failed = _FAILED.search(output)
+    if code == 0:
+        return _PASSED, ""
+    if code is not None and not (code == 1 and failed):
+        return _WRONG, output[-2000:]
+    if failed and code is not None and _LATE not in output:
+        return _CAUGHT, failed.group(1)
+    late, limit_s = ((failed.group(1),), test_s) if failed and code is not None else (mutant.by, run_s)
+    began = time.monotonic()
+    if ask(root, pytest_of(late, 10 * TEST_S), 10 * RUN_S)[0] != 0:
+        return _WRONG, f"{late[0]} does not pass without the defect either"
+    needs_s = math.ceil(SLOWER * (time.monotonic() - began))
+    if needs_s <= limit_s:
+        return _CAUGHT, f"{late[0]} (hangs)"
+    return ask_tests(root, mutant, max(test_s, 2 * needs_s), max(run_s, 4 * needs_s))
 
 
 def _ask_seeds(root: Path, seeds: int) -> tuple[str, str]:
@@ -106,6 +133,8 @@ def _ask_seeds(root: Path, seeds: int) -> tuple[str, str]:
     until_s = time.monotonic() + RUN_S
     for seed in range(1, seeds + 1):
         code, _ = ask(root, [sys.executable, "-m", "tests.sim.run", "--seed", str(seed)], RUN_S)
+        if code is None:
+            return _WRONG, f"python -m tests.sim.run --seed {seed} did not end within {RUN_S} s, which proves nothing"
         if code != 0:
             return _CAUGHT, f"python -m tests.sim.run --seed {seed}"
         if time.monotonic() > until_s:

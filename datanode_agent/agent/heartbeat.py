@@ -30,6 +30,7 @@ T = TypeVar("T")
 BACKOFF_S_FIRST = 0.05
 BACKOFF_S_MAX = 0.5
 NUDGE_GAP_S = 0.02
+UNANSWERED_MIN = 2  # beats; one may be on its way when the process is held up
 _JOIN_S = 5.0
 
 
@@ -52,6 +53,12 @@ class _Link:
         """Where there is a stream now."""
         if self._stream is not None:
             self._stream.send(beat)
+
+    def hang_up(self, why: str) -> None:
+        """Give the stream up for a new one."""
+        if self._stream is not None:
+            self._why = why
+            self._stream.abort()
 
     async def keep_open(self) -> None:
         """Open the stream again and again."""
@@ -111,6 +118,8 @@ class Heartbeats:
         self._links = [_Link(address, tls, self._beating, self.answered) for address in replicas]
         self._task: asyncio.Task[None] | None = None
         self.beats_sent = 0
+        self._unanswered = 0  # beats since any replica last answered
+        self._has_hung_up = False  # since then
 
     def start(self) -> None:
         """Connect; nothing is sent before enrol()."""
@@ -169,11 +178,17 @@ class Heartbeats:
         for link in self._links:
             link.send(message)
         self.beats_sent += 1
+        if request.unleased_ms and self._unanswered >= UNANSWERED_MIN and not self._has_hung_up:
+            # Replicas that lost power ended no stream. Whoever leads after that must hear this node within a lease.
+            self._has_hung_up = True
+            for link in self._links:
+                link.hang_up("the lease ran out, and no replica answered")
+        self._unanswered += 1
         return request
 
     def answered(self, replica: str, reply: heartbeat_pb2.BeatReply) -> None:
         """An answer has come."""
-        every_s = self._beating.every_s
+        every_s, self._unanswered, self._has_hung_up = self._beating.every_s, 0, False
         heard = self._beating.answered(replica, reply)
         if self._beating.every_s < every_s:
             self._wake.set()  # a lease that has become shorter may not last until the next beat is due

@@ -5,6 +5,7 @@ Whoever does not lead asks the site that does. A command is sent again only if i
 
 import asyncio
 import contextlib
+import math
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
 from typing import TypeVar
@@ -22,7 +23,7 @@ from sitestore.machine import Machine
 
 log = structlog.get_logger()
 T = TypeVar("T")
-ELECTION_S = 4.0  # how long a site waits for a leader; an election takes up to two
+ELECTION_S = 4.0  # how long after its last word a site waits for a leader; an election takes up to two
 ANSWER_S = 4.0  # how long it then waits for a majority
 ROUNDS_AT_ONCE = 16  # so that between far sites nobody waits for the end of somebody else's
 FEW_ROUNDS, GATHER_S = 4, 0.002  # while so many are under way, the next one waits a moment for more callers
@@ -38,7 +39,9 @@ class Agreement:
     ) -> None:
         self._consensus, self._machine, self._sites, self._cluster_id = consensus, machine, sites, cluster_id
         self._changed = asyncio.Event()
-        self._alone_since_s: float | None = None  # when this site heard a leader no more
+        self._leader_id: str | None = None
+        self._alone_since_s: float | None = None  # when this site last heard a leader, if it hears none now
+        self._questions: dict[asyncio.Timeout, None] = {}  # those that wait for the leader's answer
         self._next_round: asyncio.Task[None] | None = None
         self._rounds, self._under_way = asyncio.Semaphore(ROUNDS_AT_ONCE), 0
         self._confirming: set[asyncio.Task[int]] = set()
@@ -103,8 +106,13 @@ class Agreement:
             term = self._consensus.leadership().term if self._consensus.counts() else 0
             try:
                 request = pb.LatestRequest(cluster_id=self._cluster_id, term=term)
-                reply = await leader.Latest(request, timeout=ANSWER_S)
-            except grpc.aio.AioRpcError:
+                async with asyncio.timeout(None) as question:
+                    self._questions[question] = None
+                    try:
+                        reply = await leader.Latest(request, timeout=ANSWER_S)
+                    finally:
+                        self._questions.pop(question, None)
+            except (grpc.aio.AioRpcError, TimeoutError):
                 return None  # a question may be asked again
             return reply.revision if reply.leads else None
 
@@ -146,7 +154,7 @@ class Agreement:
         Whoever comes when that has taken too long already is sent to the next site at once.
         """
         now_s = asyncio.get_running_loop().time
-        give_up_s = (now_s() if self._alone_since_s is None else self._alone_since_s) + ELECTION_S
+        began_s = now_s()
         while True:
             self._changed.clear()
             leadership, done = self._consensus.leadership(), None
@@ -157,7 +165,7 @@ class Agreement:
                 done = await ask(leader)
             if done is not None:
                 return done
-            if now_s() >= give_up_s:
+            if now_s() >= min(began_s, math.inf if self._alone_since_s is None else self._alone_since_s) + ELECTION_S:
                 break
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(LOOK_AGAIN_S):
@@ -165,9 +173,16 @@ class Agreement:
         raise StoreUnavailable("this site hears no leader of the store: two of three must be up and reach each other")
 
     def _leadership_changed(self, leadership: Leadership) -> None:
+        now_s, before, self._leader_id = asyncio.get_running_loop().time(), self._leader_id, leadership.leader_id
         if leadership.leader_id is not None:
             self._alone_since_s = None
         elif self._alone_since_s is None:
-            self._alone_since_s = asyncio.get_running_loop().time()
+            # So those who are cut off from the leader alone get to the third site before their datanode is given up.
+            heard_s_ago = self._consensus.led_ago_ms().get(before or "", 0.0) / 1000
+            self._alone_since_s = now_s - min(heard_s_ago, ELECTION_S / 2)
+        if leadership.leader_id != before:
+            for question in self._questions:
+                question.reschedule(now_s)  # a leader that lost its power, or its link, never says no
+            self._questions.clear()
         log.info("leadership", term=leadership.term, leader_id=leadership.leader_id, mine=leadership.is_leader)
         self._changed.set()

@@ -1,6 +1,7 @@
 """Object storage in three sites that share nothing: each has a `sitestore`, and any one site may be lost.
 
-Calls go to the store of the own site, or to the next one while that is away or cut off.
+Calls go to the store of the own site, or to the next one while that is away or cut off. A link that is cut looks whole
+for some seconds: so when one store fails, the others are asked whether they work before anything is sent to them.
 """
 
 import asyncio
@@ -37,6 +38,30 @@ class _Site:
         self.channel = plain_calls(address, tls)
         self.stub = ObjectsStub(self.channel)
         self._again_s, self._pause_s = float("-inf"), CUT_OFF_S
+        self._trial: asyncio.Task[None] | None = None
+
+    @property
+    def is_on_trial(self) -> bool:
+        """It was asked whether it works, and has not answered yet."""
+        return self._trial is not None and not self._trial.done()
+
+    def try_out(self, ended: Callable[[], None]) -> None:
+        """Ask it for nothing: it answers only while it reaches the leader of the stores."""
+
+        async def trial() -> None:
+            try:
+                await self.stub.Get(pb.GetRequest(), timeout=TIMEOUT_S)
+            except grpc.aio.AioRpcError:
+                self.failed()
+
+        self._trial = asyncio.create_task(trial())
+        self._trial.add_done_callback(lambda _: ended())
+
+    async def close(self) -> None:
+        """Hang up."""
+        if self._trial is not None:
+            self._trial.cancel()
+        await self.channel.close()
 
     @property
     def is_connected(self) -> bool:
@@ -45,19 +70,21 @@ class _Site:
 
     @property
     def is_there(self) -> bool:
-        """Whether it is worth asking: connected, and it did not just fail."""
-        return self.is_connected and asyncio.get_running_loop().time() > self._again_s
+        """Whether it is worth asking: connected, not on trial, and it did not just fail."""
+        return self.is_connected and not self.is_on_trial and asyncio.get_running_loop().time() > self._again_s
 
     def answered(self) -> None:
         """It did what it was asked for."""
         self._pause_s = CUT_OFF_S
 
-    def failed(self) -> None:
-        """It did not: it may be cut off from the others, and each call would find that out anew."""
+    def failed(self) -> bool:
+        """It did not: it may be cut off from the others, and each call would find that out. Whether that is news."""
         now_s = asyncio.get_running_loop().time()
-        if now_s > self._again_s:
-            self._again_s = now_s + self._pause_s
-            self._pause_s = min(2 * self._pause_s, CUT_OFF_S_MAX)
+        if now_s <= self._again_s:
+            return False
+        self._again_s = now_s + self._pause_s
+        self._pause_s = min(2 * self._pause_s, CUT_OFF_S_MAX)
+        return True
 
 
 class SitesStore:
@@ -72,11 +99,12 @@ class SitesStore:
         self._addresses, self._tls, self._logged_bytes = addresses, tls, logged_bytes
         self._without = without
         self._sites: list[_Site] = []
+        self._tried = asyncio.Event()
 
     async def close(self) -> None:
         """Hang up, before the event loop ends."""
         for site in self._sites:
-            await site.channel.close()
+            await site.close()
 
     async def create(self, key: str, body: bytes | memoryview) -> None:
         check_key(key)
@@ -100,7 +128,7 @@ class SitesStore:
     async def get_part(self, key: str, start: int, end: int) -> bytes:
         check_key(key)
         request = pb.ReadRequest(key=key, start=start, end=end, without=self._without)
-        body: bytes = await self._ask(f"get {key}", lambda site: _read(site, request, end - start))
+        body: bytes = await self._read_anywhere(f"get {key}", lambda site: _read(site, request, end - start))
         return body
 
     async def get_many(self, keys: Sequence[str]) -> Sequence[bytes | None]:
@@ -118,7 +146,7 @@ class SitesStore:
         found: list[pb.Found] = []
         for some in _batches(keys):
             request = pb.GetRequest(keys=some, without=self._without)
-            reply = await self._ask(f"get {some[0]}", lambda site: site.stub.Get(request, timeout=TIMEOUT_S))  # noqa: B023  # awaited here
+            reply = await self._read_anywhere(f"get {some[0]}", lambda site: site.stub.Get(request, timeout=TIMEOUT_S))  # noqa: B023  # awaited here
             found += reply.found
         return found
 
@@ -131,7 +159,9 @@ class SitesStore:
         # Without an end: the object may have been replaced meanwhile, by a larger one.
         request = pb.ReadRequest(key=key, end=_NO_END, without=self._without)
         try:
-            body: bytes | None = await self._ask(f"get {key}", lambda site: _read(site, request, found.left_out_bytes))
+            body: bytes | None = await self._read_anywhere(
+                f"get {key}", lambda site: _read(site, request, found.left_out_bytes)
+            )
         except NotFound:
             body = None  # deleted meanwhile
         return body
@@ -141,7 +171,7 @@ class SitesStore:
         keys: list[str] = []
         while True:
             request = pb.ListRequest(prefix=prefix, start_after=keys[-1] if keys else start_after)
-            reply = await self._ask(f"list {prefix}", lambda site: site.stub.List(request, timeout=TIMEOUT_S))  # noqa: B023  # awaited here
+            reply = await self._read_anywhere(f"list {prefix}", lambda site: site.stub.List(request, timeout=TIMEOUT_S))  # noqa: B023  # awaited here
             keys += reply.keys
             if not reply.more:
                 return keys
@@ -153,9 +183,19 @@ class SitesStore:
             request = pb.DeleteRequest(keys=some)
             await self._ask(f"delete {some[0]}", lambda site: site.stub.Delete(request, timeout=TIMEOUT_S))  # noqa: B023  # awaited here
 
+    async def _read_anywhere(self, what: str, call: Callable[[_Site], Any]) -> Any:
+        """As _ask(), but a read does no harm twice: where one site fails and another is there, that one is asked."""
+        for _ in self._addresses[1:]:
+            try:
+                return await self._ask(what, call)
+            except StoreUnavailable:
+                if not any(site.is_there or site.is_on_trial for site in self._sites):
+                    raise
+        return await self._ask(what, call)
+
     async def _ask(self, what: str, call: Callable[[_Site], Any]) -> Any:
         """Once, at one site. Raises StoreUnavailable: the outcome of a change is not known then."""
-        site = self._choose()
+        site = await self._choose()
         try:
             answer = await call(site)
         except grpc.aio.AioRpcError as error:
@@ -164,17 +204,26 @@ class SitesStore:
             message = f"{what} at {site.address}: {error.details()}"
             if error.code() in _REFUSALS:
                 raise StoreRefused(message) from error
-            site.failed()
+            self._failed(site)
             raise StoreUnavailable(f"{message}; its outcome is not known") from error
         site.answered()
         return answer
 
-    def _choose(self) -> _Site:
+    def _failed(self, site: _Site) -> None:
+        if site.failed():
+            for other in (other for other in self._sites if other.is_there):
+                other.try_out(self._tried.set)
+
+    async def _choose(self) -> _Site:
         """The first that is there. While none is, one that can say what is wrong, or else the first."""
         if not self._sites:  # a channel belongs to the loop that it is made on
             self._sites = [_Site(address, self._tls) for address in self._addresses]
-        there = (site for site in self._sites if site.is_there)
-        return next(there, None) or next((site for site in self._sites if site.is_connected), self._sites[0])
+        while (there := next((site for site in self._sites if site.is_there), None)) is None:
+            if not any(site.is_on_trial for site in self._sites):
+                return next((site for site in self._sites if site.is_connected), self._sites[0])
+            self._tried.clear()
+            await self._tried.wait()
+        return there
 
 
 def _batches(keys: Sequence[str]) -> Iterator[Sequence[str]]:

@@ -99,3 +99,31 @@ async def test_a_create_whose_outcome_is_unknown_is_not_sent_again(tmp_path: Pat
     await channel.close()
     await server.stop(0)
     bodies.close()
+
+
+class Mute:
+    """A site that lost its power, as its neighbours have it."""
+
+    def __init__(self) -> None:
+        self.asked = asyncio.Event()
+
+    async def Latest(self, request: object, timeout: float) -> None:
+        """Never."""
+        self.asked.set()
+        await asyncio.Event().wait()
+
+
+async def test_a_read_goes_to_the_next_leader_at_once(tmp_path: Path) -> None:
+    """It does not wait for the answer of a leader that was replaced."""
+    machine = Machine(Bodies(tmp_path, Disk(), ThreadPoolExecutor(1)))
+    consensus, lost = SoloConsensus(machine, "store-2"), Mute()
+    sites: Any = {"store-1": lost}
+    asker = Agreement(consensus, machine, sites, "")
+    consensus.set_leader(False, "store-1")
+    await consensus.start()
+    reads = asyncio.create_task(asker.caught_up())
+    await lost.asked.wait()
+
+    consensus.set_leader(True)
+
+    await asyncio.wait_for(reads, 10.0)

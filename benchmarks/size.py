@@ -11,6 +11,8 @@ longest that the leader took to say that it is well, so it has in it whatever el
 import argparse
 import asyncio
 import contextlib
+import gc
+import json
 import logging
 import os
 import random
@@ -20,6 +22,7 @@ import tempfile
 import time
 import urllib.request
 from collections.abc import AsyncIterator, Callable, Iterator
+from datetime import datetime
 from pathlib import Path
 
 import grpc.aio
@@ -48,7 +51,7 @@ from metasrv.config import load
 from metasrv.core.machine import Machine
 from metasrv.core.replicated.state import ClusterState
 from metasrv.growth import FIRST_INDEX
-from metasrv.main import raft_config
+from metasrv.main import GARBAGE_OBJECTS, raft_config
 from tests.programs import running
 
 CLUSTER = "51" * 16
@@ -152,8 +155,13 @@ class Watcher:
 class Leader:
     """A metasrv of one replica."""
 
-    def __init__(self, process: "subprocess.Popen[str]", address: str, http: str) -> None:
-        self.address, self._process, self._http = address, process, http
+    def __init__(self, process: "subprocess.Popen[str]", address: str, http: str, log: Path) -> None:
+        self.address, self._process, self._http, self._log = address, process, http, log
+
+    def last_logged_ms(self, event: str) -> float:
+        """When it last logged a line of that name, by the wall clock."""
+        lines = [line for line in map(json.loads, self._log.read_text().splitlines()) if line["event"] == event]
+        return datetime.fromisoformat(lines[-1]["timestamp"]).timestamp() * 1000
 
     def cpu_s(self) -> float:
         """Seconds of processor time that it has used."""
@@ -196,7 +204,7 @@ def leading(folder: Path, state: Machine, beat_ms: int) -> Iterator[Leader]:
     begin_with(raft_config(load(path), rejoin=False), max(FIRST_INDEX, state.state.revision), state.snapshot())
     program = str(Path(sys.executable).parent / "metasrv")
     with (folder / "log").open("wb") as log, running(program, "--config", str(path), stderr=log.fileno()) as process:
-        yield Leader(process, address, http)
+        yield Leader(process, address, http, folder / "log")
     ports.close()
 
 
@@ -276,11 +284,13 @@ async def lose(leader: Leader, datanodes: list[Datanode], clients: list[Watcher]
             waiting.until, "all serve", lambda: set(operator.status(PATIENCE_S).regions_by_phase) == {"serving"}
         )
     events = await asyncio.to_thread(lambda: list(operator.events(began)))
-    released = min(event.wall_ms for event in events if event.kind == "release")
-    decided = [event for event in events if event.kind == "failover"]
-    moved = sum(int(event.fields["moved"]) for event in decided)
-    took_ms = decided[-1].wall_ms - released  # who was given some, and then died, too, had them moved on
-    print(f"\n{moved:,} regions were given to others, the last ones {took_ms:,} ms after the first datanode was lost")
+    released = [event.wall_ms for event in events if event.kind == "release"]
+    moved = sum(int(event.fields["moved"]) for event in events if event.kind == "failover")
+    ended_ms = leader.last_logged_ms("failover_committed")  # who was given some, and then died, had them moved on
+    print(
+        f"\n{moved:,} regions were given to others. That was committed and applied {ended_ms - min(released):,.0f} ms "
+        f"after the leader heard of the first death, and {ended_ms - max(released):,.0f} ms after the last."
+    )
 
 
 def main() -> None:
@@ -293,6 +303,7 @@ def main() -> None:
     if given.datanodes <= LOST:
         options.error(f"--datanodes: {LOST} of them die, so there must be more")
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))
+    gc.set_threshold(GARBAGE_OBJECTS)  # or all who are played here would stand still at once
     known = cluster(given.regions, given.datanodes, CLUSTER)
     serve(known)
     with (

@@ -4,6 +4,7 @@ Bad input is one line on stderr and exit code 2.
 """
 
 import asyncio
+import gc
 import os
 import platform
 from pathlib import Path
@@ -38,6 +39,9 @@ with quick_imports():
     from metasrv.service import Service
 
 STORE_THREADS = 4
+# Garbage is collected once there are so many objects more, and not 700. What a thousand connections hold for a second
+# counted as old then, and every few seconds the leader stood still for a look at all that it knows.
+GARBAGE_OBJECTS = 50_000
 
 
 def raft_config(config: MetasrvConfig, rejoin: bool) -> RaftConfig:
@@ -121,6 +125,7 @@ def cli(context: click.Context, path: Path | None, rejoin: bool) -> None:
     if context.invoked_subcommand is None:
         config = _configured(path)
         begin(config.node_id, config.log_level)
+        gc.set_threshold(GARBAGE_OBJECTS)
         uvloop.run(run(lambda: Replica(config, rejoin)))
 
 

@@ -169,6 +169,8 @@ class Service:
                     self.book.registered(node_id, outcome.value, self.clock.now_ms())
             elif outcome.kind == "Rebalance":
                 self.book.settle()
+            elif outcome.kind == "Failover":
+                log.info("failover_committed", revision=revision, regions=len(outcome.regions))
         if outcome.kind in _POKES or self._rests:
             self._poke.set()
 
@@ -251,6 +253,8 @@ class Service:
         """One look at everything; whether something was applied, so that it is worth looking again at once."""
         now_ms, wall_ms = self.clock.now_ms(), self.clock.wall_ms()
         applied = await self._carry_out(supervisor.step(now_ms, wall_ms, self.machine.state, self.book))
+        if applied and self.machine.state.lost:
+            return True  # regions without an owner come before planned work
         now_ms = self.clock.now_ms()
         return await self._carry_out(procedures.step(now_ms, wall_ms, self.machine.state, self.book)) or applied
 

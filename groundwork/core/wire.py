@@ -1,6 +1,9 @@
 """Between protobuf messages and our own records: messages go no further into a program than this."""
 
+from collections.abc import Iterable
 from typing import cast
+
+from msgspec.structs import replace
 
 from groundwork.core.database import Database, View
 from groundwork.core.errors import BadInput
@@ -214,16 +217,27 @@ def verdict_from_wire(reply: heartbeat_pb2.BeatReply) -> Grant | LeaseRefusal:
 
 
 def orders_to_wire(told: Orders) -> nodes_pb2.OrdersReply:
-    return nodes_pb2.OrdersReply(
+    reply = nodes_pb2.OrdersReply(
         snapshot=told.snapshot,
         revision=told.revision,
-        orders=map(order_to_wire, told.orders),
         trims=[
             nodes_pb2.TrimOrder(lane=lane_to_wire(trim.lane), below=trim.below, finished=trim.finished)
             for trim in told.trims
         ],
         tables=map(table_to_wire, told.tables),
     )
+    add_orders(reply, told.orders)
+    return reply
+
+
+def add_orders(reply: nodes_pb2.OrdersReply, orders: Iterable[Order]) -> None:
+    """Regions that came together have the same order but for their ids: it is made once, and copied."""
+    made: dict[Order, nodes_pb2.Order] = {}
+    for order in orders:
+        alike = replace(order, region_id=0, table_id=0)
+        told = reply.orders.add()
+        told.CopyFrom(made.get(alike) or made.setdefault(alike, _order_to_wire(alike)))
+        told.region_id, told.table_id = order.region_id, order.table_id
 
 
 def orders_from_wire(reply: nodes_pb2.OrdersReply) -> Orders:
@@ -233,7 +247,7 @@ def orders_from_wire(reply: nodes_pb2.OrdersReply) -> Orders:
     return Orders(reply.revision, tuple(map(_order_from_wire, reply.orders)), trims, tables, reply.snapshot)
 
 
-def order_to_wire(order: Order) -> nodes_pb2.Order:
+def _order_to_wire(order: Order) -> nodes_pb2.Order:
     return nodes_pb2.Order(
         region_id=order.region_id,
         table_id=order.table_id,

@@ -12,7 +12,7 @@ from groundwork.core.ids import Lane, Locality, check_node_id
 from groundwork.core.orders import Order, Orders, TrimOrder
 from groundwork.core.reports import Serving, Stopped
 from groundwork.core.table import Table
-from groundwork.core.wire import order_to_wire, orders_to_wire
+from groundwork.core.wire import add_orders, orders_to_wire
 from groundwork.protos.metasrv.v1 import nodes_pb2
 from groundwork.protos.metasrv.v1.nodes_pb2_grpc import NodesServicer, NodesStub
 from metasrv.api.batches import Batcher
@@ -198,7 +198,7 @@ class _OrdersWriter:
         for start in range(0, len(tables), TABLES_IN_REPLY_MAX):
             yield orders_to_wire(Orders(tables=tables[start : start + TABLES_IN_REPLY_MAX]))
         for start in range(0, len(orders), ORDERS_IN_SLICE):
-            reply.orders.extend(map(order_to_wire, orders[start : start + ORDERS_IN_SLICE]))
+            add_orders(reply, orders[start : start + ORDERS_IN_SLICE])
             await (self._slices.next() if keys is None else asyncio.sleep(0))  # what is new waits for nobody
         yield reply
 

@@ -70,16 +70,18 @@ class RouteNews:
         self._complete_from = 0  # every change after this revision is among them
         self._shared: dict[int, _Shared] = {}  # the last ones, by the revision of the first change that is in each
         self._waiting: dict[asyncio.Event, None] = {}  # in the order in which they came
-        self._all_owned, self._lost = asyncio.Event(), False
+        self._all_owned, self._lost = asyncio.Event(), False  # also set when that has been waited for in vain
+        self._patience: asyncio.TimerHandle | None = None
         self._all_owned.set()
         machine.subscribe(self._applied)
 
     def _applied(self, revision: int, outcome: Outcome) -> None:
         lost, self._lost = self._lost, bool(self._machine.state.lost)
-        if not self._lost:
-            self._all_owned.set()
-        elif not lost:
+        if lost and not self._lost:
+            self._go_on()
+        elif self._lost and not lost:
             self._all_owned.clear()
+            self._patience = asyncio.get_running_loop().call_later(NEW_OWNERS_S, self._go_on)
         if outcome.kind == "restored":
             self._changes.clear()
             self._shared.clear()
@@ -90,6 +92,13 @@ class RouteNews:
                 self._complete_from = self._changes.popleft().revision
         else:
             return
+        if self._all_owned.is_set():
+            self.wake()
+
+    def _go_on(self) -> None:
+        if self._patience is not None:
+            self._patience.cancel()
+        self._all_owned.set()
         self.wake()
 
     def wake(self) -> None:
@@ -117,8 +126,8 @@ class RouteNews:
         if missed == []:
             yield _encoded(routes_pb2.RoutesEvent(revision=self._machine.state.revision))
             return
-        if missed and not self._all_owned.is_set():
-            await woken(self._all_owned, NEW_OWNERS_S)  # whoever waited for so long lets all others go on
+        if missed:
+            await self._all_owned.wait()
         turns = self._slices if missed is None else self._turns
         await turns.next()  # a thousand watchers are not told before the leader may decide more
         for event in self._news_since(since):

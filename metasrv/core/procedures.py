@@ -181,7 +181,7 @@ class Procedures:
                 again.append(region_id)
         if not again:
             return []
-        again = sorted(again)[: state.config.failover_regions_max]  # an apply stalls all else (0008)
+        again = sorted(again)[: state.config.failover_regions_max]  # an apply stalls all else (0030)
         said = f"{regions_said(len(again))} that failed to open: again, under a new epoch"
         return [Decision("reopen", said, Reopen(region_ids=tuple(again), sentence=said))]
 

@@ -108,7 +108,7 @@ def judge(root: Path, mutant: Mutant, seeds: int, only_seeds: bool = False) -> V
 
 
 def ask_tests(root: Path, mutant: Mutant, test_s: int = TEST_S, run_s: float = RUN_S) -> tuple[str, str]:
-    """A test that runs out of time has caught the defect only if it is much quicker without it, on this machine, now."""
+    """A test that runs out of time has caught the defect only if it is much quicker without it, here and now."""
     with planted(root, mutant):
         code, output = ask(root, pytest_of(mutant.by, test_s), run_s)
     failed = _FAILED.search(output)

@@ -44,7 +44,7 @@ class AcceptLoss(Command, frozen=True, kw_only=True):
             raise CommandRefused(why)
         region, failure = tx.state.regions[self.region_id], tx.state.failures[self.region_id]
         tx.state.failures[self.region_id] = replace(failure, accepted=True)
-        tx.assign(self.region_id, region.lane)
+        tx.assign([self.region_id], region.lane)
         node_id = region.lane.node_id
         said = f"{self.asker} accepts a loss in region {region_text(self.region_id)} on {node_id}: {failure.message}"
         tx.event("accept_loss", said, (node_id,), (self.region_id,), who=self.who, lost=failure.message)

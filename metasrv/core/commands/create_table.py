@@ -128,8 +128,11 @@ def add_table(tx: Transaction, table: TableRecord, lanes: Sequence[Lane], placem
     if len(state.regions) + table.partitions > REGIONS_MAX:
         raise CommandRefused(f"the cluster would have more than {REGIONS_MAX:,} regions")
     tx.set_table(table)
+    given: dict[int, list[int]] = {}
     for region, at in zip(table.region_ids, placement, strict=True):
-        tx.assign(region, lanes[at])
+        given.setdefault(at, []).append(region)
+    for at, regions in given.items():
+        tx.assign(regions, lanes[at])
     nodes = sorted({lane.node_id for lane in lanes})
     said = f"table {table.title} {how} with {regions_said(table.partitions)} on {', '.join(nodes)}"
     tx.event("create_table", said, nodes, table.region_ids[:16], table_id=table.table_id)

@@ -63,11 +63,12 @@ class Failover(Command, frozen=True, kw_only=True):
                 ended += 1
         tx.end_lanes(sorted(ending))
         for move in self.moves:
-            for region_id in state.regions_of(move.source) if move.region_ids is None else sorted(set(move.region_ids)):
-                region = state.regions.get(region_id)
-                if region is not None and region.lane == move.source:
-                    tx.assign(region_id, move.target)
-                    moved += 1
+            region_ids = state.regions_of(move.source)
+            if move.region_ids is not None:
+                region_ids = sorted(set(move.region_ids).intersection(region_ids))
+            if region_ids:
+                tx.assign(region_ids, move.target)
+                moved += len(region_ids)
         if not (ended or moved or ending):
             raise CommandRefused("there is nothing left to fail over")
         nodes = (

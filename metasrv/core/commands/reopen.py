@@ -1,6 +1,6 @@
 """New epochs for regions that failed to open where they are: their own claim never became the newest manifest."""
 
-from groundwork.core.ids import RegionId, Text
+from groundwork.core.ids import Lane, RegionId, Text
 from groundwork.core.routes import Phase
 from metasrv.core.commands.command import Command
 from metasrv.core.replicated.audit import regions_said
@@ -24,11 +24,13 @@ class Reopen(Command, frozen=True, kw_only=True):
                 chosen.append(region_id)
         if not chosen:
             raise CommandRefused("none of these regions is waiting to be opened again")
+        failures, by_lane = {r: state.failures[r] for r in chosen}, dict[Lane, list[int]]()
         for region_id in chosen:
-            failure = state.failures[region_id]
-            tx.assign(region_id, state.regions[region_id].lane)
-            state.failures[region_id] = failure  # how often it failed is still wanted
-        nodes = sorted({state.regions[r].lane.node_id for r in chosen})
+            by_lane.setdefault(state.regions[region_id].lane, []).append(region_id)
+        for lane, region_ids in by_lane.items():
+            tx.assign(region_ids, lane)
+        state.failures.update(failures)  # how often they failed is still wanted
+        nodes = sorted({lane.node_id for lane in by_lane})
         said = self.sentence or f"{regions_said(len(chosen))} to open again under a new epoch"
         tx.event("reopen", said, nodes, chosen)
         return tx.epoch()

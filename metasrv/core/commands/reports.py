@@ -129,7 +129,7 @@ def _stopped(tx: Transaction, batch: _Batch, item: Stopped) -> str:
     # An ended target lane ends the migration with it, so the target can take the region.
     end = StayEnd(region.lane, region.stay_epoch, item.position)
     tx.end_migration(item.region_id, resume=False)
-    tx.assign(item.region_id, migration.target, (end,))
+    tx.assign([item.region_id], migration.target, (end,))
     batch.moved.append((item.region_id, region.lane.node_id, migration.target.node_id, migration.attempt))
     return ""
 

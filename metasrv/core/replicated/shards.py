@@ -44,7 +44,8 @@ class Shards(Generic[V]):
         return self._shards[at]
 
     def __setitem__(self, key: int, value: V) -> None:
-        shard = self._writable(key)
+        at = (key ^ (key >> 32) * 31) & _MASK
+        shard = self._shards[at] if self._mine[at] else self._writable(key)
         before = len(shard)
         shard[key] = value
         self._len += len(shard) - before

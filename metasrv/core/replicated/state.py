@@ -3,7 +3,8 @@
 Only metasrv.core.replicated.transaction writes it. Everybody else reads it, on the loop, between two applies.
 """
 
-from collections import deque
+from collections import Counter, deque
+from collections.abc import Sequence
 
 import msgspec
 
@@ -31,6 +32,7 @@ ANSWERS_MAX = 10_000
 AUDIT_MAX = 10_000
 ACTS_MAX = 10_000  # apart, or one failover of many regions would push them out
 _NO_LANE = LaneState(over=True)
+_PHASES = max(Phase) + 1
 
 
 class Answer(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -109,7 +111,10 @@ class ClusterState:
 
     def regions_of(self, lane: Lane) -> list[int]:
         """The regions that a lane owns, sorted."""
-        return sorted(r for r in self.staying.get(lane, ()) if self.regions[r].lane == lane)
+        staying = self.staying.get(lane, ())
+        if len(staying) == self.owned(lane):  # none has left it: there is no need to look at each
+            return sorted(staying)
+        return sorted(r for r in staying if self.regions[r].lane == lane)
 
     def node_region_count(self, node_id: str) -> int:
         """Regions owned by the current incarnation."""
@@ -170,7 +175,7 @@ class ClusterState:
         if new:
             counts = self.census.get(new.lane)
             if counts is None:
-                counts = self.census[new.lane] = [0] * (max(Phase) + 1)
+                counts = self.census[new.lane] = [0] * _PHASES
             counts[new.phase] += 1
         before, after = (old.stays if old else ()), (new.stays if new else ())
         if before is after:
@@ -185,6 +190,23 @@ class ClusterState:
             if here is None:
                 here = self.staying[stay.lane] = set()
             here.add(region_id)
+
+    def index_assigned(self, region_ids: Sequence[int], left: Sequence[RegionRecord], target: Lane) -> set[Lane]:
+        """As index_region() for regions that have begun a stay in one lane; the lanes that had them.
+
+        `left` are their records of before, where they had any.
+        """
+        had = Counter([(old.lane, old.phase) for old in left]) if left else {}
+        counts, dropping = self.census.setdefault(target, [0] * _PHASES), 0
+        for (lane, phase), count in had.items():
+            self.census[lane][phase] -= count
+            dropping += count if phase is Phase.DROPPING else 0
+            if not any(self.census[lane]):
+                self.lost.discard(lane)
+        counts[Phase.DROPPING] += dropping
+        counts[Phase.OPENING] += len(region_ids) - dropping
+        self.staying.setdefault(target, set()).update(region_ids)
+        return {lane for lane, _ in had}
 
     def index_lane(self, lane: Lane) -> None:
         """Enter a new lane."""

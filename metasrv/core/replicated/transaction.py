@@ -3,7 +3,7 @@
 A handler judges first and writes afterwards: it raises Refused only before its first write.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
@@ -99,7 +99,7 @@ class Transaction:
         for lane in fresh:
             state.lanes[lane] = replace(state.lanes[lane], over=True)
             state.index_over(lane)
-            owned = [r for r in state.staying.get(lane, ()) if state.regions[r].lane == lane]
+            owned = state.regions_of(lane)
             self._regions.update(owned)
             self._orders.setdefault(lane.node_id, set()).update(owned)
         ended = set(fresh)
@@ -159,29 +159,37 @@ class Transaction:
             if region:
                 self._orders.setdefault(region.lane.node_id, set()).add(region_id)
 
-    def assign(self, region_id: int, target: Lane, ends: tuple[StayEnd, ...] = ()) -> None:
-        """A new owner under the command's epoch: it enters the trim index here, not at its first report.
+    def assign(self, region_ids: Sequence[int], target: Lane, ends: tuple[StayEnd, ...] = ()) -> None:
+        """A new owner under the command's epoch: they enter the trim index here, not at their first reports.
 
         Hand-over positions committed earlier go along until their stay is covered: nobody may have claimed yet.
+        Thousands are assigned at once while all else waits, so what is the same for all of them is done once.
         """
         state, epoch = self.state, self.epoch()
-        if state.is_over(
-            target
-        ):  # the message is made only where it is needed: thousands of regions are assigned at once
-            require(False, f"region {region_id} would go to {target}, which is over")
-        old = state.regions.get(region_id)
-        stays = old.stays if old else ()
-        carried = (*old.ends, *ends) if old else ends
-        if carried:
-            named = {(s.lane, s.epoch) for s in stays}
-            carried = tuple(e for e in carried if (e.lane, e.stay_epoch) in named)
-        phase = Phase.DROPPING if old and old.phase is Phase.DROPPING else Phase.OPENING
-        failure = state.failures.get(region_id)
-        if failure is not None and not failure.accepted:
-            del state.failures[region_id]
-        self.set_region(
-            region_id, RegionRecord(target, epoch, phase, epoch, (*stays, StayRecord(target, epoch)), carried)
-        )
+        if state.is_over(target):  # messages are made only where they are needed
+            require(False, f"regions would go to {target}, which is over")
+        regions, stay, left = state.regions, (StayRecord(target, epoch),), list[RegionRecord]()
+        opening, dropping = Phase.OPENING, Phase.DROPPING
+        for region_id in region_ids:
+            old = regions.get(region_id)
+            if old is None:
+                regions[region_id] = RegionRecord(target, epoch, opening, epoch, stay)
+                continue
+            if epoch < old.epoch:
+                require(False, f"the epoch of region {region_id} would go back")
+            carried = old.ends + ends
+            if carried:
+                named = {(s.lane, s.epoch) for s in old.stays}
+                carried = tuple(e for e in carried if (e.lane, e.stay_epoch) in named)
+            phase = dropping if old.phase is dropping else opening
+            regions[region_id] = RegionRecord(target, epoch, phase, epoch, old.stays + stay, carried)
+            left.append(old)
+        for region_id in state.failures.keys() & region_ids if state.failures else ():
+            if not state.failures[region_id].accepted:
+                del state.failures[region_id]
+        self._regions.update(region_ids)
+        for lane in (*state.index_assigned(region_ids, left, target), target):
+            self._orders.setdefault(lane.node_id, set()).update(region_ids)
         record = state.lanes[target]
         if record.changed != self.revision:
             state.lanes[target] = replace(record, changed=self.revision)

@@ -24,7 +24,7 @@ def test_a_region_goes_to_another_lane_of_a_full_datanode() -> None:
 
 
 def test_regions_are_opened_again_in_commands_of_a_bounded_size() -> None:
-    """However many failed, one apply stalls nobody for long (0008), and each gets its turn."""
+    """However many failed, one apply stalls nobody for long (0030), and each gets its turn."""
     world = World(config=Config(failover_regions_max=2))
     agent = world.add("dn-1", "site-1/zone-a")
     world.run(600)

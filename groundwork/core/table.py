@@ -156,16 +156,6 @@ class Table(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             return partition_of_key(values, self.partitions)
         return self.ranges.partition_of(values)
 
-    def partitions_of(self, columns: Sequence[Sequence[str]], keys: int) -> list[int]:
-        """Where many keys are, each of them text: `columns` has the values of `partitioned_by`. At half the cost."""
-        if self.ranges is not None:
-            return [self.ranges.partition_of(key) for key in zip(*columns, strict=True)]
-        sums = [0] * keys
-        for column in columns:
-            raw = map(str.encode, column)
-            sums = [zlib.crc32(r, zlib.crc32(len(r).to_bytes(4, "little"), s)) for r, s in zip(raw, sums, strict=True)]
-        return [s % self.partitions for s in sums]
-
 
 def partition_of_key(values: Iterable[TagValue], partitions: int) -> int:
     """HASH partitioning: CRC-32 over the length-prefixed bytes of each partition value, modulo the partitions.

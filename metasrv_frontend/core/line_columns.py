@@ -1,8 +1,9 @@
 """Lines of line protocol that all have one shape, read by columns instead of line by line.
 
-Senders repeat themselves: thousands of lines with the same tags and fields in the same order. Arrow's CSV reader
-splits these at a tenth of what Python needs. It takes only what the parser of lines would read to the same rows. Where
-there is any doubt the answer is None: the lines are parsed one by one, which also finds the words for a bad one.
+Senders repeat themselves: thousands of lines with the same tags and fields in the same order. One look at all bytes
+finds where their cells end; from there on each step is done for a whole column, and Arrow reads the numbers. It takes
+only what the parser of lines would read to the same rows. Where there is any doubt the answer is None: the lines are
+parsed one by one, which also finds the words for a bad one.
 """
 
 from array import array
@@ -13,7 +14,6 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
-from pyarrow import csv
 
 from groundwork.core.arrow import arrow_type
 from metasrv_frontend.core.line_grammar import is_whole
@@ -26,16 +26,15 @@ from metasrv_frontend.core.line_values import (
     likely_unit_ns,
 )
 from metasrv_frontend.core.refusals import BadLine
-from metasrv_frontend.core.table_rows import I64_MAX, I64_MIN, FieldColumn
+from metasrv_frontend.core.table_rows import I64_MIN, FieldColumn, Texts
 
 ROWS_MIN = 100  # for fewer it costs more than it saves
 SORTED_BYTES_MAX = 4 << 20  # of a body with several measurements: as separate lines it takes a multiple of its size
-UTF8_BYTES_MAX = 4  # of one character
-_LINE_END = ord("\n")
+LOOK_BYTES = 256 << 10  # so many are looked at together: they stay in the processor's cache
+PLACE_MAX = (1 << 31) - 1  # of a byte in Arrow's text
+_LINE_END, _COMMA = b"\n,"
 _BLANK = ord(" ")  # it and what is below: the parser skips it where a line begins
-_SPACE = b"\1"  # stands behind a comma for each: one reading finds all cells, and where the spaces were
-# The reader takes some for the end of a line, or for nothing, and knows neither strings nor escapes.
-_DOUBTFUL = (b"\t", b"\r", b"\0", _SPACE, b'"', b"\\")
+Places = npt.NDArray[np.int32]
 
 
 class Columns(NamedTuple):
@@ -43,7 +42,7 @@ class Columns(NamedTuple):
 
     head: bytes  # measurement and tags of the first: all have the same names
     series: int
-    tags: list[list[str]]  # in the order of the head: the value of each series
+    tags: list[Texts]  # in the order of the head: the value of each series
     row_series: "array[int]"
     times_ns: "array[int]"
     fields: list[FieldColumn]
@@ -82,86 +81,144 @@ def measurement_of(line: bytes) -> bytes:
 
 def columns_of(lines: bytes, unit_ns: int, columns_max: int) -> Columns | None:
     """What lines of one shape hold; None where they have not one shape, or something that only the parser knows."""
-    if len(lines) > LINE_BYTES_MAX and max(map(len, lines.split(b"\n"))) > LINE_BYTES_MAX:
+    lines = lines if lines.endswith(b"\n") else lines + b"\n"
+    first = lines[: lines.index(b"\n")].split(b" ", 3)
+    if len(first) != 3 or lines[:1] <= b"#" or lines[:1] == b",":
         return None
-    first = lines[: lines.find(b"\n")].split(b" ")
-    if len(first) != 3 or first[0][:1] <= b"#" or any(part in lines for part in _DOUBTFUL):
+    if b'"' in lines or b"\\" in lines or len(lines) > PLACE_MAX:
         return None
-    heads = [pair.partition(b"=")[0] for pair in first[0].split(b",", columns_max + 1)]
-    fields = [field.partition(b"=") for field in first[1].split(b",", columns_max + 1)]
-    tag_cells, cells = [f"tag {n}" for n in range(1, len(heads))], [f"field {n}" for n in range(len(fields))]
+    head, fields = first[0].split(b",", columns_max + 1), first[1].split(b",", columns_max + 1)
+    if max(len(head) - 1, len(fields)) > columns_max:
+        return None
     try:
-        names = [checked_name(key, 1, "field") for key, _, _ in fields]
-        if len(names) > columns_max or len(set(names)) < len(names):
-            return None
-        types = {**dict.fromkeys(["measurement", *tag_cells], _ENCODED), **dict.fromkeys([*cells, "time"], pa.string())}
-        parts = _read(lines.replace(b" ", b"," + _SPACE), types)
-        tags = [_tag(parts[cell].dictionary, key) for cell, key in zip(tag_cells, heads[1:], strict=True)]
-        times_ns = _times_ns(_whole(_behind(parts["time"], _SPACE.decode())), unit_ns)
-        columns = [
-            _column(parts[cell], f"{'' if n else _SPACE.decode()}{name}=", name, fields[n][2])
-            for n, (cell, name) in enumerate(zip(cells, names, strict=True))
-        ]
-    except (pa.ArrowInvalid, BadLine):
+        if not lines.isascii():
+            lines.decode()  # values begin and end at characters of one byte: so each of them is UTF-8, too
+        places = _places(lines, b"\n" + b"," * (len(head) - 1) + b" " + b"," * (len(fields) - 1) + b" ")
+        heads, columns, times = _fields(lines, places[:, [0, *range(len(head), places.shape[1])]], fields)
+        firsts, row_series = _series(heads)
+        tags = _tags(lines, places[firsts, : len(head) + 1], head)
+        return Columns(
+            first[0], len(firsts), tags, array("i", row_series.tobytes()), _times_ns(times, unit_ns), columns
+        )
+    except (pa.ArrowInvalid, BadLine, UnicodeDecodeError):
         return None
-    if len(parts["measurement"].dictionary) > 1:
-        return None
-    codes = [parts[cell].indices.to_numpy() for cell in tag_cells]
-    firsts, row_series = _series(codes, len(times_ns))
-    values = [[tag[code] for code in of_tag[firsts].tolist()] for tag, of_tag in zip(tags, codes, strict=True)]
-    return Columns(first[0], len(firsts), values, array("i", row_series.tobytes()), times_ns, columns)
 
 
-_ENCODED = pa.dictionary(pa.int32(), pa.string())
+def _places(lines: bytes, between: bytes) -> Places:
+    """Of each line: where it begins, where its commas and spaces are, and where it ends.
+
+    Raises ArrowInvalid unless they come as in `between`, behind a line end, and there is no other blank.
+    """
+    every, parts = np.frombuffer(lines, np.uint8), [np.array([-1], np.int32)]
+    for at in range(0, len(lines), LOOK_BYTES):
+        some = every[at : at + LOOK_BYTES]
+        parts.append(np.flatnonzero((some <= _BLANK) | (some == _COMMA)).astype(np.int32) + np.int32(at))
+    found = np.concatenate(parts)
+    rows = len(found) // len(between)
+    if every.take(found).tobytes() != between * rows + b"\n":
+        raise pa.ArrowInvalid("lines of several shapes")
+    places = np.column_stack((found[:-1].reshape(rows, -1), found[len(between) :: len(between)]))
+    places[:, 0] += 1
+    if int((places[:, -1] - places[:, 0]).max()) > LINE_BYTES_MAX:
+        raise pa.ArrowInvalid("a line that the parser refuses as too long")
+    return places
 
 
-def _read(body: bytes, types: dict[str, pa.DataType]) -> dict[str, Any]:
-    """The cells between commas, as columns of these types. Raises ArrowInvalid."""
-    table = csv.read_csv(
-        pa.BufferReader(body),  # type: ignore[arg-type]  # any file will do
-        csv.ReadOptions(use_threads=False, block_size=len(body) + 1, column_names=list(types)),
-        csv.ParseOptions(quote_char=False, ignore_empty_lines=False),
-        csv.ConvertOptions(column_types=types, null_values=[], strings_can_be_null=False),
-    )
-    return {name: table[name].chunk(0) for name in types}
+class _Values:
+    """What differs from line to line: each value ends at its place, and begins behind a text that all lines have there.
+
+    `places` has, for each line, where the first of these `texts` begins, and the end of each value.
+    Raises ArrowInvalid where a line has another text, or a value is empty.
+    """
+
+    def __init__(self, lines: bytes, places: Places, texts: Sequence[bytes]) -> None:
+        self.rows = len(places)
+        borders = np.empty((self.rows, 2 * len(texts) + 1), np.int32)
+        borders[:, 0::2] = places
+        borders[:, 1::2] = places[:, :-1] + np.array([len(text) for text in texts], np.int32)
+        if not (borders[:, 1::2] < places[:, 1:]).all():
+            raise pa.ArrowInvalid("a value is missing")
+        buffers: Any = [None, pa.py_buffer(borders), pa.py_buffer(lines)]
+        self._pieces = pa.Array.from_buffers(pa.string(), borders.size - 1, buffers)  # nothing is copied
+        self._firsts = np.arange(0, borders.size, borders.shape[1], dtype=np.int32)
+        if _bytes_of(self._take(self._firsts[:, None] + _even(range(len(texts))))) != b"".join(texts) * self.rows:
+            raise pa.ArrowInvalid("other names")
+
+    def by_row(self, columns: Sequence[int]) -> "pa.Array[Any]":
+        """These values of the first line, of the second, and so on: in the order in which they lie in memory."""
+        return self._take(self._firsts[:, None] + (_even(columns) + 1))
+
+    def by_column(self, columns: Sequence[int]) -> "pa.Array[Any]":
+        """The first of these values of all lines, the second, and so on."""
+        return self._take((_even(columns) + 1)[:, None] + self._firsts)
+
+    def _take(self, pieces: Places) -> "pa.Array[Any]":
+        return pc.take(self._pieces, pa.array(pieces.ravel()), boundscheck=False)
 
 
-def _behind(cells: "pa.Array[Any]", begins: str, end: int | None = None) -> "pa.Array[Any]":
-    """What follows the beginning that all must have, up to `end` as in a slice. Raises ArrowInvalid."""
-    if pc.starts_with(cells, begins).false_count:
-        raise pa.ArrowInvalid(f"not all cells begin with {begins}")
-    return pc.utf8_slice_codeunits(cells, len(begins), end)
+def _even(numbers: Sequence[int]) -> Places:
+    return 2 * np.array(numbers, np.int32)
 
 
-def _tag(pairs: "pa.Array[Any]", key: bytes) -> list[str]:
-    """The values of one tag, each written as key=value. Raises ArrowInvalid, BadLine."""
-    values: list[Any] = _behind(pairs, f"{checked_name(key, 1, 'tag')}=").to_pylist()
-    if "" in values or "=" in "".join(values) or max(map(len, values)) * UTF8_BYTES_MAX > STRING_BYTES_MAX:
+def _bytes_of(text: "pa.Array[Any]") -> bytes:
+    """All values of what was taken, one behind the other."""
+    found = text.buffers()[2]
+    return b"" if found is None else found.to_pybytes()
+
+
+def _fields(
+    lines: bytes, places: Places, first: Sequence[bytes]
+) -> tuple["pa.Array[Any]", list[FieldColumn], "pa.Array[Any]"]:
+    """Heads, fields and times. `first` are the fields of the first line. Raises ArrowInvalid, BadLine."""
+    keys = [field.partition(b"=")[0] for field in first]
+    names = [checked_name(key, 1, "field") for key in keys]
+    if len(set(names)) < len(names):
+        raise pa.ArrowInvalid("a field is there twice")
+    whole = [at for at, field in enumerate(first, 1) if field.endswith(b"i")]
+    floats = [at for at, field in enumerate(first, 1) if field[-1:].isdigit()]
+    texts = [b"", *((b"," if at else b" ") + key + b"=" for at, key in enumerate(keys)), b" "]
+    for at in whole:
+        texts[at + 1] = b"i" + texts[at + 1]
+    places[:, [at + 1 for at in whole]] -= 1
+    values = _Values(lines, places, texts)
+    *integers, times = _apart(_whole(values.by_row([*whole, len(first) + 1])), values.rows)
+    found = {at: FieldColumn.of(names[at - 1], "int64", column) for at, column in zip(whole, integers, strict=True)}
+    for at, column in zip(floats, _apart(_floats(values.by_row(floats)), values.rows), strict=True):
+        found[at] = FieldColumn.of(names[at - 1], "float64", column)
+    columns = [found.get(at) or _other(values.by_row([at]), name) for at, name in enumerate(names, 1)]
+    return values.by_row([0]), columns, times
+
+
+def _apart(numbers: "pa.Array[Any]", rows: int) -> list["pa.Array[Any]"]:
+    """The columns of numbers that lie row by row."""
+    return [pa.array(column) for column in np.ascontiguousarray(numbers.to_numpy().reshape(rows, -1).T)]
+
+
+def _tags(lines: bytes, places: Places, first: Sequence[bytes]) -> list[Texts]:
+    """Of the first line of each series. `first` is the head of the first of them. Raises ArrowInvalid."""
+    measurement, *pairs = first
+    if not pairs:
+        if len(places) > 1:
+            raise pa.ArrowInvalid("several measurements")
+        return []
+    texts = [b"," + pair.partition(b"=")[0] + b"=" for pair in pairs]
+    values = _Values(lines, np.delete(places, 1, axis=1), [measurement + texts[0], *texts[1:]])
+    found = values.by_column(range(len(pairs)))
+    if b"=" in _bytes_of(found) or int(np.diff(places).max()) > STRING_BYTES_MAX:
         raise pa.ArrowInvalid("a value that only the parser judges")
-    return values
+    return [Texts(found.slice(at, values.rows)) for at in range(0, len(found), values.rows)]
 
 
-def _series(codes: list[npt.NDArray[np.int32]], rows: int) -> tuple[npt.NDArray[np.int64], npt.NDArray[np.int32]]:
-    """A row of each series, and the series of each row: rows are of one where all their codes are the same."""
-    series, most = np.zeros(rows, dtype=np.int64), 1
-    for of_tag in codes:
-        size = int(of_tag.max()) + 1
-        if most * size > I64_MAX:
-            series = _numbered(series).astype(np.int64)
-            most = int(series.max()) + 1
-        series, most = series * size + of_tag, most * size
-    numbers = _numbered(series)
+def _series(heads: "pa.Array[Any]") -> tuple[npt.NDArray[np.int64], Places]:
+    """The first row of each series, and the series of each row: they are numbered in the order in which they come."""
+    numbers = heads.dictionary_encode().indices.to_numpy()
     return np.flatnonzero(np.diff(np.maximum.accumulate(numbers), prepend=-1)), numbers
-
-
-def _numbered(values: npt.NDArray[np.int64]) -> npt.NDArray[np.int32]:
-    """The same values have the same number, from 0 on in the order in which they come."""
-    return pa.array(values).dictionary_encode().indices.to_numpy()
 
 
 def _whole(text: "pa.Array[Any]") -> "pa.Array[Any]":
     """Whole numbers. Raises ArrowInvalid, also for 0x10, which Arrow would take for one."""
-    if any(pc.starts_with(text, prefix).true_count for prefix in ("0x", "0X")):
+    digits = _bytes_of(text)
+    if b"x" in digits or b"X" in digits:
         raise pa.ArrowInvalid("a number in hexadecimal digits")
     return text.cast(pa.int64())
 
@@ -178,18 +235,16 @@ def _times_ns(times: "pa.Array[Any]", unit_ns: int) -> "array[int]":
     return array("q", (values * unit).tobytes())
 
 
-def _column(cells: "pa.Array[Any]", begins: str, name: str, first: bytes) -> FieldColumn:
-    """The values of one field, behind what its cells begin with; `first` is the first. Raises ArrowInvalid, BadLine."""
-    if first.endswith(b"i"):
-        if pc.ends_with(cells, "i").false_count:
-            raise pa.ArrowInvalid("not all are whole numbers")
-        return FieldColumn.of(name, "int64", _whole(_behind(cells, begins, -1)))
-    text = _behind(cells, begins)
-    if first[-1:].isdigit():
-        values = text.cast(pa.float64())
-        if pc.is_finite(values).false_count:
-            raise pa.ArrowInvalid("a number that no float holds")
-        return FieldColumn.of(name, "float64", values)
+def _floats(text: "pa.Array[Any]") -> "pa.Array[Any]":
+    """Raises ArrowInvalid."""
+    values = text.cast(pa.float64())
+    if not np.isfinite(values.to_numpy()).all():
+        raise pa.ArrowInvalid("a number that no float holds")
+    return values
+
+
+def _other(text: "pa.Array[Any]", name: str) -> FieldColumn:
+    """A field that is neither a float nor a whole number with a sign. Raises ArrowInvalid, BadLine."""
     encoded = text.dictionary_encode()  # booleans, mostly
     typed = [bare_value(str(value).encode(), 1, name.encode()) for value in encoded.dictionary.to_pylist()]
     [kind, *others] = {kind for kind, _ in typed}

@@ -5,19 +5,21 @@ one wins.
 """
 
 import functools
+import zlib
 from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from groundwork.core.arrow import arrow_schema, arrow_type, encode_batch
 from groundwork.core.entry import ENTRY_BYTES_MAX
 from groundwork.core.errors import BadInput
 from groundwork.core.table import TIME_UNITS_NS, Column, ColumnRole, Table
 from metasrv_frontend.core.refusals import TooCostly
-from metasrv_frontend.core.table_rows import TableRows
+from metasrv_frontend.core.table_rows import TableRows, Texts
 
 # One write of one region: well below the message limit, so that a lane's group commit stays a reasonable object.
 PIECE_BYTES_MAX = 4 << 20
@@ -48,13 +50,7 @@ def record_batch(table: Table, rows: TableRows) -> pa.RecordBatch:
     check_cells(table, count)
     for column, kind in zip(table.schema.columns, schema.types, strict=True):
         if column.role is ColumnRole.TAG:
-            values = [value or None for value in _tag_values(rows, column.name)]
-            if column.type != "string":
-                arrays.append(_typed_tag(column, values).take(pa.array(rows.row_series, pa.int32())))
-            elif series is None:
-                arrays.append(pa.array([values[n] for n in rows.row_series], kind))
-            else:
-                arrays.append(_array(values, kind).take(series))
+            arrays.append(_tag(column, rows, series))
         elif column.role is ColumnRole.TIME:
             times = np.frombuffer(rows.times_ns, np.int64) // TIME_UNITS_NS[column.type]
             arrays.append(pa.array(times).view(kind))
@@ -77,15 +73,22 @@ def check_cells(table: Table, rows: int) -> None:
         raise TooCostly(f"{rows} rows for table {table.name!r} with {columns} columns, more than {CELLS_MAX} values")
 
 
-def _tag_values(rows: TableRows, tag: str) -> list[str]:
+def _tag_values(rows: TableRows, tag: str) -> Sequence[str]:
     """Of each series."""
     return rows.tags.get(tag) or [""] * rows.series
 
 
-def _typed_tag(column: Column, values: list[str | None]) -> "pa.Array[Any]":
-    """The tags of a table that SQL made with other types than text. Raises BadInput."""
+def _tag(column: Column, rows: TableRows, series: npt.NDArray[np.int32] | None) -> "pa.Array[Any]":
+    """Of each row; `series` is None for few. Raises BadInput where SQL made it with another type than text."""
+    values, text = _tag_values(rows, column.name), pa.string()
+    if isinstance(values, Texts):
+        found = values.whole if len(values) == len(rows.row_series) else values.whole.take(np.asarray(rows.row_series))
+    elif series is None:
+        found = pa.array([values[n] or None for n in rows.row_series], text)
+    else:
+        found = _array([value or None for value in values], text).take(series)
     try:
-        return pa.array(values, pa.string()).cast(arrow_type(column.type))
+        return found if column.type == "string" else found.cast(arrow_type(column.type))
     except (pa.ArrowInvalid, pa.ArrowNotImplementedError) as error:
         raise BadInput(f"tag {column.name}", f"the table has {column.type} there: {error}") from error
 
@@ -119,11 +122,23 @@ def pieces_of_rows(table: Table, rows: TableRows) -> dict[int, list[Piece]]:
         return split(table, batch, None)
     if any(tag.type != "string" for tag in table.schema.tags):
         return split(table, batch, partitions_of_batch(table, batch))  # 1 and 01 are one value, and two texts
-    of_series = table.partitions_of([_tag_values(rows, name) for name in table.partitioned_by], rows.series)
-    return split(table, batch, np.array(of_series)[np.frombuffer(rows.row_series, np.int32)])
+    of_series = _partitions(table, [_tag_values(rows, name) for name in table.partitioned_by], rows.series)
+    return split(table, batch, of_series[np.frombuffer(rows.row_series, np.int32)])
 
 
-def _keys(columns: list[list[Any]], rows: int) -> Iterable[tuple[str, ...]]:
+def _partitions(table: Table, columns: Sequence[Sequence[str]], keys: int) -> npt.NDArray[np.int64]:
+    """As Table.partition_of for many keys of text: Arrow puts together the bytes that are hashed."""
+    if table.ranges is not None or keys <= FEW_ROWS or not columns:
+        return np.array([table.partition_of(key) for key in _keys(columns, keys)], dtype=np.int64)
+    parts: list[Any] = []
+    for column in columns:
+        raw: Any = (column.whole if isinstance(column, Texts) else _array(column, pa.string())).view(pa.binary())
+        parts += [pc.binary_length(raw).view(pa.binary(4)).cast(pa.binary()), raw]
+    hashed: list[Any] = pc.binary_join_element_wise(*parts, pa.scalar(b"")).to_pylist()
+    return np.fromiter(map(zlib.crc32, hashed), np.int64, keys) % table.partitions
+
+
+def _keys(columns: Sequence[Sequence[Any]], rows: int) -> Iterable[tuple[str, ...]]:
     """Row by row; without tags all have the same."""
     return zip(*columns, strict=True) if columns else [()] * rows
 

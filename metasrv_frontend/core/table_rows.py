@@ -4,7 +4,8 @@ What is kept of a row is a few numbers in arrays: a body of 32 MiB may have five
 """
 
 from array import array
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from functools import cached_property
 from typing import Any
 
 import numpy as np
@@ -92,6 +93,23 @@ def _fits(value: Value, has: ColumnType, column_type: ColumnType) -> bool:
     return has == column_type or (has == "string" and column_type == "json")
 
 
+class Texts(Sequence[str]):
+    """The values of a tag that were read together. They become Python's only when somebody looks at single ones."""
+
+    def __init__(self, whole: "pa.Array[Any]") -> None:
+        self.whole = whole
+
+    @cached_property
+    def _values(self) -> list[Any]:
+        return self.whole.to_pylist()
+
+    def __len__(self) -> int:
+        return len(self.whole)
+
+    def __getitem__(self, series: Any) -> Any:
+        return self._values[series]
+
+
 class TableRows:
     """Row i has `times_ns[i]`, `fields[...].values[i]`, and the tags of its series, `tags[...][row_series[i]]`.
 
@@ -103,7 +121,7 @@ class TableRows:
     def __init__(self, name: str) -> None:
         self.name = name
         self.series = 0  # so many; some may be the same
-        self.tags: dict[str, list[str]] = {}
+        self.tags: dict[str, list[str] | Texts] = {}
         self.row_series = array("i")
         self.times_ns = array("q")
         self.lines = array("i")
@@ -118,6 +136,7 @@ class TableRows:
                 self.tags[tag] = [""] * self.series
                 absent += self.series
         for tag, values in self.tags.items():
+            assert isinstance(values, list), "all lines of a table are read together, or none"
             values.append(tags.get(tag, ""))
         self.series += 1
         return absent + len(self.tags) - len(tags)

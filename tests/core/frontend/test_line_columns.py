@@ -81,6 +81,14 @@ def refused(body: bytes) -> list[Refusal]:
         ["m f=1i 5", "m f=12 5"],
         ["m f=1 5", "m f=inf 5"],
         ["m f=1,g=2 5", "m g=2,f=1 5"],
+        ["m f=1 5", "mm f=1 5", "m f=1 6"],
+        ["m,t=a f=1 5", "mm,t=a f=1 5", "m,t=a f=1 6"],
+        ["m,t=a f=1 5", "m,t=a=b f=1 5"],
+        ["m,t=a f=1 5", "m,t= f=1 5"],
+        ["m,t=a f=1i 5", "m,t=a f=i 5"],
+        ["m,t=a f=1i 5", "m,t=a f=0x1i 5"],
+        ["m,t=a f=1 5", "m,t=a\tf=1 5"],
+        ["m,t=a long_name=1 5", "m,t=a f=1 5"],
         ["m f=1 1700000000", "m f=1 1700000000000000000"],  # seconds, and nanoseconds
     ],
 )
@@ -89,6 +97,15 @@ def test_lines_that_only_look_alike(lines: list[str], monkeypatch: pytest.Monkey
     monkeypatch.setattr(line_columns, "ROWS_MIN", 1)
     body = "\n".join(lines).encode()
     assert outcome(body, exact_only=False, unit_ns=0) == outcome(body, exact_only=True, unit_ns=0)
+
+
+@pytest.mark.parametrize("value", [b"\xff", b"ab\xc3", "é".encode(), b"x" * 65_536, b"x" * 65_537], ids=len)
+def test_tags_that_are_no_text_or_too_long(value: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Their lines are refused as the parser refuses them, and no others."""
+    body = b"m,t=a f=1 5\nm,t=%s f=2 5" % value
+    line_by_line = outcome(body, exact_only=True)
+    monkeypatch.setattr(line_columns, "ROWS_MIN", 1)
+    assert outcome(body, exact_only=False) == line_by_line
 
 
 def test_lines_of_one_shape_are_read_by_columns(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -71,6 +71,19 @@ def test_partitions_by_row_and_by_series_agree() -> None:
         assert info.region_ids[by_row[i]] == info.region_of(tags)
 
 
+@pytest.mark.parametrize("last", ["m,a=1,b=2 v=1 1", "m,b=2 v=1 1"], ids=["by columns", "line by line"])
+def test_many_keys_go_where_each_would_go_alone(last: str) -> None:
+    """Where a key is never changes, however its rows came."""
+    body = "\n".join([*(f"m,a={'é' * (n % 9)}{n},b={'x' * n}y v=1 1" for n in range(300)), last])
+    lines = parse_lines(body.encode())["m"]
+    info = table(columns_for(lines, time_column("ts")), 7)
+    found = pieces_of_rows(info, lines)
+    assert len(found) == 7
+    for region_id, [piece] in found.items():
+        rows = check_batch(piece.batch, arrow_schema(info.schema), piece.rows).select(["a", "b"]).to_pylist()
+        assert {info.region_of(row) for row in rows} == {region_id}
+
+
 def test_big_batches_are_cut_in_order(monkeypatch: pytest.MonkeyPatch) -> None:
     """No piece is much over the limit, and the pieces are the rows in order."""
     monkeypatch.setattr(rows_module, "PIECE_BYTES_MAX", 1_000)

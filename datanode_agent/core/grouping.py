@@ -49,6 +49,12 @@ def grouping_of(plan: Json, integers: frozenset[str]) -> Grouping | None:
     return Grouping(tuple(known_keys), tuple(known))
 
 
+def takes_all(plan: Json) -> bool:
+    """Whether every row comes to the last step of a checked fragment."""
+    [body] = plan["relations"][0]["root"]["input"].values()
+    return _reads_all(body["input"])
+
+
 def _expressions(aggregate: Json) -> list[Json]:
     [grouping] = aggregate["groupings"]
     found: list[Json] = grouping.get("groupingExpressions") or aggregate.get("groupingExpressions", [])

@@ -9,10 +9,10 @@ from datafusion import DataFrame, RuntimeEnvBuilder, SessionConfig, SessionConte
 from datafusion.substrait import Consumer, Plan, Serde
 
 from datanode_agent.core.deciding import Decisive, decisive
-from datanode_agent.core.grouping import grouping_of
+from datanode_agent.core.grouping import grouping_of, takes_all
 from datanode_agent.engine.answers import COMPUTED_BYTES, POOL_BYTES, RESULT_BYTES, Found, NotComputed, messages
 from datanode_agent.engine.merge import stacked
-from datanode_agent.engine.runs import Runs
+from datanode_agent.engine.runs import Runs, deciding_rows
 from groundwork.core.arrow import in_zone
 from groundwork.core.errors import BadInput
 from groundwork.core.fragments import FRAGMENT_BYTES_MAX, ROWS, check_fragment, take_zone, values_of
@@ -32,6 +32,7 @@ class _Checked(NamedTuple):
     runs: Runs | None  # where it adds up rows that lie side by side
     rows: pa.Schema  # that it is computed of: its times may have a zone
     config: SessionConfig
+    by_key: bool  # one row of each key decides, whatever else is in it
 
 
 @lru_cache(maxsize=FRAGMENTS_KEPT)
@@ -61,6 +62,7 @@ def _checked(fragment: bytes, rows: pa.Schema) -> _Checked:
             runs if runs and runs.possible else None,
             rows,
             config,
+            decides is not None and bool(decides.keys) and takes_all(told),
         )
     except BadInput:
         raise
@@ -82,10 +84,10 @@ class Computed:
     def __init__(self, fragment: bytes, rows: pa.Schema) -> None:
         if len(fragment) > FRAGMENT_BYTES_MAX:
             raise BadInput("fragment", f"{len(fragment):,} bytes; at most {FRAGMENT_BYTES_MAX:,}")
-        self._plan, self.counts, self._values, decides, self.schema, self._runs, self._rows, config = _checked(
-            fragment, rows
-        )
+        checked = _checked(fragment, rows)
+        self._plan, self.counts, self._values, decides, self.schema, self._runs, self._rows, config, by_key = checked
         self.found = Found(decides, rows.names) if decides else None
+        self._by_key = decides if by_key else None
         runtime = RuntimeEnvBuilder().with_disk_manager_disabled().with_greedy_memory_pool(POOL_BYTES)
         self._session = SessionContext(config, runtime)
         self._held: list[pa.Table] = []
@@ -95,9 +97,11 @@ class Computed:
     def take(self, rows: pa.Table) -> list[bytes]:
         """See Answer."""
         rows = self._named(rows)
+        if self._by_key is not None:
+            rows = deciding_rows(rows, self._by_key)
         added = self._runs.of(rows) if self._runs else None
         (self._held if added is None else self._added).append(rows if added is None else added)
-        self._held_bytes += (rows if added is None else added).nbytes
+        self._held_bytes += rows.nbytes if added is None else added.get_total_buffer_size()
         return self.rest() if self._held_bytes >= COMPUTED_BYTES else []
 
     def _named(self, rows: pa.Table) -> pa.Table:

@@ -208,7 +208,8 @@ def take_final(sources: Sequence[Source], schema: Schema, bytes_max: int) -> pa.
 
     Every source that has not ended must have rows.
     """
-    share = min(1.0, bytes_max / max(1, sum(source.rows.nbytes for source in sources)))
+    fits = sum(source.rows.get_total_buffer_size() for source in sources) <= bytes_max  # far quicker to find out
+    share = 1.0 if fits else min(1.0, bytes_max / max(1, sum(source.rows.nbytes for source in sources)))
     offered = [math.ceil(source.rows.num_rows * share) for source in sources]
     if len(sources) > 1:
         names = [*(tag.name for tag in schema.tags), schema.time.name]

@@ -8,7 +8,7 @@ import asyncio
 import io
 from bisect import bisect_left
 from collections import OrderedDict, deque
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import pyarrow as pa
@@ -24,8 +24,9 @@ from groundwork.core.table import Schema
 WHOLE_BYTES = 1 << 20
 FOOTER_BYTES = 64 << 10  # as many as the library asks for first
 GAP_BYTES = 64 << 10  # between two columns: read over rather than ask twice
-FETCH_BYTES = 1 << 20  # at once, but for a row group that has more
+FETCH_SHARE = 4  # such a part of what a step may decode is fetched at once, but for a row group that has more
 VALUE_BYTES = 8  # of most values in memory, however small they are in the file
+KNOWN_BYTES = 2 << 10  # that a table takes beside its values
 GetPart = Callable[[str, int, int], Awaitable[bytes]]  # of an ObjectStore
 
 
@@ -37,6 +38,7 @@ class Wanted(NamedTuple):
     start: int  # of the times, in the unit of the time column
     end: int  # exclusive
     tags: Mapping[str, Sequence[str]]  # only rows that have one of these values in each of these columns; in order
+    step_bytes: int = GROUP_BYTES  # about so much is decoded at once
 
 
 class _Parts:
@@ -74,26 +76,33 @@ class _Parts:
 
 
 class Footers:
-    """Those of the large files that were read last: questions come back to the same ones."""
+    """What is known of the files that were read last, which never change: questions come back to the same ones.
+
+    That is the footer of a large file, and which series a file has (skipping.py).
+    """
 
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max
         self._bytes = 0
-        self._kept: OrderedDict[str, pq.FileMetaData] = OrderedDict()
+        self._kept: OrderedDict[Hashable, Any] = OrderedDict()
 
-    def find(self, key: str) -> pq.FileMetaData | None:
-        """The footer of a file, if it is here."""
+    def find(self, key: Hashable) -> Any:
+        """What was kept under it, or None."""
         if key in self._kept:
             self._kept.move_to_end(key)
         return self._kept.get(key)
 
-    def keep(self, key: str, footer: pq.FileMetaData) -> None:
+    def keep(self, key: Hashable, known: pq.FileMetaData | pa.Table) -> None:
         """Let go of others for it, those first that nobody has asked for the longest."""
         if key not in self._kept:
-            self._kept[key] = footer
-            self._bytes += footer.serialized_size
+            self._kept[key] = known
+            self._bytes += _size(known)
         while self._bytes > self._bytes_max:
-            self._bytes -= self._kept.popitem(last=False)[1].serialized_size
+            self._bytes -= _size(self._kept.popitem(last=False)[1])
+
+
+def _size(known: pq.FileMetaData | pa.Table) -> int:
+    return KNOWN_BYTES + known.get_total_buffer_size() if isinstance(known, pa.Table) else known.serialized_size
 
 
 class Fetched:
@@ -134,7 +143,7 @@ class RowGroups:
     """The row groups of one SST that may hold something in range, some after the others."""
 
     def __init__(self, sst: Sst, get_part: GetPart, footers: Footers, wanted: Wanted) -> None:
-        self._sst, self._get_part, self._footers, self._wanted = sst, get_part, footers, wanted
+        self._sst, self._get_part, self.footers, self._wanted = sst, get_part, footers, wanted
         self._footer: pq.FileMetaData | None = None
         self._runs: Iterator[_Run] = iter(())
         self._whole: _Parts | None = None
@@ -143,7 +152,7 @@ class RowGroups:
     async def next(self) -> Fetched | None:
         """Some to be decoded, None behind the last. Raises Damaged, and what `get_part` raises."""
         if self._footer is None:
-            self._footer = self._footers.find(self._sst.key) or await self._open()
+            self._footer = self.footers.find(self._sst.key) or await self._open()
             self._runs = _runs(self._footer, self._wanted)
             self._fetch_next()
         if self._ahead is None:
@@ -177,7 +186,7 @@ class RowGroups:
         if len(tail) == size:
             self._whole = here
         else:
-            self._footers.keep(key, footer)
+            self.footers.keep(key, footer)
         return footer
 
     def _fetch_next(self) -> None:
@@ -230,7 +239,7 @@ class FileSource(Source):
 class _Run(NamedTuple):
     """Row groups that are fetched together."""
 
-    steps: list[list[int]]  # those of one are decoded together: they take no more than one does with all columns
+    steps: list[list[int]]  # those of one are decoded together: they take no more than Wanted.step_bytes
     spans: list[tuple[int, int]]  # where their columns lie in the file, as [start, end)
 
 
@@ -238,20 +247,21 @@ def _runs(footer: pq.FileMetaData, wanted: Wanted) -> Iterator[_Run]:
     """Those that may have some of the rows, with the columns that are wanted of them."""
     places = {name: place for place, name in enumerate(footer.schema.names)}
     columns = sorted(places[name] for name in wanted.columns if name in places)
-    run, room = _Run([], []), 0
+    run, room, fetch_bytes = _Run([], []), 0, wanted.step_bytes // FETCH_SHARE
     for number in range(footer.num_row_groups):
         group = footer.row_group(number)
         if not _overlaps(group, places, wanted):
             continue
         chosen = [group.column(place) for place in columns]
         spans = _joined([*run.spans, *map(_span, chosen)])
-        if run.steps and sum(end - start for start, end in spans) > FETCH_BYTES:
+        size = sum(max(column.total_uncompressed_size, VALUE_BYTES * group.num_rows) for column in chosen)
+        # Each step costs the same beside its rows, so none begins where little room is left for it.
+        if run.steps and sum(end - start for start, end in spans) > fetch_bytes // (2 if size > room else 1):
             yield run
             run, room, spans = _Run([], []), 0, _joined([*map(_span, chosen)])
-        size = sum(max(column.total_uncompressed_size, VALUE_BYTES * group.num_rows) for column in chosen)
         if size > room:
             run.steps.append([])
-            room = GROUP_BYTES
+            room = wanted.step_bytes
         run.steps[-1].append(number)
         run, room = run._replace(spans=spans), room - size
     if run.steps:

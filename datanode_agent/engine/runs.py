@@ -4,13 +4,14 @@ Sorted rows need no table of groups: that takes most of the time that a question
 """
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
+from datanode_agent.core.deciding import Decisive
 from datanode_agent.core.grouping import Grouping, Key
 
 RUN_ROWS = 4  # on average: shorter ones are left to the engine
@@ -32,7 +33,7 @@ class Runs:
     def of(self, rows: pa.Table) -> pa.Table | None:
         """What they come to, perhaps with several rows for a group; None where the engine is to see to it."""
         parts = []
-        for batch in rows.to_batches():
+        for batch in rows.combine_chunks().to_batches():
             part = self._of(batch)
             if part is None:
                 return None
@@ -57,12 +58,10 @@ class Runs:
         ):
             return None
         keys = [key.of(columns[key.column]) for key in self._keys]
-        begins = np.ones(batch.num_rows, dtype=np.bool_)
-        begins[1:] = np.logical_or.reduce([numbers[1:] != numbers[:-1] for numbers, _ in keys])
-        firsts = np.flatnonzero(begins)
+        firsts = _starts([numbers for numbers, _ in keys])
         if RUN_ROWS * len(firsts) > batch.num_rows:
             return None
-        lengths = np.diff(firsts, append=batch.num_rows)
+        lengths = pa.array(np.diff(firsts, append=batch.num_rows))
         found = [told(numbers[firsts]) for numbers, told in keys]
         for measure, field in zip(self._grouping.measures, [*self._results][len(keys) :], strict=True):
             values = _measured(measure.function, columns.get(measure.column), firsts, lengths, field.type)
@@ -89,22 +88,52 @@ class _Key:
             stamps: Values = values.view(pa.int64()).to_numpy()
             numbers = stamps if self._step == 1 else stamps // self._step
             return numbers, lambda some: pa.array(some * self._step).view(values.type)
-        coded = values if pa.types.is_dictionary(values.type) else values.dictionary_encode()
-        indices = coded.indices.fill_null(-1) if coded.null_count else coded.indices
-        return indices.to_numpy(), lambda some: coded.dictionary.take(pa.array(some, mask=some < 0))
+        numbers, texts = _coded(values)
+        return numbers, lambda some: texts.take(pa.array(some, mask=some < 0))
+
+
+def _coded(values: Any) -> tuple[Values, Any]:
+    """Texts as numbers, -1 for none, and what these stand for."""
+    coded = values if pa.types.is_dictionary(values.type) else values.dictionary_encode()
+    indices = coded.indices.fill_null(-1) if coded.null_count else coded.indices
+    return indices.to_numpy(), coded.dictionary
+
+
+def _starts(columns: Sequence[Values]) -> Values:
+    """The rows that differ in one of these from the row before them, and the first. There is one."""
+    begins = np.ones(len(columns[0]), dtype=np.bool_)
+    begins[1:] = np.logical_or.reduce([numbers[1:] != numbers[:-1] for numbers in columns])
+    return np.flatnonzero(begins)
+
+
+def run_starts(keys: pa.Table) -> Values:
+    """The first row of each run of rows that have the same texts. There is a row."""
+    return _starts([_coded(column.combine_chunks())[0] for column in keys.columns])
+
+
+def deciding_rows(rows: pa.Table, decides: Decisive) -> pa.Table:
+    """Of each run of one key the rows of its newest time, or of its oldest: no other can be the last, or the first."""
+    assert decides.time is not None
+    keys, time = rows.select(decides.keys), rows.column(decides.time)
+    texts = all(pa.types.is_string(kind) or pa.types.is_dictionary(kind) for kind in keys.schema.types)
+    if not rows.num_rows or not texts or not pa.types.is_timestamp(time.type) or time.null_count:
+        return rows
+    firsts, stamps = run_starts(keys), time.cast(pa.int64()).to_numpy()
+    best = (np.maximum if decides.newest else np.minimum).reduceat(stamps, firsts)
+    return rows.filter(pa.array(stamps == np.repeat(best, np.diff(firsts, append=len(stamps)))))
 
 
 def _is_number(kind: pa.DataType) -> bool:
     return pa.types.is_integer(kind) or pa.types.is_float64(kind)
 
 
-def _measured(function: str, column: Any, firsts: Values, lengths: Values, kind: Any) -> Any:
+def _measured(function: str, column: Any, firsts: Values, lengths: Any, kind: Any) -> Any:
     """One value for each run; None where a NaN has no place among the others."""
     present = None
     if column is not None and column.null_count:
         present = np.add.reduceat(column.is_valid().to_numpy(zero_copy_only=False), firsts, dtype=np.int64)
     if function == "count":
-        return pa.array(lengths if present is None else present)
+        return lengths if present is None else pa.array(present)
     numbers = (column if present is None else column.fill_null(_neutral(function, column.type))).to_numpy()
     found = _OVER[function].reduceat(numbers, firsts, dtype=kind.to_pandas_dtype())
     if function != "sum" and found.dtype.kind == "f" and bool(np.isnan(found).any()):

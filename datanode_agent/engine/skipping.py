@@ -1,20 +1,18 @@
 """Times that a scan does not read, since what it has read decides the answer (datanode_agent/core/deciding.py).
 
 The last value of each series is mostly in the newest files. Of older ones only tags are read, to see whether there is
-another series.
+another series, and only once.
 """
 
 from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import Any
 
-import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from datanode_agent.engine.answers import Answer, Key
 from datanode_agent.engine.merge import plain
 from datanode_agent.engine.reading import Fetched, OpenFile, Wanted
+from datanode_agent.engine.runs import run_starts
 from groundwork.core.manifest import Sst
 from groundwork.core.ports import Workers
 from groundwork.core.table import TIME_MAX, TIME_MIN, Schema
@@ -54,33 +52,43 @@ class Skipping:
             return False
         if not self._keys:
             return found.rows >= found.decisive.enough
-        if not await workers.run(lambda: _keys(rows, self._keys) <= found.keys):
+        if not await workers.run(lambda: _as_set(_keys(rows, self._keys)) <= found.keys):
             return False
-        wanted = Wanted(self._schema, list({*self._keys, *tags}), TIME_MIN, TIME_MAX, tags)
         for sst in ssts:
-            groups = self._open_file(sst, wanted)
-            try:
-                while (fetched := await groups.next()) is not None:
-                    if not await workers.run(partial(self._all_known, fetched, found.keys)):
-                        return False
-            finally:
-                groups.close()
+            if not await self._all_known(sst, tags, found.keys, workers):
+                return False
         return True
 
-    def _all_known(self, fetched: Fetched, known: set[Key]) -> bool:
-        return all(_keys(fetched.decode(), self._keys) <= known for _ in range(fetched.left))
+    async def _all_known(self, sst: Sst, tags: Mapping[str, Sequence[str]], known: set[Key], workers: Workers) -> bool:
+        """Whether it has no other keys than these. Which it has is remembered where it was read to its end."""
+        groups = self._open_file(sst, Wanted(self._schema, list({*self._keys, *tags}), TIME_MIN, TIME_MAX, tags))
+        # Not where tags choose rows: that reads little, and each question may choose others.
+        name, parts = None if tags else (sst.key, *self._keys), list[pa.Table]()
+        remembered = groups.footers.find(name)
+        if remembered is not None:
+            return await workers.run(lambda: _as_set(remembered) <= known)
+
+        def are_known(fetched: Fetched) -> bool:
+            some = [_keys(fetched.decode(), self._keys) for _ in range(fetched.left)]
+            parts[:] = [pa.concat_tables([*parts, *some]).group_by(self._keys, use_threads=False).aggregate([])]
+            return _as_set(parts[0]) <= known
+
+        try:
+            while (fetched := await groups.next()) is not None:
+                if not await workers.run(partial(are_known, fetched)):
+                    return False
+        finally:
+            groups.close()
+        if name and parts:
+            groups.footers.keep(name, parts[0])
+        return True
 
 
-def _keys(rows: pa.Table, names: Sequence[str]) -> set[Key]:
-    """The different values of these tags. Rows are sorted by all tags: most equal ones lie side by side."""
-    if not rows.num_rows:
-        return set()
-    changes = np.zeros(rows.num_rows, dtype=np.bool_)
-    changes[0] = True
-    for name in names:
-        column: Any = rows.column(name).combine_chunks()
-        column = column if pa.types.is_dictionary(column.type) else column.dictionary_encode()
-        codes = pc.fill_null(column.indices, -1).to_numpy()
-        changes[1:] |= codes[1:] != codes[:-1]
-    few = plain(rows.select(names).filter(pa.array(changes)))
-    return set(zip(*(few.column(name).to_pylist() for name in names), strict=True))
+def _as_set(keys: pa.Table) -> set[Key]:
+    return set(zip(*(column.to_pylist() for column in keys.columns), strict=True))
+
+
+def _keys(rows: pa.Table, names: Sequence[str]) -> pa.Table:
+    """The different values of these tags, some more than once. Rows are sorted by all tags."""
+    few = rows.select(names)
+    return plain(few.take(run_starts(few)) if few.num_rows else few)

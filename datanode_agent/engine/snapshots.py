@@ -16,7 +16,7 @@ import pyarrow as pa
 from msgspec.structs import replace
 
 from datanode_agent.core.compaction import Group, grouped
-from datanode_agent.engine.answers import HELD_BYTES, Answer
+from datanode_agent.engine.answers import HELD_BYTES, Answer, Sent
 from datanode_agent.engine.memtable import Part, stack
 from datanode_agent.engine.merge import (
     ORDER,
@@ -43,6 +43,7 @@ from groundwork.core.table import TIME_MAX, TIME_MIN, TIME_UNITS_NS, Schema, Tab
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 
 UNPACKED = 16  # times the bytes of a file, at most: its rows in memory
+BLANK_ROWS = 1 << 17  # more than so many share their memory
 STEPS_HELD = 5  # copies of it on the way from the files to the messages
 
 
@@ -71,7 +72,8 @@ class ScanPlan(NamedTuple):
     def blank(self, count: int) -> pa.Table:
         """So many rows without their values: for whoever only counts them."""
         told = arrow_schema(self.schema)
-        return pa.table({name: pa.nulls(count, told.field(name).type) for name in self.columns})
+        some = pa.table({name: pa.nulls(min(count, BLANK_ROWS), told.field(name).type) for name in self.columns})
+        return pa.concat_tables([some] * (count // BLANK_ROWS + 1)).slice(0, count)
 
     def wanted(self, merged: bool) -> Wanted:
         """What it needs of its sources: merging needs the keys and the order of writes as well."""
@@ -154,6 +156,8 @@ async def pieces(
             left -= count
             continue
         wanted = plan.wanted(merged=not alone)
+        if alone and not isinstance(answer, Sent):  # what is computed of them is little
+            wanted = wanted._replace(step_bytes=STEP_BYTES)
         files = [FileSource(open_file(sst, wanted), rows.slice(0, 0)) for sst in ssts]
         sources: list[Source] = [*files, *([Source(rows, ended=True)] if rows.num_rows else [])]
         try:
@@ -190,7 +194,7 @@ def _step(
 
 def _memory(parts: Sequence[Part], plan: ScanPlan, groups: Sequence[Group]) -> list[pa.Table]:
     """The rows in memory, merged: before all groups, of the first one's time, between it and the next, and so on."""
-    schema, columns, start, end, tags = plan.wanted(merged=True)
+    schema, columns, start, end, tags, _ = plan.wanted(merged=True)
     if not parts:
         return [stored_schema(schema).empty_table()] * (2 * len(groups) + 1)
     rows = in_range(conform(stack(parts, schema), schema, columns), schema, start, end)

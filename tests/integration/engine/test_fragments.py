@@ -97,6 +97,28 @@ async def test_the_last_value_is_that_of_the_newest_row(
     await a.kill()
 
 
+async def test_what_is_remembered_of_a_file_holds_for_the_next_question(bucket: Bucket) -> None:
+    """A file is skipped for one question, and has the answer to another. So may a row that is not the newest."""
+    a = await Node(bucket, "a", 1).start()
+    await a.open(10)
+    for rows in ([("h1", 1, 1.0), ("h2", 1, 2.0)], [("h1", 5, 3.0), ("h1", 6, 9.0), ("h2", 5, 9.0)]):
+        await a.put(10, rows)
+        await a.engine.flush([])
+
+    async def last(where: str) -> dict[str, float]:
+        sql = f"SELECT host, last_value(value ORDER BY ts) FROM cpu {where} GROUP BY host"
+        columns, fragment = asked(sql, Table(7, "cpu", V1))
+        found = await a.rows(10, columns=columns, fragment=fragment)
+        return {host: value for _, host, value in sorted((ts, host, value) for host, value, _, ts in found)}
+
+    assert await last("") == {"h1": 9.0, "h2": 9.0}
+    read = bucket.got_bytes
+    assert await last("") == {"h1": 9.0, "h2": 9.0}
+    assert bucket.got_bytes - read < a.info().sst_bytes, "the older file is not read again"
+    assert await last("WHERE value < 5") == {"h1": 3.0, "h2": 2.0}
+    await a.kill()
+
+
 def changed(old: str, new: str) -> bytes:
     """A fragment in which a word is another one."""
     plan: Json = json.loads(Serde.deserialize_bytes(asked("SELECT abs(a) FROM cpu")[1]).to_json())

@@ -13,7 +13,6 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from groundwork.core.arrow import arrow_type
 from metasrv_frontend.core.line_grammar import is_whole
@@ -138,7 +137,7 @@ class _Values:
         borders[:, 1::2] = places[:, :-1] + np.array([len(text) for text in texts], np.int32)
         if not (borders[:, 1::2] < places[:, 1:]).all():
             raise pa.ArrowInvalid("a value is missing")
-        buffers: Any = [None, pa.py_buffer(borders), pa.py_buffer(lines)]
+        buffers: Any = [None, pa.py_buffer(borders.data), pa.py_buffer(lines)]
         self._pieces = pa.Array.from_buffers(pa.string(), borders.size - 1, buffers)  # nothing is copied
         self._firsts = np.arange(0, borders.size, borders.shape[1], dtype=np.int32)
         if _bytes_of(self._take(self._firsts[:, None] + _even(range(len(texts))))) != b"".join(texts) * self.rows:
@@ -153,7 +152,8 @@ class _Values:
         return self._take((_even(columns) + 1)[:, None] + self._firsts)
 
     def _take(self, pieces: Places) -> "pa.Array[Any]":
-        return pc.take(self._pieces, pa.array(pieces.ravel()), boundscheck=False)
+        numbers: Any = pieces.ravel()
+        return self._pieces.take(numbers)
 
 
 def _even(numbers: Sequence[int]) -> Places:

@@ -126,4 +126,5 @@ async def test_a_read_goes_to_the_next_leader_at_once(tmp_path: Path) -> None:
 
     consensus.set_leader(True)
 
-    await asyncio.wait_for(reads, 10.0)
+    async with asyncio.timeout(10.0):
+        await reads

@@ -39,8 +39,8 @@ with quick_imports():
     from metasrv.service import Service
 
 STORE_THREADS = 4
-# Garbage is collected once there are so many objects more, and not 700. What a thousand connections hold for a second
-# counted as old then, and every few seconds the leader stood still for a look at all that it knows.
+# Garbage is collected when there are so many objects more than before. With Python's 700, what a thousand connections
+# hold for a second counts as old, and the leader stands still every few seconds for a look at all that it knows.
 GARBAGE_OBJECTS = 50_000
 
 

@@ -70,7 +70,8 @@ class RouteNews:
         self._complete_from = 0  # every change after this revision is among them
         self._shared: dict[int, _Shared] = {}  # the last ones, by the revision of the first change that is in each
         self._waiting: dict[asyncio.Event, None] = {}  # in the order in which they came
-        self._all_owned, self._lost = asyncio.Event(), False  # also set when that has been waited for in vain
+        self._all_owned = asyncio.Event()  # or regions have been without an owner for NEW_OWNERS_S
+        self._lost = False
         self._patience: asyncio.TimerHandle | None = None
         self._all_owned.set()
         machine.subscribe(self._applied)

@@ -39,7 +39,8 @@ from metasrv.core.replicated.state import ClusterState
 RETRY_MS = 1_000
 RETRY_MS_MAX = 60_000
 MOVE_AGAIN_MS = 5_000
-TRIM_LANES_MAX = 64
+TRIM_LANES_MAX = 64  # in trim_every_ms
+TRIM_REGIONS_MAX = 4_000  # in one go: a look at 30,000 stopped the leader for a tenth of a second
 HOPELESS = ("trimmed", "damaged")  # an operator decides
 TIMES_BEFORE_LANE_ENDS = 3
 LANE_ENDS_EVERY_MS = 60_000
@@ -211,8 +212,12 @@ class Procedures:
         if now_ms - self._trimmed_ms < state.config.trim_every_ms:
             return []
         self._trimmed_ms = now_ms
-        points = []
-        for lane in self._lanes_to_look_at(state):
+        points, regions = [], 0
+        for looked_at, lane in enumerate(self._lanes_to_look_at(state)):
+            if regions >= TRIM_REGIONS_MAX:  # the others come so much sooner
+                self._trimmed_ms -= state.config.trim_every_ms * (1 - looked_at / TRIM_LANES_MAX)
+                break
+            self._trim_last, regions = lane, regions + len(state.staying.get(lane, ()))
             record, limit = state.lanes[lane], state.trim_limit(lane)
             if limit > record.trim:
                 points.append(TrimPoint(lane, limit))  # looked at again until it is committed: a proposal may get lost
@@ -231,9 +236,8 @@ class Procedures:
             for lane, record in state.lanes.items()
             if record.changed > record.computed and self._trim_seen.get(lane, -1) < record.changed
         )
-        chosen = nsmallest(TRIM_LANES_MAX, changed, key=lambda x: (last is not None and x <= last, x))
-        self._trim_last = chosen[-1] if chosen else None
-        return chosen
+        self._trim_last = None
+        return nsmallest(TRIM_LANES_MAX, changed, key=lambda x: (last is not None and x <= last, x))
 
 
 def undecided(state: ClusterState) -> list[int]:

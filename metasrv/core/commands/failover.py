@@ -63,9 +63,11 @@ class Failover(Command, frozen=True, kw_only=True):
                 ended += 1
         tx.end_lanes(sorted(ending))
         for move in self.moves:
-            region_ids = state.regions_of(move.source)
-            if move.region_ids is not None:
-                region_ids = sorted(set(move.region_ids).intersection(region_ids))
+            if move.region_ids is None:
+                region_ids = state.regions_of(move.source)
+            else:
+                named = ((r, state.regions.get(r)) for r in sorted(set(move.region_ids)))
+                region_ids = [r for r, region in named if region is not None and region.lane == move.source]
             if region_ids:
                 tx.assign(region_ids, move.target)
                 moved += len(region_ids)

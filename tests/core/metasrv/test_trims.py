@@ -13,8 +13,10 @@ from groundwork.core.reports import Covered, Prepared, Serving, Stopped
 from groundwork.core.routes import Phase
 from groundwork.core.table import Schema, Table
 from metasrv.core import commands as c
+from metasrv.core import procedures
 from metasrv.core.commands.trim import LANES_KEPT
 from metasrv.core.procedures import TRIM_LANES_MAX
+from metasrv.core.replicated.audit import Outcome
 from metasrv.core.replicated.orders import trim_orders_of
 from metasrv.core.replicated.records import RegionRecord
 from tests.core.metasrv.world import COLUMNS, World
@@ -287,3 +289,23 @@ def test_every_busy_lane_has_its_turn_to_be_trimmed() -> None:
         world.run(state.config.trim_every_ms)
     assert len(state.lanes) == 2 * TRIM_LANES_MAX
     assert all(record.trim >= 200 for record in state.lanes.values())
+
+
+def test_lanes_with_many_regions_are_looked_at_in_several_goes(monkeypatch: pytest.MonkeyPatch) -> None:
+    """No look stalls the leader, and all are trimmed as soon as they would be together."""
+    monkeypatch.setattr(procedures, "TRIM_REGIONS_MAX", 2)
+    world = World()
+    world.add("dn-1", "site-1/zone-a", lanes=4)
+    world.run(600)
+    world.create_table("cpu", 8)
+    world.run(300)
+    state, trims = world.machine.state, list[Outcome]()
+    world.machine.subscribe(lambda _, outcome: trims.append(outcome) if outcome.kind == "Trim" else None)
+    reports = tuple(
+        Covered(r.lane.node_id, r.lane.incarnation, region_id, r.epoch, (Stay(r.lane, r.stay_epoch, 0, None, 100),))
+        for region_id, r in state.regions.items()
+    )
+    assert not world.propose(c.Reports(items=reports)).rejected
+    world.run(state.config.trim_every_ms + 1_000)
+    assert [record.trim for record in state.lanes.values()] == [100] * 4
+    assert len(trims) == 4

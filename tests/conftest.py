@@ -18,7 +18,7 @@ import pytest_timeout
 import structlog
 from hypothesis import HealthCheck, settings
 
-from tests.effort import LONG
+from tests.effort import LONG, TIMED_OUT
 
 AGAIN_S = 5.0
 os.environ.setdefault("GRPC_VERBOSITY", "NONE")
@@ -52,7 +52,7 @@ def pytest_timeout_set_timer(item: pytest.Item, settings: Any) -> bool | None:
 
     def ring(_number: int, _frame: object) -> None:
         pytest_timeout.dump_stacks(item.config.get_terminal_writer())
-        raise TimedOut(f"it took longer than {settings.timeout:g} s")
+        raise TimedOut(f"{TIMED_OUT} {settings.timeout:g} s")
 
     def cancel() -> None:
         signal.setitimer(signal.ITIMER_REAL, 0)

@@ -19,12 +19,12 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
+from tests.effort import TIMED_OUT
 from tests.mutants.mutant import ROOT, Mutant, load
 from tests.services import ASKED_FOR
 
 TEST_S, RUN_S, SEEDS = 30, 120, 500
 SLOWER = 3  # a test hangs where it takes so many times as long as without the defect
-_LATE = "from pytest-timeout"
 _CAUGHT, _PASSED, _WRONG = "caught", "survived", "wrong"
 _FAILED = re.compile(r"^(?:FAILED|ERROR) (tests/.+?)(?: - .*)?$", re.MULTILINE)
 
@@ -116,7 +116,7 @@ def ask_tests(root: Path, mutant: Mutant, test_s: int = TEST_S, run_s: float = R
         return _PASSED, ""
     if code is not None and not (code == 1 and failed):
         return _WRONG, output[-2000:]
-    if failed and code is not None and _LATE not in output:
+    if failed and code is not None and TIMED_OUT not in output:
         return _CAUGHT, failed.group(1)
     late, limit_s = ((failed.group(1),), test_s) if failed and code is not None else (mutant.by, run_s)
     began = time.monotonic()

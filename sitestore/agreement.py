@@ -23,7 +23,7 @@ from sitestore.machine import Machine
 
 log = structlog.get_logger()
 T = TypeVar("T")
-ELECTION_S = 4.0  # how long after its last word a site waits for a leader; an election takes up to two
+ELECTION_S = 4.0  # how long a site waits for a leader, from when it last heard one; an election takes up to two
 ANSWER_S = 4.0  # how long it then waits for a majority
 ROUNDS_AT_ONCE = 16  # so that between far sites nobody waits for the end of somebody else's
 FEW_ROUNDS, GATHER_S = 4, 0.002  # while so many are under way, the next one waits a moment for more callers

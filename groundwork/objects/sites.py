@@ -5,6 +5,7 @@ for some seconds: so when one store fails, the others are asked whether they wor
 """
 
 import asyncio
+import contextlib
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from typing import Any, TypeVar
 
@@ -25,6 +26,7 @@ KEYS_MAX = 1_000  # in one message
 TIMEOUT_S = 10.0
 BYTES_A_SECOND_MIN = 1 << 20
 CUT_OFF_S, CUT_OFF_S_MAX = 2.0, 32.0  # a store that failed is not asked for so long; twice that the next time
+LOOK_AGAIN_S = 0.1
 _REFUSALS = frozenset({grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.INVALID_ARGUMENT})
 _NO_END = (1 << 64) - 1
 T = TypeVar("T")
@@ -188,6 +190,8 @@ class SitesStore:
         for _ in self._addresses[1:]:
             try:
                 return await self._ask(what, call)
+            except StoreRefused:
+                raise
             except StoreUnavailable:
                 if not any(site.is_there or site.is_on_trial for site in self._sites):
                     raise
@@ -222,7 +226,9 @@ class SitesStore:
             if not any(site.is_on_trial for site in self._sites):
                 return next((site for site in self._sites if site.is_connected), self._sites[0])
             self._tried.clear()
-            await self._tried.wait()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(LOOK_AGAIN_S):  # one that failed may be asked again meanwhile
+                    await self._tried.wait()
         return there
 
 

@@ -109,13 +109,15 @@ def _places(lines: bytes, between: bytes) -> Places:
     Raises ArrowInvalid unless they come as in `between`, behind a line end, and there is no other blank.
     """
     every, parts = np.frombuffer(lines, np.uint8), [np.array([-1], np.int32)]
+    count = 1
     for at in range(0, len(lines), LOOK_BYTES):
         some = every[at : at + LOOK_BYTES]
-        parts.append(np.flatnonzero((some <= _BLANK) | (some == _COMMA)).astype(np.int32) + np.int32(at))
-    found = np.concatenate(parts)
-    rows = len(found) // len(between)
-    if every.take(found).tobytes() != between * rows + b"\n":
-        raise pa.ArrowInvalid("lines of several shapes")
+        here = np.flatnonzero((some <= _BLANK) | (some == _COMMA))
+        if not (between * (len(here) // len(between) + 2)).startswith(some.take(here).tobytes(), count % len(between)):
+            raise pa.ArrowInvalid("lines of several shapes")
+        parts.append(here.astype(np.int32) + np.int32(at))
+        count += len(here)
+    found, rows = np.concatenate(parts), count // len(between)  # the last byte ends a line
     places = np.column_stack((found[:-1].reshape(rows, -1), found[len(between) :: len(between)]))
     places[:, 0] += 1
     if int((places[:, -1] - places[:, 0]).max()) > LINE_BYTES_MAX:

@@ -36,6 +36,7 @@ def test_reading_by_columns_agrees(data: st.DataObject) -> None:
     line_by_line = outcome(body, exact_only=True, unit_ns=precision)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(line_columns, "ROWS_MIN", 1)
+        patch.setattr(line_columns, "LOOK_BYTES", data.draw(st.sampled_from([1, 7, 1_000])))
         assert outcome(body, exact_only=False, unit_ns=precision) == line_by_line
 
 

@@ -9,7 +9,7 @@ import io
 from bisect import bisect_left
 from collections import OrderedDict, deque
 from collections.abc import Awaitable, Callable, Hashable, Iterator, Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import Any, Generic, NamedTuple, TypeVar
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -21,12 +21,13 @@ from groundwork.core.errors import Damaged
 from groundwork.core.manifest import Sst
 from groundwork.core.table import Schema
 
+T = TypeVar("T")
 WHOLE_BYTES = 1 << 20
 FOOTER_BYTES = 64 << 10  # as many as the library asks for first
 GAP_BYTES = 64 << 10  # between two columns: read over rather than ask twice
-FETCH_SHARE = 4  # such a part of what a step may decode is fetched at once, but for a row group that has more
+FETCH_SHARE = 4  # a fetch takes a quarter of the bytes of a step at most, unless one row group is larger
 VALUE_BYTES = 8  # of most values in memory, however small they are in the file
-KNOWN_BYTES = 2 << 10  # that a table takes beside its values
+TABLE_BYTES = 2 << 10  # that a table takes beside its values
 GetPart = Callable[[str, int, int], Awaitable[bytes]]  # of an ObjectStore
 
 
@@ -75,34 +76,38 @@ class _Parts:
         """Nothing is open."""
 
 
-class Footers:
-    """What is known of the files that were read last, which never change: questions come back to the same ones.
+class _Kept(Generic[T]):
+    """Values by their names, up to so many bytes. Those go first that nobody has asked for the longest."""
 
-    That is the footer of a large file, and which series a file has (skipping.py).
+    def __init__(self, bytes_max: int, size: Callable[[T], int]) -> None:
+        self._bytes_max, self._size = bytes_max, size
+        self._bytes = 0
+        self._kept: OrderedDict[Hashable, T] = OrderedDict()
+
+    def find(self, name: Hashable) -> T | None:
+        """The value, if it is here."""
+        if name in self._kept:
+            self._kept.move_to_end(name)
+        return self._kept.get(name)
+
+    def keep(self, name: Hashable, value: T) -> None:
+        """Let go of others for it."""
+        if name not in self._kept:
+            self._kept[name] = value
+            self._bytes += self._size(value)
+        while self._bytes > self._bytes_max:
+            self._bytes -= self._size(self._kept.popitem(last=False)[1])
+
+
+class Footers(_Kept[pq.FileMetaData]):
+    """Those of the large files that were read last: questions come back to the same ones, and files never change.
+
+    `series` has which series they hold (skipping.py), in as many bytes again.
     """
 
     def __init__(self, bytes_max: int) -> None:
-        self._bytes_max = bytes_max
-        self._bytes = 0
-        self._kept: OrderedDict[Hashable, Any] = OrderedDict()
-
-    def find(self, key: Hashable) -> Any:
-        """What was kept under it, or None."""
-        if key in self._kept:
-            self._kept.move_to_end(key)
-        return self._kept.get(key)
-
-    def keep(self, key: Hashable, known: pq.FileMetaData | pa.Table) -> None:
-        """Let go of others for it, those first that nobody has asked for the longest."""
-        if key not in self._kept:
-            self._kept[key] = known
-            self._bytes += _size(known)
-        while self._bytes > self._bytes_max:
-            self._bytes -= _size(self._kept.popitem(last=False)[1])
-
-
-def _size(known: pq.FileMetaData | pa.Table) -> int:
-    return KNOWN_BYTES + known.get_total_buffer_size() if isinstance(known, pa.Table) else known.serialized_size
+        super().__init__(bytes_max, lambda footer: footer.serialized_size)
+        self.series = _Kept[pa.Table](bytes_max, lambda keys: TABLE_BYTES + keys.get_total_buffer_size())
 
 
 class Fetched:

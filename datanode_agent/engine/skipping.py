@@ -1,7 +1,7 @@
 """Times that a scan does not read, since what it has read decides the answer (datanode_agent/core/deciding.py).
 
 The last value of each series is mostly in the newest files. Of older ones only tags are read, to see whether there is
-another series, and only once.
+another series. Which series they have is remembered, as far as there is room.
 """
 
 from collections.abc import Mapping, Sequence
@@ -16,6 +16,8 @@ from datanode_agent.engine.runs import run_starts
 from groundwork.core.manifest import Sst
 from groundwork.core.ports import Workers
 from groundwork.core.table import TIME_MAX, TIME_MIN, Schema
+
+KEYS_KEPT_MAX = 20_000  # of one file: more would leave little room for those of others
 
 
 class Skipping:
@@ -63,15 +65,18 @@ class Skipping:
         """Whether it has no other keys than these. Which it has is remembered where it was read to its end."""
         groups = self._open_file(sst, Wanted(self._schema, list({*self._keys, *tags}), TIME_MIN, TIME_MAX, tags))
         # Not where tags choose rows: that reads little, and each question may choose others.
-        name, parts = None if tags else (sst.key, *self._keys), list[pa.Table]()
-        remembered = groups.footers.find(name)
+        name, parts = () if tags or len(known) > KEYS_KEPT_MAX else (sst.key, *self._keys), list[pa.Table]()
+        remembered = groups.footers.series.find(name)
         if remembered is not None:
             return await workers.run(lambda: _as_set(remembered) <= known)
 
         def are_known(fetched: Fetched) -> bool:
             some = [_keys(fetched.decode(), self._keys) for _ in range(fetched.left)]
-            parts[:] = [pa.concat_tables([*parts, *some]).group_by(self._keys, use_threads=False).aggregate([])]
-            return _as_set(parts[0]) <= known
+            parts.extend(some if name else ())
+            return all(_as_set(keys) <= known for keys in some)
+
+        def each_once() -> pa.Table:
+            return pa.concat_tables(parts).group_by(self._keys, use_threads=False).aggregate([])
 
         try:
             while (fetched := await groups.next()) is not None:
@@ -79,8 +84,8 @@ class Skipping:
                     return False
         finally:
             groups.close()
-        if name and parts:
-            groups.footers.keep(name, parts[0])
+        if parts:
+            groups.footers.series.keep(name, await workers.run(each_once))
         return True
 
 

@@ -43,7 +43,7 @@ from groundwork.core.table import TIME_MAX, TIME_MIN, TIME_UNITS_NS, Schema, Tab
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 
 UNPACKED = 16  # times the bytes of a file, at most: its rows in memory
-BLANK_ROWS = 1 << 17  # more than so many share their memory
+BLANK_ROWS = 1 << 17  # longer tables without values repeat one piece of so many rows
 STEPS_HELD = 5  # copies of it on the way from the files to the messages
 
 

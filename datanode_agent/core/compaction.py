@@ -8,6 +8,7 @@ order of writes: a merged row has one place in that order, and an old field in i
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from functools import partial
 from itertools import groupby
 from operator import itemgetter
 from typing import NamedTuple
@@ -53,20 +54,22 @@ def choose(files: Collection[Sst], files_max: int, file_bytes_max: int) -> list[
     """The files to merge into one now, oldest first; empty where none are due."""
     if not files:
         return []
+    # A merge holds some megabytes of each file, and flushes may have left many more of them than are due.
+    fitting = partial(_fitting, file_bytes_max=file_bytes_max, count_max=TIER_FACTOR * (files_max + 2))
     newest = in_order(files)[-1]
     groups = [group.ssts for group in grouped(files)]
     for group in groups:
         share = 1 if newest in group else LATE_SHARE
         for _, run in _runs([[sst] for sst in in_order(group)], file_bytes_max):
             sizes = [_size(unit) for unit in run]
-            if share * (sum(sizes) - max(sizes)) >= max(sizes) and (chosen := _fitting(run, file_bytes_max)):
+            if share * (sum(sizes) - max(sizes)) >= max(sizes) and (chosen := fitting(run)):
                 return chosen
     for tier, run in _runs(groups, file_bytes_max):
         of_tier = sum(tier_of(_size(unit)) == tier for unit in run)
         if of_tier > files_max or len(run) > TIER_FACTOR * files_max:
             # More rows come to the times of the newest: a large file there would be merged with them at each question.
             settled = run[:-1] if len(run) > 2 and newest in run[-1] else run
-            chosen = _fitting(settled, file_bytes_max)
+            chosen = fitting(settled)
             if chosen:
                 return in_order(chosen)
     return []
@@ -86,11 +89,11 @@ def _runs(units: Sequence[Unit], file_bytes_max: int) -> Iterator[tuple[int, lis
                 yield tier, [unit for _, unit in run]
 
 
-def _fitting(run: Sequence[Unit], file_bytes_max: int) -> list[Sst]:
+def _fitting(run: Sequence[Unit], file_bytes_max: int, count_max: int) -> list[Sst]:
     """The first of them that fit into one file, at least two."""
     for start in range(len(run) - 1):
         end, size = start, 0
-        while end < len(run) and size + _size(run[end]) <= file_bytes_max:
+        while end < min(len(run), start + count_max) and size + _size(run[end]) <= file_bytes_max:
             size += _size(run[end])
             end += 1
         if end - start > 1:

@@ -18,7 +18,7 @@ class EngineConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     # Regions are flushed so that, were this datanode lost now, replaying its log would take no longer than this.
     replay_objective_ms: float = 500
     opens_parallel_max: int = 128  # regions whose manifests are read, and claimed, at once in a failover
-    flushes_parallel_max: int = 2  # flushes and merges that run at once
+    flushes_parallel_max: int = 2  # flushes and merges that run at once; of several, merges leave one to flushes
     files_max: int = 8  # files of like size that a region may have before they are merged
     file_bytes_max: int = 128 << 20  # a file this large is merged no more
     delete_grace_ms: float = 60_000  # how long a merged file is kept: a scan elsewhere may still read it

@@ -90,6 +90,7 @@ class Flusher:
         self._manifests = manifests
         self._on_fenced = on_fenced
         self._slots = asyncio.Semaphore(context.config.flushes_parallel_max)
+        self._merges = asyncio.Semaphore(max(1, context.config.flushes_parallel_max - 1))  # they leave flushes a slot
         self._running: set[asyncio.Task[Any]] = set()
 
     async def flush(self, region: Region, reason: str) -> bool:
@@ -235,7 +236,7 @@ class Flusher:
         """
         if not self._mergeable(region, files_max):
             return False
-        async with self._slots:
+        async with self._merges, self._slots:
             chosen = self._mergeable(region, files_max)  # it may have left while this waited
             if not chosen:
                 return False

@@ -2,7 +2,8 @@
 
 import asyncio
 import math
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import Any
 
 import structlog
@@ -45,7 +46,8 @@ class Upkeep:
         self._regions = regions
         self._flusher = flusher
         self._tasks: set[asyncio.Task[None]] = set()
-        self._busy: set[int] = set()
+        self._busy: set[int] = set()  # regions that are flushed, or cleaned up
+        self._merging: set[int] = set()  # apart: a merge takes many seconds, and flushes are due meanwhile
         self._trims: dict[Lane, int] = {}
         self._nudged = Changed()
         self.rests = False  # nobody has used it lately: it looks less often what is due
@@ -132,7 +134,7 @@ class Upkeep:
                 self._busy.add(due.region_id)
                 self.spawn(self._maintain(self._regions[due.region_id], due.reason), f"flush {due.region_id}")
         self._tell_failures(now_ms)
-        if not self._busy and not self._flusher.flushes and context.memory.emptied():
+        if not self._busy and not self._merging and not self._flusher.flushes and context.memory.emptied():
             self.spawn(context.workers.run(give_back_memory), "give back memory")
 
     def _tell_failures(self, now_ms: float) -> None:
@@ -144,22 +146,38 @@ class Upkeep:
                 self._context.report(replace(region.failure, epoch=region.epoch))  # it may have resumed since
 
     async def _maintain(self, region: Region, reason: str) -> None:
-        try:
+        with self._keeping(region, self._busy):
             if reason == "expired":
                 await self._flusher.expire(region)
-                return
-            if reason not in ("demand", "clean"):
+            elif reason == "clean":
+                await self._flusher.clean(region)
+            else:
                 await self.flush(region, reason)
-            while reason != "clean" and await self._flusher.compact(region):
+                self._merge_soon(region)
+
+    def _merge_soon(self, region: Region) -> None:
+        if region.region_id not in self._merging:
+            self._merging.add(region.region_id)
+            self.spawn(self._merge(region), f"merge {region.region_id}")
+
+    async def _merge(self, region: Region) -> None:
+        with self._keeping(region, self._merging):
+            while await self._flusher.compact(region):
                 pass
             await self._flusher.clean(region)
+
+    @contextmanager
+    def _keeping(self, region: Region, among: set[int]) -> Iterator[None]:
+        """Work on a region, which is among these until it ends. What fails is due again later."""
+        try:
+            yield
         except (Fenced, NotOwned, StoreUnavailable) as error:
             log.info("flush_put_off", region_id=region.region_id, why=str(error))
         except (Damaged, NotFound) as error:
             if region.state is RegionState.SERVING:  # else it is read-only since the flush, and has said so
                 log.exception("compaction_failed", region_id=region.region_id, why=str(error))
         finally:
-            self._busy.discard(region.region_id)
+            among.discard(region.region_id)
 
     async def flush(self, region: Region, reason: str) -> None:
         """Flush one region now. Raises NotOwned, StoreUnavailable, Fenced (the region is closed already)."""
@@ -168,9 +186,8 @@ class Upkeep:
     def tidy(self, region: Region) -> None:
         """Merge its files, where flushes on demand left many: whoever orders them often keeps others from being due."""
         files = region.manifest.ssts if region.manifest is not None else ()
-        if sum(not sst.level for sst in files) > DEMANDED_MAX and region.region_id not in self._busy:
-            self._busy.add(region.region_id)
-            self.spawn(self._maintain(region, "demand"), f"tidy {region.region_id}")
+        if sum(not sst.level for sst in files) > DEMANDED_MAX:
+            self._merge_soon(region)
 
     def refresh_gauges(self) -> None:
         """Bring the gauges up to date: somebody looks."""

@@ -17,7 +17,7 @@ async def test_small_files_do_not_pile_up(bucket: Bucket) -> None:
     for number in range(60):
         await node.put(10, [(f"h{number}", number, 1.0)])
         await node.engine.flush([R])
-        await node.until(lambda: not node.engine._upkeep._busy)
+        await node.until(lambda: not node.engine._upkeep._merging)
         assert node.info().sst_files <= 2 * DEMANDED_MAX
     left = [len([key for key in bucket.objects if key.startswith(f(R))]) for f in (sst_folder, manifest_folder)]
     assert left[0] <= 2 * DEMANDED_MAX and left[1] <= 3 * CONFIG.manifests_kept

@@ -96,3 +96,26 @@ async def test_a_merge_that_the_disk_has_no_room_for_is_made_later(
     assert await flusher.compact(region)
     assert await node.rows(10, STUCK) == [("h1", at, 1.0) for at in (1, 2, 3)]
     await node.kill()
+
+
+async def test_p3_regions_are_flushed_while_their_files_are_merged(bucket: Bucket) -> None:
+    """P3: else all that comes during a long merge stays in memory, and has to be replayed after a crash."""
+    held, reading = asyncio.Event(), set[str]()
+
+    async def gate(operation: str, key: str, when: str) -> None:
+        if operation == "get" and key.endswith(".parquet"):
+            reading.add(key)
+            await held.wait()
+
+    node = await Node(bucket, "dn-1", 1, replace(QUIET, files_max=1, flush_bytes=1, tick_ms=10), gate).start()
+    for region in (STUCK, OTHER):
+        await node.open(10, region)
+    for at in range(6):
+        for region in (STUCK, OTHER):
+            await node.put(10, [("h1", at, 1.0)], region)
+        await node.until(lambda: not any(info.memtable_bytes for info in node.engine.regions()), 1_000)
+    assert reading, "a merge is under way"
+    held.set()
+    await node.until(lambda: all(info.sst_files < 6 for info in node.engine.regions()))
+    assert await node.rows(10, STUCK) == [("h1", at, 1.0) for at in range(6)]
+    await node.kill()

@@ -130,6 +130,7 @@ def test_files_that_overlap_none_are_merged_where_many_are_small() -> None:
     odd = [sst(n, 1_000 if n % 2 else 5 << 20, n) for n in range(61)]
     assert chosen(odd, 40) == ""
     assert len(chosen(odd, 14).split()) == 60, "however sizes alternate, there is a bound"
+    assert len(chosen(odd, 8).split()) == 40, "what piled up is merged in several goes"
 
 
 def test_compaction_merges_neighbours_in_the_order_of_writes() -> None:

@@ -3,7 +3,7 @@
 import pytest
 
 from groundwork.objects.sites import MESSAGE_BODY_MAX
-from tests.sim.traps.stage import Stage
+from tests.sim.traps.stage import BEAT_S, Stage
 from tests.sim.traps.told import told
 
 ROUND_TRIP_S = 0.020
@@ -40,3 +40,15 @@ async def test_p3_a_site_is_lost_with_its_store(stage: Stage) -> None:
 async def test_p3_whoever_reads_where_the_stores_are_led_waits_for_no_other_reader(stage: Stage) -> None:
     """P3: the same where the store that leads is next to the new owners, which have other work to do."""
     await _a_site_is_lost(stage)
+
+
+@pytest.mark.long
+@told(keys=2)
+async def test_p3_a_datanode_comes_back_to_the_leader(stage: Stage) -> None:
+    """P3: a follower that answered once is not asked for good, since it only passes reports on."""
+    owner, follower = stage.an_owner(), stage.followers[0]
+    stage.kill(stage.followers[1])
+    calls = owner.agent._link.calls
+    calls.prefer(follower.address)
+    await stage.passes(2 * BEAT_S)
+    assert calls.addresses[calls._preferred] == stage.leader.address

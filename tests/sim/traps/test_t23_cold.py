@@ -53,6 +53,24 @@ async def test_t23_all_replicas_restart_at_once(stage: Stage) -> None:
     assert _incarnations(stage) == incarnations
 
 
+@pytest.mark.long
+@told(keys=2)
+async def test_t23_a_new_table_waits_for_datanodes_that_are_not_heard_yet(stage: Stage) -> None:
+    """T23: it is not refused for want of room while they are silent for less than a lease."""
+    for host in stage.datanodes:
+        stage.cut(host, *stage.metasrvs)
+    leader = stage.leader
+
+    def none_is_given_anything() -> bool:
+        seen = leader.service.book.inventory(stage.state, leader.clock.now_ms())
+        return all(view.dubious for view in seen.values())
+
+    await stage.until(none_is_given_anything, LEASE_S, "no datanode was heard for a while")
+    stage.loop.call_later(TICK_S, stage.mend_links)
+    table = await _create(stage, "new")
+    assert stage.state.names[("public", "new")] == table.table_id
+
+
 @told()
 async def test_t23_everything_restarts_at_once(stage: Stage) -> None:
     """T23: all replicas restart at once, with all datanodes and frontends; every region is back where it was.

@@ -136,6 +136,8 @@ class Taking:
     async def _region(self, region_id: int) -> KeptRegion | None:
         """As its owner flushed it. Raises Unknown where none does, Damaged where the store has lost something of it."""
         before, settled = self._whole(region_id), self._held.settled.get(region_id)
+        if before is not None and settled is not None and settled.epoch < before.manifest.epoch:
+            settled = None  # an old route led to a former owner, whose clock is so slow that it has a lease still
         if before is not None and settled is not None and before.manifest.version >= settled.version:
             return replace(before, manifest=_with_epoch(before.manifest, settled.epoch))
         epoch = settled.epoch if settled is not None else await self._cluster.flush(region_id)

@@ -46,6 +46,26 @@ def test_a_backup_is_a_prefix_of_what_was_acknowledged(seed: int) -> None:
     run_sim(main())
 
 
+def test_a_former_owner_is_not_believed_that_nothing_has_changed(monkeypatch: pytest.MonkeyPatch) -> None:
+    """P1: the last backup knows a later owner, who has more by now."""
+
+    async def main() -> None:
+        world = World(1)
+        for region in world.regions.values():
+            await region.move()
+        as_it_was = await world.held(world.regions)
+        for region in world.regions.values():
+            await region.move()
+        await world.take()
+        for region in world.regions.values():
+            region.write()
+        monkeypatch.setattr(world, "held", lambda _: asyncio.sleep(0, as_it_was))
+
+        assert (await world.take()).rows == len(world.regions)
+
+    run_sim(main())
+
+
 def test_only_the_backup_that_was_given_up_goes() -> None:
     """Each of the others is there with all that it needs, also one that is not the newest."""
 

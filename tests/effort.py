@@ -7,7 +7,7 @@ import os
 
 LONG = "METASRV_SEEDS" in os.environ
 SEEDS = int(os.environ.get("METASRV_SEEDS", "5"))  # of random histories
-TIMED_OUT = "the test ran out of time after"  # whoever plants defects must tell that from another failure
+TIMED_OUT = "it took longer than"  # whoever plants defects must tell that from another failure
 
 
 def examples(most: int) -> int:

@@ -3,6 +3,8 @@
 from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Any
 
+import grpc
+
 from groundwork.core.consensus import Consensus
 from groundwork.core.errors import BadInput, NotFound, StoreUnavailable
 from groundwork.objects.keys import check_key, check_prefix
@@ -36,7 +38,9 @@ class Objects(ObjectsServicer):
             raise BadInput("body", f"it has {len(request.body)} bytes: above {LOGGED_BYTES} it must be put in pieces")
         if len(request.body) > INLINE_BYTES:
             self._neighbours.check_room()
-        return _told(await self._agreement.commit(Create(request.key, request.body)))
+        return pb.CreateReply(
+            existed=await self._agreement.commit(Create(request.key, request.body)) is Outcome.EXISTED
+        )
 
     async def Put(self, requests: AsyncIterator[pb.PutRequest], context: Any) -> AsyncIterator[pb.CreateReply]:
         first = await anext(aiter(requests))
@@ -49,7 +53,12 @@ class Objects(ObjectsServicer):
                 yield request.piece
 
         body = await self._copies.put_aside(_whole(pieces(), first.size), first.size)
-        yield _told(await self._agreement.commit(Name(first.key, body.file, body.size, body.sums)))
+        outcome = await self._agreement.commit(Name(first.key, body.file, body.size, body.sums))
+        if outcome is Outcome.TOO_OLD:  # not UNAVAILABLE: this store works, and a farther one would take longer still
+            await context.abort(
+                grpc.StatusCode.ABORTED, "the body was on its way for too long, and may have been swept: put it again"
+            )
+        yield pb.CreateReply(existed=outcome is Outcome.EXISTED)
 
     async def Get(self, request: pb.GetRequest, context: Any) -> pb.GetReply:
         if len(request.keys) > KEYS_MAX:
@@ -168,9 +177,3 @@ async def _whole(pieces: AsyncIterator[bytes], size: int) -> AsyncIterator[bytes
         if not left:
             return
     raise StoreUnavailable(f"only {size - left} of {size} bytes came")
-
-
-def _told(outcome: Outcome) -> pb.CreateReply:
-    if outcome is Outcome.TOO_OLD:
-        raise StoreUnavailable("the body was on its way for too long, and may have been swept: put it again")
-    return pb.CreateReply(existed=outcome is Outcome.EXISTED)

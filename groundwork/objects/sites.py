@@ -208,7 +208,8 @@ class SitesStore:
             message = f"{what} at {site.address}: {error.details()}"
             if error.code() in _REFUSALS:
                 raise StoreRefused(message) from error
-            self._failed(site)
+            if error.code() is not grpc.StatusCode.ABORTED:  # that is said by a store which works
+                self._failed(site)
             raise StoreUnavailable(f"{message}; its outcome is not known") from error
         site.answered()
         return answer

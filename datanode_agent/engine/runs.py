@@ -100,14 +100,14 @@ def _coded(values: Any) -> tuple[Values, Any]:
 
 
 def _starts(columns: Sequence[Values]) -> Values:
-    """The rows that differ in one of these from the row before them, and the first. There is one."""
+    """The first row, and each row that differs from the one before it in a column. The columns must not be empty."""
     begins = np.ones(len(columns[0]), dtype=np.bool_)
     begins[1:] = np.logical_or.reduce([numbers[1:] != numbers[:-1] for numbers in columns])
     return np.flatnonzero(begins)
 
 
 def run_starts(keys: pa.Table) -> Values:
-    """The first row of each run of rows that have the same texts. There is a row."""
+    """The first row of each run of rows that have the same texts. The table must not be empty."""
     return _starts([_coded(column.combine_chunks())[0] for column in keys.columns])
 
 

@@ -4,14 +4,15 @@ from datanode_agent.config import DatanodeConfig
 from groundwork.core.errors import BadInput, StoreUnavailable
 from groundwork.core.ports import Clock, LogStore, ObjectStore, Workers
 from groundwork.lanes.objects import ObjectsLog
-from groundwork.lanes.places import LaneLimits
+from groundwork.lanes.places import SITES_SEGMENTS, LaneLimits
 from groundwork.runtime.extras import brought_by
 
 
 async def open_logs(config: DatanodeConfig, store: ObjectStore, clock: Clock, workers: Workers) -> LogStore:
     """Raises BadInput where no broker answers, or they refuse what a datanode needs. Nothing is written."""
     if config.kafka is None:
-        return ObjectsLog(store, clock, workers, LaneLimits(put_ms=config.put_ms))
+        limits = LaneLimits(segments=SITES_SEGMENTS) if config.object_store.sites else LaneLimits()
+        return ObjectsLog(store, clock, workers, limits._replace(put_ms=config.put_ms))
     with brought_by("kafka"):
         from groundwork.lanes.kafka.log import KafkaLog
     logs = KafkaLog(config.kafka, config.cluster_id, clock)

@@ -1,5 +1,6 @@
 """What the store answers: to datanodes and metasrv, and to its processes in the other sites."""
 
+import contextlib
 from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Any
 
@@ -19,7 +20,8 @@ from sitestore.machine import Machine
 from sitestore.neighbours import Neighbours
 
 GET_BYTES_MAX = 8 << 20
-KEYS_MAX = 1_000  # in one message
+KEYS_MAX = 1_000  # in one request
+LISTED_MAX = 5_000  # in one answer: each takes a way to the leader and back, and who seals a lane waits for them
 
 
 class Objects(ObjectsServicer):
@@ -63,8 +65,9 @@ class Objects(ObjectsServicer):
     async def Get(self, request: pb.GetRequest, context: Any) -> pb.GetReply:
         if len(request.keys) > KEYS_MAX:
             raise BadInput("keys", f"{len(request.keys)} at once: at most {KEYS_MAX} are allowed")
+        without = self._store_at(request.without)
         await self._agreement.caught_up()
-        reply, left = pb.GetReply(), GET_BYTES_MAX
+        reply, left, wanted = pb.GetReply(), GET_BYTES_MAX, list[tuple[str, Body, pb.Found]]()
         for key in request.keys:
             body = self._machine.names.find(key)
             if body is None:
@@ -74,14 +77,16 @@ class Objects(ObjectsServicer):
             elif body.size > left or body.pieces > 1:
                 reply.found.add(left_out_bytes=body.size)
             else:
-                try:
-                    reply.found.add(body=await self._piece(key, body, 0, request.without))
-                    left -= body.size
-                except NotFound:
-                    reply.found.add()
+                wanted.append((key, body, reply.found.add()))
+                left -= body.size
+        here = await self._copies.here([body for _, body, _ in wanted])
+        for (key, body, found), content in zip(wanted, here, strict=True):
+            with contextlib.suppress(NotFound):  # deleted meanwhile
+                found.body = await self._piece(key, body, 0, without) if content is None else content
         return reply
 
     async def Read(self, request: pb.ReadRequest, context: Any) -> AsyncIterator[pb.Piece]:
+        without = self._store_at(request.without)
         await self._agreement.caught_up()
         body = self._machine.names.find(request.key)
         if body is None:
@@ -91,14 +96,17 @@ class Objects(ObjectsServicer):
             return
         end = min(request.end, body.size)
         for number in range(request.start // PIECE_BYTES, -(-end // PIECE_BYTES)):
-            piece, at = await self._piece(request.key, body, number, request.without), number * PIECE_BYTES
+            piece, at = await self._piece(request.key, body, number, without), number * PIECE_BYTES
             yield pb.Piece(body=piece[max(0, request.start - at) : end - at])
 
+    def _store_at(self, address: str) -> str:
+        if address not in self._names:
+            raise BadInput("without", f"{address} is none of the stores: {', '.join(filter(None, self._names))}")
+        return self._names[address]
+
     async def _piece(self, key: str, body: Body, number: int, without: str) -> bytes:
-        if without not in self._names:
-            raise BadInput("without", f"{without} is none of the stores: {', '.join(filter(None, self._names))}")
         try:
-            return await self._copies.piece(key, body, number, self._names[without])
+            return await self._copies.piece(key, body, number, without)
         except StoreUnavailable as error:
             if self._machine.names.find(key) != body:
                 raise NotFound(f"{key} was deleted") from error
@@ -107,8 +115,8 @@ class Objects(ObjectsServicer):
     async def List(self, request: pb.ListRequest, context: Any) -> pb.ListReply:
         check_prefix(request.prefix)
         await self._agreement.caught_up()
-        keys = self._machine.names.under(request.prefix, request.start_after, KEYS_MAX)
-        return pb.ListReply(keys=keys, more=len(keys) == KEYS_MAX)
+        keys = self._machine.names.under(request.prefix, request.start_after, LISTED_MAX)
+        return pb.ListReply(keys=keys, more=len(keys) == LISTED_MAX)
 
     async def Delete(self, request: pb.DeleteRequest, context: Any) -> pb.DeleteReply:
         if len(request.keys) > KEYS_MAX:

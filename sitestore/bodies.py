@@ -12,7 +12,7 @@ import re
 import secrets
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Executor, Future
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from threading import Lock
 
@@ -22,7 +22,8 @@ from groundwork.runtime.disk import FULL, Disk, make_folder
 from sitestore.core.body import BLOCK_BYTES, PIECE_BYTES, SEGMENT_BYTES, Body, checksum, is_file_name
 
 log = structlog.get_logger()
-SYNC_BYTES = 4 << 20  # so that a snapshot never has to wait for much
+SYNC_BYTES = 256 << 10  # a sync of the log waits for all that the disk has to write, so that is kept little
+_CLOSE = 4  # bodies lie close together if the space from the first to the last is at most so many times theirs
 _PART = ".part"
 _SEGMENT = re.compile("[0-9a-f]{8}")
 
@@ -39,6 +40,7 @@ class Bodies:
         disk.sync_folder(self._large)  # who gave one of them its name may have been killed before that was durable
         self._unsynced: dict[int, int] = {}  # segment -> descriptor: only one that was open hears of a failed write
         self._unsynced_bytes = 0
+        self._syncing: Future[None] | None = None  # the last one that nobody asked for
         self._no_room: dict[int, bytes] = {}  # by place: what the disk was too full for
         self._writer = writer
         self._failed: OSError | None = None
@@ -71,8 +73,8 @@ class Bodies:
             return False
         self._no_room.pop(body.at, None)
         self._unsynced_bytes += body.size
-        if self._unsynced_bytes > SYNC_BYTES:
-            self.sync()
+        if self._unsynced_bytes > SYNC_BYTES and (self._syncing is None or self._syncing.done()):
+            self._syncing = self.sync()
         return True
 
     @property
@@ -174,6 +176,20 @@ class Bodies:
         in_memory = None if body.file else self._no_room.get(body.at)
         return self._found(body, number) if in_memory is None else in_memory
 
+    def read_each(self, bodies: Sequence[Body]) -> list[bytes | None]:
+        """What read() finds of each. Those that lie close together, as the objects of a lane do, take one read."""
+        logged = [body for body in bodies if not body.file and not body.is_inline]
+        start, span = min((body.at for body in logged), default=0), b""
+        size = max((body.at + body.size for body in logged), default=0) - start
+        if 0 < size <= _CLOSE * sum(body.size for body in logged):
+            with suppress(OSError):  # read() meets it again, and says so
+                span = _part(self._segment(start // SEGMENT_BYTES), start % SEGMENT_BYTES, size)
+        found = [b"" if body.file else span[body.at - start : body.at - start + body.size] for body in bodies]
+        return [
+            piece if piece and not body.is_inline and body.piece_is_whole(0, piece) else self.read(body)
+            for body, piece in zip(bodies, found, strict=True)
+        ]
+
     def lacks(self, body: Body, number: int) -> bool:
         """Whether a piece is certainly not on this disk. One that cannot be read may be there."""
         if body.is_inline or (not body.file and body.at in self._no_room):
@@ -204,11 +220,7 @@ class Bodies:
         path = self._large / body.file if body.file else self._segment(body.at // SEGMENT_BYTES)
         offset = number * PIECE_BYTES + (0 if body.file else body.at % SEGMENT_BYTES)
         try:
-            descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-            try:
-                piece = os.pread(descriptor, min(PIECE_BYTES, body.size - number * PIECE_BYTES), offset)
-            finally:
-                os.close(descriptor)
+            piece = _part(path, offset, min(PIECE_BYTES, body.size - number * PIECE_BYTES))
         except FileNotFoundError:
             return None
         return piece if body.piece_is_whole(number, piece) else None
@@ -234,6 +246,14 @@ class Bodies:
             yield large
         finally:
             self._later(large.close)
+
+
+def _part(path: Path, offset: int, size: int) -> bytes:
+    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        return os.pread(descriptor, size, offset)
+    finally:
+        os.close(descriptor)
 
 
 class LargeFile:

@@ -197,6 +197,12 @@ class Copies:
 
     # ---------------------------------------------------------------- reading
 
+    async def here(self, bodies: Sequence[Body]) -> list[bytes | None]:
+        """The first piece of each, in one go; None where this site lacks it."""
+        if all(body.is_inline for body in bodies):
+            return [body.inline for body in bodies]
+        return await self._workers.run(lambda: self._bodies.read_each(bodies))
+
     async def piece(self, key: str, body: Body, number: int, without: str = "") -> bytes:
         """One piece, from this site or else from another. Raises StoreUnavailable.
 

@@ -33,10 +33,12 @@ class SlowDisk(Disk):
 
     def __init__(self) -> None:
         self.go_on = threading.Event()
+        self.syncs = 0
 
     def sync(self, descriptor: int) -> None:
         """Wait for `go_on`."""
         assert self.go_on.wait(20)
+        self.syncs += 1
         super().sync(descriptor)
 
 
@@ -52,6 +54,18 @@ def test_a_snapshot_waits_until_the_bodies_are_durable(tmp_path: Path) -> None:
     bodies.sync().result()
     assert list(slices) == []
     bodies.close()
+
+
+def test_a_slow_disk_is_not_given_one_sync_after_the_other(tmp_path: Path) -> None:
+    """Each that waits holds a descriptor. What comes meanwhile shares the next one."""
+    disk = SlowDisk()
+    bodies = Bodies(tmp_path, disk, ThreadPoolExecutor(1))
+    machine = Machine(bodies)
+    for number in range(1_000):
+        machine.apply(number + 2, encode(Create(f"k{number}", BODY)))
+    disk.go_on.set()
+    bodies.close()
+    assert disk.syncs == 2
 
 
 def test_a_full_disk_keeps_the_log_from_being_cut(tmp_path: Path) -> None:

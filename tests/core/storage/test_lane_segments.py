@@ -80,6 +80,19 @@ def test_a_segment_that_cannot_be_used_costs_nothing_but_time(damage: str) -> No
     _run(scenario)
 
 
+def test_what_one_request_brings_anyway_is_not_copied() -> None:
+    """It counts as one read all the same: else a busy lane would have its regions flushed far too often."""
+
+    async def main() -> None:
+        world = World(LaneLimits(segments=(SegmentSize(4, 10_000, copied_bytes_max=100),)))
+        backlog = await _write(world, 10)
+        assert not [key for key in world.bucket.objects if key.startswith(FOLDER)]
+        assert backlog.since(1).reads == 2 + 2
+        assert [c.position for c in await _read(world, 1, 11)] == list(range(1, 11))
+
+    run_sim(main())
+
+
 async def test_p1_a_segment_never_holds_what_is_not_acknowledged() -> None:
     """A sealer begins behind the segments: one that spanned a gap would let it seal above an entry that comes later."""
     world = World(LaneLimits(window=8, object_bytes=1, append_ms=1_000, segments=(SegmentSize(2, 1_000),)))

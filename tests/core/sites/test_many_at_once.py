@@ -1,0 +1,72 @@
+"""One request brings many objects, or many names: a lane that has no segments is replayed that way."""
+
+from collections.abc import AsyncIterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+from groundwork.objects.sites import SitesStore
+from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import add_ObjectsServicer_to_server
+from groundwork.runtime.disk import Disk
+from groundwork.runtime.rpc import listen
+from groundwork.runtime.shared_port import shared_server
+from sitestore.agreement import Agreement
+from sitestore.api import LISTED_MAX, Objects
+from sitestore.bodies import Bodies
+from sitestore.core.body import Body
+from sitestore.core.commands import Create, encode
+from sitestore.machine import Machine
+from tests.ports import free_ports
+from tests.sim.solo import SoloConsensus
+
+
+def _stored(machine: Machine, contents: list[bytes]) -> list[Body]:
+    for number, content in enumerate(contents):
+        machine.apply(number + 2, encode(Create(f"k/{number:05}", content)))
+    return [body for _, body in sorted(machine.names.bodies())]
+
+
+def test_bodies_that_are_read_together_are_checked_one_by_one(tmp_path: Path) -> None:
+    """A damaged one is not given out, and costs its neighbours nothing. Those that lie far apart are found, too."""
+    bodies = Bodies(tmp_path, Disk(), ThreadPoolExecutor(1))
+    contents = [b"small", *(bytes([number]) * 9_000 for number in range(1, 40)), b""]
+    stored = _stored(Machine(bodies), contents)
+    assert bodies.read_each(stored) == contents
+    assert bodies.read_each([stored[39], stored[0], stored[1]]) == [contents[39], contents[0], contents[1]]
+    with (tmp_path / "00000000").open("r+b") as file:
+        file.seek(stored[2].at + 100)
+        file.write(b"?")
+    assert bodies.read_each(stored[:4]) == [contents[0], contents[1], None, contents[3]]
+    bodies.close()
+    (tmp_path / "00000000").unlink()
+    assert bodies.read_each(stored[:3]) == [contents[0], None, None]
+
+
+@asynccontextmanager
+async def _served(machine: Machine) -> AsyncIterator[SitesStore]:
+    consensus, server, nobody = SoloConsensus(machine, "store-1"), shared_server([], None), Any
+    objects = Objects(machine, Agreement(consensus, machine, {}, ""), nobody, nobody, {})  # type: ignore[arg-type]
+    add_ObjectsServicer_to_server(objects, server)
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    listen(server, address, None)
+    await consensus.start()
+    await server.start()
+    store = SitesStore([address], None)
+    try:
+        yield store
+    finally:
+        await store.close()
+        await server.stop(0)
+        await consensus.stop()
+
+
+async def test_a_long_list_is_whole(tmp_path: Path) -> None:
+    """It takes several answers, also where the last name fills one."""
+    bodies = Bodies(tmp_path, Disk(), ThreadPoolExecutor(1))
+    machine = Machine(bodies)
+    _stored(machine, [b""] * (LISTED_MAX + 1))
+    async with _served(machine) as store:
+        assert await store.list("k/") == [f"k/{number:05}" for number in range(LISTED_MAX + 1)]
+        assert len(await store.list("k/", "k/00000")) == LISTED_MAX
+    bodies.close()

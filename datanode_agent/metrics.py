@@ -56,8 +56,6 @@ class Metrics:
             ["method", "outcome"],
             registry=r,
         )
-        self.write_rows = Counter("datanode_write_rows", "Rows of acknowledged writes", registry=r)
-        self.write_bytes = Counter("datanode_write_bytes", "Bytes of acknowledged writes", registry=r)
         self.write_seconds = Histogram(
             "datanode_write_seconds", "Time to answer a write", buckets=_LATENCY_S, registry=r
         )

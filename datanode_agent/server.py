@@ -74,10 +74,6 @@ class DatanodeServicer(datanode_pb2_grpc.DatanodeServicer):
         finally:
             self._leave("write")
         self._count("write", outcomes)
-        for write, outcome in zip(request.writes, outcomes, strict=True):
-            if outcome.outcome == datanode_pb2.DONE:
-                self._metrics.write_rows.inc(write.rows)
-                self._metrics.write_bytes.inc(len(write.batch))
         self._metrics.write_seconds.observe((self._clock.now_ms() - began_ms) / 1000)
         return datanode_pb2.WriteReply(outcomes=outcomes)
 

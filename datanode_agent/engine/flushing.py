@@ -21,9 +21,9 @@ from datanode_agent.engine.memtable import Frozen, stack
 from datanode_agent.engine.merge import (
     ORDER,
     STEP_BYTES,
+    coded,
     in_range,
     merged,
-    plain,
     stored_schema,
     take_final,
     without_deletions,
@@ -71,7 +71,7 @@ class Target(NamedTuple):
 
     def write(self, rows: pa.Table) -> list[tuple[bytes, Sst]]:
         """Merged; none where no row is left."""
-        pieces = by_window(self.keeps(merged(rows, self.schema)), self.schema)
+        pieces = by_window(self.keeps(merged(coded(rows, self.schema), self.schema)), self.schema)
         return [write_sst(piece, self.schema, self.key(at), self.epoch, self.level) for at, piece in enumerate(pieces)]
 
 
@@ -280,7 +280,7 @@ class Flusher:
                     source.decode()
                 if any(source.waits for source in sources) or not any(source.rows.num_rows for source in sources):
                     return
-                writer.add(plain(target.keeps(take_final(sources, target.schema, STEP_BYTES))))
+                writer.add(target.keeps(take_final(sources, target.schema, STEP_BYTES)))
 
         async def fetch() -> None:
             for source in sources:  # one part is read at a time anyway

@@ -41,6 +41,7 @@ OP = f"{RESERVED_PREFIX}op"
 ORDER = (EPOCH, SEQUENCE, OP)
 _ORDER_FIELDS = [pa.field(EPOCH, pa.uint64()), pa.field(SEQUENCE, pa.uint64()), pa.field(OP, pa.uint8())]
 _KEY_BITS_MAX = 62
+_SHORT_BYTES = 32
 STEP_BYTES = 8 << 20  # of rows that are merged at once, where sources are merged step by step
 
 Ints = NDArray[np.int64]
@@ -82,13 +83,38 @@ def plain(table: pa.Table) -> pa.Table:
     return table
 
 
+def coded(table: pa.Table, schema: Schema) -> pa.Table:
+    """The same with tags of text as numbers into dictionaries: these are quicker to sort, to move and to write."""
+    for tag in schema.tags:
+        place = table.schema.get_field_index(tag.name)
+        if tag.type == "string" and not pa.types.is_dictionary(table.column(place).type):
+            table = table.set_column(place, tag.name, table.column(place).dictionary_encode())
+    return table
+
+
+def plain_bytes(table: pa.Table) -> int:
+    """About what plain() would make of it."""
+    size = 0
+    for column in table.columns:
+        size += sum(map(_plain_bytes, column.chunks)) if pa.types.is_dictionary(column.type) else column.nbytes
+    return size
+
+
+def _plain_bytes(column: Any) -> int:
+    """Where all values are short, the rows are not looked at."""
+    lengths = pc.binary_length(column.dictionary)
+    short = lengths.to_numpy(zero_copy_only=False).max(initial=0) <= _SHORT_BYTES
+    mean = pc.mean(lengths if short else lengths.take(column.indices)).as_py() or 0
+    return int(column.indices.nbytes + len(column) * mean)
+
+
 def stacked(tables: Sequence[pa.Table]) -> pa.Table:
     """One behind the other. A column that one of them has as numbers into a dictionary becomes that in all."""
-    coded = {field.name for table in tables for field in table.schema if pa.types.is_dictionary(field.type)}
+    names = {field.name for table in tables for field in table.schema if pa.types.is_dictionary(field.type)}
     alike = []
     for table in tables:
         for place, field in enumerate(table.schema):
-            if field.name in coded and not pa.types.is_dictionary(field.type):
+            if field.name in names and not pa.types.is_dictionary(field.type):
                 table = table.set_column(place, field.name, table.column(place).dictionary_encode())
         alike.append(table)
     return pa.concat_tables(alike)

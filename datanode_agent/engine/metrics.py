@@ -16,6 +16,8 @@ class EngineMetrics:
         gauge = partial(Gauge, registry=registry)
         histogram = partial(Histogram, registry=registry)
         self.writes = counter("datanode_writes", "Writes to regions, by outcome; DONE is the good one", ["outcome"])
+        self.write_rows = counter("datanode_write_rows", "Rows of acknowledged writes")
+        self.write_bytes = counter("datanode_write_bytes", "Bytes of acknowledged writes")
         self.scans = counter("datanode_scans", "Scans of regions, by outcome; DONE is the good one", ["outcome"])
         self.flushes = counter(
             "datanode_flushes",

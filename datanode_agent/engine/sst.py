@@ -10,7 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from datanode_agent.engine.merge import EPOCH, OP, ORDER, SEQUENCE, Op, conform, times
+from datanode_agent.engine.merge import EPOCH, OP, ORDER, SEQUENCE, Op, coded, conform, plain_bytes, times
 from groundwork.core.errors import Damaged
 from groundwork.core.manifest import Sst
 from groundwork.core.table import TIME_UNITS_NS, Schema
@@ -20,6 +20,7 @@ GROUP_BYTES = 4 << 20  # of one row group, as Arrow holds it: a scan has two of 
 WINDOWS_MAX, WINDOW_FACTOR = 2, 4  # see by_window()
 _DELTA = "DELTA_BINARY_PACKED"  # whole numbers take half the space and half the time to read, whatever they are
 _FLOATS = ("float32", "float64")
+BATCH_ROWS = 16_384  # encoded at once: the library finds the least and the greatest of each batch at a fixed cost
 SAMPLE_ROWS, REPEATS = 4_096, 3  # of a column whose values repeat so often a dictionary is smaller, and read sooner
 
 
@@ -43,8 +44,8 @@ class SstWriter:
     def add(self, rows: pa.Table) -> None:
         """Some more."""
         if rows.num_rows:
-            self._held.append(rows)
-            self._held_bytes += rows.nbytes
+            self._held.append(coded(rows, self._schema))
+            self._held_bytes += plain_bytes(rows)
         if self._held_bytes >= 2 * GROUP_BYTES:
             self._write()
 
@@ -70,7 +71,7 @@ class SstWriter:
         if self._writer is None:
             self._writer = self._begin(table)
         for group in cut(table, GROUP_BYTES):
-            self._writer.write_table(group, row_group_size=group.num_rows)
+            self._writer.write_table(_own_dictionaries(group), row_group_size=group.num_rows)
         stamps = times(table, self._schema)
         self._times |= {int(stamps.min()), int(stamps.max())}
         self._orders |= {*_orders(table)}
@@ -87,6 +88,8 @@ class SstWriter:
             "use_dictionary": [*tags, *few, OP],
             "use_byte_stream_split": [*(floats - few)],
             "column_encoding": dict.fromkeys(whole, _DELTA),
+            "write_batch_size": BATCH_ROWS,
+            "store_schema": False,  # or every reader would be told to make dictionaries of the tags
         }
         return pq.ParquetWriter(self._sink, rows.schema, compression="zstd", compression_level=1, **options)
 
@@ -102,6 +105,20 @@ def write_sst(table: pa.Table, schema: Schema, key: str, epoch: int, level: int)
     return sink.getvalue(), sst
 
 
+def _own_dictionaries(group: pa.Table) -> pa.Table:
+    """Each with only the values that these rows have: the file gets it as it is, for each row group."""
+    for place, field in enumerate(group.schema):
+        if pa.types.is_dictionary(field.type):
+            column: Any = group.column(place).combine_chunks()
+            used = np.zeros(len(column.dictionary), np.bool_)
+            used[column.indices.drop_null().to_numpy()] = True
+            if not used.all():
+                numbers = pa.array(np.cumsum(used, dtype=np.int32) - 1).take(column.indices)
+                column = pa.DictionaryArray.from_arrays(numbers, column.dictionary.filter(used), safe=False)
+            group = group.set_column(place, field, column)
+    return group
+
+
 def _is_whole(kind: pa.DataType) -> bool:
     return pa.types.is_integer(kind) or pa.types.is_timestamp(kind)
 
@@ -114,7 +131,7 @@ def _repeats(values: "pa.ChunkedArray[Any]") -> bool:
 
 def cut(rows: pa.Table, bytes_max: int) -> list[pa.Table]:
     """In pieces that are no larger, but for a single row that is."""
-    parts = math.ceil(rows.nbytes / bytes_max)
+    parts = math.ceil(plain_bytes(rows) / bytes_max)
     if parts <= 1 or rows.num_rows == 1:
         return [rows]
     count = math.ceil(rows.num_rows / parts)

@@ -164,7 +164,8 @@ class Writer:
     async def _write(
         self, write: pb.RegionWrite, until_ms: float, handed_ms: float, counts: Callable[[], bool]
     ) -> pb.RegionOutcome:
-        size = len(write.batch) + ENTRY_OVERHEAD_BYTES
+        body = write.batch  # once: each look at it is a copy
+        size = len(body) + ENTRY_OVERHEAD_BYTES
         region = await self.ready(write.region_id, write.epoch, until_ms, handed_ms, size)
         if not isinstance(region, Region):
             return region
@@ -176,7 +177,6 @@ class Writer:
                 f"schema version {write.schema_version} of table {table_of(write.region_id)} is not known here"
             )
             return outcome
-        body = write.batch  # once: each look at it is a copy
         try:
             batch = check_rows(write, body, schema)
         except BadInput as error:
@@ -247,6 +247,8 @@ class Writer:
                 outcome.message = "kept, but the lease ended meanwhile: write it again where the route says"
             else:
                 outcome.outcome = pb.DONE
+                self._context.metrics.write_rows.inc(write.rows)
+                self._context.metrics.write_bytes.inc(len(body))
                 if region.state is RegionState.REPLAYING:
                     marks.mark("written_while_replaying")
                 marks.tell("write_acknowledged", region.region_id, epoch, stay, position)

@@ -6,6 +6,7 @@ only what the parser of lines would read to the same rows. Where there is any do
 parsed one by one, which also finds the words for a bad one.
 """
 
+import re
 from array import array
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
@@ -31,7 +32,7 @@ ROWS_MIN = 100  # for fewer it costs more than it saves
 SORTED_BYTES_MAX = 4 << 20  # of a body with several measurements: as separate lines it takes a multiple of its size
 LOOK_BYTES = 256 << 10  # so many are looked at together: they stay in the processor's cache
 PLACE_MAX = (1 << 31) - 1  # of a byte in Arrow's text
-_LINE_END, _COMMA = b"\n,"
+_COMMA = ord(",")
 _BLANK = ord(" ")  # it and what is below: the parser skips it where a line begins
 Places = npt.NDArray[np.int32]
 
@@ -68,9 +69,15 @@ def groups(body: bytes) -> Iterator[tuple[bytes, Sequence[int]]]:
             yield b"\n".join([lines[number - 1] for number in numbers]), numbers
 
 
-def count_lines(body: bytes) -> int:
-    """How many there are: bytes.count takes longer where there are many."""
-    return int(np.count_nonzero(np.frombuffer(body, np.uint8) == _LINE_END)) + (not body.endswith(b"\n"))
+def has_many_lines(body: bytes) -> bool:
+    """Whether they are enough to be read by columns. It looks no further than that."""
+    return re.match(rb"(?:.*+\n){%d}(?s:.)" % (ROWS_MIN - 1), body) is not None
+
+
+def first_line(lines: bytes) -> bytes:
+    """Without a copy of the others."""
+    end = lines.find(b"\n")
+    return lines if end < 0 else lines[:end]
 
 
 def measurement_of(line: bytes) -> bytes:
@@ -80,8 +87,7 @@ def measurement_of(line: bytes) -> bytes:
 
 def columns_of(lines: bytes, unit_ns: int, columns_max: int) -> Columns | None:
     """What lines of one shape hold; None where they have not one shape, or something that only the parser knows."""
-    lines = lines if lines.endswith(b"\n") else lines + b"\n"
-    first = lines[: lines.index(b"\n")].split(b" ", 3)
+    first = first_line(lines).split(b" ", 3)
     if len(first) != 3 or lines[:1] <= b"#" or lines[:1] == b",":
         return None
     if b'"' in lines or b"\\" in lines or len(lines) > PLACE_MAX:
@@ -117,7 +123,11 @@ def _places(lines: bytes, between: bytes) -> Places:
             raise pa.ArrowInvalid("lines of several shapes")
         parts.append(here.astype(np.int32) + np.int32(at))
         count += len(here)
-    found, rows = np.concatenate(parts), count // len(between)  # the last byte ends a line
+    if not lines.endswith(b"\n"):
+        if count % len(between):
+            raise pa.ArrowInvalid("the last line has another shape")
+        parts.append(np.array([len(lines)], np.int32))
+    found, rows = np.concatenate(parts), count // len(between)
     places = np.column_stack((found[:-1].reshape(rows, -1), found[len(between) :: len(between)]))
     places[:, 0] += 1
     if int((places[:, -1] - places[:, 0]).max()) > LINE_BYTES_MAX:
@@ -142,7 +152,7 @@ class _Values:
         buffers: Any = [None, pa.py_buffer(borders.data), pa.py_buffer(lines)]
         self._pieces = pa.Array.from_buffers(pa.string(), borders.size - 1, buffers)  # nothing is copied
         self._firsts = np.arange(0, borders.size, borders.shape[1], dtype=np.int32)
-        if _bytes_of(self._take(self._firsts[:, None] + _even(range(len(texts))))) != b"".join(texts) * self.rows:
+        if not _repeats(self._take(self._firsts[:, None] + _even(range(len(texts)))), b"".join(texts)):
             raise pa.ArrowInvalid("other names")
 
     def by_row(self, columns: Sequence[int]) -> "pa.Array[Any]":
@@ -166,6 +176,12 @@ def _bytes_of(text: "pa.Array[Any]") -> bytes:
     """All values of what was taken, one behind the other."""
     found = text.buffers()[2]
     return b"" if found is None else found.to_pybytes()
+
+
+def _repeats(text: "pa.Array[Any]", unit: bytes) -> bool:
+    """Whether what was taken is this again and again: it begins so, and goes on as it began. Nothing is copied."""
+    found: Any = text.buffers()[2]
+    return bool(found[: len(unit)] == unit and found[len(unit) :] == found[: len(found) - len(unit)])
 
 
 def _fields(

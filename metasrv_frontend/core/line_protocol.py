@@ -21,7 +21,7 @@ from groundwork.core.errors import BadInput
 from groundwork.core.table import ColumnType
 from metasrv_frontend.core import line_columns
 from metasrv_frontend.core import line_grammar as grammar
-from metasrv_frontend.core.line_columns import columns_of, count_lines, groups, measurement_of
+from metasrv_frontend.core.line_columns import columns_of, first_line, groups, has_many_lines, measurement_of
 from metasrv_frontend.core.line_values import (
     LINE_BYTES_MAX,
     PRECISION_NS,
@@ -107,13 +107,10 @@ class _Parser:
         None where there was no such measurement.
         """
         body = self._body
-        count = count_lines(body)
-        if count < line_columns.ROWS_MIN:
+        if not has_many_lines(body):
             return None
-        first, last = body[: body.find(b"\n")], body[body.rfind(b"\n", 0, -1) + 1 :]
-        if measurement_of(first) == measurement_of(last) and self._by_columns(
-            body, array("i", np.arange(1, count + 1, dtype=np.int32).tobytes())
-        ):
+        last = body[body.rfind(b"\n", 0, -1) + 1 :]
+        if measurement_of(first_line(body)) == measurement_of(last) and self._by_columns(body):
             return iter(())
         taken, left = False, []
         for lines, numbers in groups(body):
@@ -123,11 +120,15 @@ class _Parser:
                 left.append(zip(numbers, _lines(lines), strict=True))
         return heapq.merge(*left) if taken else None
 
-    def _by_columns(self, lines: bytes, numbers: "array[int]") -> bool:
-        """All lines of one measurement at once; False where they must be parsed one by one."""
+    def _by_columns(self, lines: bytes, numbers: "array[int] | None" = None) -> bool:
+        """All lines of one measurement at once; False where they must be parsed one by one.
+
+        Without their `numbers` they are the whole body.
+        """
         columns = columns_of(lines, self._unit_ns, self._columns_max)
         if columns is None:
             return False
+        numbers = numbers or array("i", np.arange(1, len(columns.row_series) + 1, dtype=np.int32).tobytes())
         try:
             table, _ = self._new_head(columns.head, numbers[0])
         except BadLine:

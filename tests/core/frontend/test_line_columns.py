@@ -81,6 +81,8 @@ def refused(body: bytes) -> list[Refusal]:
         ["m,t=a,u=x f=1 5", "m,t=b,u=x f=1 6"],
         ["m f=1i 5", "m f=12 5"],
         ["m f=1 5", "m f=inf 5"],
+        ["m f=1 5", "m f=1"],  # the last line has no line end, and less
+        ["m f=1 5", "m"],
         ["m f=1,g=2 5", "m g=2,f=1 5"],
         ["m f=1 5", "mm f=1 5", "m f=1 6"],
         ["m,t=a f=1 5", "mm,t=a f=1 5", "m,t=a f=1 6"],

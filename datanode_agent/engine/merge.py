@@ -12,7 +12,7 @@ Sorted sources need not be here as a whole: take_final() merges what lies below 
 
 import enum
 import math
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -246,8 +246,7 @@ def take_final(sources: Sequence[Source], schema: Schema, bytes_max: int) -> pa.
             if count < source.rows.num_rows or not source.ended
         ]
         if bounds:
-            find = partial(bisect_right, x=min(bounds))
-            offered = [find(range(len(columns[0])), key=partial(_place, columns)) for columns in keys]
+            offered = [_count_up_to(columns, min(bounds)) for columns in keys]
     taken = [source.rows.slice(0, count) for source, count in zip(sources, offered, strict=True) if count]
     for source, count in zip(sources, offered, strict=True):
         source.rows = source.rows.slice(count)
@@ -256,8 +255,23 @@ def take_final(sources: Sequence[Source], schema: Schema, bytes_max: int) -> pa.
 
 def _place(columns: Sequence[Any], row: int) -> tuple[Any, ...]:
     """Where a row belongs among others."""
-    values = (column[row].as_py() for column in columns)
-    return tuple((value is not None, value) for value in values)
+    return tuple(_value(column, row) for column in columns)
+
+
+def _value(column: Any, row: int) -> tuple[bool, Any]:
+    value = column[row].as_py()
+    return value is not None, value
+
+
+def _count_up_to(columns: Sequence[Any], place: tuple[Any, ...]) -> int:
+    """How many sorted rows are not behind that place. Column by column: mostly the first one decides."""
+    rows = range(len(columns[0]))
+    low, high = 0, len(rows)  # the rows that have the same values so far
+    for column, value in zip(columns, place, strict=True):
+        at = partial(_value, column)
+        if low < high and not at(low) == value == at(high - 1):
+            low, high = bisect_left(rows, value, low, high, key=at), bisect_right(rows, value, low, high, key=at)
+    return high
 
 
 def _sorted(table: pa.Table, series: Ints, stamps: Ints) -> tuple[Ints, NDArray[np.bool_]]:
@@ -299,7 +313,8 @@ def _series(table: pa.Table, schema: Schema) -> Ints:
             codes = codes.fill_null(len(values))
         if int(series.max()).bit_length() + len(ranks).bit_length() > _KEY_BITS_MAX:
             series = np.asarray(np.unique(series, return_inverse=True)[1], dtype=np.int64)
-        series = series * len(ranks) + ranks[codes.to_numpy(zero_copy_only=False)]
+        series *= len(ranks)
+        series += ranks.take(codes.to_numpy(zero_copy_only=False))
     return series
 
 

@@ -9,6 +9,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
+from numpy.typing import NDArray
 
 from datanode_agent.engine.merge import EPOCH, OP, ORDER, SEQUENCE, Op, coded, conform, plain_bytes, times
 from groundwork.core.errors import Damaged
@@ -111,12 +112,17 @@ def _own_dictionaries(group: pa.Table) -> pa.Table:
         if pa.types.is_dictionary(field.type):
             column: Any = group.column(place).combine_chunks()
             used = np.zeros(len(column.dictionary), np.bool_)
-            used[column.indices.drop_null().to_numpy()] = True
+            used[_without_repeats(column.indices.drop_null().to_numpy())] = True
             if not used.all():
                 numbers = pa.array(np.cumsum(used, dtype=np.int32) - 1).take(column.indices)
                 column = pa.DictionaryArray.from_arrays(numbers, column.dictionary.filter(used), safe=False)
             group = group.set_column(place, field, column)
     return group
+
+
+def _without_repeats(numbers: NDArray[Any]) -> NDArray[Any]:
+    """Without those that are the same as the one before: of sorted rows few are left."""
+    return np.concatenate((numbers[:1], numbers[1:][numbers[1:] != numbers[:-1]]))
 
 
 def _is_whole(kind: pa.DataType) -> bool:
@@ -144,7 +150,7 @@ def by_window(rows: pa.Table, schema: Schema) -> list[pa.Table]:
     A window is as long as it must be for that: a minute, or 4, 16, 64 and so on. Its borders are those of shorter ones.
     """
     minutes = times(rows, schema) // (60 * 10**9 // TIME_UNITS_NS[schema.time.type])
-    windows, length = np.unique(minutes), 1
+    windows, length = np.unique(_without_repeats(minutes)), 1
     while len(windows) > WINDOWS_MAX:
         windows, length = np.unique(windows // WINDOW_FACTOR), length * WINDOW_FACTOR
     if len(windows) == 1:

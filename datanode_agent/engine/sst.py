@@ -114,7 +114,7 @@ def _own_dictionaries(group: pa.Table) -> pa.Table:
             used = np.zeros(len(column.dictionary), np.bool_)
             used[_without_repeats(column.indices.drop_null().to_numpy())] = True
             if not used.all():
-                numbers = pa.array(np.cumsum(used, dtype=np.int32) - 1).take(column.indices)
+                numbers: Any = pa.array(np.cumsum(used, dtype=np.int32) - 1).take(column.indices)
                 column = pa.DictionaryArray.from_arrays(numbers, column.dictionary.filter(used), safe=False)
             group = group.set_column(place, field, column)
     return group

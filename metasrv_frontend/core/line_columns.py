@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from groundwork.core.arrow import arrow_type
 from metasrv_frontend.core.line_grammar import is_whole
@@ -99,9 +100,9 @@ def columns_of(lines: bytes, unit_ns: int, columns_max: int) -> Columns | None:
         if not lines.isascii():
             lines.decode()  # values begin and end at characters of one byte: so each of them is UTF-8, too
         places = _places(lines, b"\n" + b"," * (len(head) - 1) + b" " + b"," * (len(fields) - 1) + b" ")
-        heads, columns, times = _fields(lines, places[:, [0, *range(len(head), places.shape[1])]], fields)
+        heads, columns, times = _fields(lines, places[[0, *range(len(head), len(places))]], fields)
         firsts, row_series = _series(heads)
-        tags = _tags(lines, places[firsts, : len(head) + 1], head)
+        tags = _tags(lines, places[: len(head) + 1].take(firsts, axis=1), head)
         return Columns(
             first[0], len(firsts), tags, array("i", row_series.tobytes()), _times_ns(times, unit_ns), columns
         )
@@ -110,7 +111,7 @@ def columns_of(lines: bytes, unit_ns: int, columns_max: int) -> Columns | None:
 
 
 def _places(lines: bytes, between: bytes) -> Places:
-    """Of each line: where it begins, where its commas and spaces are, and where it ends.
+    """Where the lines begin, where the first comma or space of each is, the second and so on, and where they end.
 
     Raises ArrowInvalid unless they come as in `between`, behind a line end, and there is no other blank.
     """
@@ -128,9 +129,10 @@ def _places(lines: bytes, between: bytes) -> Places:
             raise pa.ArrowInvalid("the last line has another shape")
         parts.append(np.array([len(lines)], np.int32))
     found, rows = np.concatenate(parts), count // len(between)
-    places = np.column_stack((found[:-1].reshape(rows, -1), found[len(between) :: len(between)]))
-    places[:, 0] += 1
-    if int((places[:, -1] - places[:, 0]).max()) > LINE_BYTES_MAX:
+    places = np.empty((len(between) + 1, rows), np.int32)  # this way round: each step over a short row costs much
+    places[:-1], places[-1] = found[:-1].reshape(rows, -1).T, found[len(between) :: len(between)]
+    places[0] += 1
+    if int((places[-1] - places[0]).max()) > LINE_BYTES_MAX:
         raise pa.ArrowInvalid("a line that the parser refuses as too long")
     return places
 
@@ -138,38 +140,40 @@ def _places(lines: bytes, between: bytes) -> Places:
 class _Values:
     """What differs from line to line: each value ends at its place, and begins behind a text that all lines have there.
 
-    `places` has, for each line, where the first of these `texts` begins, and the end of each value.
+    `places` has where the first of these `texts` begins in each line, and then where each value ends.
     Raises ArrowInvalid where a line has another text, or a value is empty.
     """
 
     def __init__(self, lines: bytes, places: Places, texts: Sequence[bytes]) -> None:
-        self.rows = len(places)
-        borders = np.empty((self.rows, 2 * len(texts) + 1), np.int32)
-        borders[:, 0::2] = places
-        borders[:, 1::2] = places[:, :-1] + np.array([len(text) for text in texts], np.int32)
-        if not (borders[:, 1::2] < places[:, 1:]).all():
+        self.rows = places.shape[1]
+        borders = np.empty((2 * len(texts) + 1, self.rows), np.int32)
+        borders[0::2] = places
+        np.add(places[:-1], np.array([[len(text)] for text in texts], np.int32), out=borders[1::2])
+        if not (borders[1::2] < places[1:]).all():
             raise pa.ArrowInvalid("a value is missing")
-        buffers: Any = [None, pa.py_buffer(borders.data), pa.py_buffer(lines)]
-        self._pieces = pa.Array.from_buffers(pa.string(), borders.size - 1, buffers)  # nothing is copied
-        self._firsts = np.arange(0, borders.size, borders.shape[1], dtype=np.int32)
-        if not _repeats(self._take(self._firsts[:, None] + _even(range(len(texts)))), b"".join(texts)):
+        buffers: Any = [None, pa.py_buffer(np.ascontiguousarray(borders.T).data), pa.py_buffer(lines)]
+        self._pieces = pa.Array.from_buffers(pa.string(), borders.size - 1, buffers)  # the lines are not copied
+        self._firsts = np.arange(0, borders.size, len(borders), dtype=np.int32)
+        named = 2 * np.flatnonzero([len(text) for text in texts])
+        if not _repeats(self._take(self._in_each_line(named).T), b"".join(texts)):
             raise pa.ArrowInvalid("other names")
 
     def by_row(self, columns: Sequence[int]) -> "pa.Array[Any]":
         """These values of the first line, of the second, and so on: in the order in which they lie in memory."""
-        return self._take(self._firsts[:, None] + (_even(columns) + 1))
+        return self._take(self._in_each_line(2 * np.array(columns) + 1).T)
 
     def by_column(self, columns: Sequence[int]) -> "pa.Array[Any]":
         """The first of these values of all lines, the second, and so on."""
-        return self._take((_even(columns) + 1)[:, None] + self._firsts)
+        return self._take(self._in_each_line(2 * np.array(columns) + 1))
+
+    def _in_each_line(self, pieces: npt.NDArray[Any]) -> Places:
+        """The numbers of these pieces of a line among those of all lines."""
+        return pieces.astype(np.int32)[:, None] + self._firsts
 
     def _take(self, pieces: Places) -> "pa.Array[Any]":
         numbers: Any = pieces.ravel()
-        return self._pieces.take(numbers)
-
-
-def _even(numbers: Sequence[int]) -> Places:
-    return 2 * np.array(numbers, np.int32)
+        taken: pa.Array[Any] = pc.take(self._pieces, numbers, boundscheck=False)
+        return taken
 
 
 def _bytes_of(text: "pa.Array[Any]") -> bytes:
@@ -197,7 +201,7 @@ def _fields(
     texts = [b"", *((b"," if at else b" ") + key + b"=" for at, key in enumerate(keys)), b" "]
     for at in whole:
         texts[at + 1] = b"i" + texts[at + 1]
-    places[:, [at + 1 for at in whole]] -= 1
+    places[[at + 1 for at in whole]] -= 1
     values = _Values(lines, places, texts)
     *integers, times = _apart(_whole(values.by_row([*whole, len(first) + 1])), values.rows)
     found = {at: FieldColumn.of(names[at - 1], "int64", column) for at, column in zip(whole, integers, strict=True)}
@@ -216,13 +220,13 @@ def _tags(lines: bytes, places: Places, first: Sequence[bytes]) -> list[Texts]:
     """Of the first line of each series. `first` is the head of the first of them. Raises ArrowInvalid."""
     measurement, *pairs = first
     if not pairs:
-        if len(places) > 1:
+        if places.shape[1] > 1:
             raise pa.ArrowInvalid("several measurements")
         return []
     texts = [b"," + pair.partition(b"=")[0] + b"=" for pair in pairs]
-    values = _Values(lines, np.delete(places, 1, axis=1), [measurement + texts[0], *texts[1:]])
+    values = _Values(lines, np.delete(places, 1, axis=0), [measurement + texts[0], *texts[1:]])
     found = values.by_column(range(len(pairs)))
-    if b"=" in _bytes_of(found) or int(np.diff(places).max()) > STRING_BYTES_MAX:
+    if b"=" in _bytes_of(found) or int(np.diff(places, axis=0).max()) > STRING_BYTES_MAX:
         raise pa.ArrowInvalid("a value that only the parser judges")
     return [Texts(found.slice(at, values.rows)) for at in range(0, len(found), values.rows)]
 

@@ -45,7 +45,7 @@ ConsensusFactory = Callable[[StateMachine, SharedServer, CollectorRegistry], Con
 HttpFactory = Callable[[Starlette, str], HttpListener]
 HEARD_TIMEOUT_MS_MAX = 300
 STORE_RETRY_MS = 500
-REST_MS = 500  # the longest that a leader looks after nobody
+REST_MS = 600  # the longest that a leader looks after nobody; mostly it looks sooner, for a beat that is late
 AWAKE_A_LEASE = 6  # how often in a lease a replica notes that it is awake; half a lease without that was an absence
 # After these the supervisor may have something to do at once.
 _POKES = frozenset((
@@ -238,7 +238,7 @@ class Service:
     async def _rest(self) -> None:
         """Until poked, or for one tick; for longer while there is nothing that time alone could bring."""
         began_ms, tick_ms = self.clock.now_ms(), float(self.config.timing.tick_ms)
-        quiet_ms = min(self.book.quiet_until_ms(self.machine.state) - began_ms, rest(REST_MS, began_ms))
+        quiet_ms = min(self.book.quiet_until_ms(self.machine.state) - began_ms, REST_MS)
         self._rests = quiet_ms > tick_ms
         wait_ms = max(tick_ms, quiet_ms)
         try:

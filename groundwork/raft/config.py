@@ -61,8 +61,14 @@ class RaftConfig(msgspec.Struct, frozen=True):
 
     @property
     def heartbeat_ms(self) -> float:
-        """How often an idle leader is heard: four times within the shortest wait for one."""
-        return max(self.append_period_ms, self.election_ms_min / 4)
+        """How often an idle leader is heard: more than three times within the shortest wait for one.
+
+        It is a half, a quarter, an eighth and so on of a second: then it falls together with what else wakes a program.
+        """
+        period_ms = 1_000.0
+        while 3 * period_ms >= self.election_ms_min:
+            period_ms /= 2
+        return max(self.append_period_ms, period_ms)
 
     @property
     def others(self) -> tuple[str, ...]:

@@ -5,9 +5,11 @@ No page of another origin gets an answer, whichever program serves: who only loo
 
 import asyncio
 import contextlib
+import functools
 import socket
 import ssl
 from collections.abc import Iterator
+from email.utils import formatdate
 from typing import Protocol
 from urllib.parse import urlsplit
 
@@ -16,12 +18,29 @@ from starlette.applications import Starlette
 from starlette.datastructures import Headers
 from starlette.responses import JSONResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
+from uvicorn.server import ServerState
 
 from groundwork.core.errors import BadInput
-from groundwork.runtime.clock import rest
+from groundwork.runtime.clock import wall_ms
 
 GRACE_S = 2.0
-DATE_S = 1.0
+
+
+class _State(ServerState):
+    """Its date is made when an answer needs one. uvicorn would wake up each second for it."""
+
+    @property
+    def default_headers(self) -> list[tuple[bytes, bytes]]:
+        return [(b"date", _date(wall_ms() // 1_000)), (b"server", b"uvicorn")]
+
+    @default_headers.setter
+    def default_headers(self, _: list[tuple[bytes, bytes]]) -> None:
+        """uvicorn's own are not used."""
+
+
+@functools.lru_cache(maxsize=1)
+def _date(second: int) -> bytes:
+    return formatdate(second, usegmt=True).encode()
 
 
 class _Server(uvicorn.Server):
@@ -29,14 +48,12 @@ class _Server(uvicorn.Server):
 
     def __init__(self, config: uvicorn.Config) -> None:
         super().__init__(config)
+        self.server_state = _State()
         self.ends = asyncio.Event()
 
     async def main_loop(self) -> None:
         """Until it ends. uvicorn's own loop looks ten times a second whether it should."""
-        while not await self.on_tick(0):  # which also brings the date of answers up to date
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(rest(DATE_S, asyncio.get_running_loop().time())):
-                    await self.ends.wait()
+        await self.ends.wait()
 
     @contextlib.contextmanager
     def capture_signals(self) -> Iterator[None]:

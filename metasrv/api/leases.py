@@ -1,11 +1,15 @@
 """What a heartbeat is answered: noted first, then a confirmed round, then the core decides from the applied state."""
 
+import asyncio
+
 from groundwork.core.errors import NotLeader
 from groundwork.core.heartbeat import Grant
 from groundwork.core.wire import heartbeat_from_wire, verdict_to_wire
 from groundwork.protos.metasrv.v1 import heartbeat_pb2
 from metasrv.api.parts import Parts
 from metasrv.core.replicated.records import NodeStatus
+
+GATHER_MS = 8  # beats that come within so long share a round: it costs three replicas far more than a beat does
 
 
 class Leases:
@@ -15,6 +19,7 @@ class Leases:
         self._clock, self._consensus, self._machine = parts.clock, parts.consensus, parts.machine
         self._book, self._metrics, self._poke = parts.book, parts.metrics, parts.poke
         self._address = parts.config.peers[parts.config.node_id]
+        self._next_round: asyncio.Task[int] | None = None
 
     def note(self, beat: heartbeat_pb2.BeatRequest, heard_ms: float) -> None:
         """Remember that the node was heard at that time of this replica's clock."""
@@ -29,8 +34,7 @@ class Leases:
         leadership = self._consensus.leadership()
         if not leadership.is_leader:
             raise NotLeader(leadership.leader_id)
-        # A round begun before the beat arrived would not show that this leader still leads: begin one now.
-        term = await self._consensus.confirm()
+        term = await self._confirmed()
         verdict = self._book.decide(self._machine.state, heartbeat_from_wire(beat))
         if isinstance(verdict, Grant):
             self._metrics.grants.inc()
@@ -39,3 +43,15 @@ class Leases:
         reply = verdict_to_wire(beat.beat, verdict, term, self._address)
         reply.wall_ms = self._clock.wall_ms()
         return reply
+
+    async def _confirmed(self) -> int:
+        """The term, by a round that has not begun yet: an earlier one would not show that this leader still leads."""
+        if self._next_round is None:
+            self._next_round = asyncio.create_task(self._round(), name="round of beats")
+            self._next_round.add_done_callback(lambda task: task.cancelled() or task.exception())
+        return await asyncio.shield(self._next_round)
+
+    async def _round(self) -> int:
+        await self._clock.sleep(GATHER_MS)
+        self._next_round = None  # who comes from now on is late for this one
+        return await self._consensus.confirm()

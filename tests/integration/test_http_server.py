@@ -1,6 +1,8 @@
 """The HTTP server's end: nothing new comes in, what is under way gets a moment."""
 
 import asyncio
+import time
+from email.utils import parsedate_to_datetime
 
 import httpx
 import pytest
@@ -77,11 +79,12 @@ async def test_pages_of_other_origins_are_refused(headers: dict[str, str], statu
     async def change(request: Request) -> PlainTextResponse:
         return PlainTextResponse("changed")
 
-    [port] = free_ports(1)
+    [port], began_s = free_ports(1), int(time.time())
     server = HttpServer(Starlette(routes=[Route("/change", change, methods=["POST"])]), f"127.0.0.1:{port}")
     await server.start()
     async with httpx.AsyncClient(base_url=f"http://127.0.0.1:{port}", timeout=60) as http:
         answer = await http.post("/change", headers={"host": "db.example:4000", **headers})
     await server.stop()
     assert answer.status_code == status, answer.text
+    assert began_s <= parsedate_to_datetime(answer.headers["date"]).timestamp() <= time.time()
     assert ("another origin" in answer.text) == (status == 403)

@@ -90,3 +90,30 @@ def test_t2_what_is_committed_during_the_round_counts() -> None:
         assert not reply.HasField("grant")
 
     _tell(story)
+
+
+def test_p2_beats_share_a_round_only_if_it_begins_after_they_came(monkeypatch: pytest.MonkeyPatch) -> None:
+    """P2: a round that is under way may have been answered before the next leader was elected, and the beat sent."""
+
+    async def story(judge: Leases, consensus: SoloConsensus, beat: heartbeat_pb2.BeatRequest) -> None:
+        rounds, confirm = asyncio.Queue[asyncio.Event](), consensus.confirm
+
+        async def far_away() -> int:
+            term, answered = await confirm(), asyncio.Event()
+            rounds.put_nowait(answered)
+            await answered.wait()
+            return term
+
+        monkeypatch.setattr(consensus, "confirm", far_away)
+        early = asyncio.gather(judge.answer(beat), judge.answer(beat))
+        first = await rounds.get()
+        late = asyncio.ensure_future(judge.answer(beat))
+        await asyncio.sleep(0)
+        first.set()
+        assert [reply.HasField("grant") for reply in await early] == [True, True]
+        await asyncio.sleep(1)
+        assert (late.done(), rounds.qsize()) == (False, 1)
+        rounds.get_nowait().set()
+        assert (await late).HasField("grant")
+
+    _tell(story)

@@ -15,8 +15,8 @@ from datanode_agent.engine.sst import cut
 from groundwork.core.errors import MetasrvError
 
 PIECE_BYTES = 2 << 20  # of one message, but for a single row that is longer
-COMPUTED_BYTES = 16 << 20  # of rows, in one run of a fragment
-RESULT_BYTES = 2 * COMPUTED_BYTES  # of what it makes of them: with more it is better to send the rows
+COMPUTED_BYTES = 8 << 20  # of rows, in one run of a fragment
+RESULT_BYTES = 4 * COMPUTED_BYTES  # of what it makes of them: with more it is better to send the rows
 POOL_BYTES = 64 << 20  # for its groups and what it sorts
 HELD_BYTES = COMPUTED_BYTES + RESULT_BYTES + POOL_BYTES  # by a fragment
 KEYS_MAX = 100_000  # of results, kept: of others older rows are read

@@ -27,7 +27,6 @@ from groundwork.core.table import TIME_MIN
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 
 HELD_BYTES_MAX = 64 << 20  # of the log, for some regions at a time; a single one may have more
-FOOTERS_BYTES = 8 << 20
 
 
 class Offline(NamedTuple):
@@ -172,7 +171,7 @@ def _readable(found: Offline) -> tuple[list[ReplayedEntry], str]:
 
 async def sum_up(snapshot: Snapshot, get_part: GetPart, workers: Workers) -> Summed:
     """Number and checksum of its rows, merged as for a scan: its owner says the same of them. Raises Damaged."""
-    footers = Footers(FOOTERS_BYTES)
+    footers = Footers()
 
     def open_file(sst: Sst, wanted: Wanted) -> RowGroups:
         return RowGroups(sst, get_part, footers, wanted)

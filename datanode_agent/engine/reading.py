@@ -24,6 +24,7 @@ from groundwork.core.table import Schema
 T = TypeVar("T")
 WHOLE_BYTES = 1 << 20
 FOOTER_BYTES = 64 << 10  # as many as the library asks for first
+FOOTERS_BYTES = 8 << 20  # of those that are kept: some thousand
 GAP_BYTES = 64 << 10  # between two columns: read over rather than ask twice
 FETCH_SHARE = 4  # a fetch takes a quarter of the bytes of a step at most, unless one row group is larger
 VALUE_BYTES = 8  # of most values in memory, however small they are in the file
@@ -105,7 +106,7 @@ class Footers(_Kept[pq.FileMetaData]):
     `series` has which series they hold (skipping.py), in as many bytes again.
     """
 
-    def __init__(self, bytes_max: int) -> None:
+    def __init__(self, bytes_max: int = FOOTERS_BYTES) -> None:
         super().__init__(bytes_max, lambda footer: footer.serialized_size)
         self.series = _Kept[pa.Table](bytes_max, lambda keys: TABLE_BYTES + keys.get_total_buffer_size())
 

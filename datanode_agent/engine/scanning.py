@@ -28,7 +28,6 @@ from groundwork.core.manifest import Sst
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 
 GETS_MAX = 16  # of SSTs, by all scans together
-FOOTERS_BYTES = 8 << 20  # of SSTs, kept: some thousand
 READABLE = (RegionState.SERVING, RegionState.STOPPING, RegionState.READ_ONLY)
 
 
@@ -40,7 +39,7 @@ class Scanner:
         self._context, self._file_lost = context, file_lost
         self._writer = writer
         self._gets = asyncio.Semaphore(GETS_MAX)
-        self._footers = Footers(FOOTERS_BYTES)
+        self._footers = Footers()
         self._room = Room(context.clock, context.config.scan_budget_bytes)
 
     async def scan(self, request: pb.ScanRequest, deadline_ms: float) -> AsyncIterator[pb.ScanReply]:

@@ -18,6 +18,7 @@ _UNUSED = ("rich", "cryptography", "watchfiles", "pyarrow._s3fs", "pyarrow._gcsf
 # Arrow looks at this when it is loaded. This allocator gives back to the machine what nobody has used for a second; the
 # usual one keeps it for the thread that had it.
 os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "jemalloc")
+os.environ.setdefault("JE_ARROW_MALLOC_CONF", "narenas:1")  # what one thread frees meanwhile, the next one uses
 
 
 @contextmanager

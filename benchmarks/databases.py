@@ -104,7 +104,7 @@ class Database:
 
 
 class Ours(Database):
-    """Three replicas of metasrv, a datanode and two frontends, with the settings of a local cluster."""
+    """Three replicas of metasrv, a datanode and a frontend, with the settings of a local cluster."""
 
     bench: Bench
 
@@ -212,7 +212,10 @@ class Quest(Database):
 def ours(_: Path) -> Iterator[Database]:
     with running(1, LocalTiming(), (1,)) as bench:
         layout = bench.cluster.layout
-        pids = [bench.cluster.pid(member.name) for member in layout.members]
+        unused = [member.name for member in layout.of("frontend") if member.http != bench.frontends[0]]
+        for name in unused:
+            bench.cluster.crash(name)
+        pids = [bench.cluster.pid(member.name) for member in layout.members if member.name not in unused]
         database = Ours(bench.frontends[0], layout.folder / "objects", pids)
         database.bench = bench
         yield database

@@ -14,6 +14,7 @@ from groundwork.core.errors import MetasrvError, Refused
 from groundwork.core.ids import region_text
 from groundwork.core.ports import Clock, Workers
 from groundwork.core.table import DATABASE, Table
+from groundwork.runtime.free_memory import AfterWork
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.budget import ByteBudget, Share
 from metasrv_frontend.core.fitting import columns_for, fits, fitting, new_columns, time_column
@@ -72,6 +73,7 @@ class Ingest:
         self._clock = clock
         self._workers = workers
         self._long = asyncio.Semaphore(LONG_AT_ONCE)
+        self._after_work = AfterWork()
         self._last_ns = 0
         self._own_ns = zlib.crc32(config.node_id.encode()) % NS_A_MS
         self.memory = ByteBudget(config.in_flight_bytes_max, "in_flight_bytes_max")  # of bodies under way
@@ -90,6 +92,7 @@ class Ingest:
         All tables fit before the first row leaves. Raises TooCostly, Overloaded, Refused, NotWritten; Unknown when
         metasrv did not answer in time; BadLine where the request is to be written as a whole or not at all.
         """
+        self._after_work.passed(intake.size)
         with step("fit to tables"):
             pieces, names = await self._pieces(tables, intake)
         await self.write_pieces(pieces, names, intake.until_ms)

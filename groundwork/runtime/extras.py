@@ -18,7 +18,11 @@ _UNUSED = ("rich", "cryptography", "watchfiles", "pyarrow._s3fs", "pyarrow._gcsf
 # Arrow looks at this when it is loaded. This allocator gives back to the machine what nobody has used for a second; the
 # usual one keeps it for the thread that had it.
 os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "jemalloc")
-os.environ.setdefault("JE_ARROW_MALLOC_CONF", "narenas:1")  # what one thread frees meanwhile, the next one uses
+ARROW_ALLOCATOR = "narenas:1,muzzy_decay_ms:0"  # what one thread frees meanwhile, the next one uses
+os.environ.setdefault("JE_ARROW_MALLOC_CONF", ARROW_ALLOCATOR)
+# DataFusion has an allocator of its own, which would keep what is free for a second.
+os.environ.setdefault("MIMALLOC_PURGE_DELAY", "20")
+os.environ.setdefault("MIMALLOC_ARENA_EAGER_COMMIT", "0")
 
 
 @contextmanager

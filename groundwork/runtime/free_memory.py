@@ -1,10 +1,13 @@
 """What becomes of memory that a program has freed: the C library keeps it, or the machine has it back."""
 
+import asyncio
 import ctypes
+from collections.abc import Callable
 
 M_TRIM_THRESHOLD, M_MMAP_THRESHOLD, M_ARENA_MAX = -1, -3, -8  # of mallopt()
 ARENAS_MAX = 2  # each keeps free memory of its own; by default there are eight for each processor
 FREE_BYTES_KEPT, KEPT_BYTES_MAX = 16 << 20, 4 << 20  # all free memory, and a single piece of it
+QUIET_S = 5.0
 
 
 def keep_free_memory() -> None:
@@ -27,3 +30,25 @@ def give_back_memory() -> None:
     library = ctypes.CDLL(None)
     if hasattr(library, "malloc_trim"):
         library.malloc_trim(0)
+
+
+class AfterWork:
+    """Gives back free memory when much has passed through it, and then nothing for some seconds."""
+
+    def __init__(self, give_back: Callable[[], object] = give_back_memory) -> None:
+        self._give_back = give_back
+        self._bytes = 0  # that passed since memory was given back
+        self._timer: asyncio.TimerHandle | None = None
+
+    def passed(self, size: int) -> None:
+        """So many bytes were worked on."""
+        self._bytes += size
+        if self._timer is None and self._bytes > FREE_BYTES_KEPT:
+            self._timer = asyncio.get_running_loop().call_later(QUIET_S, self._look, self._bytes)
+
+    def _look(self, before: int) -> None:
+        self._timer = None
+        if self._bytes == before:
+            self._bytes = 0
+            self._give_back()
+        self.passed(0)

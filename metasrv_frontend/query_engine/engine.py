@@ -1,6 +1,4 @@
-"""DataFusion: plans a query over empty tables, then runs it over what was read for it. In a process of its own:
-
-    python -m metasrv_frontend.query_engine.engine QUERY_BYTES_MAX
+"""DataFusion: plans a query over empty tables, then runs it over what was read for it. In a process of its own.
 
 Whatever a query does, it does it there: one that does not end, goes too deep or takes all memory costs a frontend no
 more than that process. Queries only: no DDL, no DML, no settings, no files. Memory is bounded by a pool,
@@ -230,7 +228,3 @@ def main() -> None:
             return
         for answer, body in engine.answers(question, streams):
             wire.send(answer, [body])
-
-
-if __name__ == "__main__":
-    main()

@@ -24,6 +24,7 @@ import msgspec
 import pyarrow as pa
 
 from groundwork.core.ports import Workers
+from groundwork.runtime.extras import ARROW_ALLOCATOR
 from groundwork.runtime.handles import kill_process
 from metasrv_frontend.core.pushdown import Planned, Split
 from metasrv_frontend.core.results import Code, NoSuchTable, QueryFailed
@@ -34,7 +35,7 @@ ENVIRONMENT = {
     # Of the allocators in it: memory counts when it is used, not when it is set aside.
     "MIMALLOC_ARENA_EAGER_COMMIT": "0", "MALLOC_ARENA_MAX": "2",
     # No thread is begun by loading a library: a fork copies only one.
-    "OPENBLAS_NUM_THREADS": "1", "JE_ARROW_MALLOC_CONF": "background_thread:false",
+    "OPENBLAS_NUM_THREADS": "1", "JE_ARROW_MALLOC_CONF": f"{ARROW_ALLOCATOR},background_thread:false",
 }  # fmt: skip
 
 PROGRAMS: dict[type[msgspec.Struct], str] = {
@@ -59,8 +60,8 @@ class _Template:
         self._socket, theirs = socket.socketpair()
         with theirs:
             self._process = subprocess.Popen(  # noqa: S603  # our own program
-                [sys.executable, "-P", "-m", program], stdin=theirs.fileno(), stdout=subprocess.DEVNULL,
-                stderr=subprocess.DEVNULL, env=environment,
+                [sys.executable, "-P", "-m", "metasrv_frontend.query_engine", program], stdin=theirs.fileno(),
+                stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, env=environment,
             )  # fmt: skip
         atexit.register(self.close)
 

@@ -1,6 +1,4 @@
-"""Answers queries of PostgreSQL's system tables, in a process of its own as every query:
-
-    python -m metasrv_frontend.query_engine.system_tables QUERY_BYTES_MAX
+"""Answers queries of PostgreSQL's system tables, in a process of its own as every query.
 
 The engine is DuckDB: what tools ask has subqueries and functions that DataFusion does not have.
 """
@@ -152,7 +150,3 @@ def main() -> None:
             return
         answer, body = tables.answer(question)
         wire.send(answer, [body])
-
-
-if __name__ == "__main__":
-    main()

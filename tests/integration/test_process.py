@@ -1,7 +1,11 @@
 """How each program begins."""
 
+import asyncio
 import subprocess
 import sys
+
+from groundwork.runtime.free_memory import FREE_BYTES_KEPT, QUIET_S, AfterWork
+from tests.sim.clock import run_sim
 
 PROGRAM = """
 import gc
@@ -88,3 +92,22 @@ def test_free_memory_goes_back_to_the_machine() -> None:
     done = subprocess.run([sys.executable, "-c", FREED], capture_output=True, text=True, timeout=60, check=True)
     before, after = map(int, done.stdout.split())
     assert before > 90 and after < 40
+
+
+def test_memory_is_given_back_when_much_work_is_over() -> None:
+    """Not while it goes on, since the next body would need it again; and not for a little of it."""
+
+    async def main() -> None:
+        given: list[None] = []
+        work = AfterWork(lambda: given.append(None))
+        for _ in range(20):
+            work.passed(FREE_BYTES_KEPT)
+            await asyncio.sleep(QUIET_S / 2)
+        assert not given
+        await asyncio.sleep(2 * QUIET_S)
+        assert len(given) == 1
+        work.passed(1_000)
+        await asyncio.sleep(10 * QUIET_S)
+        assert len(given) == 1
+
+    run_sim(main())

@@ -79,7 +79,8 @@ class Outages:
         if host.holds is not None or host.away or host.name in self._world.fabric.slow_s:
             return False
         if isinstance(host, ReplicaHost):
-            return hasattr(host, "disk") and not (host.disk.full or host.disk.fail_syncs or host.disk.hang_s)
+            disk = getattr(host, "disk", None)
+            return disk is not None and not (disk.full or disk.fail_syncs or disk.hang_s or disk.hangs)
         if not isinstance(host, DatanodeHost):
             return True
         troubled = faults.unreachable or faults.hang or faults.unavailable or faults.lost_reply

@@ -62,6 +62,7 @@ class SiteFaults:
                 host.crash(True)
                 nemesis.later(down_s, host.start)
         shutil.rmtree(metasrv.raft_folder)
+        metasrv.flipped = False  # a damaged file burns with the others
         self.burn(store, down_s)
 
     def all_lose_power(self) -> None:

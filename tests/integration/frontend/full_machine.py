@@ -11,6 +11,7 @@ def _no_room() -> NoReturn:
     raise BlockingIOError(errno.EAGAIN, os.strerror(errno.EAGAIN))
 
 
-if __name__ == "__main__":
+def main() -> None:
+    """As that of an engine."""
     os.fork = _no_room
     begin()

@@ -159,6 +159,7 @@ class Selects:
             raise Busy(len(self._running))
         task = asyncio.get_running_loop().create_task(query)
         self._running.add(task)
+        task.add_done_callback(self._running.discard)  # not below: whoever waits there may be cancelled meanwhile
         start_ms = self._clock.now_ms()
         # A little longer: whoever waits for regions says which when the deadline comes.
         until_ms = max(start_ms, asker.until_ms) + TELL_MS
@@ -179,7 +180,6 @@ class Selects:
         finally:
             task.cancel()
             await asyncio.gather(task, return_exceptions=True)
-            self._running.discard(task)
 
     async def table(self, sql: str, asker: Asker) -> pa.Table:
         """What a query of our own finds."""

@@ -1,5 +1,6 @@
 """Answers as Arrow that are larger than a query may hold: they reach the client while they are made, whole or not."""
 
+import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from pathlib import Path
@@ -18,7 +19,9 @@ from groundwork.runtime.clock import SystemClock
 from metasrv_frontend import flow
 from metasrv_frontend.core.flight_sql import framed, packed
 from metasrv_frontend.core.results import PIECE_BYTES
+from metasrv_frontend.core.session import Session
 from metasrv_frontend.flow import WAITING_BYTES
+from metasrv_frontend.selects import Asker
 from tests.integration.agent.replica import until
 from tests.integration.frontend.harness import World, cluster, world
 from tests.ports import free_ports
@@ -166,3 +169,17 @@ def engines() -> list[psutil.Process]:
     """Those that run, or wait for the next query."""
     templates = [p for p in psutil.Process().children() if "metasrv_frontend.query_engine.engine" in p.cmdline()]
     return [engine for template in templates for engine in template.children()]
+
+
+@pytest.mark.parametrize("turns", range(5))
+async def test_a_query_that_is_ended_twice_gives_up_its_place(turns: int) -> None:
+    """Its client goes, and its answer is closed a moment later. Lost places add up until every query is refused."""
+    async with world() as w:
+        queries, clock, gone = w.frontend._queries, SystemClock(), asyncio.get_running_loop().create_future()
+        (statement,) = await queries.read(ENDLESS)
+        rows = await queries.flow(statement, Asker(Session(), False, True, clock.now_ms() + 60_000, gone))
+        gone.set_result(None)
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        rows.close()
+        await until(lambda: not queries.running, clock, "its place is free")

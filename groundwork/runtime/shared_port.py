@@ -9,7 +9,7 @@ import asyncio
 import resource
 import secrets
 import socket
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Any
 
@@ -51,7 +51,7 @@ class SharedServer(grpc.aio.Server):
         self._accept: dict[bytes, Accept] = {}
         self._bound: socket.socket | None = None
         self._listening: asyncio.Server | None = None
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._beginning: dict[asyncio.Task[None], asyncio.Transport] = {}  # connections that nobody has taken yet
         self._streams: set[Stream] = set()
         self._carried: set[asyncio.Transport] = set()  # both ends of each connection to gRPC's server
         self._stopped = False
@@ -125,8 +125,9 @@ class SharedServer(grpc.aio.Server):
             self._bound.close()
         if self._grpc is not None:
             await (await self._grpc).stop(grace)
-        for task in self._tasks:
+        for task, transport in self._beginning.items():
             task.cancel()
+            transport.abort()
         for stream in self._streams:
             stream.abort()
         for transport in self._carried | self.newcomers:
@@ -164,15 +165,9 @@ class SharedServer(grpc.aio.Server):
     def begins(self, transport: asyncio.Transport, first: bytes) -> None:
         """A connection has said what it is."""
         self.newcomers.discard(transport)
-        if first != MARK:
-            self._start(self._carry(transport, first))
-        else:
-            self._start(self._open(transport))
-
-    def _start(self, work: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        task = asyncio.create_task(self._open(transport) if first == MARK else self._carry(transport, first))
+        self._beginning[task] = transport
+        task.add_done_callback(self._beginning.pop)
 
     async def _open(self, transport: asyncio.Transport) -> None:
         stream = TcpStream()

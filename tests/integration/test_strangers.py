@@ -12,9 +12,11 @@ import pytest
 
 from groundwork.runtime import rpc, shared_port
 from groundwork.runtime.certificates import context
+from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.rpc import listen
 from groundwork.runtime.streams import connect
 from tests.authority import Authority
+from tests.integration.agent.replica import until
 
 TLS_BEGINS = b"\x16\x03\x01"
 
@@ -91,3 +93,18 @@ async def test_what_is_said_before_tls_is_not_heard(tmp_path: Path) -> None:
         await connect(f"127.0.0.1:{port}", here, "there", "test", heard.append)
     server.close()
     assert not heard
+
+
+@pytest.mark.parametrize("first", [shared_port.MARK, TLS_BEGINS])
+async def test_a_server_that_stops_closes_a_connection_that_has_just_begun(first: bytes) -> None:
+    """It has said what it is for, and nobody has taken it yet."""
+    server = shared_port.SharedServer((), None)
+    port = listen(server, "127.0.0.1:0", None)
+    await server.start()
+    _, writer = await asyncio.open_connection("127.0.0.1", port)
+    await until(lambda: bool(server.newcomers), SystemClock(), "the server has the connection")
+    [transport] = server.newcomers
+    server.begins(transport, first)
+    await server.stop(None)
+    writer.close()
+    assert transport.is_closing()

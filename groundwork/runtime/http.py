@@ -24,10 +24,12 @@ from groundwork.core.errors import BadInput
 from groundwork.runtime.clock import wall_ms
 
 GRACE_S = 2.0
+# An idle connection is kept so long. With uvicorn's 5 s it would close just when clients that wait as long use it.
+KEEP_ALIVE_S = 75
 
 
 class _State(ServerState):
-    """Its date is made when an answer needs one. uvicorn would wake up each second for it."""
+    """Makes the Date header when an answer needs it. uvicorn would wake up each second to renew it."""
 
     @property
     def default_headers(self) -> list[tuple[bytes, bytes]]:
@@ -112,8 +114,9 @@ class HttpServer:
         self._address = address
         self._grace_s = grace_s
         config = uvicorn.Config(
-            _OwnPages(app), log_config=None, access_log=False, lifespan="off", ws="none", backlog=1024
-        )
+            _OwnPages(app), log_config=None, access_log=False, lifespan="off", ws="none", backlog=1024,
+            timeout_keep_alive=KEEP_ALIVE_S,
+        )  # fmt: skip
         config.load()
         config.ssl = tls
         self._server = _Server(config)

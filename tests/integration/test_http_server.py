@@ -88,3 +88,21 @@ async def test_pages_of_other_origins_are_refused(headers: dict[str, str], statu
     assert answer.status_code == status, answer.text
     assert began_s <= parsedate_to_datetime(answer.headers["date"]).timestamp() <= time.time()
     assert ("another origin" in answer.text) == (status == 403)
+
+
+async def test_the_server_keeps_a_connection_longer_than_its_clients_do() -> None:
+    """Where both give it up after the same time, a request that leaves just then meets a closed connection."""
+    clients_s = httpx.Limits().keepalive_expiry
+    assert clients_s is not None
+    [port] = free_ports(1)
+    server = HttpServer(Starlette(), f"127.0.0.1:{port}")
+    await server.start()
+    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    try:
+        for rest_s in (0, clients_s + 0.5):
+            await asyncio.sleep(rest_s)
+            writer.write(b"GET / HTTP/1.1\r\nhost: here\r\n\r\n")
+            assert (await reader.readuntil(b"\r\n\r\nNot Found")).startswith(b"HTTP/1.1 404")
+    finally:
+        writer.close()
+        await server.stop()

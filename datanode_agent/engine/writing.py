@@ -166,9 +166,12 @@ class Writer:
     ) -> pb.RegionOutcome:
         body = write.batch  # once: each look at it is a copy
         size = len(body) + ENTRY_OVERHEAD_BYTES
+        if self._look(write.region_id, self._regions.get(write.region_id), write.epoch, TAKES_WRITES)[1] is not None:
+            body = b""  # it has to wait, and what waits is counted once
         region = await self.ready(write.region_id, write.epoch, until_ms, handed_ms, size)
         if not isinstance(region, Region):
             return region
+        body = body or write.batch
         outcome = pb.RegionOutcome(region_id=write.region_id, epoch=write.epoch)
         schema = await self._schema(region, write.schema_version, until_ms)
         if schema is None:

@@ -41,7 +41,7 @@ OP = f"{RESERVED_PREFIX}op"
 ORDER = (EPOCH, SEQUENCE, OP)
 _ORDER_FIELDS = [pa.field(EPOCH, pa.uint64()), pa.field(SEQUENCE, pa.uint64()), pa.field(OP, pa.uint8())]
 _KEY_BITS_MAX = 62
-_SHORT_BYTES = 32
+_SHORT_BYTES = 32  # where no value of a dictionary is longer, their mean length is a good enough guess
 STEP_BYTES = 8 << 20  # of rows that are merged at once, where sources are merged step by step
 
 Ints = NDArray[np.int64]
@@ -84,7 +84,7 @@ def plain(table: pa.Table) -> pa.Table:
 
 
 def coded(table: pa.Table, schema: Schema) -> pa.Table:
-    """The same with tags of text as numbers into dictionaries: these are quicker to sort, to move and to write."""
+    """The table with a dictionary for each tag of text. Numbers are quicker to sort, to move and to write."""
     for tag in schema.tags:
         place = table.schema.get_field_index(tag.name)
         if tag.type == "string" and not pa.types.is_dictionary(table.column(place).type):
@@ -93,7 +93,7 @@ def coded(table: pa.Table, schema: Schema) -> pa.Table:
 
 
 def plain_bytes(table: pa.Table) -> int:
-    """About what plain() would make of it."""
+    """About how many bytes the table has once its dictionaries are spelled out."""
     size = 0
     for column in table.columns:
         size += sum(map(_plain_bytes, column.chunks)) if pa.types.is_dictionary(column.type) else column.nbytes
@@ -101,7 +101,7 @@ def plain_bytes(table: pa.Table) -> int:
 
 
 def _plain_bytes(column: Any) -> int:
-    """Where all values are short, the rows are not looked at."""
+    """The same of one array with a dictionary."""
     lengths = pc.binary_length(column.dictionary)
     short = lengths.to_numpy(zero_copy_only=False).max(initial=0) <= _SHORT_BYTES
     mean = pc.mean(lengths if short else lengths.take(column.indices)).as_py() or 0

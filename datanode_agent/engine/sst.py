@@ -107,7 +107,7 @@ def write_sst(table: pa.Table, schema: Schema, key: str, epoch: int, level: int)
 
 
 def _own_dictionaries(group: pa.Table) -> pa.Table:
-    """Each with only the values that these rows have: the file gets it as it is, for each row group."""
+    """A row group whose dictionaries have only the values of its own rows. Parquet writes each dictionary whole."""
     for place, field in enumerate(group.schema):
         if pa.types.is_dictionary(field.type):
             column: Any = group.column(place).combine_chunks()
@@ -121,7 +121,7 @@ def _own_dictionaries(group: pa.Table) -> pa.Table:
 
 
 def _without_repeats(numbers: NDArray[Any]) -> NDArray[Any]:
-    """Without those that are the same as the one before: of sorted rows few are left."""
+    """The numbers that differ from the one before them. Of sorted rows few are left."""
     return np.concatenate((numbers[:1], numbers[1:][numbers[1:] != numbers[:-1]]))
 
 

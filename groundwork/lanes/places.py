@@ -29,7 +29,7 @@ class SegmentSize(NamedTuple):
 
     objects: int
     bytes_max: int
-    copied_bytes_max: float = math.inf  # where they have more, one request brings them as fast without a copy
+    copied_bytes_max: float = math.inf  # with more bytes they are not copied: one request brings them anyway
 
 
 class LaneLimits(NamedTuple):

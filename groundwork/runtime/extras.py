@@ -22,7 +22,7 @@ ARROW_ALLOCATOR = "narenas:1,muzzy_decay_ms:0"  # what one thread frees meanwhil
 os.environ.setdefault("JE_ARROW_MALLOC_CONF", ARROW_ALLOCATOR)
 # DataFusion has an allocator of its own, which would keep what is free for a second.
 os.environ.setdefault("MIMALLOC_PURGE_DELAY", "20")
-os.environ.setdefault("MIMALLOC_ARENA_EAGER_COMMIT", "0")
+os.environ.setdefault("MIMALLOC_ARENA_EAGER_COMMIT", "0")  # memory counts when it is used, not when it is set aside
 
 
 @contextmanager

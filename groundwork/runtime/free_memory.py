@@ -7,7 +7,7 @@ from collections.abc import Callable
 M_TRIM_THRESHOLD, M_MMAP_THRESHOLD, M_ARENA_MAX = -1, -3, -8  # of mallopt()
 ARENAS_MAX = 2  # each keeps free memory of its own; by default there are eight for each processor
 FREE_BYTES_KEPT, KEPT_BYTES_MAX = 16 << 20, 4 << 20  # all free memory, and a single piece of it
-QUIET_S = 5.0
+QUIET_S = 5.0  # without work: then it is taken to be over
 
 
 def keep_free_memory() -> None:
@@ -25,7 +25,7 @@ def keep_free_memory() -> None:
 def give_back_memory() -> None:
     """Give back what is free now, wherever it lies: by itself the library only does so at the end of its memory.
 
-    On a worker: it takes some milliseconds for each 100 MB.
+    It takes some milliseconds for each 100 MB: where requests are under way, call it on a worker.
     """
     library = ctypes.CDLL(None)
     if hasattr(library, "malloc_trim"):
@@ -33,7 +33,7 @@ def give_back_memory() -> None:
 
 
 class AfterWork:
-    """Gives back free memory when much has passed through it, and then nothing for some seconds."""
+    """Gives back free memory once a program has worked on many bytes, and then on none for some seconds."""
 
     def __init__(self, give_back: Callable[[], object] = give_back_memory) -> None:
         self._give_back = give_back

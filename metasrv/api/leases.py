@@ -9,7 +9,7 @@ from groundwork.protos.metasrv.v1 import heartbeat_pb2
 from metasrv.api.parts import Parts
 from metasrv.core.replicated.records import NodeStatus
 
-GATHER_MS = 8  # beats that come within so long share a round: it costs three replicas far more than a beat does
+GATHER_MS = 8  # beats that come within this time share one round of the quorum, which costs more than a beat
 
 
 class Leases:

@@ -129,7 +129,7 @@ def _places(lines: bytes, between: bytes) -> Places:
             raise pa.ArrowInvalid("the last line has another shape")
         parts.append(np.array([len(lines)], np.int32))
     found, rows = np.concatenate(parts), count // len(between)
-    places = np.empty((len(between) + 1, rows), np.int32)  # this way round: each step over a short row costs much
+    places = np.empty((len(between) + 1, rows), np.int32)  # numpy is quicker along few long rows than many short
     places[:-1], places[-1] = found[:-1].reshape(rows, -1).T, found[len(between) :: len(between)]
     places[0] += 1
     if int((places[-1] - places[0]).max()) > LINE_BYTES_MAX:

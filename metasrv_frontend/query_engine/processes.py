@@ -32,8 +32,8 @@ from metasrv_frontend.query_engine.answering import FOLDER
 from metasrv_frontend.query_engine.wire import SIZE_BYTES, Answer, Query, Question, SystemQuestion, Wire
 
 ENVIRONMENT = {
-    # Of the allocators in it: memory counts when it is used, not when it is set aside.
-    "MIMALLOC_ARENA_EAGER_COMMIT": "0", "MALLOC_ARENA_MAX": "2",
+    # Memory that the C library sets aside counts against the limit of an engine, though it is not used.
+    "MALLOC_ARENA_MAX": "2",
     # No thread is begun by loading a library: a fork copies only one.
     "OPENBLAS_NUM_THREADS": "1", "JE_ARROW_MALLOC_CONF": f"{ARROW_ALLOCATOR},background_thread:false",
 }  # fmt: skip

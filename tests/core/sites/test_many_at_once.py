@@ -4,19 +4,22 @@ from collections.abc import AsyncIterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any
 
 from groundwork.objects.sites import SitesStore
+from groundwork.protos.sitestore.v1.sitestore_pb2 import StatusReply
 from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import add_ObjectsServicer_to_server
 from groundwork.runtime.disk import Disk
 from groundwork.runtime.rpc import listen
 from groundwork.runtime.shared_port import shared_server
+from groundwork.runtime.workers import ThreadWorkers
 from sitestore.agreement import Agreement
 from sitestore.api import LISTED_MAX, Objects
 from sitestore.bodies import Bodies
+from sitestore.copies import Copies
 from sitestore.core.body import Body
 from sitestore.core.commands import Create, encode
 from sitestore.machine import Machine
+from sitestore.neighbours import Neighbours
 from tests.ports import free_ports
 from tests.sim.solo import SoloConsensus
 
@@ -44,10 +47,12 @@ def test_bodies_that_are_read_together_are_checked_one_by_one(tmp_path: Path) ->
 
 
 @asynccontextmanager
-async def _served(machine: Machine) -> AsyncIterator[SitesStore]:
-    consensus, server, nobody = SoloConsensus(machine, "store-1"), shared_server([], None), Any
-    objects = Objects(machine, Agreement(consensus, machine, {}, ""), nobody, nobody, {})  # type: ignore[arg-type]
-    add_ObjectsServicer_to_server(objects, server)
+async def _served(machine: Machine, bodies: Bodies) -> AsyncIterator[SitesStore]:
+    consensus, server, workers = SoloConsensus(machine, "store-1"), shared_server([], None), ThreadWorkers("disk", 1)
+    agreement = Agreement(consensus, machine, {}, "")
+    copies = Copies(machine, bodies, workers, {}, agreement, consensus, "")
+    neighbours = Neighbours(StatusReply, {}, 0, machine.both_have, agreement.caught_up)
+    add_ObjectsServicer_to_server(Objects(machine, agreement, copies, neighbours, {}), server)
     address = f"127.0.0.1:{free_ports(1)[0]}"
     listen(server, address, None)
     await consensus.start()
@@ -59,6 +64,7 @@ async def _served(machine: Machine) -> AsyncIterator[SitesStore]:
         await store.close()
         await server.stop(0)
         await consensus.stop()
+        workers.close()
 
 
 async def test_a_long_list_is_whole(tmp_path: Path) -> None:
@@ -66,7 +72,18 @@ async def test_a_long_list_is_whole(tmp_path: Path) -> None:
     bodies = Bodies(tmp_path, Disk(), ThreadPoolExecutor(1))
     machine = Machine(bodies)
     _stored(machine, [b""] * (LISTED_MAX + 1))
-    async with _served(machine) as store:
+    async with _served(machine, bodies) as store:
         assert await store.list("k/") == [f"k/{number:05}" for number in range(LISTED_MAX + 1)]
         assert len(await store.list("k/", "k/00000")) == LISTED_MAX
     bodies.close()
+
+
+async def test_one_request_brings_each_body_in_its_place(tmp_path: Path) -> None:
+    """Among them one that is kept with its name, an empty one, and a name that does not exist."""
+    bodies = Bodies(tmp_path, Disk(), ThreadPoolExecutor(1))
+    machine, contents = Machine(bodies), [b"a" * 9_000, b"small", b"", b"b" * 9_000]
+    _stored(machine, contents)
+    async with _served(machine, bodies) as store:
+        found = await store.get_many(["k/00003", "k/absent", "k/00002", "k/00001", "k/00000"])
+    bodies.close()
+    assert found == [contents[3], None, contents[2], contents[1], contents[0]]

@@ -31,6 +31,7 @@ from groundwork.objects import open_object_store
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import ObjectStoreConfig
+from groundwork.runtime.free_memory import keep_free_memory
 from groundwork.runtime.workers import ThreadWorkers
 from tests.services.s3 import BUCKET, s3_bucket
 
@@ -74,14 +75,15 @@ class Bench:
         self.clock = SystemClock()
         self.workers = ThreadWorkers("bench", 4)
         self.syncs = ThreadWorkers("store", 32)  # syncs wait for the disk, and share its journal commits
-        self.store = open_object_store(bucket or ObjectStoreConfig(directory=str(root)), self.syncs)
+        self.place = bucket or ObjectStoreConfig(directory=str(root))
         self.reports: list[Serving] = []
 
     def engine(self, name: str) -> Engine:
         config = EngineConfig(flush_bytes=1 << 40, replay_objective_ms=1e9, settle_ms=1e9)
-        logs = ObjectsLog(self.store, self.clock, self.workers)
+        store = open_object_store(self.place, self.syncs)  # it knows nothing of what the one before it has seen
+        logs = ObjectsLog(store, self.clock, self.workers)
         return Engine(
-            node_id=name, store=self.store, logs=logs, clock=self.clock, workers=self.workers, config=config,
+            node_id=name, store=store, logs=logs, clock=self.clock, workers=self.workers, config=config,
             lease=Always(), report=self.note,
         )  # fmt: skip
 
@@ -157,8 +159,9 @@ async def main() -> None:
     parser.add_argument("--latency-ms", type=int, default=0)
     parser.add_argument("--regions", type=int, nargs="+", default=[100, 1000])
     args = parser.parse_args()
-    structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(40))
-    gc.freeze()  # as a datanode does (groundwork/runtime/process.py)
+    structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(40), cache_logger_on_first_use=True)
+    keep_free_memory()  # as a datanode does (groundwork/runtime/process.py)
+    gc.freeze()
     took = {}
     for count in args.regions:
         with tempfile.TemporaryDirectory(prefix="open-regions-") as folder, contextlib.ExitStack() as ends:

@@ -20,7 +20,6 @@ from datanode_agent.engine.manifests import Fenced, Manifests
 from datanode_agent.engine.memtable import readable
 from datanode_agent.engine.region import Region
 from datanode_agent.engine.replaying import Replays
-from datanode_agent.engine.waiting import outcome_seen, within
 from datanode_agent.engine.warm import Warm
 from groundwork.core import probes as marks
 from groundwork.core.entry import Entry, EntryKind
@@ -93,14 +92,11 @@ class Opener:
         lane.receivers[region.region_id] = region
         claimed_ms = self._context.clock.now_ms()
         self._context.metrics.claim_s.observe((claimed_ms - began_ms) / 1000)
-        replay = asyncio.get_running_loop().create_task(self._replay(region, manifest, warm))
-        replay.add_done_callback(outcome_seen)
+        patience = asyncio.get_running_loop().create_task(self._take_writes_soon(region))
         try:
-            if not await within(self._context.clock, replay, LONG_REPLAY_MS):
-                region.step(Trigger.CLAIMED)
-            (rows, damage), told = await replay
+            (rows, damage), told = await self._replay(region, manifest, warm)
         finally:
-            replay.cancel()
+            patience.cancel()
         self._check_schemas(region, told.schema_version)
         if order.accept_loss:
             schema = region.schema
@@ -209,6 +205,11 @@ class Opener:
         )
 
     # ---------------------------------------------------------------- replay
+
+    async def _take_writes_soon(self, region: Region) -> None:
+        """Unless its replay is over by then."""
+        await self._context.clock.sleep(LONG_REPLAY_MS)
+        region.step(Trigger.CLAIMED)
 
     async def _replay(self, region: Region, manifest: Manifest, warm: dict[StayKey, Warm]) -> tuple[Found, Digest]:
         """What its former owners wrote, and no file has."""

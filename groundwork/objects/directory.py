@@ -172,8 +172,9 @@ class DirectoryStore:
         return sorted(found)
 
     def _walk(self, prefix: str, start_after: str, found: Keys) -> None:
+        folder = f"{self._root}/{prefix}".removesuffix("/")
         try:
-            entries = os.scandir(f"{self._root}/{prefix}")
+            entries = os.scandir(folder)
         except (FileNotFoundError, NotADirectoryError):
             return
         with entries:
@@ -185,7 +186,9 @@ class DirectoryStore:
                     # All keys below begin with `key/`: a start_after above them all makes the walk needless.
                     if f"{key}0" > start_after:
                         self._walk(f"{key}/", start_after, found)
-                elif key > start_after:
+                    continue
+                self._durable.add(folder)  # whoever put an object here had made sure of that
+                if key > start_after:
                     found.append(key)
 
     def _delete(self, keys: Sequence[str]) -> None:

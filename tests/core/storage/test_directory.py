@@ -68,6 +68,21 @@ def test_a_name_is_not_visible_before_its_bytes_are_durable(store: DirectoryStor
     assert calls == [f"sync {root}/a/b"]
 
 
+def test_a_folder_in_which_an_object_was_found_is_durable(store: DirectoryStore, calls: list[str]) -> None:
+    """The next owner of a region syncs no folder above it. An empty one may be that of a process that was killed."""
+    root = store._root
+    asyncio.run(store.create("a/b/one", b"x"))
+    Path(root, "a", "empty").mkdir()
+    other = DirectoryStore(Path(root), InlineWorkers())
+    assert asyncio.run(other.list("a/")) == ["a/b/one"]
+    calls.clear()
+    asyncio.run(other.create("a/b/two", b"x"))
+    assert calls[1:] == [f"link {root}/a/b/two", f"sync {root}/a/b"]
+    calls.clear()
+    asyncio.run(other.create("a/empty/one", b"x"))
+    assert calls[:2] == [f"sync {root}", f"sync {root}/a"]
+
+
 def test_a_record_of_a_data_folder_replaces_the_old_one_once_it_is_durable(tmp_path: Path, calls: list[str]) -> None:
     """Which folder this is, and which registration holds: a power loss leaves the old record or the new one."""
     folder = DataFolder(tmp_path, "c" * 32, "dn-1")

@@ -13,7 +13,7 @@ class Cost:
         self._clock = clock
         self._get_part = get_part
         self._files: set[str] = set()
-        self._bytes = 0
+        self.store_bytes = 0
         self._asking = 0  # parts that the store has not answered yet
         self._asking_ms = 0.0  # since then
         self._store_ms = 0.0
@@ -30,12 +30,12 @@ class Cost:
             if not self._asking:
                 self._store_ms += self._clock.now_ms() - self._asking_ms
         self._files.add(key)
-        self._bytes += len(body)
+        self.store_bytes += len(body)
         return body
 
     def told(self, turn: Turn) -> pb.ScanCost:
         """For the caller."""
         return pb.ScanCost(
             waited_ms=int(turn.waited_ms), store_ms=int(self._store_ms),
-            took_ms=int(self._clock.now_ms() - turn.asked_ms), store_bytes=self._bytes, files=len(self._files),
+            took_ms=int(self._clock.now_ms() - turn.asked_ms), store_bytes=self.store_bytes, files=len(self._files),
         )  # fmt: skip

@@ -71,8 +71,8 @@ class Engine:
         context = self._context
         self._orders = OrderExecutor(context, self._regions, self._departed)
         self._writer = Writer(context, self._regions, self._departed, self._orders.flusher, self._orders.arrived)
-        self._scanner = Scanner(context, self._writer, self._orders.file_lost)
         self._upkeep = Upkeep(context, self._regions, self._orders.flusher, self._crashed)
+        self._scanner = Scanner(context, self._writer, self._orders.file_lost, self._upkeep.freed_much)
 
     # ---------------------------------------------------------------- life
 

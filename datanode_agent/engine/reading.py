@@ -219,7 +219,7 @@ class FileSource(Source):
 
     def __init__(self, groups: RowGroups, nothing: pa.Table) -> None:
         super().__init__(nothing)
-        self.groups = groups
+        self.groups, self._nothing = groups, nothing
         self._fetched: Fetched | None = None
         self._few = 0
 
@@ -237,6 +237,8 @@ class FileSource(Source):
     def decode(self) -> None:
         """On a worker. Perhaps none of them is in range, and it still waits."""
         while self.waits and self._fetched and self._fetched.left:
+            if not self.rows.num_rows:
+                self.rows = self._nothing  # an empty slice of the last rows would keep all of them in memory
             more = self._fetched.decode()
             self.rows = pa.concat_tables([self.rows, more]) if self.rows.num_rows else more
             self._few = more.num_rows // 4

@@ -27,6 +27,7 @@ from groundwork.core.errors import BadInput, Damaged, LaneError, Lost, NotFound,
 from groundwork.core.manifest import Sst
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 
+LONG_SCAN_BYTES = 2 << 20  # of files: their rows take many times that
 GETS_MAX = 16  # of SSTs, by all scans together
 READABLE = (RegionState.SERVING, RegionState.STOPPING, RegionState.READ_ONLY)
 
@@ -34,9 +35,11 @@ READABLE = (RegionState.SERVING, RegionState.STOPPING, RegionState.READ_ONLY)
 class Scanner:
     """The read path of one engine."""
 
-    def __init__(self, context: Context, writer: Writer, file_lost: Callable[[Region], None]) -> None:
-        """`file_lost` is told of a region that has one."""
-        self._context, self._file_lost = context, file_lost
+    def __init__(
+        self, context: Context, writer: Writer, file_lost: Callable[[Region], None], freed_much: Callable[[], None]
+    ) -> None:
+        """`file_lost` is told of a region that has one; `freed_much` when a long scan is over, and no other runs."""
+        self._context, self._file_lost, self._freed_much = context, file_lost, freed_much
         self._writer = writer
         self._gets = asyncio.Semaphore(GETS_MAX)
         self._footers = Footers()
@@ -63,13 +66,18 @@ class Scanner:
         if not isinstance(turn, Turn):
             yield pb.ScanReply(refused=turn)
             return
+        cost = Cost(self._context.clock, self._get_part)
         try:
-            async for reply in self._read(region, request, turn):
+            async for reply in self._read(region, request, turn, cost):
                 yield reply
         finally:
             turn.end()
+            if cost.store_bytes >= LONG_SCAN_BYTES and not self._room.held:
+                self._freed_much()
 
-    async def _read(self, region: Region, request: pb.ScanRequest, turn: Turn) -> AsyncIterator[pb.ScanReply]:
+    async def _read(
+        self, region: Region, request: pb.ScanRequest, turn: Turn, cost: Cost
+    ) -> AsyncIterator[pb.ScanReply]:
         refusal = self._may_leave(region, request)  # it may have waited
         if refusal is not None:
             yield pb.ScanReply(refused=refusal)
@@ -89,7 +97,6 @@ class Scanner:
         except BadInput as error:
             yield pb.ScanReply(refused=self._refuse(request, pb.BAD_REQUEST, str(error)))
             return
-        cost = Cost(self._context.clock, self._get_part)
         with region.reading(s.key for s in snapshot.manifest.ssts):
             # Held before the first piece leaves: a slow caller may take longer than the files stay otherwise.
             yield pb.ScanReply(ipc=answer.schema.serialize().to_pybytes())

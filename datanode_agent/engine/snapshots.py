@@ -185,10 +185,11 @@ def _step(
         here = [source for source in sources if source.rows.num_rows]
         if not here or any(file.waits for file in files):
             break
-        final = without_deletions(take_final(sources, plan.schema, STEP_BYTES))
-        table = final.select(plan.columns).slice(0, limit - taken)
+        table = without_deletions(take_final(sources, plan.schema, STEP_BYTES))
+        table = table.select(plan.columns).slice(0, limit - taken)
         taken += table.num_rows
         messages = answer.take(table)
+        del table  # before the next rows are decoded
     return taken, messages
 
 

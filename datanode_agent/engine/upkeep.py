@@ -134,8 +134,17 @@ class Upkeep:
                 self._busy.add(due.region_id)
                 self.spawn(self._maintain(self._regions[due.region_id], due.reason), f"flush {due.region_id}")
         self._tell_failures(now_ms)
-        if not self._busy and not self._merging and not self._flusher.flushes and context.memory.emptied():
-            self.spawn(context.workers.run(give_back_memory), "give back memory")
+        if not self._makes_files and context.memory.emptied():
+            self.freed_much()
+
+    def freed_much(self) -> None:
+        """Give free memory back to the machine, unless a flush or a merge is about to need it again."""
+        if self._tasks and not self._makes_files:  # there are tasks from the start to the end of the engine
+            self.spawn(self._context.workers.run(give_back_memory), "give back memory")
+
+    @property
+    def _makes_files(self) -> bool:
+        return bool(self._busy or self._merging or self._flusher.flushes)
 
     def _tell_failures(self, now_ms: float) -> None:
         """Again: an older report that came late may have made metasrv believe that such a region serves."""

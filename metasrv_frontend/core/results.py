@@ -16,7 +16,7 @@ from metasrv_frontend.core.session import TableName
 from metasrv_frontend.core.sql.quoting import quoted
 
 PIECE_BYTES = 1 << 20  # of rows in one message: clients of Flight take at most 4 to 16 MiB
-SLICE_ROWS = 10_000  # made into Python values at a time: of a whole answer they would take many times its bytes
+SLICE_ROWS = 1_000  # made into Python values at a time: of a whole answer they would take many times its bytes
 
 
 class Code(enum.IntEnum):
@@ -102,7 +102,7 @@ def check_rows(rows: int, rows_max: int) -> None:
 def records(table: pa.Table) -> bytes:
     """One result as an element of `output`. Times are whole numbers in the unit of their type, NaN is null."""
     slices = (table.slice(start, SLICE_ROWS) for start in range(0, table.num_rows, SLICE_ROWS))
-    rows = msgspec.Raw(b"[" + b",".join(msgspec.json.encode(_rows(part))[1:-1] for part in slices) + b"]")
+    rows = [msgspec.Raw(msgspec.json.encode(_rows(part))[1:-1]) for part in slices]  # each is many, with commas
     columns = [{"name": field.name, "data_type": type_name(field.type)} for field in table.schema]
     found = {"schema": {"column_schemas": columns}, "rows": rows, "total_rows": table.num_rows}
     return msgspec.json.encode({"records": found})

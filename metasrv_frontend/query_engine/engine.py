@@ -38,6 +38,7 @@ _NO_COLUMN = re.compile(r"No field named")
 # Of its memory: a query over more rows than this gets them as one part. Each part sorts by itself, and the first ones
 # would leave the others no memory, not even for what they need to go to the disk.
 AS_ONE = 1 / 4
+FEW_BYTES = 16 << 20  # so few rows are one part, too: to deal them out takes more memory, and saves next to no time
 Bytes = bytes | pa.Buffer
 Regions = Mapping[int, Sequence[Sequence[pa.RecordBatch]]]  # by table id, or by part: of each region its batches
 ROWS_ONLY = Split()
@@ -86,7 +87,7 @@ class QueryEngine:
         """
         self._disk_max = disk_max
         held = sum(batch.nbytes for regions in data.values() for region in regions for batch in region)
-        self._as_one = bool(disk_max) and held > AS_ONE * self._bytes_max
+        self._as_one = held <= FEW_BYTES or (bool(disk_max) and held > AS_ONE * self._bytes_max)
         if self._as_one:
             data = {number: [[batch for region in regions for batch in region]] for number, regions in data.items()}
         try:

@@ -20,7 +20,7 @@ from groundwork.core.arrow import arrow_schema
 from groundwork.core.ids import partition_of
 from groundwork.core.table import Column, ColumnRole, Schema, Table
 from metasrv_frontend.core.pushdown import Need, reads_of, regions_of_need
-from metasrv_frontend.core.results import Code, NoSuchTable, QueryFailed, records
+from metasrv_frontend.core.results import SLICE_ROWS, Code, NoSuchTable, QueryFailed, records
 from metasrv_frontend.core.rows import padded, partitions_of_batch
 from metasrv_frontend.core.session import Session
 from metasrv_frontend.query_engine.engine import QueryEngine
@@ -367,7 +367,7 @@ def test_an_unknown_table_is_named() -> None:
 
 def test_memory_is_bounded() -> None:
     """A query that needs more than the pool says so, and what to do."""
-    engine = QueryEngine(100_000)
+    engine = QueryEngine(10_000)
     asked = query("SELECT msg, count(*) FROM cpu GROUP BY msg ORDER BY msg")
     regions = scan(CPU, engine.plan(asked)[0][CPU.table_id])
     with pytest.raises(QueryFailed, match="query_bytes_max"):
@@ -376,6 +376,12 @@ def test_memory_is_bounded() -> None:
 
 def _types(output: dict[str, Any]) -> Sequence[str]:
     return [c["data_type"] for c in output["records"]["schema"]["column_schemas"]]
+
+
+@pytest.mark.parametrize("count", [0, 1, SLICE_ROWS, 2 * SLICE_ROWS + 1])
+def test_an_answer_of_several_slices_is_one_list(count: int) -> None:
+    output = msgspec.json.decode(records(pa.table({"n": np.arange(count)})))
+    assert output["records"]["rows"] == [[n] for n in range(count)]
 
 
 def test_the_shape_of_an_answer() -> None:

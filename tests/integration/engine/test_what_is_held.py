@@ -1,13 +1,18 @@
 """What questions and merges read and hold, counted in bytes: a part of the files, and no more than is stated."""
 
 import asyncio
+import ctypes
+from types import SimpleNamespace
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
+import pytest
 from msgspec.structs import replace
 
+from datanode_agent.engine.merge import STEP_BYTES
 from datanode_agent.engine.reading import Footers
+from datanode_agent.engine.scanning import LONG_SCAN_BYTES
 from datanode_agent.engine.sst import GROUP_BYTES
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 from tests.integration.engine.cluster import QUIET, V2, Node, R
@@ -34,6 +39,23 @@ async def test_the_last_value_of_each_series_leaves_old_fields_unread(bucket: Bu
     }
     read, files = bucket.got_bytes, a.info().sst_bytes
     assert read < 0.2 * files, f"{read:,} of {files:,} bytes"
+    await a.kill()
+
+
+async def test_free_memory_goes_back_behind_a_long_scan(bucket: Bucket, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It stayed here until the next flush. Behind a short scan that would cost more than it frees."""
+    a = await Node(bucket, "a", 1).start()
+    await a.open(10, schema=WIDE)
+    await put(a, np.arange(4 * ROWS), 1)
+    assert a.info().sst_bytes > LONG_SCAN_BYTES
+    trims: list[int] = []
+    monkeypatch.setattr(ctypes, "CDLL", lambda _: SimpleNamespace(malloc_trim=trims.append))
+    await a.rows(10, columns=["host"])
+    await asyncio.sleep(0.1)
+    assert not trims
+    await a.rows(10)
+    await asyncio.sleep(0.1)
+    assert len(trims) == 1
     await a.kill()
 
 
@@ -98,4 +120,23 @@ async def test_a_merge_holds_no_more_than_is_stated(bucket: Bucket) -> None:
         pa.set_memory_pool(usual)
     assert a.info().sst_files == 1
     assert counted.max_memory() < 3 * 2 * GROUP_BYTES + 40 * MIB, f"{counted.max_memory():,} bytes"
+    await a.kill()
+
+
+async def test_a_question_holds_the_rows_of_one_step(bucket: Bucket) -> None:
+    """Those of the step before are gone when the next ones are decoded."""
+    a = await Node(bucket, "a", 1, replace(QUIET, flush_bytes=1 << 30, replay_objective_ms=1e9)).start()
+    await a.open(10, schema=WIDE)
+    for part in range(4):
+        await put(a, part * 4 * ROWS + np.arange(4 * ROWS), part)
+    assert await a.engine._orders.flusher.compact(a.engine._regions[R], files_max=1)
+    columns, fragment = asked("SELECT host, sum(a), sum(b), sum(c) FROM cpu GROUP BY host")
+    usual = pa.default_memory_pool()
+    counted = pa.proxy_memory_pool(usual)
+    pa.set_memory_pool(counted)
+    try:
+        assert len(await a.rows(10, columns=columns, fragment=fragment)) >= 10
+    finally:
+        pa.set_memory_pool(usual)
+    assert counted.max_memory() < STEP_BYTES, f"{counted.max_memory():,} bytes"
     await a.kill()

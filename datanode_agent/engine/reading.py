@@ -24,7 +24,8 @@ from groundwork.core.table import Schema
 T = TypeVar("T")
 WHOLE_BYTES = 1 << 20
 FOOTER_BYTES = 64 << 10  # as many as the library asks for first
-FOOTERS_BYTES = 8 << 20  # of those that are kept: some thousand
+FOOTERS_BYTES = 32 << 20  # of those that are kept, in memory
+PARSED = 8  # times its bytes in the file: what a footer takes in memory
 GAP_BYTES = 64 << 10  # between two columns: read over rather than ask twice
 FETCH_SHARE = 4  # a fetch takes a quarter of the bytes of a step at most, unless one row group is larger
 VALUE_BYTES = 8  # of most values in memory, however small they are in the file
@@ -103,12 +104,12 @@ class _Kept(Generic[T]):
 class Footers(_Kept[pq.FileMetaData]):
     """Those of the large files that were read last: questions come back to the same ones, and files never change.
 
-    `series` has which series they hold (skipping.py), in as many bytes again.
+    `series` has which series they hold (skipping.py), in a quarter of that beside them.
     """
 
     def __init__(self, bytes_max: int = FOOTERS_BYTES) -> None:
-        super().__init__(bytes_max, lambda footer: footer.serialized_size)
-        self.series = _Kept[pa.Table](bytes_max, lambda keys: TABLE_BYTES + keys.get_total_buffer_size())
+        super().__init__(bytes_max, lambda footer: PARSED * footer.serialized_size)
+        self.series = _Kept[pa.Table](bytes_max // 4, lambda keys: TABLE_BYTES + keys.get_total_buffer_size())
 
 
 class Fetched:

@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from datanode_agent.engine.merge import STEP_BYTES
-from datanode_agent.engine.reading import Footers
+from datanode_agent.engine.reading import PARSED, Footers
 from datanode_agent.engine.scanning import LONG_SCAN_BYTES
 from datanode_agent.engine.sst import GROUP_BYTES
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
@@ -64,14 +64,14 @@ def test_the_cache_of_footers_keeps_its_bound() -> None:
     sink = pa.BufferOutputStream()
     pq.write_table(pa.table({f"column_{n}": [n] for n in range(20)}), sink)
     footer = pq.read_metadata(pa.BufferReader(sink.getvalue()))
-    footers = Footers(3 * footer.serialized_size)
+    footers = Footers(3 * PARSED * footer.serialized_size)
     for key in "abc":
         footers.keep(key, footer)
     footers.keep("c", footer)  # two scans read it at once: it counts once
     assert footers.find("a") is footer
     footers.keep("d", footer)
     assert [key for key in "abcd" if footers.find(key)] == ["a", "c", "d"]
-    small = Footers(footer.serialized_size - 1)
+    small = Footers(PARSED * footer.serialized_size - 1)
     small.keep("a", footer)
     assert small.find("a") is None
 

@@ -69,7 +69,8 @@ class ObjectsLog:
                     seal = at
                 else:
                     marks.mark("seal_beaten_by_writer")
-                    at += 1  # the writer was faster, or the name holds something damaged: it stays taken
+                    # The writer was faster, or the name holds something damaged: it stays taken.
+                    at = await self._behind_taken(lane, at + 1, until_ms)
             if await places.patiently(lambda: places.marker(lane), until_ms) <= seal:
                 log.debug("seal_settled", lane=str(lane), end=seal)  # lane_sealed is said by who asked for it
                 return seal
@@ -100,6 +101,14 @@ class ObjectsLog:
 
     async def forget(self, lanes: Collection[Lane]) -> None:
         """Nothing: OPEN, SEAL and the trim marker are what keeps a late writer out."""
+
+    async def _behind_taken(self, lane: Lane, start: int, until_ms: float) -> int:
+        """Where a SEAL is, or may go, as far as one read of some objects tells.
+
+        To try a place takes two requests, and the writer needs one: who tried each would never catch up with it.
+        """
+        found = await self._places.fetch_run(lane, start, WINDOW_MAX, until_ms)
+        return start + next((n for n, o in enumerate(found) if o is None or o.kind is ObjectKind.SEAL), len(found))
 
     async def _find_end(self, lane: Lane, until_ms: float, below: int | None = None) -> tuple[int, int | None]:
         """The lowest absent seq at or above the trim marker, and the first SEAL below it (and `below`), if any.

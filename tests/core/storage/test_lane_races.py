@@ -139,3 +139,19 @@ async def test_random_interleavings_of_all_faults(seed: int) -> None:
     await asyncio.gather(life, trimmer(), *(sealer(delay_s + dice.uniform(0, 0.05)) for _ in range(3)))
     await asyncio.sleep(10)  # puts that are still on their way
     await world.check()
+
+
+@pytest.mark.parametrize("seed", range(8))
+async def test_a_sealer_catches_up_with_a_writer_that_goes_on(seed: int) -> None:
+    """The writer hardly rests. A sealer that tried one position after the other would fall behind for ever."""
+    world, way = World(), Faults(latency_ms=(8, 12))
+    writer = await world.process(way, seed=seed).open_writer(LANE, world._sink)
+    writer.admit()
+    dice = random.Random(seed)
+    sealer = asyncio.create_task(world.seal(world.process(way, seed=100 + seed)))
+    for number in range(100):
+        await world._append(writer, b"%d" % number)
+        await asyncio.sleep(dice.uniform(0, 0.03))
+    assert sealer.done()
+    await writer.close()
+    await world.check()

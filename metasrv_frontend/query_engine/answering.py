@@ -108,11 +108,15 @@ def _delete(folder: Path | None) -> None:
         shutil.rmtree(folder, ignore_errors=True)
 
 
+def data_bytes() -> int:
+    """What counts against the limit of this process. Allocators set more aside than is used, and keep that."""
+    status = Path("/proc/self/status").read_text()
+    return 1024 * int(status.partition("VmData:")[2].split()[0])
+
+
 def _limit_memory(bytes_max: int) -> None:
     """Leave the machine to others: a query that asks for too much memory ends this process, and no other."""
-    status = Path("/proc/self/status").read_text()
-    held = 1024 * int(status.partition("VmData:")[2].split()[0])
-    memory = held + 3 * bytes_max + BESIDE_BYTES
+    memory = data_bytes() + 3 * bytes_max + BESIDE_BYTES
     resource.setrlimit(resource.RLIMIT_DATA, (memory, memory))
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     Path("/proc/self/oom_score_adj").write_text("1000")

@@ -3,6 +3,9 @@
 Whatever a query does, it does it there: one that does not end, goes too deep or takes all memory costs a frontend no
 more than that process. Queries only: no DDL, no DML, no settings, no files. Memory is bounded by a pool,
 behind which sorts and groups go to the disk, and by the kernel for what the pool does not count.
+
+All rows of a query are one partition. Several would sort each by itself, and the first ones would leave the others no
+memory, not even for what they need to go to the disk.
 """
 
 import re
@@ -12,6 +15,7 @@ from itertools import chain
 import pyarrow as pa
 from datafusion import DataFrame, RuntimeEnvBuilder, SessionConfig, SessionContext, SQLOptions
 from datafusion.catalog import Schema
+from msgspec.structs import replace
 
 from groundwork.core.arrow import arrow_schema, in_zone
 from groundwork.core.table import DATABASE
@@ -29,16 +33,14 @@ from metasrv_frontend.core.results import (
 from metasrv_frontend.core.rows import padded
 from metasrv_frontend.core.session import CATALOG, UTC, Session, TableName
 from metasrv_frontend.core.sql.quoting import quoted
-from metasrv_frontend.query_engine.answering import begin
+from metasrv_frontend.query_engine.answering import BESIDE_BYTES, begin, data_bytes
 from metasrv_frontend.query_engine.splitting import frame_of, register, split
 from metasrv_frontend.query_engine.wire import Answer, Query, Question, Wire
 
 _NO_TABLE = re.compile(r"table '(?:greptime\.)?(.+?)\.(.+)' not found")
 _NO_COLUMN = re.compile(r"No field named")
-# Of its memory: a query over more rows than this gets them as one part. Each part sorts by itself, and the first ones
-# would leave the others no memory, not even for what they need to go to the disk.
-AS_ONE = 1 / 4
-FEW_BYTES = 16 << 20  # so few rows are one part, too: to deal them out takes more memory, and saves next to no time
+# A sort goes to the disk by batches, and needs memory for several: a batch has a row for so many bytes of the pool.
+BYTES_A_ROW, BATCH_ROWS_MIN, BATCH_ROWS_MAX = 128 << 10, 1_024, 8_192
 Bytes = bytes | pa.Buffer
 Regions = Mapping[int, Sequence[Sequence[pa.RecordBatch]]]  # by table id, or by part: of each region its batches
 ROWS_ONLY = Split()
@@ -49,8 +51,8 @@ class QueryEngine:
 
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max
+        self._batch_rows = min(max(bytes_max // BYTES_A_ROW, BATCH_ROWS_MIN), BATCH_ROWS_MAX)
         self._disk_max = 0  # of the query that runs
-        self._as_one = False
         allow_nothing = SQLOptions().with_allow_ddl(False).with_allow_dml(False)
         self._options = allow_nothing.with_allow_statements(False)
 
@@ -86,10 +88,7 @@ class QueryEngine:
         Raises QueryFailed.
         """
         self._disk_max = disk_max
-        held = sum(batch.nbytes for regions in data.values() for region in regions for batch in region)
-        self._as_one = held <= FEW_BYTES or (bool(disk_max) and held > AS_ONE * self._bytes_max)
-        if self._as_one:
-            data = {number: [[batch for region in regions for batch in region]] for number, regions in data.items()}
+        data = {number: [[batch for region in regions for batch in region]] for number, regions in data.items()}
         try:
             frame = self._finishing(query, data, parts) if parts.parts else self._whole(query, data)
             empty = True
@@ -153,7 +152,7 @@ class QueryEngine:
         runtime = runtime.with_disk_manager_os() if self._disk_max else runtime.with_disk_manager_disabled()
         config = SessionConfig().with_default_catalog_and_schema(CATALOG, database).with_information_schema(False)
         config = config if zone == UTC else config.set("datafusion.execution.time_zone", zone)
-        session = SessionContext(config.with_target_partitions(1) if self._as_one else config, runtime)
+        session = SessionContext(config.with_target_partitions(1).with_batch_size(self._batch_rows), runtime)
         if self._disk_max:
             session.sql(f"SET datafusion.runtime.max_temp_directory_size = '{self._disk_max >> 10}K'")
         return session
@@ -219,7 +218,7 @@ def _typed(error: Exception, session: Session) -> QueryFailed:
 def main() -> None:
     """Answer one question after another, until the frontend is gone."""
     bytes_max, wire = begin()
-    engine = QueryEngine(bytes_max)
+    engine, at_first = QueryEngine(bytes_max), data_bytes()
     while True:
         try:
             question = wire.receive(Question)
@@ -228,4 +227,5 @@ def main() -> None:
         except EOFError:
             return
         for answer, body in engine.answers(question, streams):
-            wire.send(answer, [body])
+            worn = not answer.more and data_bytes() > at_first + max(bytes_max, BESIDE_BYTES)
+            wire.send(replace(answer, worn=worn), [body])

@@ -311,7 +311,7 @@ class Engines:
         finally:
             if found is not None and found[0].more:
                 turn.pause()
-            elif turn.end() and found is not None:
+            elif turn.end() and found is not None and not found[0].worn:
                 self._idle[type(question)].append(process)
             else:
                 process.close()

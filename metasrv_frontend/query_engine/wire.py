@@ -71,6 +71,7 @@ class Answer(msgspec.Struct, frozen=True):
     message: str = ""
     missing: TableName | None = None
     more: bool = False  # another answer follows
+    worn: bool = False  # this process has used up much of its limit of memory for good: the next query needs another
 
 
 # Made before there are threads: msgspec ends the process where two of them need the description of a new type at once.

@@ -72,3 +72,25 @@ async def test_nothing_stays_on_the_disk_behind_a_frontend_that_was_killed() -> 
     await until(lambda: not template.folder.exists(), SystemClock(), "the folder is gone")
     connection.close()
     template.close()
+
+
+async def test_a_sort_of_several_regions_goes_to_the_disk(tmp_path: Path) -> None:
+    """Each was sorted by a thread of its own, and one left the other no memory: so it was refused."""
+    sorts = "SELECT sum(n) FROM (SELECT row_number() OVER (PARTITION BY t ORDER BY repeat(t, 200), v) AS n FROM m)"
+    async with cluster(tmp_path, query_bytes_max=64 << 20, auto_partitions=4) as c:
+        lines = "\n".join(f"m,t=a{i % 8} v={i} {i}" for i in range(240_000))
+        assert (await c.world.write(lines)).status_code == 204
+        assert await c.world.rows(sorts) == [[8 * sum(range(30_001))]]
+
+
+async def test_an_engine_that_has_set_much_memory_aside_answers_no_other_query() -> None:
+    """That counts against its limit for good: every second large query was refused."""
+    async with world(query_bytes_max=64 << 20) as w:
+        idle = w.frontend._engines._idle[Question]
+        assert await w.rows("SELECT 1") == [[1]]
+        first = [*idle]
+        assert await w.rows("SELECT 2") == [[2]]
+        assert idle == first
+        long = "SELECT max(length(repeat('x', 160000 + value % 2))) FROM generate_series(1, 1000)"
+        assert await w.rows(long) == [[160_001]]
+        assert first[-1] not in idle

@@ -3,11 +3,20 @@
 So a caller with an old route is sent on at once, instead of waiting until the news of the new route reaches it.
 """
 
+from collections.abc import Sequence
+from itertools import groupby
+from operator import itemgetter
+
+import structlog
+
+from datanode_agent.engine.context import Context
+from groundwork.core.errors import StoreError
 from groundwork.core.orders import Order
 from groundwork.core.routes import Route
 from groundwork.core.wire import route_to_wire
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 
+log = structlog.get_logger()
 KNOWN_MAX = 100_000
 
 
@@ -42,3 +51,17 @@ class Departed:
         """Another incarnation begins."""
         self._epochs.clear()
         self._routes.clear()
+
+
+async def delete_after_grace(context: Context, doomed: Sequence[tuple[float, str]]) -> None:
+    """Files that a region's versions removed while it was here, each with the time of that, oldest first.
+
+    Its next owner would find them, too, but only after a grace of its own, and each further move begins that anew.
+    """
+    for removed_ms, files in groupby(doomed, key=itemgetter(0)):
+        await context.clock.sleep(max(0.0, removed_ms + context.config.delete_grace_ms - context.clock.now_ms()))
+        try:
+            await context.store.delete([key for _, key in files])
+        except StoreError as error:
+            log.warning("files_not_deleted", why=str(error), means="the next owner of their region deletes them")
+            return

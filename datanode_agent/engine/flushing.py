@@ -307,7 +307,8 @@ class Flusher:
         )
         if region.manifest is manifest:
             region.stand_on(written)
-        region.doomed += [(self._context.clock.now_ms(), key) for key in keys]
+        now_ms = self._context.clock.now_ms()
+        region.doomed += [(now_ms, key) for key in sorted(keys)]
 
     async def expire(self, region: Region) -> None:
         """Let go of the files whose rows are all past the table's time to live. Raises Fenced."""

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from datanode_agent.core.region_state import RegionState, Trigger, decide
 from datanode_agent.engine.context import Context
-from datanode_agent.engine.departed import Departed
+from datanode_agent.engine.departed import Departed, delete_after_grace
 from datanode_agent.engine.dropped import Dropped
 from datanode_agent.engine.flushing import Flusher
 from datanode_agent.engine.handover import Handover
@@ -156,6 +156,9 @@ class OrderExecutor:
         self._departed.remember(region.region_id, epoch, order)
         self._regions.pop(region.region_id, None)
         region.changed.notify()
+        doomed, region.doomed = region.doomed, []
+        if doomed:
+            self._keep(delete_after_grace(self._context, doomed), f"left files {region.region_id}")
         log.info("region_closed", region_id=region.region_id, epoch=region.epoch, was=held)
         if report:
             self._context.report(Closed(*region.who, epoch))
@@ -351,10 +354,10 @@ class OrderExecutor:
 
     async def close(self) -> None:
         """Close every region at once and wait for what was cancelled."""
-        tasks = list(self._tasks)
         for region in list(self._regions.values()):
             region.order = None
             self._close(region, report=False)
+        tasks = list(self._tasks)
         for task in tasks:
             task.cancel()
         self.ahead.close()

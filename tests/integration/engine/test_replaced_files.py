@@ -151,6 +151,19 @@ async def test_files_go_after_their_grace_though_nobody_writes(bucket: Bucket) -
     await b.kill()
 
 
+async def test_files_go_after_their_grace_though_their_region_has_left(bucket: Bucket) -> None:
+    """Nobody else opens it here: a region that moved once a minute kept them for ever."""
+    a = await Node(bucket, "a", 1, BUSY).start()
+    await _write_and_stop(a)
+    before, named = len(_files(bucket)), a.info().sst_files
+    a.tell(order(OrderKind.CLOSE, 11))
+    await asyncio.sleep(GRACE_S - 10)
+    assert len(_files(bucket)) == before > named
+    await asyncio.sleep(12)
+    assert len(_files(bucket)) == named
+    await a.kill()
+
+
 async def test_expired_files_go_after_their_grace_though_nobody_writes(bucket: Bucket) -> None:
     """As merged ones do."""
     a = await Node(bucket, "a", 1, BUSY).start()

@@ -9,9 +9,11 @@ import grpc.aio
 from datanode_agent.core.rounds import Rounds
 from datanode_agent.engine.engine import Engine
 from datanode_agent.metrics import Metrics
+from groundwork.core.large_writes import LargeRequest, decode_request
 from groundwork.core.ports import Clock
 from groundwork.protos.datanode.v1 import datanode_pb2, datanode_pb2_grpc
 
+SERVICE = datanode_pb2.DESCRIPTOR.services_by_name["Datanode"].full_name
 DEADLINE_MS_DEFAULT = 30_000.0
 DEADLINE_MS_MAX = 300_000.0
 REGIONS_A_REQUEST_MAX = 10_000
@@ -60,7 +62,21 @@ class DatanodeServicer(datanode_pb2_grpc.DatanodeServicer):
         self._first_scans = max(1, int(FIRST_SCANS * scans_max))
         self._questions: Counter[int] = Counter()  # scans in flight of each
 
-    async def Write(self, request: datanode_pb2.WriteRequest, context: Context) -> datanode_pb2.WriteReply:
+    def add_to(self, server: grpc.aio.Server) -> None:
+        """As the generated function does, but writes are read in a way of their own."""
+        one, many, pb = grpc.unary_unary_rpc_method_handler, grpc.unary_stream_rpc_method_handler, datanode_pb2
+        handlers: dict[str, Any] = {
+            "Write": one(self.Write, decode_request, pb.WriteReply.SerializeToString),
+            "Scan": many(self.Scan, pb.ScanRequest.FromString, pb.ScanReply.SerializeToString),
+            "Flush": one(self.Flush, pb.FlushRequest.FromString, pb.FlushReply.SerializeToString),
+            "Regions": one(self.Regions, pb.RegionsRequest.FromString, pb.RegionsReply.SerializeToString),
+        }
+        server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler(SERVICE, handlers)])
+        server.add_registered_method_handlers(SERVICE, handlers)
+
+    async def Write(
+        self, request: datanode_pb2.WriteRequest | LargeRequest, context: Context
+    ) -> datanode_pb2.WriteReply:
         """Rows for some regions; each has its own outcome."""
         began_ms = self._clock.now_ms()
         counts = self._rounds.heard(request.sender, request.round)

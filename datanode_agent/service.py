@@ -37,7 +37,6 @@ from groundwork.core.ports import LogStore, ObjectStore, Workers
 from groundwork.core.reports import Report
 from groundwork.objects import generations, open_object_store
 from groundwork.objects.counted import CountedStore
-from groundwork.protos.datanode.v1 import datanode_pb2_grpc
 from groundwork.protos.metasrv.v1 import nodes_pb2
 from groundwork.runtime.certificates import check_says_role
 from groundwork.runtime.clock import rest
@@ -158,7 +157,7 @@ class Agent:
             self._engine, self._identity, self._clock, self._metrics,
             config.writes_in_flight_max, config.scans_in_flight_max,
         )  # fmt: skip
-        datanode_pb2_grpc.add_DatanodeServicer_to_server(servicer, server)
+        servicer.add_to(server)
         listen(server, config.listen, config.tls)
         await http.start()
         try:

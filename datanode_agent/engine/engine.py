@@ -27,6 +27,7 @@ from groundwork.core.check import require
 from groundwork.core.errors import Damaged, NotFound, StoreUnavailable
 from groundwork.core.heartbeat import Expected, Heartbeat, LaneHealth
 from groundwork.core.ids import Lane
+from groundwork.core.large_writes import Write
 from groundwork.core.orders import Orders
 from groundwork.core.ports import Clock, LogStore, ObjectStore, Workers
 from groundwork.core.reports import Report
@@ -165,7 +166,7 @@ class Engine:
     # ---------------------------------------------------------------- data
 
     async def write(
-        self, writes: Sequence[datanode_pb2.RegionWrite], deadline_ms: float, counts: Callable[[], bool] = lambda: True
+        self, writes: Sequence[Write], deadline_ms: float, counts: Callable[[], bool] = lambda: True
     ) -> list[datanode_pb2.RegionOutcome]:
         """Write rows; one outcome per write, in order. `deadline_ms` is what is left of the caller's patience.
 

@@ -14,7 +14,7 @@ from datanode_agent.core.flush_policy import LaneLoad
 from datanode_agent.core.replay_pace import ReplayPace
 from datanode_agent.engine.metrics import EngineMetrics
 from groundwork.core.check import require
-from groundwork.core.entry import BadEntry, Entry, EntryKind, encode, iter_entries
+from groundwork.core.entry import BadEntry, Entry, EntryKind, encode_parts, iter_entries
 from groundwork.core.errors import LaneError, Sealed, StoreUnavailable
 from groundwork.core.ids import Lane
 from groundwork.core.ports import Clock, LaneWriter, LogStore
@@ -91,7 +91,7 @@ class OwnLane:
         if at_once:
             self._writer.hurry()
         try:
-            position = await self._writer.append(encode(entry, self.lane))
+            position = await self._writer.append(*encode_parts(entry, self.lane))
         except LaneError as error:
             self._out(error)
             raise
@@ -121,7 +121,7 @@ class OwnLane:
         self.proven_ms = now_ms
         return True
 
-    def sink(self, position: int, entries: Sequence[bytes]) -> None:
+    def sink(self, position: int, entries: Sequence[bytes | memoryview]) -> None:
         """The Sink port: entries that became durable, in lane order."""
         size = 0
         for body in entries:

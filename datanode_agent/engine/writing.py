@@ -19,9 +19,10 @@ from datanode_agent.engine.region import TAKES_APPENDS, TAKES_WRITES, Region
 from datanode_agent.engine.waiting import Changed, within
 from groundwork.core import probes as marks
 from groundwork.core.arrow import arrow_schema, check_batch
-from groundwork.core.entry import ENTRY_BYTES_MAX, Entry, EntryKind
+from groundwork.core.entry import ENTRY_BYTES_MAX, Bytes, Entry, EntryKind
 from groundwork.core.errors import BadInput, LaneError, StoreUnavailable
 from groundwork.core.ids import table_of
+from groundwork.core.large_writes import Write
 from groundwork.core.table import ColumnRole, Schema
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 
@@ -29,7 +30,7 @@ WAITS = (RegionState.OPENING, RegionState.REPLAYING, RegionState.PREPARING)
 WAITING_PART = 4  # of the memory budget: the writes that wait for regions to open hold no more than one such part
 
 
-def check_rows(write: pb.RegionWrite, body: bytes, schema: Schema) -> pa.RecordBatch:
+def check_rows(write: Write, body: Bytes, schema: Schema) -> pa.RecordBatch:
     """The decoded batch, every value looked at. Raises BadInput: what cannot be read must never enter a lane."""
     if not 0 < len(body) <= ENTRY_BYTES_MAX:
         raise BadInput("batch", f"{len(body)} bytes; 1 to {ENTRY_BYTES_MAX}: split the write")
@@ -64,7 +65,7 @@ class Writer:
         self.waiting_bytes = 0
 
     async def write(
-        self, writes: Sequence[pb.RegionWrite], deadline_ms: float, counts: Callable[[], bool]
+        self, writes: Sequence[Write], deadline_ms: float, counts: Callable[[], bool]
     ) -> list[pb.RegionOutcome]:
         """One outcome per write. `counts` is asked before each append."""
         until_ms = self._context.clock.now_ms() + deadline_ms
@@ -162,9 +163,9 @@ class Writer:
     # ---------------------------------------------------------------- one write
 
     async def _write(
-        self, write: pb.RegionWrite, until_ms: float, handed_ms: float, counts: Callable[[], bool]
+        self, write: Write, until_ms: float, handed_ms: float, counts: Callable[[], bool]
     ) -> pb.RegionOutcome:
-        body = write.batch  # once: each look at it is a copy
+        body: Bytes = write.batch  # once: each look at that of a message is a copy
         size = len(body) + ENTRY_OVERHEAD_BYTES
         if self._look(write.region_id, self._regions.get(write.region_id), write.epoch, TAKES_WRITES)[1] is not None:
             body = b""  # it has to wait, and what waits is counted once
@@ -212,7 +213,7 @@ class Writer:
         return region.schema.at(version) if region.manifest is not None and version > 0 else None
 
     async def _append(
-        self, region: Region, write: pb.RegionWrite, body: bytes, batch: pa.RecordBatch, outcome: pb.RegionOutcome
+        self, region: Region, write: Write, body: Bytes, batch: pa.RecordBatch, outcome: pb.RegionOutcome
     ) -> pb.RegionOutcome:
         lane = region.lane
         assert lane is not None

@@ -85,6 +85,11 @@ class BadEntry(NamedTuple):
 
 
 def encode(entry: Entry, lane: Lane) -> bytes:
+    return b"".join(encode_parts(entry, lane))
+
+
+def encode_parts(entry: Entry, lane: Lane) -> tuple[Bytes, ...]:
+    """Header, payload and padding: the payload is not copied."""
     payload = entry.payload
     length = len(payload)
     require(length <= ENTRY_BYTES_MAX, f"an entry of {length} bytes; at most {ENTRY_BYTES_MAX}: split the write")
@@ -93,7 +98,7 @@ def encode(entry: Entry, lane: Lane) -> bytes:
         lane.incarnation, entry.region, entry.epoch, entry.sequence, length,
     )  # fmt: skip
     crc = zlib.crc32(payload, zlib.crc32(head))
-    return b"".join((head, crc.to_bytes(4, "little"), payload, bytes(-length % 8)))
+    return head + crc.to_bytes(4, "little"), payload, bytes(-length % 8)
 
 
 def iter_entries(

@@ -98,7 +98,7 @@ class Chunk(NamedTuple):
 
 # Called on the loop, in lane order, for every append that became durable, before the append's own caller resumes.
 # So memtables are filled in lane order, acknowledged or not.
-Sink = Callable[[int, Sequence[bytes]], None]
+Sink = Callable[[int, Sequence[bytes | memoryview]], None]
 
 
 class LaneWriter(Protocol):
@@ -116,9 +116,10 @@ class LaneWriter(Protocol):
         """A grant that names this lane, asked for after OPEN was durable, has arrived: appends may be acknowledged."""
         ...
 
-    async def append(self, entry: bytes) -> int:
+    async def append(self, *entry: bytes | memoryview) -> int:
         """Group-commit one encoded entry with those of other callers; its position, durable, in contiguous prefix.
 
+        It may come in parts, which are copied once: into what the store gets.
         Waits for admit(). Raises Sealed (out for good), or StoreUnavailable when the deadline of the store ran out:
         the entry may still become durable, and then reaches the sink in its place.
         """

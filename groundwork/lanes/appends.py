@@ -2,9 +2,11 @@
 
 import asyncio
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from itertools import accumulate, pairwise
 
+from groundwork.core.entry import Bytes
 from groundwork.core.errors import LaneError, StoreUnavailable
 from groundwork.core.ids import Lane
 from groundwork.core.ports import Clock
@@ -14,10 +16,16 @@ from groundwork.core.ports import Clock
 class Batch:
     """The entries of one group commit, and who waits for them."""
 
-    entries: list[bytes] = field(default_factory=list)
+    parts: list[Bytes] = field(default_factory=list)  # of all entries, one behind the other
+    sizes: list[int] = field(default_factory=list)  # of each entry
     answers: list["asyncio.Future[int]"] = field(default_factory=list)
     size: int = 0
     wall_ms: int = 0  # when it was taken, by the clock of this machine
+
+    def entries(self, body: bytes) -> list[memoryview]:
+        """Each of them, in the object that ends with them."""
+        view, borders = memoryview(body), accumulate(self.sizes, initial=len(body) - self.size)
+        return [view[start:end] for start, end in pairwise(borders)]
 
 
 class Appends:
@@ -33,7 +41,7 @@ class Appends:
         self._ready = ready
         self._bytes_max = bytes_max
         self._append_ms = append_ms
-        self._queue: deque[tuple[bytes, asyncio.Future[int]]] = deque()
+        self._queue: deque[tuple[Sequence[Bytes], int, asyncio.Future[int]]] = deque()  # parts, their size
         self._ages: deque[tuple[float, asyncio.Future[int]]] = deque()  # oldest first
         self._bytes = 0
         self.waiting_bytes = 0  # of those: not taken yet
@@ -45,20 +53,21 @@ class Appends:
     def __bool__(self) -> bool:
         return bool(self._queue)
 
-    async def append(self, entry: bytes) -> int:
+    async def append(self, entry: Sequence[Bytes]) -> int:
         """Queue one entry and wait for its position. Raises Sealed, Damaged, StoreUnavailable."""
         if self.failure:
             raise type(self.failure)(str(self.failure))
         if self._closing:
             raise StoreUnavailable(f"the writer of lane {self._lane} is closed; nothing was written")
-        if self._bytes + len(entry) > self._bytes_max:
+        size = sum(map(len, entry))
+        if self._bytes + size > self._bytes_max:
             raise StoreUnavailable(
                 f"{self._bytes} bytes wait for the store in lane {self._lane}, which is the limit; nothing was written"
             )
         answer: asyncio.Future[int] = asyncio.get_running_loop().create_future()
-        self._bytes += len(entry)
-        self.waiting_bytes += len(entry)
-        self._queue.append((entry, answer))
+        self._bytes += size
+        self.waiting_bytes += size
+        self._queue.append((entry, size, answer))
         self._ages.append((self._clock.now_ms(), answer))
         self._came.set()
         self.schedule()
@@ -79,15 +88,16 @@ class Appends:
         """The next group: at least one entry, where any caller still waits."""
         batch = Batch(wall_ms=self._clock.wall_ms())
         while self._queue:
-            size = len(self._queue[0][0])
-            if batch.entries and batch.size + size > bytes_max:
+            entry, size, answer = self._queue[0]
+            if batch.sizes and batch.size + size > bytes_max:
                 break
-            entry, answer = self._queue.popleft()
+            self._queue.popleft()
             self.waiting_bytes -= size
             if answer.done():  # its caller gave up before it was ever sent
                 self._bytes -= size
                 continue
-            batch.entries.append(entry)
+            batch.parts += entry
+            batch.sizes.append(size)
             batch.answers.append(answer)
             batch.size += size
         return batch

@@ -20,6 +20,7 @@ Nothing is decided by that time: it is there for who wants a moment back from a 
 import enum
 import struct
 import zlib
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from groundwork.core.errors import NewerFormat
@@ -50,7 +51,9 @@ class LaneObject(NamedTuple):
     wall_ms: int = 0
 
 
-def encode_object(kind: ObjectKind, lane: Lane, seq: int, nonce: bytes, parts: list[bytes], wall_ms: int = 0) -> bytes:
+def encode_object(
+    kind: ObjectKind, lane: Lane, seq: int, nonce: bytes, parts: Sequence[bytes | memoryview], wall_ms: int = 0
+) -> bytes:
     length = sum(map(len, parts))
     head = _HEAD.pack(_MARK, kind, lane.index, length, lane.incarnation, seq, wall_ms, nonce)
     crc = zlib.crc32(head)

@@ -61,7 +61,7 @@ class ObjectsWriter:
         self._admitted = True
         self._appends.schedule()
 
-    async def append(self, entry: bytes) -> int:
+    async def append(self, *entry: bytes | memoryview) -> int:
         """Make one entry durable; its position. Raises Sealed, Damaged, StoreUnavailable.
 
         Whatever it raises, the entry may be durable: an answer to a client says that the outcome is not known.
@@ -91,7 +91,7 @@ class ObjectsWriter:
             if self._appends.waiting_bytes < enough and (self._next > self._durable or self._is_early()):
                 return  # it goes when the put that is under way is durable, or when the next one is due
             batch = self._appends.take(limits.object_bytes)
-            if not batch.entries:
+            if not batch.sizes:
                 return
             seq, self._next, self._began_ms = self._next, self._next + 1, self._places.clock.now_ms()
             task = asyncio.get_running_loop().create_task(self._put(seq, batch))
@@ -115,7 +115,7 @@ class ObjectsWriter:
         places, lane = self._places, self.lane
         nonce = places.nonce()
         body = await places.heavy(
-            batch.size, lambda: encode_object(ObjectKind.DATA, lane, seq, nonce, batch.entries, batch.wall_ms)
+            batch.size, lambda: encode_object(ObjectKind.DATA, lane, seq, nonce, batch.parts, batch.wall_ms)
         )
         found = await places.settle(places.key(lane, seq), body)
         if self._appends.failure:
@@ -134,8 +134,8 @@ class ObjectsWriter:
     def _acknowledge(self) -> None:
         while (landed := self._landed.pop(self._durable, None)) is not None:
             (batch, body), position = landed, self._durable
-            self.backlog.add(position, len(batch.entries), batch.size)
-            self._sink(position, batch.entries)
+            self.backlog.add(position, len(batch.sizes), batch.size)
+            self._sink(position, batch.entries(body))
             self._durable += 1
             self._appends.durable(batch, position)
             self._segments.acknowledged(position, body)

@@ -17,6 +17,7 @@ import pyarrow.compute as pc
 from groundwork.core.arrow import arrow_schema, arrow_type, encode_batch
 from groundwork.core.entry import ENTRY_BYTES_MAX
 from groundwork.core.errors import BadInput
+from groundwork.core.large_writes import LARGE_BYTES
 from groundwork.core.table import TIME_UNITS_NS, Column, ColumnRole, Table
 from metasrv_frontend.core.refusals import TooCostly
 from metasrv_frontend.core.table_rows import TableRows, Texts
@@ -37,7 +38,7 @@ class Piece(NamedTuple):
     region_id: int
     rows: int
     schema_version: int
-    batch: bytes
+    batch: bytes | memoryview
     deletes: bool = False  # only the rows' keys and times count: those are gone
 
 
@@ -174,7 +175,8 @@ def _pieces(table: Table, region_id: int, batch: pa.RecordBatch) -> list[Piece]:
                 f"a row of {size} bytes; at most {ENTRY_BYTES_MAX}; nothing of this request was applied",
             )
         rows = batch.num_rows
-        return [Piece(region_id, rows, table.schema.version, encode_batch(batch))] if rows else []
+        body = encode_batch(batch) if size < LARGE_BYTES else memoryview(batch.serialize()).cast("B")
+        return [Piece(region_id, rows, table.schema.version, body)] if rows else []
     step = -(-batch.num_rows // -(-size // PIECE_BYTES_MAX))
     # Where some rows are far bigger than others, a part is split again.
     parts = (_pieces(table, region_id, batch.slice(start, step)) for start in range(0, batch.num_rows, step))

@@ -1,7 +1,8 @@
 """Channels to datanodes, and the writes to each: what waits for a node at the same moment travels in one request.
 
 A region that may make its node wait (it is opening, or was refused before) travels alone, so that it holds no other
-region's answer back. Everything is bounded: requests under way for each node, bytes and regions of one request.
+region's answer back. So does a large batch, which is then not copied. Everything is bounded: requests under way for
+each node, bytes and regions of one request.
 """
 
 import asyncio
@@ -14,6 +15,7 @@ from dataclasses import dataclass
 import grpc
 import grpc.aio
 
+from groundwork.core.large_writes import LARGE_BYTES, encode_large
 from groundwork.core.routes import Phase, Route
 from groundwork.protos.datanode.v1 import datanode_pb2, datanode_pb2_grpc
 from groundwork.runtime.config import TlsConfig
@@ -21,11 +23,12 @@ from groundwork.runtime.rpc import aio_channel
 from metasrv_frontend.core.outcomes import FailedAttempt, Then, refusal_of
 from metasrv_frontend.core.rows import Piece
 
+WRITE = "/datanode.v1.Datanode/Write"
 ATTEMPT_MS_MAX = 5_000
 REQUEST_BYTES_MAX = 16 << 20
 REQUEST_REGIONS_MAX = 1_000
 TOGETHER_MAX = 8  # requests under way to one node, those with many regions
-ALONE_MAX = 1_000  # those with one region that may wait there
+ALONE_MAX = 1_000  # those with one region
 Who = tuple[str, str, int]  # address, node id, incarnation
 
 
@@ -44,11 +47,26 @@ def unreachable(node_id: str, error: grpc.aio.AioRpcError) -> FailedAttempt:
     return FailedAttempt("UNREACHABLE", Then.NEWER_ROUTE, f"{node_id}: {error.code().name}: {error.details() or ''}")
 
 
+def _encoded(request: datanode_pb2.WriteRequest, items: list[_Item]) -> bytes:
+    """A request that has no writes yet, with these."""
+    for i in items:  # made in their place: a list of them would be copied, rows and all
+        piece = i.piece
+        write = request.writes.add(
+            region_id=piece.region_id, epoch=i.epoch, schema_version=piece.schema_version, rows=piece.rows,
+            deletes=piece.deletes,
+        )  # fmt: skip
+        if len(items) == 1 and len(piece.batch) >= LARGE_BYTES:
+            return encode_large(request, piece.batch)
+        write.batch = bytes(piece.batch)
+    return request.SerializeToString()
+
+
 class _Link:
     """One incarnation of one datanode."""
 
-    def __init__(self, stub: "datanode_pb2_grpc.DatanodeAsyncStub", target: datanode_pb2.Target, route: Route) -> None:
-        self.stub = stub
+    def __init__(self, channel: grpc.aio.Channel, target: datanode_pb2.Target, route: Route) -> None:
+        self.stub: datanode_pb2_grpc.DatanodeAsyncStub = datanode_pb2_grpc.DatanodeStub(channel)
+        self._write = channel.unary_unary(WRITE, bytes, datanode_pb2.WriteReply.FromString)  # of what is encoded
         self.target = target
         self._together: deque[_Item] = deque()
         self._alone: deque[_Item] = deque()
@@ -127,18 +145,9 @@ class _Link:
     async def _call(self, items: list[_Item]) -> list[FailedAttempt | None]:
         """One answer an item: outcomes come in the order of the writes."""
         request = datanode_pb2.WriteRequest(target=self.target, sender=self._sender, round=self._round)
-        for i in items:  # made in their place: a list of them would be copied, rows and all
-            request.writes.add(
-                region_id=i.piece.region_id,
-                epoch=i.epoch,
-                schema_version=i.piece.schema_version,
-                rows=i.piece.rows,
-                batch=i.piece.batch,
-                deletes=i.piece.deletes,
-            )
         timeout_s = max(1.0, min(ATTEMPT_MS_MAX, max(i.within_ms for i in items))) / 1000
         try:
-            reply = await self.stub.Write(request, timeout=timeout_s)
+            reply = await self._write(_encoded(request, items), timeout=timeout_s)
         except grpc.aio.AioRpcError as error:
             if error.code() is not grpc.StatusCode.DEADLINE_EXCEEDED:
                 # Its connection broke, and it may still arrive, behind what is sent on the next one.
@@ -167,7 +176,8 @@ class Datanodes:
     ) -> "asyncio.Future[FailedAttempt | None]":
         """Hand a piece to the route's owner. The answer is None when its rows are kept; cancel it to give up."""
         item = _Item(piece, route.epoch, within_ms, asyncio.get_running_loop().create_future())
-        self._link(route).submit(item, alone=retried or route.phase is not Phase.SERVING)
+        alone = retried or route.phase is not Phase.SERVING or len(piece.batch) >= LARGE_BYTES
+        self._link(route).submit(item, alone)
         return item.answer
 
     @contextmanager
@@ -213,8 +223,7 @@ class Datanodes:
             target = datanode_pb2.Target(
                 cluster_id=self._cluster_id, node_id=route.node_id, incarnation=route.incarnation
             )
-            stub: datanode_pb2_grpc.DatanodeAsyncStub = datanode_pb2_grpc.DatanodeStub(channel)
-            link = self._links[who] = _Link(stub, target, route)
+            link = self._links[who] = _Link(channel, target, route)
         link.route = route
         return link
 

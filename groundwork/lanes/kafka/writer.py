@@ -56,7 +56,7 @@ class KafkaWriter:
         self._admitted = True
         self._appends.schedule()
 
-    async def append(self, entry: bytes) -> int:
+    async def append(self, *entry: bytes | memoryview) -> int:
         """Make one entry durable; its position. Raises Sealed, StoreUnavailable."""
         return await self._appends.append(entry)
 
@@ -74,21 +74,21 @@ class KafkaWriter:
         if not self._admitted or self._sends:
             return  # what waits goes together when the record that is under way is durable
         batch = self._appends.take(self._limits.object_bytes)
-        if batch.entries:
+        if batch.sizes:
             task = asyncio.get_running_loop().create_task(self._send(batch))
             self._sends.add(task)
             task.add_done_callback(self._reap)
 
     async def _send(self, batch: Batch) -> None:
         self._records += 1
-        body = encode_object(ObjectKind.DATA, self.lane, self._records, self._nonce, batch.entries, batch.wall_ms)
+        body = encode_object(ObjectKind.DATA, self.lane, self._records, self._nonce, batch.parts, batch.wall_ms)
         async with self._turn:
             record = await (await self._producer.send(self._topic, body, partition=0))
         if record.offset < self._end:  # a repeated send may be told that it succeeded, and not where
             raise Sealed(f"Kafka did not say where a record of lane {self.lane} is: this incarnation is over")
         position = record.offset
-        self.backlog.add(position, len(batch.entries), batch.size)
-        self._sink(position, batch.entries)
+        self.backlog.add(position, len(batch.sizes), batch.size)
+        self._sink(position, batch.entries(body))
         self._end = position + 1
         self._sends.clear()
         self._appends.durable(batch, position)

@@ -2,6 +2,7 @@
 
 import asyncio
 import ctypes
+import tracemalloc
 from types import SimpleNamespace
 
 import numpy as np
@@ -14,8 +15,9 @@ from datanode_agent.engine.merge import STEP_BYTES
 from datanode_agent.engine.reading import PARSED, Footers
 from datanode_agent.engine.scanning import LONG_SCAN_BYTES
 from datanode_agent.engine.sst import GROUP_BYTES
+from groundwork.core.large_writes import decode_request, encode_large
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
-from tests.integration.engine.cluster import QUIET, V2, Node, R
+from tests.integration.engine.cluster import QUIET, V2, Node, R, region_write
 from tests.integration.engine.test_fragments import asked
 from tests.integration.engine.test_scans import ROWS, WIDE, put
 from tests.sim.objects import Bucket
@@ -140,3 +142,28 @@ async def test_a_question_holds_the_rows_of_one_step(bucket: Bucket) -> None:
         pa.set_memory_pool(usual)
     assert counted.max_memory() < STEP_BYTES, f"{counted.max_memory():,} bytes"
     await a.kill()
+
+
+async def test_a_large_batch_is_copied_into_the_lane_and_nowhere_else(bucket: Bucket) -> None:
+    """The memtable looks into the message that brought it; the next owner finds it in the lane."""
+    a = await Node(bucket, "a", 1).start()
+    await a.open(10)
+    rows = [("h", n, float(n)) for n in range(100_000)]
+    write = region_write(10, rows)
+    batch = write.batch
+    write.ClearField("batch")
+    raw = encode_large(pb.WriteRequest(writes=[write]), batch)
+    tracemalloc.start()
+    try:
+        [outcome] = await a.engine.write(decode_request(raw).writes, 5_000)
+        _, most = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert outcome.outcome == pb.DONE
+    assert len(batch) < most < 1.5 * len(batch)
+    lane = a.lane
+    await a.kill()
+    b = await Node(bucket, "b", 2).start()
+    await b.open(20, over=[lane])
+    assert await b.rows(20) == sorted(rows, key=repr)
+    await b.kill()

@@ -8,7 +8,7 @@ parsed one by one, which also finds the words for a bad one.
 
 import re
 from array import array
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -17,7 +17,6 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from groundwork.core.arrow import arrow_type
-from metasrv_frontend.core.line_grammar import is_whole
 from metasrv_frontend.core.line_values import (
     LINE_BYTES_MAX,
     STRING_BYTES_MAX,
@@ -27,10 +26,9 @@ from metasrv_frontend.core.line_values import (
     likely_unit_ns,
 )
 from metasrv_frontend.core.refusals import BadLine
-from metasrv_frontend.core.table_rows import I64_MIN, FieldColumn, Texts
+from metasrv_frontend.core.table_rows import I64_MIN, FieldColumn, TableRows, Texts
 
 ROWS_MIN = 100  # for fewer it costs more than it saves
-SORTED_BYTES_MAX = 4 << 20  # of a body with several measurements: as separate lines it takes a multiple of its size
 LOOK_BYTES = 256 << 10  # so many are looked at together: they stay in the processor's cache
 PLACE_MAX = (1 << 31) - 1  # of a byte in Arrow's text
 _COMMA = ord(",")
@@ -48,26 +46,17 @@ class Columns(NamedTuple):
     times_ns: "array[int]"
     fields: list[FieldColumn]
 
-
-def groups(body: bytes) -> Iterator[tuple[bytes, Sequence[int]]]:
-    """The lines of each measurement, and their numbers; nothing where all have one, or it would not pay to sort them.
-
-    Nothing either where lines may belong to another measurement than it seems, or go on behind a line end.
-    """
-    if len(body) > SORTED_BYTES_MAX:
-        return
-    lines = body.removesuffix(b"\n").split(b"\n")
-    odd = b'"' in body or b"\\" in body
-    found: dict[bytes, list[int]] = {}
-    for number, line in enumerate(lines, 1):
-        if not line:
-            continue
-        if line[0] <= _BLANK or (odd and not is_whole(line)):
-            return
-        found.setdefault(measurement_of(line), []).append(number)
-    if any(len(numbers) < len(lines) for numbers in found.values()):
-        for numbers in found.values():
-            yield b"\n".join([lines[number - 1] for number in numbers]), numbers
+    def as_rows(self, numbers: Places) -> TableRows:
+        """With the numbers of their lines. The parser must have accepted the head: only it judges those names."""
+        measurement, *pairs = self.head.decode().split(",")
+        table = TableRows(measurement)
+        table.series = self.series
+        table.tags = {pair.partition("=")[0]: values for pair, values in zip(pairs, self.tags, strict=True)}
+        table.row_series = self.row_series
+        table.times_ns = self.times_ns
+        table.lines = array("i", numbers.tobytes())
+        table.fields = {column.name: column for column in self.fields}
+        return table
 
 
 def has_many_lines(body: bytes) -> bool:
@@ -176,7 +165,7 @@ class _Values:
         return taken
 
 
-def _bytes_of(text: "pa.Array[Any]") -> bytes:
+def bytes_of(text: "pa.Array[Any]") -> bytes:
     """All values of what was taken, one behind the other."""
     found = text.buffers()[2]
     return b"" if found is None else found.to_pybytes()
@@ -226,7 +215,7 @@ def _tags(lines: bytes, places: Places, first: Sequence[bytes]) -> list[Texts]:
     texts = [b"," + pair.partition(b"=")[0] + b"=" for pair in pairs]
     values = _Values(lines, np.delete(places, 1, axis=0), [measurement + texts[0], *texts[1:]])
     found = values.by_column(range(len(pairs)))
-    if b"=" in _bytes_of(found) or int(np.diff(places, axis=0).max()) > STRING_BYTES_MAX:
+    if b"=" in bytes_of(found) or int(np.diff(places, axis=0).max()) > STRING_BYTES_MAX:
         raise pa.ArrowInvalid("a value that only the parser judges")
     return [Texts(found.slice(at, values.rows)) for at in range(0, len(found), values.rows)]
 
@@ -239,7 +228,7 @@ def _series(heads: "pa.Array[Any]") -> tuple[npt.NDArray[np.int64], Places]:
 
 def _whole(text: "pa.Array[Any]") -> "pa.Array[Any]":
     """Whole numbers. Raises ArrowInvalid, also for 0x10, which Arrow would take for one."""
-    digits = _bytes_of(text)
+    digits = bytes_of(text)
     if b"x" in digits or b"X" in digits:
         raise pa.ArrowInvalid("a number in hexadecimal digits")
     return text.cast(pa.int64())

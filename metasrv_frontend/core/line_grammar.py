@@ -21,20 +21,9 @@ SPACES = re.compile(rb" +")
 # One line, good or bad: up to the first line end that is not in a string. Strings are there only after the first space.
 LINE = re.compile(rb'(?:[^\\ \n]++|\\[^\n]|\\)*+(?:[^"\n]++|"(?:[^"\\]++|\\.)*+")*+', re.DOTALL)
 END = re.compile(rb"[ \t\r\0]*(?:\n|\Z)")
-# A line with strings or escapes that ends where it seems to: every string ends before it does.
-_WHOLE = re.compile(
-    rb'#.*|(?:[^\\ "]++|\\[,= ]|\\)++ '
-    rb'(?:(?:[^\\,= "]++|\\[,= ]|\\)++=(?:"(?:[^"\\]++|\\.)*+"|[^, "\r\t\0]++)(?:,|(?= )|\Z))++'
-    rb"(?: -?[0-9]++)?+"
-)
 _UNESCAPE_NAME = re.compile(rb"\\([,= ])")
 _UNESCAPE_MEASUREMENT = re.compile(rb"\\([, ])")
 _UNESCAPE_STRING = re.compile(rb'\\(["\\])')
-
-
-def is_whole(line: bytes) -> bool:
-    """Whether this line of a body is one to the parser, too; False where a string may go on in the next."""
-    return (b'"' not in line and b"\\" not in line) or _WHOLE.fullmatch(line) is not None
 
 
 def plain_name(raw: bytes) -> bytes:

@@ -1,7 +1,11 @@
 """InfluxDB line protocol into columns, one set a table.
 
-Theory of operation. Where hundreds of lines of a body have one shape, they are read by columns at once. Others are
-split on spaces and commas: the head of a line (measurement and tags) repeats, so it is parsed once a body and
+Theory of operation. A body of one shape is read by columns at once. The lines of a mixed one are sorted into runs of
+one shape, which are read by columns, too. The parser goes through what is left, and through the first line of each run:
+the others bring no table, column or type that it has not seen, so it finds the same order of columns and the same bad
+lines as if it had read all. In the end the rows are joined in the order of their lines.
+
+The parser splits a line on spaces and commas: its head (measurement and tags) repeats, so it is parsed once a body and
 remembered as a *series*; fields go straight into columns. A line with a backslash or a quote is read by the whole
 grammar instead, which also knows that a quoted string may contain a line end. All ways share the same value rules, and
 property tests hold them to one answer.
@@ -10,18 +14,16 @@ A body that would become far more than its own size is refused (TooCostly). A ba
 it began is finished, so that all columns stay equally long, and taken out at the end.
 """
 
-import heapq
-from array import array
-from collections.abc import Iterator
 from typing import NoReturn
 
 import numpy as np
 
 from groundwork.core.errors import BadInput
 from groundwork.core.table import ColumnType
-from metasrv_frontend.core import line_columns
 from metasrv_frontend.core import line_grammar as grammar
-from metasrv_frontend.core.line_columns import columns_of, first_line, groups, has_many_lines, measurement_of
+from metasrv_frontend.core import line_runs
+from metasrv_frontend.core.joining import Part, joined
+from metasrv_frontend.core.line_columns import columns_of, first_line, has_many_lines, measurement_of
 from metasrv_frontend.core.line_values import (
     LINE_BYTES_MAX,
     PRECISION_NS,
@@ -42,7 +44,6 @@ _HASH = ord("#")  # a comment begins with it; blanks and control characters lie 
 NULLS_MAX = 10_000_000
 TABLES_MAX = 1_000  # each may have to be made first, one after another
 HEADS_KEPT_MAX = 100_000  # a head that is forgotten is parsed again, and becomes another series
-SLICE_BYTES = 256 << 10  # cut into lines at a time
 
 
 def parse_lines(
@@ -66,32 +67,99 @@ class _Parser:
         self._now_ns = now_ns
         self._refusals = refusals
         self._columns_max = columns_max
+        self._begin()
+
+    def _begin(self) -> None:
         self._nulls = 0
         self._heads: dict[bytes, tuple[TableRows, int]] = {}
         self._tables: dict[str, TableRows] = {}
         self._bad_rows: dict[str, list[int]] = {}  # of each table: those of bad lines
+        self._parts: dict[str, list[Part]] = {}  # of each table: its runs
 
     def good(self) -> dict[str, TableRows]:
         """The tables, without what only bad lines have."""
         for name, rows in self._bad_rows.items():
             self._tables[name] = self._tables[name].without(rows)
+        while self._parts:
+            name, parts = self._parts.popitem()
+            self._tables[name] = joined(self._tables[name], parts)
         return {name: table for name, table in self._tables.items() if table.row_series}
 
     def run(self, exact_only: bool = False) -> None:
-        left = None if exact_only else self._not_by_columns()
-        if left is not None:
-            for number, line in left:
-                if b"\\" in line or b'"' in line:
-                    self._exact(line, 0, number)
-                else:
-                    self._plain(line, number)
-            return
+        if exact_only or not has_many_lines(self._body) or not (self._of_one_shape() or self._by_runs()):
+            self._one_by_one(0, len(self._body), 0, exact_only)
+
+    def _of_one_shape(self) -> bool:
+        """The whole body at once; False where that cannot be."""
         body = self._body
-        position, number, end = 0, 0, len(body)
+        if measurement_of(first_line(body)) != measurement_of(body[body.rfind(b"\n", 0, -1) + 1 :]):
+            return False
+        columns = columns_of(body, self._unit_ns, self._columns_max)
+        if columns is None:
+            return False
+        try:
+            table, _ = self._new_head(columns.head, 1)
+        except BadLine:
+            return False
+        self._tables[table.name] = columns.as_rows(np.arange(1, len(columns.row_series) + 1, dtype=np.int32))
+        return True
+
+    def _by_runs(self) -> bool:
+        """A mixed body. False, with nothing left behind, where only counting line by line tells if it is too costly."""
+        position, number, refused = 0, 0, self._refusals.count
+        try:
+            while position < len(self._body):
+                position, number = self._slice(position, number)
+        except (BadLine, TooCostly):
+            if self._surely_few_nulls():
+                raise
+        else:
+            if self._surely_few_nulls():
+                return True
+        self._refusals.keep_first(refused)
+        self._begin()
+        return False
+
+    def _surely_few_nulls(self) -> bool:
+        """Whether the lines that were passed over cannot have made too many. Each row may be a series of its own."""
+        most = self._nulls + sum(len(table.lines) * len(table.tags) for table in self._tables.values())
+        for name, parts in self._parts.items():
+            columns = len(self._tables[name].tags) + len(self._tables[name].fields)
+            most += sum(len(rows.lines) * (columns - len(rows.tags) - len(rows.fields)) for rows, _ in parts)
+        return not self._parts or most <= NULLS_MAX
+
+    def _slice(self, start: int, before: int) -> tuple[int, int]:
+        """As many lines as are sorted at a time; otherwise as `_one_by_one`."""
+        end = line_runs.slice_end(self._body, start, line_runs.SORTED_BYTES_MAX)
+        starts, runs = line_runs.runs_of(self._body, start, end, self._unit_ns, self._columns_max)
+        if not runs:
+            return self._one_by_one(start, end, before)
+        firsts = {int(run.lines[0]): run for run in runs}
+        passed = bytearray(len(starts) - 1)  # 1 for the lines that the parser passes over
+        mask, places = np.frombuffer(passed, np.bool_), starts.data
+        accepted, position, number = [], start, before
+        try:
+            while (at := passed.find(0, number - before)) >= 0:
+                refused, position = self._refusals.count, start + places[at]
+                position, number = self._one_by_one(position, position + 1, before + at)
+                if number > before + at + 1:
+                    mask[at : number - before] = False  # they were text in a string
+                elif at in firsts and self._refusals.count == refused:
+                    accepted.append(firsts[at])
+                    mask[firsts[at].lines[1:]] = True
+        finally:  # also for a body that is refused: their nulls may have been too many before
+            for columns, lines in accepted:
+                rows = columns.as_rows(lines + np.int32(before + 1))
+                self._parts.setdefault(rows.name, []).append(Part(rows, mask[lines]))
+        return max(position, end), max(number, before + len(passed))  # a string may go on behind the end
+
+    def _one_by_one(self, position: int, end: int, number: int, exact_only: bool = False) -> tuple[int, int]:
+        """The lines behind line `number` that begin before `end`; where the next begins, and the number of the last."""
+        body = self._body
         while position < end:
             number += 1
             stop = body.find(b"\n", position)
-            stop = end if stop < 0 else stop
+            stop = len(body) if stop < 0 else stop
             line = body[position:stop]
             if exact_only or b"\\" in line or b'"' in line:
                 following = self._exact(body, position, number)
@@ -100,46 +168,7 @@ class _Parser:
             else:
                 self._plain(line, number)
                 position = stop + 1
-
-    def _not_by_columns(self) -> Iterator[tuple[int, bytes]] | None:
-        """Take in the measurements that can be read by columns; the lines of the others, with their numbers.
-
-        None where there was no such measurement.
-        """
-        body = self._body
-        if not has_many_lines(body):
-            return None
-        last = body[body.rfind(b"\n", 0, -1) + 1 :]
-        if measurement_of(first_line(body)) == measurement_of(last) and self._by_columns(body):
-            return iter(())
-        taken, left = False, []
-        for lines, numbers in groups(body):
-            if len(numbers) >= line_columns.ROWS_MIN and self._by_columns(lines, array("i", numbers)):
-                taken = True
-            else:
-                left.append(zip(numbers, _lines(lines), strict=True))
-        return heapq.merge(*left) if taken else None
-
-    def _by_columns(self, lines: bytes, numbers: "array[int] | None" = None) -> bool:
-        """All lines of one measurement at once; False where they must be parsed one by one.
-
-        Without their `numbers` they are the whole body.
-        """
-        columns = columns_of(lines, self._unit_ns, self._columns_max)
-        if columns is None:
-            return False
-        numbers = numbers or array("i", np.arange(1, len(columns.row_series) + 1, dtype=np.int32).tobytes())
-        try:
-            table, _ = self._new_head(columns.head, numbers[0])
-        except BadLine:
-            return False
-        table.series = columns.series
-        table.tags = dict(zip(table.tags, columns.tags, strict=True))
-        table.row_series = columns.row_series
-        table.times_ns = columns.times_ns
-        table.lines = numbers
-        table.fields = {column.name: column for column in columns.fields}
-        return True
+        return position, number
 
     def _plain(self, line: bytes, number: int) -> None:
         """A line without escapes and quotes."""
@@ -335,13 +364,3 @@ class _Parser:
         if known is None:
             known = self._remember(head, self._series(measurement, pairs, number))
         return known, end
-
-
-def _lines(text: bytes) -> Iterator[bytes]:
-    """The lines, a slice at a time: all together they take ten times the text, and hold up every other thread."""
-    start, size = 0, len(text)
-    while start < size:
-        end = text.find(b"\n", start + SLICE_BYTES)
-        end = size if end < 0 else end
-        yield from text[start:end].split(b"\n")
-        start = end + 1

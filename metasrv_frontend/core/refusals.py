@@ -64,6 +64,11 @@ class Refusals:
         if not self.partial:
             raise BadLine(line, reason)
 
+    def keep_first(self, count: int) -> None:
+        """Forget those that came after so many: their lines are read again."""
+        self.count = count
+        del self.listed[count:]
+
     def said(self, what: str) -> str:
         """In a sentence, where there are some. `what` is what is counted: `line`, `data point`."""
         first = min(self.listed)

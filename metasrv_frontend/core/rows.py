@@ -56,7 +56,7 @@ def record_batch(table: Table, rows: TableRows) -> pa.RecordBatch:
             times = np.frombuffer(rows.times_ns, np.int64) // TIME_UNITS_NS[column.type]
             arrays.append(pa.array(times).view(kind))
         elif column.name in rows.fields:
-            arrays.append(_array(rows.fields[column.name].values_as(column.type), kind))
+            arrays.append(array_of(rows.fields[column.name].values_as(column.type), kind))
         else:
             arrays.append(_nulls(kind, count))
     return pa.RecordBatch.from_arrays(arrays, schema=schema)
@@ -87,14 +87,15 @@ def _tag(column: Column, rows: TableRows, series: npt.NDArray[np.int32] | None) 
     elif series is None:
         found = pa.array([values[n] or None for n in rows.row_series], text)
     else:
-        found = _array([value or None for value in values], text).take(series)
+        found = array_of([value or None for value in values], text).take(series)
     try:
         return found if column.type == "string" else found.cast(arrow_type(column.type))
     except (pa.ArrowInvalid, pa.ArrowNotImplementedError) as error:
         raise BadInput(f"tag {column.name}", f"the table has {column.type} there: {error}") from error
 
 
-def _array(values: "Sequence[Any] | pa.Array[Any]", kind: pa.DataType) -> "pa.Array[Any]":
+def array_of(values: "Sequence[Any] | pa.Array[Any]", kind: pa.DataType) -> "pa.Array[Any]":
+    """These values as one array of that type, which holds them all."""
     if isinstance(values, pa.Array):
         return values if values.type == kind else values.cast(kind, safe=False)  # an integer becomes the nearest float
     if len(values) <= SLICE_ROWS:
@@ -133,7 +134,7 @@ def _partitions(table: Table, columns: Sequence[Sequence[str]], keys: int) -> np
         return np.array([table.partition_of(key) for key in _keys(columns, keys)], dtype=np.int64)
     parts: list[Any] = []
     for column in columns:
-        raw: Any = (column.whole if isinstance(column, Texts) else _array(column, pa.string())).view(pa.binary())
+        raw: Any = (column.filled() if isinstance(column, Texts) else array_of(column, pa.string())).view(pa.binary())
         parts += [pc.binary_length(raw).view(pa.binary(4)).cast(pa.binary()), raw]
     hashed: list[Any] = pc.binary_join_element_wise(*parts, pa.scalar(b"")).to_pylist()
     return np.fromiter(map(zlib.crc32, hashed), np.int64, keys) % table.partitions

@@ -94,14 +94,21 @@ def _fits(value: Value, has: ColumnType, column_type: ColumnType) -> bool:
 
 
 class Texts(Sequence[str]):
-    """The values of a tag that were read together. They become Python's only when somebody looks at single ones."""
+    """The values of a tag that were read together. They become Python's only when somebody looks at single ones.
+
+    `whole` is null where a series does not have the tag. The series are numbered in the order of their first rows.
+    """
 
     def __init__(self, whole: "pa.Array[Any]") -> None:
         self.whole = whole
 
+    def filled(self) -> "pa.Array[Any]":
+        """With the empty string where a series does not have the tag."""
+        return self.whole.fill_null("") if self.whole.null_count else self.whole
+
     @cached_property
     def _values(self) -> list[Any]:
-        return self.whole.to_pylist()
+        return self.filled().to_pylist()
 
     def __len__(self) -> int:
         return len(self.whole)
@@ -136,7 +143,7 @@ class TableRows:
                 self.tags[tag] = [""] * self.series
                 absent += self.series
         for tag, values in self.tags.items():
-            assert isinstance(values, list), "all lines of a table are read together, or none"
+            assert isinstance(values, list), "no series is added to those that were read together"
             values.append(tags.get(tag, ""))
         self.series += 1
         return absent + len(self.tags) - len(tags)

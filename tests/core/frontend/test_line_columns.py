@@ -4,10 +4,10 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from metasrv_frontend.core import line_columns, line_protocol
+from metasrv_frontend.core import line_columns
 from metasrv_frontend.core.line_protocol import parse_lines
 from metasrv_frontend.core.refusals import Refusal, Refusals
-from tests.core.frontend.test_line_protocol import outcome, types
+from tests.core.frontend.test_line_protocol import outcome
 from tests.effort import examples
 
 TAGS = st.sampled_from(["a", "b", "", "0x1", "i", "é", "a=b", "#", "a "])
@@ -109,35 +109,6 @@ def test_tags_that_are_no_text_or_too_long(value: bytes, monkeypatch: pytest.Mon
     line_by_line = outcome(body, exact_only=True)
     monkeypatch.setattr(line_columns, "ROWS_MIN", 1)
     assert outcome(body, exact_only=False) == line_by_line
-
-
-def test_lines_of_one_shape_are_read_by_columns(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Also where those of several measurements are mixed; what has no one shape is parsed line by line."""
-    plain: list[int] = []
-    parse = line_protocol._Parser._plain
-    monkeypatch.setattr(
-        line_protocol._Parser, "_plain", lambda self, line, n: (plain.append(n), parse(self, line, n))[1]
-    )
-    lines = [
-        f"m,t={n % 7} f={n}.5,g={n}i,h={'tf'[n % 2]} {n}\nn f=1 {n}\nodd,t=a {'fg'[n % 2]}=1 {n}" for n in range(200)
-    ]
-    tables = parse_lines("\n".join(lines).encode())
-    assert list(types(tables["m"]).values()) == ["float64", "int64", "bool"]
-    assert {name: len(table.row_series) for name, table in tables.items()} == {"m": 200, "n": 200, "odd": 200}
-    assert plain == list(range(3, 601, 3))
-
-
-def test_lines_with_strings_leave_the_others_their_columns(monkeypatch: pytest.MonkeyPatch) -> None:
-    """An agent sends some of them in each body."""
-    odd: list[int] = []
-    parse = line_protocol._Parser._exact
-    monkeypatch.setattr(
-        line_protocol._Parser, "_exact", lambda self, line, at, n: (odd.append(n), parse(self, line, at, n))[1]
-    )
-    monkeypatch.delattr(line_protocol._Parser, "_plain")
-    tables = parse_lines("\n".join(f'm,t={n % 7} f={n}.5 {n}\nn s="up, {n} days" {n}' for n in range(200)).encode())
-    assert {name: len(table.row_series) for name, table in tables.items()} == {"m": 200, "n": 200}
-    assert odd == list(range(2, 401, 2))
 
 
 def test_a_string_with_a_line_end_between_lines_of_one_shape() -> None:

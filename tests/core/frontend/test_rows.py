@@ -71,7 +71,7 @@ def test_partitions_by_row_and_by_series_agree() -> None:
         assert info.region_ids[by_row[i]] == info.region_of(tags)
 
 
-@pytest.mark.parametrize("last", ["m,a=1,b=2 v=1 1", "m,b=2 v=1 1"], ids=["by columns", "line by line"])
+@pytest.mark.parametrize("last", ["m,a=1,b=2 v=1 1", "m,b=2 v=1 1"], ids=["one shape", "mixed"])
 def test_many_keys_go_where_each_would_go_alone(last: str) -> None:
     """Where a key is never changes, however its rows came."""
     body = "\n".join([*(f"m,a={'é' * (n % 9)}{n},b={'x' * n}y v=1 1" for n in range(300)), last])

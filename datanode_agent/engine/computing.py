@@ -129,7 +129,10 @@ class Computed:
                 size += found[-1].nbytes
                 if size > RESULT_BYTES:
                     break
-        except Exception as error:  # the engine's are of this class
+        except BaseException as error:
+            # The engine's are of the class Exception, but for its panics, whose class cannot be imported.
+            if not isinstance(error, Exception) and type(error).__name__ != "PanicException":
+                raise
             raise NotComputed(" ".join(str(error).split())) from error
         if size > RESULT_BYTES:
             raise NotComputed(f"of {rows.nbytes:,} bytes of rows it makes more than {RESULT_BYTES:,}")

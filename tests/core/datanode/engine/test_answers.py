@@ -58,3 +58,12 @@ def test_functions_are_looked_for_everywhere(where: str) -> None:
 def test_only_what_is_made_of_a_row_takes_memory_beside_it(sql: str, values: int) -> None:
     """So many rows are handled at once as their memory allows: fields that are added up as they are take none."""
     assert values_of(plan_of(sql)["relations"]) == values
+
+
+def test_a_panic_of_the_engine_is_a_refusal() -> None:
+    """Else the frontend asks again until its deadline. DataFusion 55 panics at an order that has a column twice."""
+    rows = pa.table({"host": ["a", "a"], "n": [1, 2]})
+    plan = plan_of("SELECT host, first_value(n ORDER BY n, n DESC) FROM rows GROUP BY host", rows)
+    answer = answer_of(encoded(plan), rows.schema)
+    with pytest.raises(NotComputed, match="assertion"):
+        [*answer.take(rows), *answer.rest()]

@@ -2,14 +2,17 @@
 
 It is a Substrait plan in its JSON form: a chain of relations over one table, ROWS. Behind that name is the zone of its
 times, where it is not UTC: an older datanode refuses such a table. What may be in a fragment costs no more than
-to look at each row once or twice, whatever the values are. Frontends cut it out of a plan
-(metasrv_frontend/core/cutting.py), and datanodes take nothing else.
+to look at each row once or twice, whatever the values are, or for patterns a bounded number of times. No function of
+text makes it much longer. Frontends cut it out of a plan (metasrv_frontend/core/cutting.py), and datanodes take nothing
+else.
 """
 
+import math
 from collections.abc import Iterable
 from typing import Any
 
 from groundwork.core.errors import BadInput
+from groundwork.core.patterns import steps_of_pattern
 
 Json = dict[str, Any]
 ROWS = "rows"
@@ -20,7 +23,13 @@ SCALARS = frozenset((
     "is_distinct_from", "is_not_distinct_from", "add", "subtract", "multiply", "divide", "modulus", "negate", "abs",
     "round", "floor", "ceil", "like", "ilike", "lower", "upper", "nullif", "date_trunc", "date_bin", "date_part",
     "sqrt", "power", "exp", "ln", "log10", "log2", "signum", "trunc", "is_nan", "character_length",
+    "substring", "left", "right", "split_part", "strpos", "starts_with", "ends_with", "contains", "reverse",
 ))  # fmt: skip
+# What these cost for a byte of text depends on their second argument, so that must be written in the plan.
+MATCHES = frozenset(("regex_match", "regex_not_match", "regex_imatch", "regex_not_imatch"))
+TRIMS = frozenset(("btrim", "ltrim", "rtrim"))
+STEPS_MAX = 256  # of one of them (groundwork/core/patterns.py): at worst as slow as LIKE with so many characters
+FRAGMENT_STEPS_MAX = 4 * STEPS_MAX  # of all together; a plan has the keys of its groups twice
 AGGREGATES = frozenset(("count", "sum", "min", "max", "first_value", "last_value", "var_pop"))
 _MADE = frozenset(("literal", "cast", "singularOrList", "ifThen", "scalarFunction"))
 
@@ -45,8 +54,29 @@ def is_plain(expression: Json, functions: dict[int, str]) -> bool:
     if kind == "ifThen":
         cases = [case[part] for case in body["ifs"] for part in ("if", "then")]
         return all_plain([*cases, *([body["else"]] if "else" in body else [])], functions)
-    known = kind == "scalarFunction" and functions[body.get("functionReference", 0)] in SCALARS
+    known = kind == "scalarFunction" and _steps(body, functions) <= STEPS_MAX
     return known and all_plain(arguments_of(body), functions)
+
+
+def _steps(function: Json, functions: dict[int, str]) -> float:
+    """What it costs for a byte of text, beside a look at it; infinite where datanodes do not compute it."""
+    name, arguments = functions[function.get("functionReference", 0)], arguments_of(function)
+    if name in SCALARS or (name in TRIMS and len(arguments) == 1):
+        return 0
+    written = arguments[1].get("literal", {}).get("string") if len(arguments) == 2 else None
+    if written is None:
+        return math.inf
+    if name in MATCHES:
+        return steps_of_pattern(written)
+    return len(written) if name in TRIMS else math.inf
+
+
+def _all_steps(plan: Any, functions: dict[int, str]) -> float:
+    """Of all functions in a plan, or in a part of one."""
+    if isinstance(plan, dict):
+        own = _steps(plan["scalarFunction"], functions) if "scalarFunction" in plan else 0
+        return own + _all_steps([*plan.values()], functions)
+    return sum(_all_steps(part, functions) for part in plan) if isinstance(plan, list) else 0
 
 
 def all_plain(expressions: Iterable[Json], functions: dict[int, str]) -> bool:
@@ -105,6 +135,8 @@ def check_fragment(plan: Json) -> bool:
             aggregates = {functions[m["measure"].get("functionReference", 0)] for m in body.get("measures", [])}
             if not aggregates <= AGGREGATES or not all_plain(expressions_of(body), functions):
                 raise BadInput("fragment", "it has a function that datanodes do not compute")
+        if _all_steps(relation, functions) > FRAGMENT_STEPS_MAX:
+            raise BadInput("fragment", "its patterns together may take too long")
         name, *zone = body["namedTable"]["names"]
         if name != ROWS or len(zone) > 1:
             raise BadInput("fragment", f"it reads another table than {ROWS!r}")

@@ -1,0 +1,33 @@
+"""What a regular expression costs: the engine never goes back in a text, but may try all of a pattern at each byte.
+
+So the cost of a byte grows with the pattern as it is when its repetitions are written out. Here that is estimated from
+above, in steps, without parsing it. A step takes up to 10 ms for a megabyte of text that was made to be slow.
+"""
+
+import math
+import re
+
+PATTERN_CHARACTERS_MAX = 8 << 10  # the engine compiles it again for each batch of rows
+_COUNT = re.compile(r"\{([0-9]{1,4})(?:,([0-9]{0,4}))?\}")
+_BEHIND_ONE = re.compile(r"(?<=[\w\].])")  # character, or class of them
+# As Grafana writes the chosen values of a variable, ^(a|b)$, and as they come from Prometheus, ^(?s:a|b)$.
+_WORDS = re.compile(r"\^\((?:\?s?:)?(?:[\w :/@=,|-]|\\[^\w\s])*\)\$")
+
+
+def steps_of_pattern(pattern: str) -> float:
+    """At most so many for a byte of text; infinite where that is not known."""
+    if len(pattern) > PATTERN_CHARACTERS_MAX:
+        return math.inf
+    if _WORDS.fullmatch(pattern):
+        return 1  # whole words are looked up, as those behind IN are
+    counts = list(_COUNT.finditer(pattern))
+    if len(counts) != pattern.count("{"):
+        return math.inf
+    steps, times = float(len(pattern)), 1.0
+    for count in counts:
+        most = max(1, int(count[1]), int(count[2] or 0))
+        if _BEHIND_ONE.match(pattern, count.start()):
+            steps += most
+        else:
+            times *= most
+    return steps * times

@@ -49,7 +49,9 @@ def _of_each_key(aggregate: Json, functions: dict[int, str]) -> Decisive | None:
     found: set[tuple[bool, str | None]] = set()
     for measure in aggregate.get("measures", []):
         function = measure["measure"]
-        name, sorts = functions[function.get("functionReference", 0)], function.get("sorts", [])
+        name = functions[function.get("functionReference", 0)]
+        # Rows of a group do not differ in its keys, by which DISTINCT ON sorts first.
+        sorts = [key for key in function.get("sorts", []) if column_of(key["expr"], below) not in keys]
         if "filter" in measure or name not in ("min", "max", "first_value", "last_value"):
             return None
         if name in ("min", "max"):

@@ -26,21 +26,29 @@ HOUR_NS = 3_600 * 10**9
 MIB = 1 << 20
 
 
-async def test_the_last_value_of_each_series_leaves_old_fields_unread(bucket: Bucket) -> None:
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT host, last_value(b ORDER BY ts) FROM cpu GROUP BY host",
+        "SELECT DISTINCT ON (host) b FROM cpu ORDER BY host, ts DESC",
+    ],
+    ids=["last_value", "DISTINCT ON"],
+)
+async def test_the_last_value_of_each_series_leaves_old_fields_unread(bucket: Bucket, sql: str) -> None:
     """A file for each of three hours: beside the newest, only the tags of the others are read."""
     a = await Node(bucket, "a", 1).start()
     await a.open(10, schema=WIDE)
     for hour in range(3):
         await put(a, hour * HOUR_NS + np.arange(2 * ROWS), hour)
     assert a.info().sst_files == 3
+    columns, fragment = asked(sql)
     bucket.got_bytes = 0
-    columns, fragment = asked("SELECT host, last_value(a ORDER BY ts) FROM cpu GROUP BY host")
+    rows = await a.rows(10, columns=columns)  # the field is noise, and so most of these bytes
+    whole, bucket.got_bytes = bucket.got_bytes, 0
     found = await a.rows(10, columns=columns, fragment=fragment)
-    assert {host: value for _, host, value in sorted((ts, host, value) for host, value, _, ts in found)} == {
-        f"host-{n}": 2.0 for n in range(10)
-    }
-    read, files = bucket.got_bytes, a.info().sst_bytes
-    assert read < 0.2 * files, f"{read:,} of {files:,} bytes"
+    last = {host: value for host, _, value in sorted(rows)}
+    assert {host: value for host, value, *_ in sorted(found, key=lambda row: row[-1])} == last
+    assert bucket.got_bytes < 0.5 * whole, f"{bucket.got_bytes:,} of {whole:,} bytes"
     await a.kill()
 
 

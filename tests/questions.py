@@ -49,7 +49,7 @@ class Questions:
         """Any of them."""
         shapes: list[Callable[[], str]] = [
             self._rows, self._first, self._groups, self._groups, self._ends, self._joined, self._below, self._running,
-            self._counted,
+            self._counted, self._one_of_each,
         ]  # fmt: skip
         return self._chance.choice(shapes)()
 
@@ -71,6 +71,7 @@ class Questions:
             f"{number} IS NULL",
             f"{of}{self._of_type('STRING')} LIKE '{self._chance.choice(['a%', '%b_', ''])}'",
             f"{of}{self._of_type('BOOLEAN')}",
+            f"regexp_like({tag}, '{self._chance.choice(['^h[12]$', '^.$', '[ac]'])}')",
         ])  # fmt: skip
 
     def _time(self) -> str:
@@ -88,6 +89,7 @@ class Questions:
         return self._chance.choice([
             "ts", *self._tags, *self._fields, number, f"{number} + 1", f"abs({number}) * 2", f"coalesce({number}, 0)",
             f"CASE WHEN {self.condition(0)} THEN {number} END", f"upper({self._of_type('STRING')})", self._bin(),
+            f"substr({self._chance.choice(self._tags)}, 1, 1)",
         ])  # fmt: skip
 
     def _bin(self) -> str:
@@ -138,6 +140,18 @@ class Questions:
         more = self._chance.choice(["", "", ", max(ts) AS last", ", count(*) AS n"])
         return f"SELECT {keys}, {told}{more} FROM {self._table}{self._where()} GROUP BY {keys}"
 
+    def _one_of_each(self) -> str:
+        """The first or last row of each series, or of each value of some tags."""
+        tags = self._chance.sample(self._tags, self._chance.randint(1, len(self._tags)))
+        keys, others = ", ".join(tags), "".join(f", {tag} NULLS FIRST" for tag in self._tags if tag not in tags)
+        way, number = self._chance.choice(["", " DESC", " DESC"]), self._of_type(*NUMBERS)
+        first = self._chance.choice(["", "", "", f"{number} NULLS LAST, "])
+        told = self._listed(lambda: self._chance.choice(["ts", *self._fields]), 3)
+        return (
+            f"SELECT DISTINCT ON ({keys}) {keys}, {told} FROM {self._table}"
+            f"{self._where()} ORDER BY {keys}, {first}ts{way}{others}"
+        )
+
     def _joined(self) -> str:
         left, right = self._of_type(*NUMBERS), self._of_type(*NUMBERS)
         kind = self._chance.choice(["", "LEFT "])
@@ -174,6 +188,7 @@ def oracle(rows: pa.Table, name: str, questions: Sequence[str], zone: str = "UTC
         connection.execute(f"SET TimeZone='{zone}'")
         begin = "TIMESTAMPTZ '1970-01-01 00:00+00'"
         connection.execute(f"CREATE MACRO date_bin(step, t) AS time_bucket(step, CAST(t AS TIMESTAMPTZ), {begin})")
+        connection.execute("CREATE MACRO regexp_like(text, pattern) AS regexp_matches(text, pattern)")
         connection.register(name, rows)
         words = [asked.replace("first_value(", "first(").replace("last_value(", "last(") for asked in questions]
         return [plain(connection.sql(asked).to_arrow_table()) for asked in words]

@@ -7,6 +7,8 @@ from groundwork.runtime.clock import SystemClock
 from tests.integration.agent.replica import until
 from tests.integration.frontend.harness import cluster
 
+SLEEP_MS = 5
+
 
 class Stop:
     """What a wire does behind the first piece of a scan: no more of it comes."""
@@ -38,7 +40,10 @@ async def test_a_region_moves_in_the_middle_of_a_question(tmp_path: Path) -> Non
 
 
 async def test_a_question_that_nobody_waits_for_ends_everywhere(tmp_path: Path) -> None:
-    """Its client hangs up while rows are on their way: frontend and datanode have soon let go of all that it held."""
+    """Its client hangs up while rows are on their way: frontend and datanode have let go of all within a second.
+
+    That second is counted in short sleeps of the loop that they share, which a busy machine delays as it does them.
+    """
     async with cluster(tmp_path) as c:
         lines = "\n".join(f'm,t=a s="{"x" * 50_000}" {i}' for i in range(500))  # more than connections take unread
         assert (await c.world.write(lines)).status_code == 204
@@ -51,5 +56,10 @@ async def test_a_question_that_nobody_waits_for_ends_everywhere(tmp_path: Path) 
         await until(lambda: bool(room.held and queries.memory.held), clock, "both hold some of it")
         asking.cancel()
         began_ms = clock.now_ms()
-        await until(lambda: not (room.held or queries.running or queries.memory.held), clock, "nothing is held")
+        for _ in range(1_000 // SLEEP_MS):
+            if not (room.held or queries.running or queries.memory.held):
+                break
+            await clock.sleep(SLEEP_MS)
+        assert not (room.held or queries.running or queries.memory.held)
+        assert len(node.wire.scans) == 1, "nobody asks again"
         print(f"nothing was held any more after {clock.now_ms() - began_ms:.0f} ms")

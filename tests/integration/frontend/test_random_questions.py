@@ -7,12 +7,17 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pyarrow as pa
 import pytest
 
 from datanode_agent.engine import answers, computing, flushing, reading, snapshots, sst
 from datanode_agent.engine.config import EngineConfig
+from groundwork.runtime.clock import SystemClock
+from metasrv_frontend.query_engine.processes import PROGRAMS
+from metasrv_frontend.query_engine.wire import Question
 from tests.effort import SEEDS
+from tests.integration.agent.replica import until
 from tests.integration.frontend.harness import Cluster, cluster
 from tests.questions import BEGIN_S, HOSTS, SECONDS, SITES, TYPES, Questions, literal, oracle, plain, value
 
@@ -68,11 +73,11 @@ class History:
                 await change()
             await self.compare()
 
-    async def insert(self) -> None:
+    async def insert(self, most: int = 12) -> None:
         """Rows with some of the fields."""
         named = self.chance.sample([*self.fields], self.chance.randint(1, len(self.fields)))
         told = []
-        for _ in range(self.chance.randint(1, 12)):
+        for _ in range(self.chance.randint(1, most)):
             key = (
                 self.chance.choice(SECONDS),
                 self.chance.choice(HOSTS),
@@ -81,9 +86,32 @@ class History:
             new = {name: value(self.chance, self.fields[name]) for name in named}
             old = self.rows.get(key, {}) if self.merges else {}
             self.rows[key] = old | {name: one for name, one in new.items() if one is not None}
-            at = (BEGIN_S + key[0]) * 10 ** int(self.unit)
-            told.append(f"({', '.join([str(at), *map(literal, (*key[1:], *new.values()))])})")
+            told.append((key, new))
+        await self.write(named, told)
+
+    async def write(self, named: list[str], rows: list[tuple[Key, dict[str, Any]]]) -> None:
+        """These fields of these rows, in one statement."""
+        told = []
+        for (second, *tags), row in rows:
+            at = (BEGIN_S + second) * 10 ** int(self.unit)
+            told.append(f"({', '.join(map(literal, (at, *tags, *map(row.get, named))))})")
         await self.sql(f"INSERT INTO {self.name} ({', '.join(['ts', *self.tags, *named])}) VALUES {', '.join(told)}")
+
+    async def write_again(self) -> None:
+        """Some rows as they are: each is then there twice, and must count once."""
+        if self.rows:
+            await self.write([*self.fields], self.chance.choices([*self.rows.items()], k=6))
+
+    async def change_one(self) -> None:
+        """One row is written or deleted: in one region, so at one moment."""
+        if not self.rows or self.chance.random() < 0.5:
+            await self.insert(1)
+            return
+        second, *tags = key = self.chance.choice([*self.rows])
+        same = [f"{tag} IS NOT DISTINCT FROM {literal(one)}" for tag, one in zip(self.tags, tags, strict=True)]
+        at = np.datetime64(BEGIN_S + second, "s")
+        await self.sql(f"DELETE FROM {self.name} WHERE ts = '{at}' AND ({') AND ('.join(same)})")
+        del self.rows[key]
 
     async def delete(self) -> None:
         """Those that a condition chooses, as DuckDB says."""
@@ -153,15 +181,29 @@ class History:
         return pa.table({"ts": stamps, **tags, **fields})
 
     async def compare(self) -> None:
-        """Ask some questions at once, while regions move and files come and go."""
-        make = Questions(self.chance, self.name, self.tags, self.fields)
-        asked, zone = [make.one() for _ in range(QUESTIONS)], self.chance.choice(ZONES)
+        """Ask some questions at once, while regions move, files come and go, and rows are written.
+
+        In every other round or so a row changes meanwhile: then an answer is that before the change or that behind it.
+        """
+        make, changes = Questions(self.chance, self.name, self.tags, self.fields), self.chance.random() < 0.5
+        # A question that reads the table twice may see the change in one of its reads alone.
+        fitting = (one for one in iter(make.one, None) if not changes or one.count(f" {self.name}") == 1)
+        asked, zone = [*itertools.islice(fitting, QUESTIONS)], self.chance.choice(ZONES)
         strong = [self.chance.choice(["lease", "strong"]) for _ in asked]
-        disturbed = asyncio.create_task(self.disturb(self.chance.randint(1, 3)))
-        answers = await asyncio.gather(*(self.ask(one, zone, how) for one, how in zip(asked, strong, strict=True)))
-        await disturbed
-        for question, found, right in zip(asked, answers, oracle(self.table(), self.name, asked, zone), strict=True):
-            assert found == right, f"{question} in {zone}\n{self}"
+        before, scans = oracle(self.table(), self.name, asked, zone), self.scans()
+        asking = asyncio.gather(*(self.ask(one, zone, how) for one, how in zip(asked, strong, strict=True)))
+        if changes:
+            await until(lambda: self.scans() > scans or asking.done(), SystemClock(), "a region is read")
+            await self.change_one()
+        await self.disturb(self.chance.randint(1, 3))
+        answers = await asking
+        behind = oracle(self.table(), self.name, asked, zone) if changes else before
+        for question, found, *right in zip(asked, answers, before, behind, strict=True):
+            assert found in right, f"{question} in {zone}\n{self}"
+
+    def scans(self) -> int:
+        """How many the datanodes were asked for."""
+        return sum(len(node.wire.scans) for node in self.c.nodes.values())
 
     async def ask(self, question: str, zone: str, consistency: str) -> list[tuple[Any, ...]]:
         """What metasrv answers."""
@@ -172,8 +214,9 @@ class History:
 
     async def disturb(self, times: int) -> None:
         """What changes no answer."""
+        ways = [self.move, self.move, self.flush, self.compact, self.widen, self.add, self.write_again]
         for _ in range(times):
-            await self.chance.choice([self.move, self.move, self.flush, self.compact, self.widen, self.add])()
+            await self.chance.choice(ways)()
 
     async def move(self) -> None:
         """A region goes to the other datanode."""
@@ -203,8 +246,13 @@ def few_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.usefixtures("few_bytes")
 @pytest.mark.more
 @pytest.mark.parametrize("first", range(0, max(1, SEEDS // 5), 5))
-async def test_random_questions_while_everything_changes(tmp_path: Path, first: int) -> None:
+@pytest.mark.parametrize("several", [False, True], ids=["one partition", "several partitions"])
+async def test_random_questions_while_everything_changes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, first: int, several: bool
+) -> None:
     """Each answer is DuckDB's over all rows: merged by field or not, deleted, of changed columns, in moving regions."""
+    if several:
+        monkeypatch.setitem(PROGRAMS, Question, "tests.integration.frontend.several_partitions")
     async with cluster(tmp_path, ("dn-1", "dn-2"), ENGINE) as c:
         for seed in range(first, min(first + 5, max(1, SEEDS // 5))):
-            await History(c, seed).live()
+            await History(c, 2 * seed + several).live()

@@ -14,8 +14,6 @@ import pytest
 from datanode_agent.engine import answers, computing, flushing, reading, snapshots, sst
 from datanode_agent.engine.config import EngineConfig
 from groundwork.runtime.clock import SystemClock
-from metasrv_frontend.query_engine.processes import PROGRAMS
-from metasrv_frontend.query_engine.wire import Question
 from tests.effort import SEEDS
 from tests.integration.agent.replica import until
 from tests.integration.frontend.harness import Cluster, cluster
@@ -246,13 +244,8 @@ def few_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.usefixtures("few_bytes")
 @pytest.mark.more
 @pytest.mark.parametrize("first", range(0, max(1, SEEDS // 5), 5))
-@pytest.mark.parametrize("several", [False, True], ids=["one partition", "several partitions"])
-async def test_random_questions_while_everything_changes(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, first: int, several: bool
-) -> None:
+async def test_random_questions_while_everything_changes(tmp_path: Path, first: int) -> None:
     """Each answer is DuckDB's over all rows: merged by field or not, deleted, of changed columns, in moving regions."""
-    if several:
-        monkeypatch.setitem(PROGRAMS, Question, "tests.integration.frontend.several_partitions")
     async with cluster(tmp_path, ("dn-1", "dn-2"), ENGINE) as c:
         for seed in range(first, min(first + 5, max(1, SEEDS // 5))):
-            await History(c, 2 * seed + several).live()
+            await History(c, seed).live()

@@ -353,8 +353,8 @@ class _Parser:
 
     def _exact_head(self, body: bytes, start: int, number: int) -> tuple[tuple[TableRows, int], int]:
         """The table and series of the head that begins at `start`, and where it ends."""
-        end = body.find(b" ", start)
-        head = body[start:end]
+        end = body.find(b" ", start, body.find(b"\n", start) + 1 or len(body))
+        head = body[start : max(start, end)]
         known = self._heads.get(head)
         if known is not None and b"\\" not in head:
             return known, end

@@ -1,6 +1,7 @@
 """What one request of a client may ask for, and how much is said of what is wrong with it, has limits."""
 
 import time
+import tracemalloc
 
 import pyarrow as pa
 import pytest
@@ -15,6 +16,7 @@ from metasrv_frontend.core.sql import inserts, text
 from metasrv_frontend.core.sql.errors import BadValue
 from metasrv_frontend.core.sql.statements import Insert
 from metasrv_frontend.core.users import USERS_MAX, read_users, verifier_of
+from tests.core.frontend.test_line_protocol import outcome
 
 CPU = Table(
     1, "cpu", Schema(1, (Column("time", "timestamp_ns", ColumnRole.TIME), Column("v", "float64", ColumnRole.FIELD)))
@@ -85,3 +87,16 @@ def test_a_file_of_too_many_users() -> None:
     assert len(read_users("\n".join(lines[1:]))) == USERS_MAX
     with pytest.raises(BadInput, match="10001 users"):
         read_users("\n".join(lines))
+
+
+def test_a_line_without_a_blank_costs_no_more_than_its_own_bytes() -> None:
+    """Each such line copied all the rest of its body: 800 KB of them kept a frontend busy for half a minute."""
+    body = b"a\\b\n" + b"#%s\n" % (b"x" * 1_000) * 2_000
+    tracemalloc.start()
+    try:
+        _, refused = outcome(body, exact_only=True)
+        _, most = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert refused == [1]
+    assert most < len(body) / 2

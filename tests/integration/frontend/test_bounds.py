@@ -27,8 +27,14 @@ class Node:
         self.requests: list[tuple[int, int]] = []  # regions and bytes
         self.now = self.most = 0
 
-    async def Write(self, request: datanode_pb2.WriteRequest, timeout: float) -> datanode_pb2.WriteReply:
-        """As the stub."""
+    def unary_unary(self, *_: Any, **__: Any) -> Any:
+        """As a channel: it is asked for nothing but writes."""
+        return self._write
+
+    unary_stream = unary_unary
+
+    async def _write(self, raw: bytes, timeout: float) -> datanode_pb2.WriteReply:
+        request = datanode_pb2.WriteRequest.FromString(raw)
         self.requests.append((len(request.writes), request.ByteSize()))
         self.now += 1
         self.most = max(self.most, self.now)

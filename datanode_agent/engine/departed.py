@@ -54,7 +54,7 @@ class Departed:
 
 
 async def delete_after_grace(context: Context, doomed: Sequence[tuple[float, str]]) -> None:
-    """Files that a region's versions removed while it was here, each with the time of that, oldest first.
+    """Delete the files that were merged away while a region was here. `doomed` is (when, key), oldest first.
 
     Its next owner would find them, too, but only after a grace of its own, and each further move begins that anew.
     """

@@ -207,7 +207,7 @@ class Opener:
     # ---------------------------------------------------------------- replay
 
     async def _take_writes_soon(self, region: Region) -> None:
-        """Unless its replay is over by then."""
+        """Let the region take writes once its replay has gone on for long. Cancelled when the replay ends."""
         await self._context.clock.sleep(LONG_REPLAY_MS)
         region.step(Trigger.CLAIMED)
 

@@ -1,7 +1,7 @@
-"""A WriteRequest with one large batch, made and read without the copies that the library of protobuf makes of it.
+"""Encodes and decodes a WriteRequest with one large batch. The protobuf library would copy that twice on each side.
 
-It is an ordinary message, which any datanode reads. The batch is its last field, and a field that means nothing moves
-it to a multiple of 8 bytes: so Arrow can look at it where it has arrived.
+The result is an ordinary message, which any datanode can decode. The batch is its last field. A field of padding before
+it aligns the batch to 8 bytes, so that Arrow can read it in place. The numbers below are field numbers:
 
     the request without writes, 2 { the write without its batch, 15 { padding }, 5 { batch } }
 """
@@ -11,9 +11,9 @@ from typing import NamedTuple, TypeAlias
 from groundwork.core.entry import Bytes
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 
-LARGE_BYTES = 256 << 10  # to copy a smaller batch costs less than a request of its own
+LARGE_BYTES = 256 << 10  # smaller batches share a request, and are copied
 ALIGNED = 8
-_WRITES, _BATCH, _PADDING = (bytes([number << 3 | 2]) for number in (2, 5, 15))  # as fields of bytes begin
+_WRITES, _BATCH, _PADDING = (bytes([number << 3 | 2]) for number in (2, 5, 15))  # the tags of these fields
 _VARINT, _FIXED64, _BYTES = range(3)
 _FIELDS_MAX = 16  # that are looked at
 
@@ -42,7 +42,7 @@ class LargeRequest(NamedTuple):
 
 
 def encode_large(request: pb.WriteRequest, batch: Bytes) -> bytes:
-    """A request of one write, and the batch that this lacks."""
+    """Encode `request`, whose only write has no batch yet, with `batch` in that write."""
     [write] = request.writes
     head = pb.WriteRequest(target=request.target, sender=request.sender, round=request.round).SerializeToString()
     fields, before_batch = write.SerializeToString(), _BATCH + _varint(len(batch))
@@ -56,7 +56,7 @@ def encode_large(request: pb.WriteRequest, batch: Bytes) -> bytes:
 
 
 def decode_request(raw: bytes) -> pb.WriteRequest | LargeRequest:
-    """Any WriteRequest. Raises DecodeError."""
+    """Decode any WriteRequest. A single large, aligned batch is not copied. Raises DecodeError."""
     writes = _last_field(raw, 0, _WRITES) if len(raw) >= LARGE_BYTES else None
     batch = _last_field(raw, writes[1], _BATCH) if writes else None
     if not writes or not batch or batch[1] % ALIGNED:
@@ -68,7 +68,7 @@ def decode_request(raw: bytes) -> pb.WriteRequest | LargeRequest:
 
 
 def _last_field(raw: bytes, at: int, tag: bytes) -> tuple[int, int] | None:
-    """Where the first field with that tag begins, and where its content does, if it ends the message."""
+    """The offsets of the first field with that tag and of its content. None unless that field ends the message."""
     try:
         for _ in range(_FIELDS_MAX):
             begins, (key, at) = at, _read_varint(raw, at)

@@ -1,8 +1,8 @@
 """Channels to datanodes, and the writes to each: what waits for a node at the same moment travels in one request.
 
 A region that may make its node wait (it is opening, or was refused before) travels alone, so that it holds no other
-region's answer back. So does a large batch, which is then not copied. Everything is bounded: requests under way for
-each node, bytes and regions of one request.
+region's answer back. A large batch travels alone, too, so that its datanode can read it in place. Everything is
+bounded: requests under way for each node, bytes and regions of one request.
 """
 
 import asyncio
@@ -48,7 +48,7 @@ def unreachable(node_id: str, error: grpc.aio.AioRpcError) -> FailedAttempt:
 
 
 def _encoded(request: datanode_pb2.WriteRequest, items: list[_Item]) -> bytes:
-    """A request that has no writes yet, with these."""
+    """Add a write for each item to `request`, and encode it."""
     for i in items:  # made in their place: a list of them would be copied, rows and all
         piece = i.piece
         write = request.writes.add(

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from typing import Any, cast
 
 import grpc
 import grpc.aio
@@ -12,12 +13,14 @@ from datanode_agent.engine.config import EngineConfig
 from datanode_agent.engine.engine import Engine
 from datanode_agent.metrics import Metrics
 from datanode_agent.server import REGIONS_A_REQUEST_MAX, DatanodeServicer, ExpectedTarget
+from groundwork.core.large_writes import LARGE_BYTES, encode_large
 from groundwork.lanes.objects import ObjectsLog
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 from groundwork.protos.datanode.v1 import datanode_pb2_grpc
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.rpc import aio_channel, aio_server, listen
 from groundwork.runtime.workers import ThreadWorkers
+from metasrv_frontend.regions.datanodes import WRITE
 from tests.integration.agent.harness import CLUSTER_ID
 from tests.integration.agent.replica import until
 from tests.ports import free_ports
@@ -69,7 +72,7 @@ async def _door(writes_max: int = 100, scans_max: int = 100) -> AsyncIterator[_D
     identity.incarnation = 7
     server, address = aio_server(), f"127.0.0.1:{free_ports(1)[0]}"
     servicer = DatanodeServicer(engine, identity, CLOCK, metrics, writes_max, scans_max)
-    datanode_pb2_grpc.add_DatanodeServicer_to_server(servicer, server)
+    servicer.add_to(server)
     listen(server, address, None)
     await engine.start(7, 1)
     await server.start()
@@ -187,3 +190,26 @@ async def test_a_request_has_a_bounded_number_of_regions() -> None:
     async with _door() as door:
         reply = await door.stub.Write(_write(regions=REGIONS_A_REQUEST_MAX + 1), timeout=30)
         assert {o.outcome for o in reply.outcomes} == {pb.BAD_REQUEST}
+
+
+async def test_a_large_write_is_read_in_place() -> None:
+    """Its batch is not copied out of the bytes that gRPC brings."""
+    request = pb.WriteRequest(target=TARGET, writes=[pb.RegionWrite(region_id=REGION)])
+    seen: list[type] = []
+
+    class Watched(DatanodeServicer):
+        async def Write(self, request: Any, context: Any) -> pb.WriteReply:
+            seen.append(type(request.writes[0].batch))
+            return pb.WriteReply()
+
+    server, address = aio_server(), f"127.0.0.1:{free_ports(1)[0]}"
+    Watched(cast(Any, None), ExpectedTarget(CLUSTER_ID, "dn-1", float), CLOCK, Metrics(), 1, 1).add_to(server)
+    listen(server, address, None)
+    await server.start()
+    try:
+        async with aio_channel(address, None) as channel:
+            write: Any = channel.unary_unary(WRITE)
+            await write(encode_large(request, bytes(LARGE_BYTES)), timeout=20)
+    finally:
+        await server.stop(None)
+    assert seen == [memoryview]

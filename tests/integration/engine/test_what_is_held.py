@@ -49,6 +49,7 @@ async def test_the_last_value_of_each_series_leaves_old_fields_unread(bucket: Bu
     last = {host: value for host, _, value in sorted(rows)}
     assert {host: value for host, value, *_ in sorted(found, key=lambda row: row[-1])} == last
     assert bucket.got_bytes < 0.5 * whole, f"{bucket.got_bytes:,} of {whole:,} bytes"
+    assert bucket.got_bytes < 0.2 * a.info().sst_bytes
     await a.kill()
 
 

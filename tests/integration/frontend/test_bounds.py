@@ -4,8 +4,10 @@ import asyncio
 from contextlib import ExitStack
 from typing import Any
 
+import grpc.aio
 import pytest
 
+from groundwork.core.large_writes import LARGE_BYTES, LargeRequest, decode_request
 from groundwork.core.routes import Phase, Route
 from groundwork.protos.datanode.v1 import datanode_pb2
 from metasrv_frontend.core.budget import ByteBudget, Overloaded, TooMuchData
@@ -15,6 +17,7 @@ from metasrv_frontend.regions.datanodes import (
     REQUEST_BYTES_MAX,
     REQUEST_REGIONS_MAX,
     TOGETHER_MAX,
+    Datanodes,
     _Item,
     _Link,
 )
@@ -26,6 +29,7 @@ class Node:
     def __init__(self) -> None:
         self.requests: list[tuple[int, int]] = []  # regions and bytes
         self.now = self.most = 0
+        self.in_place = 0  # requests whose batch a datanode need not copy
 
     def unary_unary(self, *_: Any, **__: Any) -> Any:
         """As a channel: it is asked for nothing but writes."""
@@ -35,6 +39,7 @@ class Node:
 
     async def _write(self, raw: bytes, timeout: float) -> datanode_pb2.WriteReply:
         request = datanode_pb2.WriteRequest.FromString(raw)
+        self.in_place += isinstance(decode_request(raw), LargeRequest)
         self.requests.append((len(request.writes), request.ByteSize()))
         self.now += 1
         self.most = max(self.most, self.now)
@@ -59,6 +64,16 @@ async def test_requests_to_a_datanode_are_of_a_size_that_it_takes() -> None:
     assert max(regions for regions, _ in node.requests) <= REQUEST_REGIONS_MAX
     assert max(size for _, size in node.requests) <= REQUEST_BYTES_MAX + (1 << 20)
     assert node.most <= TOGETHER_MAX
+
+
+async def test_large_batches_travel_so_that_a_datanode_reads_them_in_place(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each has a request of its own, whatever the length of what comes before it. Small ones share one."""
+    node = Node()
+    monkeypatch.setattr(grpc.aio, "insecure_channel", lambda *_, **__: node)
+    datanodes, route = Datanodes("c" * 32, None), Route(1, "dn-1", 1, "127.0.0.1:1", 1, Phase.SERVING, "site-1/zone-a")
+    pieces = [Piece(128**n, 1, 1, body) for n in range(8) for body in (bytes(LARGE_BYTES), b"row")]
+    assert await asyncio.gather(*(datanodes.write(route, piece, 5_000.0, False) for piece in pieces)) == [None] * 16
+    assert (len(node.requests), node.in_place) == (9, 8)
 
 
 def test_all_queries_together_hold_no_more_than_their_pool() -> None:

@@ -33,6 +33,7 @@ with brought_by("metactl"):
         webhook,
     )
     from metactl.context import Settings
+    from metactl.render import harmless
 
 EXIT_FAILED = 1
 EXIT_BAD_INPUT = 2
@@ -72,7 +73,7 @@ class Metactl(click.Group):
 
 
 def _end(message: str, code: int) -> None:
-    click.echo(f"error: {message}", err=True)
+    click.echo(f"error: {harmless(message)}", err=True)
     sys.exit(code)
 
 

@@ -1,6 +1,7 @@
 """Answers as tables for people or JSON for programs. Region ids are shown as TABLE.PARTITION, as people type them."""
 
 import json
+import re
 from collections.abc import Sequence
 from typing import Any
 
@@ -19,6 +20,12 @@ STATUS_STYLES = {
     "lost": "red",
     "SERVING": "green", "OPENING": "yellow", "STOPPING": "blue", "LOST": "red", "done": "green", "running": "yellow",
 }  # fmt: skip
+_CONTROLS = re.compile(r"[\x00-\x09\x0b-\x1f\x7f-\x9f]")
+
+
+def harmless(text: str) -> str:
+    """With what a terminal would obey spelled out: whoever may write rows chooses the names of tables."""
+    return _CONTROLS.sub(lambda found: f"\\x{ord(found[0]):02x}", text)
 
 
 def show_region(region: int) -> str:
@@ -51,7 +58,7 @@ def grid(title: str, columns: Sequence[str], rows: Sequence[Sequence[Any]], righ
     for column in columns:
         table.add_column(column, justify="right" if column in right else "left", overflow="fold")
     for row in rows:
-        table.add_row(*(cell if isinstance(cell, Text | str) else str(cell) for cell in row))
+        table.add_row(*(cell if isinstance(cell, Text) else Text(harmless(str(cell))) for cell in row))
     return Group(Text(title, "table.title"), table) if title else Group(table)
 
 
@@ -66,7 +73,7 @@ def emit(console: Console, output: str, message: Message, *tables: Group | str) 
         click.echo(as_json(message))
         return
     for table in tables:
-        console.print(table)
+        console.print(Text(harmless(table)) if isinstance(table, str) else table)
 
 
 def bytes_text(count: int) -> str:

@@ -9,9 +9,11 @@ from pathlib import Path
 
 import click
 import msgspec
+from rich.text import Text
 
 from groundwork.runtime.certificates import end_s, shown_ends_s
 from metactl.context import connected, console, settings
+from metactl.render import harmless
 from metactl.stores import statuses
 from metasrv.core.findings import findings, well
 from metasrv.core.stores import at_risk
@@ -37,7 +39,7 @@ def doctor(ctx: click.Context) -> None:
         click.echo(json.dumps(msgspec.to_builtins(found), indent=2))
     else:
         for number, one in enumerate(found, 1):
-            console().print(f"{number}. {one.what}\n   {one.cure}", markup=False)
+            console().print(Text(harmless(f"{number}. {one.what}\n   {one.cure}")))
         if not found:
             console().print(well(status))
     sys.exit(1 if found else 0)

@@ -180,7 +180,8 @@ def events(ctx: click.Context, since: int, follow: bool, kinds: tuple[str, ...])
             if settings(ctx).output == "json":
                 click.echo(render.as_json(event, indent=None))
             else:
-                click.echo(f"{views.when(event.wall_ms)}  r{event.revision:<6} {event.kind:<12} {event.sentence}")
+                said = render.harmless(event.sentence)
+                click.echo(f"{views.when(event.wall_ms)}  r{event.revision:<6} {event.kind:<12} {said}")
 
 
 @click.command()

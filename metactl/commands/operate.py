@@ -151,7 +151,7 @@ def _change(ctx: click.Context, name: str, typed: Mapping[str, Any], dry_run: bo
         if not yes:
             click.confirm("do it?", abort=True)
         done = client.operate(name, body, who())
-        click.echo(render.as_json(done) if output == "json" else _said(done))
+        click.echo(render.as_json(done) if output == "json" else render.harmless(_said(done)))
         if within_ms and (done.steps or done.procedure_id):
             follow(client, name, done, within_ms)
 

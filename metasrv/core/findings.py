@@ -106,8 +106,9 @@ def _leader(status: admin_pb2.StatusReply) -> Iterator[Finding]:
 
 
 def _silent(status: admin_pb2.StatusReply) -> Iterator[Finding]:
-    """Datanodes that nobody has heard for half a lease. Only a leader knows that."""
+    """Datanodes that nobody has heard for half a lease, and suspects that keep regions. Only a leader knows that."""
     silent = [n for n in status.nodes if n.status not in AWAY and n.silent_ms > status.lease_ms / 2]
+    silent += [n for n in status.nodes if n.status == "suspect" and n.regions]
     if not silent or not status.leader_id:
         return
     names, for_ms = listed([node.node_id for node in silent]), max(node.silent_ms for node in silent)
@@ -153,7 +154,7 @@ def _opening(status: admin_pb2.StatusReply) -> Iterator[Finding]:
 def _sites(status: admin_pb2.StatusReply) -> Iterator[Finding]:
     without, opening = (status.regions_by_phase.get(phase, 0) for phase in ("lost", "opening"))
     for site, nodes in sorted(lost_sites(status).items()):
-        if without:
+        if without or any(node.regions for node in status.nodes if node.node_id in nodes):
             fate = "not all of its regions have a new owner"
         elif opening:
             fate = f"other sites open its regions, {regions_said(opening)} to go"

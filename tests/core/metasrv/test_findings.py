@@ -229,3 +229,13 @@ def test_certificates_and_stores() -> None:
         "the certificate of dn-1 ends in 10.0 days",
         "the certificate of fe-1 ends in 20.0 days",
     ]
+
+
+def test_suspects_that_keep_their_regions_are_down() -> None:
+    """So they stay where a table is paused, or nobody has room: no other site serves these regions."""
+    suspects = [_node(1, "suspect"), _node(2), _node(3)]
+    suspects[0].silent_ms = 60_000
+    replicas = [Replica(node_id="m-1"), _replica(2), _replica(3)]
+    first, site, *_ = findings(_status(nodes=suspects, replicas=replicas, lease_ms=3_000), "", {}, NOW_S)
+    assert (first.level, first.what) == ("down", "dn-1 has been silent for 60.0 s: 40 regions may take no writes")
+    assert site.what.endswith("not all of its regions have a new owner")

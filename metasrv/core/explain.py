@@ -54,7 +54,7 @@ def explain_node(
         lost = sum(state.owned(lane) for lane in state.lost_lanes() if lane.node_id == node_id)
         if lost:
             now.append(f"{regions_said(lost)} of its ended lanes without a new owner yet.")
-    told = [e for e in state.audit if node_id in e.node_ids or e.kind in _FOR_ALL]
+    told = [e for e in state.audit if e.kind in _FOR_ALL or verdicts.is_about(state, node_id, e)]
     return now + [_told(e) for e in told[-SENTENCES_MAX:]]
 
 

@@ -21,6 +21,7 @@ from metasrv.core.replicated.state import ClusterState
 from metasrv.core.sites import AWAY, lost_sites, site_of
 from metasrv.core.spread import TableSpread
 from metasrv.core.stores import at_risk, told
+from metasrv.core.verdicts import is_about
 
 SITES_MAX, NODES_MAX, TABLES_MAX, FINDINGS_MAX, WORK_MAX, EVENTS_MAX = 20, 60, 40, 12, 20, 50
 FAILOVERS_MAX = 4
@@ -226,7 +227,7 @@ def _node(node: admin_pb2.Node, silent_ms: int, state: ClusterState, decided: It
         status = "silent"
     why, why_ms = node.why, 0
     if late or status in AWAY:  # what was decided, where that is not long ago, says more than the status
-        last = next((e for e in decided if e.kind in DECISIVE and node.node_id in e.node_ids), None)
+        last = next((e for e in decided if e.kind in DECISIVE and is_about(state, node.node_id, e)), None)
         if last is not None:
             why, why_ms = last.sentence, last.wall_ms
     return SeenNode(

@@ -3,7 +3,7 @@
 from groundwork.core.ids import region_text
 from groundwork.core.routes import Phase
 from metasrv.core.inventory import Inventory
-from metasrv.core.replicated.audit import regions_said
+from metasrv.core.replicated.audit import AuditEvent, regions_said
 from metasrv.core.replicated.records import NodeRecord, NodeStatus, RegionRecord
 from metasrv.core.replicated.state import ClusterState
 
@@ -31,9 +31,18 @@ def of_node(state: ClusterState, node: NodeRecord, inventory: Inventory | None) 
     return f"{name} is well, and has {regions}."
 
 
+def is_about(state: ClusterState, node_id: str, event: AuditEvent) -> bool:
+    """What says why regions have nowhere to go names no datanode: it is about all whose regions wait now."""
+    if event.node_ids or event.kind != "not_failed_over":
+        return node_id in event.node_ids
+    suspect = node_id in state.nodes and state.nodes[node_id].status is NodeStatus.SUSPECT
+    waits = any(state.owned(lane) for lane in state.lanes_of.get(node_id, ()) if suspect or state.is_over(lane))
+    return waits and " waiting: " in event.sentence
+
+
 def _why_silent(state: ClusterState, node_id: str) -> str:
     """Why it is not failed over, where that was decided since it was last heard."""
-    about = (e for e in reversed(state.audit) if e.kind in _ABOUT_SILENCE and node_id in e.node_ids)
+    about = (e for e in reversed(state.audit) if e.kind in _ABOUT_SILENCE and is_about(state, node_id, e))
     last = next(about, None)
     return last.sentence if last is not None and last.kind == "not_failed_over" else ""
 

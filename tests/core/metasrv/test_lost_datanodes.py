@@ -2,6 +2,7 @@
 
 from groundwork.core.ids import Lane
 from metasrv.core import commands as c
+from metasrv.core.explain import explain_node
 from metasrv.core.procedures import Procedures
 from metasrv.core.replicated.audit import SAID_MAX
 from metasrv.core.replicated.records import NodeStatus
@@ -100,3 +101,19 @@ def test_a_standalone_forgets_the_datanodes_of_the_cluster_that_it_was() -> None
         world.run(1_000)
         assert set(world.machine.state.nodes) == ({"dn-1"} if alone else {"dn-1", "dn-2", "dn-3"})
         assert world.all_serve()
+
+
+def test_a_datanode_whose_regions_have_nowhere_to_go_is_explained() -> None:
+    """P6: the doctor and the alerts send an operator to `metactl explain` for the reason."""
+    world = World()
+    for n in (1, 2):
+        world.add(f"dn-{n}", f"site-{n}/zone-a")
+    world.run(600)
+    world.create_table("cpu", 2)
+    world.run(300)
+    world.propose(c.Pause(scope="table/cpu", who="ops", for_ms=60_000, wall_ms=world.wall))
+    world.agents["dn-1"].running = False
+    world.run(4_000)
+    state = world.machine.state
+    assert explain_node(state, "dn-1")[0].endswith("it is not failed over; 1 region waiting: table/cpu is paused.")
+    assert not any("waiting" in line for line in explain_node(state, "dn-2"))

@@ -158,9 +158,14 @@ def _explained(client: Metasrv, subject: str, tls: TlsConfig | None) -> admin_pb
                 return admin_pb2.ExplainReply(sentences=sentences)
     regions = named(subject, client.tables)
     routes = client.routes(region_ids=regions).routes if len(regions) > 1 else ()
-    away = [route.region_id for route in routes if route.phase != types_pb2.SERVING]
+    now = client.status()
+    heard = now.nodes if now.leader_id else ()  # only a leader knows who is silent
+    silent = {node.node_id for node in heard if node.status == "suspect" or node.silent_ms >= now.lease_ms}
+    away = [
+        r.region_id for r in routes if r.phase != types_pb2.SERVING or r.node_id in silent or r.region_id in now.stuck
+    ]
     told = f"{len(routes) - len(away):,} of {regions_said(len(routes))} of {subject} take reads and writes."
-    if routes and not away and client.status().leader_id:
+    if routes and not away and now.leader_id:
         return admin_pb2.ExplainReply(sentences=[told])
     reply = client.explain(region_id=(away or regions)[0])
     return admin_pb2.ExplainReply(sentences=[*([told] if away else []), *reply.sentences])

@@ -136,18 +136,18 @@ class Admin(AdminServicer):
 
     async def _explain(self, request: admin_pb2.ExplainRequest) -> admin_pb2.ExplainReply:
         state = self._machine.state
+        leads = self._proposer.consensus.leadership().is_leader
+        inventory = self._book.inventory(state, self._proposer.clock.now_ms()) if leads else None
         if request.region_id:
             if request.region_id not in state.regions:
                 raise Refused("not_found", f"there is no region {region_text(request.region_id)}")
-            return admin_pb2.ExplainReply(sentences=explain_region(state, request.region_id))
+            return admin_pb2.ExplainReply(sentences=explain_region(state, request.region_id, inventory))
         if request.node_id not in state.nodes:
             raise Refused(
                 "not_found",
                 f"no datanode {request.node_id!r} is registered (registered: {listed(sorted(state.nodes)) or 'none'}); "
                 "a table is named as `metactl tables` lists it, and a region is TABLE.PARTITION, such as 1.0",
             )
-        leads = self._proposer.consensus.leadership().is_leader
-        inventory = self._book.inventory(state, self._proposer.clock.now_ms()) if leads else None
         beat = self._book.last_beat(state.nodes[request.node_id])
         return admin_pb2.ExplainReply(sentences=explain_node(state, request.node_id, inventory, beat))
 

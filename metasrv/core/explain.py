@@ -58,7 +58,7 @@ def explain_node(
     return now + [_told(e) for e in told[-SENTENCES_MAX:]]
 
 
-def explain_region(state: ClusterState, region_id: int) -> list[str]:
+def explain_region(state: ClusterState, region_id: int, inventory: Inventory | None = None) -> list[str]:
     """In one sentence whether it takes writes, where it is and why, then what happened to it, oldest first."""
     region = state.regions.get(region_id)
     table = state.tables.get(table_of(region_id))
@@ -70,7 +70,7 @@ def explain_region(state: ClusterState, region_id: int) -> list[str]:
     phase = state.phase_of(region)
     name = table.title if table else str(table_of(region_id))
     now = [
-        verdicts.of_region(state, region_id, region),
+        verdicts.of_region(state, region_id, region, inventory),
         f"Region {region_text(region_id)} of table {name} is {phase.name.lower()} on {region.lane.node_id}, "
         f"lane {region.lane}, epoch {token_text(region.epoch)}.",
     ]

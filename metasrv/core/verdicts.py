@@ -47,8 +47,8 @@ def _why_silent(state: ClusterState, node_id: str) -> str:
     return last.sentence if last is not None and last.kind == "not_failed_over" else ""
 
 
-def of_region(state: ClusterState, region_id: int, region: RegionRecord) -> str:
-    """Whether it takes reads and writes."""
+def of_region(state: ClusterState, region_id: int, region: RegionRecord, inventory: Inventory | None) -> str:
+    """Whether it takes reads and writes. Under a pause its owner is never suspected: only the leader sees it silent."""
     name, owner = f"Region {region_text(region_id)}", region.lane.node_id
     node = state.nodes.get(owner)
     if state.reads_only(region_id):
@@ -62,6 +62,6 @@ def of_region(state: ClusterState, region_id: int, region: RegionRecord) -> str:
             return f"{name} is handed over from {owner}, and takes writes again in a moment."
         case Phase.DROPPING:
             return f"{name} is dropped with its table."
-    if node is not None and node.status is NodeStatus.SUSPECT:
+    if node is not None and (node.status is NodeStatus.SUSPECT or (inventory and inventory[owner].silent)):
         return f"{name} takes no writes: {owner}, which has it, is silent."
     return f"{name} takes reads and writes, on {owner}."

@@ -8,7 +8,7 @@ from structlog.testing import capture_logs
 
 from metactl.main import cli
 from metasrv.service import Service
-from tests.integration.metasrv.world import CLUSTER, CPU, datanode, solo
+from tests.integration.metasrv.world import CLUSTER, CPU, beating, datanode, eventually, solo
 
 
 async def _metactl(service: Service, *typed: str) -> Result:
@@ -29,3 +29,21 @@ async def test_names_and_reasons_are_shown_as_they_are(tmp_path: Path) -> None:
             said = (await _metactl(service, *typed)).output
             assert (shown in said, "\x1b" in said) == (True, False), said
             assert reason in said or typed[0] not in ("status", "doctor", "events"), said
+
+
+async def test_a_table_on_a_dead_datanode_is_not_said_to_take_writes(tmp_path: Path) -> None:
+    """Under a pause nobody is suspected, and the routes go on saying that its regions serve."""
+    async with solo(tmp_path, lease_ms=600) as (service, routes), datanode(service.config.listen, "dn-1") as one:
+        async with beating(one):
+            await routes.calls.operate("pause", {"scope": "node/dn-1", "for_ms": 600_000}, "ann", 20_000)
+            for region_id in (await routes.create_table("cpu", CPU, partitions=2)).region_ids:
+                await one.serve(region_id, epoch=service.machine.state.regions[region_id].epoch)
+
+        async def silent() -> bool:
+            return service.machine.state.audit[-1].kind == "not_failed_over"
+
+        await eventually(silent)
+        assert (await _metactl(service, "explain", "cpu")).output.splitlines()[:2] == [
+            "0 of 2 regions of cpu take reads and writes.",
+            "Region 1.0 takes no writes: dn-1, which has it, is silent.",
+        ]

@@ -11,7 +11,7 @@ from groundwork.core.errors import BadInput, Refused
 from groundwork.core.ids import Name, table_of
 from metasrv.core.commands.command import Caller, Command, Plan, PlanStep, Request, operation, targets_said
 from metasrv.core.inventory import Inventory
-from metasrv.core.placement import Capacity, paused_tables
+from metasrv.core.placement import Capacity, pause_of, paused_tables
 from metasrv.core.replicated.audit import regions_said
 from metasrv.core.replicated.records import DrainRecord
 from metasrv.core.replicated.state import ClusterState
@@ -34,8 +34,8 @@ class DrainRequest(Request, frozen=True):
             return Plan(f"{node_id} may be given regions again.", Undrain(node_id=node_id))
         pool = Capacity(state, inventory, without_nodes=[node_id])
         here = [region_id for lane in state.open_lanes(node_id) for region_id in state.regions_of(lane)]
-        paused = paused_tables(state, by.wall_ms)
-        leaving = [region_id for region_id in here if table_of(region_id) not in paused]
+        pause, paused = pause_of(state, by.wall_ms, node_id), paused_tables(state, by.wall_ms)
+        leaving = [] if pause else [region_id for region_id in here if table_of(region_id) not in paused]
         targets = pool.spread(len(leaving))
         steps = [PlanStep(r, node_id, t.node_id, "drain") for r, t in zip(leaving, targets, strict=False)]
         unplaced = len(leaving) - len(steps)
@@ -45,7 +45,8 @@ class DrainRequest(Request, frozen=True):
         why = "the other datanodes have no room for them: it will not become empty" if unplaced else ""
         held = len(here) - len(leaving)
         if held:
-            stay = f"{regions_said(held)} stay until a pause ends: {', '.join(sorted(paused.values()))}"
+            scopes = f"{pause.scope} is paused" if pause else ", ".join(sorted(paused.values()))
+            stay = f"it keeps {regions_said(held)} until a pause ends: {scopes}"
             unplaced, why = unplaced + held, f"{why}; {stay}" if why else stay
         to = f", to {targets_said(steps)}" if steps else ""
         sentence = f"{node_id} is drained of {regions_said(len(leaving))}{to}"

@@ -52,3 +52,17 @@ def test_a_drain_leaves_a_paused_table_where_it_is() -> None:
     world.propose(c.Resume(scope="table/mem", who="ops", wall_ms=world.wall))
     world.run(1_000)
     assert _left(world, "dn-1") == 0
+
+
+def test_the_plan_of_a_drain_knows_that_its_datanode_is_paused() -> None:
+    """It named moves that did not come: an operator waited for them, and so did a datanode that was to stop."""
+    world = _three_nodes("cpu")
+    world.propose(c.Pause(scope="site/site-1", who="ops", for_ms=60_000, wall_ms=world.wall))
+    plan = world.plan(c.DrainRequest("dn-1"))
+    assert (plan.steps, plan.why_unplaced) == ((), "it keeps 2 regions until a pause ends: site/site-1 is paused")
+    _drain(world, "dn-1")
+    world.run(1_000)
+    assert _left(world, "dn-1") == 2
+    world.propose(c.Resume(scope="site/site-1", who="ops", wall_ms=world.wall))
+    world.run(1_000)
+    assert _left(world, "dn-1") == 0

@@ -18,10 +18,12 @@ from starlette.applications import Starlette
 from starlette.datastructures import Headers
 from starlette.responses import JSONResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
+from uvicorn.protocols.http.auto import AutoHTTPProtocol
 from uvicorn.server import ServerState
 
 from groundwork.core.errors import BadInput
 from groundwork.runtime.clock import wall_ms
+from groundwork.runtime.streams import names_on
 
 GRACE_S = 2.0
 # An idle connection is kept so long. With uvicorn's 5 s it would close just when clients that wait as long use it.
@@ -61,6 +63,16 @@ class _Server(uvicorn.Server):
     def capture_signals(self) -> Iterator[None]:
         """Leave the process's signals alone."""
         yield
+
+
+class _Connection(AutoHTTPProtocol):  # type: ignore[misc, valid-type]
+    """uvicorn does not tell an application who asks. Here each request has `names`, of a certificate, in its state."""
+
+    def connection_made(self, transport: asyncio.Transport) -> None:
+        """Under TLS the other side is proven by now."""
+        certificate = transport.get_extra_info("peercert")
+        self.app_state = {"names": names_on(certificate) if certificate else None}
+        super().connection_made(transport)
 
 
 class HttpListener(Protocol):
@@ -115,7 +127,7 @@ class HttpServer:
         self._grace_s = grace_s
         config = uvicorn.Config(
             _OwnPages(app), log_config=None, access_log=False, lifespan="off", ws="none", backlog=1024,
-            timeout_keep_alive=KEEP_ALIVE_S,
+            timeout_keep_alive=KEEP_ALIVE_S, http=_Connection,
         )  # fmt: skip
         config.load()
         config.ssl = tls

@@ -95,7 +95,7 @@ class TcpStream(asyncio.Protocol):
         certificate = transport.get_extra_info("peercert")
         if certificate is not None:
             self.holder = _holder(certificate)
-            self.names = frozenset((self.holder, *(name for _, name in certificate.get("subjectAltName", ()))))
+            self.names = names_on(certificate)
         self._receive = accept(self)
         if self.is_over:
             self._receive(None)
@@ -226,6 +226,11 @@ async def encrypted(
     if made is None:
         raise ConnectionResetError("it hung up")
     return made
+
+
+def names_on(certificate: Mapping[str, Any]) -> frozenset[str]:
+    """All names on a certificate, as `ssl` gives it."""
+    return frozenset((_holder(certificate), *(name for _, name in certificate.get("subjectAltName", ()))))
 
 
 def _holder(certificate: Mapping[str, Any]) -> str:

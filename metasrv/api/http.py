@@ -18,6 +18,7 @@ from metasrv.api.dashboard import FILES, HEADERS, TYPES, Summary, page
 from metasrv.api.gauges import refresh_gauges
 from metasrv.api.operations import Admin
 from metasrv.api.parts import Parts
+from metasrv.api.roles import check_page
 from metasrv.api.routes import Routes
 from metasrv.api.status import StatusFace
 
@@ -51,9 +52,19 @@ class HttpApi:
             "/": dashboard_page,
             "/dashboard/{name}": dashboard_page,
         }
+        handlers |= {path: self._by_role(handler) for path, handler in handlers.items() if path.startswith("/v1/")}
         app = Starlette(routes=[Route(path, typed(handler)) for path, handler in handlers.items()])
         app.add_exception_handler(404, _not_found)
         return app
+
+    def _by_role(self, handler: Handler) -> Handler:
+        async def answer(request: Request) -> Response:
+            names, config = request.scope.get("state", {}).get("names"), self._parts.config
+            if names is not None:
+                check_page(request.url.path, names, config.peers, config.access)
+            return await handler(request)
+
+        return answer
 
     async def _health(self, request: Request) -> Response:
         return as_json(self._health_doc())

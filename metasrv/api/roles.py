@@ -72,6 +72,13 @@ def check_role(
         raise BadInput("certificate", f"{sorted(names)} is not that of the node {node_id}")
 
 
+def check_page(path: str, names: Set[str], replicas: Collection[str], access: Access) -> None:
+    """Raise PermissionDenied for who may not read by HTTP what he may not read by gRPC."""
+    allowed = ROLES["/metasrv.v1.Routes/" if path.startswith("/v1/routes") else "/metasrv.v1.Admin/"]
+    if not role_of(names, replicas, access) & allowed:
+        raise PermissionDenied(_why(path, names, allowed))
+
+
 def _for_request(names: Set[str], request: Any) -> Role:
     """Who may ask for it: also a frontend that moves regions, and a datanode that is to stop and drains itself."""
     asked = read_request(request.name, request.body)

@@ -172,6 +172,28 @@ async def test_pages_that_others_can_reach_are_for_those_with_a_certificate(tmp_
             assert "metasrv_leader" in (await http.get(url)).text
 
 
+async def test_pages_tell_no_more_than_a_role_may_know(tmp_path: Path) -> None:
+    """Whose role was taken away, or who never had one, read by HTTPS all that gRPC refused him."""
+    authority, (config,) = Authority(tmp_path), configs(tmp_path, 1)
+    port, access = config.http_listen.rpartition(":")[2], Access(operators=("on-call",))
+    config = msgspec.structs.replace(config, http_listen=f"0.0.0.0:{port}", access=access)
+    paths = ("/v1/cluster", "/v1/overview", "/v1/events", "/v1/explain", "/v1/routes", "/v1/routes/regions/1")
+    refused = {
+        authority.issue("on-call", "operator"): (),
+        authority.issue("fe-1", "frontend"): paths[:4],
+        authority.issue("has-left", "operator"): paths,
+        without_role(tmp_path, "nobody"): paths,
+    }
+    async with replica(msgspec.structs.replace(config, tls=authority.issue("metasrv-1"))):
+        for mine, expected in refused.items():
+            known = ssl.create_default_context(cafile=mine.authority)
+            known.load_cert_chain(mine.certificate, mine.key)
+            async with httpx.AsyncClient(base_url=f"https://127.0.0.1:{port}", verify=known, trust_env=False) as http:
+                for path in ("/health", "/metrics", *paths):
+                    async with http.stream("GET", path) as answer:
+                        assert (answer.status_code == 403) is (path in expected), (mine.certificate, path)
+
+
 async def test_an_upgrade_ends_at_its_first_process(tmp_path: Path) -> None:
     """Where certificates have no role yet it does not start: once all replicas had, no datanode would be let in."""
     Authority(tmp_path)

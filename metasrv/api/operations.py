@@ -131,7 +131,7 @@ class Admin(AdminServicer):
     async def _ask_veto(self, request: admin_pb2.OperateRequest, asked: Request, plan: str) -> None:
         """A datanode that stops cannot wait for anybody, nor can failovers that were paused."""
         free = asked == DrainRequest(request.sender.node_id) or isinstance(asked, ResumeRequest)
-        if self._veto is not None and asked.by_hand and not free:
+        if self._veto is not None and asked.is_act and not free:
             await self._veto.ask(request, plan)
 
     async def _explain(self, request: admin_pb2.ExplainRequest) -> admin_pb2.ExplainReply:

@@ -24,7 +24,7 @@ from tests.sim.admin import AdminClient
 
 DEPLOY = HERE.parent / "deploy"
 SECRET = b"0123456789abcdef0123456789abcdef"
-REFUSED = {"register": 410, "pause": 409}
+REFUSED = {"register": 410, "pause": 409, "lead-store": 409, "reserve-table": 409}
 FIRST = [503, 404]  # it starts, and is not yet there
 
 
@@ -137,6 +137,9 @@ async def test_a_change_may_be_refused(receiver: _Receiver, tmp_path: Path) -> N
         # A frontend, by which somebody moves a region, is no way around it.
         with pytest.raises(Refused, match="not on Sundays"):
             await AdminClient(ReplicaCalls([config.listen], CLUSTER, node_id="frontend-1")).pause("cluster", 60_000, "")
+        for name, body in (("lead-store", {"to": "store-2"}), ("reserve-table", {"newest_token": 1})):
+            with pytest.raises(Refused, match="not on Sundays"):  # `stores --lead` and `restore` begin so
+                await calls.operate(name, dict(body), "on-call", 20_000)
         asked = len(receiver.statuses)
         twice = [admin.pause("cluster", 60_000, "urgent", request_id="once") for _ in range(2)]
         assert all(done.committed for done in await asyncio.gather(*twice))

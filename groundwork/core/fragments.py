@@ -21,14 +21,15 @@ _CONDITIONS = ("condition", "filter", "bestEffortFilter", "countExpr", "offsetEx
 SCALARS = frozenset((
     "equal", "not_equal", "lt", "lte", "gt", "gte", "and", "or", "not", "is_null", "is_not_null", "is_true", "is_false",
     "is_distinct_from", "is_not_distinct_from", "add", "subtract", "multiply", "divide", "modulus", "negate", "abs",
-    "round", "floor", "ceil", "like", "ilike", "lower", "upper", "nullif", "date_trunc", "date_bin", "date_part",
+    "round", "floor", "ceil", "lower", "upper", "nullif", "date_trunc", "date_bin", "date_part",
     "sqrt", "power", "exp", "ln", "log10", "log2", "signum", "trunc", "is_nan", "character_length",
     "substring", "left", "right", "split_part", "strpos", "starts_with", "ends_with", "contains", "reverse",
 ))  # fmt: skip
 # What these cost for a byte of text depends on their second argument, so that must be written in the plan.
 MATCHES = frozenset(("regex_match", "regex_not_match", "regex_imatch", "regex_not_imatch"))
+LIKES = frozenset(("like", "ilike"))  # their third argument is the character that escapes
 TRIMS = frozenset(("btrim", "ltrim", "rtrim"))
-STEPS_MAX = 256  # of one of them (groundwork/core/patterns.py): at worst as slow as LIKE with so many characters
+STEPS_MAX = 256  # of one of them (groundwork/core/patterns.py); a character of LIKE is a step
 FRAGMENT_STEPS_MAX = 4 * STEPS_MAX  # of all together; a plan has the keys of its groups twice
 AGGREGATES = frozenset(("count", "sum", "min", "max", "first_value", "last_value", "var_pop"))
 _MADE = frozenset(("literal", "cast", "singularOrList", "ifThen", "scalarFunction"))
@@ -63,12 +64,12 @@ def _steps(function: Json, functions: dict[int, str]) -> float:
     name, arguments = functions[function.get("functionReference", 0)], arguments_of(function)
     if name in SCALARS or (name in TRIMS and len(arguments) == 1):
         return 0
-    written = arguments[1].get("literal", {}).get("string") if len(arguments) == 2 else None
+    written = arguments[1].get("literal", {}).get("string") if len(arguments) == 2 + (name in LIKES) else None
     if written is None:
         return math.inf
     if name in MATCHES:
         return steps_of_pattern(written)
-    return len(written) if name in TRIMS else math.inf
+    return len(written) if name in TRIMS | LIKES else math.inf
 
 
 def _all_steps(plan: Any, functions: dict[int, str]) -> float:

@@ -34,6 +34,8 @@ def counted_by_regions(sql: str) -> bool:
         ("msg !~* '^T.*7'", "NOT regexp_matches(msg, '^T.*7', 'i')"),
         (r"regexp_like(msg, ' \d{1,2}$')", r"regexp_matches(msg, ' \d{1,2}$')"),
         ("coalesce(msg, '') !~ '^(?s:t.+1)$'", "NOT regexp_full_match(coalesce(msg, ''), 't.+1')"),
+        ("host LIKE '_1%'", "host LIKE '_1%'"),
+        ("msg NOT ILIKE 'T%1_'", "msg NOT ILIKE 'T%1_'"),
         pytest.param(f"host ~ '^({HOSTS})$'", "host >= 'h2'", id="the values of a variable"),
         pytest.param(f"host ~ '^(?s:{HOSTS})$'", "host >= 'h2'", id="the same from Prometheus"),
     ],
@@ -75,6 +77,9 @@ def test_functions_of_text(function: str, column: str) -> None:
         pytest.param("{0} !~* '" + "a." * 200 + "'", id="a long pattern"),
         pytest.param("{0} ~* '^(" + "|".join(map(str, range(3_000))) + ")$'", id="too many words"),
         "btrim({0}, {0}) = ''",
+        "{0} LIKE {0}",
+        pytest.param("{0} LIKE '%a" + "_" * 300 + "c%'", id="a long LIKE"),
+        pytest.param("{0} NOT ILIKE '%" + "a" * 300 + "c%'", id="a long ILIKE"),
     ],
 )
 def test_what_may_take_long_is_left_to_the_frontend(condition: str) -> None:

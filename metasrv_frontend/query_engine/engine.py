@@ -68,7 +68,9 @@ class QueryEngine:
             return Planned(
                 needs, split(session, run, query, self._context(zone=query.session.zone), explains), frame.schema()
             )
-        except Exception as error:
+        except BaseException as error:
+            if not _is_the_engines(error):
+                raise
             raise _typed(error, query.session) from error
 
     def run(self, query: Query, data: Regions, parts: Split = ROWS_ONLY, disk_max: int = 0) -> pa.Table:
@@ -98,7 +100,9 @@ class QueryEngine:
             if empty:
                 schema = frame.schema()
                 yield pa.RecordBatch.from_arrays([pa.nulls(0, field.type) for field in schema], schema=schema)
-        except Exception as error:
+        except BaseException as error:
+            if not _is_the_engines(error):
+                raise
             raise _typed(error, query.session) from error
 
     def _whole(self, query: Query, data: Regions) -> DataFrame:
@@ -193,14 +197,21 @@ def _batches(regions: Sequence[Bytes]) -> list[list[pa.RecordBatch]]:
     return [list(pa.ipc.open_stream(stream)) for stream in regions]
 
 
-def _typed(error: Exception, session: Session) -> QueryFailed:
+def _is_the_engines(error: BaseException) -> bool:
+    """Its errors are of the class Exception, but for its panics, whose class cannot be imported."""
+    return isinstance(error, Exception) or type(error).__name__ == "PanicException"
+
+
+def _typed(error: BaseException, session: Session) -> QueryFailed:
     # One line, and of a chain of causes the last: where it is wrong, not through which rule it was found.
     text = " ".join(str(error).rpartition("\ncaused by\n")[2].split())
     missing = _NO_TABLE.search(text)
     if missing:
         return NoSuchTable(TableName("" if missing[1] == session.database else missing[1], missing[2]))
     code = Code.ENGINE_EXECUTE_QUERY
-    if _NO_COLUMN.search(text):
+    if not isinstance(error, Exception):
+        text = f"the engine has a defect with this query ({text}): where an ORDER BY has a column twice, name it once"
+    elif _NO_COLUMN.search(text):
         code = Code.TABLE_COLUMN_NOT_FOUND
     elif "ParserError" in text:
         code = Code.INVALID_SYNTAX

@@ -6,6 +6,7 @@ import pytest
 from datafusion.substrait import Serde
 
 from metasrv_frontend.core.pushdown import Part
+from metasrv_frontend.core.results import Code, QueryFailed
 from metasrv_frontend.core.session import Session
 from metasrv_frontend.query_engine.engine import QueryEngine
 from tests.core.frontend.test_query_engine import ask, in_parts, query, same
@@ -119,3 +120,10 @@ def _parts(sql: str, session: Session | None = None) -> tuple[Part, ...]:
     split = QueryEngine(256 << 20).plan(query(sql, session)).split
     assert split.parts, split.why
     return split.parts
+
+
+def test_a_panic_of_the_engine_is_told_as_what_it_is() -> None:
+    """It ended the process, and the query was said to be too deep or too large. DataFusion 55 panics at this one."""
+    with pytest.raises(QueryFailed, match="has a column twice") as refused:
+        ask("SELECT DISTINCT ON (host) host, n FROM cpu ORDER BY host, n, n")
+    assert refused.value.code is Code.ENGINE_EXECUTE_QUERY

@@ -130,7 +130,7 @@ def command_for(name: str) -> click.Command:
         ]
 
     def change(dry_run: bool, yes: bool, wait: bool = False, timeout: int = 0, **typed: Any) -> None:
-        _change(click.get_current_context(), name, typed, dry_run, yes, timeout if wait else 0)
+        _change(click.get_current_context(), name, typed, dry_run, yes, max(timeout, 1) if wait else 0)
 
     return click.Command(name, params=params, callback=change, help=kind.__doc__)
 

@@ -47,3 +47,15 @@ async def test_a_table_on_a_dead_datanode_is_not_said_to_take_writes(tmp_path: P
             "0 of 2 regions of cpu take reads and writes.",
             "Region 1.0 takes no writes: dn-1, which has it, is silent.",
         ]
+
+
+async def test_who_waits_for_no_time_is_not_told_that_it_is_done(tmp_path: Path) -> None:
+    """A script goes on to stop the datanode where the drain ends with 0."""
+    async with (
+        solo(tmp_path) as (service, routes),
+        datanode(service.config.listen, "dn-1"),
+        datanode(service.config.listen, "dn-2"),
+    ):
+        await routes.create_table("cpu", CPU, partitions=2)
+        waited = await _metactl(service, "drain", "dn-1", "--yes", "--wait", "--timeout=0s")
+        assert (waited.exit_code, "1 region to go" in waited.output) == (1, True), waited.output

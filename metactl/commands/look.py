@@ -110,8 +110,10 @@ def routes(ctx: click.Context, table: str, database: str, regions: tuple[str, ..
         raise BadInput("table", "name one table, or regions by --region")
 
     def ask(client: Metasrv) -> Answer:
-        region_ids = [region for text in regions for region in named(text, client.tables)]
-        reply = client.routes(table, region_ids, database)
+        if "/" in table and not database:  # as other commands name a table outside of public
+            reply = client.routes(region_ids=named(table, client.tables))
+        else:
+            reply = client.routes(table, [one for text in regions for one in named(text, client.tables)], database)
         return reply, [views.routes(reply)]
 
     _look(ctx, ask, watch)

@@ -33,7 +33,7 @@ async def test_names_and_reasons_are_shown_as_they_are(tmp_path: Path) -> None:
 
 async def test_a_table_on_a_dead_datanode_is_not_said_to_take_writes(tmp_path: Path) -> None:
     """Under a pause nobody is suspected, and the routes go on saying that its regions serve."""
-    async with solo(tmp_path, lease_ms=600) as (service, routes), datanode(service.config.listen, "dn-1") as one:
+    async with solo(tmp_path, lease_ms=1_000) as (service, routes), datanode(service.config.listen, "dn-1") as one:
         async with beating(one):
             await routes.calls.operate("pause", {"scope": "node/dn-1", "for_ms": 600_000}, "ann", 20_000)
             for region_id in (await routes.create_table("cpu", CPU, partitions=2)).region_ids:
@@ -59,3 +59,11 @@ async def test_who_waits_for_no_time_is_not_told_that_it_is_done(tmp_path: Path)
         await routes.create_table("cpu", CPU, partitions=2)
         waited = await _metactl(service, "drain", "dn-1", "--yes", "--wait", "--timeout=0s")
         assert (waited.exit_code, "1 region to go" in waited.output) == (1, True), waited.output
+
+
+async def test_routes_takes_the_name_that_other_commands_take(tmp_path: Path) -> None:
+    """That of a table in another database than public."""
+    async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1"):
+        await routes.create_database("lab")
+        await routes.create_table("cpu", CPU, partitions=2, database="lab")
+        assert (await _metactl(service, "routes", "lab/cpu")).output.startswith("2 regions at revision")

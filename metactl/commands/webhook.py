@@ -82,7 +82,10 @@ def webhook(
 
 def _since(client: Metasrv, done: int, revision: int, follow: bool, acts: bool = False) -> Iterator[admin_pb2.Event]:
     """The events after a revision that is before `done`, and a warning where those behind `done` may not be all."""
-    oldest = 0
+    oldest, newest = 0, client.status().revision
+    if done > newest:
+        said = f"--state has revision {done}, and this cluster is at {newest}: nothing is told until it gets there"
+        click.echo(f"{said}. If the cluster was restored, or is another one, delete that file", err=True)
     for event in client.events(revision, follow, acts):
         oldest = oldest or event.revision
         if oldest == event.revision > done > 0:  # the one that was taken last is not kept any more

@@ -115,6 +115,8 @@ async def test_who_was_away_for_too_long_hears_that_events_may_be_missing(receiv
                 done.stderr
             )
         assert "bootstrap" in receiver.taken.values()
+        state.write_text("99999")  # of the cluster that there was before a restore
+        assert "nothing is told until" in (await asyncio.to_thread(CliRunner().invoke, cli, asked)).stderr
 
 
 async def test_a_change_may_be_refused(receiver: _Receiver, tmp_path: Path) -> None:

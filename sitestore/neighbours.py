@@ -1,6 +1,7 @@
 """How the three sites are, as each of them knows it: what they lack, what they missed, and how much room they have.
 
 New objects are refused while fewer than two sites have room. Deleting needs some, too: full disks would stay full.
+A site that is away has no room: else a witness would fill up to the last byte, and take the majority with it.
 """
 
 import asyncio
@@ -16,6 +17,7 @@ from groundwork.protos.sitestore.v1 import sitestore_pb2_grpc as pb_grpc
 LOOK_S = 1.0
 FIRST_LOOK_S = 0.25  # until anybody answers
 COPIES_MIN = 2
+AWAY_S = 5.0  # one that is silent for less may be slow, and is not full for that
 
 
 class Neighbours:
@@ -43,8 +45,7 @@ class Neighbours:
         self._few = (0, 0)
         self._few_s: float | None = None
 
-        # As last heard, one that is slow is not full; and of this site.
-        self._free_bytes = dict.fromkeys((*others, ""), reserve_bytes)
+        self._is_full = dict.fromkeys(others, False)  # as last heard; and of this site, from the first look on
 
     def missed(self, revision: int) -> int | None:
         """How many changes behind `revision` the others had applied a look ago; None until one of them answers."""
@@ -78,9 +79,14 @@ class Neighbours:
 
     def check_room(self) -> None:
         """Raise StoreUnavailable while no new object may come."""
-        if sum(free >= self._reserve_bytes for free in self._free_bytes.values()) < COPIES_MIN:
-            room = f"{self._reserve_bytes >> 20} MiB of room (reserve_bytes)"
-            raise StoreUnavailable(f"fewer than two sites have {room}: make some, or start the site that is away")
+        full = {name for name, is_full in self._is_full.items() if is_full}
+        if not full:
+            return  # where two are away, that is the reason, and the log tells it
+        now_s = asyncio.get_running_loop().time()
+        away = {name for name, since_s in self._silent_s.items() if now_s - since_s >= AWAY_S}
+        if len(self._is_full.keys() - full - away) < COPIES_MIN:
+            room = f"room beyond their reserve_bytes: make some at {' or '.join(sorted(full))}"
+            raise StoreUnavailable(f"fewer than two sites have {room}, or start the site that is away")
 
     async def watch(self) -> None:
         """Ask them again and again. For ever."""
@@ -90,8 +96,11 @@ class Neighbours:
 
     async def look(self) -> None:
         """Ask them once."""
-        self._free_bytes[""] = self._status().free_bytes
+        self._note_room(self._status().node_id, self._status())
         await asyncio.gather(*(self._ask(name, site) for name, site in self._others.items()))
+        for name, reply in self.heard.items():
+            if reply is not None:
+                self._note_room(name, reply)
         now_s, self._few = asyncio.get_running_loop().time(), self.one_copy()
         self._few_s = (now_s if self._few_s is None else self._few_s) if self._few[0] else None
         self._silent_s = {n: self._silent_s.get(n, now_s) for n, reply in self.heard.items() if reply is None}
@@ -105,6 +114,10 @@ class Neighbours:
                 with contextlib.suppress(StoreUnavailable):  # it is asked again at the next look
                     await self._catch_up()
 
+    def _note_room(self, name: str, site: pb.StatusReply) -> None:
+        """Each has a reserve of its own: that of a witness may be small. An older release does not tell it."""
+        self._is_full[name] = site.free_bytes < (site.reserve_bytes or self._reserve_bytes)
+
     def complete(self) -> int:
         """The place in the log up to which both others have every body on their disks, and keep it."""
         return min(0 if site is None or site.lacking or site.witness else site.revision for site in self.heard.values())
@@ -115,6 +128,5 @@ class Neighbours:
         except grpc.aio.AioRpcError:
             self.heard[name] = None
             return
-        self._free_bytes[name] = reply.free_bytes
         # What another cluster's store has is no reason for a witness to give up anything.
         self.heard[name] = reply if reply.cluster_id == self._status().cluster_id else None

@@ -5,11 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from groundwork.core.errors import BadInput
+from groundwork.core.errors import BadInput, StoreUnavailable
 from groundwork.protos.sitestore.v1.sitestore_pb2 import StatusReply
 from groundwork.runtime.folder import VERSION, FolderOwner, LockedFolder
 from metactl.local.layout import to_toml
 from metasrv.core.stores import told
+from sitestore import neighbours as of_neighbours
 from sitestore.main import cli
 from sitestore.neighbours import Neighbours
 
@@ -138,3 +139,26 @@ def test_one_copy_is_what_two_sites_lack(store_1: int, store_2: int, store_3: in
         for name, found in lacking.items()
     }
     assert neighbours.one_copy()[0] == one_copy
+
+
+async def test_a_site_that_is_away_has_no_room(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The witness keeps all that is written meanwhile. Full to the last byte, it would end reads and deletes, too."""
+    large = StatusReply(node_id="store-2", free_bytes=9_000, reserve_bytes=1_000)
+    witness = StatusReply(witness=True, free_bytes=100, reserve_bytes=100)
+    neighbours = Neighbours(lambda: large, {}, 1_000, lambda revision: None, catch_up)
+
+    async def hear(store_1: StatusReply | None) -> None:
+        neighbours.heard = {"store-1": store_1, "store-3": witness}
+        await neighbours.look()
+        neighbours.check_room()
+
+    await hear(large)
+    monkeypatch.setattr(of_neighbours, "AWAY_S", 0.0)
+    await hear(None)  # the witness has its own reserve
+    witness.free_bytes -= 1
+    with pytest.raises(StoreUnavailable, match="make some at store-3, or start the site that is away"):
+        await hear(None)
+    monkeypatch.setattr(of_neighbours, "AWAY_S", 3_600.0)
+    await hear(None)  # it may only be slow
+    monkeypatch.setattr(of_neighbours, "AWAY_S", 0.0)
+    await hear(large)

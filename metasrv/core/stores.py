@@ -20,11 +20,15 @@ def told(found: Found) -> str:
         return f"correct `witness`, the same in all three sitestore.toml: {', '.join(witnesses)} say that they are it"
     pair = bool(witnesses)
     both = "both others than the witness" if pair else "all three"
-    reasons = [*away, *waiting, *copying]
+    full = [f"{reply.node_id} has no room for new objects" for reply in answered if _is_full(reply)]
+    reasons = [*away, *full, *waiting, *copying]
     why = "; ".join([*reasons, *_lost(answered)])
     if len(away) > 1:
         return f"nothing can be written or read until two sites answer: {why}"
-    if away or waiting or len(copying) > (0 if pair else 1):  # what a witness has given up is in one site then
+    if full and len(away) + len(full) > 1:
+        return f"new objects are refused until two sites have room: {why}"
+    # While one of a pair copies, what the witness has given up is in one site.
+    if away or full or waiting or len(copying) > (0 if pair else 1):
         return f"no other site may be lost now: {'; '.join([*reasons, *_one_copy(answered), *_lost(answered)])}"
     return f"{ANY_ONE}{f'; {why}' if why else f': every object is in {both}'}"
 
@@ -116,9 +120,14 @@ def _lost(answered: Sequence[pb.StatusReply]) -> list[str]:
     return [f"lost for good, since no site has them: {_objects(most.lost, most.lost_bytes)}"]
 
 
+def _is_full(reply: pb.StatusReply) -> bool:
+    return reply.free_bytes < reply.reserve_bytes
+
+
 def _full(found: Found) -> list[str]:
+    """Who soon is: told() names who is already."""
     return [
         f"{r.node_id} has room for {r.free_bytes / 2**20:,.0f} MiB"
         for r in found.values()
-        if r is not None and not r.witness and r.free_bytes < ROOM_BYTES_MIN
+        if r is not None and not r.witness and r.reserve_bytes <= r.free_bytes < ROOM_BYTES_MIN
     ]

@@ -255,3 +255,17 @@ def test_a_store_without_room_is_told_of() -> None:
     room = {"s1": 300 << 20, "s2": 8 << 30, "s3": 0}
     found = {at: StatusReply(node_id=at, free_bytes=free, witness=at == "s3") for at, free in room.items()}
     assert at_risk(found) == "s1 has room for 300 MiB"
+
+
+def test_a_full_store_cannot_stand_in_for_another() -> None:
+    """Also a witness, which would have to keep what is written. Where nothing new is taken, that is said first."""
+    first, second, witness = (
+        StatusReply(node_id=f"store-{n}", free_bytes=8 << 30, reserve_bytes=1 << 30, witness=n == 3) for n in (1, 2, 3)
+    )
+    found, witness.free_bytes = {"s1": first, "s2": second, "s3": witness}, 1 << 20
+    no_room = "store-3 has no room for new objects"
+    assert at_risk(found) == f"no other site may be lost now: {no_room}"
+    refused = "new objects are refused until two sites have room"
+    assert told({**found, "s1": None}) == f"{refused}: s1 does not answer; {no_room}"
+    second.free_bytes = 0
+    assert summary(found) == f"{refused}: store-2 has no room for new objects; {no_room}"

@@ -6,6 +6,7 @@ from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 
 ANY_ONE = "any one site may be lost"
 ROOM_BYTES_MIN = 4 << 30  # below it a store soon takes no more objects; the alert has the same
+UNHEARD_MS = 3_000  # a store that has not answered another one for less may be busy, or have just begun
 Found = Mapping[str, pb.StatusReply | None]  # by address; None for a store that does not answer
 
 
@@ -21,14 +22,15 @@ def told(found: Found) -> str:
     pair = bool(witnesses)
     both = "both others than the witness" if pair else "all three"
     full = [f"{reply.node_id} has no room for new objects" for reply in answered if _is_full(reply)]
-    reasons = [*away, *full, *waiting, *copying]
+    unheard = _unheard(answered)
+    reasons = [*away, *unheard, *full, *waiting, *copying]
     why = "; ".join([*reasons, *_lost(answered)])
     if len(away) > 1:
         return f"nothing can be written or read until two sites answer: {why}"
     if full and len(away) + len(full) > 1:
         return f"new objects are refused until two sites have room: {why}"
     # While one of a pair copies, what the witness has given up is in one site.
-    if away or full or waiting or len(copying) > (0 if pair else 1):
+    if away or unheard or full or waiting or len(copying) > (0 if pair else 1):
         return f"no other site may be lost now: {'; '.join([*reasons, *_one_copy(answered), *_lost(answered)])}"
     return f"{ANY_ONE}{f'; {why}' if why else f': every object is in {both}'}"
 
@@ -99,6 +101,17 @@ def _away(found: Found, answered: Sequence[pb.StatusReply]) -> list[str]:
         lately = f"{address} does not answer"
         said.append(lately if site is None else f"{site.node_id} ({address}) has been away for {lasting(site.ms)}")
     return said
+
+
+def _unheard(answered: Sequence[pb.StatusReply]) -> list[str]:
+    """Stores that answer here, and not each other: without the third they would be no majority."""
+    names = {reply.node_id for reply in answered}
+    return [
+        f"{reply.node_id} has not reached {site.node_id} for {lasting(site.ms)}"
+        for reply in answered
+        for site in reply.away
+        if site.node_id in names and site.ms >= UNHEARD_MS
+    ]
 
 
 def _one_copy(answered: Sequence[pb.StatusReply]) -> list[str]:

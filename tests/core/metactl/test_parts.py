@@ -269,3 +269,12 @@ def test_a_full_store_cannot_stand_in_for_another() -> None:
     assert told({**found, "s1": None}) == f"{refused}: s1 does not answer; {no_room}"
     second.free_bytes = 0
     assert summary(found) == f"{refused}: store-2 has no room for new objects; {no_room}"
+
+
+def test_two_stores_that_do_not_reach_each_other_need_the_third() -> None:
+    """Both follow the leader, and are ready. Were its site lost, nothing could be read or written."""
+    found = {f"s{n}": StatusReply(node_id=f"store-{n}", leader_id="store-1") for n in (1, 2, 3)}
+    silent = found["s2"].away.add(node_id="store-3", address="s3", ms=1_000)
+    assert told(found) == "any one site may be lost: every object is in all three"
+    silent.ms = 12 * MINUTE_MS
+    assert told(found) == "no other site may be lost now: store-2 has not reached store-3 for 12 min"

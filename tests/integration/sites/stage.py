@@ -219,6 +219,14 @@ class Stage:
 
         await self._until(f"store {site} copies files", done)
 
+    async def unheard(self) -> None:
+        """`metactl stores` says that one store does not reach another."""
+
+        async def done() -> bool:
+            return "has not reached" in told(await asyncio.to_thread(statuses, self._addresses, None))
+
+        await self._until("the link that is cut is told of", done)
+
     async def well(self) -> None:
         """`metactl stores` says that any one site may be lost."""
         said = ""

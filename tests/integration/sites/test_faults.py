@@ -29,6 +29,7 @@ DRILLS = {
     "the link to the leader is cut": "cut 1-2, writes, mend",
     "the link is cut on the way to the leader": "cut 2>1, writes, mend",
     "the link is cut on the way from the leader": "cut 1>2, writes, mend",
+    "the link between the two others is cut": "cut 2-3, writes, unheard, mend",
     "the link comes and goes": "flap 1-2, writes, mend",
     "a site is cut off": "cut 1-2 1-3, writes 2 3, mend",
     "all lose power": "kill 1 2 3, start 1 2 3, writes",

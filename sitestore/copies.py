@@ -27,6 +27,7 @@ log = structlog.get_logger()
 COPIES_MIN = 2
 SWEEP_S = 600.0  # a put that takes longer than this may be refused: 256 MiB may take as long as that
 RETRY_S = 1.0
+STALLED_S = 0.5  # the witness stands in for a site that has taken no piece for so long
 PUTS_AT_ONCE = 32  # large bodies from this site's clients; each has some MiB in memory
 PIECES_HELD = 4  # of each, until another site has them, too
 COPIES_AT_ONCE = 8
@@ -62,6 +63,7 @@ class _Arriving:
         self.size, self.pieces = size, -(-size // PIECE_BYTES)
         self.body: Body | None = None  # when it is durable here
         self.news = asyncio.Event()
+        self.taken = 0  # how often another site has asked for a piece
         self._came = 0
         self._held = deque[bytes](maxlen=PIECES_HELD)  # the last ones of those
 
@@ -75,6 +77,7 @@ class _Arriving:
 
     async def piece(self, number: int) -> bytes | None:
         """One of them as soon as it is there; None where it is on the disk only."""
+        self.taken += 1
         while True:
             self.news.clear()
             ago = self._came - number
@@ -119,6 +122,7 @@ class Copies:
         self._arriving: set[str] = set()
         self._sending: set[asyncio.Task[None]] = set()
         self._puts = asyncio.Semaphore(PUTS_AT_ONCE)
+        self._stalled = False  # the other site of a pair was, and has taken no body since
         self._last_round = 0
         self._damaged: set[Body] = set()
         self._asked_first = list(sites)  # for what this site lacks
@@ -147,9 +151,17 @@ class Copies:
             raise
         arriving.news.set()
         failed: list[str] = []
-        if await _any_done(sending, failed):
+        spare = self._sites.keys() & witness
+        while spare and not self._stalled and not all(task.done() for task in sending):
+            taken = arriving.taken  # a host without power refuses nothing
+            done, _ = await asyncio.wait(sending, timeout=STALLED_S)
+            self._stalled |= not done and taken == arriving.taken
+        if any(task.done() and task.exception() is None for task in sending):
             return body
-        if await _any_done(self._begin_to_send(self._sites.keys() & witness, file, arriving), failed):
+        standing_in = self._begin_to_send(spare, file, arriving)
+        if await _any_done(sending | standing_in, failed):
+            for task in standing_in:
+                task.cancel()  # what comes after the witness has given this body up would stay there
             return body
         raise StoreUnavailable(f"no other site took a copy of the body, and two must have it: {'; '.join(failed)}")
 
@@ -194,6 +206,7 @@ class Copies:
             await upload(self._sites[site].Keep, requests(), deadline_s(arriving.size))
         except grpc.aio.AioRpcError as error:
             raise StoreUnavailable(f"{site}: {error.details()}") from error
+        self._stalled &= site == self._witness
 
     # ---------------------------------------------------------------- reading
 

@@ -4,7 +4,10 @@ import asyncio
 import threading
 from collections.abc import AsyncIterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import AsyncExitStack
 from pathlib import Path
+
+import pytest
 
 from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import SitesStub, add_SitesServicer_to_server
 from groundwork.runtime.calls import plain_calls
@@ -12,6 +15,7 @@ from groundwork.runtime.disk import Disk
 from groundwork.runtime.rpc import listen
 from groundwork.runtime.shared_port import shared_server
 from groundwork.runtime.workers import ThreadWorkers
+from sitestore import copies as of_copies
 from sitestore.api import Sites
 from sitestore.bodies import Bodies
 from sitestore.copies import PIECES_HELD, Copies
@@ -62,3 +66,40 @@ async def test_a_site_that_is_slow_holds_up_no_other_and_gets_the_same(tmp_path:
     await server.stop(None)
     for pool in (workers, others, here, there):
         pool.close()
+
+
+async def test_the_witness_stands_in_for_a_site_that_hangs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A host without power refuses nothing: one writer waits a moment for it, and no other. Until it is back."""
+    held = HeldDisk()
+    disks = {"store-1": Disk(), "store-2": held, "store-3": Disk()}
+    bodies = {name: Bodies(tmp_path / name, disk, ThreadPoolExecutor(1)) for name, disk in disks.items()}
+    workers, sites = {name: ThreadWorkers("disk", 1) for name in disks}, {}
+    async with AsyncExitStack() as stack:
+        for pool in (*bodies.values(), *workers.values()):
+            stack.callback(pool.close)
+        for name in ("store-2", "store-3"):
+            kept = Copies(Machine(bodies[name]), bodies[name], workers[name], {}, None, None, "")  # type: ignore[arg-type]
+            server = shared_server((), None)
+            add_SitesServicer_to_server(Sites(None, kept), server)  # type: ignore[arg-type]
+            channel = plain_calls(f"127.0.0.1:{listen(server, '127.0.0.1:0', None)}", None)
+            await server.start()
+            stack.push_async_callback(server.stop, None)
+            stack.push_async_callback(channel.close)
+            sites[name] = SitesStub(channel)
+        stack.callback(held.go_on.set)
+        here = bodies["store-1"]
+        copies = Copies(Machine(here), here, workers["store-1"], sites, None, None, "", "store-3")  # type: ignore[arg-type]
+
+        async def pieces() -> AsyncIterator[bytes]:
+            yield PIECES[1]
+
+        async def holders(stalled_s: float) -> list[str]:
+            monkeypatch.setattr(of_copies, "STALLED_S", stalled_s)
+            async with asyncio.timeout(of_copies.DEADLINE_S / 2):
+                body = await copies.put_aside(pieces(), PIECE_BYTES)
+            return [name for name, site in bodies.items() if site.read(body) == PIECES[1]]
+
+        assert await holders(0.01) == await holders(3_600) == ["store-1", "store-3"]
+        held.go_on.set()
+        await until(lambda: not copies._sending, "store-2 has taken both")
+        assert await holders(3_600) == ["store-1", "store-2"]

@@ -52,6 +52,8 @@ PAIR_DRILLS = {
     "site 2 is lost, then site 1": "lose 2, writes, start 2, well, lose 1, writes, start 1",
     "the witness is lost, then site 1": "lose 3, writes, start 3, well, lose 1, writes, start 1",
     "the witness is lost, then site 2": "lose 3, writes, start 3, well, lose 2, writes, start 2",
+    "site 2 hangs": "stop 2, writes, wake 2",
+    "site 2 is cut off": "cut 1-2 2-3, writes 1 3, mend",
     "both sites are away": "kill 1 2, refused, start 1, writes, start 2",
     "a site and the witness are away": "kill 1 3, refused, start 3, writes, start 1",
     "the witness is lost while site 2 copies": "files, lose 2, writes, start 2, copies 2, lose 3, start 3, writes",

@@ -19,6 +19,9 @@ def told(found: Found) -> str:
     witnesses = [reply.node_id for reply in answered if reply.witness]
     if len(witnesses) > 1:
         return f"correct `witness`, the same in all three sitestore.toml: {', '.join(witnesses)} say that they are it"
+    if len({reply.cluster_id for reply in answered}) > 1:
+        whose = ", ".join(f"{reply.node_id} is of {reply.cluster_id}" for reply in answered)
+        return f"the stores are not of one cluster and generation: {whose}; correct the stranger's sitestore.toml"
     pair = bool(witnesses)
     both = "both others than the witness" if pair else "all three"
     full = [f"{reply.node_id} has no room for new objects" for reply in answered if _is_full(reply)]
@@ -27,6 +30,8 @@ def told(found: Found) -> str:
     why = "; ".join([*reasons, *_lost(answered)])
     if len(away) > 1:
         return f"nothing can be written or read until two sites answer: {why}"
+    if answered and all(reply.waits_for and not reply.leader_id for reply in answered):
+        return f"nothing can be written or read until the stores have a leader: {why}"
     if full and len(away) + len(full) > 1:
         return f"new objects are refused until two sites have room: {why}"
     # While one of a pair copies, what the witness has given up is in one site.

@@ -162,3 +162,11 @@ async def test_a_site_that_is_away_has_no_room(monkeypatch: pytest.MonkeyPatch) 
     await hear(None)  # it may only be slow
     monkeypatch.setattr(of_neighbours, "AWAY_S", 0.0)
     await hear(large)
+
+
+def test_a_store_that_hears_no_leader_may_be_a_stranger() -> None:
+    """That is told, since all three are up and reach each other. Where none hears one, nothing goes on."""
+    found = {name: StatusReply(node_id=name, cluster_id="a", waits_for="it hears no leader") for name in PEERS}
+    assert told(found).startswith("nothing can be written or read until the stores have a leader: store-1: it hears no")
+    found["store-2"].cluster_id = "a.2"
+    assert "not of one cluster and generation: store-1 is of a, store-2 is of a.2, store-3 is of a;" in told(found)

@@ -114,11 +114,12 @@ def _what(p: admin_pb2.Procedure) -> str:
 
 def of_stores(found: Mapping[str, sitestore_pb2.StatusReply | None]) -> Group:
     """What each store of the sites has, by its address."""
+    names = {site.address: site.node_id for r in found.values() if r is not None for site in r.away}
     rows = [
         (r.node_id, address, "leader" if r.leader_id == r.node_id else "", r.objects, bytes_text(r.bytes),
-         f"{r.lacking} ({bytes_text(r.lacking_bytes)})" if r.lacking else "nothing",
+         "(witness)" if r.witness else f"{r.lacking} ({bytes_text(r.lacking_bytes)})" if r.lacking else "nothing",
          bytes_text(max(0, r.free_bytes - r.reserve_bytes)))
-        if r is not None else ("?", address, "away", "", "", "", "") for address, r in found.items()
+        if r is not None else (names.get(address, "?"), address, "away", "", "", "", "") for address, r in found.items()
     ]  # fmt: skip
     columns = ["store", "address", "role", "objects", "size", "lacks", "room"]
     kept = bytes_text(max((reply.reserve_bytes for reply in found.values() if reply is not None), default=0))

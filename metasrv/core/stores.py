@@ -23,7 +23,7 @@ def told(found: Found) -> str:
         whose = ", ".join(f"{reply.node_id} is of {reply.cluster_id}" for reply in answered)
         return f"the stores are not of one cluster and generation: {whose}; correct the stranger's sitestore.toml"
     pair = bool(witnesses)
-    both = "both others than the witness" if pair else "all three"
+    both = "both sites that are not the witness" if pair else "all three"
     full = [f"{reply.node_id} has no room for new objects" for reply in answered if _is_full(reply)]
     unheard = _unheard(answered)
     reasons = [*away, *unheard, *full, *waiting, *copying]

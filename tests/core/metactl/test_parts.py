@@ -194,7 +194,7 @@ def test_every_fault_can_be_asked_for() -> None:
         (False, (0, 0, 0), "any one site may be lost: every object is in all three"),
         (False, (9, 0, 0), "any one site may be lost; store-1 copies 9 bodies"),
         (False, (9, 9, 0), "no other site may be lost now: store-1 copies 9 bodies; store-2 copies 9 bodies"),
-        (True, (0, 0, 0), "any one site may be lost: every object is in both others than the witness"),
+        (True, (0, 0, 0), "any one site may be lost: every object is in both sites that are not the witness"),
         (True, (9, 0, 0), "no other site may be lost now: store-1 copies 9 bodies"),
     ],
 )

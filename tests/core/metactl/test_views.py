@@ -60,3 +60,14 @@ def test_a_title_is_not_folded_to_the_width_of_its_table() -> None:
     with console.capture() as found:
         console.print(render.grid(title, ["a"], [["1"]]))
     assert found.get().splitlines()[0].rstrip() == title
+
+
+def test_a_witness_is_not_shown_as_a_site_that_has_everything() -> None:
+    """It has hardly any object. A store that is away has the name that the others know it by."""
+    witness = sitestore_pb2.StatusReply(node_id="store-3", witness=True, away=[{"node_id": "store-1", "address": "s1"}])
+    console = Console(width=200)
+    with console.capture() as shown:
+        console.print(views.of_stores({"s1": None, "s3": witness}))
+    away, third = (line.split() for line in shown.get().splitlines()[-2:])
+    assert away == ["store-1", "s1", "away"]
+    assert "(witness)" in third and "nothing" not in third

@@ -28,11 +28,13 @@ class Objects(ObjectsServicer):
     """For datanodes and metasrv."""
 
     def __init__(
-        self, machine: Machine, agreement: Agreement, copies: Copies, neighbours: Neighbours, peers: Mapping[str, str]
-    ) -> None:
+        self, machine: Machine, agreement: Agreement, copies: Copies, neighbours: Neighbours, peers: Mapping[str, str],
+        cluster_id: str,
+    ) -> None:  # fmt: skip
         """`peers` are the addresses of all stores, by their names."""
         self._machine, self._agreement, self._copies, self._neighbours = machine, agreement, copies, neighbours
         self._names = {address: name for name, address in peers.items()} | {"": ""}
+        self._cluster_id = cluster_id
 
     async def Create(self, request: pb.CreateRequest, context: Any) -> pb.CreateReply:
         check_key(request.key)
@@ -116,7 +118,7 @@ class Objects(ObjectsServicer):
         check_prefix(request.prefix)
         await self._agreement.caught_up()
         keys = self._machine.names.under(request.prefix, request.start_after, LISTED_MAX)
-        return pb.ListReply(keys=keys, more=len(keys) == LISTED_MAX)
+        return pb.ListReply(keys=keys, more=len(keys) == LISTED_MAX, cluster_id=self._cluster_id)
 
     async def Delete(self, request: pb.DeleteRequest, context: Any) -> pb.DeleteReply:
         if len(request.keys) > KEYS_MAX:

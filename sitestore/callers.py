@@ -22,17 +22,21 @@ class Callers(CheckedCalls):
     Readers may look, and operators and administrators also move leadership.
     """
 
-    def __init__(self, cluster_id: str, peers: Collection[str], access: Access) -> None:
-        self._cluster_id = cluster_id
+    def __init__(self, cluster_id: str, group_id: str, peers: Collection[str], access: Access) -> None:
+        """`group_id` has the generation, too. Clients go on with the next one, and stores do not."""
+        self._cluster_id, self._group_id = cluster_id, group_id
         self._peers, self._nodes = frozenset(peers), frozenset(access.nodes)
         self._frontends = frozenset(access.frontends)
         self._operators = frozenset(access.operators + access.administrators)
         self._readers = self._operators | frozenset(access.readers)
 
     def check(self, method: str, request: Any, context: Any) -> None:
-        """Raise PermissionDenied for who may not, ForeignCluster for the store of another cluster."""
-        if method.startswith(_OF_STORES) and request.cluster_id != self._cluster_id:
-            raise ForeignCluster(f"this is a store of cluster {self._cluster_id}: correct `peers` there")
+        """Raise PermissionDenied for who may not, ForeignCluster for a store or a client of another cluster."""
+        if method.startswith(_OF_STORES) and request.cluster_id != self._group_id:
+            raise ForeignCluster(f"this is a store of cluster {self._group_id}: correct `peers` there")
+        if method.startswith(_OF_CLIENTS) and request.cluster_id not in ("", self._cluster_id):
+            whose = f"it is a store of cluster {self._cluster_id}, not of {request.cluster_id}"
+            raise ForeignCluster(f"{whose}: correct this address in object_store.sites")
         names = certificate_names(context.auth_context())
         if names is None or names & self._peers:
             return

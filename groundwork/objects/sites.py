@@ -2,6 +2,9 @@
 
 Calls go to the store of the own site, or to the next one while that is away or cut off. A link that is cut looks whole
 for some seconds: so when one store fails, the others are asked whether they work before anything is sent to them.
+
+Only the stores of one cluster are used: that of the first listing, by which datanodes and metasrv find their own marker
+(generations.py). A mistyped address would else take writes that nobody reads, once the own site is away.
 """
 
 import asyncio
@@ -11,15 +14,18 @@ from typing import Any, TypeVar
 
 import grpc
 import grpc.aio
+import structlog
 
-from groundwork.core.errors import AlreadyExists, Lost, NotFound, StoreRefused, StoreUnavailable
+from groundwork.core.errors import AlreadyExists, ForeignCluster, Lost, NotFound, StoreRefused, StoreUnavailable
 from groundwork.objects.keys import check_key, check_prefix
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import ObjectsStub
 from groundwork.runtime.calls import plain_calls
 from groundwork.runtime.config import TlsConfig
+from groundwork.runtime.rpc_errors import typed
 from groundwork.runtime.uploads import upload
 
+log = structlog.get_logger()
 MESSAGE_BODY_MAX = 256 << 10  # what is larger goes in pieces, and does not pass through the log of the stores
 PIECE_BYTES = 1 << 20
 KEYS_MAX = 1_000  # in one message
@@ -47,14 +53,14 @@ class _Site:
         """It was asked whether it works, and has not answered yet."""
         return self._trial is not None and not self._trial.done()
 
-    def try_out(self, ended: Callable[[], None]) -> None:
+    def try_out(self, cluster_id: str, ended: Callable[[], None]) -> None:
         """Ask it for nothing: it answers only while it reaches the leader of the stores."""
 
         async def trial() -> None:
             try:
-                await self.stub.Get(pb.GetRequest(), timeout=TIMEOUT_S)
-            except grpc.aio.AioRpcError:
-                self.failed()
+                await self.stub.Get(pb.GetRequest(cluster_id=cluster_id), timeout=TIMEOUT_S)
+            except grpc.aio.AioRpcError as error:
+                self.failed(error)
 
         self._trial = asyncio.create_task(trial())
         self._trial.add_done_callback(lambda _: ended())
@@ -79,11 +85,13 @@ class _Site:
         """It did what it was asked for."""
         self._pause_s = CUT_OFF_S
 
-    def failed(self) -> bool:
+    def failed(self, error: grpc.aio.AioRpcError) -> bool:
         """It did not: it may be cut off from the others, and each call would find that out. Whether that is news."""
         now_s = asyncio.get_running_loop().time()
         if now_s <= self._again_s:
             return False
+        if isinstance(typed(error), ForeignCluster):
+            log.error("store_not_used", address=self.address, reason=error.details())
         self._again_s = now_s + self._pause_s
         self._pause_s = min(2 * self._pause_s, CUT_OFF_S_MAX)
         return True
@@ -99,7 +107,7 @@ class SitesStore:
         self, addresses: Sequence[str], tls: TlsConfig | None, logged_bytes: int = MESSAGE_BODY_MAX, without: str = ""
     ) -> None:
         self._addresses, self._tls, self._logged_bytes = addresses, tls, logged_bytes
-        self._without = without
+        self._without, self._cluster_id = without, ""
         self._sites: list[_Site] = []
         self._tried = asyncio.Event()
 
@@ -111,12 +119,10 @@ class SitesStore:
     async def create(self, key: str, body: bytes | memoryview) -> None:
         check_key(key)
         if len(body) <= self._logged_bytes:
-            reply = await self._ask(
-                f"create {key}",
-                lambda site: site.stub.Create(pb.CreateRequest(key=key, body=bytes(body)), timeout=TIMEOUT_S),
-            )
+            request = pb.CreateRequest(key=key, body=bytes(body), cluster_id=self._cluster_id)
+            reply = await self._ask(f"create {key}", lambda site: site.stub.Create(request, timeout=TIMEOUT_S))
         else:
-            reply = await self._ask(f"create {key}", lambda site: _put(site, key, body))
+            reply = await self._ask(f"create {key}", lambda site: _put(site, key, body, self._cluster_id))
         if reply.existed:
             raise AlreadyExists(f"{key} exists")
 
@@ -129,7 +135,7 @@ class SitesStore:
 
     async def get_part(self, key: str, start: int, end: int) -> bytes:
         check_key(key)
-        request = pb.ReadRequest(key=key, start=start, end=end, without=self._without)
+        request = pb.ReadRequest(key=key, start=start, end=end, without=self._without, cluster_id=self._cluster_id)
         body: bytes = await self._read_anywhere(f"get {key}", lambda site: _read(site, request, end - start))
         return body
 
@@ -147,7 +153,7 @@ class SitesStore:
             check_key(key)
         found: list[pb.Found] = []
         for some in _batches(keys):
-            request = pb.GetRequest(keys=some, without=self._without)
+            request = pb.GetRequest(keys=some, without=self._without, cluster_id=self._cluster_id)
             reply = await self._read_anywhere(f"get {some[0]}", lambda site: site.stub.Get(request, timeout=TIMEOUT_S))  # noqa: B023  # awaited here
             found += reply.found
         return found
@@ -159,7 +165,7 @@ class SitesStore:
         if what != "left_out_bytes":
             return found.body if what == "body" else None
         # Without an end: the object may have been replaced meanwhile, by a larger one.
-        request = pb.ReadRequest(key=key, end=_NO_END, without=self._without)
+        request = pb.ReadRequest(key=key, end=_NO_END, without=self._without, cluster_id=self._cluster_id)
         try:
             body: bytes | None = await self._read_anywhere(
                 f"get {key}", lambda site: _read(site, request, found.left_out_bytes)
@@ -172,9 +178,11 @@ class SitesStore:
         check_prefix(prefix)
         keys: list[str] = []
         while True:
-            request = pb.ListRequest(prefix=prefix, start_after=keys[-1] if keys else start_after)
+            after = keys[-1] if keys else start_after
+            request = pb.ListRequest(prefix=prefix, start_after=after, cluster_id=self._cluster_id)
             reply = await self._read_anywhere(f"list {prefix}", lambda site: site.stub.List(request, timeout=TIMEOUT_S))  # noqa: B023  # awaited here
             keys += reply.keys
+            self._cluster_id = self._cluster_id or reply.cluster_id
             if not reply.more:
                 return keys
 
@@ -182,7 +190,7 @@ class SitesStore:
         for key in keys:
             check_key(key)
         for some in _batches(keys):
-            request = pb.DeleteRequest(keys=some)
+            request = pb.DeleteRequest(keys=some, cluster_id=self._cluster_id)
             await self._ask(f"delete {some[0]}", lambda site: site.stub.Delete(request, timeout=TIMEOUT_S))  # noqa: B023  # awaited here
 
     async def _read_anywhere(self, what: str, call: Callable[[_Site], Any]) -> Any:
@@ -209,15 +217,15 @@ class SitesStore:
             if error.code() in _REFUSALS:
                 raise StoreRefused(message) from error
             if error.code() is not grpc.StatusCode.ABORTED:  # that is said by a store which works
-                self._failed(site)
+                self._failed(site, error)
             raise StoreUnavailable(f"{message}; its outcome is not known") from error
         site.answered()
         return answer
 
-    def _failed(self, site: _Site) -> None:
-        if site.failed():
+    def _failed(self, site: _Site, error: grpc.aio.AioRpcError) -> None:
+        if site.failed(error):
             for other in (other for other in self._sites if other.is_there):
-                other.try_out(self._tried.set)
+                other.try_out(self._cluster_id, self._tried.set)
 
     async def _choose(self) -> _Site:
         """The first that is there. While none is, one that can say what is wrong, or else the first."""
@@ -237,11 +245,11 @@ def _batches(keys: Sequence[str]) -> Iterator[Sequence[str]]:
     return (keys[at : at + KEYS_MAX] for at in range(0, len(keys), KEYS_MAX))
 
 
-async def _put(site: _Site, key: str, body: bytes | memoryview) -> pb.CreateReply:
+async def _put(site: _Site, key: str, body: bytes | memoryview, cluster_id: str) -> pb.CreateReply:
     async def requests() -> AsyncIterator[pb.PutRequest]:
         for start in range(0, len(body), PIECE_BYTES):
             piece = bytes(body[start : start + PIECE_BYTES])
-            yield pb.PutRequest(key="" if start else key, size=len(body), piece=piece)
+            yield pb.PutRequest(key="" if start else key, size=len(body), piece=piece, cluster_id=cluster_id)
 
     reply: pb.CreateReply = await upload(site.stub.Put, requests(), TIMEOUT_S + len(body) / BYTES_A_SECOND_MIN)
     return reply

@@ -1,11 +1,14 @@
 """Calls that break off, meet another object than they began with, or reach a store of another cluster."""
 
+import asyncio
 from pathlib import Path
 
 import grpc
 import grpc.aio
 import pytest
 
+from groundwork.core.errors import StoreUnavailable
+from groundwork.objects.sites import SitesStore
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import ObjectsStub, OperatorsStub, SitesStub
 from groundwork.runtime.calls import plain_calls
@@ -55,3 +58,28 @@ async def test_no_call_leaves_or_returns_half_an_object(tmp_path: Path) -> None:
         await neighbours.look()
         assert (neighbours.away, told) == (1, [0])
     await stores.stop()
+
+
+async def test_p1_a_mistyped_address_of_another_cluster_takes_no_write(tmp_path: Path) -> None:
+    """P1: it is asked only once the own site is away, and nobody would ever read what it acknowledged."""
+    ours, theirs = Stores(tmp_path / "ours"), Stores(tmp_path / "theirs")
+    await asyncio.gather(ours.start(), theirs.start())
+    here, there = ours.configs["store-1"].listen, theirs.configs["store-2"].listen
+    store, other = SitesStore([here, there], None), theirs.client()
+    await other.create("k", b"theirs")
+    assert await store.list("") == []
+    await ours.stop("store-1")
+    calls = (
+        lambda: store.create("small", b"x"), lambda: store.create("large", bytes(MIB)), lambda: store.delete(["k"]),
+        lambda: store.get("k"), lambda: store.get_part("k", 0, 1), lambda: store.list(""),
+    )  # fmt: skip
+    for call in calls:
+        said = ""
+        while there not in said:  # the first may still go to the store that has gone
+            with pytest.raises(StoreUnavailable) as refused:
+                await call()
+            said = str(refused.value)
+            await asyncio.sleep(0)
+        assert "correct this address in object_store.sites" in said
+    assert await other.list("") == ["k"]
+    await asyncio.gather(store.close(), other.close(), ours.stop(), theirs.stop())

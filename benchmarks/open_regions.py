@@ -1,7 +1,9 @@
 """How long regions take to serve again after a crash, and how that grows with their number.
 
     .venv/bin/python -m benchmarks.open_regions [--megabytes 100] [--rows-per-entry 100] [--regions 100 1000]
+    ... --sites                 from the stores of three sites, as a datanode beside the one that leads
     ... --latency-ms 20         from a real S3 server, with so much more for each request (make services)
+    ... --ahead                 after reading ahead, as a datanode does while the lease of the lost one runs out
 
 For each number of regions: one datanode writes so many megabytes without a flush and is gone; a second one opens all
 of its regions from the same store, in one order. Printed beside it: a plain read of the lane's bytes.
@@ -10,8 +12,8 @@ of its regions from the same store, in one order. Printed beside it: a plain rea
 import argparse
 import contextlib
 import gc
-import resource
 import tempfile
+import time
 from pathlib import Path
 from typing import Any
 
@@ -20,8 +22,10 @@ import pyarrow as pa
 import structlog
 import uvloop
 
+from benchmarks.local_cluster import three_stores
 from datanode_agent.engine.engine import Engine, EngineConfig
 from groundwork.core.arrow import arrow_schema
+from groundwork.core.heartbeat import Expected
 from groundwork.core.ids import Lane, region_id
 from groundwork.core.orders import Order, OrderKind, Orders
 from groundwork.core.reports import Report, Serving
@@ -33,7 +37,7 @@ from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import ObjectStoreConfig
 from groundwork.runtime.free_memory import keep_free_memory
 from groundwork.runtime.workers import ThreadWorkers
-from tests.services.s3 import BUCKET, s3_bucket
+from tests.services.s3 import s3_bucket
 
 SCHEMA = Schema(
     1,
@@ -44,6 +48,8 @@ SCHEMA = Schema(
     ),
 )
 TABLE = 1
+LOST = Lane("a", 1, 0)
+AHEAD_MS = 2_000  # of a lease of 3 s: the first heartbeat has to be missed
 
 
 class Always:
@@ -71,11 +77,11 @@ def batch(rows: int, seed: int) -> bytes:
 class Bench:
     """One store, and engines over it."""
 
-    def __init__(self, root: Path, bucket: ObjectStoreConfig | None) -> None:
+    def __init__(self, place: ObjectStoreConfig) -> None:
         self.clock = SystemClock()
         self.workers = ThreadWorkers("bench", 4)
         self.syncs = ThreadWorkers("store", 32)  # syncs wait for the disk, and share its journal commits
-        self.place = bucket or ObjectStoreConfig(directory=str(root))
+        self.place = place
         self.reports: list[Serving] = []
 
     def engine(self, name: str) -> Engine:
@@ -96,42 +102,52 @@ class Bench:
             await self.clock.sleep(5)
 
 
-async def run(count: int, size: int, rows: int, root: Path, bucket: ObjectStoreConfig | None) -> float:
-    bench = Bench(root, bucket)
-    regions = [region_id(TABLE, n) for n in range(count)]
+async def crash(bench: Bench, regions: list[int], size: int, rows: int) -> int:
+    """A datanode writes so many bytes and is gone; how many entries these were."""
     a = bench.engine("a")
     await a.start(1, 1)
     a.admit([0])
     a.apply(orders(regions, 10))
-    await bench.serving(count)
+    await bench.serving(len(regions))
     bodies = [batch(rows, seed) for seed in range(16)]
     writes = size // len(bodies[0])
-    began = bench.clock.now_ms()
     for first in range(0, writes, 256):
         group = [
             pb.RegionWrite(
-                region_id=regions[n % count], epoch=10, schema_version=1, rows=rows, batch=bodies[n % len(bodies)]
+                region_id=regions[n % len(regions)], epoch=10, schema_version=1, rows=rows, batch=bodies[n % 16]
             )
             for n in range(first, min(writes, first + 256))
         ]
         outcomes = await a.write(group, 60_000)
         assert all(o.outcome == pb.DONE for o in outcomes), outcomes[0]
-    wrote_ms = bench.clock.now_ms() - began
     await a.abandon()
-    paths = [p for p in (root / "lanes/a/0000000000000001/0").iterdir() if p.is_file()]
+    return writes
+
+
+async def plain_read(bench: Bench) -> tuple[int, float]:
+    """The bytes of the lost lane, and in how many ms the store gives them, one object after the other."""
+    store = open_object_store(bench.place, bench.syncs)
+    keys = [key for key in await store.list(f"lanes/{LOST}/") if key.rpartition("/")[2].isdecimal()]
     began = bench.clock.now_ms()
-    read = sum(len(p.read_bytes()) for p in sorted(paths))
-    read_ms = bench.clock.now_ms() - began
+    return sum([len(await store.get(key)) for key in keys]), bench.clock.now_ms() - began
+
+
+async def run(count: int, given: argparse.Namespace, place: ObjectStoreConfig) -> float:
+    bench = Bench(place)
+    regions = [region_id(TABLE, n) for n in range(count)]
+    writes = await crash(bench, regions, given.megabytes * 1_000_000, given.rows_per_entry)
+    read, read_ms = await plain_read(bench)
     b = bench.engine("b")
     await b.start(2, 1)
     b.admit([0])
+    if given.ahead:
+        b.read_ahead([Expected(LOST, tuple(regions))])
+        await bench.clock.sleep(AHEAD_MS)
     bench.reports.clear()
-    began, cpu = bench.clock.now_ms(), resource.getrusage(resource.RUSAGE_SELF)
-    b.apply(orders(regions, 20, Lane("a", 1, 0)))
+    began, cpu_s = bench.clock.now_ms(), time.process_time()
+    b.apply(orders(regions, 20, LOST))
     await bench.serving(count)
-    open_ms = bench.clock.now_ms() - began
-    used = resource.getrusage(resource.RUSAGE_SELF)
-    cpu_ms = (used.ru_utime + used.ru_stime - cpu.ru_utime - cpu.ru_stime) * 1000
+    open_ms, cpu_ms = bench.clock.now_ms() - began, (time.process_time() - cpu_s) * 1000
     entries = sum(r.replayed_entries for r in bench.reports)
     assert entries == writes, (entries, writes)
     began = bench.clock.now_ms()
@@ -145,18 +161,20 @@ async def run(count: int, size: int, rows: int, root: Path, bucket: ObjectStoreC
     bench.workers.close()
     bench.syncs.close()
     print(
-        f"{count:5} regions, {read / 1e6:.0f} MB in {writes} entries: wrote in {wrote_ms:.0f} ms, plain read"
+        f"{count:5} regions, {read / 1e6:.0f} MB in {writes} entries: plain read"
         f" {read_ms:.0f} ms, all serve after {open_ms:.0f} ms (CPU {cpu_ms:.0f} ms; {open_ms / read_ms:.1f} x it,"
         f" {open_ms / count:.2f} ms a region), first scans of 20 {scan_ms:.0f} ms"
     )
     return open_ms
 
 
-async def main() -> None:
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0] if __doc__ else "")
     parser.add_argument("--megabytes", type=int, default=100)
     parser.add_argument("--rows-per-entry", type=int, default=100)
     parser.add_argument("--latency-ms", type=int, default=0)
+    parser.add_argument("--sites", action="store_true")
+    parser.add_argument("--ahead", action="store_true")
     parser.add_argument("--regions", type=int, nargs="+", default=[100, 1000])
     args = parser.parse_args()
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(40), cache_logger_on_first_use=True)
@@ -165,15 +183,16 @@ async def main() -> None:
     took = {}
     for count in args.regions:
         with tempfile.TemporaryDirectory(prefix="open-regions-") as folder, contextlib.ExitStack() as ends:
-            root, bucket = Path(folder), None
+            place = ObjectStoreConfig(directory=folder)
             if args.latency_ms:
-                bucket = ends.enter_context(s3_bucket(root, args.latency_ms))
-                root /= BUCKET  # its objects are files there
-            took[count] = await run(count, args.megabytes * 1_000_000, args.rows_per_entry, root, bucket)
+                place = ends.enter_context(s3_bucket(Path(folder), args.latency_ms))
+            elif args.sites:
+                place = ObjectStoreConfig(sites=tuple(ends.enter_context(three_stores(Path(folder), 0))[1]))
+            took[count] = uvloop.run(run(count, args, place))
     least, most = min(took), max(took)
     if most > least:
         print(f"{most / least:.0f} times the regions: {took[most] / took[least]:.1f} times as long")
 
 
 if __name__ == "__main__":
-    uvloop.run(main())
+    main()

@@ -26,6 +26,7 @@ from benchmarks.open_regions import SCHEMA, TABLE, Bench, orders
 from groundwork.core.arrow import arrow_schema
 from groundwork.core.ids import Lane, region_id
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
+from groundwork.runtime.config import ObjectStoreConfig
 
 REGION = region_id(TABLE, 0)
 WRITE_ROWS = 50_000
@@ -43,7 +44,7 @@ def batch(stamps: "np.ndarray[tuple[int], np.dtype[np.int64]]", seed: int) -> by
 
 async def fill(root: Path, rows: int, files: int, together: bool) -> None:
     """One region of so many files."""
-    bench = Bench(root, None)
+    bench = Bench(ObjectStoreConfig(directory=str(root)))
     a = bench.engine("a")
     await a.start(1, 1)
     a.admit([0])
@@ -77,7 +78,7 @@ def reset() -> None:
 
 async def scan(root: Path, turn: int, columns: list[str]) -> None:
     """Open the region in this process, which is its owner number `turn`, and scan it once."""
-    bench = Bench(root, None)
+    bench = Bench(ObjectStoreConfig(directory=str(root)))
     b = bench.engine("a")
     await b.start(turn, 1)
     b.admit([0])

@@ -160,7 +160,7 @@ class Files:
 
     def _look(self) -> bool:
         try:
-            times = [path.stat().st_mtime_ns for path in self._paths]
+            times = [path.stat().st_ctime_ns for path in self._paths]  # which chown and chmod change, too
             if times == self._times:
                 return False
             self._times = times

@@ -2,6 +2,7 @@
 
 import datetime
 import ipaddress
+import os
 from pathlib import Path
 
 import pytest
@@ -11,7 +12,8 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.x509.verification import PolicyBuilder, Store
 
 from groundwork.core.errors import BadInput
-from groundwork.runtime.certificates import end_s
+from groundwork.runtime.certificates import Files, end_s
+from groundwork.runtime.config import TlsConfig
 from metactl.commands.pki import pki
 from tests.authority import without_role
 
@@ -111,3 +113,22 @@ def test_an_authority_of_another_kind_is_refused(tmp_path: Path) -> None:
     (tmp_path / "authority.key").write_bytes(key)
     with pytest.raises(BadInput, match="not on an elliptic curve: sign by the program that made it"):
         _pki(tmp_path, "person", "on-call", "operator")
+
+
+def test_a_key_is_read_again_when_its_mode_is_mended(tmp_path: Path) -> None:
+    """chmod and chown leave the time of a file as it was. Root reads whatever the mode, so here the key is cut off."""
+    _pki(tmp_path, "authority")
+    _pki(tmp_path, "host", "localhost", "dn-1")
+    key = tmp_path / "dn-1.key"
+    files = Files(TlsConfig(str(tmp_path / "dn-1.pem"), str(key), str(tmp_path / "authority.pem")))
+    _pki(tmp_path, "renew")
+    whole = key.read_bytes()
+    key.write_bytes(b"")
+    assert not files.renewed()
+    copied = key.stat()
+    key.write_bytes(whole)
+    os.utime(key, ns=(copied.st_atime_ns, copied.st_mtime_ns))
+    while key.stat().st_ctime_ns == copied.st_ctime_ns:  # the clock of files goes in steps of some milliseconds
+        key.chmod(0o640)
+    assert files.renewed()
+    assert files.pems[1] == whole

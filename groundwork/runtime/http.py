@@ -6,6 +6,7 @@ No page of another origin gets an answer, whichever program serves: who only loo
 import asyncio
 import contextlib
 import functools
+import re
 import socket
 import ssl
 from collections.abc import Iterator
@@ -28,6 +29,7 @@ from groundwork.runtime.streams import names_on
 GRACE_S = 2.0
 # An idle connection is kept so long. With uvicorn's 5 s it would close just when clients that wait as long use it.
 KEEP_ALIVE_S = 75
+_NOT_BY_DNS = re.compile(r"(localhost|[0-9.]+|\[[0-9a-f:.]+\])(:[0-9]+)?")
 
 
 class _State(ServerState):
@@ -100,14 +102,25 @@ def foreign_page(headers: Headers) -> str | None:
     return None if origin is None or urlsplit(origin).netloc == headers.get("host") else origin
 
 
+def _foreign_name(headers: Headers) -> str | None:
+    """The name under which a browser asks, where DNS may have pointed that of any page at this address; else None.
+
+    Such a page is its own origin, and its GET has neither header of foreign_page(). It cannot drop Accept-Language.
+    """
+    browser = "accept-language" in headers or headers.get("user-agent", "").startswith("Mozilla/")
+    host = headers.get("host", "")
+    return host if browser and not _NOT_BY_DNS.fullmatch(host) else None
+
+
 class _OwnPages:
     """The application for all but pages of other origins: these get 403."""
 
-    def __init__(self, app: ASGIApp) -> None:
-        self._app = app
+    def __init__(self, app: ASGIApp, any_name: bool) -> None:
+        self._app, self._any_name = app, any_name
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        page = foreign_page(Headers(scope=scope))
+        headers = Headers(scope=scope)
+        page = foreign_page(headers) or (None if self._any_name else _foreign_name(headers))
         if page is None:
             await self._app(scope, receive, send)
             return
@@ -118,15 +131,16 @@ class _OwnPages:
 
 
 class HttpServer:
-    """uvicorn on this loop."""
+    """uvicorn on this loop. Without `any_name` a browser is answered only at `localhost` or an IP address."""
 
     def __init__(
-        self, app: Starlette, address: str, grace_s: float = GRACE_S, tls: ssl.SSLContext | None = None
-    ) -> None:
+        self, app: Starlette, address: str, grace_s: float = GRACE_S, tls: ssl.SSLContext | None = None,
+        any_name: bool = True,
+    ) -> None:  # fmt: skip
         self._address = address
         self._grace_s = grace_s
         config = uvicorn.Config(
-            _OwnPages(app), log_config=None, access_log=False, lifespan="off", ws="none", backlog=1024,
+            _OwnPages(app, any_name), log_config=None, access_log=False, lifespan="off", ws="none", backlog=1024,
             timeout_keep_alive=KEEP_ALIVE_S, http=_Connection,
         )  # fmt: skip
         config.load()

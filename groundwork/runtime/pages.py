@@ -69,7 +69,7 @@ def served_under(tls: TlsConfig | None) -> Callable[[Starlette, str], HttpListen
     def serve(app: Starlette, address: str) -> HttpListener:
         check_transport(address, tls, "http_listen")
         if tls is None or is_loopback(address):
-            return HttpServer(app, address)
+            return HttpServer(app, address, any_name=False)
         return HttpServer(app, address, tls=server_context(Files(tls)))
 
     return serve

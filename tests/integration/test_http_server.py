@@ -12,6 +12,7 @@ from starlette.responses import PlainTextResponse
 from starlette.routing import Route
 
 from groundwork.runtime.http import HttpServer
+from groundwork.runtime.pages import served_under
 from tests.ports import free_ports
 
 
@@ -106,3 +107,22 @@ async def test_the_server_keeps_a_connection_longer_than_its_clients_do() -> Non
     finally:
         writer.close()
         await server.stop()
+
+
+async def test_on_loopback_a_browser_is_answered_under_names_of_this_machine_only() -> None:
+    """A page whose name was pointed at 127.0.0.1 is its own origin. Prometheus and balancers ask under any name."""
+    [port] = free_ports(1)
+    server = served_under(None)(Starlette(), f"127.0.0.1:{port}")
+    await server.start()
+    async with httpx.AsyncClient(base_url=f"http://127.0.0.1:{port}", timeout=60) as http:
+
+        async def refused(host: str, headers: dict[str, str]) -> bool:
+            return (await http.get("/", headers={"host": host, **headers})).status_code == 403
+
+        for browser in ({"user-agent": "Mozilla/5.0"}, {"accept-language": ""}):
+            for host in ("evil.example:4101", "localhost.evil.example", "127.0.0.1.evil.example"):
+                assert await refused(host, browser)
+                assert not await refused(host, {"user-agent": "Prometheus/2.42.0"})
+            for host in ("localhost:8000", "127.0.0.1", "[::1]:4101", "192.168.0.7:4101"):
+                assert not await refused(host, browser)
+    await server.stop()

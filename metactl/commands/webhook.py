@@ -4,6 +4,7 @@ Nothing waits in memory: metasrv keeps the last events, and a file says which of
 """
 
 import json
+import math
 import time
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
@@ -63,21 +64,20 @@ def webhook(
 ) -> None:
     """Tell URL what happened since the last time: each event is a signed POST, sent until it is taken."""
     receiver = Receiver(url, secret_file, ATTEMPT_S)
-    done = _done(state)
-    revision, number = done, 0
+    done, taken = _done(state)
+    revision = number = 0
+    if not state.exists():  # where it cannot be made, that is said before anything is sent
+        _note(state, 0)
     with connected(ctx) as client:
         for event in _since(client, done, max(0, done - 1), follow, acts):
-            if event.revision <= done:
+            revision, number = event.revision, number + 1 if event.revision == revision else 1  # it may have many
+            if (revision, number) <= (done, taken):
                 continue
-            if event.revision > revision:  # and one revision may have many
-                _note(state, revision)
-                revision, number = event.revision, 0
-            number += 1
             if not kinds or event.kind in kinds:
                 which = "act" if acts else number  # of a revision: an operator's act is the only one of its own
                 event_id, body = f"{client.sender.cluster_id or 'metasrv'}-{revision}-{which}", _body(event)
                 convince(receiver.host, event_id, partial(_signed, receiver, event_id, body))
-    _note(state, revision)
+            _note(state, revision, number)
 
 
 def _since(client: Metasrv, done: int, revision: int, follow: bool, acts: bool = False) -> Iterator[admin_pb2.Event]:
@@ -98,18 +98,19 @@ def _signed(receiver: Receiver, event_id: str, body: bytes) -> tuple[int, str]:
     return receiver.tell(event_id, int(time.time()), body)
 
 
-def _done(state: Path) -> int:
-    """The revision up to which all was taken. Raises BadInput."""
+def _done(state: Path) -> tuple[int, float]:
+    """The revision up to which all was taken, and how many events of that one. Raises BadInput."""
     try:
-        return int(state.read_text()) if state.exists() else 0
+        revision, _, number = (state.read_text().strip() if state.exists() else "0").partition(" ")
+        return int(revision), int(number) if number else math.inf
     except ValueError as error:
         raise BadInput("--state", f"{state} has no revision in it: name a file of its own") from error
 
 
-def _note(state: Path, revision: int) -> None:
-    """All events up to there were taken."""
+def _note(state: Path, revision: int, number: int = 0) -> None:
+    """All events up to there were taken; with `number`, only so many of that revision."""
     new = state.with_name(f"{state.name}.new")
-    new.write_text(str(revision))
+    new.write_text(f"{revision} {number}" if number else str(revision))
     new.replace(state)
 
 
@@ -128,7 +129,7 @@ def _body(event: admin_pb2.Event) -> bytes:
 @click.pass_context
 def trace(ctx: click.Context, url: str, state: Path, follow: bool) -> None:
     """Send each failover as a trace to URL, a collector of OpenTelemetry, such as http://localhost:4318/v1/traces."""
-    collector, done, sent = Endpoint(url, ATTEMPT_S), _done(state), 0
+    collector, (done, _), sent = Endpoint(url, ATTEMPT_S), _done(state), 0
     try:
         with connected(ctx) as client:
             failovers = Failovers(client.sender.cluster_id)

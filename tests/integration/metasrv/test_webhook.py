@@ -4,6 +4,7 @@ import asyncio
 import base64
 import hmac
 import json
+import sys
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -94,6 +95,30 @@ async def test_each_event_is_sent_until_it_is_taken(
         told = len(receiver.statuses)
         again = await asyncio.to_thread(CliRunner().invoke, cli, typed)
         assert (again.exit_code, len(receiver.statuses)) == (0, told)
+
+
+async def test_who_follows_and_is_started_again_repeats_nothing(receiver: _Receiver, tmp_path: Path) -> None:
+    """He is ended while he waits, when nobody can know whether the last revision has more events."""
+    receiver.statuses += FIRST
+    state = tmp_path / "state"
+    async with solo(tmp_path) as (service, routes):
+        await routes.calls.operate("set", {"setting": "moves_max", "value": "3"}, "ann", 20_000)
+        url = f"http://127.0.0.1:{receiver.server_port}/"
+        files = [f"--secret-file={_secret(tmp_path)}", f"--state={state}"]
+        typed = [f"--metasrv={service.config.listen}", "webhook", url, *files, "--audit"]
+        follower = await asyncio.create_subprocess_exec(Path(sys.executable).with_name("metactl"), *typed, "--follow")
+
+        async def noted() -> bool:
+            return state.exists() and state.read_text().startswith(str(service.machine.state.acts[-1].revision))
+
+        try:
+            await eventually(noted)
+        finally:
+            follower.kill()
+            await follower.wait()
+        await routes.calls.operate("set", {"setting": "moves_max", "value": "4"}, "ann", 20_000)
+        assert (await asyncio.to_thread(CliRunner().invoke, cli, typed)).exit_code == 0
+        assert (receiver.statuses, len(receiver.taken)) == ([*FIRST, 204, 204], 2)
 
 
 async def test_who_was_away_for_too_long_hears_that_events_may_be_missing(receiver: _Receiver, tmp_path: Path) -> None:

@@ -6,6 +6,7 @@ from pathlib import Path
 from click.testing import CliRunner, Result
 from structlog.testing import capture_logs
 
+from groundwork.protos.metasrv.v1.nodes_pb2 import RegionReport, ReportRequest
 from metactl.main import cli
 from metasrv.service import Service
 from tests.integration.metasrv.world import CLUSTER, CPU, beating, datanode, eventually, solo
@@ -67,3 +68,17 @@ async def test_routes_takes_the_name_that_other_commands_take(tmp_path: Path) ->
         await routes.create_database("lab")
         await routes.create_table("cpu", CPU, partitions=2, database="lab")
         assert (await _metactl(service, "routes", "lab/cpu")).output.startswith("2 regions at revision")
+
+
+async def test_a_damaged_region_is_not_counted_as_taking_writes(tmp_path: Path) -> None:
+    """It stays open for reads, so its route says that it serves."""
+    async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1") as one, beating(one):
+        for region_id in (await routes.create_table("cpu", CPU, partitions=2)).region_ids:
+            epoch = service.machine.state.regions[region_id].epoch
+            await one.serve(region_id, epoch=epoch)
+        failed = RegionReport.Failed(kind="damaged", message="a file is gone", read_only=True)
+        report = RegionReport(region_id=region_id, epoch=epoch, failed=failed)
+        await one.nodes.Report(ReportRequest(sender=one.sender, regions=[report]), timeout=20)
+        count, why, *_ = (await _metactl(service, "explain", "cpu")).output.splitlines()
+        assert count == "1 of 2 regions of cpu take reads and writes."
+        assert why.startswith("Region 1.1 ")

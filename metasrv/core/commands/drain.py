@@ -31,6 +31,8 @@ class DrainRequest(Request, frozen=True):
         if node_id not in state.nodes:
             raise Refused("not_found", f"no datanode {node_id!r} is registered")
         if self.undo:
+            if node_id not in state.drains:
+                raise Refused("conflict", f"{node_id} is not being drained")
             return Plan(f"{node_id} may be given regions again.", Undrain(node_id=node_id))
         pool = Capacity(state, inventory, without_nodes=[node_id])
         here = [region_id for lane in state.open_lanes(node_id) for region_id in state.regions_of(lane)]

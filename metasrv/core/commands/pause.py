@@ -33,12 +33,11 @@ class PauseRequest(Request, frozen=True):
         """Whoever mistypes a name must not believe that it is paused."""
         kind, _, name = self.scope.partition("/")
         known = {
-            "cluster": {""},
             "site": {Locality.parse(node.locality).site for node in state.nodes.values()},
             "node": set(state.nodes),
             "table": {table.title for table in state.tables.values()},
         }
-        if name not in known.get(kind, ()):
+        if self.scope != "cluster" and name not in known.get(kind, ()):
             there = listed(sorted(known[kind])) if kind in known else SCOPES
             raise BadInput("scope", f"{self.scope!r} does not exist; there is {there or 'none'}")
         if not 0 < self.for_ms <= PAUSE_MS_MAX:

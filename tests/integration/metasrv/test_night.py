@@ -82,3 +82,11 @@ async def test_a_damaged_region_is_not_counted_as_taking_writes(tmp_path: Path) 
         count, why, *_ = (await _metactl(service, "explain", "cpu")).output.splitlines()
         assert count == "1 of 2 regions of cpu take reads and writes."
         assert why.startswith("Region 1.1 ")
+
+
+async def test_no_plan_is_shown_of_what_would_be_refused(tmp_path: Path) -> None:
+    """To end a drain that there is not, and to pause a scope with a slash too many."""
+    async with solo(tmp_path) as (service, _), datanode(service.config.listen, "dn-1"):
+        for typed, why in (("drain dn-1 --undo", "not being drained"), ("pause cluster/ --for=1h", "there is cluster")):
+            refused = await _metactl(service, *typed.split(), "--dry-run")
+            assert (refused.exit_code, why in refused.output) == (2, True), refused.output

@@ -18,17 +18,17 @@ from metactl.regions import Tables, named, one
 from metasrv.core.commands import OPERATIONS, Request
 
 STEPS_SHOWN_MAX = 20
-_DURATION = re.compile(r"(\d{1,9})(ms|s|m|h)")
-_UNITS_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000}
+_DURATION = re.compile(r"(\d{1,9})(ms|s|m|h|d)")
+_UNITS_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 # What people type in another form than programs, and how the help names it.
 FORMS = {"region": "REGION", "token": "PROCEDURE", "duration": "DURATION"}
 
 
 def duration_ms(text: str) -> int:
-    """`90s`, `10m`, `2h`, `500ms` in milliseconds. Raises BadInput."""
+    """`90s`, `10m`, `2h`, `1d`, `500ms` in milliseconds. Raises BadInput."""
     found = _DURATION.fullmatch(text)
     if found is None:
-        raise BadInput("--for", f"{text!r} is not a number with a unit: 500ms, 90s, 10m, 2h")
+        raise BadInput("--for", f"{text!r} is not a number with a unit: 500ms, 90s, 10m, 2h, 1d")
     return int(found[1]) * _UNITS_MS[found[2]]
 
 

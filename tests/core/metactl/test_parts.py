@@ -136,6 +136,7 @@ def test_samples_cover_every_region() -> None:
 def test_durations_have_units() -> None:
     """A maintenance of '10' is refused: ten what?"""
     assert [duration_ms(t) for t in ("500ms", "90s", "10m", "2h")] == [500, 90_000, 600_000, 7_200_000]
+    assert duration_ms("1d") == duration_ms("24h")
     for text in ("10", "-1s", "1.5h", "s", "", f"{'9' * 5_000}s"):
         with pytest.raises(BadInput, match="--for"):
             duration_ms(text)
@@ -143,8 +144,8 @@ def test_durations_have_units() -> None:
 
 def test_an_error_names_the_option_that_was_typed() -> None:
     """A duration is the same for all."""
-    with pytest.raises(BadInput, match=r"^--every: '1d' is not a number with a unit"):
-        DURATION.convert("1d", click.Option(["--every"]), None)
+    with pytest.raises(BadInput, match=r"^--every: '1w' is not a number with a unit"):
+        DURATION.convert("1w", click.Option(["--every"]), None)
 
 
 def test_regions_are_named_by_table_and_partition() -> None:

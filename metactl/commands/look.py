@@ -181,6 +181,7 @@ def _explained(client: Metasrv, subject: str, tls: TlsConfig | None) -> admin_pb
 def events(ctx: click.Context, since: int, follow: bool, kinds: tuple[str, ...]) -> None:
     """What happened and was decided, in order."""
     with connected(ctx) as client:
+        tell_unseen(client, kinds)
         for event in client.events(since, follow):
             if kinds and event.kind not in kinds:
                 continue
@@ -189,6 +190,14 @@ def events(ctx: click.Context, since: int, follow: bool, kinds: tuple[str, ...])
             else:
                 said = render.harmless(event.sentence)
                 click.echo(f"{views.when(event.wall_ms)}  r{event.revision:<6} {event.kind:<12} {said}")
+
+
+def tell_unseen(client: Metasrv, kinds: tuple[str, ...], acts: bool = False) -> None:
+    """Say on stderr of which kinds metasrv has no event: whoever mistypes one would wait for ever."""
+    seen = {event.kind for event in client.events(acts=acts)} if kinds else set()
+    if unseen := [kind for kind in kinds if kind not in seen]:
+        there = ", ".join(sorted(seen)) or "none at all"
+        click.echo(f"so far there is none of the kind {' or '.join(unseen)}; there are {there}", err=True)
 
 
 @click.command()

@@ -19,6 +19,7 @@ from groundwork.core.words import counted
 from groundwork.protos.metasrv.v1 import admin_pb2
 from groundwork.runtime.webhooks import Endpoint, Receiver
 from metactl.asking import Metasrv
+from metactl.commands.look import tell_unseen
 from metactl.context import connected
 from metactl.traces import Failovers
 
@@ -69,6 +70,7 @@ def webhook(
     if not state.exists():  # where it cannot be made, that is said before anything is sent
         _note(state, 0)
     with connected(ctx) as client:
+        tell_unseen(client, kinds, acts)
         for event in _since(client, done, max(0, done - 1), follow, acts):
             revision, number = event.revision, number + 1 if event.revision == revision else 1  # it may have many
             if (revision, number) <= (done, taken):

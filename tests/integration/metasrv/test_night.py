@@ -90,3 +90,12 @@ async def test_no_plan_is_shown_of_what_would_be_refused(tmp_path: Path) -> None
         for typed, why in (("drain dn-1 --undo", "not being drained"), ("pause cluster/ --for=1h", "there is cluster")):
             refused = await _metactl(service, *typed.split(), "--dry-run")
             assert (refused.exit_code, why in refused.output) == (2, True), refused.output
+
+
+async def test_a_kind_of_events_that_is_mistyped_is_told(tmp_path: Path) -> None:
+    """With the kinds that there are. It is not refused: it may be one that has not happened yet."""
+    async with solo(tmp_path) as (service, _):
+        said = await _metactl(service, "events", "--kind=bootstrap", "--kind=failovr")
+        assert said.stderr.startswith("so far there is none of the kind failovr; there are bootstrap")
+        assert (said.exit_code, said.stdout.count("\n")) == (0, 1)
+        assert not (await _metactl(service, "events", "--kind=bootstrap")).stderr

@@ -127,7 +127,7 @@ def _silent(status: admin_pb2.StatusReply) -> Iterator[Finding]:
 def _regions(status: admin_pb2.StatusReply) -> Iterator[Finding]:
     lost = status.regions_by_phase.get("lost", 0)
     if lost:
-        gone = next((n.node_id for n in status.nodes if n.status in GONE), "DATANODE")
+        gone = next((n.node_id for n in status.nodes if n.status in GONE and n.regions), "DATANODE")
         yield Finding(
             f"{lost:,} regions have no owner, and take no writes", f"`metactl explain {gone}` says why", "down"
         )

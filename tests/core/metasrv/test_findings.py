@@ -239,3 +239,10 @@ def test_suspects_that_keep_their_regions_are_down() -> None:
     first, site, *_ = findings(_status(nodes=suspects, replicas=replicas, lease_ms=3_000), "", {}, NOW_S)
     assert (first.level, first.what) == ("down", "dn-1 has been silent for 60.0 s: 40 regions may take no writes")
     assert site.what.endswith("not all of its regions have a new owner")
+
+
+def test_regions_without_an_owner_lead_to_the_datanode_that_had_them() -> None:
+    """Not to one that was failed over long ago, of which there is nothing to explain."""
+    nodes = [_node(1, "lost", 0), _node(2), _node(3, "lost", 3)]
+    first, *_ = findings(_status(nodes=nodes, regions_by_phase={"lost": 3}), "", {}, NOW_S)
+    assert first.cure == "`metactl explain dn-3` says why"

@@ -110,11 +110,12 @@ function cancel(seen, procedureId) {
 /** Its phases, each with the time since the one before. */
 function failover(one, seen) {
   const served = one.serving >= one.regions || !(seen.phases.opening || seen.phases.lost); // some may have moved on since
+  const which = seen.phases.lost ? counted(one.regions, "region") : "all"; // those that wait for an owner are not among its own
   const phases = [
     ["last heard", one.heard_wall_ms, 0],
     ["its lease was over", one.suspected_wall_ms, one.heard_wall_ms],
     ["given to others", one.decided_wall_ms, one.suspected_wall_ms],
-    [served ? "all served again" : `${number(one.serving)} of ${counted(one.regions, "region")} served`, one.served_wall_ms, one.decided_wall_ms],
+    [served ? `${which} served again` : `${number(one.serving)} of ${counted(one.regions, "region")} served`, one.served_wall_ms, one.decided_wall_ms],
   ].filter(([, at], index) => at || index > 1);
   return h("article", { class: "failover" }, h("h3", null, "Failover"),
     h("p", null, h("time", null, clock(one.decided_wall_ms)), ` (${ago(seen.wall_ms - one.decided_wall_ms)} ago) `, sentence(one.sentence)),

@@ -97,6 +97,25 @@ async def test_a_link_puts_no_words_into_a_command(tmp_path: Path) -> None:
         await asyncio.to_thread(look, service.config.http_listen)
 
 
+async def test_a_failover_that_left_regions_behind_does_not_say_that_all_serve(tmp_path: Path) -> None:
+    """Those of a paused table wait, and are not among the regions that it gave to others."""
+    script = """(async () => {
+        const seen = await (await fetch("/v1/overview")).json(), { overview } = await import("/dashboard/draw.js");
+        const failovers = [{ sentence: "", regions: 11, serving: 11, decided_wall_ms: 1, served_wall_ms: 2 }];
+        return [13, 0].map((lost) =>
+            overview({ ...seen, failovers, phases: { lost } })[1].querySelector(".phases").lastChild.firstChild.data);
+    })()"""
+
+    def look(address: str) -> None:
+        with browser(tmp_path) as page:
+            page.open(f"http://{address}/")
+            page.wait("!!document.querySelector('#sites')")
+            assert page.run(script) == ["11 regions served again", "all served again"]
+
+    async with solo(tmp_path) as (service, _):
+        await asyncio.to_thread(look, service.config.http_listen)
+
+
 def _choose(page: Browser, label: str) -> None:
     """Click on the button of that name, once it is there."""
     found = f"[...document.querySelectorAll('button')].find((one) => one.innerText === '{label}')"

@@ -72,11 +72,11 @@ groups:
             systemctl status datanode-agent       # on its host: what it waits for
           runbook_url: http://localhost:8000/docs/alerts.html#datanodeservesnothing
       - alert: DatanodeAway
-        expr: max(metasrv_nodes{status="lost"}) > 0
+        expr: max(metasrv_nodes{status=~"lost|released"}) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          means: A datanode was failed over, and did not come back. The others have its regions.
+          means: A datanode was failed over or stopped, and did not come back. The others have its regions.
           look: Nothing is lost, and the next loss finds less room.
           do: |-
             metactl doctor                        # which one, and whether another loss would be borne

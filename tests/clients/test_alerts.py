@@ -46,6 +46,8 @@ WRONG = {
     "OneCopyOnly": ({"sitestore_one_copy_objects": 1}, 11),
     "StoreDiskNearlyFull": ({"sitestore_free_bytes": 1_000_000}, 2),
 }
+# A datanode whose death was witnessed stays `released` when it is failed over.
+ALSO_WRONG = {"DatanodeAway": ({'metasrv_nodes{status="released"}': 1}, 11)}
 CARRIED = {"ProcessDown": {"job": "metasrv"}}  # labels that an alert has from what is wrong
 
 
@@ -54,8 +56,9 @@ def test_each_alert_is_raised(tmp_path: Path) -> None:
     promtool = shutil.which("promtool") or pytest.fail("there is no promtool on PATH: install Debian's prometheus")
     every = rules()
     cases: dict[str, list[object]] = {"1m": [], "30m": []}  # by how often rules are computed: days of minutes take long
-    for rule in every:
-        wrong, minutes = WRONG[rule["alert"]]
+    causes = [(rule, WRONG[rule["alert"]]) for rule in every]
+    causes += [(rule, ALSO_WRONG[rule["alert"]]) for rule in every if rule["alert"] in ALSO_WRONG]
+    for rule, (wrong, minutes) in causes:
         series = (WELL if wrong else {}) | wrong
         expected = {
             "exp_labels": rule["labels"] | CARRIED.get(rule["alert"], {}),

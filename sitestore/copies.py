@@ -22,12 +22,14 @@ from sitestore.bodies import Bodies
 from sitestore.core.body import PIECE_BYTES, Body, file_name
 from sitestore.core.commands import RaiseFloor
 from sitestore.machine import Machine
+from sitestore.sources import Sources
 
 log = structlog.get_logger()
 COPIES_MIN = 2
 SWEEP_S = 600.0  # a put that takes longer than this may be refused: 256 MiB may take as long as that
 RETRY_S = 1.0
 STALLED_S = 0.5  # the witness stands in for a site that has taken no piece for so long
+PATIENCE_S = 0.25  # a reader waits so long for one site, before the other one is asked, too
 PUTS_AT_ONCE = 32  # large bodies from this site's clients; each has some MiB in memory
 PIECES_HELD = 4  # of each, until another site has them, too
 COPIES_AT_ONCE = 8
@@ -125,7 +127,7 @@ class Copies:
         self._stalled = False  # the other site of a pair was, and has taken no body since
         self._last_round = 0
         self._damaged: set[Body] = set()
-        self._asked_first = list(sites)  # for what this site lacks
+        self._sources = Sources(sites)
         self._copying, self._verifying = Pace(COPIED_BYTES_A_SECOND), Pace(VERIFIED_BYTES_A_SECOND)
 
     # ---------------------------------------------------------------- putting aside
@@ -216,7 +218,9 @@ class Copies:
             return [body.inline for body in bodies]
         return await self._workers.run(lambda: self._bodies.read_each(bodies))
 
-    async def piece(self, key: str, body: Body, number: int, without: str = "") -> bytes:
+    async def piece(
+        self, key: str, body: Body, number: int, without: str = "", patience_s: float | None = PATIENCE_S
+    ) -> bytes:
         """One piece, from this site or else from another. Raises StoreUnavailable.
 
         With `without`, from all but that one. Raises NotFound where every one of these certainly lacks it.
@@ -229,20 +233,12 @@ class Copies:
             log.warning("body_damaged", key=key, means="this site had it, and copies it anew")
             self._damaged.add(body)
             self._machine.look_for({key: body})
-        others, lacking = [name for name in self._asked_first if name != without], 0
         request = pb.CopyRequest(body=msgspec.msgpack.encode(body), piece=number, cluster_id=self._cluster_id)
         request.key = key if without else ""
-        for name in others:
-            try:
-                reply = await self._sites[name].Copy(request, timeout=DEADLINE_S)
-            except grpc.aio.AioRpcError as error:
-                log.debug("copy_not_given", site=name, reason=error.details())
-                self._asked_first.sort(key=lambda other: other == name)  # from now on this one is asked last
-                continue
-            lacking += reply.lacks
-            if not reply.lacks and body.piece_is_whole(number, reply.body):
-                return reply.body
-        if without and lacking == len(others) and await self._lacks(key, body, number):
+        reply = await self._sources.ask(request, lambda piece: body.piece_is_whole(number, piece), without, patience_s)
+        if reply is not None and not reply.lacks:
+            return reply.body
+        if without and reply is not None and await self._lacks(key, body, number):
             raise NotFound(f"{key} is nowhere but at {without}")
         raise StoreUnavailable("no site that answers has the body")
 
@@ -291,8 +287,7 @@ class Copies:
                 await asyncio.sleep(RETRY_S)
                 continue
             self._machine.has_unseen.clear()
-            leader_id = self._consensus.leadership().leader_id  # asked last, since every writer waits for it
-            self._asked_first.sort(key=lambda name: name == leader_id)
+            self._sources.ask_last(self._consensus.leadership().leader_id)  # since every writer waits for it
             # Manifests and logs first: should the other sites be lost now, no region could be opened without its own.
             unseen = sorted(self._machine.unseen.items(), key=lambda one: bool(one[1].file))
             for at in range(0, len(unseen), SYNCED_AT_ONCE):
@@ -336,7 +331,7 @@ class Copies:
             for number in range(body.pieces):
                 await self._copying.spend(min(PIECE_BYTES, body.size))
                 try:
-                    piece = await self.piece(key, body, number)
+                    piece = await self.piece(key, body, number, patience_s=None)  # a slow link carries it once
                 except StoreUnavailable:
                     if await self._is_lost(key, body, number):
                         log.warning("body_lost", key=key, size=body.size, means="every site says that it lacks it")

@@ -1,0 +1,39 @@
+"""A site that lacks a body gets it from another one."""
+
+import asyncio
+import threading
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import SitesStub, add_SitesServicer_to_server
+from groundwork.runtime.calls import plain_calls
+from groundwork.runtime.rpc import listen
+from groundwork.runtime.shared_port import shared_server
+from sitestore.api import Sites
+from tests.core.sites.test_lost import BODY, Site
+
+
+async def test_a_reader_does_not_wait_for_a_site_that_hangs(tmp_path: Path) -> None:
+    """P3: the site that fell silent is the one whose lanes are replayed. The next reader does not ask it at all."""
+    others, sites = {name: Site(tmp_path / name) for name in ("store-1", "store-3")}, {}
+    hangs, go_on = others["store-1"].workers, threading.Event()
+    async with AsyncExitStack() as stack:
+        for name, site in others.items():
+            stack.callback(site.close)
+            server = shared_server((), None)
+            add_SitesServicer_to_server(Sites(None, site.copies), server)  # type: ignore[arg-type]
+            channel = plain_calls(f"127.0.0.1:{listen(server, '127.0.0.1:0', None)}", None)
+            await server.start()
+            stack.push_async_callback(server.stop, None)
+            stack.push_async_callback(channel.close)
+            sites[name] = SitesStub(channel)
+        asks = Site(tmp_path / "store-2", sites)
+        stack.callback(asks.close)
+        asks.lose()
+        body = asks.machine.names.find("k")
+        assert body is not None
+        stack.push_async_callback(asyncio.wait, [asyncio.create_task(hangs.run(go_on.wait))])
+        stack.callback(go_on.set)
+        async with asyncio.timeout(5):
+            assert await asks.copies.piece("k", body, 0) == BODY
+            assert await asks.copies.piece("k", body, 0, patience_s=None) == BODY

@@ -1,7 +1,8 @@
 """How the three sites are, as each of them knows it: what they lack, what they missed, and how much room they have.
 
 New objects are refused while fewer than two sites have room. Deleting needs some, too: full disks would stay full.
-A site that is away has no room: else a witness would fill up to the last byte, and take the majority with it.
+A site that is away, or answers and does not keep up, has no room: else a witness would fill up to the last byte, and
+take the majority with it.
 """
 
 import asyncio
@@ -17,7 +18,7 @@ from groundwork.protos.sitestore.v1 import sitestore_pb2_grpc as pb_grpc
 LOOK_S = 1.0
 FIRST_LOOK_S = 0.25  # until anybody answers
 COPIES_MIN = 2
-AWAY_S = 5.0  # one that is silent for less may be slow, and is not full for that
+AWAY_S = 5.0  # one that is silent, or not ready, for less may be slow, and is not full for that
 
 
 class Neighbours:
@@ -42,6 +43,7 @@ class Neighbours:
         self.heard: dict[str, pb.StatusReply | None] = dict.fromkeys(others, pb.StatusReply(free_bytes=reserve_bytes))
 
         self._silent_s: dict[str, float] = {}  # since when, by the loop's clock
+        self._unready_s: dict[str, float] = {}  # the same, of those too that are not ready, and of this site
         self._few = (0, 0)
         self._few_s: float | None = None
 
@@ -83,10 +85,10 @@ class Neighbours:
         if not full:
             return  # where two are away, that is the reason, and the log tells it
         now_s = asyncio.get_running_loop().time()
-        away = {name for name, since_s in self._silent_s.items() if now_s - since_s >= AWAY_S}
+        away = {name for name, since_s in self._unready_s.items() if now_s - since_s >= AWAY_S}
         if len(self._is_full.keys() - full - away) < COPIES_MIN:
             room = f"room beyond their reserve_bytes: make some at {' or '.join(sorted(full))}"
-            raise StoreUnavailable(f"fewer than two sites have {room}, or start the site that is away")
+            raise StoreUnavailable(f"fewer than two sites have {room}, or bring back the site that is away or behind")
 
     async def watch(self) -> None:
         """Ask them again and again. For ever."""
@@ -96,15 +98,17 @@ class Neighbours:
 
     async def look(self) -> None:
         """Ask them once."""
-        self._note_room(self._status().node_id, self._status())
         await asyncio.gather(*(self._ask(name, site) for name, site in self._others.items()))
-        for name, reply in self.heard.items():
+        mine = self._status()
+        sites = {**self.heard, mine.node_id: mine}
+        for name, reply in sites.items():
             if reply is not None:
                 self._note_room(name, reply)
         now_s, self._few = asyncio.get_running_loop().time(), self.one_copy()
         self._few_s = (now_s if self._few_s is None else self._few_s) if self._few[0] else None
         self._silent_s = {n: self._silent_s.get(n, now_s) for n, reply in self.heard.items() if reply is None}
-        if self._status().witness:
+        self._unready_s = {n: self._unready_s.get(n, now_s) for n, r in sites.items() if r is None or r.waits_for}
+        if mine.witness:
             self._both_have(self.complete())
         there = [site.revision for site in self.heard.values() if site is not None]
         if there:

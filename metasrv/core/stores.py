@@ -32,7 +32,7 @@ def told(found: Found) -> str:
         return f"nothing can be written or read until two sites answer: {why}"
     if answered and all(reply.waits_for and not reply.leader_id for reply in answered):
         return f"nothing can be written or read until the stores have a leader: {why}"
-    if full and len(away) + len(full) > 1:
+    if full and len(away) + sum(_is_full(reply) or bool(reply.waits_for) for reply in answered) > 1:
         return f"new objects are refused until two sites have room: {why}"
     # While one of a pair copies, what the witness has given up is in one site.
     if away or unheard or full or waiting or len(copying) > (0 if pair else 1):

@@ -268,6 +268,8 @@ def test_a_full_store_cannot_stand_in_for_another() -> None:
     assert at_risk(found) == f"no other site may be lost now: {no_room}"
     refused = "new objects are refused until two sites have room"
     assert told({**found, "s1": None}) == f"{refused}: s1 does not answer; {no_room}"
+    behind = StatusReply(node_id="store-1", free_bytes=8 << 30, waits_for="it missed 544 changes")
+    assert told({**found, "s1": behind}) == f"{refused}: {no_room}; store-1: it missed 544 changes"
     second.free_bytes = 0
     assert summary(found) == f"{refused}: store-2 has no room for new objects; {no_room}"
 

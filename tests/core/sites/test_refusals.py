@@ -156,11 +156,14 @@ async def test_a_site_that_is_away_has_no_room(monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr(of_neighbours, "AWAY_S", 0.0)
     await hear(None)  # the witness has its own reserve
     witness.free_bytes -= 1
-    with pytest.raises(StoreUnavailable, match="make some at store-3, or start the site that is away"):
+    with pytest.raises(StoreUnavailable, match="make some at store-3, or bring back the site that is away"):
         await hear(None)
     monkeypatch.setattr(of_neighbours, "AWAY_S", 3_600.0)
     await hear(None)  # it may only be slow
     monkeypatch.setattr(of_neighbours, "AWAY_S", 0.0)
+    await hear(large)
+    with pytest.raises(StoreUnavailable):  # its disk hangs, or its quota is used up: it answers, and takes nothing
+        await hear(StatusReply(free_bytes=9_000, waits_for="it missed 544 changes"))
     await hear(large)
 
 

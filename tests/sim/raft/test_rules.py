@@ -287,6 +287,19 @@ def test_full_disk_makes_a_leader_step_down(trio: Trio) -> None:
     assert trio.boot(A).journal.last_index == trio.replicas[new].journal.last_index
 
 
+def test_a_follower_with_a_full_disk_names_no_leader(trio: Trio) -> None:
+    """It hears nobody: who asked it would wait for what it cannot apply, or for a leader that is long gone."""
+    trio.elect(A)
+    trio.pump()
+    trio.disks[B].full = True
+    trio.propose(A, b"no room")
+    trio.pump(seconds=5)
+    assert trio.replicas[B].leadership().leader_id is None
+    trio.disks[B].full = False
+    trio.pump(seconds=3)
+    assert trio.replicas[B].leadership().leader_id == A
+
+
 def test_a_failed_sync_is_not_survived(trio: Trio, monkeypatch: pytest.MonkeyPatch) -> None:
     """fsync errors: the pages may be gone though the next fsync succeeds; nothing leaves, the error reaches the top."""
 

@@ -28,6 +28,7 @@ ANSWER_S = 4.0  # how long it then waits for a majority
 ROUNDS_AT_ONCE = 16  # so that between far sites nobody waits for the end of somebody else's
 FEW_ROUNDS, GATHER_S = 4, 0.002  # while so many are under way, the next one waits a moment for more callers
 LOOK_AGAIN_S = 0.05  # a new leader may not know yet that it leads
+HANDED_OVER_S = 0.25  # a leader that is well says meanwhile what became of the commands that it had
 MUCH, MUCH_S = 20, 10.0  # so many commands within so long are much
 
 
@@ -41,7 +42,7 @@ class Agreement:
         self._changed = asyncio.Event()
         self._leader_id: str | None = None
         self._alone_since_s: float | None = None  # when this site last heard a leader, if it hears none now
-        self._questions: dict[asyncio.Timeout, None] = {}  # those that wait for the leader's answer
+        self._questions: dict[asyncio.Timeout, float] = {}  # those that wait for the leader's answer
         self._next_round: asyncio.Task[None] | None = None
         self._rounds, self._under_way = asyncio.Semaphore(ROUNDS_AT_ONCE), 0
         self._confirming: set[asyncio.Task[int]] = set()
@@ -62,7 +63,9 @@ class Agreement:
         async def ask(leader: "pb_grpc.SitesAsyncStub") -> Outcome | None:
             try:
                 request = pb.ProposeRequest(command=raw, cluster_id=self._cluster_id)
-                reply = await leader.Propose(request, timeout=ANSWER_S)
+                reply = await self._while_it_leads(leader.Propose(request, timeout=ANSWER_S), HANDED_OVER_S)
+            except TimeoutError as error:
+                raise StoreUnavailable("the site that led did not answer, and is no longer followed") from error
             except grpc.aio.AioRpcError as error:
                 raise StoreUnavailable(f"the site that led did not answer: {error.details()}") from error
             return Outcome(reply.outcome) if reply.leads else None
@@ -106,12 +109,7 @@ class Agreement:
             term = self._consensus.leadership().term if self._consensus.counts() else 0
             try:
                 request = pb.LatestRequest(cluster_id=self._cluster_id, term=term)
-                async with asyncio.timeout(None) as question:
-                    self._questions[question] = None
-                    try:
-                        reply = await leader.Latest(request, timeout=ANSWER_S)
-                    finally:
-                        self._questions.pop(question, None)
+                reply = await self._while_it_leads(leader.Latest(request, timeout=ANSWER_S), 0.0)
             except (grpc.aio.AioRpcError, TimeoutError):
                 return None  # a question may be asked again
             return reply.revision if reply.leads else None
@@ -122,6 +120,15 @@ class Agreement:
                 await self._machine.reached(revision)
         except TimeoutError:
             raise StoreUnavailable("this site is behind the others, and copies what it missed") from None
+
+    async def _while_it_leads(self, answer: Awaitable[T], longer_s: float) -> T:
+        """Wait for the leader's answer. Raises TimeoutError `longer_s` after this site has ceased to follow it."""
+        async with asyncio.timeout(None) as question:
+            self._questions[question] = longer_s
+            try:
+                return await answer
+            finally:
+                self._questions.pop(question, None)
 
     async def latest(self, followed_in: int = 0) -> int | None:
         """What a reader must have applied to see all that was acknowledged before this call; None unless it leads.
@@ -181,8 +188,8 @@ class Agreement:
             heard_s_ago = self._consensus.led_ago_ms().get(before or "", 0.0) / 1000
             self._alone_since_s = now_s - min(heard_s_ago, ELECTION_S / 2)
         if leadership.leader_id != before:
-            for question in self._questions:
-                question.reschedule(now_s)  # a leader that lost its power, or its link, never says no
+            for question, longer_s in self._questions.items():
+                question.reschedule(now_s + longer_s)  # a leader that lost its power, or its link, never says no
             self._questions.clear()
         log.info("leadership", term=leadership.term, leader_id=leadership.leader_id, mine=leadership.is_leader)
         self._changed.set()

@@ -112,6 +112,8 @@ class Mute:
         self.asked.set()
         await asyncio.Event().wait()
 
+    Propose = Latest
+
 
 async def test_a_read_goes_to_the_next_leader_at_once(tmp_path: Path) -> None:
     """It does not wait for the answer of a leader that was replaced."""
@@ -128,3 +130,22 @@ async def test_a_read_goes_to_the_next_leader_at_once(tmp_path: Path) -> None:
 
     async with asyncio.timeout(10.0):
         await reads
+
+
+async def test_a_writer_is_told_soon_that_its_leader_was_replaced(tmp_path: Path) -> None:
+    """P5: the sites that are left wait for their election, and not for a time-out. Nothing is sent again for it."""
+    machine = Machine(Bodies(tmp_path, Disk(), ThreadPoolExecutor(1)))
+    consensus, lost = SoloConsensus(machine, "store-2"), Mute()
+    sites: Any = {"store-1": lost}
+    asker = Agreement(consensus, machine, sites, "")
+    consensus.set_leader(False, "store-1")
+    await consensus.start()
+    writes = asyncio.create_task(asker.commit(Create("k", b"x")))
+    await lost.asked.wait()
+
+    consensus.set_leader(True)
+
+    async with asyncio.timeout(3.0):
+        with pytest.raises(StoreUnavailable, match="the site that led did not answer"):
+            await writes
+    assert machine.names.find("k") is None

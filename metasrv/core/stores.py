@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 
+STORES = 3
 ANY_ONE = "any one site may be lost"
 ROOM_BYTES_MIN = 4 << 30  # below it a store soon takes no more objects; the alert has the same
 UNHEARD_MS = 3_000  # a store that has not answered another one for less may be busy, or have just begun
@@ -37,6 +38,9 @@ def told(found: Found) -> str:
     # While one of a pair copies, what the witness has given up is in one site.
     if away or unheard or full or waiting or len(copying) > (0 if pair else 1):
         return f"no other site may be lost now: {'; '.join([*reasons, *_one_copy(answered), *_lost(answered)])}"
+    if len(found) < STORES:
+        few = f"`object_store.sites` of metasrv names only {len(found)} of the three stores"
+        return f"whether a site may be lost is not known: {'; '.join(filter(None, (few, why)))}"
     return f"{ANY_ONE}{f'; {why}' if why else f': every object is in {both}'}"
 
 

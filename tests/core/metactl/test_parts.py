@@ -281,3 +281,10 @@ def test_two_stores_that_do_not_reach_each_other_need_the_third() -> None:
     assert told(found) == "any one site may be lost: every object is in all three"
     silent.ms = 12 * MINUTE_MS
     assert told(found) == "no other site may be lost now: store-2 has not reached store-3 for 12 min"
+
+
+def test_nothing_is_said_of_stores_that_were_not_asked() -> None:
+    """`object_store.sites` may name fewer than three. The others may lack everything, or be gone."""
+    found = {"s1": StatusReply(node_id="store-1", leader_id="store-1", free_bytes=8 << 30)}
+    said = "whether a site may be lost is not known: `object_store.sites` of metasrv names only 1 of the three stores"
+    assert told(found) == at_risk(found) == said

@@ -89,6 +89,7 @@ class SeenStore(Struct, frozen=True):
     bytes: int
     lacking: int
     room_bytes: int  # for new objects
+    witness: bool = False  # then it has the names of its objects, and hardly any bodies
 
 
 class SeenBackup(Struct, frozen=True):
@@ -241,7 +242,9 @@ def _store(address: str, reply: sitestore_pb2.StatusReply | None) -> SeenStore:
         return SeenStore("", address, False, False, 0, 0, 0, 0)
     leads = reply.leader_id == reply.node_id
     room = max(0, reply.free_bytes - reply.reserve_bytes)
-    return SeenStore(reply.node_id, address, True, leads, reply.objects, reply.bytes, reply.lacking, room)
+    return SeenStore(
+        reply.node_id, address, True, leads, reply.objects, reply.bytes, reply.lacking, room, reply.witness
+    )
 
 
 def _tables(state: ClusterState, spread: Mapping[int, TableSpread]) -> list[SeenTable]:

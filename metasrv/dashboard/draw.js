@@ -190,7 +190,8 @@ function safety(seen) {
     seen.stores_told && h("p", null, sentence(seen.stores_told), " ", withCommands("`metactl stores`")),
     seen.stores.length > 0 && h("ul", { class: "facts" }, seen.stores.map((store) =>
       h("li", { class: store.answers ? "" : "lost" }, h("small", null, store.address), store.node_id || "does not answer",
-        store.answers && h("small", null, `${store.leads ? "leads, " : ""}${counted(store.objects, "object")}, ${size(store.bytes)}, room for ${size(store.room_bytes)}`,
+        store.answers && h("small", null, store.leads && "leads, ", store.witness && "witness of ",
+          `${counted(store.objects, "object")}, ${size(store.bytes)}, room for ${size(store.room_bytes)}`,
           store.lacking > 0 && `, lacks ${number(store.lacking)}`)))));
 }
 

@@ -8,6 +8,7 @@ import pytest
 from groundwork.core.ids import table_of
 from groundwork.core.routes import Phase
 from groundwork.protos.metasrv.v1.admin_pb2 import Node, StatusReply
+from groundwork.protos.sitestore.v1 import sitestore_pb2
 from metasrv.core import commands as c
 from metasrv.core import spread as spreads
 from metasrv.core.overview import overview
@@ -80,3 +81,10 @@ def test_a_large_cluster_is_still_one_page() -> None:
     assert len(msgspec.json.encode(seen)) < PAGE_BYTES_MAX
     assert (seen.findings_all > len(seen.findings), seen.tables_all > len(seen.tables)) == (True, True)
     assert all(site.datanodes > len(site.nodes) > 0 for site in seen.sites)
+
+
+def test_a_witness_is_shown_as_one() -> None:
+    """It counts all objects, and has hardly any."""
+    stores = {"s1": None, "s2": sitestore_pb2.StatusReply(), "s3": sitestore_pb2.StatusReply(witness=True)}
+    seen = overview(StatusReply(), three_nodes().machine.state, {}, "metasrv-1", True, 0, stores)
+    assert [store.witness for store in seen.stores] == [False, False, True]

@@ -73,7 +73,7 @@ async def test_the_witness_stands_in_for_a_site_that_hangs(tmp_path: Path, monke
     held = HeldDisk()
     disks = {"store-1": Disk(), "store-2": held, "store-3": Disk()}
     bodies = {name: Bodies(tmp_path / name, disk, ThreadPoolExecutor(1)) for name, disk in disks.items()}
-    workers, sites = {name: ThreadWorkers("disk", 1) for name in disks}, {}
+    workers, sites, servers = {name: ThreadWorkers("disk", 1) for name in disks}, {}, {}
     async with AsyncExitStack() as stack:
         for pool in (*bodies.values(), *workers.values()):
             stack.callback(pool.close)
@@ -85,7 +85,7 @@ async def test_the_witness_stands_in_for_a_site_that_hangs(tmp_path: Path, monke
             await server.start()
             stack.push_async_callback(server.stop, None)
             stack.push_async_callback(channel.close)
-            sites[name] = SitesStub(channel)
+            sites[name], servers[name] = SitesStub(channel), server
         stack.callback(held.go_on.set)
         here = bodies["store-1"]
         copies = Copies(Machine(here), here, workers["store-1"], sites, None, None, "", "store-3")  # type: ignore[arg-type]
@@ -103,3 +103,5 @@ async def test_the_witness_stands_in_for_a_site_that_hangs(tmp_path: Path, monke
         held.go_on.set()
         await until(lambda: not copies._sending, "store-2 has taken both")
         assert await holders(3_600) == ["store-1", "store-2"]
+        await servers["store-2"].stop(None)  # P1: a copy that failed is none
+        assert await holders(3_600) == ["store-1", "store-3"]

@@ -53,10 +53,13 @@ PAIR_DRILLS = {
     "the witness is lost, then site 1": "lose 3, writes, start 3, well, lose 1, writes, start 1",
     "the witness is lost, then site 2": "lose 3, writes, start 3, well, lose 2, writes, start 2",
     "site 2 hangs": "stop 2, writes, wake 2",
+    "site 1 hangs, then site 2": "stop 1, writes, wake 1, well, stop 2, writes, wake 2",
     "site 2 is cut off": "cut 1-2 2-3, writes 1 3, mend",
     "both sites are away": "kill 1 2, refused, start 1, writes, start 2",
     "a site and the witness are away": "kill 1 3, refused, start 3, writes, start 1",
     "the witness is lost while site 2 copies": "files, lose 2, writes, start 2, copies 2, lose 3, start 3, writes",
+    "the witness hangs while site 2 copies": "files, lose 2, writes, start 2, copies 2, stop 3, writes, wake 3",
+    "the pair is cut apart while site 2 copies": "files, lose 2, writes, start 2, copies 2, cut 1-2, writes, mend",
     "site 1 restarts while site 2 copies": "files, lose 2, writes, start 2, copies 2, kill 1, start 1, writes",
 }
 CASES = [

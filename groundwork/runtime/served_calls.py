@@ -49,8 +49,12 @@ class _Aborted(Exception):
         return HEAD.pack(number, FAILURE, 0) + msgspec.msgpack.encode(self._failure)
 
 
+_LATE = _Aborted(Failure(grpc.StatusCode.DEADLINE_EXCEEDED.value[0], "no answer in time"))
+
+
 def _unknown(error: Exception) -> _Aborted:
-    """As gRPC does it."""
+    """A defect: logged, and told as gRPC does it."""
+    log.error("call_failed", exc_info=error)
     return _Aborted(Failure(grpc.StatusCode.UNKNOWN.value[0], f"{type(error).__name__}: {error}"))
 
 
@@ -154,8 +158,7 @@ class _OneEach:
             answer = HEAD.pack(number, ANSWER, 0) + handler.response_serializer(found)
         except _Aborted as aborted:
             answer = aborted.told(number)
-        except Exception as error:
-            log.exception("call_failed")
+        except Exception as error:  # noqa: BLE001  _unknown() logs it
             answer = _unknown(error).told(number)
         self._stream.send(answer)
 
@@ -181,10 +184,10 @@ class _Many:
             self._task.cancel()
 
     async def _answer(self, context: CallContext, request: bytes) -> None:
-        handler = self._handler
+        handler, deadline = self._handler, asyncio.timeout(context.time_remaining())
         try:
             async with (
-                asyncio.timeout(context.time_remaining()),
+                deadline,
                 aclosing(handler.unary_stream(handler.request_deserializer(request), context)) as found,
             ):
                 async for one in found:
@@ -192,9 +195,8 @@ class _Many:
             last = HEAD.pack(0, END, 0)
         except _Aborted as aborted:
             last = aborted.told(0)
-        except Exception as error:
-            log.exception("call_failed")
-            last = _unknown(error).told(0)
+        except Exception as error:  # noqa: BLE001  _unknown() logs it
+            last = (_LATE if deadline.expired() else _unknown(error)).told(0)
         self._stream.send(last)
 
     async def _send(self, answer: bytes) -> None:
@@ -245,16 +247,15 @@ class _Uploads:
             yield self._handler.request_deserializer(message[len(MORE) :])
 
     async def _answer(self, context: CallContext, requests: "asyncio.Queue[bytes]") -> None:
-        handler = self._handler
+        handler, deadline = self._handler, asyncio.timeout(context.time_remaining())
         try:
             async with (
-                asyncio.timeout(context.time_remaining()),
+                deadline,
                 aclosing(handler.stream_stream(self._taken(requests), context)) as found,
             ):
                 answer = HEAD.pack(0, ANSWER, 0) + handler.response_serializer(await anext(found))
         except _Aborted as aborted:
             answer = aborted.told(0)
-        except Exception as error:
-            log.exception("call_failed")
-            answer = _unknown(error).told(0)
+        except Exception as error:  # noqa: BLE001  _unknown() logs it
+            answer = (_LATE if deadline.expired() else _unknown(error)).told(0)
         self._stream.send(answer)

@@ -13,6 +13,7 @@ import grpc.aio
 import pytest
 
 from groundwork.runtime import uploads
+from groundwork.runtime.called_server import CalledServer, head_of, read
 from groundwork.runtime.calls import plain_calls
 from groundwork.runtime.rpc_errors import leader_hint
 from groundwork.runtime.uploads import upload
@@ -129,3 +130,18 @@ async def test_a_stream_is_kept_for_the_next_upload(monkeypatch: pytest.MonkeyPa
         await until(lambda: not server._streams, "the end of the stream")
         assert await upload(put, each(b"a"), 30) == b"1 of 1"
         await channel.close()
+
+
+@pytest.mark.parametrize(("method", "request_"), [("/Test/Put", b""), ("/Test/Many", b"0 hang")])
+async def test_a_call_that_outlives_its_deadline_is_no_defect(method: str, request_: bytes) -> None:
+    """Its caller is cut off and cannot say that it gave up, or the server itself was stopped for so long."""
+    async with Served().serve() as (address, _):
+        came = asyncio.Queue[bytes | None]()
+        stream = await CalledServer(address, None, None).connect(method, came.put_nowait)
+        stream.send(head_of(0, 0.01) + request_)
+        if not request_:
+            await came.get()  # that it takes requests
+        with pytest.raises(grpc.aio.AioRpcError) as why:
+            read(await came.get() or b"", bytes)
+        stream.close()
+        assert why.value.code() is grpc.StatusCode.DEADLINE_EXCEEDED

@@ -65,6 +65,8 @@ class Objects(ObjectsServicer):
         yield pb.CreateReply(existed=outcome is Outcome.EXISTED)
 
     async def Get(self, request: pb.GetRequest, context: Any) -> pb.GetReply:
+        if request.ping:
+            return pb.GetReply()
         if len(request.keys) > KEYS_MAX:
             raise BadInput("keys", f"{len(request.keys)} at once: at most {KEYS_MAX} are allowed")
         without = self._store_at(request.without)

@@ -2,6 +2,7 @@
 
 Calls go to the store of the own site, or to the next one while that is away or cut off. A link that is cut looks whole
 for some seconds: so when one store fails, the others are asked whether they work before anything is sent to them.
+A store that hangs fails no call for longer than a lease: so calls to a silent one are given up where another one works.
 
 Only the stores of one cluster are used: that of the first listing, by which datanodes and metasrv find their own marker
 (generations.py). A mistyped address would else take writes that nobody reads, once the own site is away.
@@ -33,6 +34,7 @@ TIMEOUT_S = 10.0
 BYTES_A_SECOND_MIN = 1 << 20
 CUT_OFF_S, CUT_OFF_S_MAX = 2.0, 32.0  # a store that failed is not asked for so long; twice that the next time
 LOOK_AGAIN_S = 0.1
+SILENT_S, PING_S = 0.75, 0.5  # calls wait and none is answered: then it is pinged, and has so long to answer that
 _REFUSALS = frozenset({grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.INVALID_ARGUMENT})
 _NO_END = (1 << 64) - 1
 T = TypeVar("T")
@@ -46,7 +48,19 @@ class _Site:
         self.channel = plain_calls(address, tls)
         self.stub = ObjectsStub(self.channel)
         self._again_s, self._pause_s = float("-inf"), CUT_OFF_S
-        self._trial: asyncio.Task[None] | None = None
+        self._trial: asyncio.Task[bool] | None = None
+        self.waiting: dict[asyncio.Timeout, None] = {}  # the calls that are under way
+        self.heard_s = 0.0  # when it last answered, or the first of them began
+        self.watch: asyncio.Task[None] | None = None
+
+    async def answers(self, request: pb.GetRequest) -> bool:
+        """Whether it answers a request for nothing. Unless that is a ping, it does only while it reaches the leader."""
+        try:
+            await self.stub.Get(request, timeout=TIMEOUT_S)
+        except grpc.aio.AioRpcError as error:
+            self.failed(error)
+            return False
+        return True
 
     @property
     def is_on_trial(self) -> bool:
@@ -54,21 +68,14 @@ class _Site:
         return self._trial is not None and not self._trial.done()
 
     def try_out(self, cluster_id: str, ended: Callable[[], None]) -> None:
-        """Ask it for nothing: it answers only while it reaches the leader of the stores."""
-
-        async def trial() -> None:
-            try:
-                await self.stub.Get(pb.GetRequest(cluster_id=cluster_id), timeout=TIMEOUT_S)
-            except grpc.aio.AioRpcError as error:
-                self.failed(error)
-
-        self._trial = asyncio.create_task(trial())
+        """Find out whether it works. It is asked for nothing else meanwhile."""
+        self._trial = asyncio.create_task(self.answers(pb.GetRequest(cluster_id=cluster_id)))
         self._trial.add_done_callback(lambda _: ended())
 
     async def close(self) -> None:
         """Hang up."""
-        if self._trial is not None:
-            self._trial.cancel()
+        for task in filter(None, (self._trial, self.watch)):
+            task.cancel()
         await self.channel.close()
 
     @property
@@ -83,14 +90,14 @@ class _Site:
 
     def answered(self) -> None:
         """It did what it was asked for."""
-        self._pause_s = CUT_OFF_S
+        self._pause_s, self.heard_s = CUT_OFF_S, asyncio.get_running_loop().time()
 
-    def failed(self, error: grpc.aio.AioRpcError) -> bool:
+    def failed(self, error: grpc.aio.AioRpcError | None = None) -> bool:
         """It did not: it may be cut off from the others, and each call would find that out. Whether that is news."""
         now_s = asyncio.get_running_loop().time()
         if now_s <= self._again_s:
             return False
-        if isinstance(typed(error), ForeignCluster):
+        if error is not None and isinstance(typed(error), ForeignCluster):
             log.error("store_not_used", address=self.address, reason=error.details())
         self._again_s = now_s + self._pause_s
         self._pause_s = min(2 * self._pause_s, CUT_OFF_S_MAX)
@@ -209,7 +216,9 @@ class SitesStore:
         """Once, at one site. Raises StoreUnavailable: the outcome of a change is not known then."""
         site = await self._choose()
         try:
-            answer = await call(site)
+            answer = await self._watched(site, call)
+        except TimeoutError:
+            raise StoreUnavailable(f"{what} at {site.address}: that store hangs; its outcome is not known") from None
         except grpc.aio.AioRpcError as error:
             if error.code() is grpc.StatusCode.NOT_FOUND:
                 raise NotFound(error.details()) from error
@@ -221,6 +230,49 @@ class SitesStore:
             raise StoreUnavailable(f"{message}; its outcome is not known") from error
         site.answered()
         return answer
+
+    async def _watched(self, site: _Site, call: Callable[[_Site], Any]) -> Any:
+        """The answer to a call. Raises TimeoutError where it is given up."""
+        if not site.waiting:
+            site.heard_s = asyncio.get_running_loop().time()
+        if site.watch is None or site.watch.done():
+            site.watch = asyncio.create_task(self._watch(site))
+        async with asyncio.timeout(None) as patience:
+            site.waiting[patience] = None
+            try:
+                return await call(site)
+            finally:
+                site.waiting.pop(patience, None)
+
+    async def _watch(self, site: _Site) -> None:
+        """For as long as calls wait for it."""
+        now_s = asyncio.get_running_loop().time
+        while site.waiting:
+            heard_s = site.heard_s
+            await asyncio.sleep(heard_s + SILENT_S - now_s())
+            if not site.waiting or site.heard_s != heard_s:
+                continue
+            if await self._hangs(site):
+                site.failed()
+                while site.waiting:
+                    site.waiting.popitem()[0].reschedule(now_s())
+            site.heard_s = now_s()
+
+    async def _hangs(self, site: _Site) -> bool:
+        """Whether it has answered no ping when another store is known to work. A large body may just take long."""
+        asked = [ping := asyncio.create_task(site.answers(pb.GetRequest(ping=True)))]
+        try:
+            await asyncio.wait(asked, timeout=PING_S)
+            others = [other for other in self._sites if other is not site and other.is_there and not ping.done()]
+            request = pb.GetRequest(cluster_id=self._cluster_id)
+            asked += (asyncio.create_task(other.answers(request)) for other in others)
+            for answer in asyncio.as_completed(asked):
+                if await answer:
+                    return not (ping.done() and ping.result())
+            return False
+        finally:
+            for task in asked:
+                task.cancel()
 
     def _failed(self, site: _Site, error: grpc.aio.AioRpcError) -> None:
         if site.failed(error):

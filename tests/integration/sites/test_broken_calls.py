@@ -1,6 +1,7 @@
 """Calls that break off, meet another object than they began with, or reach a store of another cluster."""
 
 import asyncio
+from contextlib import AsyncExitStack
 from pathlib import Path
 
 import grpc
@@ -8,12 +9,13 @@ import grpc.aio
 import pytest
 
 from groundwork.core.errors import StoreUnavailable
-from groundwork.objects.sites import SitesStore
+from groundwork.objects.sites import PING_S, SILENT_S, SitesStore
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import ObjectsStub, OperatorsStub, SitesStub
 from groundwork.runtime.calls import plain_calls
 from groundwork.runtime.rpc import aio_channel
 from groundwork.runtime.uploads import upload
+from sitestore.copies import PUTS_AT_ONCE
 from sitestore.neighbours import Neighbours
 from tests.stores import Stores
 
@@ -83,3 +85,18 @@ async def test_p1_a_mistyped_address_of_another_cluster_takes_no_write(tmp_path:
         assert "correct this address in object_store.sites" in said
     assert await other.list("") == ["k"]
     await asyncio.gather(store.close(), other.close(), ours.stop(), theirs.stop())
+
+
+async def test_a_call_that_takes_long_is_not_given_up_while_its_store_lives(tmp_path: Path) -> None:
+    """On a slow link a large body would else be begun again and again, and never arrive."""
+    stores = Stores(tmp_path)
+    await stores.start()
+    store = stores.client()
+    async with AsyncExitStack() as places:
+        for _ in range(PUTS_AT_ONCE):
+            await places.enter_async_context(stores.running["store-1"]._copies._puts)
+        put = asyncio.create_task(store.create("large", bytes(MIB)))
+        done, _ = await asyncio.wait([put], timeout=SILENT_S + 2 * PING_S)
+        assert not done
+    await put
+    await asyncio.gather(store.close(), stores.stop())

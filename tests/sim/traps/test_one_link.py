@@ -1,9 +1,10 @@
-"""Only the link between two sites is cut: the third reaches both, so nobody has to be given up."""
+"""Only one link is cut, or one store hangs: there is a way around it, so nobody has to be given up."""
 
 import pytest
 
+from groundwork.objects.sites import PING_S, SILENT_S
 from metasrv.core.replicated.records import Config
-from tests.sim.traps.stage import Stage
+from tests.sim.traps.stage import HAND_OFF_S, Stage
 from tests.sim.traps.test_disasters import Simulated
 from tests.sim.traps.told import told
 
@@ -16,3 +17,13 @@ async def test_a_datanode_whose_store_hears_no_leader_goes_to_the_third_site(sta
     await Simulated(stage).cut(f"{leading}-{leading % 3 + 1}")
     await stage.passes(3 * Config().unwell_ms / 1000)
     assert stage.events("failover") == []
+
+
+@told(seed=2, datanodes=(1, 2, 3), keys=6, regions=6, layout="sites", unwell_ms=Config().unwell_ms)
+async def test_a_datanode_whose_store_hangs_goes_on_with_another_one(stage: Stage) -> None:
+    """It does not wait until the silence has ended its connection, which takes longer than a failover."""
+    hangs = next(host for host in stage.stores if (s := host.status()) and s.leader_id != host.name)
+    stage.pause(hangs)
+    await stage.writes_go_on(SILENT_S + PING_S + HAND_OFF_S)
+    assert stage.events("failover") == []
+    stage.resume(hangs)

@@ -102,9 +102,12 @@ class GetRequest(_message.Message):
     KEYS_FIELD_NUMBER: _builtins.int
     WITHOUT_FIELD_NUMBER: _builtins.int
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
+    PING_FIELD_NUMBER: _builtins.int
     without: _builtins.str
     """the address of a store that is not asked for what this one lacks: as if it were lost"""
     cluster_id: _builtins.str
+    ping: _builtins.bool
+    """only whether this process answers: the leader is not asked, and nothing is read"""
     @_builtins.property
     def keys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
@@ -113,10 +116,11 @@ class GetRequest(_message.Message):
         keys: _abc.Iterable[_builtins.str] | None = ...,
         without: _builtins.str = ...,
         cluster_id: _builtins.str = ...,
+        ping: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "keys", b"keys", "without", b"without"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "keys", b"keys", "ping", b"ping", "without", b"without"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -287,7 +287,7 @@ class Copies:
                 await asyncio.sleep(RETRY_S)
                 continue
             self._machine.has_unseen.clear()
-            self._sources.ask_last(self._consensus.leadership().leader_id)  # since every writer waits for it
+            self._sources.spare(self._consensus.leadership().leader_id)
             # Manifests and logs first: should the other sites be lost now, no region could be opened without its own.
             unseen = sorted(self._machine.unseen.items(), key=lambda one: bool(one[1].file))
             for at in range(0, len(unseen), SYNCED_AT_ONCE):

@@ -14,7 +14,10 @@ from tests.core.sites.test_lost import BODY, Site
 
 
 async def test_a_reader_does_not_wait_for_a_site_that_hangs(tmp_path: Path) -> None:
-    """P3: the site that fell silent is the one whose lanes are replayed. The next reader does not ask it at all."""
+    """P3: the site that fell silent is the one whose lanes are replayed. The next reader does not ask it at all.
+
+    Nor is it asked for copies in the background, though the other site leads and would else be spared.
+    """
     others, sites = {name: Site(tmp_path / name) for name in ("store-1", "store-3")}, {}
     hangs, go_on = others["store-1"].workers, threading.Event()
     async with AsyncExitStack() as stack:
@@ -36,4 +39,5 @@ async def test_a_reader_does_not_wait_for_a_site_that_hangs(tmp_path: Path) -> N
         stack.callback(go_on.set)
         async with asyncio.timeout(5):
             assert await asks.copies.piece("k", body, 0) == BODY
+            asks.copies._sources.spare("store-3")
             assert await asks.copies.piece("k", body, 0, patience_s=None) == BODY

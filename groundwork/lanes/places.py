@@ -5,7 +5,6 @@ lanes/{lane}/trim/{below:020d}    trim markers: the highest counts, so the trim 
 lanes/{lane}/segments/...         see segments.py
 """
 
-import math
 import secrets
 from collections.abc import Callable, Coroutine
 from typing import NamedTuple, TypeVar
@@ -29,7 +28,7 @@ class SegmentSize(NamedTuple):
 
     objects: int
     bytes_max: int
-    copied_bytes_max: float = math.inf  # with more bytes they are not copied: one request brings them anyway
+    copied: bool = True  # else they only count as one read: one request brings them anyway
 
 
 class LaneLimits(NamedTuple):
@@ -46,9 +45,8 @@ class LaneLimits(NamedTuple):
     segments: tuple[SegmentSize, ...] = (SegmentSize(32, 2 << 20), SegmentSize(1024, 8 << 20))
 
 
-# The stores of three sites give many objects for one request. A larger segment would be a file of its own there, and
-# would hold up the appends behind it.
-SITES_SEGMENTS = (SegmentSize(32, 2 << 20, copied_bytes_max=256 << 10), SegmentSize(1024, 8 << 20))
+# The stores of three sites give many objects for one request, and a segment holds up the append behind it there.
+SITES_SEGMENTS = (SegmentSize(32, 2 << 20, copied=False), SegmentSize(1024, 8 << 20))
 
 # Part of the format: a sealer looks for a SEAL among so many of the last objects, so no writer may be further ahead
 # of what it acknowledged.

@@ -55,7 +55,7 @@ class Segments:
         """The next object, in lane order."""
         for run in self._runs:
             bodies = run.add(seq, body)
-            if sum(map(len, bodies)) > run.size.copied_bytes_max:
+            if bodies and not run.size.copied:
                 self._backlog.merge(run.start, seq + 1)
             elif bodies and (run.put is None or run.put.done()):  # a store that is slower than this gets no more
                 run.put = asyncio.get_running_loop().create_task(self._put(Segment(run.start, seq + 1), bodies))

@@ -84,7 +84,7 @@ def test_what_one_request_brings_anyway_is_not_copied() -> None:
     """It counts as one read all the same: else a busy lane would have its regions flushed far too often."""
 
     async def main() -> None:
-        world = World(LaneLimits(segments=(SegmentSize(4, 10_000, copied_bytes_max=100),)))
+        world = World(LaneLimits(segments=(SegmentSize(4, 10_000, copied=False),)))
         backlog = await _write(world, 10)
         assert not [key for key in world.bucket.objects if key.startswith(FOLDER)]
         assert backlog.since(1).reads == 2 + 2

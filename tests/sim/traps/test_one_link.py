@@ -12,11 +12,16 @@ from tests.sim.traps.told import told
 @pytest.mark.long
 @told(seed=2, datanodes=(1, 2, 3), keys=6, regions=6, layout="sites", unwell_ms=Config().unwell_ms)
 async def test_a_datanode_whose_store_hears_no_leader_goes_to_the_third_site(stage: Stage) -> None:
-    """It gets there before its last proof of work is so old that it counts as unwell."""
+    """It gets there before its last proof of work is so old that it counts as unwell.
+
+    It loses no time with the store behind the cut, though its link to that one looks whole.
+    """
     (leading,) = (n for n, host in enumerate(stage.stores, 1) if (s := host.status()) and s.leader_id == host.name)
     await Simulated(stage).cut(f"{leading}-{leading % 3 + 1}")
     await stage.passes(3 * Config().unwell_ms / 1000)
     assert stage.events("failover") == []
+    retried = stage.said("lane_put_retried")
+    assert retried and not [line for line in retried if f" at store-{leading}:" in line]
 
 
 @told(seed=2, datanodes=(1, 2, 3), keys=6, regions=6, layout="sites", unwell_ms=Config().unwell_ms)

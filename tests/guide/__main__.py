@@ -4,6 +4,7 @@ Needs root, systemd-nspawn, git, and the S3 server of `make services`. `make gui
 `make guide ARGS=bucket` follows that page alone, with what it takes of the guide.
 """
 
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -69,6 +70,8 @@ class Reader:
 def main(*pages: str) -> int:
     """The program."""
     pages = pages or ("sites", "bucket", "growing")
+    if shutil.which("systemd-nspawn") is None:
+        sys.exit("there is no systemd-nspawn, which starts the three hosts: install systemd-container")
     with ExitStack() as ends:
         folder = memory(Path(ends.enter_context(tempfile.TemporaryDirectory(prefix="metasrv-guide-"))))
         ends.callback(subprocess.run, ["umount", "--lazy", folder], check=True)

@@ -23,7 +23,7 @@ class Callers(CheckedCalls):
     """
 
     def __init__(self, cluster_id: str, group_id: str, peers: Collection[str], access: Access) -> None:
-        """`group_id` has the generation, too. Clients go on with the next one, and stores do not."""
+        """Other stores must be of this `group_id`, which includes the generation. Clients only name the cluster."""
         self._cluster_id, self._group_id = cluster_id, group_id
         self._peers, self._nodes = frozenset(peers), frozenset(access.nodes)
         self._frontends = frozenset(access.frontends)

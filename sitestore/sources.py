@@ -1,4 +1,4 @@
-"""Whom a site asks for a piece that it lacks. A host without power refuses nothing, so no reader waits long for one."""
+"""Which site is asked for a piece that this one lacks. A host without power sends no error, so waits are short."""
 
 import asyncio
 from collections.abc import Callable, Mapping
@@ -11,7 +11,7 @@ from groundwork.protos.sitestore.v1 import sitestore_pb2_grpc as pb_grpc
 
 log = structlog.get_logger()
 ANSWER_S = 10.0
-ASKED_LAST_S = 60.0  # a site that did not answer
+ASKED_LAST_S = 60.0  # for so long a site that did not answer is asked last
 
 
 class Sources:

@@ -2,10 +2,12 @@
 
 Calls go to the store of the own site, or to the next one while that is away or cut off. A link that is cut looks whole
 for some seconds: so when one store fails, the others are asked whether they work before anything is sent to them.
-A store that hangs fails no call for longer than a lease: so calls to a silent one are given up where another one works.
+A store that hangs returns no error until its connection times out, which takes longer than a lease. So a silent store
+is pinged, and its calls are given up if it does not answer while another store works.
 
-Only the stores of one cluster are used: that of the first listing, by which datanodes and metasrv find their own marker
-(generations.py). A mistyped address would else take writes that nobody reads, once the own site is away.
+The first listing tells which cluster the stores belong to, and each later request names that cluster. So the store of
+another cluster, at a mistyped address, refuses writes that nobody would read. Datanodes and metasrv begin with a
+listing (generations.py).
 """
 
 import asyncio

@@ -147,7 +147,7 @@ def _is_full(reply: pb.StatusReply) -> bool:
 
 
 def _full(found: Found) -> list[str]:
-    """Who soon is: told() names who is already."""
+    """The stores that will soon be full. told() names those that are full already."""
     return [
         f"{r.node_id} has room for {r.free_bytes / 2**20:,.0f} MiB"
         for r in found.values()

@@ -115,14 +115,19 @@ class Mute:
     Propose = Latest
 
 
-async def test_a_read_goes_to_the_next_leader_at_once(tmp_path: Path) -> None:
-    """It does not wait for the answer of a leader that was replaced."""
-    machine = Machine(Bodies(tmp_path, Disk(), ThreadPoolExecutor(1)))
+async def _behind_a_mute_leader(machine: Machine) -> tuple[Agreement, SoloConsensus, Mute]:
     consensus, lost = SoloConsensus(machine, "store-2"), Mute()
     sites: Any = {"store-1": lost}
     asker = Agreement(consensus, machine, sites, "")
     consensus.set_leader(False, "store-1")
     await consensus.start()
+    return asker, consensus, lost
+
+
+async def test_a_read_goes_to_the_next_leader_at_once(tmp_path: Path) -> None:
+    """It does not wait for the answer of a leader that was replaced."""
+    machine = Machine(Bodies(tmp_path, Disk(), ThreadPoolExecutor(1)))
+    asker, consensus, lost = await _behind_a_mute_leader(machine)
     reads = asyncio.create_task(asker.caught_up())
     await lost.asked.wait()
 
@@ -135,11 +140,7 @@ async def test_a_read_goes_to_the_next_leader_at_once(tmp_path: Path) -> None:
 async def test_a_writer_is_told_soon_that_its_leader_was_replaced(tmp_path: Path) -> None:
     """P5: the sites that are left wait for their election, and not for a time-out. Nothing is sent again for it."""
     machine = Machine(Bodies(tmp_path, Disk(), ThreadPoolExecutor(1)))
-    consensus, lost = SoloConsensus(machine, "store-2"), Mute()
-    sites: Any = {"store-1": lost}
-    asker = Agreement(consensus, machine, sites, "")
-    consensus.set_leader(False, "store-1")
-    await consensus.start()
+    asker, consensus, lost = await _behind_a_mute_leader(machine)
     writes = asyncio.create_task(asker.commit(Create("k", b"x")))
     await lost.asked.wait()
 

@@ -7,6 +7,7 @@ from pathlib import Path
 import grpc
 import grpc.aio
 import pytest
+from structlog.testing import capture_logs
 
 from groundwork.core.errors import StoreUnavailable
 from groundwork.objects.sites import PING_S, SILENT_S, SitesStore
@@ -75,14 +76,16 @@ async def test_p1_a_mistyped_address_of_another_cluster_takes_no_write(tmp_path:
         lambda: store.create("small", b"x"), lambda: store.create("large", bytes(MIB)), lambda: store.delete(["k"]),
         lambda: store.get("k"), lambda: store.get_part("k", 0, 1), lambda: store.list(""),
     )  # fmt: skip
-    for call in calls:
-        said = ""
-        while there not in said:  # the first may still go to the store that has gone
-            with pytest.raises(StoreUnavailable) as refused:
-                await call()
-            said = str(refused.value)
-            await asyncio.sleep(0)
-        assert "correct this address in object_store.sites" in said
+    with capture_logs() as logs:
+        for call in calls:
+            said = ""
+            while there not in said:  # the first may still go to the store that has gone
+                with pytest.raises(StoreUnavailable) as refused:
+                    await call()
+                said = str(refused.value)
+                await asyncio.sleep(0)
+            assert "correct this address in object_store.sites" in said
+    assert {line["address"] for line in logs if line["event"] == "store_not_used"} == {there}
     assert await other.list("") == ["k"]
     await asyncio.gather(store.close(), other.close(), ours.stop(), theirs.stop())
 
@@ -99,4 +102,5 @@ async def test_a_call_that_takes_long_is_not_given_up_while_its_store_lives(tmp_
         done, _ = await asyncio.wait([put], timeout=SILENT_S + 2 * PING_S)
         assert not done
     await put
+    assert await store.get("large") == bytes(MIB)
     await asyncio.gather(store.close(), stores.stop())

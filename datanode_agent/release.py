@@ -7,7 +7,6 @@ nothing of the datanode that they speak for.
 
 import asyncio
 import os
-import select
 import signal
 from pathlib import Path
 
@@ -16,7 +15,7 @@ from datanode_agent.config import DatanodeConfig
 from groundwork.client.replica_calls import ReplicaCalls
 from groundwork.core.errors import MetasrvError, Refused
 from groundwork.protos.metasrv.v1 import nodes_pb2, nodes_pb2_grpc, types_pb2
-from groundwork.runtime.handles import open_handle
+from groundwork.runtime.handles import open_handle, wait_for_end
 
 RELEASE_MS = 5_000.0
 FOR_THE_DATANODE = (signal.SIGTERM, signal.SIGINT)  # which may take its time; the whole process group gets them
@@ -36,7 +35,7 @@ def begin_witness(config: DatanodeConfig, folder: DataFolder) -> None:
     for number in FOR_THE_DATANODE:
         signal.signal(number, signal.SIG_IGN)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, FOR_THE_DATANODE)
-    select.select([this_process], [], [])
+    wait_for_end(this_process)
     incarnation = folder.in_force
     if incarnation:
         try:

@@ -8,6 +8,7 @@ import asyncio
 import gc
 import inspect
 import os
+import resource
 import signal
 import zlib
 from collections.abc import Callable, Coroutine, Generator, Iterator
@@ -22,6 +23,8 @@ from tests.effort import LONG, TIMED_OUT
 
 AGAIN_S = 5.0
 os.environ.setdefault("GRPC_VERBOSITY", "NONE")
+# As the programs do it. A shell allows 1,024 open files, and a test process keeps one for each port that it was given.
+resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
 # No example fails because other work takes the processors.
 settings.register_profile("busy", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("busy")

@@ -43,6 +43,7 @@ class Stores:
             for name in NAMES
         }
         self.running: dict[str, Service] = {}
+        self._clients: list[SitesStore] = []
 
     async def start(self, *names: str) -> None:
         """Start these, or all, and wait until every one that runs is ready."""
@@ -68,4 +69,11 @@ class Stores:
 
     def client(self, first: str = "store-1", tls: TlsConfig | None = None) -> SitesStore:
         """As a process in the site of `first` has it."""
-        return SitesStore([self.configs[name].listen for name in sorted(NAMES, key=lambda name: name != first)], tls)
+        addresses = [self.configs[name].listen for name in sorted(NAMES, key=lambda name: name != first)]
+        self._clients.append(SitesStore(addresses, tls))
+        return self._clients[-1]
+
+    async def hang_up(self) -> None:
+        """Close the connections of all clients so far. Each has some dozens, and the stores may serve many tests."""
+        while self._clients:
+            await self._clients.pop().close()

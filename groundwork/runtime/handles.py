@@ -5,6 +5,7 @@ The system calls by their numbers: the Python of conda is built on old headers, 
 
 import ctypes
 import os
+import select
 import signal
 
 _SEND_SIGNAL, _OPEN = 424, 434  # the same on every architecture that Python is built for
@@ -15,6 +16,13 @@ _call.restype = ctypes.c_long
 def open_handle(pid: int) -> int:
     """A descriptor that is readable once that process is dead. Raises OSError."""
     return _checked(_call(ctypes.c_long(_OPEN), ctypes.c_long(pid), ctypes.c_long(0)))
+
+
+def wait_for_end(handle: int) -> None:
+    """Block until the process is dead."""
+    watch = select.poll()  # select() refuses a descriptor above 1,023
+    watch.register(handle, select.POLLIN)
+    watch.poll()
 
 
 def kill_process(handle: int) -> None:

@@ -81,5 +81,6 @@ def sites(site_stores: tuple[asyncio.Runner, Stores]) -> Iterator[tuple[asyncio.
     async def empty() -> None:
         store = stores.client()
         await store.delete(await store.list(""))
+        await stores.hang_up()
 
     runner.run(empty())

@@ -18,8 +18,11 @@ class NothingLeftToDo(RuntimeError):
     """Every task waits for something that no timer and no other task will bring: a deadlock."""
 
 
-class _Selector(selectors.SelectSelector):
-    """Never waits: it reports what is ready now, and how long the loop wanted to wait becomes virtual time."""
+class _Selector(selectors.PollSelector):
+    """Never waits: it reports what is ready now, and how long the loop wanted to wait becomes virtual time.
+
+    It polls, since select() fails in a process that has more than 1,024 files open.
+    """
 
     def __init__(self) -> None:
         super().__init__()

@@ -1,6 +1,9 @@
 """The simulated store and clock: virtual time, and faults that do what they say."""
 
 import asyncio
+import contextlib
+import os
+from pathlib import Path
 
 import pytest
 
@@ -35,6 +38,19 @@ def test_a_deadlock_is_an_error() -> None:
 
     with pytest.raises(NothingLeftToDo):
         run_sim(main())
+
+
+def test_virtual_time_with_many_open_files() -> None:
+    """Other tests of the same process may have left more than select() can look at."""
+
+    async def main() -> float:
+        await asyncio.sleep(60)
+        return asyncio.get_running_loop().time()
+
+    with contextlib.ExitStack() as files:
+        for _ in range(1_024):
+            files.enter_context(Path(os.devnull).open("rb"))
+        assert run_sim(main()) == pytest.approx(60)
 
 
 async def test_clocks_may_drift_and_jump() -> None:

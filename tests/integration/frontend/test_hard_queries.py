@@ -2,13 +2,12 @@
 
 import asyncio
 import os
-import select
 
 import psutil
 import pytest
 
 from groundwork.runtime.clock import SystemClock
-from groundwork.runtime.handles import open_handle
+from groundwork.runtime.handles import open_handle, wait_for_end
 from metasrv_frontend.query_engine.processes import PROGRAMS
 from metasrv_frontend.query_engine.wire import Question
 from tests.integration.agent.replica import until
@@ -79,7 +78,7 @@ async def test_engines_that_were_killed_while_they_waited() -> None:
         engine = template.children()[-1]
         engine.kill()
         handle = open_handle(engine.pid)  # readable when its last thread has ended
-        await asyncio.to_thread(select.select, [handle], [], [])
+        await asyncio.to_thread(wait_for_end, handle)
         os.close(handle)
         assert await w.rows("SELECT 2") == [[2]]
         engine = template.children()[-1]

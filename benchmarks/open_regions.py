@@ -36,7 +36,7 @@ from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import ObjectStoreConfig
 from groundwork.runtime.free_memory import keep_free_memory
-from groundwork.runtime.workers import ThreadWorkers
+from groundwork.runtime.workers import ThreadWorkers, take_short_turns
 from tests.services.s3 import s3_bucket
 
 SCHEMA = Schema(
@@ -85,7 +85,7 @@ class Bench:
         self.reports: list[Serving] = []
 
     def engine(self, name: str) -> Engine:
-        config = EngineConfig(flush_bytes=1 << 40, replay_objective_ms=1e9, settle_ms=1e9)
+        config = EngineConfig(flush_bytes=1 << 40, replay_objective_ms=1e9, settle_ms=1e9).on(self.place)
         store = open_object_store(self.place, self.syncs)  # it knows nothing of what the one before it has seen
         logs = ObjectsLog(store, self.clock, self.workers)
         return Engine(
@@ -179,6 +179,7 @@ def main() -> None:
     args = parser.parse_args()
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(40), cache_logger_on_first_use=True)
     keep_free_memory()  # as a datanode does (groundwork/runtime/process.py)
+    take_short_turns()
     gc.freeze()
     took = {}
     for count in args.regions:

@@ -106,6 +106,7 @@ def check(config: DatanodeConfig) -> None:
     _check_range("engine.memory_budget_bytes", config.engine.memory_budget_bytes, 1 << 20, 1 << 50)
     _check_range("engine.scan_budget_bytes", config.engine.scan_budget_bytes, 64 << 20, 1 << 50)
     _check_range("engine.flush_bytes", config.engine.flush_bytes, 1 << 10, config.engine.memory_budget_bytes)
+    _check_range("engine.opens_parallel_max", config.engine.opens_parallel_max, 0, 8_192)
     _check_range("engine.flush_age_ms", config.engine.flush_age_ms, 10, 86_400_000)
     _check_range("engine.replay_objective_ms", config.engine.replay_objective_ms, 1, 3_600_000)
 

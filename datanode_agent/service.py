@@ -145,8 +145,9 @@ class Agent:
         loop = asyncio.get_running_loop()
         self._crash = loop.create_future()
         self._engine = Engine(
-            node_id=config.node_id, store=store, logs=logs, clock=self._clock, workers=workers, config=config.engine,
-            lease=self._lease, report=self._report, registry=self._metrics.registry, crashed=self._crashed,
+            node_id=config.node_id, store=store, logs=logs, clock=self._clock, workers=workers,
+            config=config.engine.on(config.object_store), lease=self._lease, report=self._report,
+            registry=self._metrics.registry, crashed=self._crashed,
         )  # fmt: skip
         self._heartbeats = self._around.beats(self._heard, self._crashed)
         http = self._around.http(

@@ -1,6 +1,5 @@
 """The frontend: stateless, any number of them. Wires routes, datanodes, the write path and SQL to HTTP."""
 
-import sys
 from functools import partial
 
 import structlog
@@ -19,7 +18,7 @@ from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.http import HttpServer
 from groundwork.runtime.pages import CertificateMetrics
-from groundwork.runtime.workers import ThreadWorkers
+from groundwork.runtime.workers import ThreadWorkers, take_short_turns
 from metasrv_frontend.administration import Administration
 from metasrv_frontend.catalog import Catalog
 from metasrv_frontend.config import FrontendConfig
@@ -51,7 +50,6 @@ log = structlog.get_logger()
 WORKER_THREADS = 4
 STOP_MS_MAX = 5_000
 STOP_LOOK_MS = 10
-SWITCH_S = 0.0005  # a worker that parses gives way to the loop after so long; Python's own 5 ms add up within a request
 
 
 class Frontend:
@@ -109,7 +107,7 @@ class Frontend:
 
     async def start(self) -> None:
         """Watch routes and listen. Raises BadInput when the port cannot be had."""
-        sys.setswitchinterval(SWITCH_S)
+        take_short_turns()
         await self._http.start()
         if self._config.postgres_listen:
             await self._postgres.start()

@@ -1,7 +1,8 @@
 """What the store answers: to datanodes and metasrv, and to its processes in the other sites."""
 
+import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping, Sized
 from typing import Any
 
 import grpc
@@ -37,14 +38,23 @@ class Objects(ObjectsServicer):
         self._cluster_id = cluster_id
 
     async def Create(self, request: pb.CreateRequest, context: Any) -> pb.CreateReply:
-        check_key(request.key)
-        if len(request.body) > LOGGED_BYTES:
-            raise BadInput("body", f"it has {len(request.body)} bytes: above {LOGGED_BYTES} it must be put in pieces")
-        if len(request.body) > INLINE_BYTES:
+        _check_count("also", request.also)
+        taken = [self._checked(request)]
+        with contextlib.suppress(BadInput, StoreUnavailable):  # that one is not begun: sent by itself, it is told why
+            taken.extend(map(self._checked, request.also))
+        if len(taken) == 1:
+            return pb.CreateReply(existed=await self._agreement.commit(taken[0]) is Outcome.EXISTED)
+        first, *others = await asyncio.gather(*map(self._agreement.commit, taken))
+        also = [pb.CreateReply(existed=outcome is Outcome.EXISTED) for outcome in others]
+        return pb.CreateReply(existed=first is Outcome.EXISTED, also=also)
+
+    def _checked(self, request: pb.CreateRequest) -> commands.Create:
+        key, body = check_key(request.key), request.body
+        if len(body) > LOGGED_BYTES:
+            raise BadInput("body", f"it has {len(body)} bytes: above {LOGGED_BYTES} it must be put in pieces")
+        if len(body) > INLINE_BYTES:
             self._neighbours.check_room()
-        return pb.CreateReply(
-            existed=await self._agreement.commit(Create(request.key, request.body)) is Outcome.EXISTED
-        )
+        return Create(key, body)
 
     async def Put(self, requests: AsyncIterator[pb.PutRequest], context: Any) -> AsyncIterator[pb.CreateReply]:
         first = await anext(aiter(requests))
@@ -67,8 +77,7 @@ class Objects(ObjectsServicer):
     async def Get(self, request: pb.GetRequest, context: Any) -> pb.GetReply:
         if request.ping:
             return pb.GetReply()
-        if len(request.keys) > KEYS_MAX:
-            raise BadInput("keys", f"{len(request.keys)} at once: at most {KEYS_MAX} are allowed")
+        _check_count("keys", request.keys)
         without = self._store_at(request.without)
         await self._agreement.caught_up()
         reply, left, wanted = pb.GetReply(), GET_BYTES_MAX, list[tuple[str, Body, pb.Found]]()
@@ -117,14 +126,22 @@ class Objects(ObjectsServicer):
             raise StoreUnavailable(f"{key}: {error}") from error
 
     async def List(self, request: pb.ListRequest, context: Any) -> pb.ListReply:
+        _check_count("also", request.also)
         check_prefix(request.prefix)
         await self._agreement.caught_up()
         keys = self._machine.names.under(request.prefix, request.start_after, LISTED_MAX)
-        return pb.ListReply(keys=keys, more=len(keys) == LISTED_MAX, cluster_id=self._cluster_id)
+        reply = pb.ListReply(keys=keys, more=len(keys) == LISTED_MAX, cluster_id=self._cluster_id)
+        left = LISTED_MAX - len(keys)
+        for asked in request.also:
+            if not left:
+                break
+            keys = self._machine.names.under(check_prefix(asked.prefix), asked.start_after, left)
+            reply.also.add(keys=keys, more=len(keys) == left)
+            left -= len(keys)
+        return reply
 
     async def Delete(self, request: pb.DeleteRequest, context: Any) -> pb.DeleteReply:
-        if len(request.keys) > KEYS_MAX:
-            raise BadInput("keys", f"{len(request.keys)} at once: at most {KEYS_MAX} are allowed")
+        _check_count("keys", request.keys)
         await self._agreement.commit(Delete([check_key(key) for key in request.keys]))
         return pb.DeleteReply()
 
@@ -171,6 +188,11 @@ class Operators(OperatorsServicer):
     async def Lead(self, request: pb.LeadRequest, context: Any) -> pb.LeadReply:
         await self._consensus.transfer(request.to)
         return pb.LeadReply()
+
+
+def _check_count(field: str, items: Sized) -> None:
+    if len(items) > KEYS_MAX:
+        raise BadInput(field, f"{len(items)} at once: at most {KEYS_MAX} are allowed")
 
 
 async def _whole(pieces: AsyncIterator[bytes], size: int) -> AsyncIterator[bytes]:

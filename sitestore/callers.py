@@ -55,5 +55,7 @@ class Callers(CheckedCalls):
 
 def _is_of_copies(call: str, request: Any) -> bool:
     """Whether it writes or reads the files of COPY alone. The later pieces of a large one have no name."""
-    keys = request.keys if call == "Get" else [request.key] if call in ("Create", "Put", "Read") else [""]
+    if call == "Create":
+        return all(one.key.startswith(COPIES_FOLDER) for one in (request, *request.also))
+    keys = request.keys if call == "Get" else [request.key] if call in ("Put", "Read") else [""]
     return all(key.startswith(COPIES_FOLDER) or (call == "Put" and not key) for key in keys)

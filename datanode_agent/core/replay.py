@@ -10,10 +10,13 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from datanode_agent.core.memory import ENTRY_OVERHEAD_BYTES
 from groundwork.core.entry import HAS_ROWS, BadEntry, Entry, EntryKind, iter_entries
 from groundwork.core.ports import Chunk
+
+_DELETE = int(EntryKind.DELETE)  # to look it up there takes as long as to make the entry
 
 
 class ReplayedEntry(Struct, frozen=True, gc=False):
@@ -35,7 +38,7 @@ def replayed(position: int, entry: Entry) -> ReplayedEntry:
     """An entry with rows, as it was found at this position."""
     return ReplayedEntry(
         position, entry.epoch, entry.sequence, entry.rows, entry.schema_version, entry.payload,
-        entry.kind == EntryKind.DELETE,
+        entry.kind == _DELETE,
     )  # fmt: skip
 
 
@@ -94,7 +97,7 @@ class Demux:
             if position < starts[entry.region] or entry.kind not in HAS_ROWS:
                 continue
             if self._copies:
-                entry = entry._replace(payload=bytes(entry.payload))
+                entry = replace(entry, payload=bytes(entry.payload))
             collected[entry.region].append(replayed(position, entry))
             self.held_bytes += len(entry.payload) + ENTRY_OVERHEAD_BYTES
         if damage is not None and not any(d.position == position for d in self.damage):

@@ -2,6 +2,10 @@
 
 import msgspec
 
+from groundwork.runtime.config import ObjectStoreConfig
+
+OPENS_IN_A_BUCKET, OPENS_IN_BATCHES = 128, 1_024
+
 
 class EngineConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Memory, flushes and files of a datanode. The defaults fit one with a few GiB of memory."""
@@ -17,7 +21,9 @@ class EngineConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     flushes_queued_max: int = 64  # regions that wait for a flush, or are flushed, at once
     # Regions are flushed so that, were this datanode lost now, replaying its log would take no longer than this.
     replay_objective_ms: float = 500
-    opens_parallel_max: int = 128  # regions whose manifests are read, and claimed, at once in a failover
+    # Regions whose manifests are read, and claimed, at once in a failover. 0 means 128 in a bucket, where each needs a
+    # connection, and 1,024 in the other stores, which take them in batches.
+    opens_parallel_max: int = 0
     flushes_parallel_max: int = 2  # flushes and merges that run at once; of several, merges leave one to flushes
     files_max: int = 8  # files of like size that a region may have before they are merged
     file_bytes_max: int = 128 << 20  # a file this large is merged no more
@@ -34,3 +40,9 @@ class EngineConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     waiting_requests_max: int = 10_000  # requests that may wait for a region that is opening or moving
     handed_wait_ms: float = 300  # how long a request waits for the new owner's name when its region has just moved away
     tell_again_ms: float = 10_000  # how often a datanode repeats to metasrv that a region failed, or serves reads only
+
+    def on(self, store: ObjectStoreConfig) -> "EngineConfig":
+        """With the defaults that fit this object store."""
+        if store.s3_bucket and not self.opens_parallel_max:
+            return msgspec.structs.replace(self, opens_parallel_max=OPENS_IN_A_BUCKET)
+        return self

@@ -7,12 +7,15 @@ below its own. It never seals a lane that metasrv has not ended. In a long repla
 """
 
 import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 
 import structlog
 
 from datanode_agent.core.region_state import Trigger
 from datanode_agent.core.replay import NO_ROWS, Damage, Digest, Found, ReplayedEntry, digest
+from datanode_agent.engine.config import OPENS_IN_BATCHES
 from datanode_agent.engine.context import Context
 from datanode_agent.engine.lanes import OwnLane
 from datanode_agent.engine.lost_files import LostFiles
@@ -64,8 +67,8 @@ class Opener:
         self._replays = replays
         self._lost_files = lost_files
         # Apart, so that no region holds a slot while it waits for a pass that waits for another's manifest.
-        self._reads = asyncio.Semaphore(context.config.opens_parallel_max)
-        self._claims = asyncio.Semaphore(context.config.opens_parallel_max)
+        self._reads = asyncio.Semaphore(context.config.opens_parallel_max or OPENS_IN_BATCHES)
+        self._claims = asyncio.Semaphore(context.config.opens_parallel_max or OPENS_IN_BATCHES)
 
     def announce(self, region_id: int, order: Order) -> None:
         """This order is about to be carried out: one pass of each lane that it names will serve all such regions."""
@@ -92,11 +95,8 @@ class Opener:
         lane.receivers[region.region_id] = region
         claimed_ms = self._context.clock.now_ms()
         self._context.metrics.claim_s.observe((claimed_ms - began_ms) / 1000)
-        patience = asyncio.get_running_loop().create_task(self._take_writes_soon(region))
-        try:
+        with self._writes_taken_soon(region):
             (rows, damage), told = await self._replay(region, manifest, warm)
-        finally:
-            patience.cancel()
         self._check_schemas(region, told.schema_version)
         if order.accept_loss:
             schema = region.schema
@@ -131,6 +131,7 @@ class Opener:
                 return current, seal_ms  # an earlier attempt's put landed, and its reply was lost
             self._say_needs(region, current, ends, over, warm)
             await self._end_own(region, current, ends, over)
+            sealed |= self._replays.ends_of(over)
             brought = Claim(
                 order.epoch, self._context.node_id, nonce, lane.lane, lane.next_position, ends, over, sealed
             )
@@ -206,10 +207,23 @@ class Opener:
 
     # ---------------------------------------------------------------- replay
 
-    async def _take_writes_soon(self, region: Region) -> None:
-        """Let the region take writes once its replay has gone on for long. Cancelled when the replay ends."""
-        await self._context.clock.sleep(LONG_REPLAY_MS)
-        region.step(Trigger.CLAIMED)
+    @contextmanager
+    def _writes_taken_soon(self, region: Region) -> Iterator[None]:
+        """Let the region take writes once its replay has gone on for long. One that never waits needs no task."""
+
+        async def wait() -> None:
+            await self._context.clock.sleep(LONG_REPLAY_MS)
+            region.step(Trigger.CLAIMED)
+
+        loop = asyncio.get_running_loop()
+        waiting: list[asyncio.Task[None]] = []
+        next_turn = loop.call_soon(lambda: waiting.append(loop.create_task(wait())))
+        try:
+            yield
+        finally:
+            next_turn.cancel()
+            for task in waiting:
+                task.cancel()
 
     async def _replay(self, region: Region, manifest: Manifest, warm: dict[StayKey, Warm]) -> tuple[Found, Digest]:
         """What its former owners wrote, and no file has."""
@@ -226,7 +240,9 @@ class Opener:
 
     async def _entries(self, region: Region, stay: Stay, warm: dict[StayKey, Warm]) -> tuple[Found, Digest]:
         assert stay.end is not None
-        start, rows, damage = stay.covered, list[ReplayedEntry](), list[Damage]()
+        start = stay.covered
+        rows: list[ReplayedEntry] = []
+        damage: list[Damage] = []
         known, told = warm.get(stay.key), NO_ROWS
         if known is not None and known.start <= start:
             rows, told = known.between(start, stay.end)

@@ -32,9 +32,11 @@ from groundwork.core.errors import Damaged, LaneError, StoreUnavailable
 from groundwork.core.manifest import StayKey
 from groundwork.core.orders import Order, OrderKind, Orders
 from groundwork.core.reports import Closed, RegionFailed, Serving
+from groundwork.runtime.free_memory import rest_collector
 
 log = structlog.get_logger()
 DAMAGE_SAID_MAX = 20
+MANY_ORDERS = 200
 
 
 class OrderExecutor:
@@ -61,6 +63,8 @@ class OrderExecutor:
 
     def apply(self, told: Orders) -> None:
         """Take what one message orders."""
+        if len(told.orders) >= MANY_ORDERS:
+            self._keep(rest_collector(), "collector rests")  # it would take a fifth of the time in which they open
         due: list[tuple[Region, Trigger]] = []
         for order in told.orders:
             region = self._regions.get(order.region_id)

@@ -6,6 +6,7 @@ a pass of their own later. It does not wait for the seal, but ends there. A regi
 """
 
 import asyncio
+from collections.abc import Iterable
 
 import structlog
 
@@ -25,6 +26,7 @@ class LaneReplay:
 
     def __init__(self, context: Context, lane: Lane) -> None:
         self.lane = lane
+        self.end: int | None = None  # once it is sealed
         self.seal_ms = 0.0
         self._context = context
         self._expected: set[int] = set()
@@ -114,7 +116,7 @@ class LaneReplay:
         end = await while_unavailable(
             self._context.clock, config.retry_ms, config.retry_ms_max, lambda: self._context.logs.seal(self.lane), note
         )
-        self.seal_ms = self._context.clock.now_ms() - began_ms
+        self.end, self.seal_ms = end, self._context.clock.now_ms() - began_ms
         log.info("lane_sealed", lane=str(self.lane), end=end, took_ms=round(self.seal_ms, 1))
         return end
 
@@ -188,6 +190,10 @@ class Replays:
         if replay is None:
             replay = self._lanes[lane] = LaneReplay(self._context, lane)
         return replay
+
+    def ends_of(self, lanes: Iterable[Lane]) -> dict[Lane, int]:
+        """Of those among them that were sealed here already."""
+        return {lane: end for lane in lanes if lane in self._lanes and (end := self._lanes[lane].end) is not None}
 
     def forget(self, region_id: int) -> None:
         """A region is open, or gave up: a lane that nobody uses is let go, with what was read of it."""

@@ -26,6 +26,8 @@ import zlib
 from collections.abc import Container, Iterator
 from typing import NamedTuple
 
+from msgspec import Struct
+
 from groundwork.core.check import require
 from groundwork.core.errors import NewerFormat
 from groundwork.core.ids import Lane
@@ -55,7 +57,7 @@ class EntryKind(enum.IntEnum):
 HAS_ROWS = frozenset({int(EntryKind.DATA), int(EntryKind.DELETE)})
 
 
-class Entry(NamedTuple):
+class Entry(Struct, frozen=True, gc=False):
     """One region's rows in one append. Row i has the order (epoch, sequence + i): the last write wins by it.
 
     A large `payload` is a view into the chunk when read: keep it no longer than the chunk may live in memory.

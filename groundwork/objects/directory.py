@@ -4,22 +4,27 @@ A create writes a temporary file, syncs it, links it under its name, and syncs t
 put-if-absent (it fails where the name exists) and keeps a name from being seen before its bytes are durable. A name
 that is seen by others before its own folder was synced does no harm: whoever acts on it by a create in the same
 folder syncs that folder first.
+
+A batch of creates takes the same steps, with one sync of the file system for all its files and one for all its folders.
 """
 
 import errno
 import itertools
 import os
 import secrets
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
 from pathlib import Path
 
 import structlog
 
 from groundwork.core.errors import AlreadyExists, BadInput, NotFound, StoreUnavailable
 from groundwork.core.ports import Workers
+from groundwork.objects.batches import BODY_BYTES_MAX, Batches, BatchWorkers
 from groundwork.objects.keys import check_key, check_prefix
 from groundwork.runtime.disk import make_folder, sync_folder
+from groundwork.runtime.file_system import is_worth_a_whole_sync, sync_whole, watched
 
 log = structlog.get_logger()
 PIECE_BYTES = 1 << 20
@@ -27,6 +32,24 @@ BEGIN_BYTES = 8 << 20
 _TEMPORARY = ".tmp"
 _TEMPORARY_S_MAX = 24 * 3600  # a create takes seconds; nobody is still writing a file that is this old
 Keys = list[str]
+New = tuple[str, bytes | memoryview]  # a key and its body
+
+
+@dataclass(slots=True)
+class _File:
+    """An object that is being created."""
+
+    key: str
+    pieces: Iterable[bytes | memoryview]
+    folder: str
+    temporary: str
+    existed: bool = False
+    error: Exception | None = None  # in a batch: why it is left behind
+
+    def drop(self) -> None:
+        """Delete its temporary name."""
+        with suppress(FileNotFoundError):
+            os.unlink(self.temporary)  # noqa: PTH108  # a Path costs as much as the call
 
 
 class DirectoryStore:
@@ -41,6 +64,9 @@ class DirectoryStore:
         self._count = itertools.count()  # next() on it is one step, also for many threads
         self._durable: set[str] = set()  # folders whose own names are known to be durable
         self._lost: set[str] = set()  # folders that failed a sync: the kernel may have dropped what it could not write
+        self._together = BatchWorkers(workers)
+        self._gets, self._lists = self._together.batches(self._get), self._together.batches(self._list)
+        self._creates = Batches(lambda new: workers.run(lambda: self._create_one(new)), self._create_many)
         if only_read:
             return
         try:
@@ -51,7 +77,10 @@ class DirectoryStore:
 
     async def create(self, key: str, body: bytes | memoryview) -> None:
         check_key(key)
-        await self._workers.run(lambda: self._create(key, (body,)))
+        if len(body) <= BODY_BYTES_MAX:
+            await self._creates.call((key, body))
+        else:
+            await self._workers.run(lambda: self._create(key, (body,)))
 
     async def create_of(self, key: str, pieces: Iterable[memoryview]) -> None:
         """create() of a body that comes in pieces, on a worker. What they raise leaves nothing behind."""
@@ -72,7 +101,7 @@ class DirectoryStore:
 
     async def get(self, key: str) -> bytes:
         check_key(key)
-        return await self._workers.run(lambda: self._get(key))
+        return await self._gets.call(key)
 
     async def get_part(self, key: str, start: int, end: int) -> bytes:
         check_key(key)
@@ -85,12 +114,48 @@ class DirectoryStore:
 
     async def list(self, prefix: str, start_after: str = "") -> list[str]:
         check_prefix(prefix)
-        return await self._workers.run(lambda: self._list(prefix, start_after))
+        return await self._lists.call((prefix, start_after))
 
     async def delete(self, keys: Sequence[str]) -> None:
         for key in keys:
             check_key(key)
         await self._workers.run(lambda: self._delete(keys))
+
+    async def _create_many(self, batch: Sequence[New]) -> Sequence[Exception | None]:
+        if not await self._workers.run(lambda: is_worth_a_whole_sync(self._root, len(batch))):
+            return await self._together.each(self._create_one, batch)
+        files = [self._file(key, (body,)) for key, body in batch]
+        try:
+            with watched(self._root) as descriptor:
+                await self._create_together(files, lambda: sync_whole(self._root, descriptor))
+        except OSError as error:
+            await self._together.each(_File.drop, files)
+            return [_unavailable("create", file.key, error) for file in files]
+        return [self._outcome(file) for file in files]
+
+    def _outcome(self, file: _File) -> Exception | None:
+        error = file.error or (_failed_before(file.folder) if file.folder in self._lost else None)
+        if error is not None:
+            return _unavailable("create", file.key, error) if isinstance(error, OSError) else error
+        return AlreadyExists(f"{file.key} exists") if file.existed else None
+
+    async def _create_together(self, files: Sequence[_File], sync: Callable[[], None]) -> None:
+        """Raises OSError where a sync fails. What fails for one file only is noted in that file."""
+
+        async def step(work: Callable[[_File], None]) -> None:
+            well = [file for file in files if file.error is None]
+            for file, error in zip(well, await self._together.each(work, well), strict=True):
+                file.error = error
+
+        await step(self._put_aside)
+        await self._workers.run(sync)
+        await step(self._give_name)
+        try:
+            await self._workers.run(sync)
+        except OSError:
+            self._lost.update(file.folder for file in files)  # as in _sync_folder()
+            log.exception("folder_sync_failed", folder=self._root)
+            raise
 
     def _sweep(self) -> None:
         """Drop what dead processes left. Age is by the file system's own clock: that of a probe against theirs."""
@@ -107,26 +172,38 @@ class DirectoryStore:
     # ---------------------------------------------------------------- blocking, on a worker
 
     def _create(self, key: str, pieces: Iterable[bytes | memoryview]) -> None:
-        path = f"{self._root}/{key}"
-        folder = path.rpartition("/")[0]
-        temporary = f"{self._name}{next(self._count)}"
+        file = self._file(key, pieces)
         try:
-            self._make_folder(folder)
-            try:
-                _write_durably(temporary, pieces)
-                try:
-                    os.link(temporary, path)
-                    exists = False
-                except FileExistsError:
-                    exists = True
-            finally:
-                Path(temporary).unlink(missing_ok=True)
+            self._put_aside(file, sync=True)
+            self._give_name(file)
             # Also where it exists: it may be one's own from an attempt that failed to sync the folder.
-            self._sync_folder(folder)
+            self._sync_folder(file.folder)
         except OSError as error:
             raise _unavailable("create", key, error) from error
-        if exists:
+        if file.existed:
             raise AlreadyExists(f"{key} exists")
+
+    def _create_one(self, new: New) -> None:
+        self._create(new[0], (new[1],))
+
+    def _file(self, key: str, pieces: Iterable[bytes | memoryview]) -> _File:
+        return _File(key, pieces, f"{self._root}/{key}".rpartition("/")[0], f"{self._name}{next(self._count)}")
+
+    def _put_aside(self, file: _File, sync: bool = False) -> None:
+        self._make_folder(file.folder)
+        try:
+            _write(file.temporary, file.pieces, sync)
+        except BaseException:
+            file.drop()
+            raise
+
+    def _give_name(self, file: _File) -> None:
+        try:
+            os.link(file.temporary, f"{self._root}/{file.key}")
+        except FileExistsError:
+            file.existed = True
+        finally:
+            file.drop()
 
     def _make_folder(self, folder: str) -> None:
         """Create a folder and those above it; each name is durable before anything is put under it."""
@@ -144,7 +221,7 @@ class DirectoryStore:
 
     def _sync_folder(self, folder: str) -> None:
         if folder in self._lost:
-            raise OSError(errno.EIO, f"an earlier sync of {folder} failed: restart, after the disk is repaired")
+            raise _failed_before(folder)
         try:
             sync_folder(folder)
         except OSError:
@@ -163,7 +240,8 @@ class DirectoryStore:
         except NotFound:
             return None
 
-    def _list(self, prefix: str, start_after: str) -> Keys:
+    def _list(self, asked: tuple[str, str]) -> Keys:
+        prefix, start_after = asked
         found: Keys = []
         try:
             self._walk(prefix, start_after, found)
@@ -209,7 +287,7 @@ class DirectoryStore:
                 raise _unavailable("delete", folder, error) from error
 
 
-def _write_durably(path: str, pieces: Iterable[bytes | memoryview]) -> None:
+def _write(path: str, pieces: Iterable[bytes | memoryview], sync: bool) -> None:
     """The disk begins with a large file while the rest of it comes, so that less is left for the sync."""
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o644)
     try:
@@ -223,7 +301,8 @@ def _write_durably(path: str, pieces: Iterable[bytes | memoryview]) -> None:
                     # It stays in memory: this drops only what is on the disk already, and begins with the rest.
                     os.posix_fadvise(descriptor, begun, written - begun, os.POSIX_FADV_DONTNEED)
                     begun = written
-        os.fsync(descriptor)
+        if sync:
+            os.fsync(descriptor)
     finally:
         os.close(descriptor)
 
@@ -253,6 +332,10 @@ def _read(path: str, start: int, end: int | None) -> bytes:
         return body
     finally:
         os.close(descriptor)
+
+
+def _failed_before(folder: str) -> OSError:
+    return OSError(errno.EIO, f"an earlier sync of {folder} failed: restart, after the disk is repaired")
 
 
 def _unavailable(what: str, key: str, error: OSError) -> StoreUnavailable:

@@ -12,7 +12,7 @@ listing (generations.py).
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence, Sized
 from typing import Any, TypeVar
 
 import grpc
@@ -20,6 +20,7 @@ import grpc.aio
 import structlog
 
 from groundwork.core.errors import AlreadyExists, ForeignCluster, Lost, NotFound, StoreRefused, StoreUnavailable
+from groundwork.objects.batches import ALONE_MAX, BODY_BYTES_MAX, Batches
 from groundwork.objects.keys import check_key, check_prefix
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import ObjectsStub
@@ -109,16 +110,21 @@ class _Site:
 class SitesStore:
     """The ObjectStore port. `addresses`: that of the own site first. A body above `logged_bytes` goes in pieces.
 
-    With `without`, the address of another store, reads find what there would be if that one were lost.
+    With `without`, the address of another store, reads find what there would be if that one were lost. Where more
+    than `alone_max` small calls of one kind are under way, the others share messages.
     """
 
     def __init__(
-        self, addresses: Sequence[str], tls: TlsConfig | None, logged_bytes: int = MESSAGE_BODY_MAX, without: str = ""
-    ) -> None:
+        self, addresses: Sequence[str], tls: TlsConfig | None, logged_bytes: int = MESSAGE_BODY_MAX, without: str = "",
+        alone_max: int = ALONE_MAX,
+    ) -> None:  # fmt: skip
         self._addresses, self._tls, self._logged_bytes = addresses, tls, logged_bytes
         self._without, self._cluster_id = without, ""
         self._sites: list[_Site] = []
         self._tried = asyncio.Event()
+        self._creates = Batches(self._create, self._create_many, alone_max)
+        self._gets = Batches(self._look_at, self._look_at_many, alone_max)
+        self._lists = Batches(self._list, self._list_many, alone_max)
 
     async def close(self) -> None:
         """Hang up, before the event loop ends."""
@@ -129,15 +135,27 @@ class SitesStore:
         check_key(key)
         if len(body) <= self._logged_bytes:
             request = pb.CreateRequest(key=key, body=bytes(body), cluster_id=self._cluster_id)
-            reply = await self._ask(f"create {key}", lambda site: site.stub.Create(request, timeout=TIMEOUT_S))
+            reply = await (self._creates.call if len(body) <= BODY_BYTES_MAX else self._create)(request)
         else:
             reply = await self._ask(f"create {key}", lambda site: _put(site, key, body, self._cluster_id))
         if reply.existed:
             raise AlreadyExists(f"{key} exists")
 
+    async def _create(self, request: pb.CreateRequest) -> pb.CreateReply:
+        reply: pb.CreateReply = await self._ask(
+            _named("create", request.key, request.also), lambda site: site.stub.Create(request, timeout=TIMEOUT_S)
+        )
+        return reply
+
+    async def _create_many(self, requests: Sequence[pb.CreateRequest]) -> Sequence[pb.CreateReply]:
+        first, *also = requests
+        reply = await self._create(
+            pb.CreateRequest(key=first.key, body=first.body, cluster_id=self._cluster_id, also=also)
+        )
+        return [reply, *reply.also]
+
     async def get(self, key: str) -> bytes:
-        (found,) = await self._look([key])
-        body = await self._found(key, found)
+        body = await self._found(key, await self._gets.call(check_key(key)))
         if body is None:
             raise NotFound(f"{key} does not exist")
         return body
@@ -157,11 +175,20 @@ class SitesStore:
 
         return [await body(key, found) for key, found in zip(keys, await self._look(keys), strict=True)]
 
+    async def _look_at(self, key: str) -> pb.Found:
+        return (await self._look([key]))[0]
+
+    async def _look_at_many(self, keys: Sequence[str]) -> Sequence[pb.Found]:
+        try:
+            return await self._look(keys)
+        except StoreUnavailable:
+            return []  # each is asked for by itself: one that only a site has which is away must not hold up the others
+
     async def _look(self, keys: Sequence[str]) -> Sequence[pb.Found]:
         for key in keys:
             check_key(key)
         found: list[pb.Found] = []
-        for some in _batches(keys):
+        for some in _parts(keys):
             request = pb.GetRequest(keys=some, without=self._without, cluster_id=self._cluster_id)
             reply = await self._read_anywhere(f"get {some[0]}", lambda site: site.stub.Get(request, timeout=TIMEOUT_S))  # noqa: B023  # awaited here
             found += reply.found
@@ -189,16 +216,29 @@ class SitesStore:
         while True:
             after = keys[-1] if keys else start_after
             request = pb.ListRequest(prefix=prefix, start_after=after, cluster_id=self._cluster_id)
-            reply = await self._read_anywhere(f"list {prefix}", lambda site: site.stub.List(request, timeout=TIMEOUT_S))  # noqa: B023  # awaited here
+            reply = await self._lists.call(request)
             keys += reply.keys
-            self._cluster_id = self._cluster_id or reply.cluster_id
             if not reply.more:
                 return keys
+
+    async def _list(self, request: pb.ListRequest) -> pb.ListReply:
+        reply: pb.ListReply = await self._read_anywhere(
+            _named("list", request.prefix, request.also), lambda site: site.stub.List(request, timeout=TIMEOUT_S)
+        )
+        self._cluster_id = self._cluster_id or reply.cluster_id
+        return reply
+
+    async def _list_many(self, requests: Sequence[pb.ListRequest]) -> Sequence[pb.ListReply]:
+        first, *also = requests
+        reply = await self._list(
+            pb.ListRequest(prefix=first.prefix, start_after=first.start_after, cluster_id=self._cluster_id, also=also)
+        )
+        return [reply, *reply.also]
 
     async def delete(self, keys: Sequence[str]) -> None:
         for key in keys:
             check_key(key)
-        for some in _batches(keys):
+        for some in _parts(keys):
             request = pb.DeleteRequest(keys=some, cluster_id=self._cluster_id)
             await self._ask(f"delete {some[0]}", lambda site: site.stub.Delete(request, timeout=TIMEOUT_S))  # noqa: B023  # awaited here
 
@@ -295,7 +335,11 @@ class SitesStore:
         return there
 
 
-def _batches(keys: Sequence[str]) -> Iterator[Sequence[str]]:
+def _named(call: str, key: str, also: Sized) -> str:
+    return f"{call} {key} and {len(also)} more" if also else f"{call} {key}"
+
+
+def _parts(keys: Sequence[str]) -> Iterator[Sequence[str]]:
     return (keys[at : at + KEYS_MAX] for at in range(0, len(keys), KEYS_MAX))
 
 

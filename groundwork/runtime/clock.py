@@ -23,8 +23,7 @@ def rest(every: float, now: float) -> float:
 class SystemClock:
     """The Clock port on this machine."""
 
-    def now_ms(self) -> float:
-        return boottime_ms()
+    now_ms = staticmethod(boottime_ms)
 
     def wall_ms(self) -> int:
         return wall_ms()

@@ -5,6 +5,7 @@ of processor time where this takes 3). Here all that is done by the time the loo
 """
 
 import asyncio
+import sys
 import threading
 from collections import deque
 from collections.abc import Callable
@@ -12,6 +13,15 @@ from queue import SimpleQueue
 from typing import Any, NamedTuple, TypeVar
 
 T = TypeVar("T")
+SWITCH_S = 0.0005
+
+
+def take_short_turns() -> None:
+    """Let a thread that waits for the interpreter have it soon. With Python's own 5 ms, waits add up within a request.
+
+    And those 5 ms begin anew with each turn of the loop: so beside one that is never idle a worker could wait for ever.
+    """
+    sys.setswitchinterval(SWITCH_S)
 
 
 class _Done(NamedTuple):

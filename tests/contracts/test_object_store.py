@@ -10,6 +10,7 @@ from obstore.store import MemoryStore
 
 from groundwork.core.errors import AlreadyExists, BadInput, NotFound
 from groundwork.core.ports import ObjectStore
+from groundwork.objects.batches import BATCH_MAX
 from groundwork.objects.copying import PART_BYTES, fetch
 from groundwork.objects.directory import DirectoryStore
 from groundwork.objects.s3 import ObstoreStore, open_s3
@@ -223,5 +224,33 @@ def test_a_prefix_is_a_folder(run: Run) -> None:
         for prefix in ("a", "../", "a/../"):
             with pytest.raises(BadInput):
                 await store.list(prefix)
+
+    run(scenario)
+
+
+def test_many_calls_at_once_are_answered_each_for_itself(run: Run) -> None:
+    """Some stores do them in batches. Of two creates of one name exactly one wins, and nobody gets another's answer."""
+    count = BATCH_MAX // 2 + 20
+
+    async def scenario(store: ObjectStore) -> None:
+        async def won(number: int, body: bytes) -> bool:
+            try:
+                await store.create(f"many/{number % 7}/{number}", body)
+            except AlreadyExists:
+                return False
+            return True
+
+        tried = [(number, f"{number} {who}".encode()) for number in range(count) for who in "ab"]
+        wins = await asyncio.gather(*(won(number, body) for number, body in tried))
+        kept = [one for one, is_winner in zip(tried, wins, strict=True) if is_winner]
+        assert [number for number, _ in kept] == list(range(count))
+        keys = [f"many/{number % 7}/{number}" for number in range(count + 1)]
+        *bodies, absent = await asyncio.gather(*map(store.get, keys), return_exceptions=True)
+        assert bodies == [body for _, body in kept]
+        assert isinstance(absent, NotFound)
+        asked = [(key.rpartition("/")[0] + "/", key) for key in keys]
+        assert await asyncio.gather(*(store.list(*one) for one in asked)) == [
+            sorted(key for key in keys[:-1] if key.startswith(prefix) and key > after) for prefix, after in asked
+        ]
 
     run(scenario)

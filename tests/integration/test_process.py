@@ -1,10 +1,11 @@
 """How each program begins."""
 
 import asyncio
+import gc
 import subprocess
 import sys
 
-from groundwork.runtime.free_memory import FREE_BYTES_KEPT, QUIET_S, AfterWork
+from groundwork.runtime.free_memory import FREE_BYTES_KEPT, QUIET_S, REST_S, AfterWork, rest_collector
 from tests.sim.clock import run_sim
 
 PROGRAM = """
@@ -111,3 +112,19 @@ def test_memory_is_given_back_when_much_work_is_over() -> None:
         assert len(given) == 1
 
     run_sim(main())
+
+
+def test_the_collector_is_back_after_its_rest() -> None:
+    """Also where a second rest began meanwhile, and where the rest is broken off."""
+    usual = gc.get_threshold()
+
+    async def main() -> None:
+        first = asyncio.create_task(rest_collector())
+        await asyncio.sleep(REST_S / 2)
+        assert gc.get_threshold() > usual
+        await asyncio.gather(first, rest_collector())
+        assert gc.get_threshold() == usual
+        await asyncio.wait([asyncio.create_task(rest_collector())], timeout=REST_S / 2)
+
+    run_sim(main())
+    assert gc.get_threshold() == usual

@@ -20,6 +20,7 @@ from datanode_agent.service import Agent
 from groundwork.core.consensus import Consensus, StateMachine
 from groundwork.core.errors import MetasrvError
 from groundwork.lanes.places import LaneLimits, SegmentSize
+from groundwork.objects.batches import ALONE_MAX
 from groundwork.raft import EmbeddedRaft, RaftConfig, RaftLimits
 from groundwork.runtime.config import ObjectStoreConfig
 from groundwork.runtime.rpc import use_transport
@@ -69,6 +70,7 @@ class Sizes:
         self.policy = msgspec.structs.replace(POLICY, trim_every_ms=chance.choice((200, 1_000, 5_000)))
         # Where each site has a store: what is larger is put aside in two of them before it gets its name.
         self.logged_bytes = chance.choice((1_000, 1_000, 256 << 10))
+        self.alone_max = 0 if self.logged_bytes == 1_000 else ALONE_MAX  # with few regions there would be no batches
         self.sweep_s = chance.choice((0.2, 1.0, 4.0))  # what is on its way for two sweeps gets no name
         # So slow that a site that lost its disk copies for seconds, and the next fault meets it at that.
         self.copied_bytes_a_second = chance.choice((1 << 20, COPIED_BYTES_A_SECOND))

@@ -152,8 +152,8 @@ class NodeStore:
     """The stores as one node has them: what befalls its calls to a bucket befalls these."""
 
     def __init__(self, host: "Host", node: SimObjectStore) -> None:
-        self._node = node
-        self._sites = SitesStore(nearest(host), None, host.world.sizes.logged_bytes)
+        self._node, sizes = node, host.world.sizes
+        self._sites = SitesStore(nearest(host), None, sizes.logged_bytes, alone_max=sizes.alone_max)
 
     async def _ask(self, operation: str, key: str, asked: Coroutine[Any, Any, T]) -> T:
         try:

@@ -5,6 +5,7 @@ import gc
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from groundwork.core.entry import HEADER_BYTES, BadEntry, Entry, EntryKind, encode, iter_entries
 from groundwork.core.errors import NewerFormat
@@ -21,7 +22,7 @@ ENTRIES = st.builds(
 
 
 def _bytes(entry: Entry | BadEntry) -> Entry | BadEntry:
-    return entry._replace(payload=bytes(entry.payload)) if isinstance(entry, Entry) else entry
+    return replace(entry, payload=bytes(entry.payload)) if isinstance(entry, Entry) else entry
 
 
 @given(st.lists(ENTRIES, max_size=6))

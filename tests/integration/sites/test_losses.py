@@ -16,7 +16,7 @@ from groundwork.core.errors import AlreadyExists, BadInput, Lost, StoreRefused, 
 from groundwork.core.ports import ObjectStore
 from groundwork.objects.sites import SitesStore
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
-from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import SitesStub
+from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import ObjectsStub, SitesStub
 from groundwork.raft import RaftLimits
 from groundwork.raft.again import begin_again
 from groundwork.runtime.rpc import aio_channel
@@ -368,6 +368,9 @@ async def test_certificates_say_who_may_ask_for_what(tmp_path: Path) -> None:
     assert await frontend.get_part("copies/t.csv", 0, 9) == b"x" * 9
     with pytest.raises(StoreRefused, match="ask a datanode"):
         await frontend.delete(["copies/t.csv"])
+    async with aio_channel(stores.configs["store-1"].listen, authority.issue("fe-1")) as channel:
+        with pytest.raises(grpc.aio.AioRpcError, match="ask a datanode"):
+            await ObjectsStub(channel).Create(pb.CreateRequest(key="copies/u", also=[pb.CreateRequest(key="lanes/u")]))
     addresses = [config.listen for config in stores.configs.values()]
     await _say(stores, "any one site may be lost: every object is in all three")  # the last one is copied there later
     found = await asyncio.to_thread(statuses, addresses, operator)

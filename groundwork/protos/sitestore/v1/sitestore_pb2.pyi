@@ -25,20 +25,26 @@ class CreateRequest(_message.Message):
     KEY_FIELD_NUMBER: _builtins.int
     BODY_FIELD_NUMBER: _builtins.int
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
+    ALSO_FIELD_NUMBER: _builtins.int
     key: _builtins.str
     body: _builtins.bytes
     cluster_id: _builtins.str
     """here and below: as the first ListReply had it. Another cluster's store must not answer"""
+    @_builtins.property
+    def also(self) -> _containers.RepeatedCompositeFieldContainer[Global___CreateRequest]:
+        """more of them, each as if it came by itself; only `key` and `body` count"""
+
     def __init__(
         self,
         *,
         key: _builtins.str = ...,
         body: _builtins.bytes = ...,
         cluster_id: _builtins.str = ...,
+        also: _abc.Iterable[Global___CreateRequest] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["body", b"body", "cluster_id", b"cluster_id", "key", b"key"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "body", b"body", "cluster_id", b"cluster_id", "key", b"key"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -49,16 +55,22 @@ class CreateReply(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     EXISTED_FIELD_NUMBER: _builtins.int
+    ALSO_FIELD_NUMBER: _builtins.int
     existed: _builtins.bool
     """then nothing was changed"""
+    @_builtins.property
+    def also(self) -> _containers.RepeatedCompositeFieldContainer[Global___CreateReply]:
+        """to the first ones of `also`; the others were not begun. An older store has none"""
+
     def __init__(
         self,
         *,
         existed: _builtins.bool = ...,
+        also: _abc.Iterable[Global___CreateReply] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["existed", b"existed"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "existed", b"existed"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -241,20 +253,26 @@ class ListRequest(_message.Message):
     PREFIX_FIELD_NUMBER: _builtins.int
     START_AFTER_FIELD_NUMBER: _builtins.int
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
+    ALSO_FIELD_NUMBER: _builtins.int
     prefix: _builtins.str
     """a folder, with its '/'"""
     start_after: _builtins.str
     cluster_id: _builtins.str
+    @_builtins.property
+    def also(self) -> _containers.RepeatedCompositeFieldContainer[Global___ListRequest]:
+        """more of them; only `prefix` and `start_after` count"""
+
     def __init__(
         self,
         *,
         prefix: _builtins.str = ...,
         start_after: _builtins.str = ...,
         cluster_id: _builtins.str = ...,
+        also: _abc.Iterable[Global___ListRequest] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "prefix", b"prefix", "start_after", b"start_after"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "cluster_id", b"cluster_id", "prefix", b"prefix", "start_after", b"start_after"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -267,6 +285,7 @@ class ListReply(_message.Message):
     KEYS_FIELD_NUMBER: _builtins.int
     MORE_FIELD_NUMBER: _builtins.int
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
+    ALSO_FIELD_NUMBER: _builtins.int
     more: _builtins.bool
     """ask again, after the last of these"""
     cluster_id: _builtins.str
@@ -275,16 +294,21 @@ class ListReply(_message.Message):
     def keys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """sorted"""
 
+    @_builtins.property
+    def also(self) -> _containers.RepeatedCompositeFieldContainer[Global___ListReply]:
+        """to the first ones of `also`, as far as they fit. An older store has none"""
+
     def __init__(
         self,
         *,
         keys: _abc.Iterable[_builtins.str] | None = ...,
         more: _builtins.bool = ...,
         cluster_id: _builtins.str = ...,
+        also: _abc.Iterable[Global___ListReply] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "keys", b"keys", "more", b"more"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "cluster_id", b"cluster_id", "keys", b"keys", "more", b"more"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,0 +1,120 @@
+"""Many small calls of one kind at the same moment, as when a datanode takes over regions: they are done as batches.
+
+While few calls are under way each goes by itself, and waits for nothing. So batches change nothing at other times.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Generic, TypeVar
+
+from groundwork.core.ports import Workers
+
+A = TypeVar("A")
+R = TypeVar("R")
+_Answer = asyncio.Future[tuple[R] | None]  # None: the call was left out of its batch
+ALONE_MAX = 8
+BATCH_MAX = 256  # callers go on with the results of one batch while the next one is done
+BODY_BYTES_MAX = 16 << 10  # a larger object is created by itself
+LOOK_S, TAKEN_MIN = 0.02, 16  # work is slow where fewer items than these are taken in so long
+THREADS_MAX, HELPED_ITEMS = 24, 4  # a helper leaves after so many items: other work may wait for its thread
+
+
+class Batches(Generic[A, R]):
+    """`one` does one call. `many` does several, and returns the result or the error of each.
+
+    It may return fewer, where it has certainly not begun the last ones. Those go by themselves then.
+    """
+
+    def __init__(
+        self, one: Callable[[A], Awaitable[R]], many: Callable[[list[A]], Awaitable[Sequence[R | Exception]]],
+        alone_max: int = ALONE_MAX,
+    ) -> None:  # fmt: skip
+        self._one, self._many, self._alone_max = one, many, alone_max
+        self._under_way = 0
+        self._next: list[tuple[A, _Answer[R]]] | None = None  # the batch that has not begun yet
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    async def call(self, asked: A) -> R:
+        """Its batch begins after this call: so a read sees all that was acknowledged before."""
+        self._under_way += 1
+        try:
+            answer = await self._join(asked) if self._under_way > self._alone_max else None
+            return await self._one(asked) if answer is None else answer[0]
+        finally:
+            self._under_way -= 1
+
+    def _join(self, asked: A) -> "_Answer[R]":
+        loop = asyncio.get_running_loop()
+        if self._next is None or len(self._next) == BATCH_MAX:
+            self._next = []
+            task = loop.create_task(self._do(self._next), name="batch")
+            self._tasks.add(task)
+            task.add_done_callback(self._tasks.discard)
+        answer: _Answer[R] = loop.create_future()
+        self._next.append((asked, answer))
+        return answer
+
+    async def _do(self, batch: "list[tuple[A, _Answer[R]]]") -> None:
+        if self._next is batch:
+            self._next = None
+        batch = [(asked, answer) for asked, answer in batch if not answer.cancelled()]
+        try:
+            results = await self._many([asked for asked, _ in batch]) if len(batch) > 1 else []
+        except Exception as error:  # noqa: BLE001  # it belongs to the callers, who wait for it
+            results = [error] * len(batch)
+        for at, (_, answer) in enumerate(batch):
+            if answer.cancelled():
+                continue
+            if at >= len(results):
+                answer.set_result(None)
+            elif isinstance(result := results[at], Exception):
+                answer.set_exception(result)
+            else:
+                answer.set_result((result,))
+
+
+class BatchWorkers:
+    """Blocking work for the items of one batch after those of another.
+
+    One thread does all of it while it gets on: threads that make short calls to the kernel spend most of their time
+    handing the interpreter to each other. Others help while it is slow, because of the disk or of a busy event loop.
+    """
+
+    def __init__(self, workers: Workers) -> None:
+        self._workers = workers
+        self._turn = asyncio.Lock()
+
+    def batches(self, work: Callable[[A], R]) -> Batches[A, R]:
+        """Calls of `work`."""
+        return Batches(lambda item: self._workers.run(lambda: work(item)), lambda items: self.each(work, items))
+
+    async def each(self, work: Callable[[A], R], items: Sequence[A]) -> list[R | Exception]:
+        """The result or the error for each item."""
+        left = deque(enumerate(items))
+        results: dict[int, R | Exception] = {}
+
+        def take(count: int) -> None:
+            for _ in range(count):
+                try:
+                    at, item = left.popleft()
+                except IndexError:
+                    return
+                try:
+                    results[at] = work(item)
+                except Exception as error:  # noqa: BLE001  # it is the result of this item
+                    results[at] = error
+
+        def thread(count: int) -> "asyncio.Task[None]":
+            return asyncio.create_task(self._workers.run(lambda: take(count)))
+
+        async with self._turn:
+            running = {thread(len(items))}
+            while left and running:
+                before = len(left)
+                ended, running = await asyncio.wait(running, timeout=LOOK_S)
+                await asyncio.gather(*ended)  # raises where the workers are closed
+                if before - len(left) < TAKEN_MIN:
+                    running |= {thread(HELPED_ITEMS) for _ in range(min(len(left), THREADS_MAX - len(running)))}
+        await asyncio.gather(*running)  # an item that hangs does not keep the next batch waiting
+        return [results[at] for at in range(len(items))]

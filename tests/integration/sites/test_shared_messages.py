@@ -1,0 +1,64 @@
+"""Calls that come at the same moment share a message: what a store does with those that it cannot take."""
+
+import asyncio
+from pathlib import Path
+
+from groundwork.core.errors import StoreUnavailable
+from groundwork.objects.sites import MESSAGE_BODY_MAX, SitesStore
+from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
+from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import (
+    ObjectsStub,
+)
+from groundwork.runtime.rpc import aio_channel
+from sitestore.api import LISTED_MAX
+from tests.stores import Stores
+
+
+async def test_full_disks_take_the_marks_of_a_batch(tmp_path: Path) -> None:
+    """Those behind an object that is refused, too. And each that is refused is told why."""
+    stores = Stores(tmp_path, reserve_bytes=1 << 60)
+    await stores.start()
+    store = SitesStore([stores.configs["store-1"].listen], None, alone_max=0)
+    sizes = (1, 2, 513, 3)
+    results = await asyncio.gather(*(store.create(f"k/{size}", bytes(size)) for size in sizes), return_exceptions=True)
+    assert [isinstance(result, StoreUnavailable) for result in results] == [False, False, True, False]
+    assert "fewer than two sites have" in str(results[2])
+    assert await store.list("k/") == ["k/1", "k/2", "k/3"]
+    await store.close()
+    await stores.stop()
+
+
+async def test_listings_that_do_not_fit_into_one_answer_are_whole_all_the_same(tmp_path: Path) -> None:
+    """One answer has a bounded number of keys, however many listings share it."""
+    stores = Stores(tmp_path)
+    await stores.start()
+    store, keys = stores.client(), [f"k/{number:03}" for number in range(90)]
+    await asyncio.gather(*(store.create(key, b"") for key in keys))
+    count = 2 * LISTED_MAX // len(keys)
+    assert await asyncio.gather(*(store.list("k/") for _ in range(count))) == [keys] * count
+    async with aio_channel(stores.configs["store-1"].listen, None) as channel:
+        reply = await ObjectsStub(channel).List(pb.ListRequest(prefix="k/", also=[pb.ListRequest(prefix="k/")] * count))
+    assert sum(len(one.keys) for one in (reply, *reply.also)) == LISTED_MAX
+    await stores.hang_up()
+    await stores.stop()
+
+
+def _delete_files_of(size: int, folder: Path) -> None:
+    for path in [path for path in folder.rglob("*") if path.is_file() and path.stat().st_size == size]:
+        path.unlink()
+
+
+async def test_p3_an_object_that_cannot_be_read_keeps_no_other_from_it(tmp_path: Path) -> None:
+    """P3: one region whose manifest only a site has which is away must not hold up all that are opened with it."""
+    stores, size = Stores(tmp_path), MESSAGE_BODY_MAX + 1
+    await stores.start()
+    await stores.stop("store-3")
+    store = SitesStore([stores.configs["store-1"].listen], None, alone_max=0)
+    await store.create("small", b"x")
+    await store.create("away", bytes(size))
+    _delete_files_of(size, tmp_path)
+    away, small = await asyncio.gather(store.get("away"), store.get("small"), return_exceptions=True)
+    assert isinstance(away, StoreUnavailable)
+    assert small == b"x"
+    await store.close()
+    await stores.stop()

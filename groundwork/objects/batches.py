@@ -4,6 +4,7 @@ While few calls are under way each goes by itself, and waits for nothing. So bat
 """
 
 import asyncio
+import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Generic, TypeVar
@@ -16,8 +17,11 @@ _Answer = asyncio.Future[tuple[R] | None]  # None: the call was left out of its 
 ALONE_MAX = 8
 BATCH_MAX = 256  # callers go on with the results of one batch while the next one is done
 BODY_BYTES_MAX = 16 << 10  # a larger object is created by itself
-LOOK_S, TAKEN_MIN = 0.02, 16  # work is slow where fewer items than these are taken in so long
-THREADS_MAX, HELPED_ITEMS = 24, 4  # a helper leaves after so many items: other work may wait for its thread
+LOOK_S = 0.02
+QUICK_ITEMS = 100  # one thread takes more in a look, unless it waits for the disk or for a busy event loop
+STARVED_ITEMS = 16  # where it takes fewer beside a busy loop, it needs help
+THREADS_MAX = 24  # of the 32 that a datanode has for its store: appends need some, too
+HELPED_ITEMS = 4  # beside a busy loop a helper leaves after so many: the loop may be idle again by then
 
 
 class Batches(Generic[A, R]):
@@ -111,10 +115,12 @@ class BatchWorkers:
         async with self._turn:
             running = {thread(len(items))}
             while left and running:
-                before = len(left)
+                before, busy_s = len(left), time.thread_time()
                 ended, running = await asyncio.wait(running, timeout=LOOK_S)
                 await asyncio.gather(*ended)  # raises where the workers are closed
-                if before - len(left) < TAKEN_MIN:
-                    running |= {thread(HELPED_ITEMS) for _ in range(min(len(left), THREADS_MAX - len(running)))}
+                is_busy = time.thread_time() - busy_s > LOOK_S / 4
+                if before - len(left) < (STARVED_ITEMS if is_busy else QUICK_ITEMS):
+                    helpers = min(len(left), THREADS_MAX - len(running))
+                    running |= {thread(HELPED_ITEMS if is_busy else len(left)) for _ in range(helpers)}
         await asyncio.gather(*running)  # an item that hangs does not keep the next batch waiting
         return [results[at] for at in range(len(items))]

@@ -32,6 +32,7 @@ KEPT_MS = 3_000.0  # a region stays expected for so long: its order may take ano
 
 class _Reading(NamedTuple):
     region: Region
+    lane: Lane
     task: "asyncio.Task[None]"
 
 
@@ -56,20 +57,35 @@ class ReadAhead:
         if not expected and not self._readings:
             return
         now_ms = self._context.clock.now_ms()
-        before = len(self._readings)
-        for lane, region_ids in ((e.lane, e.region_ids) for e in expected):
-            for region_id in region_ids:
-                self._until_ms[region_id] = now_ms + KEPT_MS
-                if region_id not in self._readings and region_id not in self._regions:
-                    region = Region(self._context, region_id)
-                    work = self._read(region, lane)
-                    task = asyncio.get_running_loop().create_task(work, name=f"read ahead {region_id}")
-                    task.add_done_callback(functools.partial(_never_begun, work))
-                    self._readings[region_id] = _Reading(region, task)
-        if len(self._readings) > before:
+        began = False
+        for region_id, lane in self._lanes(expected).items():
+            if region_id in self._readings and self._readings[region_id].lane != lane:
+                self.drop(region_id)  # it has moved, or its owner started again: nothing more comes in the old lane
+            self._until_ms[region_id] = now_ms + KEPT_MS
+            if region_id not in self._readings and region_id not in self._regions:
+                self._begin(region_id, lane)
+                began = True
+        if began:
             log.info("reading_ahead", regions=len(self._readings), lanes=[str(told.lane) for told in expected])
         for region_id in [r for r, until_ms in self._until_ms.items() if until_ms <= now_ms]:
             self.drop(region_id)
+
+    def _lanes(self, expected: Sequence[Expected]) -> dict[int, Lane]:
+        """The lane of each region. One that has just moved may be named with two: then the one that is read stays."""
+        lanes: dict[int, Lane] = {}
+        for told in expected:
+            for region_id in told.region_ids:
+                reading = self._readings.get(region_id)
+                if region_id not in lanes or (reading is not None and reading.lane == told.lane):
+                    lanes[region_id] = told.lane
+        return lanes
+
+    def _begin(self, region_id: int, lane: Lane) -> None:
+        region = Region(self._context, region_id)
+        work = self._read(region, lane)
+        task = asyncio.get_running_loop().create_task(work, name=f"read ahead {region_id}")
+        task.add_done_callback(functools.partial(_never_begun, work))
+        self._readings[region_id] = _Reading(region, lane, task)
 
     def hand_over(self, region: Region) -> None:
         """The region is to be opened here: it takes its manifest, and finds its rows among the warm ones."""

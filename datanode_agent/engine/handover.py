@@ -81,7 +81,8 @@ class Handover:
                     reported = True
                     caught_up(warm[stay.key])
                 look_ms = min(LOOK_AGAIN_MS, config.flush_age_ms)
-                if not await within(self._context.clock, tail.broke.future(), look_ms) and warm[stay.key].rows:
+                broke = await within(self._context.clock, tail.broke.future(), look_ms)
+                if not broke and any(held.rows for held in warm.values()):  # also those of former owners
                     break
 
     async def _closed_stays(self, region: Region, manifest: Manifest, warm: dict[StayKey, Warm]) -> None:

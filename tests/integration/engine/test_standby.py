@@ -2,6 +2,7 @@
 
 import asyncio
 
+from datanode_agent.engine.handover import LOOK_AGAIN_MS
 from groundwork.core.heartbeat import Expected
 from groundwork.core.ids import Lane
 from groundwork.core.reports import Serving
@@ -41,3 +42,21 @@ async def test_a_standby_follows_its_region_to_another_lane(bucket: Bucket) -> N
     assert b.last(Serving).replayed_entries == 2
     assert await b.rows(30) == [("h1", 1, 1.0), ("h1", 2, 2.0)]
     await b.kill()
+
+
+async def test_a_standby_lets_go_of_what_a_former_owner_wrote(bucket: Bucket) -> None:
+    """The new owner has flushed those rows. Where nobody wrote to the region again, the standby kept them for ever."""
+    a = await Node(bucket, "a", 1).start()
+    b = await Node(bucket, "b", 2).start()
+    c = await Node(bucket, "c", 3).start()
+    await a.open(10)
+    await a.put(10, [("h1", 1, 1.0)])
+    await a.kill()
+    await c.open(20, over=[a.lane])
+    await told(b, 1_000, c.lane)
+    assert b.memory_bytes > 0
+    await c.engine.flush([])
+    await told(b, LOOK_AGAIN_MS, c.lane)
+    assert b.memory_bytes == 0
+    await b.kill()
+    await c.kill()

@@ -174,6 +174,7 @@ class Engine:
         """
         self._context.used()
         outcomes = await self._writer.write(writes, deadline_ms, counts)
+        self._orders.ahead.give_way()
         if self._context.memory.pressed or self._upkeep.rests:
             self._upkeep.nudge()
         return outcomes

@@ -63,7 +63,7 @@ class Handover:
             at_least = manifest.version
             region.known_version, region.prepared = manifest.version, manifest
             try:
-                await self._closed_stays(region, manifest, warm)
+                await self._closed_stays(region, manifest, warm, moves=not lag_ms)
             except Trimmed:
                 continue  # flushed and trimmed meanwhile: there is a newer manifest
             for covered in warm.keys() - {s.key for s in manifest.stays}:
@@ -85,7 +85,7 @@ class Handover:
                 if not broke and any(held.rows for held in warm.values()):  # also those of former owners
                     break
 
-    async def _closed_stays(self, region: Region, manifest: Manifest, warm: dict[StayKey, Warm]) -> None:
+    async def _closed_stays(self, region: Region, manifest: Manifest, warm: dict[StayKey, Warm], moves: bool) -> None:
         """Read what former owners left, each lane once; then it is warm, and the hand-over reads none of it again."""
         region_id = region.region_id
         missing = [
@@ -99,6 +99,8 @@ class Handover:
         for stay, end, replay in missing:
             found = await replay.collect(region_id, stay.covered, end)
             self._begin(warm, stay.key, stay.covered, end).take(found)
+            if moves:
+                self._tails.give_way()
             if self._context.memory.crowded:
                 raise no_room(self._context.memory)
         self._replays.forget(region_id)

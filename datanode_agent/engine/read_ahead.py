@@ -51,6 +51,7 @@ class ReadAhead:
         self._warm = warm
         self._readings: dict[int, _Reading] = {}
         self._until_ms: dict[int, float] = {}
+        tails.give_way = self.give_way
 
     def expect(self, expected: Sequence[Expected]) -> None:
         """Read these; those that are expected no longer are dropped after a while."""
@@ -80,9 +81,9 @@ class ReadAhead:
                     lanes[region_id] = told.lane
         return lanes
 
-    def _begin(self, region_id: int, lane: Lane) -> None:
+    def _begin(self, region_id: int, lane: Lane, after_ms: float = 0.0) -> None:
         region = Region(self._context, region_id)
-        work = self._read(region, lane)
+        work = self._read(region, lane, after_ms)
         task = asyncio.get_running_loop().create_task(work, name=f"read ahead {region_id}")
         task.add_done_callback(functools.partial(_never_begun, work))
         self._readings[region_id] = _Reading(region, lane, task)
@@ -103,13 +104,31 @@ class ReadAhead:
             reading.task.cancel()
             self._let_go(region_id)
 
+    def give_way(self) -> None:
+        """Where a write or a move has no room, give up the largest regions until a quarter of memory is free."""
+        memory = self._context.memory
+        if not memory.crowded:
+            return
+        held = {region_id: self._warm.size_bytes(region_id) for region_id in self._readings}
+        for region_id in sorted((r for r in held if held[r]), key=held.__getitem__, reverse=True):
+            _, lane, task = self._readings[region_id]
+            log.info("read_ahead_ended", region_id=region_id, lane=str(lane), reason="its memory is needed")
+            task.cancel()
+            self._let_go(region_id)
+            self._begin(region_id, lane, AGAIN_MS)
+            memory.gave_up()
+            if 4 * memory.used_bytes <= 3 * memory.limit_bytes:
+                return
+
     def close(self) -> None:
         """Drop everything."""
         for region_id in list(self._readings):
             self.drop(region_id)
 
-    async def _read(self, region: Region, lane: Lane) -> None:
+    async def _read(self, region: Region, lane: Lane, after_ms: float) -> None:
         """Until cancelled. What goes wrong here is for the opening to meet, and to say."""
+        if after_ms:
+            await self._context.clock.sleep(after_ms)
         while True:
             try:
                 await self._handover.follow(region, lane, self._warm.of(region.region_id), _say_nothing, LAG_MS)

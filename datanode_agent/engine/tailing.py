@@ -1,7 +1,7 @@
 """Tailing another node's lane while its owner still serves: one reader per lane for all regions that prepare."""
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 import structlog
 
@@ -33,11 +33,12 @@ def no_room(memory: MemoryBudget) -> OpenFailed:
 class LaneTail:
     """Reads one lane to its present end, over and over, into the warm rows of its members."""
 
-    def __init__(self, context: Context, lane: Lane) -> None:
+    def __init__(self, context: Context, lane: Lane, give_way: Callable[[], None]) -> None:
         self.lane = lane
         self.progress = Changed()  # a look at the lane found nothing more, or a member was lost
         self.broke = Changed()  # a member was lost
         self._context = context
+        self._give_way = give_way
         self._expected: set[int] = set()
         self._nobody_expected = Changed()
         self._members: dict[int, Warm] = {}
@@ -195,6 +196,8 @@ class LaneTail:
     def _make_room(self, into: dict[int, Warm], demux: Demux) -> None:
         """Past the memory budget the region that holds most is given up: it says why, and its owner goes on."""
         memory = self._context.memory
+        if memory.crowded and not all(self._lags_ms.values()):  # who allows no lag is a planned move
+            self._give_way()
         while memory.crowded:
             # One that left is being opened with what it has, up to where it has read.
             mine = [r for r, warm in into.items() if warm in (self._members.get(r), self._joining.get(r))]
@@ -227,10 +230,11 @@ class Tails:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._lanes: dict[Lane, LaneTail] = {}
+        self.give_way: Callable[[], None] = lambda: None  # what is only read ahead goes before a move is given up
 
     def of(self, lane: Lane) -> LaneTail:
         """The tail of a lane."""
-        return self._lanes.setdefault(lane, LaneTail(self._context, lane))
+        return self._lanes.setdefault(lane, LaneTail(self._context, lane, self.give_way))
 
     def leave(self, region_id: int) -> None:
         """The region prepares no more."""

@@ -67,6 +67,10 @@ class WarmRegions:
         """Those of a region, to be read and filled."""
         return self._regions.setdefault(region_id, {})
 
+    def size_bytes(self, region_id: int) -> int:
+        """What those of a region take."""
+        return sum(warm.size_bytes for warm in self._regions.get(region_id, {}).values())
+
     def drop(self, region_id: int) -> None:
         """The region is open, or prepares no more."""
         for warm in self._regions.pop(region_id, {}).values():

@@ -2,15 +2,22 @@
 
 import asyncio
 
+import pytest
+from msgspec.structs import replace
+
 from datanode_agent.engine.handover import LOOK_AGAIN_MS
 from groundwork.core.heartbeat import Expected
-from groundwork.core.ids import Lane
-from groundwork.core.reports import Serving
-from tests.integration.engine.cluster import Node, R
-from tests.integration.engine.test_read_ahead import Asked
+from groundwork.core.ids import Lane, region_id
+from groundwork.core.orders import OrderKind
+from groundwork.core.reports import Prepared, Serving
+from groundwork.protos.datanode.v1 import datanode_pb2 as pb
+from tests.integration.engine.cluster import QUIET, TABLE, Node, R, order
+from tests.integration.engine.test_read_ahead import COUNT, REGIONS, Asked, loaded
 from tests.sim.objects import Bucket
 
 BEAT_MS = 500
+OTHER = region_id(TABLE, COUNT)
+MANY_ROWS = [("h1", n, 1.0) for n in range(5_000)]  # they take as much as several of REGIONS
 
 
 async def told(standby: Node, ms: float, *lanes: Lane) -> None:
@@ -60,3 +67,45 @@ async def test_a_standby_lets_go_of_what_a_former_owner_wrote(bucket: Bucket) ->
     assert b.memory_bytes == 0
     await b.kill()
     await c.kill()
+
+
+async def full_standby(bucket: Bucket) -> tuple[Node, Node]:
+    """An owner at rest, and its standby, whose memory is nearly full of its rows."""
+    a = await loaded(bucket)
+    b = await Node(bucket, "b", 2, replace(QUIET, memory_budget_bytes=a.memory_bytes + 1_000)).start()
+    b.engine.read_ahead([Expected(a.lane, tuple(REGIONS))])
+    await b.until(lambda: b.memory_bytes == a.memory_bytes)
+    return a, b
+
+
+async def test_a_standby_gives_way_to_a_write_at_once(bucket: Bucket) -> None:
+    """It gave up one region with each look at the lane, and so refused a write for seconds. No row is lost by it."""
+    a, b = await full_standby(bucket)
+    await b.open(10, OTHER)
+    assert (await b.write(10, MANY_ROWS, OTHER)).outcome == pb.OVERLOADED
+    await b.put(10, MANY_ROWS, OTHER)
+    assert b.memory_bytes > a.memory_bytes / 2, "most regions stay warm"
+    await a.kill()
+    b.tell(*(order(OrderKind.OPEN, 20, r, over=[a.lane]) for r in REGIONS))
+    await b.until(lambda: b.engine.serving() == COUNT + 1)
+    assert [len(await b.rows(20, region)) for region in REGIONS] == [40] * COUNT
+    await b.kill()
+
+
+@pytest.mark.parametrize("whose", ["of its owner", "of a former owner"])
+async def test_a_standby_gives_way_to_a_planned_move(bucket: Bucket, whose: str) -> None:
+    """The move failed for want of memory, though the target held nothing but rows that it may never need."""
+    a, b = await full_standby(bucket)
+    c = await Node(bucket, "c", 3).start()
+    await c.open(9, OTHER)
+    await c.put(9, MANY_ROWS, OTHER)
+    epoch = 9
+    if whose == "of a former owner":
+        await c.kill()
+        over, c, epoch = c.lane, await Node(bucket, "c", 4).start(), 10
+        await c.open(epoch, OTHER, over=[over])
+    b.tell(order(OrderKind.PREPARE, epoch, OTHER, attempt=11, from_lane=c.lane))
+    await b.until(lambda: bool(b.reports))
+    assert isinstance(b.reports[0], Prepared), b.reports
+    for node in (a, b, c):
+        await node.kill()

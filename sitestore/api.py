@@ -21,6 +21,7 @@ from sitestore.machine import Machine
 from sitestore.neighbours import Neighbours
 
 GET_BYTES_MAX = 8 << 20
+FETCHED_AT_ONCE = 64  # for one request, of the bodies that this site lacks: each takes a way to another site and back
 KEYS_MAX = 1_000  # in one request
 LISTED_MAX = 5_000  # in one answer: each takes a way to the leader and back, and who seals a lane waits for them
 
@@ -93,9 +94,19 @@ class Objects(ObjectsServicer):
                 wanted.append((key, body, reply.found.add()))
                 left -= body.size
         here = await self._copies.here([body for _, body, _ in wanted])
+        lacking = []
         for (key, body, found), content in zip(wanted, here, strict=True):
+            if content is None:
+                lacking.append((key, body, found))
+            else:
+                found.body = content
+
+        async def fetch(key: str, body: Body, found: pb.Found) -> None:
             with contextlib.suppress(NotFound):  # deleted meanwhile
-                found.body = await self._piece(key, body, 0, without) if content is None else content
+                found.body = await self._piece(key, body, 0, without)
+
+        for at in range(0, len(lacking), FETCHED_AT_ONCE):
+            await asyncio.gather(*(fetch(*one) for one in lacking[at : at + FETCHED_AT_ONCE]))
         return reply
 
     async def Read(self, request: pb.ReadRequest, context: Any) -> AsyncIterator[pb.Piece]:

@@ -2,6 +2,9 @@
 
 import asyncio
 from pathlib import Path
+from typing import Any
+
+import pytest
 
 from groundwork.core.errors import StoreUnavailable
 from groundwork.objects.sites import MESSAGE_BODY_MAX, SitesStore
@@ -11,6 +14,8 @@ from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import (
 )
 from groundwork.runtime.rpc import aio_channel
 from sitestore.api import LISTED_MAX
+from sitestore.bodies import Bodies
+from sitestore.copies import Copies
 from tests.stores import Stores
 
 
@@ -60,5 +65,26 @@ async def test_p3_an_object_that_cannot_be_read_keeps_no_other_from_it(tmp_path:
     away, small = await asyncio.gather(store.get("away"), store.get("small"), return_exceptions=True)
     assert isinstance(away, StoreUnavailable)
     assert small == b"x"
+    await store.close()
+    await stores.stop()
+
+
+async def test_p3_bodies_that_a_site_lacks_are_fetched_side_by_side(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """P3: a witness lacks all, and so does a site with a new disk. Each would add a way to another site and back."""
+    stores, keys = Stores(tmp_path), [f"k/{number}" for number in range(5)]
+    await stores.start()
+    store = SitesStore([stores.configs["store-1"].listen], None, alone_max=0)
+    await asyncio.gather(*(store.create(key, bytes(600)) for key in keys))
+    all_asked = asyncio.Barrier(len(keys))
+
+    async def piece(_copies: Copies, key: str, *_: Any) -> bytes:
+        await all_asked.wait()
+        return key.encode()
+
+    monkeypatch.setattr(Bodies, "read_each", lambda _, bodies: [None] * len(bodies))
+    monkeypatch.setattr(Copies, "piece", piece)
+    assert await store.get_many(keys) == [key.encode() for key in keys]
     await store.close()
     await stores.stop()

@@ -24,6 +24,9 @@ GET_BYTES_MAX = 8 << 20
 FETCHED_AT_ONCE = 64  # for one request, of the bodies that this site lacks: each takes a way to another site and back
 KEYS_MAX = 1_000  # in one request
 LISTED_MAX = 5_000  # in one answer: each takes a way to the leader and back, and who seals a lane waits for them
+# Messages with several creates that are committed at once. Each create is a call to the leader, which hangs up on who
+# has too many under way; and an append waits for all that came before it.
+SHARED_CREATES_MAX = 4
 
 
 class Objects(ObjectsServicer):
@@ -37,6 +40,7 @@ class Objects(ObjectsServicer):
         self._machine, self._agreement, self._copies, self._neighbours = machine, agreement, copies, neighbours
         self._names = {address: name for name, address in peers.items()} | {"": ""}
         self._cluster_id = cluster_id
+        self._shared_creates = asyncio.Semaphore(SHARED_CREATES_MAX)
 
     async def Create(self, request: pb.CreateRequest, context: Any) -> pb.CreateReply:
         _check_count("also", request.also)
@@ -45,7 +49,8 @@ class Objects(ObjectsServicer):
             taken.extend(map(self._checked, request.also))
         if len(taken) == 1:
             return pb.CreateReply(existed=await self._agreement.commit(taken[0]) is Outcome.EXISTED)
-        first, *others = await asyncio.gather(*map(self._agreement.commit, taken))
+        async with self._shared_creates:
+            first, *others = await asyncio.gather(*map(self._agreement.commit, taken))
         also = [pb.CreateReply(existed=outcome is Outcome.EXISTED) for outcome in others]
         return pb.CreateReply(existed=first is Outcome.EXISTED, also=also)
 

@@ -12,8 +12,9 @@ from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import (
     ObjectsStub,
 )
+from groundwork.runtime import served_calls
 from groundwork.runtime.rpc import aio_channel
-from sitestore.api import LISTED_MAX
+from sitestore.api import LISTED_MAX, SHARED_CREATES_MAX
 from sitestore.bodies import Bodies
 from sitestore.copies import Copies
 from tests.stores import Stores
@@ -87,4 +88,22 @@ async def test_p3_bodies_that_a_site_lacks_are_fetched_side_by_side(
     monkeypatch.setattr(Copies, "piece", piece)
     assert await store.get_many(keys) == [key.encode() for key in keys]
     await store.close()
+    await stores.stop()
+
+
+async def test_p3_many_batches_at_once_do_not_break_the_connection_to_the_leader(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """P3: all datanodes of a site take over regions at the same moment, and their appends use that connection, too."""
+    stores, size = Stores(tmp_path), 10
+    await stores.start()
+    monkeypatch.setattr(served_calls, "CALLS_MAX", 2 * SHARED_CREATES_MAX * size)
+    for name, config in stores.configs.items():  # two of them do not lead
+        clients = [SitesStore([config.listen], None, alone_max=0) for _ in range(8 * SHARED_CREATES_MAX)]
+        await asyncio.gather(*(client.list("k/") for client in clients))
+        await asyncio.gather(
+            *(client.create(f"k/{name}/{at}/{n}", b"") for at, client in enumerate(clients) for n in range(size))
+        )
+        for client in clients:
+            await client.close()
     await stores.stop()

@@ -16,6 +16,7 @@ R = TypeVar("R")
 _Answer = asyncio.Future[tuple[R] | None]  # None: the call was left out of its batch
 ALONE_MAX = 8
 BATCH_MAX = 256  # callers go on with the results of one batch while the next one is done
+URGENT_FOLDERS = ("lanes/", "probes/")  # appends, seals and probes never wait for a batch, nor fail with one
 BODY_BYTES_MAX = 16 << 10  # a larger object is created by itself
 LOOK_S = 0.02
 QUICK_ITEMS = 100  # one thread takes more in a look, unless it waits for the disk or for a busy event loop
@@ -39,8 +40,10 @@ class Batches(Generic[A, R]):
         self._next: list[tuple[A, _Answer[R]]] | None = None  # the batch that has not begun yet
         self._tasks: set[asyncio.Task[None]] = set()
 
-    async def call(self, asked: A) -> R:
+    async def call(self, asked: A, key: str = "") -> R:
         """Its batch begins after this call: so a read sees all that was acknowledged before."""
+        if key.startswith(URGENT_FOLDERS):
+            return await self._one(asked)
         self._under_way += 1
         try:
             answer = await self._join(asked) if self._under_way > self._alone_max else None

@@ -78,7 +78,7 @@ class DirectoryStore:
     async def create(self, key: str, body: bytes | memoryview) -> None:
         check_key(key)
         if len(body) <= BODY_BYTES_MAX:
-            await self._creates.call((key, body))
+            await self._creates.call((key, body), key)
         else:
             await self._workers.run(lambda: self._create(key, (body,)))
 
@@ -101,7 +101,7 @@ class DirectoryStore:
 
     async def get(self, key: str) -> bytes:
         check_key(key)
-        return await self._gets.call(key)
+        return await self._gets.call(key, key)
 
     async def get_part(self, key: str, start: int, end: int) -> bytes:
         check_key(key)
@@ -114,7 +114,7 @@ class DirectoryStore:
 
     async def list(self, prefix: str, start_after: str = "") -> list[str]:
         check_prefix(prefix)
-        return await self._lists.call((prefix, start_after))
+        return await self._lists.call((prefix, start_after), prefix)
 
     async def delete(self, keys: Sequence[str]) -> None:
         for key in keys:

@@ -135,7 +135,7 @@ class SitesStore:
         check_key(key)
         if len(body) <= self._logged_bytes:
             request = pb.CreateRequest(key=key, body=bytes(body), cluster_id=self._cluster_id)
-            reply = await (self._creates.call if len(body) <= BODY_BYTES_MAX else self._create)(request)
+            reply = await (self._creates.call(request, key) if len(body) <= BODY_BYTES_MAX else self._create(request))
         else:
             reply = await self._ask(f"create {key}", lambda site: _put(site, key, body, self._cluster_id))
         if reply.existed:
@@ -155,7 +155,7 @@ class SitesStore:
         return [reply, *reply.also]
 
     async def get(self, key: str) -> bytes:
-        body = await self._found(key, await self._gets.call(check_key(key)))
+        body = await self._found(key, await self._gets.call(check_key(key), key))
         if body is None:
             raise NotFound(f"{key} does not exist")
         return body
@@ -216,7 +216,7 @@ class SitesStore:
         while True:
             after = keys[-1] if keys else start_after
             request = pb.ListRequest(prefix=prefix, start_after=after, cluster_id=self._cluster_id)
-            reply = await self._lists.call(request)
+            reply = await self._lists.call(request, prefix)
             keys += reply.keys
             if not reply.more:
                 return keys

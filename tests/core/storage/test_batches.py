@@ -2,16 +2,25 @@
 
 import asyncio
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import closing
+from pathlib import Path
+from typing import Any
 
 import pytest
 
 from groundwork.core.errors import NotFound, StoreUnavailable
 from groundwork.objects.batches import ALONE_MAX, BATCH_MAX, Batches, BatchWorkers
+from groundwork.objects.directory import DirectoryStore
 from groundwork.runtime.workers import ThreadWorkers
 
 WAIT_S = 30.0  # for what comes at once, unless the code is wrong
+
+
+@pytest.fixture
+def run_async() -> Callable[[Coroutine[Any, Any, None]], None]:
+    """In real time: a loop in virtual time does not wait for threads."""
+    return asyncio.run
 
 
 class Doubler:
@@ -128,3 +137,23 @@ async def test_an_item_that_hangs_holds_up_no_other_batch() -> None:
         assert not hanging.done()
         free.set()
         assert await hanging == [True, 1]
+
+
+async def test_p3_lanes_do_not_wait_for_the_batches_of_a_takeover(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """P3: the regions that a datanode has already go on taking writes, however long the claims of the others take."""
+    free, each = asyncio.Event(), BatchWorkers.each
+
+    async def late(together: BatchWorkers, *asked: Any) -> Any:
+        await free.wait()
+        return await each(together, *asked)
+
+    monkeypatch.setattr(BatchWorkers, "each", late)
+    with closing(ThreadWorkers("test", 4)) as workers:
+        store = DirectoryStore(tmp_path, workers)
+        claims = asyncio.gather(*(store.create(f"regions/{number}", b"") for number in range(3 * ALONE_MAX)))
+        async with asyncio.timeout(WAIT_S):
+            await asyncio.gather(store.create("lanes/a/1", b""), store.create("lanes/b/1", b""))
+        free.set()
+        await claims

@@ -107,3 +107,16 @@ async def test_p3_many_batches_at_once_do_not_break_the_connection_to_the_leader
         for client in clients:
             await client.close()
     await stores.stop()
+
+
+async def test_a_seal_does_not_fail_with_a_batch_that_full_disks_refuse(tmp_path: Path) -> None:
+    """Where its first object is refused, all of a batch is."""
+    stores = Stores(tmp_path, reserve_bytes=1 << 60)
+    await stores.start()
+    store = SitesStore([stores.configs["store-1"].listen], None, alone_max=0)
+    creates = store.create("regions/1", bytes(513)), store.create("lanes/1", b"seal")
+    claim, seal = await asyncio.gather(*creates, return_exceptions=True)
+    assert isinstance(claim, StoreUnavailable)
+    assert seal is None
+    await store.close()
+    await stores.stop()

@@ -54,13 +54,22 @@ class Batches(Generic[A, R]):
     def _join(self, asked: A) -> "_Answer[R]":
         loop = asyncio.get_running_loop()
         if self._next is None or len(self._next) == BATCH_MAX:
-            self._next = []
-            task = loop.create_task(self._do(self._next), name="batch")
+            batch: list[tuple[A, _Answer[R]]] = []
+            self._next = batch
+            task = loop.create_task(self._do(batch), name="batch")
             self._tasks.add(task)
-            task.add_done_callback(self._tasks.discard)
+            task.add_done_callback(lambda _: self._ended(task, batch))
         answer: _Answer[R] = loop.create_future()
         self._next.append((asked, answer))
         return answer
+
+    def _ended(self, task: "asyncio.Task[None]", batch: "list[tuple[A, _Answer[R]]]") -> None:
+        """Also where it was cancelled, perhaps before it began: nobody may go on waiting for it, or join it."""
+        self._tasks.discard(task)
+        self._next = None if self._next is batch else self._next
+        for _, answer in batch:
+            if not answer.done():
+                answer.cancel()
 
     async def _do(self, batch: "list[tuple[A, _Answer[R]]]") -> None:
         if self._next is batch:
@@ -91,6 +100,7 @@ class BatchWorkers:
     def __init__(self, workers: Workers) -> None:
         self._workers = workers
         self._turn = asyncio.Lock()
+        self._loop: asyncio.AbstractEventLoop | None = None
 
     def batches(self, work: Callable[[A], R]) -> Batches[A, R]:
         """Calls of `work`."""
@@ -115,6 +125,8 @@ class BatchWorkers:
         def thread(count: int) -> "asyncio.Task[None]":
             return asyncio.create_task(self._workers.run(lambda: take(count)))
 
+        if self._loop is not (loop := asyncio.get_running_loop()):  # a lock belongs to one loop
+            self._loop, self._turn = loop, asyncio.Lock()
         async with self._turn:
             running = {thread(len(items))}
             while left and running:

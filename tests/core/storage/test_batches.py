@@ -157,3 +157,20 @@ async def test_p3_lanes_do_not_wait_for_the_batches_of_a_takeover(
             await asyncio.gather(store.create("lanes/a/1", b""), store.create("lanes/b/1", b""))
         free.set()
         await claims
+
+
+def test_a_store_serves_one_loop_after_the_other(tmp_path: Path) -> None:
+    """Also where a loop ended just before a batch was to begin."""
+    left: list[asyncio.Task[list[str]]] = []
+
+    async def leave(store: DirectoryStore) -> None:
+        left.extend(asyncio.create_task(store.list("k/")) for _ in range(2 * ALONE_MAX))
+
+    async def ask(store: DirectoryStore) -> None:
+        async with asyncio.timeout(WAIT_S):
+            assert not any(await asyncio.gather(*(store.list("k/") for _ in range(2 * BATCH_MAX))))
+
+    with closing(ThreadWorkers("test", 4)) as workers:
+        store = DirectoryStore(tmp_path, workers)
+        for main in (leave, ask, ask):
+            asyncio.run(main(store))

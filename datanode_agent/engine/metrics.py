@@ -50,6 +50,9 @@ class EngineMetrics:
         self.flush_s = histogram("datanode_flush_seconds", "Time of a flush until it is committed", buckets=_SECONDS)
         self.memory = gauge("datanode_memory_bytes", "What rows take in memory")
         self.memory_budget = gauge("datanode_memory_budget_bytes", "What they may take; past it writes are put off")
+        self.read_ahead = gauge(
+            "datanode_read_ahead_bytes", "Rows of regions that others own, held here as a standby or for a move"
+        )
         self.unflushed = gauge("datanode_unflushed_bytes", "Rows that are in the log and in no file yet")
         self.replay_expected = gauge(
             "datanode_replay_expected_seconds", "How long replaying its log would take, were this datanode lost now"

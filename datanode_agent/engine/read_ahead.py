@@ -107,7 +107,7 @@ class ReadAhead:
     def give_way(self) -> None:
         """Where a write or a move has no room, give up the largest regions until a quarter of memory is free."""
         memory = self._context.memory
-        if not memory.crowded:
+        if not memory.crowded or not memory.tailed_bytes:
             return
         held = {region_id: self._warm.size_bytes(region_id) for region_id in self._readings}
         for region_id in sorted((r for r in held if held[r]), key=held.__getitem__, reverse=True):

@@ -213,8 +213,8 @@ class LaneTail:
 
 
 def _demux(into: Mapping[int, Warm]) -> Demux:
-    """To collect what these have not read yet."""
-    return Demux({region_id: max(w.start, w.until) for region_id, w in into.items()})
+    """To collect what these have not read yet. As copies: a view would keep the rows of other regions, too."""
+    return Demux({region_id: max(w.start, w.until) for region_id, w in into.items()}, copies=True)
 
 
 def _deliver(into: Mapping[int, Warm], demux: Demux, position: int) -> None:

@@ -203,6 +203,7 @@ class Upkeep:
         metrics, now_ms = self._context.metrics, self._context.clock.now_ms()
         metrics.memory.set(self._context.memory.used_bytes)
         metrics.memory_budget.set(self._context.config.memory_budget_bytes)
+        metrics.read_ahead.set(self._context.memory.tailed_bytes)
         metrics.unflushed.set(sum(region.unflushed_bytes for region in self._regions.values()))
         metrics.replay_expected.set(self.replay_ms / 1000)
         metrics.store_probe_age.set(max(0.0, now_ms - self.probe_ok_ms) / 1000)

@@ -69,6 +69,22 @@ async def test_a_standby_lets_go_of_what_a_former_owner_wrote(bucket: Bucket) ->
     await c.kill()
 
 
+async def test_a_standby_holds_what_it_counts_and_shows(bucket: Bucket) -> None:
+    """A view of its region's rows kept the whole object of the lane in memory, with the rows of all other regions."""
+    a = await Node(bucket, "a", 1).start()
+    b = await Node(bucket, "b", 2).start()
+    await a.open(10)
+    await a.put(10, MANY_ROWS)
+    await told(b, 1_000, a.lane)
+    [warm] = b.engine._orders._warm.of(R).values()
+    assert [type(row.payload) for row in warm.rows] == [bytes]
+    b.engine.refresh_gauges()
+    [shown] = b.engine._context.metrics.read_ahead.collect()
+    assert shown.samples[0].value == b.memory_bytes > 0
+    await a.kill()
+    await b.kill()
+
+
 async def full_standby(bucket: Bucket) -> tuple[Node, Node]:
     """An owner at rest, and its standby, whose memory is nearly full of its rows."""
     a = await loaded(bucket)

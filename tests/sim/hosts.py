@@ -70,7 +70,8 @@ class Sizes:
         self.policy = msgspec.structs.replace(POLICY, trim_every_ms=chance.choice((200, 1_000, 5_000)))
         # Where each site has a store: what is larger is put aside in two of them before it gets its name.
         self.logged_bytes = chance.choice((1_000, 1_000, 256 << 10))
-        self.alone_max = 0 if self.logged_bytes == 1_000 else ALONE_MAX  # with few regions there would be no batches
+        # With few regions there would be no batches. Manifests get into one only where they travel in the log.
+        self.alone_max = ALONE_MAX if self.logged_bytes == 1_000 else 0
         self.sweep_s = chance.choice((0.2, 1.0, 4.0))  # what is on its way for two sweeps gets no name
         # So slow that a site that lost its disk copies for seconds, and the next fault meets it at that.
         self.copied_bytes_a_second = chance.choice((1 << 20, COPIED_BYTES_A_SECOND))

@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from tests.sim.world import World
 
 T = TypeVar("T")
+GATHER_S = 0.01
 LATE_S = 0.3  # how much later the thread of the bodies may do what it is told
 
 
@@ -154,10 +155,21 @@ class NodeStore:
     def __init__(self, host: "Host", node: SimObjectStore) -> None:
         self._node, sizes = node, host.world.sizes
         self._sites = SitesStore(nearest(host), None, sizes.logged_bytes, alone_max=sizes.alone_max)
+        self._gathers = not sizes.alone_max
+        self._leaving: asyncio.Event | None = None
+
+    async def _with_others(self) -> None:
+        """Calls that are some milliseconds apart go on in the same turn of the loop, and so as a batch."""
+        if self._leaving is None or self._leaving.is_set():
+            self._leaving = asyncio.Event()
+            asyncio.get_running_loop().call_later(GATHER_S, self._leaving.set)
+        await self._leaving.wait()
 
     async def _ask(self, operation: str, key: str, asked: Coroutine[Any, Any, T]) -> T:
         try:
             await self._node.leave(operation, key)
+            if self._gathers and key.startswith("regions/"):
+                await self._with_others()
         except BaseException:
             asked.close()
             raise

@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
+from groundwork.objects.sites import MESSAGE_BODY_MAX, SitesStore
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.raft import RaftLimits
 from sitestore.agreement import MUCH_S
@@ -106,6 +107,27 @@ def test_a_site_that_is_filled_leaves_room_for_writers() -> None:
         assert 0.9 < took_s * COPIED_BYTES_A_SECOND / (FILLED_MIB << 20) < 2.0
 
     _tell(story)
+
+
+def test_p3_bodies_that_a_site_lacks_are_fetched_side_by_side() -> None:
+    """P3: a witness lacks all, and so does a site with a new disk. Each would add a way to another site and back."""
+
+    async def story(world: Told) -> None:
+        user, keys = world.users[0], [f"claims/{number}" for number in range(25)]
+        body = bytes(MESSAGE_BODY_MAX + 1)  # a file, which goes to the two sites only
+        for key in keys:
+            await user.ask(lambda: user.writer.store.create(key, body))  # noqa: B023  # awaited here
+        await world.ends_writing()
+        await world.well()
+        witness, took_s = SitesStore([world.stores[2].address], None), []
+        for some in (keys[:1], keys[:1], keys):
+            began_s = world.loop.time()
+            assert await user.ask(lambda: witness.get_many(some)) == [body] * len(some)  # noqa: B023  # awaited here
+            took_s.append(world.loop.time() - began_s)
+        await user.ask(witness.close)
+        assert took_s[2] < 4 * took_s[1]
+
+    _tell(story, "pair")
 
 
 def test_a_store_that_is_alone_waits_in_peace() -> None:

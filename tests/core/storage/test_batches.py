@@ -1,6 +1,7 @@
 """Calls that come at the same moment: which of them go together, and on how many threads."""
 
 import asyncio
+import os
 import threading
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import closing
@@ -143,14 +144,15 @@ async def test_p3_lanes_do_not_wait_for_the_batches_of_a_takeover(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """P3: the regions that a datanode has already go on taking writes, however long the claims of the others take."""
-    free, each = asyncio.Event(), BatchWorkers.each
+    free, link = threading.Event(), os.link
 
-    async def late(together: BatchWorkers, *asked: Any) -> Any:
-        await free.wait()
-        return await each(together, *asked)
+    def late(source: str, target: str) -> None:
+        if "/regions/" in target:
+            free.wait(2 * WAIT_S)
+        link(source, target)
 
-    monkeypatch.setattr(BatchWorkers, "each", late)
-    with closing(ThreadWorkers("test", 4)) as workers:
+    monkeypatch.setattr(os, "link", late)
+    with closing(ThreadWorkers("test", 32)) as workers:
         store = DirectoryStore(tmp_path, workers)
         claims = asyncio.gather(*(store.create(f"regions/{number}", b"") for number in range(3 * ALONE_MAX)))
         async with asyncio.timeout(WAIT_S):

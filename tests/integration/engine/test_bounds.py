@@ -5,6 +5,7 @@ from collections import Counter
 
 import msgspec
 
+from datanode_agent.engine.config import OPENS_IN_A_BUCKET
 from datanode_agent.engine.departed import KNOWN_MAX, Departed
 from datanode_agent.engine.scanning import GETS_MAX
 from groundwork.core.entry import ENTRY_BYTES_MAX
@@ -12,6 +13,7 @@ from groundwork.core.ids import region_id
 from groundwork.core.orders import OrderKind
 from groundwork.core.reports import RegionFailed
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
+from groundwork.runtime.config import ObjectStoreConfig
 from tests.integration.engine.cluster import QUIET, TABLE, V2, Node, order
 from tests.sim.objects import Bucket
 
@@ -49,6 +51,14 @@ async def test_the_store_is_asked_for_few_things_at_once(bucket: Bucket) -> None
     assert gate.most["create sst"] <= config.flushes_parallel_max
     assert gate.most["get sst"] <= GETS_MAX
     await a.kill()
+
+
+def test_a_bucket_is_asked_for_fewer_at_once_than_the_other_stores() -> None:
+    """Each call needs a connection there. What an operator has configured holds everywhere."""
+    bucket, sites = ObjectStoreConfig(s3_bucket="b"), ObjectStoreConfig(sites=("store-1:4003",))
+    assert QUIET.on(bucket).opens_parallel_max == OPENS_IN_A_BUCKET
+    assert QUIET.on(sites) == QUIET
+    assert msgspec.structs.replace(QUIET, opens_parallel_max=500).on(bucket).opens_parallel_max == 500
 
 
 async def test_few_requests_wait_for_regions_to_open(bucket: Bucket) -> None:

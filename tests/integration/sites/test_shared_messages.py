@@ -2,7 +2,6 @@
 
 import asyncio
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -15,8 +14,6 @@ from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import (
 from groundwork.runtime import served_calls
 from groundwork.runtime.rpc import aio_channel
 from sitestore.api import LISTED_MAX, SHARED_CREATES_MAX
-from sitestore.bodies import Bodies
-from sitestore.copies import Copies
 from tests.stores import Stores
 
 
@@ -70,27 +67,6 @@ async def test_p3_an_object_that_cannot_be_read_keeps_no_other_from_it(tmp_path:
     await stores.stop()
 
 
-async def test_p3_bodies_that_a_site_lacks_are_fetched_side_by_side(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """P3: a witness lacks all, and so does a site with a new disk. Each would add a way to another site and back."""
-    stores, keys = Stores(tmp_path), [f"k/{number}" for number in range(5)]
-    await stores.start()
-    store = SitesStore([stores.configs["store-1"].listen], None, alone_max=0)
-    await asyncio.gather(*(store.create(key, bytes(600)) for key in keys))
-    all_asked = asyncio.Barrier(len(keys))
-
-    async def piece(_copies: Copies, key: str, *_: Any) -> bytes:
-        await all_asked.wait()
-        return key.encode()
-
-    monkeypatch.setattr(Bodies, "read_each", lambda _, bodies: [None] * len(bodies))
-    monkeypatch.setattr(Copies, "piece", piece)
-    assert await store.get_many(keys) == [key.encode() for key in keys]
-    await store.close()
-    await stores.stop()
-
-
 async def test_p3_many_batches_at_once_do_not_break_the_connection_to_the_leader(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -100,7 +76,7 @@ async def test_p3_many_batches_at_once_do_not_break_the_connection_to_the_leader
     monkeypatch.setattr(served_calls, "CALLS_MAX", 2 * SHARED_CREATES_MAX * size)
     for name, config in stores.configs.items():  # two of them do not lead
         clients = [SitesStore([config.listen], None, alone_max=0) for _ in range(8 * SHARED_CREATES_MAX)]
-        await asyncio.gather(*(client.list("k/") for client in clients))
+        await asyncio.gather(*(client.create(f"first/{name}/{at}", b"") for at, client in enumerate(clients)))
         await asyncio.gather(
             *(client.create(f"k/{name}/{at}/{n}", b"") for at, client in enumerate(clients) for n in range(size))
         )

@@ -16,6 +16,7 @@ from groundwork.core.errors import ConsensusError, StoreUnavailable
 from groundwork.core.manifest import StayKey
 from groundwork.core.routes import Phase
 from groundwork.lanes.places import LaneLimits
+from groundwork.objects.batches import ALONE_MAX
 from groundwork.raft import RaftLimits
 from groundwork.raft.replica import Replica
 from metasrv.core.commands import Command
@@ -104,6 +105,7 @@ class Stage(World):
         self.sizes.rough_start_s, self.sizes.stop_deadline_ms, self.sizes.lanes = 0.0, 1_000, LaneLimits()
         self.sizes.policy = replace(POLICY, unwell_ms=unwell_ms)
         self.sizes.logged_bytes = logged_bytes or self.sizes.logged_bytes
+        self.sizes.alone_max = ALONE_MAX
         self.calm_at, self.one_dead = 1.0, False
         self.owners: CountingOwners = CountingOwners(self)
         self.trace.lines = deque(maxlen=200_000)

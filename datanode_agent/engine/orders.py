@@ -64,7 +64,7 @@ class OrderExecutor:
     def apply(self, told: Orders) -> None:
         """Take what one message orders."""
         if len(told.orders) >= MANY_ORDERS:
-            self._keep(rest_collector(), "collector rests")  # it would take a fifth of the time in which they open
+            self._keep(rest_collector(), "collector rests")  # collections would slow down the opening of these regions
         due: list[tuple[Region, Trigger]] = []
         for order in told.orders:
             region = self._regions.get(order.region_id)

@@ -1,6 +1,6 @@
-"""Many small calls of one kind at the same moment, as when a datanode takes over regions: they are done as batches.
+"""Batches of small calls to an object store. A datanode that takes over regions makes many such calls at once.
 
-While few calls are under way each goes by itself, and waits for nothing. So batches change nothing at other times.
+While few calls are under way, each goes by itself and waits for no other.
 """
 
 import asyncio
@@ -18,11 +18,11 @@ ALONE_MAX = 8
 BATCH_MAX = 256  # callers go on with the results of one batch while the next one is done
 URGENT_FOLDERS = ("lanes/", "probes/")  # appends, seals and probes never wait for a batch, nor fail with one
 BODY_BYTES_MAX = 16 << 10  # a larger object is created by itself
-LOOK_S = 0.02
-QUICK_ITEMS = 100  # one thread takes more in a look, unless it waits for the disk or for a busy event loop
-STARVED_ITEMS = 16  # where it takes fewer beside a busy loop, it needs help
-THREADS_MAX = 24  # of the 32 that a datanode has for its store: appends need some, too
-HELPED_ITEMS = 4  # beside a busy loop a helper leaves after so many: the loop may be idle again by then
+LOOK_S = 0.02  # how often the progress of a batch is checked
+QUICK_ITEMS = 100  # fewer items between two checks, while the event loop is idle, mean that the disk is slow
+STARVED_ITEMS = 16  # fewer items, while the event loop is busy, mean that it keeps the thread from running
+THREADS_MAX = 24  # a datanode has 32 threads for its store, and appends need some of them
+HELPED_ITEMS = 4  # a thread that was added for a busy event loop does so many items, since the loop may soon be idle
 
 
 class Batches(Generic[A, R]):
@@ -41,7 +41,7 @@ class Batches(Generic[A, R]):
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def call(self, asked: A, key: str = "") -> R:
-        """Its batch begins after this call: so a read sees all that was acknowledged before."""
+        """Do one call for `key`. It joins no batch that has begun, so a read sees all that was acknowledged before."""
         if key.startswith(URGENT_FOLDERS):
             return await self._one(asked)
         self._under_way += 1
@@ -64,7 +64,7 @@ class Batches(Generic[A, R]):
         return answer
 
     def _ended(self, task: "asyncio.Task[None]", batch: "list[tuple[A, _Answer[R]]]") -> None:
-        """Also where it was cancelled, perhaps before it began: nobody may go on waiting for it, or join it."""
+        """Close a batch whose task has ended. If that was cancelled, its callers are cancelled, too."""
         self._tasks.discard(task)
         self._next = None if self._next is batch else self._next
         for _, answer in batch:
@@ -91,10 +91,10 @@ class Batches(Generic[A, R]):
 
 
 class BatchWorkers:
-    """Blocking work for the items of one batch after those of another.
+    """Runs the blocking work of batches on worker threads, one batch after another.
 
-    One thread does all of it while it gets on: threads that make short calls to the kernel spend most of their time
-    handing the interpreter to each other. Others help while it is slow, because of the disk or of a busy event loop.
+    A batch starts with one thread, because many threads with short system calls contend for the interpreter lock.
+    More threads are added where a slow disk or a busy event loop holds it up.
     """
 
     def __init__(self, workers: Workers) -> None:
@@ -103,11 +103,11 @@ class BatchWorkers:
         self._loop: asyncio.AbstractEventLoop | None = None
 
     def batches(self, work: Callable[[A], R]) -> Batches[A, R]:
-        """Calls of `work`."""
+        """Batches whose calls each run `work` on these threads."""
         return Batches(lambda item: self._workers.run(lambda: work(item)), lambda items: self.each(work, items))
 
     async def each(self, work: Callable[[A], R], items: Sequence[A]) -> list[R | Exception]:
-        """The result or the error for each item."""
+        """Run `work` for each item, and return its result or its error."""
         left = deque(enumerate(items))
         results: dict[int, R | Exception] = {}
 

@@ -182,7 +182,7 @@ class SitesStore:
         try:
             return await self._look(keys)
         except StoreUnavailable:
-            return []  # each is asked for by itself: one that only a site has which is away must not hold up the others
+            return []  # each is asked for by itself, so that one object that cannot be read fails no other
 
     async def _look(self, keys: Sequence[str]) -> Sequence[pb.Found]:
         for key in keys:

@@ -16,7 +16,6 @@ import argparse
 import asyncio
 import tempfile
 import time
-import zlib
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
@@ -25,6 +24,7 @@ import numpy as np
 import pyarrow as pa
 import structlog
 import uvloop
+from zlib_ng.zlib_ng import crc32
 
 from groundwork.core.arrow import arrow_schema, decode_spliced, encode_batch
 from groundwork.core.entry import Entry, EntryKind, encode, iter_entries
@@ -86,7 +86,7 @@ class Bench:
         size = 0
         for path in sorted((self.root / "lanes" / str(LANE)).iterdir()):
             body = path.read_bytes()
-            zlib.crc32(body)
+            crc32(body)
             size += len(body)
         return size
 

@@ -2,10 +2,10 @@
 
 import asyncio
 import functools
-import zlib
 
 import cramjam
 from starlette.requests import Request
+from zlib_ng import zlib_ng
 
 from groundwork.core.errors import MetasrvError
 from groundwork.core.ports import Workers
@@ -79,14 +79,14 @@ def unzip(body: bytes, bytes_max: int) -> bytes:
         members += 1
         if members > MEMBERS_MAX:
             raise TooLarge(f"the body has more than {MEMBERS_MAX} gzip members")
-        member = zlib.decompressobj(wbits=31)
+        member = zlib_ng.decompressobj(wbits=31)
         while not member.eof:
             packed = whole[at : at + PART_BYTES]
             if not packed:
                 raise UnknownEncoding("the gzip body is cut short")
             try:
                 part = member.decompress(packed, bytes_max - size + 1)
-            except zlib.error as error:
+            except zlib_ng.error as error:
                 raise UnknownEncoding(f"the body is not gzip: {error}") from error
             size += len(part)
             if size > bytes_max:

@@ -2,12 +2,12 @@
 
 import asyncio
 import functools
-import zlib
 from collections.abc import Callable, Coroutine
 from typing import Any, NamedTuple, TypeVar
 from weakref import WeakValueDictionary
 
 import structlog
+from zlib_ng.zlib_ng import crc32
 
 from groundwork.client.routes import RouteClient
 from groundwork.core.errors import MetasrvError, Refused
@@ -75,7 +75,7 @@ class Ingest:
         self._long = asyncio.Semaphore(LONG_AT_ONCE)
         self._after_work = AfterWork()
         self._last_ns = 0
-        self._own_ns = zlib.crc32(config.node_id.encode()) % NS_A_MS
+        self._own_ns = crc32(config.node_id.encode()) % NS_A_MS
         self.memory = ByteBudget(config.in_flight_bytes_max, "in_flight_bytes_max")  # of bodies under way
         self._locks: WeakValueDictionary[tuple[str, str], asyncio.Lock] = WeakValueDictionary()
 

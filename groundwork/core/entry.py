@@ -22,11 +22,11 @@ each header is for a chunk that fails: it tells the whole entries from the damag
 
 import enum
 import struct
-import zlib
 from collections.abc import Container, Iterator
 from typing import NamedTuple
 
 from msgspec import Struct
+from zlib_ng.zlib_ng import crc32
 
 from groundwork.core.check import require
 from groundwork.core.errors import NewerFormat
@@ -99,7 +99,7 @@ def encode_parts(entry: Entry, lane: Lane) -> tuple[Bytes, ...]:
         _MARK, entry.kind, 0, lane.index, entry.schema_version, entry.rows,
         lane.incarnation, entry.region, entry.epoch, entry.sequence, length,
     )  # fmt: skip
-    crc = zlib.crc32(payload, zlib.crc32(head))
+    crc = crc32(payload, crc32(head))
     return head + crc.to_bytes(4, "little"), payload, bytes(-length % 8)
 
 
@@ -132,7 +132,7 @@ def iter_entries(
             payload: Bytes = view[start : start + length]
             if length <= COPIED_BYTES_MAX:
                 payload = bytes(payload)
-            if verify and zlib.crc32(payload, zlib.crc32(view[at : start - 4])) != crc:
+            if verify and crc32(payload, crc32(view[at : start - 4])) != crc:
                 yield BadEntry(at, "an entry fails its checksum", True, region)
             else:
                 yield Entry(kind, region, epoch, sequence, rows, schema_version, payload, incarnation, index)

@@ -12,12 +12,12 @@ The rules by which one version follows another are pure functions here (docs/reg
 Each version is created by put-if-absent under exactly the next number; the nonce says afterwards whose it is.
 """
 
-import zlib
 from collections.abc import Collection, Iterable, Mapping
 from itertools import dropwhile
 from typing import NamedTuple
 
 import msgspec
+from zlib_ng.zlib_ng import crc32
 
 from groundwork.core.check import require
 from groundwork.core.errors import Damaged, NewerFormat
@@ -294,7 +294,7 @@ _manifest = msgspec.json.Decoder(Manifest)
 
 def encode_manifest(manifest: Manifest) -> bytes:
     raw = msgspec.json.encode(manifest)
-    return msgspec.json.encode(_File(FORMAT_VERSION, f"{zlib.crc32(raw):08x}", msgspec.Raw(raw)))
+    return msgspec.json.encode(_File(FORMAT_VERSION, f"{crc32(raw):08x}", msgspec.Raw(raw)))
 
 
 def decode_manifest(body: bytes, region: int, version: int) -> Manifest:
@@ -307,7 +307,7 @@ def decode_manifest(body: bytes, region: int, version: int) -> Manifest:
                 f"{name} has format {found}, and this release knows {FORMAT_VERSION}: run the newer release"
             )
         file = _file.decode(body)
-        if f"{zlib.crc32(file.manifest):08x}" != file.crc:
+        if f"{crc32(file.manifest):08x}" != file.crc:
             raise Damaged(f"{name} fails its checksum")
         manifest = _manifest.decode(file.manifest)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:

@@ -7,12 +7,12 @@ again: so a column that was dropped and made anew shows no old values, and to re
 
 import enum
 import re
-import zlib
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Annotated, Literal
 
 import msgspec
 from msgspec.structs import replace
+from zlib_ng.zlib_ng import crc32
 
 from groundwork.core.errors import BadInput
 from groundwork.core.ids import region_id, region_ids
@@ -166,7 +166,7 @@ def partition_of_key(values: Iterable[TagValue], partitions: int) -> int:
     crc = 0
     for value in values:
         raw = value if isinstance(value, bytes) else b"" if value is None else str(value).encode()
-        crc = zlib.crc32(raw, zlib.crc32(len(raw).to_bytes(4, "little"), crc))
+        crc = crc32(raw, crc32(len(raw).to_bytes(4, "little"), crc))
     return crc % partitions
 
 

@@ -19,9 +19,10 @@ Nothing is decided by that time: it is there for who wants a moment back from a 
 
 import enum
 import struct
-import zlib
 from collections.abc import Sequence
 from typing import NamedTuple
+
+from zlib_ng.zlib_ng import crc32
 
 from groundwork.core.errors import NewerFormat
 from groundwork.core.ids import Lane
@@ -56,9 +57,9 @@ def encode_object(
 ) -> bytes:
     length = sum(map(len, parts))
     head = _HEAD.pack(_MARK, kind, lane.index, length, lane.incarnation, seq, wall_ms, nonce)
-    crc = zlib.crc32(head)
+    crc = crc32(head)
     for part in parts:
-        crc = zlib.crc32(part, crc)
+        crc = crc32(part, crc)
     return b"".join((head, crc.to_bytes(4, "little"), b"\0\0\0\0", *parts))
 
 
@@ -81,7 +82,7 @@ def decode_object(raw: bytes | memoryview, lane: Lane, seq: int) -> LaneObject:
     if length != len(raw) - HEADER_BYTES:
         return LaneObject(None, view, f"{len(raw) - HEADER_BYTES} bytes of body, the header says {length}")
     body = view[HEADER_BYTES:]
-    if zlib.crc32(body, zlib.crc32(view[:56])) != int.from_bytes(view[56:60], "little"):
+    if crc32(body, crc32(view[:56])) != int.from_bytes(view[56:60], "little"):
         return LaneObject(None, body, "fails its checksum")
     if (incarnation, index, found) != (lane.incarnation, lane.index, seq):
         return LaneObject(None, body, f"belongs to {incarnation:016x}/{index} at {found}: it was moved or copied")

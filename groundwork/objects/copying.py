@@ -1,9 +1,10 @@
 """Copying what one object store has into another."""
 
-import zlib
 from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import Protocol
+
+from zlib_ng.zlib_ng import crc32
 
 from groundwork.core.errors import Damaged
 from groundwork.core.ports import ObjectStore, Workers
@@ -56,7 +57,7 @@ async def copy_object(
 def _checked(pieces: Iterable[memoryview], key: str, crc: int) -> Iterator[memoryview]:
     found = 0
     for piece in pieces:
-        found = zlib.crc32(piece, found)
+        found = crc32(piece, found)
         yield piece
     if found != crc:
         raise Damaged(f"{key} was altered: it has another CRC-32")

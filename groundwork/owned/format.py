@@ -2,10 +2,10 @@
 
 import enum
 import struct
-import zlib
 from typing import TypeVar
 
 import msgspec
+from zlib_ng.zlib_ng import crc32
 
 from groundwork.core.errors import Damaged, NewerFormat
 
@@ -48,7 +48,7 @@ class Snapshot(msgspec.Struct, frozen=True, array_like=True):
 
 def encode(record: Record | Snapshot) -> bytes:
     body = msgspec.msgpack.encode(record)
-    return _HEAD.pack(_MAGIC, VERSION, zlib.crc32(body)) + body
+    return _HEAD.pack(_MAGIC, VERSION, crc32(body)) + body
 
 
 def decode(key: str, raw: bytes, kind: type[T]) -> T:
@@ -59,6 +59,6 @@ def decode(key: str, raw: bytes, kind: type[T]) -> T:
     if version > VERSION:
         raise NewerFormat(f"{key} has format {version}, and this release knows {VERSION}: run the newer release")
     body = memoryview(raw)[_HEAD.size :]
-    if zlib.crc32(body) != crc:
+    if crc32(body) != crc:
         raise Damaged(f"{key} fails its checksum: restore a backup")
     return msgspec.msgpack.decode(body, type=kind)

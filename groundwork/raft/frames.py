@@ -4,7 +4,8 @@ frame = mark, length u32, crc u32 of what follows, the frame's own offset u64, b
 """
 
 import struct
-from zlib import crc32
+
+from zlib_ng.zlib_ng import crc32
 
 from groundwork.core.check import require
 

@@ -18,9 +18,9 @@ from collections.abc import Iterator
 from enum import IntEnum
 from pathlib import Path
 from typing import Any, NamedTuple
-from zlib import crc32
 
 import msgspec
+from zlib_ng.zlib_ng import crc32
 
 from groundwork.core.check import require
 from groundwork.core.errors import Damaged, ForeignCluster, NewerFormat

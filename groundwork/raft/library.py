@@ -7,7 +7,6 @@ from collections.abc import Callable
 from functools import cache, partial
 from pathlib import Path
 from typing import Any
-from zlib import crc32
 
 import pysyncobj.syncobj as _library
 import structlog
@@ -15,6 +14,7 @@ from pysyncobj.journal import Journal as LibraryJournal
 from pysyncobj.node import Node
 from pysyncobj.syncobj import SyncObj, SyncObjConf
 from pysyncobj.transport import Transport
+from zlib_ng.zlib_ng import crc32
 
 from groundwork.raft import pinned as guard
 

@@ -9,9 +9,9 @@ import struct
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from zlib import crc32
 
 import msgspec
+from zlib_ng.zlib_ng import crc32
 
 from groundwork.core.check import require
 from groundwork.core.errors import Damaged, ForeignCluster, NewerFormat

@@ -15,13 +15,13 @@ number, put-if-absent lets one. The newest record always stays, so no number is 
 """
 
 import hashlib
-import zlib
 from collections.abc import Collection, Iterator
 from typing import Annotated, NamedTuple, TypeVar
 
 import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
+from zlib_ng.zlib_ng import crc32
 
 from groundwork.core.database import Database
 from groundwork.core.errors import Damaged, NewerFormat
@@ -50,7 +50,7 @@ class Copy(Struct, frozen=True, array_like=True):
 
 def copy_of(number: int, body: bytes | memoryview) -> Copy:
     """That backup makes it. For a worker: it looks at every byte."""
-    return Copy(number, hashlib.sha256(body).hexdigest(), zlib.crc32(body))
+    return Copy(number, hashlib.sha256(body).hexdigest(), crc32(body))
 
 
 class Sum(Struct, frozen=True, array_like=True):
@@ -268,7 +268,7 @@ class _Format(Struct):
 def encode(document: Record | Contents | Staying | Moves | Proof | Losses) -> bytes:
     """With its version, and a checksum."""
     raw = msgspec.json.encode(document)
-    return msgspec.json.encode(_Document(FORMAT_VERSION, f"{zlib.crc32(raw):08x}", msgspec.Raw(raw)))
+    return msgspec.json.encode(_Document(FORMAT_VERSION, f"{crc32(raw):08x}", msgspec.Raw(raw)))
 
 
 def decode(body: bytes, kind: type[T], name: str) -> T:
@@ -280,7 +280,7 @@ def decode(body: bytes, kind: type[T], name: str) -> T:
                 f"{name} has format {version}, and this release knows {FORMAT_VERSION}: run the newer one"
             )
         document = msgspec.json.decode(body, type=_Document)
-        if f"{zlib.crc32(document.backup):08x}" != document.crc:
+        if f"{crc32(document.backup):08x}" != document.crc:
             raise Damaged(f"{name} was altered: it fails its checksum")
         return msgspec.json.decode(document.backup, type=kind)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:

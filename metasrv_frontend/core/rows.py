@@ -5,7 +5,6 @@ one wins.
 """
 
 import functools
-import zlib
 from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
@@ -13,6 +12,7 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
+from zlib_ng.zlib_ng import crc32
 
 from groundwork.core.arrow import arrow_schema, arrow_type, encode_batch
 from groundwork.core.entry import ENTRY_BYTES_MAX
@@ -137,7 +137,7 @@ def _partitions(table: Table, columns: Sequence[Sequence[str]], keys: int) -> np
         raw: Any = (column.filled() if isinstance(column, Texts) else array_of(column, pa.string())).view(pa.binary())
         parts += [pc.binary_length(raw).view(pa.binary(4)).cast(pa.binary()), raw]
     hashed: list[Any] = pc.binary_join_element_wise(*parts, pa.scalar(b"")).to_pylist()
-    return np.fromiter(map(zlib.crc32, hashed), np.int64, keys) % table.partitions
+    return np.fromiter(map(crc32, hashed), np.int64, keys) % table.partitions
 
 
 def _keys(columns: Sequence[Sequence[Any]], rows: int) -> Iterable[tuple[str, ...]]:

@@ -6,9 +6,9 @@ copied to where it belongs. A larger one is a file of its own, put aside before 
 """
 
 import re
-from zlib import crc32
 
 import msgspec
+from zlib_ng.zlib_ng import crc32
 
 from groundwork.core.errors import BadInput
 

@@ -1,6 +1,8 @@
 """The entry codec: what is written is read, and damage is a value."""
 
 import gc
+import random
+import zlib
 
 import pytest
 from hypothesis import given
@@ -19,6 +21,16 @@ ENTRIES = st.builds(
     st.sampled_from([int(k) for k in EntryKind]), U64, U64, U64, U32, U32,
     st.binary(max_size=200), st.just(LANE.incarnation), st.just(LANE.index),
 )  # fmt: skip
+
+
+@given(st.integers(0, 70_000), st.integers(0, 64))
+def test_the_checksum_is_the_one_that_all_releases_compute(size: int, offset: int) -> None:
+    """The library that computes it has other code for each processor, length and alignment."""
+    payload = memoryview(random.Random(size).randbytes(offset + size))[offset:]
+    raw = encode(Entry(EntryKind.DATA, 1, 2, 3, 4, 5, payload), LANE)
+    assert int.from_bytes(raw[HEADER_BYTES - 4 : HEADER_BYTES], "little") == zlib.crc32(
+        raw[: HEADER_BYTES - 4] + payload
+    )
 
 
 def _bytes(entry: Entry | BadEntry) -> Entry | BadEntry:

@@ -44,6 +44,11 @@ def pytest_collection_finish() -> None:
     gc.freeze()
 
 
+def pytest_unconfigure() -> None:
+    """In the end it may have them: DuckDB reports each of its types that is left as a leak."""
+    gc.unfreeze()
+
+
 class TimedOut(KeyboardInterrupt):
     """A test took too long. An event loop keeps all other exceptions of its tasks to itself, and turns on."""
 

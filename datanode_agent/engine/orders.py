@@ -36,7 +36,7 @@ from groundwork.runtime.free_memory import rest_collector
 
 log = structlog.get_logger()
 DAMAGE_SAID_MAX = 20
-MANY_ORDERS = 200
+MANY_ORDERS, COLLECTOR_REST_MS = 200, 1_000
 
 
 class OrderExecutor:
@@ -63,8 +63,8 @@ class OrderExecutor:
 
     def apply(self, told: Orders) -> None:
         """Take what one message orders."""
-        if len(told.orders) >= MANY_ORDERS:
-            self._keep(rest_collector(), "collector rests")  # collections would slow down the opening of these regions
+        if len(told.orders) >= MANY_ORDERS:  # collections would slow down the opening of these regions
+            rest_collector(until=self._keep(self._context.clock.sleep(COLLECTOR_REST_MS), "collector rests"))
         due: list[tuple[Region, Trigger]] = []
         for order in told.orders:
             region = self._regions.get(order.region_id)

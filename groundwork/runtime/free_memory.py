@@ -8,7 +8,7 @@ from collections.abc import Callable
 M_TRIM_THRESHOLD, M_MMAP_THRESHOLD, M_ARENA_MAX = -1, -3, -8  # of mallopt()
 ARENAS_MAX = 2  # each keeps free memory of its own; by default there are eight for each processor
 FREE_BYTES_KEPT, KEPT_BYTES_MAX = 16 << 20, 4 << 20  # all free memory, and a single piece of it
-REST_S, RESTING_OBJECTS = 1.0, 500_000  # the collector of garbage rests so long, unless there are so many new objects
+RESTING_OBJECTS = 500_000  # so many new objects wake a collector of garbage that rests
 QUIET_S = 5.0  # without work: then it is taken to be over
 
 
@@ -34,15 +34,12 @@ def give_back_memory() -> None:
         library.malloc_trim(0)
 
 
-async def rest_collector() -> None:
-    """Collect no garbage for a moment: urgent work begins that makes many objects, most of which end with it."""
+def rest_collector(until: "asyncio.Future[None]") -> None:
+    """Collect no garbage from now on for a moment: urgent work makes many objects, most of which end with it."""
     before = gc.get_threshold()
     if before[0] < RESTING_OBJECTS:
         gc.set_threshold(RESTING_OBJECTS)
-        try:
-            await asyncio.sleep(REST_S)
-        finally:
-            gc.set_threshold(*before)
+        until.add_done_callback(lambda _: gc.set_threshold(*before))
 
 
 class AfterWork:

@@ -5,7 +5,7 @@ import gc
 import subprocess
 import sys
 
-from groundwork.runtime.free_memory import FREE_BYTES_KEPT, QUIET_S, REST_S, AfterWork, rest_collector
+from groundwork.runtime.free_memory import FREE_BYTES_KEPT, QUIET_S, AfterWork, rest_collector
 from tests.sim.clock import run_sim
 
 PROGRAM = """
@@ -119,12 +119,13 @@ def test_the_collector_is_back_after_its_rest() -> None:
     usual = gc.get_threshold()
 
     async def main() -> None:
-        first = asyncio.create_task(rest_collector())
-        await asyncio.sleep(REST_S / 2)
+        first, second = (asyncio.create_task(asyncio.sleep(seconds)) for seconds in (1, 2))
+        rest_collector(until=first)
         assert gc.get_threshold() > usual
-        await asyncio.gather(first, rest_collector())
+        rest_collector(until=second)
+        await second
         assert gc.get_threshold() == usual
-        await asyncio.wait([asyncio.create_task(rest_collector())], timeout=REST_S / 2)
+        rest_collector(until=asyncio.create_task(asyncio.sleep(1)))
 
     run_sim(main())
     assert gc.get_threshold() == usual

@@ -1,12 +1,14 @@
 """What a datanode does at once and takes in has limits, however much is asked of it."""
 
 import asyncio
+import gc
 from collections import Counter
 
 import msgspec
 
 from datanode_agent.engine.config import OPENS_IN_A_BUCKET
 from datanode_agent.engine.departed import KNOWN_MAX, Departed
+from datanode_agent.engine.orders import COLLECTOR_REST_MS, MANY_ORDERS
 from datanode_agent.engine.scanning import GETS_MAX
 from groundwork.core.entry import ENTRY_BYTES_MAX
 from groundwork.core.ids import region_id
@@ -50,6 +52,16 @@ async def test_the_store_is_asked_for_few_things_at_once(bucket: Bucket) -> None
     assert gate.most["create manifest"] <= config.opens_parallel_max
     assert gate.most["create sst"] <= config.flushes_parallel_max
     assert gate.most["get sst"] <= GETS_MAX
+    await a.kill()
+
+
+async def test_the_collector_of_garbage_rests_while_many_regions_open(bucket: Bucket) -> None:
+    """From the first of their orders on, and for a moment only."""
+    a, usual = await Node(bucket, "a", 1, QUIET).start(), gc.get_threshold()
+    a.tell(*(order(OrderKind.OPEN, 10, region_id(TABLE, n)) for n in range(MANY_ORDERS)), regions=MANY_ORDERS)
+    assert gc.get_threshold() > usual
+    await asyncio.sleep(1.1 * COLLECTOR_REST_MS / 1000)
+    assert gc.get_threshold() == usual
     await a.kill()
 
 

@@ -49,98 +49,8 @@ class Damage(NamedTuple):
     reason: str
 
 
-class Found(NamedTuple):
-    """What a pass found for one region."""
-
-    rows: list[ReplayedEntry]
-    damage: list[Damage]
-
-
-class Demux:
-    """Collects the entries of several regions from the chunks of one lane, each from its own position on.
-
-    With `copies` it holds what it collected and no more, where few of the entries in a chunk are wanted.
-    """
-
-    def __init__(self, starts: Mapping[int, int], copies: bool = False) -> None:
-        self._starts, self._copies = dict(starts), copies
-        self._rows: dict[int, list[ReplayedEntry]] = {region: [] for region in starts}
-        self.damage: list[Damage] = []
-        self.chunks = 0
-        self.entries = 0
-        self.bytes = 0
-        self.held_bytes = 0  # of the entries collected, as the memory budget counts them
-
-    @property
-    def start(self) -> int:
-        """Where the pass begins: the lowest position that any region needs."""
-        return min(self._starts.values(), default=0)
-
-    def again(self) -> "Demux":
-        """An empty one for the same regions: a pass that broke off starts over."""
-        return Demux(self._starts, self._copies)
-
-    def feed(self, chunk: Chunk) -> None:
-        """Take the next chunk of the lane."""
-        position, body, damage, _ = chunk
-        starts, collected = self._starts, self._rows
-        self.chunks += 1
-        self.bytes += len(body)
-        if damage is not None and not body:
-            self.damage.append(Damage(position, damage))
-            return
-        for entry in iter_entries(body, starts, verify=damage is not None):
-            if isinstance(entry, BadEntry):
-                self.damage.append(Damage(position, entry.reason))
-                continue
-            self.entries += 1
-            if position < starts[entry.region] or entry.kind not in HAS_ROWS:
-                continue
-            if self._copies:
-                entry = replace(entry, payload=bytes(entry.payload))
-            collected[entry.region].append(replayed(position, entry))
-            self.held_bytes += len(entry.payload) + ENTRY_OVERHEAD_BYTES
-        if damage is not None and not any(d.position == position for d in self.damage):
-            # The chunk as a whole fails, though each entry that can be seen is whole: entries may be missing.
-            self.damage.append(Damage(position, damage))
-
-    def take(self, region_id: int, start: int, end: int) -> Found:
-        """What was found for one region in [start, end)."""
-        rows = [row for row in self._rows.get(region_id, []) if start <= row.position < end]
-        damage = [d for d in self.damage if start <= d.position < end and not unbroken(rows, d.position)]
-        return Found(rows, damage)
-
-    def held_by(self, region_id: int) -> int:
-        """As held_bytes, of one region."""
-        return sum(len(row.payload) + ENTRY_OVERHEAD_BYTES for row in self._rows.get(region_id, ()))
-
-    def give_up(self, region_id: int) -> int:
-        """Collect no more of a region, and let go what was collected: how much that was."""
-        freed = self.held_by(region_id)
-        self.held_bytes -= freed
-        del self._starts[region_id], self._rows[region_id]
-        return freed
-
-    def forget(self, region_id: int) -> None:
-        """The region has its rows, or needs them no more: chunks that nobody refers to can go."""
-        self._rows.pop(region_id, None)
-
-
-def unbroken(rows: Sequence[ReplayedEntry], position: int) -> bool:
-    """Whether a region's sequence runs on across a position: then none of its rows was there and is missing."""
-    before = [row for row in rows if row.position < position][-1:]
-    behind = next((n for n, row in enumerate(rows) if row.position > position), None)
-    if not before or behind is None:
-        return False
-    chain = [*before, *(row for row in rows[:behind] if row.position == position), rows[behind]]
-    return all(
-        after.epoch == row.epoch and after.sequence == row.sequence + row.rows
-        for row, after in itertools.pairwise(chain)
-    )
-
-
 class Digest(NamedTuple):
-    """What opening must know of rows. Kept while they are collected: a hand-over has no time to look at each again."""
+    """What opening must know of rows. Kept while they are collected: it has no time to look at each again."""
 
     schema_version: int = 0  # the newest
     payload_bytes: int = 0
@@ -158,3 +68,123 @@ def digest(rows: Sequence[ReplayedEntry]) -> Digest:
     """Of these rows."""
     newest = max(map(attrgetter("schema_version"), rows), default=0)
     return Digest(newest, sum(map(len, map(attrgetter("payload"), rows))))
+
+
+class Found(Struct, frozen=True):
+    """What was found for one region, in the order of its lanes."""
+
+    rows: list[ReplayedEntry] = []  # each Struct gets a list of its own
+    damage: list[Damage] = []
+    digest: Digest = NO_ROWS  # of the rows
+
+    def __add__(self, later: "Found") -> "Found":
+        """Both, one after the other."""
+        if not self.rows and not self.damage:
+            return later
+        return Found(self.rows + later.rows, self.damage + later.damage, self.digest + later.digest)
+
+    def between(self, start: int, end: int) -> "Found":
+        """A copy of what lies in [start, end) of one lane. Mostly that is all rows, and then none is looked at."""
+        rows, damage = self.rows, [d for d in self.damage if start <= d.position < end]
+        if not rows or (start <= rows[0].position and rows[-1].position < end):
+            return Found(rows[:], damage, self.digest)
+        rows = [row for row in rows if start <= row.position < end]
+        return Found(rows, damage, digest(rows))
+
+
+class _Collected(Struct):
+    """The rows of one region from `start` on, with the two figures of their digest."""
+
+    start: int
+    rows: list[ReplayedEntry]
+    schema_version: int = 0
+    payload_bytes: int = 0
+
+
+class Demux:
+    """Collects the entries of several regions from the chunks of one lane, each from its own position on.
+
+    With `copies` it holds what it collected and no more, where few of the entries in a chunk are wanted.
+    """
+
+    def __init__(self, starts: Mapping[int, int], copies: bool = False) -> None:
+        self._copies = copies
+        self._regions = {region: _Collected(start, []) for region, start in starts.items()}
+        self.damage: list[Damage] = []
+        self.chunks = 0
+        self.entries = 0
+        self.bytes = 0
+        self.held_bytes = 0  # of the entries collected, as the memory budget counts them
+
+    @property
+    def start(self) -> int:
+        """Where the pass begins: the lowest position that any region needs."""
+        return min((collected.start for collected in self._regions.values()), default=0)
+
+    def again(self) -> "Demux":
+        """An empty one for the same regions: a pass that broke off starts over."""
+        return Demux({region: collected.start for region, collected in self._regions.items()}, self._copies)
+
+    def feed(self, chunk: Chunk) -> None:
+        """Take the next chunk of the lane."""
+        position, body, damage, _ = chunk
+        regions, entries, held_bytes = self._regions, 0, 0
+        self.chunks += 1
+        self.bytes += len(body)
+        if damage is not None and not body:
+            self.damage.append(Damage(position, damage))
+            return
+        for entry in iter_entries(body, regions, verify=damage is not None):
+            if isinstance(entry, BadEntry):
+                self.damage.append(Damage(position, entry.reason))
+                continue
+            entries += 1
+            collected = regions[entry.region]
+            if position < collected.start or entry.kind not in HAS_ROWS:
+                continue
+            if self._copies:
+                entry = replace(entry, payload=bytes(entry.payload))
+            size = len(entry.payload)
+            collected.rows.append(replayed(position, entry))
+            collected.payload_bytes += size
+            if entry.schema_version > collected.schema_version:
+                collected.schema_version = entry.schema_version
+            held_bytes += size + ENTRY_OVERHEAD_BYTES
+        self.entries += entries
+        self.held_bytes += held_bytes
+        if damage is not None and not any(d.position == position for d in self.damage):
+            # The chunk as a whole fails, though each entry that can be seen is whole: entries may be missing.
+            self.damage.append(Damage(position, damage))
+
+    def take(self, region_id: int, start: int, end: int) -> Found:
+        """What was found for one region in [start, end)."""
+        collected = self._regions.get(region_id) or _Collected(start, [])
+        told = Digest(collected.schema_version, collected.payload_bytes)
+        found = Found(collected.rows, self.damage, told).between(start, end)
+        found.damage[:] = [d for d in found.damage if not unbroken(found.rows, d.position)]
+        return found
+
+    def held_by(self, region_id: int) -> int:
+        """As held_bytes, of one region."""
+        collected = self._regions.get(region_id)
+        return collected.payload_bytes + len(collected.rows) * ENTRY_OVERHEAD_BYTES if collected else 0
+
+    def give_up(self, region_id: int) -> int:
+        """Collect no more of a region, and let go what was collected: how much that was."""
+        freed = self.held_by(region_id)
+        self.held_bytes -= freed
+        self._regions.pop(region_id, None)
+        return freed
+
+
+def unbroken(rows: Sequence[ReplayedEntry], position: int) -> bool:
+    """Whether a region's sequence runs on across a position: then none of its rows was there and is missing."""
+    before = [row for row in rows if row.position < position][-1:]
+    behind = next((n for n, row in enumerate(rows) if row.position > position), None)
+    if not before or behind is None:
+        return False
+    chain = [*before, *(row for row in rows[:behind] if row.position == position), rows[behind]]
+    return all(
+        after.epoch == row.epoch and after.sequence == row.sequence + row.rows
+        for row, after in itertools.pairwise(chain)
+    )

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 import structlog
 
 from datanode_agent.core.region_state import Trigger
-from datanode_agent.core.replay import NO_ROWS, Damage, Digest, Found, ReplayedEntry, digest
+from datanode_agent.core.replay import Damage, Found, digest
 from datanode_agent.engine.config import OPENS_IN_BATCHES
 from datanode_agent.engine.context import Context
 from datanode_agent.engine.lanes import OwnLane
@@ -96,7 +96,8 @@ class Opener:
         claimed_ms = self._context.clock.now_ms()
         self._context.metrics.claim_s.observe((claimed_ms - began_ms) / 1000)
         with self._writes_taken_soon(region):
-            (rows, damage), told = await self._replay(region, manifest, warm)
+            found = await self._replay(region, manifest, warm)
+        rows, damage, told = found.rows, found.damage, found.digest
         self._check_schemas(region, told.schema_version)
         if order.accept_loss:
             schema = region.schema
@@ -225,28 +226,20 @@ class Opener:
             for task in waiting:
                 task.cancel()
 
-    async def _replay(self, region: Region, manifest: Manifest, warm: dict[StayKey, Warm]) -> tuple[Found, Digest]:
+    async def _replay(self, region: Region, manifest: Manifest, warm: dict[StayKey, Warm]) -> Found:
         """What its former owners wrote, and no file has."""
-        rows: list[ReplayedEntry] = []
-        damage: list[Damage] = []
-        told = NO_ROWS
+        found = Found()
         for stay in manifest.stays:
             if stay.end is not None:
-                found, found_digest = await self._entries(region, stay, warm)
-                rows += found.rows
-                damage += found.damage
-                told += found_digest
-        return Found(rows, damage), told
+                found += await self._entries(region, stay, warm)
+        return found
 
-    async def _entries(self, region: Region, stay: Stay, warm: dict[StayKey, Warm]) -> tuple[Found, Digest]:
+    async def _entries(self, region: Region, stay: Stay, warm: dict[StayKey, Warm]) -> Found:
         assert stay.end is not None
         start = stay.covered
-        rows: list[ReplayedEntry] = []
-        damage: list[Damage] = []
-        known, told = warm.get(stay.key), NO_ROWS
+        known, ahead = warm.get(stay.key), Found()
         if known is not None and known.start <= start:
-            rows, told = known.between(start, stay.end)
-            damage = [d for d in known.damage if start <= d.position < stay.end]
+            ahead = known.between(start, stay.end)
             start = max(start, min(known.until, stay.end))
         try:
             found = await self._replays.of(stay.lane, region.region_id).collect(region.region_id, start, stay.end)
@@ -259,7 +252,7 @@ class Opener:
             raise OpenFailed(
                 "trimmed", f"entries that its manifest still needs are gone from lane {stay.lane}: {error}"
             ) from error
-        return Found(rows + found.rows, damage + found.damage), told + digest(found.rows)
+        return ahead + found
 
     def _check_schemas(self, region: Region, newest: int) -> None:
         if newest > region.schema.version:

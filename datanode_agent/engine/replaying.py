@@ -83,7 +83,7 @@ class LaneReplay:
         """The region's entries in [start, end). Raises Trimmed when some of them are gone."""
         if start >= end:
             self.skip(region_id)
-            return Found([], [])
+            return Found()
         self.need(region_id, start, end)
         try:
             demux = await asyncio.shield(self._passes[region_id])
@@ -97,7 +97,7 @@ class LaneReplay:
         self.skip(region_id)
         task = self._passes.pop(region_id, None)
         if task is not None and task.done() and not task.cancelled() and task.exception() is None:
-            task.result().forget(region_id)
+            task.result().give_up(region_id)
         self._begins.pop(region_id, None)
         self._wanted.pop(region_id, None)
 

@@ -25,13 +25,12 @@ class Warm:
         """Add what was found behind what is here."""
         if self.dropped:  # a tail that still reads
             return
-        told = digest(found.rows)
-        size_bytes = told.payload_bytes + len(found.rows) * ENTRY_OVERHEAD_BYTES
+        size_bytes = found.digest.payload_bytes + len(found.rows) * ENTRY_OVERHEAD_BYTES
         self.memory.tail(size_bytes)
         self.size_bytes += size_bytes
         self.rows += found.rows
         self.damage += found.damage
-        self.digest += told
+        self.digest += found.digest
 
     def forget(self, below: int) -> None:
         """Its owner has these in a file by now."""
@@ -47,14 +46,9 @@ class Warm:
         self.rows, self.damage, self.digest, self.size_bytes, self.dropped = [], [], NO_ROWS, 0, True
         self.start = self.until
 
-    def between(self, start: int, end: int) -> tuple[list[ReplayedEntry], Digest]:
-        """The rows in [start, end). Mostly that is all of them, and then none of them is looked at."""
-        low = bisect_left(self.rows, start, key=lambda r: r.position)
-        high = bisect_left(self.rows, end, key=lambda r: r.position)
-        if high - low == len(self.rows):
-            return self.rows[:], self.digest  # a copy: a tail that still reads goes on adding to its list
-        rows = self.rows[low:high]
-        return rows, digest(rows)
+    def between(self, start: int, end: int) -> Found:
+        """What lies in [start, end). It is a copy, since a tail that still reads goes on adding to what is here."""
+        return Found(self.rows, self.damage, self.digest).between(start, end)
 
 
 class WarmRegions:

@@ -3,7 +3,7 @@
 from datanode_agent.core import compaction
 from datanode_agent.core.flush_policy import Flush, FlushLimits, LaneLoad, RegionLoad, choose
 from datanode_agent.core.memory import MUCH_BYTES, MemoryBudget
-from datanode_agent.core.replay import Demux, Digest, Found, ReplayedEntry, digest, unbroken
+from datanode_agent.core.replay import Damage, Demux, Digest, Found, ReplayedEntry, digest, unbroken
 from datanode_agent.core.replay_pace import READS_FREE, ReplayPace
 from datanode_agent.engine.warm import Warm
 from groundwork.core.backlog import Work
@@ -169,7 +169,19 @@ def test_demux_skips_what_is_covered_and_not_wanted() -> None:
     assert demux.start == 0
     assert [r.position for r in demux.take(1, 2, 99).rows] == [2, 3]
     assert [r.position for r in demux.take(2, 1, 3).rows] == [1, 2]
-    assert digest(demux.take(1, 0, 99).rows) == Digest(1, 14) and digest([]) == Digest()
+    assert demux.take(1, 0, 99).digest == Digest(1, 14) and demux.take(2, 1, 2).digest == Digest(1, 7)
+    assert demux.take(3, 0, 99) == Found()
+
+
+def test_a_pass_knows_the_newest_schema_of_each_region() -> None:
+    """Opening refuses rows of a schema that it does not know, wherever among the entries they are."""
+    demux = Demux({1: 0, 2: 0})
+    for position, (region, version) in enumerate([(1, 2), (1, 4), (2, 1), (1, 3)]):
+        demux.feed(Chunk(position, encode(Entry(EntryKind.DATA, region, 5, position, 1, version, b"ab"), LANE), None))
+    assert [demux.take(region, 0, 99).digest for region in (1, 2)] == [Digest(4, 6), Digest(1, 2)]
+    assert demux.take(1, 3, 99).digest == Digest(3, 2)
+    assert demux.take(1, 0, 2) + demux.take(1, 2, 99) == demux.take(1, 0, 99)
+    assert Found([], [Damage(1, "torn")]) + Found() == Found([], [Damage(1, "torn")])
 
 
 def test_warm_rows_are_told_without_a_look_at_each() -> None:
@@ -177,10 +189,13 @@ def test_warm_rows_are_told_without_a_look_at_each() -> None:
     budget = MemoryBudget(1_000)
     warm = Warm(1, 9, budget)
     for positions in ((1, 2, 2), (5, 8)):
-        warm.take(Found([ReplayedEntry(p, 7, p * 10, 2, p, b"xyz") for p in positions], []))
-    assert warm.between(1, 9) == (warm.rows, digest(warm.rows)) == (warm.rows, Digest(8, 15))
-    assert warm.between(2, 8) == (warm.rows[1:4], Digest(5, 9))
-    assert warm.between(9, 9) == ([], Digest())
+        rows = [ReplayedEntry(p, 7, p * 10, 2, p, b"xyz") for p in positions]
+        warm.take(Found(rows, [], digest(rows)))
+    assert warm.between(1, 9) == Found(warm.rows, [], Digest(8, 15))
+    assert warm.between(1, 9).rows is not warm.rows
+    assert warm.between(2, 8) == Found(warm.rows[1:4], [], Digest(5, 9))
+    assert warm.between(1, 8) == Found(warm.rows[:4], [], Digest(5, 12))
+    assert warm.between(9, 9) == Found()
 
 
 def test_damage_is_cleared_only_by_an_unbroken_sequence() -> None:

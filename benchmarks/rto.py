@@ -39,7 +39,9 @@ from metactl.local.layout import DATANODE_SITES, LocalTiming, StoreKind
 from tests.services.kafka import kafka_broker
 from tests.services.s3 import s3_bucket
 
-PATH_BYTES = 400
+PATH_BYTES, ROW_BYTES = 400, 430
+BATCH_ROWS = 200  # of each region, while it is filled
+LIVE_WRITES_A_SECOND = 100  # to all regions together
 console = Console(highlight=False)
 
 
@@ -50,13 +52,13 @@ def fill(load: Workload, regions: list[int], total_bytes: int) -> None:
     since_ms = boottime_ms()
     while filled < total_bytes:
         rows: list[Row] = []
-        while len(rows) < 20_000:
+        while len(rows) < min(BATCH_ROWS * len(regions), (total_bytes - filled) / ROW_BYTES):
             path = f"/{number:x}/".ljust(PATH_BYTES, "x")
             number += 1
             if load.table.region_of({"path": path}) in mine:
                 rows.append(Row(path, "", 1_000_000_000 + number, number))
         load.bulk_load(rows)
-        filled += len(rows) * (PATH_BYTES + 30)
+        filled += len(rows) * ROW_BYTES
     console.print(f"filled {total_bytes / 1e6:,.0f} MB in {(boottime_ms() - since_ms) / 1000:.1f} s")
 
 
@@ -124,7 +126,7 @@ def measure(given: argparse.Namespace, objects: ObjectStoreConfig | None, kafka:
         if given.rate:
             trickle(load, given.rate, given.seconds)
         else:
-            load.start_live(interval_s=2.0)
+            load.start_live(interval_s=len(bench.table.region_ids) / LIVE_WRITES_A_SECOND)
         until("live", lambda: len({a.region_id for a in load.acks[bulk:]}) == len(bench.table.region_ids), load.check)
         if site:
             lead_where_it_hits(bench.cluster, bench.metasrv)

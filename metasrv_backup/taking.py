@@ -182,8 +182,8 @@ class Taking:
         return before if before.sum or not self._sums else None
 
     def _is_there(self, region: KeptRegion) -> bool:
-        """Whether all its copies are."""
-        return all(sst.key in self._there for sst in region.manifest.ssts)
+        """Whether all its copies are: these very ones, for a file whose copy was lost may have a new one by now."""
+        return all(self._there.get(name) == copy for name, copy in region.files())
 
     async def _summed(self, manifest: Manifest, ask: bool) -> tuple[Manifest, Sum | None]:
         """What its owner has in those files, with the manifest that it looked at: a newer one, perhaps.

@@ -2,6 +2,8 @@
 
 import itertools
 
+import pytest
+
 from groundwork.core.errors import Refused
 from tests.core.backup.test_restoring import Target
 from tests.core.backup.world import World
@@ -88,3 +90,23 @@ def test_a_restore_dies_at_each_step() -> None:
         raise AssertionError
 
     assert run_sim(main()) > 20
+
+
+def test_a_copy_that_was_lost_is_not_named_again() -> None:
+    """The backup that copied it anew died before it was done: the next one names the new copy, and not the lost one."""
+
+    async def main() -> None:
+        world = await _world()
+        await world.take()
+        lost = next(key for key in world.backups.objects if key.startswith("files/"))
+        del world.backups.objects[lost]
+
+        async def dies(operation: str, key: str, when: str) -> None:
+            if operation == "create" and key.startswith("contents/"):
+                raise Died
+
+        with pytest.raises(Died):
+            await world.taking(world.shelf(gate=dies)).run()
+        assert (await world.take()).rows == 6
+
+    run_sim(main())

@@ -38,6 +38,7 @@ LOOK_AGAIN_MS, CATALOG_MS_MAX = 100, 60_000
 SUMS_MAX = 3  # how often an owner is asked, where files go before they were copied
 LOG_FILES_MAX = 50  # of a region without an owner that is written to all the same: then they become one
 ATTEMPTS_MAX = 5  # where others finish backups in the same place
+ASKING_ATTEMPTS_MAX = 2  # of these: who takes longer to read a region than a follower for a round, never comes first
 
 
 class Progress(NamedTuple):
@@ -60,6 +61,7 @@ class Taking:
         self._cluster, self._cluster_id, self._source, self._logs = cluster, cluster_id, source, logs
         self._shelf, self._traffic, self._clock, self._workers, self._told = shelf, traffic, clock, workers, told
         self._sums, self._every = sums, every
+        self._asking = sums  # owners, for checksums that are not known yet
         self._number = 1
         self._newest: Record | None = None
         self._base: Contents | None = None
@@ -71,12 +73,13 @@ class Taking:
 
     async def run(self) -> Record:
         """The backup, finished. Raises BadInput, Refused, Damaged, StoreUnavailable, Unknown."""
-        for _ in range(ATTEMPTS_MAX - 1):
+        for attempt in range(1, ATTEMPTS_MAX):
             try:
                 return await self._attempt()
             except Refused as error:
                 if error.kind != "conflict":
                     raise
+            self._asking = self._sums and attempt < ASKING_ATTEMPTS_MAX
         return await self._attempt()
 
     async def _attempt(self) -> Record:
@@ -194,7 +197,7 @@ class Taking:
         for before in (self._before.get(manifest.region), self._summed_already.get(manifest.region)):
             if before is not None and before.sum and (before.manifest.ssts, before.manifest.schema) == now:
                 return manifest, before.sum
-        found = await self._cluster.sum(manifest.region) if ask and self._sums else None
+        found = await self._cluster.sum(manifest.region) if ask and self._asking else None
         if found is None or found[0] < manifest.version:  # it cannot say, or is a former owner with an older one
             return manifest, None
         version, told = found

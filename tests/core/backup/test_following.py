@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from groundwork.core.errors import Refused, StoreUnavailable
 from groundwork.lanes.objects import ObjectsLog
 from metasrv_backup.archive import Archive
-from metasrv_backup.core.documents import CONTENTS, FILES, MOVES, RECORDS, Record
+from metasrv_backup.core.documents import CONTENTS, FILES, MOVES, RECORDS, Record, Sum
 from metasrv_backup.core.keeping import Rule, staying
 from metasrv_backup.following import Following
 from metasrv_backup.patience import PatientStore
@@ -159,5 +159,43 @@ def test_who_was_too_slow_does_not_count() -> None:
         with pytest.raises(Refused, match="another process finished backup 2"):
             await shelf.finish(late, contents, first)
         assert await shelf.records() == [last]
+
+    run_sim(main())
+
+
+class Large(World):
+    """An owner takes longer to read a region than a follower takes for a round, once it is large."""
+
+    large = False
+
+    async def sum(self, region: int) -> tuple[int, Sum] | None:
+        """The Cluster port."""
+        await asyncio.sleep(1.5 * EVERY_MS / 1000 if self.large else 0)
+        return await super().sum(region)
+
+
+def test_a_backup_with_checksums_is_done_beside_a_follower() -> None:
+    """A region that is written to all the time is never read fast enough: it has no checksum, and the others have."""
+
+    async def main() -> None:
+        world = Large(1)
+        for region in world.regions.values():
+            await region.move()
+            region.write()
+
+        async def write() -> None:
+            while True:
+                next(iter(world.regions.values())).write()
+                await asyncio.sleep(5)
+
+        work = [asyncio.create_task(write()), _follow(world, [])]
+        await asyncio.sleep(10)
+        world.large = True
+        for region in world.regions.values():
+            region.write()
+        contents = await world.shelf().contents(await world.take())
+        for task in work:
+            task.cancel()
+        assert [region.sum is not None for region in contents.regions] == [False, True, True, True]
 
     run_sim(main())

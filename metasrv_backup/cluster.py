@@ -7,7 +7,7 @@ from typing import NamedTuple, TypeVar
 
 import grpc.aio
 
-from groundwork.client.routes import RouteClient
+from groundwork.client.routes import STALL_MS, RouteClient
 from groundwork.core.database import Database, View
 from groundwork.core.errors import MetasrvError, Unknown
 from groundwork.core.ids import Lane, Locality, region_text
@@ -60,23 +60,31 @@ class RunningCluster:
             await channel.close()
 
     async def catalog(self) -> Catalog:
-        """Of a replica that is not behind the routes: one that has just started has an older state, or none."""
-        request = catalog_pb2.ListTablesRequest(sender=self._routes.calls.sender)
-        revision, until_ms = self._routes.revision, self._clock.now_ms() + ASK_MS
-        while True:
-            reply = await self._routes.calls.call(
-                lambda channel: catalog_pb2_grpc.CatalogStub(channel).ListTables, request, ASK_MS
-            )
-            if reply.revision >= revision:
-                break
-            if self._clock.now_ms() > until_ms:
-                raise Unknown(f"no replica of metasrv that answers has come to revision {revision}: its tables are old")
-            self._routes.calls.prefer_next()
-            await self._clock.sleep(AGAIN_MS)
+        """The newest that any replica has, where that of the routes does not hear a leader: it may be cut off."""
+        reply = await self._tables()
+        if self._clock.now_ms() - self._routes.led_ms > STALL_MS:
+            for _ in self._routes.calls.addresses[1:]:
+                self._routes.calls.prefer_next()
+                reply = max(reply, await self._tables(), key=lambda one: one.revision)
         return Catalog(
             {told.table_id: table_from_wire(told) for told in reply.tables},
             {told.name: database_from_wire(told) for told in reply.databases},
         )
+
+    async def _tables(self) -> catalog_pb2.ListTablesReply:
+        """Of a replica that is not behind the routes: one that has just started has an older state, or none."""
+        request = catalog_pb2.ListTablesRequest(sender=self._routes.calls.sender)
+        revision, until_ms = self._routes.revision, self._clock.now_ms() + ASK_MS
+        while True:
+            reply: catalog_pb2.ListTablesReply = await self._routes.calls.call(
+                lambda channel: catalog_pb2_grpc.CatalogStub(channel).ListTables, request, ASK_MS
+            )
+            if reply.revision >= revision:
+                return reply
+            if self._clock.now_ms() > until_ms:
+                raise Unknown(f"no replica of metasrv that answers has come to revision {revision}: its tables are old")
+            self._routes.calls.prefer_next()
+            await self._clock.sleep(AGAIN_MS)
 
     async def held(self, region_ids: Collection[int]) -> Held:
         """A datanode is believed while it has a lease, as for a read: nobody else has its regions then."""

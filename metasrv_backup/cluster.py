@@ -53,6 +53,7 @@ class RunningCluster:
         self._waited = False  # for an owner, in vain, since it was last asked what is settled
         self._silent: set[int] = set()  # incarnations of datanodes that do not answer
         self._owners: tuple[int, Mapping[int, int]] = (-1, {})  # as of which revision of the routes
+        self._listed = 0  # the revision of the last catalog: older routes may not know all of its tables yet
 
     async def close(self) -> None:
         """The channels to datanodes."""
@@ -66,6 +67,7 @@ class RunningCluster:
             for _ in self._routes.calls.addresses[1:]:
                 self._routes.calls.prefer_next()
                 reply = max(reply, await self._tables(), key=lambda one: one.revision)
+        self._listed = reply.revision
         return Catalog(
             {told.table_id: table_from_wire(told) for told in reply.tables},
             {told.name: database_from_wire(told) for told in reply.databases},
@@ -177,9 +179,9 @@ class RunningCluster:
         why = "it has no owner"
         while True:
             route = self._routes.route(region_id)
-            if route is None:
+            if route is None and self._routes.revision >= self._listed:
                 return None
-            if route.owned and route.incarnation not in self._silent:
+            if route is not None and route.owned and route.incarnation not in self._silent:
                 try:
                     found = await ask(route)
                 except grpc.aio.AioRpcError as error:

@@ -2,7 +2,10 @@
 
 import asyncio
 
+import pytest
+
 from groundwork.client.routes import RouteClient
+from groundwork.core.errors import Unknown
 from groundwork.core.ids import Lane
 from groundwork.core.table import Column, ColumnRole
 from metactl.asking import Metasrv
@@ -44,6 +47,25 @@ async def test_a_backup_does_not_believe_a_replica_that_is_cut_off() -> None:
         try:
             await routes.ready()
             assert [table.name for table in (await cluster.catalog()).tables.values()] == ["cpu"]
+        finally:
+            await cluster.close()
+            await routes.stop()
+
+
+async def test_a_table_that_the_routes_do_not_know_yet_was_not_dropped() -> None:
+    """P1: nobody can be asked to flush it, so a backup reads its log, and does not leave it out."""
+    async with replica() as grown, replica() as young:
+        lane = Lane("dn-1", await grown.register("dn-1"), 0)
+        await grown.proposer.commit(commands.CreateTable(name="cpu", columns=COLUMNS, lanes=(lane,), placement=(0,)))
+        routes = RouteClient([young.address, grown.address], CLUSTER_ID, None, grown.clock)
+        cluster = RunningCluster(routes, None, grown.clock, "backup", lambda _: None)
+        await routes.start()
+        try:
+            await routes.ready()
+            routes.calls.prefer(grown.address)
+            (table,) = (await cluster.catalog()).tables.values()
+            with pytest.raises(Unknown, match="it has no owner"):
+                await cluster.flush(table.region_ids[0])
         finally:
             await cluster.close()
             await routes.stop()

@@ -163,9 +163,10 @@ class KeptLog:
         """By region; read once."""
         if self._moves is None:
             moves: dict[int, list[Move]] = {}
+            advice = "Name a backup by its number: then it comes back without the log behind it"
             keys = await self._shelf.store.list(MOVES)
             for key, body in zip(keys, await self._shelf.store.get_many(keys), strict=True):
-                for move in decode(body, Moves, key).regions if body is not None else ():
+                for move in decode(body, Moves, key, advice).regions if body is not None else ():
                     moves.setdefault(move.region, []).append(move)
             self._moves = moves
         return self._moves

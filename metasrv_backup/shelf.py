@@ -5,7 +5,7 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
-from groundwork.core.errors import BadInput, Damaged, NotFound, Refused
+from groundwork.core.errors import BadInput, Damaged, NewerFormat, NotFound, Refused
 from metasrv_backup.core.documents import (
     CONTENTS,
     FILES,
@@ -36,28 +36,41 @@ class Shelf:
         self.store, self.name = store, name
         self._last = self._base = ("", Contents((), (), ()))  # contents that were read or written last, by name
 
-    async def newest(self) -> Record | None:
-        """The last backup that was finished; None before the first."""
+    async def newest(self) -> tuple[int, Record | None]:
+        """The number of the last backup that was finished, 0 before the first; and the last record that can be read."""
         keys = await self.store.list(RECORDS)
-        found = await self._read(keys[-1:])
-        return found[0] if found else None
+        last = number_of(keys[-1]) if keys else 0
+        for key in reversed(keys):
+            try:
+                for record in await self._read([key]):
+                    return last, record
+            except NewerFormat:
+                raise
+            except Damaged:
+                continue  # whoever lists them, or wants this one, is told
+        return last, None
 
     async def records(self) -> list[Record]:
-        """Those that were not given up, oldest first."""
+        """Those that were not given up, oldest first. Raises Damaged where one of them cannot be read."""
+        return await self._read(await self._counting())
+
+    async def _counting(self) -> list[str]:
+        """The keys of their records."""
         keys = await self.store.list(RECORDS)  # before what says which of them count: that is there before one goes
         lists = await self._staying()
-        return await self._read([key for key in keys if all(staying.counts(number_of(key)) for staying in lists)])
+        return [key for key in keys if all(staying.counts(number_of(key)) for staying in lists)]
 
     async def record(self, number: int | None = None) -> Record:
-        """That backup, or the newest one. Raises BadInput where it is not there."""
-        records = await self.records()
-        if not records:
+        """That backup, or the newest one, whatever became of the others. Raises BadInput where it is not there."""
+        keys = await self._counting()
+        if not keys:
             raise BadInput("backup", f"there is none in {self.name}")
-        found = [record for record in records if number in (None, record.number)]
+        number = number or number_of(keys[-1])
+        found = await self._read([key for key in keys if number_of(key) == number])
         if not found:
-            known = ", ".join(str(record.number) for record in records[-10:])
+            known = ", ".join(str(number_of(key)) for key in keys[-10:])
             raise BadInput("backup", f"there is no backup {number} in {self.name}; the last that it has: {known}")
-        return found[-1]
+        return found[0]
 
     async def contents(self, record: Record) -> Contents:
         """Raises Damaged, NewerFormat."""
@@ -81,9 +94,16 @@ class Shelf:
     async def _document(self, name: str, record: Record) -> Contents:
         key = f"{CONTENTS}{name}"
         try:
-            return decode(await self.store.get(key), Contents, key)
+            return decode(await self.store.get(key), Contents, key, self._advice(record.number))
         except NotFound as error:
-            raise Damaged(f"backup {record.number} cannot be read: {key} is gone from {self.name}") from error
+            raise Damaged(f"{key} is gone. {self._advice(record.number)}") from error
+
+    def _advice(self, number: int) -> str:
+        """The newest record has to stay, or its number would be given again."""
+        return (
+            f"So backup {number} cannot be read; others come back by their numbers. To give it up, see that there is a"
+            f" newer one, and then delete {record_key(number)} from {self.name}"
+        )
 
     async def files(self) -> set[str]:
         """The keys of all files that are there."""
@@ -124,7 +144,8 @@ class Shelf:
             keys = await self.store.list(STAYING)
             bodies = await self.store.get_many(keys)
             if None not in bodies:  # else a newer list took the place of one
-                return [decode(body or b"", Staying, key) for key, body in zip(keys, bodies, strict=True)]
+                advice = f"Delete it from {self.name}: it only says which backups were given up"
+                return [decode(body or b"", Staying, key, advice) for key, body in zip(keys, bodies, strict=True)]
 
     async def keep_proof(self, proof: Proof | Losses) -> str:
         """As a document, and as a page beside it. Where that is, for people."""
@@ -139,6 +160,7 @@ class Shelf:
         found: list[Record] = []
         for at in range(0, len(keys), AT_ONCE):
             some = keys[at : at + AT_ONCE]
-            bodies = await self.store.get_many(some)
-            found += [decode(body, Record, key) for key, body in zip(some, bodies, strict=True) if body is not None]
+            for key, body in zip(some, await self.store.get_many(some), strict=True):
+                if body is not None:
+                    found.append(decode(body, Record, key, self._advice(number_of(key))))
         return found

@@ -98,17 +98,26 @@ class Taking:
         return record
 
     async def _begin(self) -> None:
-        newest = await self._shelf.newest()
+        last, newest = await self._shelf.newest()
         if newest is not None and newest.cluster_id != self._cluster_id:
             raise BadInput(
                 "PLACE",
                 f"{self._shelf.name} has backups of cluster {newest.cluster_id}, and this is {self._cluster_id}:"
                 " name another folder or prefix for this one",
             )
-        self._newest, self._number = newest, newest.number + 1 if newest is not None else 1
-        base = self._base = await self._shelf.contents(newest) if newest is not None else None
+        base = self._base = await self._to_build_on(newest) if newest is not None and newest.number == last else None
+        self._newest, self._number = newest if base is not None else None, last + 1
         self._before = {region.manifest.region: region for region in base.regions} if base is not None else {}
         self._there = reusable(base, self._number, await self._shelf.files() if self._every else None)
+
+    async def _to_build_on(self, last: Record) -> Contents | None:
+        """None where they cannot be read: then everything is copied anew, since older backups may go at any moment."""
+        try:
+            return await self._shelf.contents(last)
+        except NewerFormat:
+            raise
+        except Damaged:
+            return None
 
     # ---------------------------------------------------------------- regions
 

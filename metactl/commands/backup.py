@@ -344,8 +344,8 @@ def prune(ctx: click.Context, place: str, last: int, days: int, weeks: int, mont
         for record in going:
             try:
                 gone.append(await shelf.contents(record))
-            except Damaged as error:
-                click.echo(f"{error}: it can go all the same", err=True)
+            except Damaged:
+                click.echo(f"backup {record.number} cannot be read: it can go all the same", err=True)
         size = freed(gone, [await shelf.contents(record) for record in records if record.number in numbers])
         said = ", ".join(str(record.number) for record in going) or "none"
         click.echo(f"plan: backups that go: {said}; {len(numbers)} stay; {render.bytes_text(size)} become free")

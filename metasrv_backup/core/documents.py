@@ -271,8 +271,9 @@ def encode(document: Record | Contents | Staying | Moves | Proof | Losses) -> by
     return msgspec.json.encode(_Document(FORMAT_VERSION, f"{crc32(raw):08x}", msgspec.Raw(raw)))
 
 
-def decode(body: bytes, kind: type[T], name: str) -> T:
-    """The inverse. Raises Damaged for what is no such document, NewerFormat for that of a newer release."""
+def decode(body: bytes, kind: type[T], name: str, advice: str = "") -> T:
+    """The inverse. Raises Damaged, with that advice, for what is no such document; NewerFormat for a newer one."""
+    then = f". {advice}" if advice else ""
     try:
         version = msgspec.json.decode(body, type=_Format).format
         if version > FORMAT_VERSION:
@@ -281,7 +282,7 @@ def decode(body: bytes, kind: type[T], name: str) -> T:
             )
         document = msgspec.json.decode(body, type=_Document)
         if f"{crc32(document.backup):08x}" != document.crc:
-            raise Damaged(f"{name} was altered: it fails its checksum")
+            raise Damaged(f"{name} was altered: it fails its checksum{then}")
         return msgspec.json.decode(document.backup, type=kind)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise Damaged(f"{name} is no document of a backup, or was altered: {error}") from error
+        raise Damaged(f"{name} is no document of a backup, or was altered: {error}{then}") from error

@@ -153,10 +153,12 @@ class Restoring:
         await self._cluster.restore_table(table)
 
     async def _behind(self, one: Return) -> Sequence[Manifest]:
-        """Of its regions, those of which the log has more."""
+        """Of its regions, those of which the log has more: it may have columns that only the table knew by then."""
         if self._log is None:
             return ()
-        return await self._log.behind(self._record, (kept.manifest for kept in one.regions if not kept.lacks))
+        table = one.table.as_stored()
+        whole = (msgspec.structs.replace(kept.manifest, table=table) for kept in one.regions if not kept.lacks)
+        return await self._log.behind(self._record, whole)
 
     async def _with_log(self, one: Return, behind: Sequence[Manifest], table: Table) -> list[Manifest]:
         """The manifest of each region, with files for what the log has behind it: these are in the store then."""

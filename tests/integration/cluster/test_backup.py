@@ -101,6 +101,23 @@ def test_a_moment_comes_back(tmp_path: Path) -> None:
         assert rows(address, "SELECT count(*) FROM late") == [[1]]
 
 
+@pytest.mark.long
+def test_the_log_has_a_column_that_only_the_catalog_of_the_backup_knows(tmp_path: Path) -> None:
+    """P1: a manifest gets a column with the first such row, and that came behind the backup."""
+    with database(tmp_path, "first") as address:
+        write(address, 0, 1, 1)
+        http(address, "/v1/sql", "sql=ADMIN flush_table('cpu')")
+        http(address, "/v1/sql", "sql=ALTER TABLE cpu ADD COLUMN more BIGINT")
+        settings = [f"{key}={value}" for key, value in environment(tmp_path).items()]
+        kept = tmp_path / "kept"
+        with running("/usr/bin/env", "-i", *settings, str(METACTL), "backup", "follow", str(kept), "--every", "1h"):
+            until("there is a backup", lambda: any(kept.glob("backups/*")))
+            http(address, "/v1/influxdb/write?db=public", "cpu,host=behind v=1i,more=7i 1")
+            until("it is copied", lambda: any(b"behind" in path.read_bytes() for path in kept.glob("log/*/*/*/*")))
+        done = in_process(tmp_path, "restore", "kept", "--table", "cpu", "--as", "again", "--yes")
+        assert rows(address, "SELECT count(*), sum(more) FROM again") == [[2, 7]], done
+
+
 @pytest.mark.timeout(300)
 def test_what_was_backed_up_comes_back(tmp_path: Path) -> None:
     """P1: every row acknowledged before a backup is in it, with writers at work; it comes back here and elsewhere."""

@@ -133,6 +133,10 @@ class RunningCluster:
             self._owners = (revision, serving)
         return self._owners[1]
 
+    def versions(self) -> Mapping[int, int]:
+        """As the port has it."""
+        return {table.table_id: table.schema.version for table in self._routes.tables()}
+
     async def changed(self, within_ms: float) -> None:
         """As the port has it."""
         await self._routes.changed(within_ms)

@@ -41,7 +41,7 @@ class Following:
     async def _backups(self, rule: Rule, every_ms: float) -> None:
         first, thin_ms = True, self._clock.now_ms()
         while True:
-            began_ms, owners = self._clock.now_ms(), self._cluster.owners()
+            began_ms, owners, versions = self._clock.now_ms(), self._cluster.owners(), self._cluster.versions()
             try:
                 record = await self._begin(first).run()
                 self._archive.go_on_from(record)
@@ -54,7 +54,7 @@ class Following:
             if self._clock.now_ms() >= thin_ms:  # also where it failed: it may be the room that is missing
                 await self._thin(rule)
                 thin_ms = self._clock.now_ms() + THIN_MS
-            await self._rest(began_ms, began_ms + every_ms, owners)
+            await self._rest(began_ms, began_ms + every_ms, owners, versions)
 
     async def _thin(self, rule: Rule) -> None:
         try:
@@ -73,15 +73,19 @@ class Following:
             if self._others == OTHERS_MAX:
                 self._told(f"somebody else follows in {self._shelf.name}, too: one is enough, and each costs as much")
 
-    async def _rest(self, began_ms: float, until_ms: float, owners: Mapping[int, int]) -> None:
-        """Until then, or until there are regions or owners of which the last backup does not know where their log is.
+    async def _rest(
+        self, began_ms: float, until_ms: float, owners: Mapping[int, int], versions: Mapping[int, int]
+    ) -> None:
+        """Until then, or until the last backup does not know where the log of a region is, or which columns it has.
 
-        So a new table loses no more than others. Where regions move for long, half of the time is rest.
+        So a new or altered table loses no more than others. Where that goes on for long, half of the time is rest.
         """
         now_ms = self._clock.now_ms()
         await self._clock.sleep(max(0.0, min(until_ms - now_ms, max(REST_MS, now_ms - began_ms))))
         while (left_ms := until_ms - self._clock.now_ms()) > 0 and self._cluster.owners().items() <= owners.items():
-            await self._cluster.changed(left_ms)
+            if not self._cluster.versions().items() <= versions.items():
+                return
+            await self._cluster.changed(min(left_ms, LOG_MS))  # a new column wakes nobody
 
     async def _log(self) -> None:
         said = ""

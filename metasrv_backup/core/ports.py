@@ -75,6 +75,10 @@ class Cluster(Protocol):
         """The regions that are served, with the epochs of their owners. It may be a little old."""
         ...
 
+    def versions(self) -> Mapping[int, int]:
+        """The tables, with the versions of their schemas. It may be a little old."""
+        ...
+
     async def changed(self, within_ms: float) -> None:
         """Until any region or owner changes, at most so long."""
         ...

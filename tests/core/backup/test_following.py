@@ -199,3 +199,22 @@ def test_a_backup_with_checksums_is_done_beside_a_follower() -> None:
         assert [region.sum is not None for region in contents.regions] == [False, True, True, True]
 
     run_sim(main())
+
+
+def test_a_new_column_is_not_waited_for() -> None:
+    """P1: the log behind a backup comes back only up to a column that it does not know: so the next comes soon."""
+
+    async def main() -> None:
+        world, told = World(4), list[Record | str]()
+        for region in world.regions.values():
+            await region.move()
+        work = _follow(world, told)
+        await asyncio.sleep(10)
+        world.widen()
+        await asyncio.sleep(2)
+        assert len(told) == 2
+        await asyncio.sleep(10)
+        assert len(told) == 2
+        work.cancel()
+
+    run_sim(main())

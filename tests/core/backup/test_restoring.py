@@ -80,6 +80,10 @@ class Target:
         """Nobody asks."""
         return {}
 
+    def versions(self) -> dict[int, int]:
+        """Nobody asks."""
+        return {}
+
     async def changed(self, within_ms: float) -> None:
         """Nobody asks."""
 

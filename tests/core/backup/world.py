@@ -185,6 +185,10 @@ class World:
         """All that have one."""
         return {region.region: region.epoch for region in self.regions.values() if region.epoch}
 
+    def versions(self) -> dict[int, int]:
+        """Of all tables."""
+        return {table_id: one.schema.version for table_id, one in self.tables.items()}
+
     async def changed(self, within_ms: float) -> None:
         """It looks again soon."""
         await asyncio.sleep(min(within_ms, 100) / 1000)

@@ -21,7 +21,7 @@ from groundwork.core.table import Table
 from groundwork.objects.manifests import newest_manifest
 from metasrv_backup.checking import bring_back
 from metasrv_backup.core.documents import File, Record
-from metasrv_backup.core.ports import Catalog, Cluster, LogsBehind
+from metasrv_backup.core.ports import Catalog, Cluster, Logged, LogsBehind
 from metasrv_backup.core.returning import Return, first_manifest, new_key, title
 from metasrv_backup.patience import PatientStore
 from metasrv_backup.shelf import Shelf
@@ -107,9 +107,11 @@ class Restoring:
                 await self._cluster.add_view(database.name, view)
         await self._target.delete([self._mark(one) for one in wanted])
         if damaged:
+            lacking = f". Incomplete: {'; '.join(self.lacking)}" if self.lacking else ""
             raise Damaged(
                 f"{len(damaged)} of {len(wanted)} tables cannot be restored from backup {self._record.number}, and the"
                 f" others are back: {'; '.join(damaged)}. An older backup may have them: restore them by --table"
+                f"{lacking}"
             )
 
     # ---------------------------------------------------------------- one table
@@ -124,7 +126,10 @@ class Restoring:
         table_id = await self._begun(one, mark, catalog)
         behind = await self._behind(one)
         there = set[str]()
-        if table_id in catalog.tables:
+        if table_id in catalog.tables:  # whoever brought it back did not get to say what it lacks
+            if self._log is not None:
+                async for logged in self._log.flushed(behind):
+                    self._note_lack(one.table, logged)
             return
         # Also where it goes on: regions of a cluster that lives may have moved since, and these tokens are newer.
         newest_token = max([one.newest_token, *(manifest.epoch for manifest in behind)])
@@ -170,9 +175,12 @@ class Restoring:
                     async with self._traffic.room_for(len(body)):
                         await self._target.put(new_key(key, table.region_ids[partition]), body)
                 found[logged.manifest.region] = logged.manifest
-                if logged.lacks:
-                    self.lacking.append(f"{title(table)}, partition {partition}: {logged.lacks}")
+                self._note_lack(table, logged)
         return list(found.values())
+
+    def _note_lack(self, table: Table, logged: Logged) -> None:
+        if logged.lacks:
+            self.lacking.append(f"{title(table)}, partition {partition_of(logged.manifest.region)}: {logged.lacks}")
 
     async def _begun(self, one: Return, mark: str, catalog: Catalog) -> int:
         """The id that an interrupted attempt had set aside, unless its table was made and dropped since; or 0."""

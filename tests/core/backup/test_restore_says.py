@@ -1,0 +1,68 @@
+"""What a restore says of what does not come back, and of what is in its way."""
+
+import asyncio
+
+import pytest
+
+from groundwork.core.errors import Damaged
+from metasrv_backup.core.documents import Record
+from metasrv_backup.core.returning import returns
+from metasrv_backup.restoring import Restoring
+from metasrv_backup.traffic import Traffic
+from tests.core.backup.test_restoring import Target
+from tests.core.backup.world import World
+from tests.sim.clock import run_sim
+from tests.sim.workers import InlineWorkers
+
+
+async def _backup(world: World) -> Record:
+    """With one row of each region, whose time is the first millisecond of 1970."""
+    for region in world.regions.values():
+        await region.move()
+        region.write()
+    return await world.take()
+
+
+def _restoring(target: Target, record: Record) -> Restoring:
+    """With the log behind that backup."""
+    world, workers = target.world, InlineWorkers()
+    return Restoring(target, target.store, world.shelf(), record, world, Traffic(world.clock), workers, lambda _: None)
+
+
+def _damage_the_log(world: World) -> None:
+    """That of the first region of the table `lasting`, behind its last backup."""
+    region = next(iter(world.regions.values()))
+    region.write()
+    region.damaged = region.acknowledged
+
+
+def test_what_a_table_lacks_is_told_by_the_restore_that_goes_on() -> None:
+    """P1: the one that brought it back was interrupted before it could say so."""
+
+    async def main() -> None:
+        world = World(1)
+        record, target = await _backup(world), Target(world)
+        wanted = returns(await world.shelf().contents(record), ["lasting"])
+        _damage_the_log(world)
+        attempt = asyncio.create_task(_restoring(target, record).run(wanted, ()))
+        target.on_table = attempt.cancel
+        await asyncio.gather(attempt, return_exceptions=True)
+        again = _restoring(target, record)
+        await again.run(wanted, ())
+        assert again.lacking == ["lasting, partition 0: it is damaged"]
+
+    run_sim(main())
+
+
+def test_what_a_table_lacks_is_told_where_another_cannot_come_back() -> None:
+    """P1: the error does not only say that the others are back."""
+
+    async def main() -> None:
+        world = World(1)
+        record = await _backup(world)
+        _damage_the_log(world)
+        world.backups.objects[next(key for key in world.backups.objects if key.startswith("files/regions/2/"))] = b"[8]"
+        with pytest.raises(Damaged, match="Incomplete: lasting, partition 0: it is damaged"):
+            await _restoring(Target(world), record).run(returns(await world.shelf().contents(record)), ())
+
+    run_sim(main())

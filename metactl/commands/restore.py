@@ -73,7 +73,7 @@ def restore(ctx: click.Context, place: str, number: int | None, to_ms: int | Non
         raise BadInput("--to", "says which backup, and so does its number: give one of them")
 
     async def work(world: "World") -> None:
-        from metasrv_backup.core.returning import incomplete, of_database, returns
+        from metasrv_backup.core.returning import expired, incomplete, of_database, returns
         from metasrv_backup.restoring import Restored, Restoring
         from metasrv_backup.traffic import Traffic
 
@@ -104,6 +104,7 @@ def restore(ctx: click.Context, place: str, number: int | None, to_ms: int | Non
             takes = render.duration_text(await _copying_ms(world, shelf, there, wanted, bytes_a_second))
             click.echo(f"copying its files takes {takes}", err=settings(ctx).output == "json")
             say_incomplete(incomplete(wanted), err=settings(ctx).output == "json")
+            _say_expired(expired(wanted, record.began_ms, world.clock.wall_ms()), err=settings(ctx).output == "json")
             if dry_run:
                 return
             confirm(yes)
@@ -134,6 +135,12 @@ def _as_of(record: "Record", as_of_ms: int, to_ms: int | None) -> str:
         return said
     apart = f"up to {record.clocks.apart_ms:,} ms" if record.clocks is not None else "nobody knows how much"
     return f"{said} ({(to_ms - as_of_ms) / 1000:,.1f} s before {moment(to_ms)}; clocks differed by {apart})"
+
+
+def _say_expired(tables: Sequence[str], err: bool) -> None:
+    if tables:
+        more = f"; so it is with {counted(len(tables) - 1, 'other table')}" if len(tables) > 1 else ""
+        click.echo(f"expired: {tables[0]}{more}", err=err)
 
 
 def _check_room(wanted: "Sequence[Return]", room: int | None) -> None:

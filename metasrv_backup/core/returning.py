@@ -118,6 +118,19 @@ def incomplete(wanted: Sequence[Return]) -> list[str]:
     ]  # fmt: skip
 
 
+def expired(wanted: Sequence[Return], taken_ms: int, now_ms: int) -> list[str]:
+    """A sentence for each table with files of times that it kept when the backup was taken, and keeps no more."""
+    found = []
+    for one in wanted:
+        then, now = one.table.expires_below(taken_ms), one.table.expires_below(now_ms)
+        if then < now and any(sst.min_ts < now and sst.max_ts >= then for sst in one.ssts):
+            before = moment(now_ms - one.table.ttl_ms)
+            found.append(
+                f"{title(one.table)} has a time to live, so its rows from before {before} UTC do not come back"
+            )
+    return found
+
+
 def first_manifest(kept: Manifest, table: Table, partition: int, nonce: str) -> Manifest:
     """Of a region that comes back: the files of the old one under its own names, and no log."""
     region = region_id(table.table_id, partition)

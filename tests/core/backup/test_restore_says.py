@@ -3,10 +3,11 @@
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
 from groundwork.core.errors import Damaged
 from metasrv_backup.core.documents import Record
-from metasrv_backup.core.returning import returns
+from metasrv_backup.core.returning import expired, returns
 from metasrv_backup.restoring import Restoring
 from metasrv_backup.traffic import Traffic
 from tests.core.backup.test_restoring import Target
@@ -64,5 +65,22 @@ def test_what_a_table_lacks_is_told_where_another_cannot_come_back() -> None:
         world.backups.objects[next(key for key in world.backups.objects if key.startswith("files/regions/2/"))] = b"[8]"
         with pytest.raises(Damaged, match="Incomplete: lasting, partition 0: it is damaged"):
             await _restoring(Target(world), record).run(returns(await world.shelf().contents(record)), ())
+
+    run_sim(main())
+
+
+def test_rows_that_have_expired_since_the_backup_are_told() -> None:
+    """A table comes back with its time to live, perhaps empty. What was gone already when it was taken is no news."""
+
+    async def main() -> None:
+        world = World(1)
+        contents = await world.shelf().contents(await _backup(world))
+        lasting, other = contents.tables
+        wanted = returns(replace(contents, tables=(replace(lasting, ttl_ms=60_000), other)))
+        assert expired(wanted, taken_ms=1_000, now_ms=60_001) == []
+        assert expired(wanted, taken_ms=1_000, now_ms=70_000) == [
+            "lasting has a time to live, so its rows from before 1970-01-01 00:00:10 UTC do not come back"
+        ]
+        assert expired(wanted, taken_ms=65_000, now_ms=70_000) == []
 
     run_sim(main())

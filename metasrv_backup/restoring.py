@@ -73,11 +73,11 @@ class Restoring:
         unknown = {one.table.database for one in wanted} - catalog.databases.keys() - {one.name for one in databases}
         if unknown:
             raise Refused("no_database", f"there is no database {min(unknown)}: create it first")
-        taken = [title(one.table) for one in wanted if title(one.table) in others]
+        views = {(database.name, view.name) for database in catalog.databases.values() for view in database.views}
+        taken = [f"table {title(one.table)}" for one in wanted if title(one.table) in others]
+        taken += (f"view {title(one.table)}" for one in wanted if (one.table.database, one.table.name) in views)
         if taken:
-            raise Refused(
-                "exists", f"there is a table {taken[0]} already: have it come back under another name, by --as"
-            )
+            raise Refused("exists", f"there is a {taken[0]} already: have it come back under another name, by --as")
         return bool(own)
 
     async def run(self, wanted: Sequence[Return], databases: Sequence[Database]) -> None:

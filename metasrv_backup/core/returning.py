@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from groundwork.core.errors import BadInput
 from groundwork.core.ids import partition_of, region_id
 from groundwork.core.manifest import Manifest, Sst, sst_folder
-from groundwork.core.table import DATABASE, Table
+from groundwork.core.table import DATABASE, NAME_BYTES_MAX, Table
 from metasrv_backup.core.documents import Contents, File, KeptRegion, Record
 
 
@@ -64,7 +64,7 @@ def of_database(contents: Contents, name: str, new_name: str = "") -> Contents:
 def returns(contents: Contents, names: Sequence[str] = (), new_name: str = "") -> list[Return]:
     """What is to come back, the most wanted first: those tables, or all. Of one alone the name may be another.
 
-    Raises BadInput where the backup has no such table.
+    Raises BadInput where the backup has no such table, or no table can have that name.
     """
     regions = {region.manifest.region: region for region in contents.regions}
     found = [Return(table, tuple(regions[region] for region in table.region_ids)) for table in contents.tables]
@@ -79,6 +79,8 @@ def returns(contents: Contents, names: Sequence[str] = (), new_name: str = "") -
         return wanted
     [(table, its_regions)] = wanted
     database, _, plain = new_name.rpartition("/")
+    if not 0 < len(plain.encode()) <= NAME_BYTES_MAX:
+        raise BadInput("--as", f"write NAME or DATABASE/NAME, with a NAME of 1 to {NAME_BYTES_MAX} bytes")
     return [Return(replace(table, name=plain, database=database or table.database), its_regions)]
 
 

@@ -5,7 +5,8 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from groundwork.core.errors import Damaged
+from groundwork.core.database import View
+from groundwork.core.errors import BadInput, Damaged, Refused
 from metasrv_backup.core.documents import Record
 from metasrv_backup.core.returning import expired, returns
 from metasrv_backup.restoring import Restoring
@@ -82,5 +83,22 @@ def test_rows_that_have_expired_since_the_backup_are_told() -> None:
             "lasting has a time to live, so its rows from before 1970-01-01 00:00:10 UTC do not come back"
         ]
         assert expired(wanted, taken_ms=65_000, now_ms=70_000) == []
+
+    run_sim(main())
+
+
+def test_a_name_that_no_table_can_have_is_refused_before_anything_is_copied() -> None:
+    """metasrv would refuse it only when all files are in the cluster's store, where nobody deletes them."""
+
+    async def main() -> None:
+        world = World(1)
+        record, target = await _backup(world), Target(world)
+        contents = await world.shelf().contents(record)
+        await target.add_view("public", View("v", "SELECT 1"))
+        with pytest.raises(Refused, match="there is a view v already"):
+            await _restoring(target, record).check(returns(contents, ["lasting"], "v"), (), whole=False)
+        for name in ("public/", "ä" * 128):
+            with pytest.raises(BadInput, match="1 to 255 bytes"):
+                returns(contents, ["lasting"], name)
 
     run_sim(main())

@@ -12,6 +12,8 @@ from groundwork.core.manifest import Manifest, Sst, sst_folder
 from groundwork.core.table import DATABASE, NAME_BYTES_MAX, Table
 from metasrv_backup.core.documents import Contents, File, KeptRegion, Record
 
+OLDER = "If it was dropped before this one, name an older backup, by its number or by --to"
+
 
 class Return(NamedTuple):
     """A table that is to come back: as it was, but for its name; its regions in the order of partitions."""
@@ -53,7 +55,7 @@ def of_database(contents: Contents, name: str, new_name: str = "") -> Contents:
     named = [database for database in contents.databases if database.name == name]
     if not named:
         known = ", ".join(database.name for database in contents.databases)
-        raise BadInput("--database", f"the backup has no database {name!r}; those that it has: {known}")
+        raise BadInput("--database", f"the backup has no database {name!r}; those that it has: {known}. {OLDER}")
     database = replace(named[0], name=new_name, views=()) if new_name else named[0]
     tables = tuple(replace(one, database=database.name) for one in contents.tables if one.database == name)
     kept = {region for one in tables for region in one.region_ids}
@@ -70,7 +72,7 @@ def returns(contents: Contents, names: Sequence[str] = (), new_name: str = "") -
     found = [Return(table, tuple(regions[region] for region in table.region_ids)) for table in contents.tables]
     absent = sorted(set(names) - {title(one.table) for one in found})
     if absent:
-        said = f"the backup has no table {absent[0]!r}; `metactl backup show` lists those that it has"
+        said = f"the backup has no table {absent[0]!r}; `metactl backup show` lists those that it has. {OLDER}"
         raise BadInput("--table", said)
     wanted = sorted(
         (one for one in found if not names or title(one.table) in names), key=lambda one: -one.table.priority

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from groundwork.core.database import View
 from groundwork.core.errors import BadInput, Damaged, Refused
-from metasrv_backup.core.documents import Record
-from metasrv_backup.core.returning import expired, returns
+from metasrv_backup.core.documents import Contents, Record
+from metasrv_backup.core.returning import expired, of_database, returns
 from metasrv_backup.restoring import Restoring
 from metasrv_backup.traffic import Traffic
 from tests.core.backup.test_restoring import Target
@@ -102,3 +102,11 @@ def test_a_name_that_no_table_can_have_is_refused_before_anything_is_copied() ->
                 returns(contents, ["lasting"], name)
 
     run_sim(main())
+
+
+def test_who_asks_for_what_was_dropped_before_the_backup_is_sent_to_an_older_one() -> None:
+    """Where backups are taken all the time, the last one lacks it after ten seconds."""
+    with pytest.raises(BadInput, match="name an older backup"):
+        of_database(Contents((), (), ()), "plant")
+    with pytest.raises(BadInput, match="name an older backup"):
+        returns(Contents((), (), ()), ["cpu"])

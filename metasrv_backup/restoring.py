@@ -26,6 +26,7 @@ from metasrv_backup.core.returning import Return, first_manifest, new_key, title
 from metasrv_backup.patience import PatientStore
 from metasrv_backup.shelf import Shelf
 from metasrv_backup.traffic import Traffic, together
+from metasrv_backup.trial import TRIALS
 
 MARKS = "restores/"
 TABLES_AT_ONCE = 8
@@ -61,7 +62,17 @@ class Restoring:
         Raises Refused where tables are in the way that this very restore did not bring back.
         """
         catalog = await self._cluster.catalog()
-        own = {int(body) for body in await self._target.get_many(await self._target.list(self._folder)) if body}
+        keys = [key for key in await self._target.list(MARKS) if not key.startswith(TRIALS)]
+        marks = {int(body): key for key, body in zip(keys, await self._target.get_many(keys), strict=True) if body}
+        own = {table_id for table_id, key in marks.items() if key.startswith(self._folder)}
+        left = {title(catalog.tables[table_id]) for table_id in marks.keys() - own if table_id in catalog.tables}
+        left &= {title(one.table) for one in wanted}
+        if left:
+            raise Refused(
+                "exists",
+                f"table {min(left)} is of an interrupted restore of another backup, or moment: ask for that one"
+                " again, or drop what came back of it. Where backups are still taken, give a number or --to",
+            )
         others = sorted(title(table) for table_id, table in catalog.tables.items() if table_id not in own)
         if whole and others:
             raise Refused(

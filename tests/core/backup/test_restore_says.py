@@ -110,3 +110,20 @@ def test_who_asks_for_what_was_dropped_before_the_backup_is_sent_to_an_older_one
         of_database(Contents((), (), ()), "plant")
     with pytest.raises(BadInput, match="name an older backup"):
         returns(Contents((), (), ()), ["cpu"])
+
+
+def test_tables_of_a_restore_of_an_older_backup_are_called_that() -> None:
+    """It was interrupted, and the last backup is another one by now: to type the same again cannot go on."""
+
+    async def main() -> None:
+        world = World(1)
+        record, target = await _backup(world), Target(world)
+        attempt = asyncio.create_task(target.restore(record, await world.shelf().contents(record)))
+        target.on_table = attempt.cancel
+        await asyncio.gather(attempt, return_exceptions=True)
+        newer = await _backup(world)
+        for whole in (True, False):
+            with pytest.raises(Refused, match="is of an interrupted restore of another backup"):
+                await target.restore(newer, await world.shelf().contents(newer), whole=whole)
+
+    run_sim(main())

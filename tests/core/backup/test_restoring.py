@@ -188,7 +188,7 @@ def test_another_moment_is_another_restore() -> None:
         await asyncio.gather(attempt, return_exceptions=True)
         assert len(target.tables) == 1
         for to_ms in (4_000, None):
-            with pytest.raises(Refused, match="the cluster has tables already"):
+            with pytest.raises(Refused, match="interrupted restore of another backup, or moment"):
                 await target.restore(record, contents, to_ms)
         target.on_table = lambda: None
         await target.restore(record, contents, to_ms=5_000)

@@ -164,7 +164,7 @@ class KeptLog:
         if self._moves is None:
             moves: dict[int, list[Move]] = {}
             advice = "Name a backup by its number: then it comes back without the log behind it"
-            keys = await self._shelf.store.list(MOVES)
+            keys = await self._shelf.keys(MOVES)
             for key, body in zip(keys, await self._shelf.store.get_many(keys), strict=True):
                 for move in decode(body, Moves, key, advice).regions if body is not None else ():
                     moves.setdefault(move.region, []).append(move)
@@ -218,4 +218,4 @@ class KeptLog:
 
     async def _pieces(self, lane: Lane) -> list[Piece]:
         """All that there are of it."""
-        return [piece_of(key) for key in await self._shelf.store.list(f"{LOG}{lane}/")]
+        return [piece_of(key) for key in await self._shelf.keys(f"{LOG}{lane}/")]

@@ -24,16 +24,14 @@ async def prune(shelf: Shelf, going: Collection[Record]) -> int:
     files = unneeded(await shelf.files(), needed.values(), newest)
     names = {*needed, *(contents.base for contents in needed.values())}
     contents = [
-        key for key in await shelf.store.list(CONTENTS)
+        key for key in await shelf.keys(CONTENTS)
         if key.removeprefix(CONTENTS) not in names and number_of(key) <= newest
     ]  # fmt: skip
     numbers = {record.number for record in remaining}
-    records = [
-        key for key in await shelf.store.list(RECORDS) if number_of(key) not in numbers and number_of(key) <= newest
-    ]
+    records = [key for key in await shelf.keys(RECORDS) if number_of(key) not in numbers and number_of(key) <= newest]
     since_ms = remaining[-1].began_ms - LOG_KEPT_MS
-    log = [key for key in await shelf.store.list(LOG) if piece_of(key).copied_ms < since_ms]
-    moves = [key for key in await shelf.store.list(MOVES) if number_of(key) < since_ms]
+    log = [key for key in await shelf.keys(LOG) if piece_of(key).copied_ms < since_ms]
+    moves = [key for key in await shelf.keys(MOVES) if number_of(key) < since_ms]
     for keys in (files, contents, records, lists, log, moves):
         for at in range(0, len(keys), KEYS_AT_ONCE):
             await shelf.store.delete(keys[at : at + KEYS_AT_ONCE])

@@ -1,14 +1,17 @@
 """The store of backups: finding them, reading them, finishing one, and giving some up."""
 
+import re
 import secrets
 from collections.abc import Collection
 
 from msgspec.structs import replace
 
 from groundwork.core.errors import BadInput, Damaged, NewerFormat, NotFound, Refused
+from metasrv_backup.core.behind import LOG
 from metasrv_backup.core.documents import (
     CONTENTS,
     FILES,
+    MOVES,
     PROOFS,
     RECORDS,
     STAYING,
@@ -26,6 +29,10 @@ from metasrv_backup.core.pages import page
 from metasrv_backup.patience import PatientStore
 
 AT_ONCE = 100
+_OURS = re.compile(
+    rf"{FILES}.+\.\d{{10}}\.[0-9a-f]{{64}}|{RECORDS}\d{{10}}|({CONTENTS}|{STAYING}|{MOVES})\d+-[0-9a-f]+"
+    rf"|{LOG}[^/]+/[0-9a-f]+/\d+/\d+-\d+-\d+-\d+"
+)
 
 
 class Shelf:
@@ -36,9 +43,13 @@ class Shelf:
         self.store, self.name = store, name
         self._last = self._base = ("", Contents((), (), ()))  # contents that were read or written last, by name
 
+    async def keys(self, prefix: str) -> list[str]:
+        """Sorted, and without what others have put there, as programs do on a share: that is left alone."""
+        return [key for key in await self.store.list(prefix) if _OURS.fullmatch(key)]
+
     async def newest(self) -> tuple[int, Record | None]:
         """The number of the last backup that was finished, 0 before the first; and the last record that can be read."""
-        keys = await self.store.list(RECORDS)
+        keys = await self.keys(RECORDS)
         last = number_of(keys[-1]) if keys else 0
         for key in reversed(keys):
             try:
@@ -56,7 +67,7 @@ class Shelf:
 
     async def _counting(self) -> list[str]:
         """The keys of their records."""
-        keys = await self.store.list(RECORDS)  # before what says which of them count: that is there before one goes
+        keys = await self.keys(RECORDS)  # before what says which of them count: that is there before one goes
         lists = await self._staying()
         return [key for key in keys if all(staying.counts(number_of(key)) for staying in lists)]
 
@@ -107,7 +118,7 @@ class Shelf:
 
     async def files(self) -> set[str]:
         """The keys of all files that are there."""
-        return set(await self.store.list(FILES))
+        return set(await self.keys(FILES))
 
     async def finish(self, record: Record, contents: Contents, before: Record | None) -> None:
         """Make it a backup; `before` is the one that it was built on.
@@ -131,7 +142,7 @@ class Shelf:
 
     async def give_up(self, numbers: Collection[int]) -> list[str]:
         """These backups count no more, whatever becomes of their records. The older lists, which are of no use now."""
-        older = await self.store.list(STAYING)
+        older = await self.keys(STAYING)
         records = await self.records()
         until = records[-1].number
         staying = Staying(until, tuple(record.number for record in records if record.number not in numbers))
@@ -141,7 +152,7 @@ class Shelf:
     async def _staying(self) -> list[Staying]:
         """All lists of backups that stay."""
         while True:
-            keys = await self.store.list(STAYING)
+            keys = await self.keys(STAYING)
             bodies = await self.store.get_many(keys)
             if None not in bodies:  # else a newer list took the place of one
                 advice = f"Delete it from {self.name}: it only says which backups were given up"

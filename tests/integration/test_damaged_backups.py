@@ -77,3 +77,18 @@ def test_pruning_frees_what_nobody_needs(tmp_path: Path) -> None:
     backup_in(place)
     assert "backups that go: none; 1 stay; 0 B" in in_process(tmp_path, "backup", "prune", str(place)).stdout
     assert "1 is whole" in in_process(tmp_path, "backup", "verify", str(place)).stdout
+
+
+def test_what_others_put_there_is_left_alone(tmp_path: Path) -> None:
+    """On a share, programs leave files of their own in every folder."""
+    place = tmp_path / "kept"
+    backup_in(place)
+    folders = ("backups", "contents", "files/regions", "staying", "moves", "log")
+    strays = [place / folder / name for folder in folders for name in ("Thumbs.db", "0000000001 (copy)")]
+    for stray in strays:
+        stray.parent.mkdir(exist_ok=True)
+        stray.write_bytes(b"x")
+    for command in ("prune", "verify"):
+        done = in_process(tmp_path, "backup", command, str(place))
+        assert done.returncode == 0, done.stderr
+    assert all(stray.exists() for stray in strays)

@@ -144,6 +144,7 @@ class KeptLog:
     def __init__(self, shelf: Shelf, to_ms: int | None = None) -> None:
         self._shelf, self._to_ms = shelf, to_ms
         self._moves: dict[int, list[Move]] | None = None
+        self._seen: dict[Lane, set[str]] = {}
 
     async def behind(self, record: Record, manifests: Iterable[Manifest]) -> list[Manifest]:
         """Those of a backup that go on behind it, each with the stays that come back."""
@@ -217,5 +218,6 @@ class KeptLog:
         return [found for found in decode_segment(raw or b"", piece.lane, piece.start) if found is not None]
 
     async def _pieces(self, lane: Lane) -> list[Piece]:
-        """All that there are of it."""
-        return [piece_of(key) for key in await self._shelf.keys(f"{LOG}{lane}/")]
+        """All that there are of it, and that there were: what is pruned during a restore has to be missed."""
+        self._seen[lane] = self._seen.get(lane, set()) | set(await self._shelf.keys(f"{LOG}{lane}/"))
+        return [piece_of(key) for key in sorted(self._seen[lane])]

@@ -144,6 +144,22 @@ async def test_a_copy_that_was_altered_is_told(bucket: Bucket) -> None:
     assert (await kept.rows(lacks="is gone from the backups, or was altered"))[S] == [3.0]
 
 
+async def test_a_log_that_is_pruned_during_a_restore_is_told(bucket: Bucket) -> None:
+    """P1: the plan named a moment behind the backup, and the log is read only when all files are copied."""
+    kept = await _kept(bucket)
+    await kept.node.put(5, [("h", 3, 3.0)], S)
+    await kept.archive.copy()
+    await kept.node.kill()
+    log = KeptLog(kept.shelf, kept.node.clock.wall_ms())
+    assert await log.newest_ms(kept.record)
+    kept.place.objects.clear()
+    logs = KeptLogs(log, InlineWorkers())
+    lacks = {
+        one.manifest.region: one.lacks async for one in logs.flushed(await logs.behind(kept.record, kept.manifests))
+    }
+    assert "is gone from the backups" in lacks[S]
+
+
 async def test_a_region_that_moved_comes_back_to_its_end(bucket: Bucket) -> None:
     """Its log goes on elsewhere: behind a hand-over, a loss, and where it moved again before anybody looked."""
     kept = await _kept(bucket)

@@ -57,7 +57,7 @@ test: $(STAMP) ## run the tests, but for those of `make check`
 services: ## get the servers that some tests run against: S3, a proxy that delays, Kafka, etcd (needs Go, Java and Maven)
 	@$(PYTHON) -m tests.services.provision
 
-test-services: $(STAMP) services ## hold real servers (S3, Kafka, etcd) to the contracts of what they stand in for; cut off a site of three
+test-services: $(STAMP) services ## hold real servers (S3, Kafka, etcd) to the contracts of what they stand in for; play the disasters of three sites
 	@METASRV_SERVICES_ASKED=s3 $(PYTEST) -n $(WORKERS) tests/contracts -k s3 $(ARGS)
 	@# On a machine that is busy a broker takes minutes to start.
 	@METASRV_SERVICES_ASKED=kafka $(PYTEST) --timeout=400 tests/contracts -k kafka $(ARGS)

@@ -16,7 +16,6 @@ pytestmark = [
     ),
     pytest.mark.timeout(1800),
 ]
-ALWAYS = ("a site is cut off", "a site loses its power")  # the others in `make test-long`
 # Two sites and a witness, which is in the third: what docs/sites.md promises of each order, or refuses.
 OF_A_PAIR = {
     "site 1 burns, then site 2": "burn 1, writes, start 1, well, burn 2, writes, start 2",
@@ -27,10 +26,7 @@ OF_A_PAIR = {
     "site 2 and the witness are away": "kill 2, kill 3, refused, start 3, writes, start 2",
 }
 CASES = [
-    *(
-        pytest.param("sites", steps, id=name, marks=() if name in ALWAYS else pytest.mark.long)
-        for name, steps in DISASTERS.items()
-    ),
+    *(pytest.param("sites", steps, id=name) for name, steps in DISASTERS.items()),
     *(pytest.param("pair", steps, id=f"pair: {name}", marks=pytest.mark.long) for name, steps in OF_A_PAIR.items()),
 ]
 

@@ -255,9 +255,9 @@ class Processes:
     async def slow(self, *texts: str) -> None:
         self._network.slow(*(way for text in texts for way in ways(text)))
 
-    async def flap(self, text: str) -> None:
+    async def flap(self, *texts: str) -> None:
         for _ in range(10):
-            await self.cut(text)
+            await self.cut(*texts)
             await asyncio.sleep(0.3)
             self._network.mend()
             await asyncio.sleep(0.2)

@@ -99,9 +99,9 @@ class Simulated:
             self._stage.befalls("clock_jumps", host)
             host.clock.set_wall(host.clock.wall_ms() - int(host.clock.now_ms()) + 1000 * int(seconds))
 
-    async def flap(self, text: str) -> None:
+    async def flap(self, *texts: str) -> None:
         for _ in range(10):
-            await self.cut(text)
+            await self.cut(*texts)
             await asyncio.sleep(0.3)
             self._stage.mend_links()
             await asyncio.sleep(0.2)

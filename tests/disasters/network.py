@@ -58,7 +58,7 @@ class Network:
         )
         with self.inside(site):
             _ip(
-                f"addr add {_address(site)}/24 dev uplink scope global",
+                f"addr add {address_of(site)}/24 dev uplink scope global",
                 "link set uplink up",
                 f"route add default via 127.{site}.0.254",
             )
@@ -77,7 +77,7 @@ class Network:
         there = {address: member.site for member in layout.members for address in (member.listen, member.http)}
 
         def moved(value: str, _here: int) -> str:
-            return f"{_address(there[value])}:{value.rpartition(':')[2]}" if value in there else value
+            return f"{address_of(there[value])}:{value.rpartition(':')[2]}" if value in there else value
 
         return readdressed(layout, moved)
 
@@ -105,7 +105,7 @@ class Network:
         self._slow.clear()
 
     def _rule(self, to: str, *ways: Way) -> None:
-        new = {f"iif site-{start} to {_address(end)} {to}" for start, end in ways} - self._rules
+        new = {f"iif site-{start} to {address_of(end)} {to}" for start, end in ways} - self._rules
         _ip(*(f"rule add {rule}" for rule in new))
         self._rules |= new
 
@@ -121,7 +121,8 @@ class Network:
             asyncio.get_running_loop().call_later(late_s, os.write, self._line, packet)
 
 
-def _address(site: int) -> str:
+def address_of(site: int) -> str:
+    """That of all its programs."""
     return f"127.{site}.0.1"
 
 

@@ -1,12 +1,14 @@
 """Disasters of a whole cluster over three sites, on processes; tests/sim/traps/test_disasters.py has them simulated."""
 
 import asyncio
+import socket
+import time
 from collections.abc import Iterator
 
 import pytest
 
-from tests.disasters import DISASTERS
-from tests.disasters.network import Network
+from tests.disasters import DISASTERS, SLOW_S
+from tests.disasters.network import Network, Way, address_of
 from tests.disasters.processes import Processes
 from tests.services import ASKED_FOR
 
@@ -16,6 +18,8 @@ pytestmark = [
     ),
     pytest.mark.timeout(1800),
 ]
+GONE_S = 1.0  # a packet that has not come by then never does
+PACKETS = 1_000  # a lossy link loses one of so many, but for a chance of two in a billion
 # Two sites and a witness, which is in the third: what docs/sites.md promises of each order, or refuses.
 OF_A_PAIR = {
     "site 1 burns, then site 2": "burn 1, writes, start 1, well, burn 2, writes, start 2",
@@ -35,6 +39,46 @@ CASES = [
 def network() -> Network:
     """Three sites."""
     return Network()
+
+
+async def _passes(network: Network, way: Way, packets: int = 1) -> list[float]:
+    """How many seconds each of so many packets took that way, up to the first that did not come."""
+    with network.inside(way[0]):
+        sender = socket.socket(type=socket.SOCK_DGRAM)
+    with network.inside(way[1]):
+        receiver = socket.socket(type=socket.SOCK_DGRAM)
+    took_s = []
+    with sender, receiver:
+        receiver.bind((address_of(way[1]), 0))
+        receiver.setblocking(False)
+        for _ in range(packets):
+            began_s = time.monotonic()
+            sender.sendto(b"here", receiver.getsockname())
+            try:
+                async with asyncio.timeout(GONE_S):
+                    await asyncio.get_running_loop().sock_recv(receiver, 4)
+            except TimeoutError:
+                break
+            took_s.append(time.monotonic() - began_s)
+    return took_s
+
+
+async def test_the_faults_of_links_happen(network: Network) -> None:
+    """A cluster would pass each disaster of the links where nothing befell it, so bare packets have to show them."""
+    try:
+        network.cut((1, 2))
+        network.slow((1, 3))
+        network.lose_some((2, 3))
+        assert not await _passes(network, (1, 2))
+        assert await _passes(network, (2, 1))
+        (slow_s,) = await _passes(network, (1, 3))
+        assert slow_s >= SLOW_S
+        runs = [len(await _passes(network, (2, 3), PACKETS)) for _ in range(4)]
+        assert 0 < max(runs) < PACKETS
+    finally:
+        network.mend()
+    for way in ((1, 2), (2, 3)):
+        assert len(await _passes(network, way, PACKETS)) == PACKETS
 
 
 @pytest.fixture(scope="module")

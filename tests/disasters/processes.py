@@ -23,7 +23,6 @@ from metactl.drill.routing import table_serves
 from metactl.drill.sql import SqlFailed, read_back, run_sql
 from metactl.drill.verify import check
 from metactl.drill.workload import Workload
-from metactl.local.cluster import Cluster
 from metactl.local.layout import DATANODE_SITES, Layout, LocalTiming, Member, StoreKind, plan_layout, ports_needed
 from metactl.stores import statuses
 from metasrv.core.stores import told
@@ -31,7 +30,9 @@ from tests.chaos.run import defects
 from tests.disasters import SITES, play, ways
 from tests.disasters.network import Network
 from tests.links import readdressed
+from tests.mutants.mutant import ROOT
 from tests.ports import free_ports
+from tests.upgrade.hosts import Hosts
 
 REGIONS = 8
 ANSWER_S = 3.0  # a writer's time-out
@@ -44,13 +45,13 @@ CLOCK = Path(__file__).with_name("clock.c")
 class Processes:
     """Does the steps of disasters.toml."""
 
-    def __init__(self, folder: Path, network: Network, stores: StoreKind = "sites") -> None:
+    def __init__(self, folder: Path, network: Network, stores: StoreKind = "sites", sources: Path = ROOT) -> None:
         self._folder = folder.resolve()
         free = free_ports(ports_needed(stores=stores))
         layout = plan_layout(self._folder, free, LocalTiming(), stores=stores)
         self._layout: Layout = network.between_sites(readdressed(layout, self._on_its_disk))
         self._network = network
-        self.cluster = Cluster(self._layout)
+        self.cluster = Hosts(self._layout, sources)
         self._metasrv = Metasrv(self._layout.metasrv_addresses, self._layout.cluster_id)
         self._frontends = [member.http for member in self._layout.of("frontend")]
         self._tables = 0
@@ -194,6 +195,11 @@ class Processes:
         await self.kill(site)
         for name in self._names(site):
             shutil.rmtree(self._disk(site) / name)
+
+    async def upgrade(self, site: str) -> None:
+        assert self.cluster.sources[int(site)] != ROOT, "it runs these sources already"
+        with self._network.inside(int(site)):
+            self.cluster.upgrade(int(site), ROOT)
 
     async def sleep(self, site: str) -> None:
         self.cluster.signal(self._names(site), signal.SIGSTOP)

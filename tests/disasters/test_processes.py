@@ -11,6 +11,7 @@ from tests.disasters import DISASTERS, SLOW_S
 from tests.disasters.network import Network, Way, address_of
 from tests.disasters.processes import Processes
 from tests.services import ASKED_FOR
+from tests.upgrade.sources import last_release
 
 pytestmark = [
     pytest.mark.skipif(
@@ -29,8 +30,9 @@ OF_A_PAIR = {
     "site 1 and the witness are away": "kill 1, kill 3, refused, start 3, writes, start 1",
     "site 2 and the witness are away": "kill 2, kill 3, refused, start 3, writes, start 2",
 }
+OLD = "sites of the last release"
 CASES = [
-    *(pytest.param("sites", steps, id=name) for name, steps in DISASTERS.items()),
+    *(pytest.param(OLD if "upgrade" in steps else "sites", steps, id=name) for name, steps in DISASTERS.items()),
     *(pytest.param("pair", steps, id=f"pair: {name}", marks=pytest.mark.long) for name, steps in OF_A_PAIR.items()),
 ]
 
@@ -86,7 +88,11 @@ def cluster(
     request: pytest.FixtureRequest, network: Network, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Processes]:
     """Programs in each site, which share nothing."""
-    processes = Processes(tmp_path_factory.mktemp("disasters"), network, request.param)
+    folder = tmp_path_factory.mktemp("disasters")
+    if request.param == OLD:
+        processes = Processes(folder, network, sources=last_release(tmp_path_factory.mktemp("old")))
+    else:
+        processes = Processes(folder, network, request.param)
     with processes.cluster:
         processes.begin()
         yield processes

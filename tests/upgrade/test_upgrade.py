@@ -1,9 +1,7 @@
 """The guide's upgrade, on real processes: one host after the other gets the next release, while everybody writes."""
 
 import asyncio
-import os
 import random
-import signal
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -26,16 +24,15 @@ from metactl.drill.verify import check
 from metactl.drill.waiting import DrillFailed, go_on, until
 from metactl.drill.workload import Workload
 from metactl.local.cluster import Cluster
-from metactl.local.layout import Kind, Layout, LocalTiming, plan_layout, plan_stores, ports_needed
+from metactl.local.layout import Layout, LocalTiming, plan_layout, plan_stores, ports_needed
 from metactl.local.ports import PortHolder
 from metasrv.core.stores import at_risk
+from tests.upgrade.hosts import Hosts
 from tests.upgrade.sources import last_release, next_release
 
 SAYS = "run the release that the other replicas run"
 SITES = (1, 2)  # those with a datanode
-ORDER: tuple[Kind, ...] = ("store", "datanode", "frontend", "metasrv")  # as the guide has it
 REGIONS, ROWS = 6, 400
-STOP_S = 60.0
 SIZES = (300, 5_000, 3 << 20)  # kept with its name, sent in the log, and a file of its own
 
 
@@ -43,37 +40,6 @@ SIZES = (300, 5_000, 3 << 20)  # kept with its name, sent in the log, and a file
 def releases(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Path]:
     """The sources of the last one, and of the next."""
     return last_release(tmp_path_factory.mktemp("old")), next_release(tmp_path_factory.mktemp("new"))
-
-
-class Hosts(Cluster):
-    """Each process runs the sources that are on its host when it is started."""
-
-    def __init__(self, layout: Layout, sources: Path) -> None:
-        super().__init__(layout)
-        self.sources = {member.site: sources for member in layout.members}
-
-    def spawn(self, name: str) -> None:
-        """Python looks there first."""
-        os.environ["PYTHONPATH"] = str(self.sources[self.layout.member(name).site])
-        try:
-            super().spawn(name)
-        finally:
-            del os.environ["PYTHONPATH"]
-
-    def restart(self, name: str) -> None:
-        """As `systemctl restart`: it returns when the new process is ready."""
-        os.kill(self.pid(name), signal.SIGTERM)
-        until(f"{name} has stopped", lambda: not self.running(name), deadline_s=STOP_S)
-        self.spawn(name)
-        self.wait_ready([name])
-
-    def upgrade(self, site: int, sources: Path) -> None:
-        """One host: its programs, one after the other."""
-        self.sources[site] = sources
-        for kind in ORDER:
-            for member in self.layout.of(kind):
-                if member.site == site:
-                    self.restart(member.name)
 
 
 @pytest.mark.long

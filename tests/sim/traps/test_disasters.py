@@ -11,7 +11,7 @@ import pytest
 from tests.disasters import DISASTERS, LOST, SLOW_S, play, ways
 from tests.sim.clients import DEADLINE_MS
 from tests.sim.history import HEALED, STORES_S
-from tests.sim.hosts import Host, ReplicaHost
+from tests.sim.hosts import DatanodeHost, Host, ReplicaHost
 from tests.sim.traps.stage import Stage, Story
 from tests.sim.traps.told import told
 
@@ -61,6 +61,23 @@ class Simulated:
         self._stage.power_off(*self._site(site))
         for host in self._replicas(site):
             shutil.rmtree(self._stage.folder / host.name)
+
+    async def upgrade(self, site: str) -> None:
+        stage = self._stage
+        for host in (*stage.stores, *stage.datanodes, *stage.frontends, *stage.metasrvs):
+            if host in self._site(site):
+                await self._restart(host)
+
+    async def _restart(self, host: Host) -> None:
+        """Only a datanode can be asked to stop here; the others are killed."""
+        stage, starts = self._stage, host.starts
+        if isinstance(host, DatanodeHost) and host.process is not None:
+            stage.befalls("stop_gracefully", host, silent_s=WELL_S)
+            host.process.call(host.agent.stop)
+        else:
+            stage.kill(host, again=True)
+        await stage.until(lambda: host.starts > starts, WELL_S, f"{host.name} starts again")
+        await self.well()
 
     async def sleep(self, site: str) -> None:
         for host in self._site(site):

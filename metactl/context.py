@@ -143,17 +143,3 @@ def console(stderr: bool = False) -> Console:
     if not made.is_terminal:
         made = Console(stderr=stderr, highlight=False, width=160)
     return made
-
-
-def confirm(yes: bool, plan: str = "") -> None:
-    """Ask the person, unless he said yes before. Raises BadInput where there is nobody to ask.
-
-    `plan` is what would be done, where that was not shown yet.
-    """
-    if yes:
-        return
-    if not sys.stdin.isatty():
-        raise BadInput("--yes", f"there is nobody to ask. This would {plan or 'change data: --dry-run shows the plan'}")
-    if plan:
-        click.echo(f"this would {plan}")
-    click.confirm("do it?", abort=True)

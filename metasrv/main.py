@@ -13,6 +13,7 @@ import click
 
 from groundwork.core.errors import BadInput, ForeignCluster, MetasrvError
 from groundwork.runtime.config import exit_with
+from groundwork.runtime.confirming import confirm
 from groundwork.runtime.extras import quick_imports
 
 with quick_imports():
@@ -132,12 +133,18 @@ def cli(context: click.Context, path: Path | None, rejoin: bool) -> None:
 @cli.command("begin-again")
 @CONFIG
 @click.option("--generation", type=int, required=True, help="One more than `generation` in metasrv.toml.")
-def begin_again_command(path: Path | None, generation: int) -> None:
+@click.option("-y", "--yes", is_flag=True, help="Do not ask.")
+def begin_again_command(path: Path | None, generation: int, yes: bool) -> None:
     """Two of three replicas are lost for good: begin again from what this one has."""
     config = _configured(path)
     first = first_command(config, generation)
     DataFolder(Path(config.data_dir), config.cluster_id, config.node_id).open()
-    print(begin_again(config, generation, [first], lambda: _take(config, generation)))
+
+    def take() -> None:
+        confirm(yes, f"give up the two other replicas for good. {LOST}")
+        _take(config, generation)
+
+    print(begin_again(config, generation, [first], take))
     print(LOST)
 
 

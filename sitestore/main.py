@@ -11,6 +11,7 @@ import uvloop
 from groundwork.core.errors import BadInput, MetasrvError
 from groundwork.raft.again import begin_again
 from groundwork.runtime.config import exit_with
+from groundwork.runtime.confirming import confirm
 from groundwork.runtime.process import Serving, begin, run
 from groundwork.runtime.rpc import check_free
 from sitestore.again import LOST, check_may_begin
@@ -37,11 +38,12 @@ def cli(context: click.Context, path: Path | None, rejoin: bool) -> None:
 @cli.command("begin-again")
 @CONFIG
 @click.option("--generation", type=int, required=True, help="One more than `generation` in sitestore.toml.")
-def begin_again_command(path: Path | None, generation: int) -> None:
+@click.option("-y", "--yes", is_flag=True, help="Do not ask.")
+def begin_again_command(path: Path | None, generation: int, yes: bool) -> None:
     """Two of three sites are lost for good: begin a new store from what this one has."""
     config = _opened(path)
     check_may_begin(config)
-    print(begin_again(config, generation))
+    print(begin_again(config, generation, take=lambda: confirm(yes, f"give up the two other sites for good. {LOST}")))
     print(LOST)
 
 

@@ -15,9 +15,10 @@ import structlog
 
 from groundwork.core.errors import BadInput, Damaged
 from groundwork.core.words import counted
+from groundwork.runtime.confirming import confirm
 from metactl import render
 from metactl.commands.operate import DURATION
-from metactl.context import confirm, console, settings
+from metactl.context import console, settings
 
 if TYPE_CHECKING:
     from metactl.backups import Surroundings, World

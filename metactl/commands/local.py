@@ -12,7 +12,8 @@ from click.core import ParameterSource
 
 from groundwork.core.errors import BadInput
 from groundwork.runtime.config import EtcdConfig, KafkaConfig, ObjectStoreConfig
-from metactl.context import confirm, console, settings
+from groundwork.runtime.confirming import confirm
+from metactl.context import console, settings
 from metactl.drill.waiting import interrupt
 from metactl.local.layout import LocalTiming, StoreKind
 

@@ -15,10 +15,11 @@ from groundwork.core.documents import document
 from groundwork.core.errors import BadInput, MetasrvError, Refused
 from groundwork.protos.metasrv.v1 import admin_pb2, catalog_pb2, types_pb2
 from groundwork.runtime.config import TlsConfig
+from groundwork.runtime.confirming import confirm
 from metactl import render, stores, views
 from metactl.asking import Metasrv
 from metactl.commands.operate import who
-from metactl.context import confirm, connected, console, settings
+from metactl.context import connected, console, settings
 from metactl.regions import named, title
 from metasrv.core.commands import cut
 from metasrv.core.replicated.audit import regions_said

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from groundwork.core.errors import BadInput, Damaged, MetasrvError
 from groundwork.core.words import counted
+from groundwork.runtime.confirming import confirm
 from groundwork.runtime.extras import brought_by
 from metactl import render
 from metactl.commands.backup import (
@@ -26,7 +27,7 @@ from metactl.commands.backup import (
 )
 from metactl.commands.operate import Form
 from metactl.commands.schedule import schedule_proofs
-from metactl.context import confirm, connected, settings
+from metactl.context import connected, settings
 from metactl.stores import statuses
 
 if TYPE_CHECKING:

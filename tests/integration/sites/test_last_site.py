@@ -4,16 +4,19 @@
 """
 
 import asyncio
+import io
 import socket
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
+import click
 import grpc
 import msgspec
 import pytest
 
+from groundwork.core.errors import BadInput
 from groundwork.objects import generations
 from groundwork.objects.directory import DirectoryStore
 from groundwork.raft import RaftConfig, again
@@ -30,6 +33,7 @@ from sitestore.config import data_folder
 from sitestore.config import load as load_store
 from sitestore.core.commands import Create
 from sitestore.core.names import Names
+from sitestore.main import cli as store_cli
 from tests.integration.cluster.metactl_runner import in_process
 from tests.ports import free_ports
 
@@ -155,6 +159,19 @@ def test_an_old_replica_and_an_accident(tmp_path: Path, markers: list[Create], o
     assert left.logs() == before
 
 
+@pytest.mark.parametrize(("program", "file"), [(cli, "metasrv.toml"), (store_cli, "sitestore.toml")])
+def test_neither_begins_again_unasked(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, program: click.Group, file: str
+) -> None:
+    """With nobody at a terminal, the command of each program says what would be lost, and wants --yes."""
+    left = Left(tmp_path)
+    before = left.logs()
+    monkeypatch.setattr("sys.stdin", io.StringIO())
+    with pytest.raises(BadInput, match=r"--yes: there is nobody to ask.* Lost "):
+        program(["begin-again", "--config", str(tmp_path / "files" / file), "--generation", "2"], standalone_mode=False)
+    assert left.logs() == before
+
+
 def test_metasrv_alone(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Where objects outlive the sites, it begins again by itself, and their store says who did."""
     layout = plan_layout(tmp_path, free_ports(ports_needed()), LocalTiming(), CLUSTER)
@@ -164,7 +181,7 @@ def test_metasrv_alone(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> No
     again.begin_with(raft, 9, Machine().snapshot())
     with closing(ThreadWorkers("store", 1)) as workers:
         asyncio.run(generations.begin(DirectoryStore(tmp_path / "objects", workers), CLUSTER, 1))
-    arguments = ["begin-again", "--config", str(layout.config_path("metasrv-3")), "--generation", "2"]
+    arguments = ["begin-again", "--config", str(layout.config_path("metasrv-3")), "--generation", "2", "--yes"]
     cli(arguments, standalone_mode=False)
     assert f"Copy {tmp_path}/metasrv-3/generation-2/metasrv-1 to" in capsys.readouterr().out
     assert '"by":"metasrv-3"' in (tmp_path / "objects" / generations.key_of(2)).read_text()

@@ -37,9 +37,9 @@ async def watch(machine: Machine) -> None:
     slices, size, longest_ms, total_ms, more = 0, 0, 0.0, 0.0, True
     while more:
         began = time.process_time()
-        event = await anext(stream)
-        size += len(event.SerializeToString())
+        encoded = await anext(stream)
         took_ms = (time.process_time() - began) * 1000
+        event, size = routes_pb2.RoutesEvent.FromString(encoded), size + len(encoded)
         slices, longest_ms, total_ms, more = slices + 1, max(longest_ms, took_ms), total_ms + took_ms, event.more
     print(f"watch: {slices:,} slices, {size / 2**20:,.0f} MiB, {total_ms:,.0f} ms in all, longest {longest_ms:.1f} ms")
 

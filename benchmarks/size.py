@@ -1,11 +1,13 @@
 """How large a cluster one leader bears: 1,000 datanodes, 1,000,000 regions and 1,000 watchers of routes.
 
     .venv/bin/python -m benchmarks.size
-    .venv/bin/python -m benchmarks.size --datanodes 100 --regions 100000 --watchers 100    to see how it grows
+    .venv/bin/python -m benchmarks.size --datanodes 100 --regions 100000 --watchers 100
 
-The leader is a process as in production. Its datanodes are simulated in this one: each sends real heartbeats and
-follows its orders, but has no rows. In the end ten of them die at once, and their hosts say so. `Stood still` is the
-longest that the leader took to say that it is well, so it has in it whatever else the machine does.
+It runs with a tenth of each first, where that leaves datanodes enough, to show how it grows. The leader is a process
+as in production, but the only replica, and its leases last ten minutes. Its datanodes are simulated in this one: each
+sends real heartbeats and follows its orders, but has no rows. In the end ten of them die at once, and their hosts say
+so. `Stood still` is the longest that the leader took to say that it is well, so it has in it whatever else the machine
+does. The idle tick is that of the leader's rules on the same state, in this process.
 """
 
 import argparse
@@ -29,6 +31,7 @@ import grpc.aio
 import structlog
 import uvloop
 
+from benchmarks.leader import idle
 from benchmarks.state_memory import LANES, cluster, serve
 from datanode_agent.agent.beating import HeartbeatResult
 from datanode_agent.agent.heartbeat import Heartbeats
@@ -64,7 +67,7 @@ PROBE = """
 import select, sys, time, urllib.request
 longest_s = 0.0
 print("begins", flush=True)
-while not select.select([sys.stdin], [], [], 0.05)[0]:
+while not longest_s or not select.select([sys.stdin], [], [], 0.05)[0]:
     began = time.perf_counter()
     urllib.request.urlopen(sys.argv[1]).read()
     longest_s = max(longest_s, time.perf_counter() - began)
@@ -168,10 +171,10 @@ class Leader:
         fields = Path(f"/proc/{self._process.pid}/stat").read_text().rpartition(")")[2].split()
         return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
-    def resident_mib(self) -> float:
-        """The memory that it has now."""
+    def resident_mib(self, at_most: bool = False) -> float:
+        """The memory that it has now, or the most that it ever had."""
         told = Path(f"/proc/{self._process.pid}/status").read_text()
-        return int(told.partition("VmRSS:")[2].split()[0]) / 1024
+        return int(told.partition("VmHWM:" if at_most else "VmRSS:")[2].split()[0]) / 1024
 
     def page(self, name: str) -> str:
         """Its address."""
@@ -265,6 +268,7 @@ async def measure(leader: Leader, state: ClusterState, watchers: int, beat_ms: i
         for task in running[:LOST]:
             task.cancel()
         await lose(leader, datanodes[:LOST], clients, sum(map(state.node_region_count, list(state.nodes)[:LOST])))
+        print(f"The most memory that the leader ever had: {leader.resident_mib(at_most=True):,.0f} MiB.\n")
         for task in running:
             task.cancel()
 
@@ -293,6 +297,19 @@ async def lose(leader: Leader, datanodes: list[Datanode], clients: list[Watcher]
     )
 
 
+def run(datanodes: int, regions: int, watchers: int, beat_ms: int) -> None:
+    """All of it, at one size."""
+    print(f"## {datanodes:,} datanodes, {regions:,} regions, {watchers:,} watchers\n")
+    known = cluster(regions, datanodes, CLUSTER)
+    serve(known)
+    idle(known.machine.state)
+    with (
+        tempfile.TemporaryDirectory(prefix="metasrv-bench-") as folder,
+        leading(Path(folder), known.machine, beat_ms) as leader,
+    ):
+        uvloop.run(measure(leader, known.machine.state, watchers, beat_ms))
+
+
 def main() -> None:
     options = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     options.add_argument("--datanodes", type=int, default=1_000)
@@ -304,13 +321,8 @@ def main() -> None:
         options.error(f"--datanodes: {LOST} of them die, so there must be more")
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))
     gc.set_threshold(GARBAGE_OBJECTS)  # or all who are played here would stand still at once
-    known = cluster(given.regions, given.datanodes, CLUSTER)
-    serve(known)
-    with (
-        tempfile.TemporaryDirectory(prefix="metasrv-bench-") as folder,
-        leading(Path(folder), known.machine, given.beat_ms) as leader,
-    ):
-        uvloop.run(measure(leader, known.machine.state, given.watchers, given.beat_ms))
+    for part in (10, 1) if given.datanodes // 10 > LOST else (1,):
+        run(given.datanodes // part, given.regions // part, given.watchers // part, given.beat_ms)
 
 
 if __name__ == "__main__":

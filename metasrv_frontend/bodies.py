@@ -86,7 +86,7 @@ def unzip(body: bytes, bytes_max: int) -> bytes:
                 raise UnknownEncoding("the gzip body is cut short")
             try:
                 part = member.decompress(packed, bytes_max - size + 1)
-            except zlib_ng.error as error:
+            except zlib_ng.error as error:  # type: ignore[misc]  # its stubs call the class an instance
                 raise UnknownEncoding(f"the body is not gzip: {error}") from error
             size += len(part)
             if size > bytes_max:

@@ -26,7 +26,7 @@ from typing import TypeVar
 import structlog
 
 from groundwork.core.consensus import Applied, StateMachine
-from groundwork.core.errors import AlreadyExists, BadInput, ForeignCluster, NotFound
+from groundwork.core.errors import AlreadyExists, BadInput, Damaged, ForeignCluster, NotFound
 from groundwork.core.ports import Clock, ObjectStore
 from groundwork.objects import generations
 from groundwork.owned.format import Kind, Record, Snapshot, decode, encode
@@ -246,7 +246,7 @@ class OwnedLog:
         return True
 
     async def _read(self) -> bool:
-        """Apply what is there; True at this process's own mark."""
+        """Apply what is there; True at this process's own mark. Raises Damaged."""
         keys = await self._patiently(lambda: self._store.list(LOG, _key(self._next - 1)))
         whole = [key for at, key in enumerate(keys, self._next) if key == _key(at)]
         for start in range(0, len(whole), READ_AT_ONCE):
@@ -261,7 +261,18 @@ class OwnedLog:
                     self.term = self._next - 1
                     return True
                 self._apply(record.commands)
+        if len(whole) < len(keys):
+            await self._check_gap()
         return False
+
+    async def _check_gap(self) -> None:
+        """Raises Damaged, unless the listing missed a record that was just put, or a newer snapshot covers it."""
+        key = _key(self._next)
+        if (await self._get([key]))[0] is None and await self._newest() == self._snapshot:
+            raise Damaged(
+                f"{key} is missing, or a snapshot in {SNAPSHOTS} that covers it, and later records are there: "
+                "put it back, or restore a backup"
+            )
 
     async def _newest(self) -> int:
         keys = await self._patiently(lambda: self._store.list(SNAPSHOTS))

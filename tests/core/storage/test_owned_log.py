@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 import pytest
 
-from groundwork.core.errors import BadInput, ForeignCluster
+from groundwork.core.errors import BadInput, Damaged, ForeignCluster
 from groundwork.objects import generations
 from groundwork.owned import OwnedLog, cluster_of, still_to_come, while_moving
 from groundwork.owned.log import LOG, MOVING, SNAPSHOTS
@@ -284,5 +284,24 @@ def test_a_store_that_is_not_its_own_is_refused() -> None:
         await generations.begin(other, CLUSTER, 1)
         with pytest.raises(BadInput, match="on the disks of its metasrv"):
             await cluster_of(other, CLUSTER)
+
+    run_sim(main())
+
+
+@pytest.mark.parametrize("lost", [LOG, SNAPSHOTS], ids=["a record", "the snapshot"])
+def test_nobody_goes_on_where_a_part_of_the_log_is_missing(lost: str) -> None:
+    """P1: a mark in the gap would hide it for ever. Nothing is written, so that the object can be put back."""
+
+    async def main() -> None:
+        world = World()
+        await world.live("A", 9)
+        objects = world.bucket.objects
+        key = [key for key in sorted(objects) if key.startswith(lost)][-2 if lost == LOG else -1]
+        body, left = objects.pop(key), set(objects)
+        with pytest.raises(Damaged, match="is missing"):
+            await world.live("B", 0)
+        assert set(objects) == left
+        objects[key] = body
+        await world.check()
 
     run_sim(main())

@@ -6,12 +6,14 @@ metadata/users/{n:020d}    the users of a standalone, as a users_file; the newes
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 from typing import TypeVar
 
 from groundwork.core.errors import AlreadyExists, BadInput, StoreUnavailable
 from groundwork.core.ports import ObjectStore
 from groundwork.objects import open_object_store
 from groundwork.owned import cluster_of, is_elsewhere
+from groundwork.owned.log import FIRST
 from groundwork.runtime.config import ObjectStoreConfig
 from groundwork.runtime.workers import ThreadWorkers
 
@@ -22,6 +24,17 @@ USERS = "metadata/users/"
 def cluster_in(objects: ObjectStoreConfig, new: str = "") -> str:
     """The cluster id of the standalone that lives or lived there, else `new`, which begins there. Raises BadInput."""
     return _ask(objects, lambda store: cluster_of(store, new))
+
+
+def check_lived_in(objects: ObjectStoreConfig) -> None:
+    """For a standalone that has its settings: its log began before they were written. Raises BadInput."""
+    gone = objects.directory and not Path(objects.directory).is_dir()  # to open it would make it
+    if gone or _ask(objects, lambda store: store.get_many([FIRST]))[0] is None:
+        raise BadInput(
+            "object_store",
+            f"{objects.directory or 'it'} has no {FIRST}, and this standalone had one there: mount its store, or put "
+            "it back. To begin anew, or to restore a backup, name an empty folder by --data",
+        )
 
 
 def needs_its_cluster(objects: ObjectStoreConfig) -> bool:

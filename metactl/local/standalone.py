@@ -30,7 +30,7 @@ from metactl.context import SavedContext, write_context
 from metactl.local.layout import Toml, how_to_talk, section_of, to_toml
 from metactl.local.moving import SETTINGS, move
 from metactl.local.ports import OF_A_STANDALONE, is_free
-from metactl.local.shared import cluster_in, users_in
+from metactl.local.shared import check_lived_in, cluster_in, users_in
 from metasrv.main import Replica
 from metasrv_frontend.config import FrontendConfig, check_config
 from metasrv_frontend.core.users import read_users
@@ -112,6 +112,8 @@ def _run(
         console.print(f"{_age_s():5.1f} s  {what}", markup=False, highlight=False, soft_wrap=True)
 
     replica = metasrv.config.load(files[0])
+    if replica.state == "store":
+        check_lived_in(replica.object_store)
     if objects is not None and replica.object_store != objects:
         own = replica.object_store.directory.startswith(str(folder.resolve())) or replica.object_store.sites
         if replica.state != "store" or not own:

@@ -1,5 +1,6 @@
 """Where `metactl standalone` does not start, since the rows that it took or has would be lost."""
 
+import shutil
 from pathlib import Path
 
 from groundwork.runtime.config import ObjectStoreConfig
@@ -16,3 +17,13 @@ def test_p1_not_on_a_store_that_is_not_mounted(tmp_path: Path) -> None:
     done = metactl(tmp_path, "standalone", "--data", "data", timeout_s=20)
     assert (done.returncode, f"{store} has no metadata/log/" in done.stderr) == (2, True), done.stderr
     assert not (store / "metadata").exists()
+
+
+def test_p1_not_in_a_copy_whose_settings_name_the_original(tmp_path: Path) -> None:
+    """It would write into the original, which is deleted once the copy seems to work."""
+    prepared(tmp_path / "data")
+    (tmp_path / "data" / "metasrv").mkdir()  # as its first start does
+    shutil.copytree(tmp_path / "data", tmp_path / "copy")
+    done = metactl(tmp_path, "standalone", "--data", "copy", timeout_s=20)
+    assert done.returncode == 2
+    assert f"write {tmp_path / 'copy'} instead of {tmp_path / 'data'} into its *.toml files" in done.stderr

@@ -13,7 +13,7 @@ from groundwork.core.errors import AlreadyExists, BadInput, StoreUnavailable
 from groundwork.core.ports import ObjectStore
 from groundwork.objects import open_object_store
 from groundwork.owned import cluster_of, is_elsewhere
-from groundwork.owned.log import FIRST
+from groundwork.owned.log import FIRST, MOVING
 from groundwork.runtime.config import ObjectStoreConfig
 from groundwork.runtime.workers import ThreadWorkers
 
@@ -23,7 +23,17 @@ USERS = "metadata/users/"
 
 def cluster_in(objects: ObjectStoreConfig, new: str = "") -> str:
     """The cluster id of the standalone that lives or lived there, else `new`, which begins there. Raises BadInput."""
-    return _ask(objects, lambda store: cluster_of(store, new))
+
+    async def ask(store: ObjectStore) -> str:
+        if new and await store.list(MOVING):
+            raise BadInput(
+                "--store",
+                "a standalone is on its way into it, and not all of it is there: let the command that moves it "
+                "finish, or type that again",
+            )
+        return await cluster_of(store, new)
+
+    return _ask(objects, ask)
 
 
 def check_lived_in(objects: ObjectStoreConfig) -> None:

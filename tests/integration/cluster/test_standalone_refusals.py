@@ -3,6 +3,10 @@
 import shutil
 from pathlib import Path
 
+import pytest
+
+from groundwork.core.errors import BadInput
+from groundwork.owned.log import MOVING
 from groundwork.runtime.config import ObjectStoreConfig
 from tests.integration.cluster.metactl_runner import metactl
 from tests.integration.cluster.standalones import prepared
@@ -27,3 +31,13 @@ def test_p1_not_in_a_copy_whose_settings_name_the_original(tmp_path: Path) -> No
     done = metactl(tmp_path, "standalone", "--data", "copy", timeout_s=20)
     assert done.returncode == 2
     assert f"write {tmp_path / 'copy'} instead of {tmp_path / 'data'} into its *.toml files" in done.stderr
+
+
+def test_p1_not_in_a_store_that_another_is_moving_into(tmp_path: Path) -> None:
+    """Its new log would take the place of the one that is copied last: then neither store would let anybody start."""
+    store = tmp_path / "shared"
+    (store / MOVING).mkdir(parents=True)
+    (store / MOVING / ("c" * 32)).touch()
+    with pytest.raises(BadInput, match="a standalone is on its way into it"):
+        prepared(tmp_path / "data", ObjectStoreConfig(directory=str(store)))
+    assert not (store / "metadata").exists()

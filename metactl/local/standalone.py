@@ -116,7 +116,7 @@ def _run(
     if replica.state == "store":
         check_lived_in(replica.object_store)
     if objects is not None and replica.object_store != objects:
-        own = replica.object_store.directory.startswith(str(folder.resolve())) or replica.object_store.sites
+        own = Path(replica.object_store.directory).is_relative_to(folder.resolve()) or replica.object_store.sites
         if replica.state != "store" or not own:
             raise BadInput("--store", f"{folder} has its settings already, of another store: leave out one of the two")
         move(files, replica, objects, say)

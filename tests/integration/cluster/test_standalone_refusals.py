@@ -41,3 +41,10 @@ def test_p1_not_in_a_store_that_another_is_moving_into(tmp_path: Path) -> None:
     with pytest.raises(BadInput, match="a standalone is on its way into it"):
         prepared(tmp_path / "data", ObjectStoreConfig(directory=str(store)))
     assert not (store / "metadata").exists()
+
+
+def test_p1_a_shared_store_is_not_moved_for_its_name(tmp_path: Path) -> None:
+    """A move waits only for who runs on the same folder, and another machine may be writing into a shared store."""
+    prepared(tmp_path / "data", ObjectStoreConfig(directory=str(tmp_path / "data-shared")))
+    done = metactl(tmp_path, "standalone", "--data", "data", "--store", str(tmp_path / "other"), timeout_s=20)
+    assert (done.returncode, "of another store" in done.stderr) == (2, True), done.stderr

@@ -5,6 +5,8 @@ They do so with as little as possible: on the machine of a drill, what a writer 
 Each region has a sender of its own, so that a region that does not answer holds up no other and a region's time of
 recovery is its own. A sender sends one batch at a time; a batch whose outcome is unknown is sent again as it was, to
 another frontend where the one it used went away.
+
+An overwrite brings back a row that was lost. So the first row of a batch is left alone: it shows if the batch is gone.
 """
 
 import contextlib
@@ -27,6 +29,7 @@ from metactl.drill.timeline import Ack
 RETRY_PAUSE_S = 0.05
 BATCH_ROWS_MAX = 1_000
 RECENT_ROWS_MAX = 64
+MICROSECOND_NS = 1_000
 BULK_AT_ONCE = 6
 OVERWRITE_EVERY = 50  # of the bulk rows, one in so many is written again with a new value
 
@@ -57,6 +60,8 @@ class Sender:
     def live(self) -> None:
         """Send what the samplers offer until the workload stops."""
         while (batch := self.queue.get()) is not None and not self._load.stopping.is_set():
+            if len(batch) == 1:  # the first row is never overwritten, and another one shall be
+                batch.append(batch[0]._replace(time_ns=batch[0].time_ns + MICROSECOND_NS))
             rows = batch + self._overwrites()
             if rows:
                 self.send(rows)
@@ -89,7 +94,7 @@ class Sender:
             self.ledger.acknowledge(batch)
             self._load.acks.append(Ack(sent_ms, boottime_ms(), self.ledger.region_id, len(batch)))
             if tries == 1:  # else an attempt may still be under way, and would undo a newer value
-                self._recent.extend(batch[:2])
+                self._recent.extend(batch[1:3])
             return
 
     def _again(self, why: str) -> None:

@@ -100,7 +100,8 @@ class LineConnection:
             connection.close()  # the next request opens it again
             self._turn += 1
             raise Unanswered(f"{connection.host}:{connection.port}: {type(error).__name__} {error}") from error
-        if status == http.client.TOO_MANY_REQUESTS or status >= http.client.INTERNAL_SERVER_ERROR:
+        redirect = http.client.MULTIPLE_CHOICES <= status < http.client.BAD_REQUEST
+        if redirect or status == http.client.TOO_MANY_REQUESTS or status >= http.client.INTERNAL_SERVER_ERROR:
             raise Unanswered(f"{connection.host}:{connection.port}: status {status} {_text(said)}")
         if status >= http.client.BAD_REQUEST:
             raise RefusedForGood(f"{connection.host}:{connection.port}: status {status} {_text(said)}")

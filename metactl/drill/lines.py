@@ -60,7 +60,7 @@ class LineProtocol:
 
 
 class LineConnection:
-    """A client of it. Whoever does not answer is left for the next address."""
+    """A client of it. Whoever does not answer, or refuses for now, is left for the next address."""
 
     def __init__(self, to: LineProtocol, prefer: int) -> None:
         kind = http.client.HTTPSConnection if to.encrypted else http.client.HTTPConnection
@@ -102,6 +102,7 @@ class LineConnection:
             raise Unanswered(f"{connection.host}:{connection.port}: {type(error).__name__} {error}") from error
         redirect = http.client.MULTIPLE_CHOICES <= status < http.client.BAD_REQUEST
         if redirect or status == http.client.TOO_MANY_REQUESTS or status >= http.client.INTERNAL_SERVER_ERROR:
+            self._turn += 1
             raise Unanswered(f"{connection.host}:{connection.port}: status {status} {_text(said)}")
         if status >= http.client.BAD_REQUEST:
             raise RefusedForGood(f"{connection.host}:{connection.port}: status {status} {_text(said)}")

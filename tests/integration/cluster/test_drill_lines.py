@@ -43,3 +43,15 @@ def test_a_redirect_is_no_acknowledgement() -> None:
         pytest.raises(Unanswered, match="status 307"),
     ):
         connection.write(ROWS)
+
+
+def test_who_refuses_for_now_is_left_for_the_next_address() -> None:
+    """A server that is cut off may say 503 for ever. The silence would be its own, not that of the database."""
+    with (
+        answering(503) as cut_off,
+        answering(204) as well,
+        closing(LineProtocol([cut_off, well], "t").connect(0)) as connection,
+    ):
+        with pytest.raises(Unanswered, match="status 503"):
+            connection.write(ROWS)
+        connection.write(ROWS)

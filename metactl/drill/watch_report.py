@@ -92,12 +92,13 @@ def to_html(report: Report) -> str:
     verdict = "Everything acknowledged is there" if report.clean else "Acknowledged rows are missing or went back"
     figures = "".join(f"<tr><td>{name}<td>{figure}" for name, figure in report.figures())
     listed = "".join(f"<li>{html.escape(text)}" for text in (*map(_sentence, report.silences), *report.findings))
+    early = f"<p>It ended early, and has measured nothing from then on: {html.escape(report.refused)}</p>"
     return f"""<!doctype html>
 <html lang="en"><meta charset="utf-8"><title>Drill of {html.escape(report.target)}</title>
 <style>body {{ font: 16px sans-serif; max-width: 64rem; margin: 2rem auto }} td {{ padding: .2rem 2rem .2rem 0 }}
 td + td {{ text-align: right }} svg {{ width: 100% }} path {{ fill: #3b6fb6 }}
 rect {{ fill: {FAULT}; opacity: .15 }}</style>
-<h1>{verdict}</h1>
+<h1>{verdict}</h1>{early if report.refused else ""}
 <p>{html.escape(report.target)}, from {report.began} for {report.seconds:,} s, by {report.connections} connections</p>
 <table>{figures}</table>
 <h2>Rows acknowledged per second</h2>

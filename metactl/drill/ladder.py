@@ -16,10 +16,12 @@ from rich.console import Console
 from groundwork.runtime.clock import boottime_ms
 from metactl.drill import demo, picture
 from metactl.drill.inputs import TABLE, create_table_sql, files_under
+from metactl.drill.ledger import Ledger
 from metactl.drill.lines import LineProtocol
 from metactl.drill.single import Single
-from metactl.drill.sql import run_sql
+from metactl.drill.sql import read_back, run_sql
 from metactl.drill.timeline import Course
+from metactl.drill.verify import check
 from metactl.drill.waiting import go_on, until
 from metactl.drill.watch import Options, Watch
 from metactl.local.layout import StoreKind
@@ -93,20 +95,23 @@ class Rung(NamedTuple):
     keeps: bool = True
 
 
-def _load(address: str) -> int:
-    """The rows that a cluster of the demo has, too; their number."""
+def _load(address: str) -> Ledger:
+    """The rows that a cluster of the demo has, too."""
     run_sql(address, create_table_sql(TABLE, REGIONS))
     rows = list(files_under(demo.Options.input_folder, ROWS))
     with closing(LineProtocol([address], TABLE).connect(0)) as connection:
         for at in range(0, len(rows), ROWS_AT_ONCE):
             connection.write(rows[at : at + ROWS_AT_ONCE])
-    return len(rows)
+    ledger = Ledger([0])
+    ledger.regions[0].attempt(rows)
+    ledger.regions[0].acknowledge(rows)
+    return ledger
 
 
-def _missing(address: str, loaded: int) -> int:
-    """How many of them are gone."""
-    ((found,),) = run_sql(address, f"SELECT count(*) FROM {TABLE}")  # noqa: S608 - our own name
-    return loaded - int(found)
+def _missing(address: str, loaded: Ledger) -> int:
+    """How many of them are gone, or not as they were written."""
+    verdict = check(loaded, read_back(address, TABLE))
+    return verdict.lost + verdict.wrong
 
 
 def _writes(watch: Watch, running: Future[T]) -> None:
@@ -151,7 +156,7 @@ def _restarted(folder: Path, first: Sequence[str], second: Sequence[str], burn: 
         report = watch.judge(last)
         lost = report.lost + report.wrong + _missing(single.address, loaded)
         course = Course(last.load.acks, struck_ms, requests)
-        return Fall(loaded + report.acked, lost, report.longest_gap_ms, costs, course)
+        return Fall(loaded.acked_rows + report.acked, lost, report.longest_gap_ms, costs, course)
 
 
 def from_a_backup(folder: Path) -> Fall:
@@ -181,7 +186,7 @@ def from_a_backup(folder: Path) -> Fall:
         lost = report.lost + report.wrong + _missing(single.address, loaded)
         since_s = lost / report.acked * (lost_ms - last.began_ms) / 1000
         course = Course(last.load.acks, lost_ms, requests)
-        return Fall(loaded + report.acked, lost, away_ms, costs, course, since_s)
+        return Fall(loaded.acked_rows + report.acked, lost, away_ms, costs, course, since_s)
 
 
 def of_sites(stores: StoreKind) -> Callable[[Path], Fall]:

@@ -220,5 +220,10 @@ def write_settings(
             "metasrv": [address(port + 1)], **store,
         },
     }  # fmt: skip
-    for name, settings in own.items():
-        (folder / f"{name}.toml").write_text(to_toml({**common, "node_id": names[name], **settings}))
+    try:
+        for name, settings in own.items():
+            (folder / f"{name}.toml").write_text(to_toml({**common, "node_id": names[name], **settings}))
+    except OSError:
+        for file in SETTINGS:  # with only some of them it would never start
+            (folder / file).unlink(missing_ok=True)
+        raise

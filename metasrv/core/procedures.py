@@ -7,6 +7,7 @@ Nothing here is needed for safety: each step is a command that the machine judge
 from when it first saw the step; a new leader counts anew.
 """
 
+from collections import deque
 from collections.abc import Container, Hashable, Mapping
 from heapq import nsmallest
 
@@ -40,7 +41,7 @@ RETRY_MS = 1_000
 RETRY_MS_MAX = 60_000
 MOVE_AGAIN_MS = 5_000
 TRIM_LANES_MAX = 64  # in trim_every_ms
-TRIM_REGIONS_MAX = 4_000  # in one go: a look at 30,000 stopped the leader for a tenth of a second
+TRIM_REGIONS_MAX = 500  # in one step, so that a tick takes a few milliseconds: a look at 30,000 took a hundred
 HOPELESS = ("trimmed", "damaged")  # an operator decides
 TIMES_BEFORE_LANE_ENDS = 3
 LANE_ENDS_EVERY_MS = 60_000
@@ -54,6 +55,7 @@ class Procedures:
         self._first_seen: dict[Hashable, float] = {}
         self._trimmed_ms = 0.0
         self._trim_seen: dict[Lane, int] = {}
+        self._trim_next: deque[Lane] = deque()  # chosen, and not looked at yet
         self._trim_last: Lane | None = None  # looked at last: the next are those behind it
         self._lane_ended_ms: float | None = None
         self._even = (-1, -1, 0.0)  # what there was when nothing had to be evened out, and when to look again
@@ -209,14 +211,13 @@ class Procedures:
     # --- trims
 
     def _trims(self, now_ms: float, state: ClusterState) -> list[Decision]:
-        if now_ms - self._trimmed_ms < state.config.trim_every_ms:
-            return []
-        self._trimmed_ms = now_ms
+        if not self._trim_next and now_ms - self._trimmed_ms >= state.config.trim_every_ms:
+            self._trimmed_ms, self._trim_next = now_ms, deque(self._lanes_to_look_at(state))
         points, regions = [], 0
-        for looked_at, lane in enumerate(self._lanes_to_look_at(state)):
-            if regions >= TRIM_REGIONS_MAX:  # the others come so much sooner
-                self._trimmed_ms -= state.config.trim_every_ms * (1 - looked_at / TRIM_LANES_MAX)
-                break
+        while self._trim_next and regions < TRIM_REGIONS_MAX:  # the others are left to the next steps
+            lane = self._trim_next.popleft()
+            if lane not in state.lanes:
+                continue
             self._trim_last, regions = lane, regions + len(state.staying.get(lane, ()))
             record, limit = state.lanes[lane], state.trim_limit(lane)
             if limit > record.trim:

@@ -13,9 +13,8 @@ from groundwork.core.reports import Covered, Prepared, Serving, Stopped
 from groundwork.core.routes import Phase
 from groundwork.core.table import Schema, Table
 from metasrv.core import commands as c
-from metasrv.core import procedures
 from metasrv.core.commands.trim import LANES_KEPT
-from metasrv.core.procedures import TRIM_LANES_MAX
+from metasrv.core.procedures import TRIM_LANES_MAX, TRIM_REGIONS_MAX
 from metasrv.core.replicated.audit import Outcome
 from metasrv.core.replicated.orders import trim_orders_of
 from metasrv.core.replicated.records import RegionRecord
@@ -291,13 +290,12 @@ def test_every_busy_lane_has_its_turn_to_be_trimmed() -> None:
     assert all(record.trim >= 200 for record in state.lanes.values())
 
 
-def test_lanes_with_many_regions_are_looked_at_in_several_goes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_lanes_with_many_regions_are_looked_at_in_several_goes() -> None:
     """No look stalls the leader, and all are trimmed as soon as they would be together."""
-    monkeypatch.setattr(procedures, "TRIM_REGIONS_MAX", 2)
     world = World()
-    world.add("dn-1", "site-1/zone-a", lanes=4)
+    world.add("dn-1", "site-1/zone-a", lanes=4, capacity=4 * TRIM_REGIONS_MAX)
     world.run(600)
-    world.create_table("cpu", 8)
+    world.create_table("cpu", 4 * TRIM_REGIONS_MAX)
     world.run(300)
     state, trims = world.machine.state, list[Outcome]()
     world.machine.subscribe(lambda _, outcome: trims.append(outcome) if outcome.kind == "Trim" else None)

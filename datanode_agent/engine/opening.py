@@ -149,7 +149,6 @@ class Opener:
                 written = await self._manifests.put(following)
                 counts = written is not None and await self._manifests.counts(written)
             if written is not None and counts:
-                log.debug("region_claimed", region_id=region.region_id, epoch=order.epoch, version=written.version)
                 return written, seal_ms
             marks.mark("claim_overtaken")
             known = False

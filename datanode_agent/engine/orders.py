@@ -5,7 +5,7 @@ task of the region. When that ends, the standing order is looked at again.
 """
 
 import asyncio
-from collections.abc import Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any
 
 import structlog
@@ -137,7 +137,7 @@ class OrderExecutor:
             Trigger.STOP: self._stop,
             Trigger.DROP: self._drop,
         }[event]
-        self._spawn(region, work(region, order), f"{event} {region.region_id}")
+        region.task = self._keep(self._guard(work, region, order), f"{event} {region.region_id}")
 
     def _resume(self, region: Region, order: Order) -> None:
         """Go on in the stay it has, under a new epoch, without a claim."""
@@ -239,8 +239,8 @@ class OrderExecutor:
             self.fail(region, "lane_over", f"lane {order.lane_index} of this incarnation takes no appends")
             return
         opened = await self._opener.open(region, order, lane, warm, region.known_version)
-        metrics = self._context.metrics
-        metrics.open_s.observe((self._context.clock.now_ms() - began_ms) / 1000)
+        metrics, open_ms = self._context.metrics, self._context.clock.now_ms() - began_ms
+        metrics.open_s.observe(open_ms / 1000)
         metrics.seal_s.observe(opened.seal_ms / 1000)
         metrics.replay_s.observe(opened.replay_ms / 1000)
         if opened.damage and order.accept_loss:
@@ -251,7 +251,7 @@ class OrderExecutor:
             )  # fmt: skip
         elif opened.damage:
             worst = opened.damage[0]
-            self._context.metrics.opens.labels("damaged").inc()
+            metrics.opens.labels("damaged").inc()
             assert region.manifest is not None
             files = await self._lost_files.said(region.manifest)  # whoever accepts this gives them up, too
             self.damaged(
@@ -262,10 +262,10 @@ class OrderExecutor:
             return
         region.claimed_ms = self._context.clock.now_ms()
         region.step(Trigger.OPENED)
-        self._context.metrics.opens.labels("serving").inc()
+        metrics.opens.labels("serving").inc()
         log.info(
             "region_serves", region_id=region.region_id, epoch=region.epoch, entries=opened.replayed_entries,
-            took_ms=round(self._context.clock.now_ms() - began_ms, 1),
+            took_ms=round(open_ms, 1),
         )  # fmt: skip
         took_ms = (int(opened.seal_ms), int(opened.claim_ms), int(opened.replay_ms))
         self._context.report(Serving(*region.who, region.epoch, opened.replayed_entries, *took_ms))
@@ -288,21 +288,17 @@ class OrderExecutor:
         self._departed.remember(region.region_id, order.epoch)
         self._context.report(Closed(*region.who, region.epoch))
 
-    def _spawn(self, region: Region, work: Coroutine[Any, Any, None], name: str) -> None:
-        region.task = self._keep(self._guard(region, work), name)
-        region.task.add_done_callback(lambda _: work.close())  # cancelled before its first turn, it never awaits it
-
     def _keep(self, work: Coroutine[Any, Any, None], name: str) -> "asyncio.Task[None]":
         task = asyncio.get_running_loop().create_task(work, name=name)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task
 
-    async def _guard(self, region: Region, work: Coroutine[Any, Any, None]) -> None:
+    async def _guard(self, work: Callable[[Region, Order], Awaitable[None]], region: Region, order: Order) -> None:
         """A task's failures become the region's: reported, never swallowed."""
         me = asyncio.current_task()
         try:
-            await work
+            await work(region, order)
         except OpenFailed as error:
             self._failed(region, me, error.kind, str(error), error.stay)
         except Damaged as error:

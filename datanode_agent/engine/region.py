@@ -66,13 +66,12 @@ class Region:
         self.uncertain = False  # an append ended without a known outcome: it may still become durable
         self.last_position = 0  # the highest position at which an entry of this stay was received
         self.committing = asyncio.Lock()
-        self.committed_ms = context.clock.now_ms()
+        self.committed_ms = self.claimed_ms = now_ms = context.clock.now_ms()
         self.readers: dict[str, int] = {}  # SSTs that scans are reading
         self.doomed: list[tuple[float, str]] = []  # SSTs that own committed versions removed: (when, key)
         self.swept_epoch = 0  # the claim whose clean-up of older epochs' files is done
         self.cleaned_version = 0  # of the manifest, when its older ones were last deleted
-        self.cleaned_ms = context.clock.now_ms()  # when clean-up last began
-        self.claimed_ms = context.clock.now_ms()
+        self.cleaned_ms = now_ms  # when clean-up last began
         self.known_version = 0  # a manifest version that exists
         self.prepared: Manifest | None = None  # the newest one when it began to tail its owner's lane
         self._batches: dict[tuple[int, int], pa.RecordBatch] = {}

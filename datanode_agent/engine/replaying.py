@@ -6,6 +6,7 @@ a pass of their own later. It does not wait for the seal, but ends there. A regi
 """
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Iterable
 
 import structlog
@@ -28,6 +29,7 @@ class LaneReplay:
         self.lane = lane
         self.end: int | None = None  # once it is sealed
         self.seal_ms = 0.0
+        self.users: set[int] = set()  # the regions that asked for it, and have not left
         self._context = context
         self._expected: set[int] = set()
         self._all_spoke = Changed()
@@ -94,6 +96,7 @@ class LaneReplay:
 
     def leave(self, region_id: int) -> None:
         """It is open, or gave up."""
+        self.users.discard(region_id)
         self.skip(region_id)
         task = self._passes.pop(region_id, None)
         if task is not None and task.done() and not task.cancelled() and task.exception() is None:
@@ -181,14 +184,16 @@ class Replays:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._lanes: dict[Lane, LaneReplay] = {}
-        self._users: dict[int, set[Lane]] = {}
+        self._asked: defaultdict[int, list[LaneReplay]] = defaultdict(list)  # by region
 
     def of(self, lane: Lane, region_id: int) -> LaneReplay:
         """The one of a lane; it is kept while any region opens that asked for it."""
-        self._users.setdefault(region_id, set()).add(lane)
         replay = self._lanes.get(lane)
         if replay is None:
             replay = self._lanes[lane] = LaneReplay(self._context, lane)
+        if region_id not in replay.users:
+            replay.users.add(region_id)
+            self._asked[region_id].append(replay)
         return replay
 
     def ends_of(self, lanes: Iterable[Lane]) -> dict[Lane, int]:
@@ -197,12 +202,12 @@ class Replays:
 
     def forget(self, region_id: int) -> None:
         """A region is open, or gave up: a lane that nobody uses is let go, with what was read of it."""
-        for lane in self._users.pop(region_id, set()):
-            self._lanes[lane].leave(region_id)
-            if not any(lane in lanes for lanes in self._users.values()):
-                self._lanes.pop(lane).close()
+        for replay in self._asked.pop(region_id, ()):
+            replay.leave(region_id)
+            if not replay.users:
+                self._lanes.pop(replay.lane).close()
 
     def close(self) -> None:
         """Give up everything."""
-        for region_id in list(self._users):
+        for region_id in list(self._asked):
             self.forget(region_id)

@@ -1,25 +1,21 @@
 """What an order asks for may be withdrawn in the very turn in which it was begun."""
 
 import asyncio
-import inspect
-from types import SimpleNamespace
-from typing import Any
+import gc
 
-from datanode_agent.engine.orders import OrderExecutor
+import pytest
+
+from groundwork.core.orders import OrderKind
+from tests.integration.engine.cluster import QUIET, Node, order
+from tests.sim.objects import Bucket
 
 
-def test_work_that_is_cancelled_before_its_first_turn_is_closed() -> None:
+async def test_work_that_is_withdrawn_at_once_leaves_nothing(bucket: Bucket, recwarn: pytest.WarningsRecorder) -> None:
     """Else the interpreter complains about a coroutine that nobody awaited, at a moment of its own."""
-
-    async def run() -> str:
-        orders: Any = object.__new__(OrderExecutor)
-        orders._tasks = set()
-        region: Any = SimpleNamespace(task=None)
-        work = asyncio.sleep(60)
-        orders._spawn(region, work, "open")
-        region.task.cancel()
-        await asyncio.wait({region.task})
-        await asyncio.sleep(0)
-        return inspect.getcoroutinestate(work)
-
-    assert asyncio.run(run()) == inspect.CORO_CLOSED
+    a = await Node(bucket, "a", 1, QUIET).start()
+    a.tell(order(OrderKind.OPEN, 10))
+    a.tell(order(OrderKind.CLOSE, 11))
+    await asyncio.sleep(0.1)
+    await a.kill()
+    gc.collect()
+    assert not [warning for warning in recwarn if "never awaited" in str(warning.message)]

@@ -94,7 +94,8 @@ def with_values(handle: bytes, rows: pa.Table) -> bytes:
 def _literals(column: "pa.ChunkedArray[Any]", plain: bool) -> list[str]:
     if pa.types.is_timestamp(column.type):  # to the nanosecond, which Python's own times do not have
         texts = column.cast(pa.timestamp(column.type.unit)).cast(pa.string()).to_pylist()
-        before, behind = "'" if plain else "TIMESTAMP '", "Z'" if column.type.tz else "'"
+        name, behind = ("TIMESTAMPTZ", "Z'") if column.type.tz else ("TIMESTAMP", "'")
+        before = "'" if plain else f"{name} '"
         return ["NULL" if text is None else before + text + behind for text in texts]
     if pa.types.is_nested(column.type):
         raise BadInput("parameter", f"a value of type {column.type} cannot be sent")

@@ -69,9 +69,13 @@ def literal(value: bytes | None, kind: int, binary: bool, plain: bool = False) -
         return "NULL"
     try:
         found = _binary_literal(value, kind) if binary else _text_literal(value.decode(), kind)
-        return found.removeprefix("TIMESTAMP ").strip("()") if plain and kind not in _TEXTS else found
+        return _plain(found) if plain and kind not in _TEXTS else found
     except (ValueError, struct.error, decimal.InvalidOperation, OverflowError) as error:
         raise BadInput("parameter", f"{value[:50]!r} is no value of type {kind}: {error}") from error
+
+
+def _plain(sql: str) -> str:
+    return sql.removeprefix("TIMESTAMP ").removeprefix("TIMESTAMPTZ ").strip("()")
 
 
 def _text_literal(text: str, kind: int) -> str:
@@ -101,7 +105,8 @@ def _binary_literal(value: bytes, kind: int) -> str:
     if kind == BOOL:
         return "TRUE" if struct.unpack(">?", value)[0] else "FALSE"
     if kind in (TIMESTAMP, TIMESTAMPTZ):
-        return _time(_EPOCH + datetime.timedelta(microseconds=struct.unpack(">q", value)[0]))
+        time = _EPOCH + datetime.timedelta(microseconds=struct.unpack(">q", value)[0])
+        return _time(time.replace(tzinfo=datetime.UTC) if kind == TIMESTAMPTZ else time)
     if kind == DATE:
         return _time(_EPOCH + datetime.timedelta(days=struct.unpack(">i", value)[0]))
     if kind == INTERVAL:
@@ -123,8 +128,9 @@ def _number(text: str) -> str:
 
 
 def _time(time: datetime.datetime) -> str:
+    """One without a zone is of the session's. The engine would drop the zone of a TIMESTAMP."""
     if time.tzinfo is not None:
-        time = time.astimezone(datetime.UTC).replace(tzinfo=None)
+        return f"TIMESTAMPTZ '{time.astimezone(datetime.UTC).isoformat(sep=' ')}'"
     return f"TIMESTAMP '{time.isoformat(sep=' ')}'"
 
 

@@ -12,6 +12,7 @@ import pytest
 from psycopg.adapt import Transformer
 
 from groundwork.core.errors import BadInput
+from metasrv_frontend.core import flight_sql
 from metasrv_frontend.core.postgres import messages
 from metasrv_frontend.core.postgres.messages import BadMessage, Bind, Parse, Query, read_first, read_message
 from metasrv_frontend.core.postgres.parameter_types import parameter_types
@@ -74,12 +75,19 @@ def test_parameters_are_written_where_they_stand() -> None:
     assert literal(b"' OR 1=1 --", 25, False) == "''' OR 1=1 --'"
     assert literal(b"-5", 20, False) == "(-5)"
     assert literal(struct.pack(">d", 0.5), 701, True) == "0.5"
-    assert literal(b"2024-01-01 02:00:00+02", 1184, False) == "TIMESTAMP '2024-01-01 00:00:00'"
+    assert literal(b"2024-01-01 02:00:00+02", 1184, False) == "TIMESTAMPTZ '2024-01-01 00:00:00+00:00'"
     with pytest.raises(BadInput):
         bound("SELECT $2", ["A"])
     for wrong in ((b"1; DROP TABLE cpu", 23, False), (b"\0\0", 23, True), (b"x", 1700, False), (b"x", 17, True)):
         with pytest.raises(BadInput):
             literal(*wrong)
+
+
+def test_a_time_of_flight_keeps_its_zone() -> None:
+    """The engine drops the zone of a TIMESTAMP, and then takes it for a time of the session's zone."""
+    values = pa.table([pa.array([0], pa.timestamp("s", zone)) for zone in ("+02:00", None)], names=["a", "b"])
+    statement = flight_sql.kept(flight_sql.with_values(flight_sql.prepared("SELECT ?, ?"), values))
+    assert statement.rows == [["TIMESTAMPTZ '1970-01-01 00:00:00Z'", "TIMESTAMP '1970-01-01 00:00:00'"]]
 
 
 @pytest.mark.parametrize(

@@ -13,10 +13,21 @@ from groundwork.runtime.clock import SystemClock
 from metasrv_frontend.protocols import postgres_session
 from tests.clients.works import works
 from tests.integration.agent.replica import until
-from tests.integration.postgres.harness import connected, rows
+from tests.integration.postgres.harness import Connection, connected, rows
 from tests.ports import free_ports
 
 TIME = datetime.datetime.fromisoformat("2023-11-14 22:13:20")
+
+
+async def a_time_with_a_zone_is_that_moment(client: Connection) -> None:
+    """Whatever the zone of the session is: where it is written, and where it is compared."""
+    moment = TIME.replace(tzinfo=datetime.UTC)
+    await client.execute("SET TimeZone = 'Asia/Shanghai'")
+    for mark in ("%t", "%b"):
+        await client.execute(f"INSERT INTO cpu (host, greptime_timestamp) VALUES ('z', {mark})", [moment])
+        found = await rows(client, f"SELECT host FROM cpu WHERE greptime_timestamp = {mark} ORDER BY 1", moment)
+        assert found == [("a",), ("c'",), ("z",)]
+    assert await rows(client, "SELECT greptime_timestamp FROM cpu WHERE host = 'z'") == [(moment,)]
 
 
 async def test_queries_with_values(tmp_path: Path) -> None:
@@ -58,6 +69,7 @@ async def test_queries_with_values(tmp_path: Path) -> None:
         assert [await rows(client, there, name) for name in ("cpu", "gpu")] == [[(True,)], [(False,)]]
         gone = await client.execute("DELETE FROM cpu WHERE host = %s", ["d"])
         assert (gone.rowcount, gone.statusmessage) == (1, "DELETE 1")
+        await a_time_with_a_zone_is_that_moment(client)
         counted = await client.execute("SELECT count(*), max(usage), 1 FROM cpu")
         assert [column.name for column in counted.description or ()] == ["count", "max", "?column?"]
         works("psycopg", "queries and inserts with values, as text and binary, prepared statements")

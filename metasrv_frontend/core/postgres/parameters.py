@@ -75,7 +75,9 @@ def literal(value: bytes | None, kind: int, binary: bool, plain: bool = False) -
 
 
 def _plain(sql: str) -> str:
-    return sql.removeprefix("TIMESTAMP ").removeprefix("TIMESTAMPTZ ").strip("()")
+    if sql.startswith("(-"):
+        return " " + sql[1:-1]  # right behind a minus, its own would begin a comment
+    return sql.removeprefix("TIMESTAMP ").removeprefix("TIMESTAMPTZ ")
 
 
 def _text_literal(text: str, kind: int) -> str:

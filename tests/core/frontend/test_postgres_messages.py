@@ -18,6 +18,7 @@ from metasrv_frontend.core.postgres.messages import BadMessage, Bind, Parse, Que
 from metasrv_frontend.core.postgres.parameter_types import parameter_types
 from metasrv_frontend.core.postgres.parameters import bound, is_empty, literal, parameters
 from metasrv_frontend.core.postgres.rows import NUMERIC, columns_of, data_rows, numeric
+from metasrv_frontend.core.sql.text import statements
 
 BODIES = {
     b"Q": b"SELECT 1\0",
@@ -81,6 +82,15 @@ def test_parameters_are_written_where_they_stand() -> None:
     for wrong in ((b"1; DROP TABLE cpu", 23, False), (b"\0\0", 23, True), (b"x", 1700, False), (b"x", 17, True)):
         with pytest.raises(BadInput):
             literal(*wrong)
+
+
+def test_a_negative_value_behind_a_minus_begins_no_comment() -> None:
+    """In an INSERT it has no brackets. A comment would hide the rest of the line, and the quote of a later value."""
+    values = [literal(b"-3", 20, False, plain=True), literal(b"x\n; DROP TABLE t; --", 25, False, plain=True)]
+    (statement,) = statements(bound("INSERT INTO t SELECT 5-$1, $2", values))
+    assert [word.text for word in statement.words[4:]] == ["5", "-", "-", "3", ",", "x\n; DROP TABLE t; --"]
+    (statement,) = statements(bound("INSERT INTO t VALUES ($1)", values))
+    assert statement.values == (["-3"],)
 
 
 def test_a_time_of_flight_keeps_its_zone() -> None:

@@ -65,6 +65,7 @@ from metasrv_frontend.core.sql.text import QUERIES, READS, Statement, parse
 from metasrv_frontend.core.sql.types import columns_of_result, columns_of_view
 from metasrv_frontend.core.sql.views import with_columns, with_databases
 from metasrv_frontend.core.sql.written import create_statement, database_statement, keys_query, view_statement
+from metasrv_frontend.core.users import ANYBODY
 from metasrv_frontend.ingest import Ingest
 from metasrv_frontend.query_engine.processes import Engines
 from metasrv_frontend.regions.scanner import RegionReader
@@ -287,8 +288,9 @@ class Queries(Selects):
     async def _delete(self, delete: Delete, asker: Asker) -> int:
         """Delete the rows that a condition fits, as they are when it is looked at; how many they were."""
         table = await self._catalog.table(delete.table, asker.session, asker.until_ms)
+        reader = asker.user if delete.where else ANYBODY  # who deletes all rows learns nothing of any
         # Strong: rows that another owner has acknowledged are there to be deleted, too.
-        found = await self.table(keys_query(table, delete.where), asker._replace(strong=True))
+        found = await self.table(keys_query(table, delete.where), asker._replace(strong=True, user=reader))
         if found.num_rows:
             rows = functools.partial(keys_to_batch, found)
             pieces = await self.beside(found.nbytes, functools.partial(_pieces, table, rows, "UTC", 0))

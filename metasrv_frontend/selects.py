@@ -211,6 +211,8 @@ class Selects:
         """Planned, and run. Where a table was changed in between, both once more, unless rows have left already."""
         while True:
             query, planned = await self._planned(statement, asker)
+            if planned.needs or query.system:  # also within a change: its refusal or its count tells of what was read
+                asker.user.check("r")
             try:
                 return await self._computed(statement, query, planned, asker, flow)
             except (RegionUnreachable, QueryFailed):

@@ -6,6 +6,9 @@ that has it, with words, and no other.
 
 from collections.abc import Iterable, Iterator, Sequence
 
+import pyarrow as pa
+
+from groundwork.core.arrow import arrow_type
 from groundwork.core.table import COLUMNS_MAX, Column, ColumnRole
 from metasrv_frontend.core.refusals import Refusals
 from metasrv_frontend.core.table_rows import FieldColumn, TableRows
@@ -52,6 +55,9 @@ def fitting(rows: TableRows, columns: Sequence[Column], refusals: Refusals) -> T
         reason = _no_room(tag) if room < 0 and column is new else _no_tag(column)
         if reason:
             unfit.update((row, reason) for row, series in enumerate(rows.row_series) if values[series])
+        elif column.type != "string" and (wrong := _not_of_type(set(values) - {""}, column)):
+            reason = f"tag type conflict: {tag!r} is {column.type}, and this line has other text"
+            unfit.update((row, reason) for row, series in enumerate(rows.row_series) if values[series] in wrong)
     for field in rows.fields.values():
         room -= field.name not in known
         unfit.update(_unfit_rows(known.get(field.name), field, room))
@@ -62,6 +68,19 @@ def fitting(rows: TableRows, columns: Sequence[Column], refusals: Refusals) -> T
 
 def _no_tag(column: Column) -> str:
     return "" if column.role is ColumnRole.TAG else f"{column.name!r} is {_what(column)}, not a tag"
+
+
+def _not_of_type(texts: set[str], column: Column) -> set[str]:
+    """Those that are no value of a tag that SQL made with another type than text."""
+
+    def readable(some: list[str]) -> bool:
+        try:
+            pa.array(some, pa.string()).cast(arrow_type(column.type))
+        except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
+            return False
+        return True
+
+    return set() if readable(list(texts)) else {text for text in texts if not readable([text])}
 
 
 def _unfit_rows(column: Column | None, field: FieldColumn, room: int) -> Iterator[tuple[int, str]]:

@@ -98,3 +98,10 @@ def test_all_or_nothing() -> None:
     """Without leave to write a part the first conflict ends the request."""
     with pytest.raises(BadLine, match="line 2: table 'm': field type conflict"):
         fitting(parse_lines(b"m v=1 1\nm v=t 2")["m"], (TIME, V), Refusals(partial=False))
+
+
+def test_a_tag_that_is_not_of_its_type_costs_its_own_line() -> None:
+    """SQL makes tags of other types than text. A client drops a body that gets 400, so the others must be written."""
+    found, refused = written("m,id=1 v=1 1\nm,id=x v=2 2\nm v=3 3", Column("id", "int32", ColumnRole.TAG), V)
+    assert found == [(1, 1.0), (None, 3.0)]
+    assert refused == [(2, "table 'm': tag type conflict: 'id' is int32, and this line has other text")]

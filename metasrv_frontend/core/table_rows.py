@@ -3,11 +3,13 @@
 What is kept of a row is a few numbers in arrays: a body of 32 MiB may have five million lines.
 """
 
+import math
 from array import array
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Any
 
+import msgspec
 import numpy as np
 import pyarrow as pa
 
@@ -15,6 +17,7 @@ from groundwork.core.table import ColumnType
 
 Value = float | int | bool | str
 I64_MIN, I64_MAX, U64_MAX = -(1 << 63), (1 << 63) - 1, (1 << 64) - 1
+FLOAT32_END = 2.0**128 - 2.0**103  # from here on the nearest float of 32 bits is infinite
 FLOATS = frozenset(("float64", "float32"))
 INTEGERS = {
     **{f"int{bits}": (-(1 << (bits - 1)), (1 << (bits - 1)) - 1) for bits in (8, 16, 32, 64)},
@@ -67,7 +70,7 @@ class FieldColumn:
         """The rows whose value a column of that type cannot hold, and the type that they have."""
         if self.type == column_type and not self.odd_rows:
             return
-        if column_type in FLOATS and self.type in NUMBERS and NUMBERS.issuperset(self.odd_types):
+        if column_type == "float64" and self.type in NUMBERS and NUMBERS.issuperset(self.odd_types):
             return
         odd = dict(zip(self.odd_rows, self.odd_types, strict=True))
         for row, value in enumerate(self.values):
@@ -86,11 +89,19 @@ class FieldColumn:
 def _fits(value: Value, has: ColumnType, column_type: ColumnType) -> bool:
     """An integer in a float column is a float; integers with and without a sign are the same where the value is."""
     if column_type in FLOATS:
-        return has in NUMBERS
+        return has in NUMBERS and (column_type == "float64" or not FLOAT32_END <= abs(float(value)) < math.inf)
     if column_type in INTEGERS and has in INTEGERS and isinstance(value, int):
         least, greatest = INTEGERS[column_type]
         return least <= value <= greatest
-    return has == column_type or (has == "string" and column_type == "json")
+    return has == column_type or (has == "string" and column_type == "json" and _is_json(str(value)))
+
+
+def _is_json(text: str) -> bool:
+    try:
+        msgspec.json.decode(text)
+    except (msgspec.DecodeError, RecursionError):
+        return False
+    return True
 
 
 class Texts(Sequence[str]):

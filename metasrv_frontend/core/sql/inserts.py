@@ -100,6 +100,10 @@ def _fitted(array: "pa.Array[Any]", column: Column, zone: str) -> "pa.Array[Any]
         fitted: pa.Array[Any] = pc.cast(
             array, options=pc.CastOptions(arrow_type(column.type), allow_time_truncate=True)
         )
+        if column.type == "float32" and pa.types.is_float64(array.type):
+            too_big = array.filter(pc.and_(pc.is_inf(fitted), pc.is_finite(array)))
+            if len(too_big):
+                raise ValueError(f"{too_big[0]} is too big for a float")
     except NOT_OF_TYPE as error:
         raise BadValue(f"column {column.name!r} ({column.type}): {error}") from error
     return fitted

@@ -105,3 +105,10 @@ def test_a_tag_that_is_not_of_its_type_costs_its_own_line() -> None:
     found, refused = written("m,id=1 v=1 1\nm,id=x v=2 2\nm v=3 3", Column("id", "int32", ColumnRole.TAG), V)
     assert found == [(1, 1.0), (None, 3.0)]
     assert refused == [(2, "table 'm': tag type conflict: 'id' is int32, and this line has other text")]
+
+
+@pytest.mark.parametrize(("kind", "good", "bad"), [("float32", "3.4028235e38", "-1e39"), ("json", '"[1]"', '"[1"')])
+def test_a_value_that_its_column_would_spoil_is_refused(kind: str, good: str, bad: str) -> None:
+    """As INSERT refuses it: a float does not become infinite, and a column of JSON has nothing else."""
+    found, refused = written(f"m x={good} 1\nm x={bad} 2", Column("x", kind, ColumnRole.FIELD))
+    assert (len(found), [line for line, _ in refused]) == (1, [2])

@@ -1,5 +1,8 @@
 """SQL text: statements beside CREATE TABLE, names and values, and what is refused with which words."""
 
+import math
+
+import pyarrow as pa
 import pytest
 
 from groundwork.core.errors import BadInput
@@ -7,7 +10,7 @@ from groundwork.core.table import Column, ColumnRole, Schema, Table
 from metasrv_frontend.core.listings import names
 from metasrv_frontend.core.session import TableName
 from metasrv_frontend.core.sql.errors import SqlSyntax
-from metasrv_frontend.core.sql.inserts import rows_to_batch
+from metasrv_frontend.core.sql.inserts import found_to_batch, rows_to_batch
 from metasrv_frontend.core.sql.spellings import MONDAY, with_engine_names
 from metasrv_frontend.core.sql.statements import (
     AddColumns,
@@ -27,6 +30,7 @@ from metasrv_frontend.core.sql.statements import (
     DropView,
     Flush,
     Insert,
+    InsertQuery,
     MigrateRegion,
     Parsed,
     RenameColumn,
@@ -277,6 +281,15 @@ def test_rows_refused(sql: str, reason: str) -> None:
     assert isinstance(insert, Insert)
     with pytest.raises(SqlSyntax, match=reason):
         rows_to_batch(insert, SCHEMA, "UTC", 77)
+
+
+def test_a_float_that_a_query_found_does_not_become_infinite() -> None:
+    """One that is infinite already stays so."""
+    schema = Schema(1, (Column("ts", "timestamp_ns", ColumnRole.TIME), Column("f", "float32", ColumnRole.FIELD)))
+    insert = InsertQuery(T, ("f",), "")
+    assert found_to_batch(insert, pa.table({"v": [math.inf]}), schema, "UTC", 0)["f"].to_pylist() == [math.inf]
+    with pytest.raises(SqlSyntax, match="too big"):
+        found_to_batch(insert, pa.table({"v": [None, 1e39]}), schema, "UTC", 0)
 
 
 def test_a_pattern_of_many_wildcards_is_matched_at_once() -> None:

@@ -4,6 +4,7 @@ A value is kept as its SQL until the type of its column is known: `5` and `'5'` 
 one. What is no plain value is an expression, which the engine works out.
 """
 
+import itertools
 import re
 from collections.abc import Sequence
 from typing import Any, cast
@@ -25,6 +26,7 @@ DEFAULT, NULL, NOW = "DEFAULT", "NULL", "now()"
 QUOTES = "'\""
 NOT_OF_TYPE = (pa.ArrowInvalid, pa.ArrowNotImplementedError, msgspec.DecodeError, ValueError, OverflowError)
 _PLAIN = re.compile(PLAIN, re.IGNORECASE)
+_NULLS = frozenset(map("".join, itertools.product("nN", "uU", "lL", "lL")))  # quicker than upper() of each value
 _CLOCKS = ("NOW", "CURRENT_TIMESTAMP", "LOCALTIMESTAMP")
 _ZONED = r"(?::\d\d|T\d\d)(?:\.\d+)?(?:Z|[+-]\d\d(?::?\d\d)?)$"
 _BOOLS = {"t": "true", "f": "false", "yes": "true", "no": "false", "on": "true", "off": "false"}
@@ -67,7 +69,7 @@ def column_array(values: Sequence[str], column: Column, zone: str, now_ns: int) 
     """The plain values of a column. Times without a zone are of `zone`. Raises BadValue."""
     missing = NOW if column.role is ColumnRole.TIME else NULL
     default = column.default or missing
-    found = [default if v == DEFAULT else missing if v in (NULL, "null") else v for v in values]
+    found = [default if v == DEFAULT else missing if v in _NULLS else v for v in values]
     try:
         if column.type in TIME_UNITS_NS:
             array = _times(found, column.type, zone, now_ns)

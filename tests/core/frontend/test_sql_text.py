@@ -249,6 +249,14 @@ def test_a_fraction_finer_than_the_column_is_cut_off() -> None:
     assert rows_to_batch(insert, schema, "UTC", 456_999_999).column("ts").cast("int64").to_pylist() == [123, 456]
 
 
+@pytest.mark.parametrize("word", ["NULL", "null", "Null"])
+def test_null_is_no_text_however_it_is_spelled(word: str) -> None:
+    """In quotes it is one."""
+    insert = read(f"INSERT INTO t (host) VALUES ({word}), ('{word}')")
+    assert isinstance(insert, Insert)
+    assert rows_to_batch(insert, SCHEMA, "UTC", 77).column("host").to_pylist() == [None, word]
+
+
 def test_a_second_time_may_be_left_empty() -> None:
     """A field of type TIMESTAMP is null where a row does not have it, or where no row has it."""
     seen = Column("seen", "timestamp_ns", ColumnRole.FIELD)

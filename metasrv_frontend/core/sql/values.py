@@ -147,5 +147,5 @@ def times_of_text(texts: "pa.Array[Any]", kind: ColumnType, zone: str) -> "pa.Ar
     own = pc.if_else(zoned, texts, None).cast(pa.timestamp(arrow.unit, "UTC")).cast(arrow)
     local = pc.if_else(zoned, None, texts).cast(arrow)
     if zone != "UTC":
-        local = pc.assume_timezone(local, zone, ambiguous="earliest", nonexistent="earliest").cast(arrow)
+        local = pc.assume_timezone(local, zone, ambiguous="earliest", nonexistent="raise").cast(arrow)
     return pc.coalesce(own, local)

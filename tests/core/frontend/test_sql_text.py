@@ -242,6 +242,13 @@ def test_times(written: str, zone: str, seconds: int, unit: str) -> None:
     assert batch.column("ts").cast("int64").to_pylist() == [seconds * scale]
 
 
+def test_a_time_that_the_clocks_skip_is_refused() -> None:
+    """All of that hour would be one moment, and its rows would replace one another."""
+    insert = Insert(T, ("ts",), (["'2024-03-10 02:15:00'", "'2024-03-10 02:30:00'"],))
+    with pytest.raises(SqlSyntax, match="America/New_York"):
+        rows_to_batch(insert, SCHEMA, "America/New_York", 0)
+
+
 def test_a_fraction_finer_than_the_column_is_cut_off() -> None:
     """As now() is, so that what a program sends at full precision is not refused."""
     schema = Schema(1, (Column("ts", "timestamp_ms", ColumnRole.TIME),))

@@ -13,7 +13,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from groundwork.core.errors import BadInput
-from groundwork.core.table import ColumnRole, Table
+from groundwork.core.table import TIME_UNITS_NS, Column, ColumnRole, Table
 from groundwork.protos.prometheus.v1 import remote_pb2 as wire
 from metasrv_frontend.core.line_values import TIME_NS_MAX
 from metasrv_frontend.core.refusals import Refusals
@@ -91,7 +91,7 @@ def _whole(pattern: str) -> str:
 def sql_of(metric: Metric, query: wire.Query) -> str | None:
     """The query for the samples of one metric, series by series; None where none can match."""
     schema = metric.table.schema
-    tags = {column.name for column in schema.tags}
+    tags = {column.name: _label(column) for column in schema.tags}
     time = quoted(schema.time.name)
     wanted = [
         f"{quoted(metric.field)} IS NOT NULL",
@@ -102,10 +102,10 @@ def sql_of(metric: Metric, query: wire.Query) -> str | None:
         if matcher.name == NAME:
             continue
         if matcher.name in tags:
-            wanted.append(_condition(matcher))
+            wanted.append(_condition(tags[matcher.name], matcher))
         elif not _matches("", matcher):  # an absent label is an empty one
             return None
-    columns = ", ".join([*(quoted(tag.name) for tag in schema.tags), time, quoted(metric.field)])
+    columns = ", ".join([*(f"{label} AS {quoted(name)}" for name, label in tags.items()), time, quoted(metric.field)])
     order = ", ".join([*(quoted(tag.name) for tag in schema.tags), time])
     table, condition = f"{quoted(metric.table.database)}.{quoted(metric.table.name)}", " AND ".join(wanted)
     return f"SELECT {columns} FROM {table} WHERE {condition} ORDER BY {order}"  # noqa: S608 - all in it is quoted
@@ -116,8 +116,12 @@ def _nanoseconds(time_ms: int) -> int:
     return min(max(time_ms * MS_NS, I64_MIN), TIME_NS_MAX)
 
 
-def _condition(matcher: wire.LabelMatcher) -> str:
-    tag = quoted(matcher.name)
+def _label(tag: Column) -> str:
+    """A tag as text: SQL makes them of any type."""
+    return quoted(tag.name) if tag.type == "string" else f"CAST({quoted(tag.name)} AS STRING)"
+
+
+def _condition(tag: str, matcher: wire.LabelMatcher) -> str:
     if matcher.type == wire.LabelMatcher.EQ and matcher.value:
         return f"{tag} = {literal(matcher.value)}"  # as it is, so that it may lead to one region
     if matcher.type in (wire.LabelMatcher.EQ, wire.LabelMatcher.NEQ):
@@ -131,6 +135,7 @@ def series_of(metric: Metric, rows: pa.Table) -> Iterator[wire.TimeSeries]:
     """The series of what `sql_of` asks for: its rows come sorted by their tags."""
     tags = [rows.column(i).combine_chunks() for i in range(rows.num_columns - 2)]
     times = rows.column(-2).combine_chunks().cast(pa.int64()).to_numpy()
+    unit_ns = TIME_UNITS_NS[metric.table.schema.time.type]
     values = rows.column(-1).combine_chunks().cast(pa.float64()).to_numpy(zero_copy_only=False)
     begins = np.zeros(rows.num_rows, dtype=bool)
     begins[:1] = True
@@ -146,7 +151,7 @@ def series_of(metric: Metric, rows: pa.Table) -> Iterator[wire.TimeSeries]:
         yield wire.TimeSeries(
             labels=[wire.Label(name=name, value=value) for name, value in sorted(labels.items())],
             samples=[
-                wire.Sample(timestamp=time // MS_NS, value=value)
+                wire.Sample(timestamp=time * unit_ns // MS_NS, value=value)
                 for time, value in zip(times[start:end].tolist(), values[start:end].tolist(), strict=True)
             ],
         )

@@ -82,6 +82,13 @@ async def test_what_prometheus_writes_it_reads_back(tmp_path: Path) -> None:
         assert await read(w, (EQ, "__name__", "up"), end_ms=999) == []
         assert (await w.write('cpu,host=a usage_user=1.5,n=2i,s="x" 7000000')).status_code == 204
         assert await read(w, (EQ, "__name__", "cpu_n")) == [({"__name__": "cpu_n", "host": "a"}, [(7, 2.0)])]
+        made = """CREATE TABLE own (id INT PRIMARY KEY, ts TIMESTAMP(3) TIME INDEX, v DOUBLE);
+                INSERT INTO own VALUES (0, 1700000000123, 1.5), (7, 5, 2.5)"""
+        assert (await w.sql(made)).status_code == 200
+        zero = ({"__name__": "own_v", "id": "0"}, [(1_700_000_000_123, 1.5)])
+        seven = ({"__name__": "own_v", "id": "7"}, [(5, 2.5)])
+        for matcher, both in [((RE, "id", ".+"), [zero, seven]), ((EQ, "id", "7"), [seven]), ((EQ, "id", "x"), [])]:
+            assert await read(w, (EQ, "__name__", "own_v"), matcher) == both
 
 
 @pytest.mark.parametrize("kind", ["application/x-protobuf", "application/json"])

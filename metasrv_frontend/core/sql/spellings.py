@@ -104,6 +104,11 @@ def _by_time(words: Sequence[Token], place: int, inside: _Bracket) -> list[Chang
     return [(name.end + 1, name.end + 1, "_value"), (comma.start, comma.end + 1, " ORDER BY")]
 
 
+def _from_unixtime(words: Sequence[Token], place: int, inside: _Bracket) -> list[Change]:
+    """The engine's own gives the time of day in UTC without a zone, which is then taken for one of the session's."""
+    return [] if inside.commas else [(words[place].start, words[place].end + 1, "to_timestamp_seconds")]
+
+
 def _to_char(words: Sequence[Token], place: int, inside: _Bracket) -> list[Change]:
     """`to_char(ts, 'YYYY-MM')` is `to_char(ts, '%Y-%m')`."""
     form = words[inside.end - 1]
@@ -136,4 +141,5 @@ def _value(quoted: str, plain: str) -> str:
 
 _CHANGES: dict[str, Callable[[Sequence[Token], int, _Bracket], list[Change]]] = {
     "time_bucket": _bucket, "exists": _exists, "first": _by_time, "last": _by_time, "to_char": _to_char, "any": _any,
+    "from_unixtime": _from_unixtime,
 }  # fmt: skip

@@ -59,6 +59,9 @@ async def test_the_time_zone_of_a_session(tmp_path: Path) -> None:
         assert answer.json()["output"][2]["records"]["rows"] == [[noon], [noon + second]]
         assert answer.json()["output"][3]["records"]["rows"] == [[noon - 8 * 3600 * second, 3]]
         assert len(await c.world.rows("SELECT date_trunc('day', ts) AS day FROM t GROUP BY day")) == 2
+        since_1970 = """SET time_zone = 'Asia/Shanghai'; INSERT INTO t VALUES (from_unixtime(1704067202));
+                SELECT ts FROM t WHERE ts > from_unixtime(1704067200) ORDER BY ts"""
+        assert await c.world.rows(since_1970) == [[noon + second], [noon + 2 * second]]
         wrong = await c.world.http.post(
             "/v1/sql", data={"sql": "SELECT now()"}, headers={"x-greptime-timezone": "Mars"}
         )

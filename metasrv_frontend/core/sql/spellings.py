@@ -14,7 +14,6 @@ _WIDTH_WORDS = 6  # INTERVAL '1 month' has two
 _NAMES = frozenset({TokenType.STRING, TokenType.IDENTIFIER})
 _ARRAY = re.compile(r'\{(?:(?:"(?:[^"\\]|\\.)*+"|[^",{}\\]++)(?:,(?!\})|(?=\})))*+\}', re.DOTALL)
 _ELEMENT = re.compile(r'"((?:[^"\\]|\\.)*+)"|([^",{}\\]++)', re.DOTALL)
-_WHOLE = re.compile(r"-?[1-9][0-9]{0,17}|0")  # which is also the text of its number
 # The parts of a time as PostgreSQL's to_char names them, the longer ones first, and as the engine does.
 _PARTS = {
     "YYYY": "%Y", "MONTH": "%B", "HH24": "%H", "HH12": "%I", "IYYY": "%G", "DDD": "%j", "MON": "%b", "DAY": "%A",
@@ -125,12 +124,10 @@ def _any(words: Sequence[Token], place: int, inside: _Bracket) -> list[Change]:
         return []
     if _ARRAY.fullmatch(told.text) is None:
         return []
-    found = _ELEMENT.findall(told.text)
-    if found and all(_WHOLE.fullmatch(plain) for _, plain in found):
-        values = [plain for _, plain in found]
-    else:
-        values = [_value(quoted, plain) for quoted, plain in found] or ["NULL"]
-    return [(before.start, words[inside.end].end + 1, f"IN ({', '.join(values)})")]
+    # All are text, which the engine reads as the column's type: beside a number it would make a column of text numbers.
+    values = [_value(quoted, plain.strip()) for quoted, plain in _ELEMENT.findall(told.text)]
+    put = f"IN ({', '.join(values)})" if values else "IN (NULL) IS TRUE"  # false, and not null: NOT makes it true
+    return [(before.start, words[inside.end].end + 1, put)]
 
 
 def _value(quoted: str, plain: str) -> str:

@@ -65,6 +65,11 @@ async def test_queries_with_values(tmp_path: Path) -> None:
             names, span = ["a", "c'"], datetime.timedelta(days=100_000)
             found = await rows(client, f"SELECT count(*) FROM cpu WHERE {where}", names, span, binary=binary)
             assert found == [(2,)]
+        for condition, listed, count in (
+            ("NOT (host = ANY(%s))", [], 4), ("host = ANY(%s)", [], 0), ("host = ANY(%s)", ["1", "2"], 0),
+            ("cores = ANY(%s)", [4, 5], 1), ("host = ANY(%s)", "{a, b }", 2),
+        ):  # fmt: skip
+            assert await rows(client, f"SELECT count(*) FROM cpu WHERE {condition}", listed) == [(count,)]
         there = "SELECT EXISTS (SELECT FROM information_schema.tables WHERE table_name = %s)"
         assert [await rows(client, there, name) for name in ("cpu", "gpu")] == [[(True,)], [(False,)]]
         gone = await client.execute("DELETE FROM cpu WHERE host = %s", ["d"])

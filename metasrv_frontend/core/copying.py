@@ -28,11 +28,20 @@ def key_of(place: str) -> str:
     return key
 
 
+def check_quotes(text: bytes, delimiter: str) -> None:
+    """Raise BadValue where a value of CSV begins with a quote that has no end: Arrow would take all the rest for it."""
+    within = rb"[^%s\r\n]" % re.escape(delimiter.encode())  # a quote behind such a character begins no value
+    closed = rb'(?:[^"]++|(?<=%s)"|"(?:[^"]++|"")*+")*+' % within
+    if text.count(b'"') % 2 and not re.fullmatch(closed, text):
+        raise BadValue("the rows cannot be read: a quote has no end")
+
+
 def read_rows(body: bytes, form: str, schema: Schema) -> pa.Table:
     """The rows of a file. Values of CSV stay text, which the types of the columns then read. Raises BadValue."""
     try:
         if form == "parquet":
             return pa.parquet.read_table(io.BytesIO(body))
+        check_quotes(body, ",")
         texts = pa.csv.ConvertOptions(
             column_types={column.name: pa.string() for column in schema.columns}, null_values=[""],
             strings_can_be_null=True, quoted_strings_can_be_null=False,

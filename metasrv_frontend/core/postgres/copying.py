@@ -14,6 +14,7 @@ import pyarrow as pa
 import pyarrow.compute
 import pyarrow.csv
 
+from metasrv_frontend.core.copying import check_quotes
 from metasrv_frontend.core.postgres.rows import messages_of, written
 from metasrv_frontend.core.sql.errors import BadValue
 from metasrv_frontend.core.sql.statements import CopyForm
@@ -77,7 +78,9 @@ def rows_end(text: bytes | bytearray, csv: bool) -> int:
 
 def read_rows(text: bytes, form: CopyForm, names: Sequence[str]) -> pa.Table:
     """The rows of a piece. Values stay text, which the types of the columns then read. Raises BadValue."""
-    if not form.csv and f"\\{form.delimiter}".encode() in text:
+    if form.csv:
+        check_quotes(text, form.delimiter)
+    elif f"\\{form.delimiter}".encode() in text:
         text = _with_delimiters_hidden(text, form.delimiter)
     read = pa.csv.ReadOptions(
         use_threads=False, block_size=len(text) + 1, column_names=list(names), skip_rows_after_names=int(form.header)

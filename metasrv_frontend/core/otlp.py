@@ -144,14 +144,12 @@ def _points(metric: wire.Metric) -> Iterator[tuple[wire.NumberDataPoint | wire.H
         "summary": _summary,
     }  # fmt: skip
     for point in data.data_points:
-        yield point, [(end, own | labels, value) for end, labels, value in series_of[kind](point)]
+        ended = point.flags & wire.DATA_POINT_FLAGS_NO_RECORDED_VALUE_MASK
+        yield point, [(end, own | labels, STALE if ended else value) for end, labels, value in series_of[kind](point)]
 
 
 def _number(point: wire.NumberDataPoint) -> Iterator[Series]:
-    if point.flags & wire.DATA_POINT_FLAGS_NO_RECORDED_VALUE_MASK:
-        yield "", {}, STALE
-    else:
-        yield "", {}, point.as_double if point.WhichOneof("value") == "as_double" else float(point.as_int)
+    yield "", {}, point.as_double if point.WhichOneof("value") == "as_double" else float(point.as_int)
 
 
 def _histogram(point: wire.HistogramDataPoint) -> Iterator[Series]:

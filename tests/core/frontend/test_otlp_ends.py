@@ -1,0 +1,21 @@
+"""A data point of OpenTelemetry that says that its series has ended is no measurement."""
+
+import math
+
+import pytest
+from google.protobuf import json_format
+from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import ExportMetricsServiceRequest
+
+from metasrv_frontend.core.otlp import rows_of
+from metasrv_frontend.core.refusals import Refusals
+from metasrv_frontend.core.samples import VALUE
+
+
+@pytest.mark.parametrize("kind", ["gauge", "sum", "histogram", "exponentialHistogram", "summary"])
+def test_a_point_without_a_recorded_value_is_no_zero(kind: str) -> None:
+    """A count of zero would look like a counter that began again."""
+    metric = {"name": "m", kind: {"dataPoints": [{"timeUnixNano": "7", "flags": 1}]}}
+    sent = {"resourceMetrics": [{"scopeMetrics": [{"metrics": [metric]}]}]}
+    tables = rows_of(json_format.ParseDict(sent, ExportMetricsServiceRequest()), Refusals())
+    values = [value for rows in tables.values() for value in rows.fields[VALUE].values]
+    assert values and all(isinstance(value, float) and math.isnan(value) for value in values)

@@ -350,9 +350,9 @@ def prune(ctx: click.Context, place: str, last: int, days: int, weeks: int, mont
         size = freed(gone, [await shelf.contents(record) for record in records if record.number in numbers])
         said = ", ".join(str(record.number) for record in going) or "none"
         click.echo(f"plan: backups that go: {said}; {len(numbers)} stay; {render.bytes_text(size)} become free")
-        if going and not dry_run:
-            confirm(yes)
+        click.echo("also to go: files that no backup needs, and log copied over an hour before the last backup")
         if not dry_run:
+            confirm(yes)
             click.echo(f"done: deleted {counted(await prune(shelf, going), 'file')}")
 
     run(work, "the next time it goes on")

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from metasrv_backup.core.documents import Copy, File
 from tests.core.backup.world import World
 from tests.integration.cluster.metactl_runner import in_process
 from tests.sim.clock import run_sim
@@ -75,8 +76,25 @@ def test_pruning_frees_what_nobody_needs(tmp_path: Path) -> None:
     """The last one stays, whole, and a second time there is nothing to do."""
     place = tmp_path / "kept"
     backup_in(place)
-    assert "backups that go: none; 1 stay; 0 B" in in_process(tmp_path, "backup", "prune", str(place)).stdout
+    done = in_process(tmp_path, "backup", "prune", str(place), "--yes")
+    assert "backups that go: none; 1 stay; 0 B" in done.stdout
     assert "1 is whole" in in_process(tmp_path, "backup", "verify", str(place)).stdout
+
+
+def test_pruning_asks_also_where_every_backup_stays(tmp_path: Path) -> None:
+    """A file that no backup needs goes all the same: the plan says so, and it stays until somebody has said yes."""
+    place = tmp_path / "kept"
+    backup_in(place)
+    unneeded = place / File("regions/1/left-over", Copy(1, "0" * 64)).key
+    unneeded.write_bytes(b"x")
+    before = [path for path in place.rglob("*") if path.is_file()]
+    refused = in_process(tmp_path, "backup", "prune", str(place))
+    assert (refused.returncode, "--yes" in refused.stderr) == (2, True)
+    assert "files that no backup needs" in refused.stdout
+    assert in_process(tmp_path, "backup", "prune", str(place), "--dry-run").stdout == refused.stdout
+    assert all(path.exists() for path in before)
+    assert "done: deleted 1 file" in in_process(tmp_path, "backup", "prune", str(place), "--yes").stdout
+    assert not unneeded.exists()
 
 
 def test_what_others_put_there_is_left_alone(tmp_path: Path) -> None:
@@ -88,7 +106,7 @@ def test_what_others_put_there_is_left_alone(tmp_path: Path) -> None:
     for stray in strays:
         stray.parent.mkdir(exist_ok=True)
         stray.write_bytes(b"x")
-    for command in ("prune", "verify"):
-        done = in_process(tmp_path, "backup", command, str(place))
+    for command in ("prune --yes", "verify"):
+        done = in_process(tmp_path, "backup", *command.split(), str(place))
         assert done.returncode == 0, done.stderr
     assert all(stray.exists() for stray in strays)

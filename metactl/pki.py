@@ -76,6 +76,11 @@ class Authority:
             made.append(self._issue(name, x509.SubjectAlternativeName([*mine, *reached]), days))
         return made
 
+    def check_renewable(self, names: Iterable[str]) -> None:
+        """Raises BadInput where `renew` would, and changes nothing."""
+        for name in names:
+            self._said(name)
+
     def renew(self, names: Iterable[str], days: int) -> list[TlsConfig]:
         """For each a new key, and a certificate that says what the old one says, in the place of both.
 

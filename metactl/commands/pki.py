@@ -7,6 +7,7 @@ import click
 
 from groundwork.core.errors import BadInput
 from groundwork.runtime.config import Role, TlsConfig
+from groundwork.runtime.confirming import confirm
 
 DAYS = 825
 HOSTS_FOLDER = "/etc/metasrv/tls"
@@ -81,15 +82,18 @@ def person(name: str, role: Role, folder: Path, days: int) -> None:
 @click.argument("names", nargs=-1, metavar="[NAME]...")
 @folder_option
 @days_option
-def renew(names: tuple[str, ...], folder: Path, days: int) -> None:
+@click.option("-y", "--yes", is_flag=True, help="Do not ask.")
+def renew(names: tuple[str, ...], folder: Path, days: int, yes: bool) -> None:
     """Sign anew for each NAME, or for all: a new key and certificate in the place of the old ones."""
     from metactl.pki import Authority
 
     signing = Authority(folder)
-    made = signing.renew(names or signing.names(), days)
-    if not made:
+    whose = names or signing.names()
+    if not whose:
         raise BadInput("NAME", f"there is no certificate in {folder}")
-    click.echo(f"{_files(made)}: copy each to where the old one is")
+    signing.check_renewable(whose)
+    confirm(yes, f"replace the key and the certificate of {', '.join(whose)} in {folder}")
+    click.echo(f"{_files(signing.renew(whose, days))}: copy each to where the old one is")
 
 
 def _files(made: list[TlsConfig]) -> str:

@@ -97,11 +97,23 @@ def test_nothing_is_overwritten_but_by_renewal(tmp_path: Path) -> None:
         with pytest.raises(BadInput):
             _pki(tmp_path, *wrong)
     assert {path: path.read_bytes() for path in tmp_path.iterdir()} == before
-    _pki(tmp_path, "renew")
+    _pki(tmp_path, "renew", "--yes")
     _check(tmp_path, "dn-1", "dn-1", "s1.example.net")
     left = _certificate(tmp_path, "dn-1").not_valid_after_utc - datetime.datetime.now(datetime.UTC)
     assert left > datetime.timedelta(days=800)
     assert {path.name for path, was in before.items() if path.read_bytes() != was} == {"dn-1.key", "dn-1.pem"}
+
+
+def test_renewal_asks_first(tmp_path: Path) -> None:
+    """Without a terminal and without `--yes` it says whose keys it would replace, and leaves them."""
+    _pki(tmp_path, "authority")
+    _pki(tmp_path, "host", "s1.example.net", "dn-1", "dn-2")
+    before = {path: path.read_bytes() for path in tmp_path.iterdir()}
+    with pytest.raises(BadInput, match=r"--yes.*would replace the key and the certificate of dn-1, dn-2 in "):
+        _pki(tmp_path, "renew")
+    assert {path: path.read_bytes() for path in tmp_path.iterdir()} == before
+    _pki(tmp_path, "renew", "dn-2", "--yes")
+    assert {path.name for path, was in before.items() if path.read_bytes() != was} == {"dn-2.key", "dn-2.pem"}
 
 
 def test_an_authority_of_another_kind_is_refused(tmp_path: Path) -> None:
@@ -121,7 +133,7 @@ def test_a_key_is_read_again_when_its_mode_is_mended(tmp_path: Path) -> None:
     _pki(tmp_path, "host", "localhost", "dn-1")
     key = tmp_path / "dn-1.key"
     files = Files(TlsConfig(str(tmp_path / "dn-1.pem"), str(key), str(tmp_path / "authority.pem")))
-    _pki(tmp_path, "renew")
+    _pki(tmp_path, "renew", "--yes")
     whole = key.read_bytes()
     key.write_bytes(b"")
     assert not files.renewed()

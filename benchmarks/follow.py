@@ -85,6 +85,8 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=60, help="of each turn")
     parser.add_argument("--turns", type=int, default=3)
     given = parser.parse_args()
+    if given.written < 1:
+        parser.error("--written is at least 1: each run ends with a turn in which nobody writes")
     with running(given.regions, LocalTiming(), (1, 2)) as bench:
         load = Workload(bench.table, LineProtocol(bench.frontends, bench.table.name), given.written, seed=1)
         senders = [load.sender(region_id) for region_id in bench.table.region_ids[: given.written]]

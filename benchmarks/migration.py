@@ -99,7 +99,7 @@ def measure(
           f" {len(moves)} stretches each:")  # fmt: skip
     for name, gaps in (("nothing moves", still), ("one migration", moving)):
         print(f"  {name}: p50 {percentile(gaps, 0.5):.1f} ms, max {max(gaps):.1f} ms")
-    goal = " (goal: at most 50)" if not between_ms else ""
+    goal = " (goal: at most 50)" if not between_ms and objects is None else ""
     adds = percentile(moving, 0.5) - percentile(still, 0.5)
     print(f"what a migration adds: {adds:.1f} ms (p50), {max(moving) - max(still):.1f} ms to the longest{goal}")
     print(f"acknowledged {verdict.acked:,}, lost {verdict.lost}, wrong {verdict.wrong}", flush=True)

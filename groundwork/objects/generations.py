@@ -9,7 +9,7 @@ from typing import Protocol
 
 import msgspec
 
-from groundwork.core.errors import AlreadyExists, BadInput, Damaged, ForeignCluster
+from groundwork.core.errors import AlreadyExists, BadInput, Damaged, ForeignCluster, NotFound, StoreUnavailable
 from groundwork.objects.manifests import Readable
 
 PREFIX = "cluster/generations/"
@@ -97,6 +97,8 @@ async def check_begun(store: Readable, cluster_id: str) -> None:
 async def _read(store: Readable, key: str, cluster_id: str) -> Marker:
     try:
         marker = msgspec.json.decode(await store.get(key), type=Marker)
+    except NotFound as error:  # markers are never deleted; a bucket also says "exists" where a put met a conflict
+        raise StoreUnavailable(f"{key} is said to exist, and cannot be read yet") from error
     except msgspec.DecodeError as error:
         raise Damaged(f"{key} is not a generation marker: {error}") from error
     if marker.format != FORMAT or marker.version > VERSION:

@@ -97,7 +97,7 @@ async def check_begun(store: Readable, cluster_id: str) -> None:
 async def _read(store: Readable, key: str, cluster_id: str) -> Marker:
     try:
         marker = msgspec.json.decode(await store.get(key), type=Marker)
-    except NotFound as error:  # markers are never deleted; a bucket also says "exists" where a put met a conflict
+    except NotFound as error:  # the store has just named it, and markers are never deleted
         raise StoreUnavailable(f"{key} is said to exist, and cannot be read yet") from error
     except msgspec.DecodeError as error:
         raise Damaged(f"{key} is not a generation marker: {error}") from error

@@ -190,9 +190,8 @@ class Queries(Selects):
         """Write the rows of a file to a table; how many."""
         table = await self._catalog.table(copy.table, asker.session, asker.until_ms)
         body = await self._copies.load(copy.place, asker.until_ms)
-        found = await self.beside(len(body), lambda: read_rows(body, copy.form, table.schema))
-        columns = copy.columns or tuple(found.column_names)
-        return await self._write_found(InsertQuery(copy.table, columns, ""), found, asker)
+        found = await self.beside(len(body), lambda: read_rows(body, copy.form, table.schema, copy.columns))
+        return await self._write_found(InsertQuery(copy.table, tuple(found.column_names), ""), found, asker)
 
     async def begin_copy(self, copy: CopyIn, asker: Asker) -> CopyIn:
         """With the columns that the client is to send. Raises NotAllowed, NoSuchTable, NoColumn."""

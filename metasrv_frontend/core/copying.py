@@ -2,6 +2,7 @@
 
 import io
 import re
+from collections.abc import Sequence
 
 import pyarrow as pa
 import pyarrow.csv
@@ -36,8 +37,17 @@ def check_quotes(text: bytes, delimiter: str) -> None:
         raise BadValue("the rows cannot be read: a quote has no end")
 
 
-def read_rows(body: bytes, form: str, schema: Schema) -> pa.Table:
-    """The rows of a file. Values of CSV stay text, which the types of the columns then read. Raises BadValue."""
+def read_rows(body: bytes, form: str, schema: Schema, columns: Sequence[str] = ()) -> pa.Table:
+    """The rows of a file, with the columns of these names or with all. Raises BadValue."""
+    found = _read(body, form, schema)
+    for name in columns:
+        if found.column_names.count(name) != 1:
+            raise BadValue(f"the file needs one column {name!r}, and has these: {', '.join(found.column_names[:50])}")
+    return found.select(list(columns)) if columns else found
+
+
+def _read(body: bytes, form: str, schema: Schema) -> pa.Table:
+    """Values of CSV stay text, which the types of the columns then read."""
     try:
         if form == "parquet":
             return pa.parquet.read_table(io.BytesIO(body))

@@ -47,6 +47,8 @@ def rows_of(request: ExportMetricsServiceRequest, refusals: Refusals) -> dict[st
                 for point, series in _points(metric):
                     number += 1
                     labels = of_scope | _labels(point.attributes)
+                    if not series:
+                        refusals.add(number, "it has no value")
                     for end, own, value in series:
                         if not found.add(number, name + end, labels | own, (point.time_unix_nano,), (value,)):
                             break
@@ -149,7 +151,10 @@ def _points(metric: wire.Metric) -> Iterator[tuple[wire.NumberDataPoint | wire.H
 
 
 def _number(point: wire.NumberDataPoint) -> Iterator[Series]:
-    yield "", {}, point.as_double if point.WhichOneof("value") == "as_double" else float(point.as_int)
+    if kind := point.WhichOneof("value"):
+        yield "", {}, float(getattr(point, kind))
+    elif point.flags & wire.DATA_POINT_FLAGS_NO_RECORDED_VALUE_MASK:
+        yield "", {}, STALE
 
 
 def _histogram(point: wire.HistogramDataPoint) -> Iterator[Series]:

@@ -69,6 +69,8 @@ def literal(value: bytes | None, kind: int, binary: bool, plain: bool = False) -
         return "NULL"
     try:
         found = _binary_literal(value, kind) if binary else _text_literal(value.decode(), kind)
+        if plain and kind == DATE:
+            return _plain(found).replace(" 00:00:00", "")  # a column of dates takes no time of day
         return _plain(found) if plain and kind not in _TEXTS else found
     except (ValueError, struct.error, decimal.InvalidOperation, OverflowError) as error:
         raise BadInput("parameter", f"{value[:50]!r} is no value of type {kind}: {error}") from error

@@ -19,3 +19,11 @@ def test_a_point_without_a_recorded_value_is_no_zero(kind: str) -> None:
     tables = rows_of(json_format.ParseDict(sent, ExportMetricsServiceRequest()), Refusals())
     values = [value for rows in tables.values() for value in rows.fields[VALUE].values]
     assert values and all(isinstance(value, float) and math.isnan(value) for value in values)
+
+
+def test_a_point_that_lacks_its_value_is_refused() -> None:
+    """A zero that was sent is taken."""
+    metric = {"name": "m", "gauge": {"dataPoints": [{"timeUnixNano": "7"}, {"timeUnixNano": "8", "asInt": "0"}]}}
+    sent, refusals = {"resourceMetrics": [{"scopeMetrics": [{"metrics": [metric]}]}]}, Refusals()
+    tables = rows_of(json_format.ParseDict(sent, ExportMetricsServiceRequest()), refusals)
+    assert (list(tables["m"].times_ns), refusals.listed) == ([8], [(1, "it has no value")])

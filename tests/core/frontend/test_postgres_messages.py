@@ -12,6 +12,7 @@ import pytest
 from psycopg.adapt import Transformer
 
 from groundwork.core.errors import BadInput
+from groundwork.core.table import Column, ColumnRole
 from metasrv_frontend.core import flight_sql
 from metasrv_frontend.core.postgres import messages
 from metasrv_frontend.core.postgres.messages import BadMessage, Bind, Parse, Query, read_first, read_message
@@ -19,6 +20,7 @@ from metasrv_frontend.core.postgres.parameter_types import parameter_types
 from metasrv_frontend.core.postgres.parameters import bound, is_empty, literal, parameters
 from metasrv_frontend.core.postgres.rows import NUMERIC, columns_of, data_rows, numeric
 from metasrv_frontend.core.sql.text import statements
+from metasrv_frontend.core.sql.values import column_array
 
 BODIES = {
     b"Q": b"SELECT 1\0",
@@ -91,6 +93,13 @@ def test_a_negative_value_behind_a_minus_begins_no_comment() -> None:
     assert [word.text for word in statement.words[4:]] == ["5", "-", "-", "3", ",", "x\n; DROP TABLE t; --"]
     (statement,) = statements(bound("INSERT INTO t VALUES ($1)", values))
     assert statement.values == (["-3"],)
+
+
+def test_a_date_fits_a_column_of_dates_and_one_of_times() -> None:
+    """As text and as a number of days."""
+    for value in (literal(b"2000-01-02", 1082, False, plain=True), literal(b"\0\0\0\1", 1082, True, plain=True)):
+        for kind, meant in (("date", "2000-01-02"), ("timestamp_s", "2000-01-02 00:00:00")):
+            assert str(column_array([value], Column("c", kind, ColumnRole.FIELD), "UTC", 0)[0]) == meant
 
 
 def test_a_time_of_flight_keeps_its_zone() -> None:

@@ -26,7 +26,10 @@ async def test_rows_come_back_from_files(tmp_path: Path) -> None:
         some = """COPY (SELECT host, ts FROM t WHERE ts < to_timestamp_nanos(2)) TO 'some' WITH (FORMAT = 'csv');
                 TRUNCATE again; COPY again FROM 'some' WITH (FORMAT = 'csv'); SELECT host, n FROM again"""
         assert await w.rows(some) == [['a, "b"', None]]
+        named = "TRUNCATE again; COPY again (n, ts, host) FROM 'june/t.csv'; SELECT host, n FROM again ORDER BY ts"
+        assert await w.rows(named) == await w.rows("SELECT host, n FROM t ORDER BY ts")
         for sql, why in (
+            ("COPY t (n, ts) FROM 'some' WITH (FORMAT = 'csv')", "needs one column 'n', and has these: host, ts"),
             ("COPY t TO 'june/t.csv'", "already"),
             ("COPY t FROM 'nothing.csv'", "there is no file copies/nothing.csv"),
             ("COPY t TO '../regions/x.csv'", "no name of a file"),

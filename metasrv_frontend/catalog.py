@@ -8,8 +8,8 @@ from groundwork.client.routes import RouteClient
 from groundwork.core.database import Database, View
 from groundwork.core.errors import Refused, Unknown
 from groundwork.core.ports import Clock
-from groundwork.core.table import Table
-from metasrv_frontend.core.information_schema import SCHEMA, Known
+from groundwork.core.table import INFORMATION_SCHEMA, Table
+from metasrv_frontend.core.information_schema import Known
 from metasrv_frontend.core.results import Code, NoDatabase, NoSuchTable, QueryFailed
 from metasrv_frontend.core.session import Session, TableName
 from metasrv_frontend.core.sql.statements import (
@@ -61,7 +61,7 @@ class Catalog:
     async def table(self, name: TableName, session: Session, until_ms: float) -> Table:
         """That table, which metasrv is asked for where it is not known yet. Raises NoSuchTable."""
         database = name.database or session.database
-        if database == SCHEMA:
+        if database == INFORMATION_SCHEMA:
             raise NoSuchTable(name)
         table = self._routes.table(name.name, database)
         if table is None:
@@ -112,8 +112,8 @@ class Catalog:
 
     async def create_database(self, create: CreateDatabase, until_ms: float) -> None:
         """Make an empty one. Raises QueryFailed where it is there already."""
-        if create.name == SCHEMA:
-            raise QueryFailed(Code.DATABASE_ALREADY_EXISTS, f"{SCHEMA} is there in every cluster")
+        if create.name == INFORMATION_SCHEMA:
+            raise QueryFailed(Code.DATABASE_ALREADY_EXISTS, f"{INFORMATION_SCHEMA} is there in every cluster")
         try:
             await self._routes.create_database(
                 create.name, ttl_ms=create.ttl_ms, if_not_exists=create.if_not_exists,
@@ -245,7 +245,7 @@ class Catalog:
 
     def use(self, session: Session, database: str) -> None:
         """From now on that is the database of names that have none."""
-        if database != SCHEMA:
+        if database != INFORMATION_SCHEMA:
             self._check_database(database)
         session.database = database
 

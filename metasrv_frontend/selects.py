@@ -12,11 +12,12 @@ from msgspec.structs import replace
 
 from groundwork.core.errors import MetasrvError
 from groundwork.core.ports import Clock
+from groundwork.core.table import INFORMATION_SCHEMA
 from metasrv_frontend.catalog import Catalog
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.budget import ByteBudget, Share, TooMuchData
 from metasrv_frontend.core.explaining import Sent, in_words
-from metasrv_frontend.core.information_schema import SCHEMA, streams
+from metasrv_frontend.core.information_schema import streams
 from metasrv_frontend.core.postgres.catalog_sql import with_session
 from metasrv_frontend.core.postgres.settings import session_words
 from metasrv_frontend.core.pushdown import Planned, Read, Split, reads_of
@@ -308,7 +309,7 @@ class Selects:
         names = await self.beside(statement.size, statement.names)
         tables = {table.table_id: table for table in (*query.tables, *self._catalog.named(names, query.session))}
         system = query.system
-        if SCHEMA in names or query.session.database == SCHEMA:
+        if INFORMATION_SCHEMA in names or query.session.database == INFORMATION_SCHEMA:
             known = self._catalog.known()
             found = await self.beside(TABLE_BYTES * len(known.tables), functools.partial(streams, known, names))
             system = system | found

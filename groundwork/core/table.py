@@ -29,6 +29,7 @@ _DECIMAL = re.compile(r"decimal\(([1-9]\d?),(0|[1-9]\d?)\)")
 DECIMAL_DIGITS_MAX = 38
 MergeMode = Literal["last_row", "last_non_null"]
 DATABASE = "public"  # where a table is that names none
+INFORMATION_SCHEMA = "information_schema"  # the database that frontends make up: no table is stored in it
 PARTITIONS_MAX = 4_000  # of a new table: all of it is made, and dropped, in one apply, which stalls all else (0008)
 PARTITIONS_KEPT_MAX = 10_000  # of one that was made when more were allowed
 COLUMNS_MAX = 1_000

@@ -95,13 +95,18 @@ def percentile(values: Sequence[float], share: float) -> float:
     return ordered[rank]
 
 
-def last_ack_ms(acks: Iterable[Ack], fault: Fault) -> float | None:
-    """When a region that was hit last acknowledged before it was hit, since the fault (so zero or a little below)."""
+def last_ack_ms(acks: Iterable[Ack], happenings: Iterable[Happening], fault: Fault) -> float | None:
+    """When a region that was hit last acknowledged before it was hit, since the fault (so zero or a little below).
+
+    What comes after the failover was decided may be the answer of the new owner, to a request that waited.
+    """
     hit = frozenset(fault.regions)
+    decided = (h.at_ms for h in happenings if h.kind == "failover" and h.at_ms >= fault.began_ms)
+    until_ms = min([fault.ended_ms + IN_FLIGHT_MS, *decided])
     times = [
         ack.at_ms - fault.began_ms
         for ack in acks
-        if ack.region_id in hit and ack.sent_ms <= fault.ended_ms and ack.at_ms <= fault.ended_ms + IN_FLIGHT_MS
+        if ack.region_id in hit and ack.sent_ms <= fault.ended_ms and ack.at_ms <= until_ms
     ]
     return max(times, default=None)
 
@@ -131,7 +136,7 @@ def phases_ms(acks: Sequence[Ack], happenings: Iterable[Happening], fault: Fault
             note("sealed", h.at_ms - h.number("replay_ms") - h.number("claim_ms"))
     for phase, at_ms in first.items():
         note(phase, at_ms)
-    before = last_ack_ms(acks, fault)
+    before = last_ack_ms(acks, happenings, fault)
     if before is not None:
         phases["last_ack"] = before
     rto = rto_by_region(acks, fault)

@@ -88,7 +88,7 @@ class Narrator:
         """Tell what is new."""
         if not self._last_told and self._now_ms() > fault.ended_ms + IN_FLIGHT_MS:
             self._last_told = True
-            last = last_ack_ms(list(acks), fault)
+            last = last_ack_ms(list(acks), happenings, fault)
             if last is not None:
                 self.line("last ack", "of a region that was hit, by its old owner", fault.began_ms + last)
         fresh = happenings[self._told :]

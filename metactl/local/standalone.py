@@ -24,7 +24,7 @@ from datanode_agent.service import Agent
 from groundwork.core.errors import BadInput
 from groundwork.core.words import counted
 from groundwork.runtime.config import KafkaConfig, ObjectStoreConfig, load_config
-from groundwork.runtime.disk import make_folder
+from groundwork.runtime.disk import Disk, make_folder
 from groundwork.runtime.process import Program, Serving, begin, run
 from metactl.context import SavedContext, write_context
 from metactl.local.layout import Toml, how_to_talk, section_of, to_toml
@@ -222,7 +222,8 @@ def write_settings(
     }  # fmt: skip
     try:
         for name, settings in own.items():
-            (folder / f"{name}.toml").write_text(to_toml({**common, "node_id": names[name], **settings}))
+            # Synced: the cluster's id is in them, and rows are acknowledged soon after.
+            Disk().put(folder / f"{name}.toml", to_toml({**common, "node_id": names[name], **settings}).encode())
     except OSError:
         for file in SETTINGS:  # with only some of them it would never start
             (folder / file).unlink(missing_ok=True)

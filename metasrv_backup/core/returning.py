@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from groundwork.core.errors import BadInput
 from groundwork.core.ids import partition_of, region_id
 from groundwork.core.manifest import Manifest, Sst, sst_folder
-from groundwork.core.table import DATABASE, NAME_BYTES_MAX, Table
+from groundwork.core.table import DATABASE, INFORMATION_SCHEMA, NAME_BYTES_MAX, Table
 from metasrv_backup.core.documents import Contents, File, KeptRegion, Record
 
 OLDER = "If it was dropped before this one, name an older backup, by its number or by --to"
@@ -50,12 +50,14 @@ def title(table: Table) -> str:
 def of_database(contents: Contents, name: str, new_name: str = "") -> Contents:
     """That database alone, perhaps under another name: then without its views, which read the old one.
 
-    Raises BadInput where the backup has no such database.
+    Raises BadInput where the backup has no such database, or none can have the new name.
     """
     named = [database for database in contents.databases if database.name == name]
     if not named:
         known = ", ".join(database.name for database in contents.databases)
         raise BadInput("--database", f"the backup has no database {name!r}; those that it has: {known}. {OLDER}")
+    if new_name == INFORMATION_SCHEMA:
+        raise BadInput("--as", f"{new_name} is there in every cluster, and holds no tables of yours: take another name")
     database = replace(named[0], name=new_name, views=()) if new_name else named[0]
     tables = tuple(replace(one, database=database.name) for one in contents.tables if one.database == name)
     kept = {region for one in tables for region in one.region_ids}

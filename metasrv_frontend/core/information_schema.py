@@ -7,15 +7,13 @@ import pyarrow as pa
 
 from groundwork.core.ids import region_text
 from groundwork.core.routes import Phase, Route
-from groundwork.core.table import ColumnRole, Table
+from groundwork.core.table import INFORMATION_SCHEMA, ColumnRole, Table
 from metasrv_frontend.core.listings import SEMANTIC, type_of
 from metasrv_frontend.core.results import arrow_stream
 from metasrv_frontend.core.session import CATALOG
 from metasrv_frontend.core.sql.ranges import range_texts
 from metasrv_frontend.core.sql.types import type_text
 from metasrv_frontend.core.views import ListedView
-
-SCHEMA = "information_schema"
 
 
 class Known(NamedTuple):
@@ -29,11 +27,11 @@ class Known(NamedTuple):
 
 def streams(known: Known, names: Set[str]) -> dict[str, bytes]:
     """Those tables that a text with these names may mean, by their full names, as Arrow streams."""
-    return {f"{SCHEMA}.{name}": arrow_stream(make(known)) for name, make in TABLES.items() if name in names}
+    return {f"{INFORMATION_SCHEMA}.{name}": arrow_stream(make(known)) for name, make in TABLES.items() if name in names}
 
 
 def _schemata(known: Known) -> pa.Table:
-    names = [*known.databases, SCHEMA]
+    names = [*known.databases, INFORMATION_SCHEMA]
     return pa.table({"catalog_name": [CATALOG] * len(names), "schema_name": names})
 
 

@@ -255,6 +255,8 @@ def test_a_database_comes_back_beside_the_others() -> None:
         assert names == [("old", "dropped"), ("plant", "dropped"), ("plant", "lasting")]
         with pytest.raises(BadInput, match="no database 'plan'; those that it has: plant, public"):
             of_database(contents, "plan")
+        with pytest.raises(BadInput, match="take another name"):  # no query would reach its tables
+            of_database(contents, "plant", "information_schema")
 
     run_sim(main())
 

@@ -69,6 +69,12 @@ def test_phases_end_with_their_last_region() -> None:
     }  # fmt: skip
 
 
+def test_the_answer_of_a_quick_new_owner_is_not_the_last_of_the_old_one() -> None:
+    """Its request was sent before the fault, and the frontend held it."""
+    acks = [Ack(900, 990, 1, 1), Ack(995, 1_400, 1, 1)]
+    assert phases_ms(acks, [Happening(1_200, "failover", "", {})], FAULT)["last_ack"] == -10.0
+
+
 def test_a_witnessed_death_is_released_and_never_suspect() -> None:
     """Its phases tell when metasrv had the release, of this node and not of another."""
     witnessed = [

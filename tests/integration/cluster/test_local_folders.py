@@ -92,7 +92,7 @@ def test_a_folder_that_cannot_be_made_is_one_line(tmp_path: Path, arguments: tup
 
 def test_settings_are_written_all_or_none(tmp_path: Path) -> None:
     """As on a full disk. Who is told to type the same again was then told to put back files that he never had."""
-    (tmp_path / "datanode.toml").symlink_to("/dev/full")
+    (tmp_path / "datanode.tmp").symlink_to("/dev/full")
     with pytest.raises(OSError, match="No space left"):
         write_settings(tmp_path, 4000)
     assert not list(tmp_path.glob("*.toml"))

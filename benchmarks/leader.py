@@ -1,12 +1,13 @@
 """What holds up the leader's event loop: its look at an idle cluster every 50 ms, a new watcher of routes, a dashboard.
 
-    .venv/bin/python -m benchmarks.leader
+    .venv/bin/python -m benchmarks.leader [REGIONS]
 
 Processor time, so that others on the machine do not count.
 """
 
 import asyncio
 import gc
+import sys
 import time
 from pathlib import Path
 
@@ -75,15 +76,16 @@ def idle(state: ClusterState) -> None:
 
 
 def main() -> None:
-    t = cluster(100_000, nodes=1_000)
+    regions = int(sys.argv[1]) if len(sys.argv) > 1 else 1_000_000
+    t = cluster(regions // 10, nodes=1_000)
     serve(t)
     gc.collect()
     idle(t.machine.state)
     asyncio.run(look(t.machine, "1,000 datanodes"))
-    t = cluster(1_000_000)
+    t = cluster(regions)
     gc.collect()
     asyncio.run(watch(t.machine))
-    asyncio.run(look(t.machine, "1,000,000 regions"))
+    asyncio.run(look(t.machine, f"{regions:,} regions"))
 
 
 if __name__ == "__main__":

@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator, Callable
 
 import pyarrow as pa
 
+from groundwork.core.arrow import check_times
 from groundwork.core.database import VIEW_CHARS_MAX, View
 from groundwork.core.errors import MetasrvError
 from groundwork.core.ports import Clock
@@ -316,4 +317,5 @@ def _copied(copy: CopyIn, table: Table) -> list[Column]:
 
 def _pieces(table: Table, batch: Batch, zone: str, now_ns: int) -> dict[int, list[Piece]]:
     rows = batch(table.schema, zone, now_ns)
+    check_times(rows, table.schema)  # a datanode would refuse them, but others might have taken their part by then
     return split(table, rows, partitions_of_batch(table, rows))

@@ -18,7 +18,7 @@ from datanode_agent.engine.manifests import Fenced
 from datanode_agent.engine.region import TAKES_APPENDS, TAKES_WRITES, Region
 from datanode_agent.engine.waiting import Changed, within
 from groundwork.core import probes as marks
-from groundwork.core.arrow import arrow_schema, check_batch
+from groundwork.core.arrow import arrow_schema, check_batch, check_times
 from groundwork.core.entry import ENTRY_BYTES_MAX, Bytes, Entry, EntryKind
 from groundwork.core.errors import BadInput, LaneError, StoreUnavailable
 from groundwork.core.ids import table_of
@@ -41,6 +41,7 @@ def check_rows(write: Write, body: Bytes, schema: Schema) -> pa.RecordBatch:
         raise BadInput("batch", "bytes follow the record batch message")
     if batch.column(told.get_field_index(schema.time.name)).null_count:
         raise BadInput(f"column {schema.time.name}", "a time is null")
+    check_times(batch, schema)
     if write.deletes:
         for column in schema.columns:
             values = batch.column(told.get_field_index(column.name))

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 import pyarrow as pa
 
 from groundwork.core.errors import BadInput, Damaged
-from groundwork.core.table import ColumnType, Schema, decimal_digits
+from groundwork.core.table import TIME_MAX, ColumnRole, ColumnType, Schema, decimal_digits
 
 Bytes = bytes | memoryview
 
@@ -34,6 +34,7 @@ _TYPES: dict[str, pa.DataType] = {
     "timestamp_us": pa.timestamp("us"),
     "timestamp_ns": pa.timestamp("ns"),
 }
+SECONDS_MAX = TIME_MAX // 1_000  # Parquet has no seconds, and keeps milliseconds
 END_OF_STREAM = b"\xff\xff\xff\xff\x00\x00\x00\x00"
 
 
@@ -90,6 +91,18 @@ def check_batch(payload: Bytes, schema: pa.Schema, rows: int) -> pa.RecordBatch:
     if not rows:
         raise BadInput("rows", "the batch is empty: it would share its place in the order of writes with the next one")
     return batch
+
+
+def check_times(batch: pa.RecordBatch, schema: Schema) -> None:
+    """Raises BadInput for a time that no file can keep. TIME_MAX ends every range of times, and is in none."""
+    for place, column in enumerate(schema.columns):
+        of_seconds = column.type == "timestamp_s"
+        if of_seconds or column.role is ColumnRole.TIME:
+            values = batch.column(place)
+            times = (values.drop_null() if values.null_count else values).to_numpy().view("int64")
+            far = times[(times > SECONDS_MAX) | (times < -SECONDS_MAX) if of_seconds else times == TIME_MAX]
+            if len(far):
+                raise BadInput(f"column {column.name}", f"{far[0]} is too far from 1970; is it in the column's unit?")
 
 
 def decode_spliced(payloads: Sequence[Bytes], schema: pa.Schema) -> pa.Table:

@@ -169,6 +169,8 @@ async def test_databases_deletes_and_milliseconds(tmp_path: Path) -> None:
         assert (await w.write("t,id=01 v=5i 1700000000002000000\nRooms v=1 1")).status_code == 204
         assert 'there is "Rooms"' in (await w.sql("SELECT * FROM Rooms")).json()["error"]
         assert await w.rows("SELECT v FROM t WHERE id = 1 ORDER BY ts") == [[1], [5]]
+        far = await w.sql(f"INSERT INTO t (id, ts) SELECT 1, {2**63 - 1}")
+        assert far.status_code == 400 and "too far from 1970" in far.text, far.text
         assert (await w.sql("TRUNCATE t")).json()["output"] == [{"affectedrows": 3}]
         assert await w.rows("SELECT count(*) FROM t") == [[0]]
         changed = """ALTER TABLE t MODIFY COLUMN v BIGINT; ALTER TABLE t RENAME COLUMN v TO w;

@@ -27,7 +27,7 @@ from metasrv_frontend.core.sql.types import column_type
 from metasrv_frontend.core.sql.values import default_text
 
 TTL_MS_MAX = 1 << 53
-_SPAN = re.compile(r"(\d{1,18}) ?([a-z]+) ?")
+_SPAN = re.compile(r"(\d{1,18}) ?([A-Za-z]+) ?")
 _SPANS_MS = {
     **dict.fromkeys(("ms", "msec", "millisecond", "milliseconds"), 1),
     **dict.fromkeys(("s", "sec", "second", "seconds"), 1_000),
@@ -35,7 +35,7 @@ _SPANS_MS = {
     **dict.fromkeys(("h", "hr", "hour", "hours"), 3_600_000),
     **dict.fromkeys(("d", "day", "days"), 86_400_000),
     **dict.fromkeys(("w", "week", "weeks"), 7 * 86_400_000),
-    **dict.fromkeys(("month", "months"), 2_630_016_000),  # 30.44 days
+    **dict.fromkeys(("M", "month", "months"), 2_630_016_000),  # 30.44 days
     **dict.fromkeys(("y", "year", "years"), 31_557_600_000),  # 365.25 days
 }
 
@@ -224,10 +224,11 @@ def ttl_ms(text: str) -> int:
 def span_ms(text: str, what: str = "", like: str = "'5m' or '12 hours'") -> int:
     """A length of time: `7d`, `1 day 12 hours`. Raises BadValue."""
     total = at = 0
-    for part in _SPAN.finditer(text.lower()):
-        if part.start() != at or part[2] not in _SPANS_MS:
+    for part in _SPAN.finditer(text):
+        unit = part[2] if part[2] == "M" else part[2].lower()  # as in GreptimeDB, where `m` is a minute and `M` a month
+        if part.start() != at or unit not in _SPANS_MS:
             break
-        total += int(part[1]) * _SPANS_MS[part[2]]
+        total += int(part[1]) * _SPANS_MS[unit]
         at = part.end()
     if at < len(text) or not 0 < total <= TTL_MS_MAX:
         raise BadValue(f"{what}{text!r} is no length of time: write one like {like}")

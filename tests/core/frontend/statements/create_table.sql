@@ -236,6 +236,8 @@ CREATE TABLE o (t TIMESTAMP TIME INDEX) WITH ('ttl' = '1 day 12 hours');
 --> o: t timestamp_ms TIME | for 129600000 ms
 CREATE TABLE o (t TIMESTAMP TIME INDEX) WITH ("ttl" = '90m');
 --> o: t timestamp_ms TIME | for 5400000 ms
+CREATE TABLE o (t TIMESTAMP TIME INDEX) WITH (ttl = '6M 1D 1MS');
+--> o: t timestamp_ms TIME | for 15866496001 ms
 CREATE TABLE o (t TIMESTAMP TIME INDEX) WITH (ttl = 'forever');
 --> o: t timestamp_ms TIME
 CREATE TABLE o (t TIMESTAMP TIME INDEX) WITH (ttl = 'instant');

@@ -187,6 +187,9 @@ class Writer:
         except BadInput as error:
             outcome.outcome, outcome.message = pb.BAD_REQUEST, str(error)
             return outcome
+        if write.deletes and len(schema.tags) < len(region.schema.tags):  # without the new ones it names other rows
+            outcome.outcome, outcome.message = pb.BAD_REQUEST, "the table has got a tag meanwhile: delete again"
+            return outcome
         if not self._context.memory.admits(size):
             outcome.outcome, outcome.retry_after_ms = pb.OVERLOADED, self._context.memory.retry_after_ms(size)
             outcome.message = "the memory budget is used up until memtables are flushed; try again"

@@ -7,7 +7,7 @@ from groundwork.core.table import Column, ColumnRole, Schema
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 from metasrv.core import commands as c
 from metasrv.core.machine import Machine
-from tests.integration.engine.cluster import QUIET, Node, R, order
+from tests.integration.engine.cluster import QUIET, V2, Node, R, order
 from tests.sim.objects import Bucket
 
 COLUMNS = (
@@ -83,3 +83,14 @@ async def test_entries_of_before_a_change_are_replayed(bucket: Bucket) -> None:
     await b.until(lambda: b.state() == "serving")
     assert await b.rows(6) == [("h", 1, 7.0)]
     await b.kill()
+
+
+async def test_a_deletion_that_does_not_know_a_tag_deletes_no_other_row(bucket: Bucket) -> None:
+    """Who found the row with the new tag, and names it without, would delete the one that has no such tag."""
+    a = await Node(bucket, "a", 1, QUIET).start()
+    await a.open(5, schema=V2)
+    rows = [("h", 1, 1.0, None, None), ("h", 1, 2.0, None, "r")]
+    await a.put(5, rows, schema=V2)
+    assert (await a.write(5, [("h", 1, None)], deletes=True)).outcome == pb.BAD_REQUEST
+    assert await a.rows(5) == rows
+    await a.kill()

@@ -237,7 +237,7 @@ class StatementParser(PartsParser):
             self.unsupported(f"ALTER ... {self._curr.text.upper()}")
         options = dict(self._parse_wrapped_csv(self.option, optional=True))
         check_options(options, ("ttl",))
-        return ttl_ms(options.get("ttl", ""))
+        return ttl_ms(options["ttl"]) if "ttl" in options else self.unsupported("SET without 'ttl'")
 
     def dropped_column(self) -> tuple[str, bool]:
         """DROP COLUMN, its name, and whether it says IF EXISTS."""

@@ -149,6 +149,7 @@ def test_statements(sql: str, expected: Parsed) -> None:
         ("ALTER TABLE t ADD COLUMN a", "expected a type behind column 'a'"),
         ("ALTER TABLE t ADD COLUMN a INT NOT NULL", "NOT NULL needs a DEFAULT"),
         ("ALTER TABLE t SET 'merge_mode' = 'last_row'", "no option 'merge_mode'; there are ttl"),
+        ("ALTER TABLE t SET 'append_mode' = 'false'", "SET without 'ttl'"),
         ("ALTER TABLE t MODIFY COLUMN a", "expected a type"),
         ("ALTER TABLE t RENAME COLUMN a", "expected TO"),
         ("COPY t FROM STDIN (FORMAT json)", "COPY in the format json is not supported"),

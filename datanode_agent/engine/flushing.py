@@ -1,8 +1,8 @@
 """Flush and compaction: rows of a region become SSTs, by committing exactly the next manifest version.
 
 The manifest's put is the commit point. A crash before it leaves an SST that nobody names; the next owner's clean-up
-takes it. Only what one's own committed version removed is deleted, after a grace period for scans elsewhere, and
-unreferenced files of an epoch below one's own claim.
+takes it. Only what one's own committed version removed is deleted, after a grace period for scans elsewhere, what
+one's own merge made in vain, and unreferenced files of an epoch below one's own claim.
 """
 
 import asyncio
@@ -255,10 +255,13 @@ class Flusher:
             added = await self._put_all(made)
             async with region.committing:
                 manifest = region.manifest
-                if region.state not in OWNS or manifest is None or not keys <= {s.key for s in manifest.ssts}:
+                if region.state not in OWNS or manifest is None:
                     return False
                 if not region.stays_in(stay):
                     return False  # it left and is back: the clean-up of its new stay may delete what an older one made
+                if not keys <= {s.key for s in manifest.ssts}:  # expired, or merged, meanwhile
+                    region.doomed += [(self._context.clock.now_ms(), s.key) for s in added]
+                    return False
                 await self._replace(region, manifest, keys, added)
         self._context.metrics.compactions.inc()
         log.info("region_compacted", region_id=region.region_id, files=len(chosen), bytes=sum(s.bytes for s in added))

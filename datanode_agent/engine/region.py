@@ -68,7 +68,7 @@ class Region:
         self.committing = asyncio.Lock()
         self.committed_ms = self.claimed_ms = now_ms = context.clock.now_ms()
         self.readers: dict[str, int] = {}  # SSTs that scans are reading
-        self.doomed: list[tuple[float, str]] = []  # SSTs that own committed versions removed: (when, key)
+        self.doomed: list[tuple[float, str]] = []  # own SSTs that no version names any more: (when, key)
         self.swept_epoch = 0  # the claim whose clean-up of older epochs' files is done
         self.cleaned_version = 0  # of the manifest, when its older ones were last deleted
         self.cleaned_ms = now_ms  # when clean-up last began

@@ -4,9 +4,10 @@ import asyncio
 
 import msgspec
 
+from groundwork.core.manifest import sst_folder
 from groundwork.core.orders import OrderKind
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
-from tests.integration.engine.cluster import QUIET, Node, R, order
+from tests.integration.engine.cluster import QUIET, V2, Node, R, order
 from tests.sim.objects import Bucket, Gate
 
 
@@ -118,6 +119,26 @@ async def test_p1_a_merge_that_began_in_an_older_stay_is_not_committed(bucket: B
     assert not await merging
     assert node.info().manifest_version == before
     assert await node.rows(12) == [("h1", at, float(at)) for at in (1, 2, 3, 4)]
+    await node.kill()
+
+
+async def test_the_file_of_a_merge_whose_rows_expired_meanwhile_is_deleted(bucket: Bucket) -> None:
+    """No manifest names it, and it is of the owner's own epoch: it stayed for as long as the region did not move."""
+    merges = False
+
+    async def gate(operation: str, key: str, when: str) -> None:
+        if merges and operation == "create" and "/sst/" in key and when == "after":
+            node.tell(schema=V2, ttl_ms=1)
+            await asyncio.sleep(1)
+            await flusher.expire(region)
+
+    node = await _with_files(bucket, gate)
+    region, flusher = node.engine._regions[R], node.engine._orders.flusher
+    merges = True
+    assert not await flusher.compact(region)
+    await asyncio.sleep(QUIET.delete_grace_ms / 1000 + 1)
+    await flusher.clean(region)
+    assert not await node.store.list(sst_folder(R))
     await node.kill()
 
 

@@ -24,6 +24,7 @@ from metasrv_frontend.core.pushdown import Planned, Read, Split, reads_of
 from metasrv_frontend.core.results import Code, NoSuchTable, QueryFailed, arrow_stream
 from metasrv_frontend.core.session import Session, TableName
 from metasrv_frontend.core.sql.aligned import Aligned
+from metasrv_frontend.core.sql.finer_bounds import with_exact_bounds
 from metasrv_frontend.core.sql.spellings import with_engine_names
 from metasrv_frontend.core.sql.text import Statement, statements
 from metasrv_frontend.core.sql.whole_times import times_of, with_whole_times
@@ -248,6 +249,7 @@ class Selects:
                 data = await self._read_all(reads if runs else [], asker, budget, disk)
                 streams = {number: [sent.stream for sent in regions] for number, regions in data.items()}
                 parts, left = split if runs else Split(), disk_max - disk.held if disk else 0
+                query = query if parts.parts else await self._exact(query)  # parts are planned already
                 give = None if flow is None else functools.partial(_give, flow, data, budget)
                 found = Result(*await self._engines.run(query, streams, asker.arrow or explained, parts, left, give))
         if not explained:
@@ -275,7 +277,7 @@ class Selects:
         query = await self._with_named(asked, statement)
         for _ in range(TABLES_OF_QUERY_MAX):
             try:
-                return query, await self._engines.plan(query)
+                return query, await self._engines.plan(await self._exact(query))
             except NoSuchTable as missing:
                 query = await self._with_missing(query, missing.table, asker)
             except QueryFailed as refused:
@@ -290,6 +292,11 @@ class Selects:
                 (statement,) = await self.read(text)
                 query = replace(query, sql=text)
         raise QueryFailed(Code.PLAN_QUERY, f"the query names more than {TABLES_OF_QUERY_MAX} views and unknown tables")
+
+    async def _exact(self, query: Query) -> Query:
+        """As the engine gets it. A view keeps the text that was written."""
+        size = len(query.sql) + sum(len(view.sql) for view in query.views)
+        return await self.beside(size, functools.partial(_with_exact_bounds, query))
 
     async def _in_steps(self, statement: Statement, asker: Asker) -> str:
         """The ordinary SQL of RANGE ... ALIGN."""
@@ -331,6 +338,11 @@ class Selects:
         if read.need.from_ns >= read.need.to_ns:
             return []
         return await self._scanner.read(read, asker.strong, asker.until_ms, budget, question, disk)
+
+
+def _with_exact_bounds(query: Query) -> Query:
+    views = tuple(view._replace(sql=with_exact_bounds(view.sql, query.tables)) for view in query.views)
+    return replace(query, sql=with_exact_bounds(query.sql, query.tables), views=views)
 
 
 def _regions_apart(query: Query, planned: Planned) -> list[Planned]:

@@ -164,6 +164,11 @@ async def test_databases_deletes_and_milliseconds(tmp_path: Path) -> None:
         assert await w.rows("SELECT count(*) FROM t WHERE ts BETWEEN '2023-11-14 22:13' AND '2023-11-14 22:14'") == [
             [3]
         ]
+        finer = "ts >= '2023-11-14 22:13:20.0015'"  # half a millisecond behind the last row
+        assert (await w.sql(f"DELETE FROM t WHERE {finer}")).json()["output"] == [{"affectedrows": 0}]
+        whole = "SELECT v FROM late WHERE v <= (SELECT max(v) FROM t)"  # which is not cut into parts
+        assert await w.rows(f"CREATE VIEW late AS SELECT v FROM t WHERE {finer}; {whole}") == []
+        assert finer in (await w.rows("SHOW CREATE VIEW late"))[0][1]
         assert (await w.sql("DELETE FROM t WHERE id = 2 AND v < 3")).json()["output"] == [{"affectedrows": 1}]
         assert await w.rows("SELECT id, ts, v FROM t ORDER BY ts") == [[1, 1700000000000, 1], [2, 1700000000001, 3]]
         assert (await w.write("t,id=01 v=5i 1700000000002000000\nRooms v=1 1")).status_code == 204

@@ -13,7 +13,7 @@ from metasrv_frontend.core.sql.quoting import literal, quoted
 
 _AGGREGATES = {
     "mean": "avg({0})", "sum": "sum({0})", "count": "count({0})", "min": "min({0})", "max": "max({0})",
-    "median": "median({0})", "stddev": "stddev({0})", "spread": "max({0}) - min({0})",
+    "median": "median({0})", "stddev": "stddev({0})", "spread": "(max({0}) - min({0}))",
     "first": "first_value({0} ORDER BY {time}) FILTER (WHERE {0} IS NOT NULL)",
     "last": "last_value({0} ORDER BY {time}) FILTER (WHERE {0} IS NOT NULL)",
     "percentile": "approx_percentile_cont({0}, {1} / 100.0)",
@@ -209,7 +209,7 @@ class Selection:
                 elif token.kind in ("name", "word"):
                     sql += self._worked_out(point.format(_column(token.text, table)))
                 elif token.kind == "number" or token.is_word("+", "-", "*", "/", "%", "(", ")"):
-                    sql += f" {token.text} "
+                    sql += " * 1.0 / " if token.text == "/" else f" {token.text} "  # whole numbers keep their fraction
                     continue
                 else:
                     raise BadInput("q", f"{token.text!r} is not known in a column: ask in SQL")

@@ -1,0 +1,39 @@
+"""SELECTs of InfluxQL, through the engine: the numbers and names are those that InfluxDB 1 gives."""
+
+from typing import Any
+
+import pyarrow as pa
+
+from groundwork.core.table import Column, ColumnRole, Schema, Table
+from metasrv_frontend.core.influx_results import series_of
+from metasrv_frontend.core.influxql import Selection, statements
+from metasrv_frontend.core.session import Session
+from metasrv_frontend.query_engine.engine import QueryEngine
+from metasrv_frontend.query_engine.wire import Query
+
+COLUMNS = (
+    Column("ts", "timestamp_ns", ColumnRole.TIME),
+    Column("used", "int64", ColumnRole.FIELD),
+    Column("used_percent", "float64", ColumnRole.FIELD),
+)
+TABLE = Table(1, "m", Schema(1, COLUMNS), (), 1)
+ROWS = pa.record_batch({
+    "ts": pa.array([second * 10**9 for second in (-1, 1, 2, 6)], pa.timestamp("ns")),
+    "used": [1, 2, None, 8],
+    "used_percent": [1.0, 2.0, 10.0, 100.0],
+})  # fmt: skip
+
+
+def ask(q: str) -> dict[str, list[Any]]:
+    """The columns of the one series, with times in seconds."""
+    select = Selection(statements(q)[0].rest).select(TABLE)
+    found = QueryEngine(1 << 26).run(Query(select.sql, (TABLE,), Session()), {1: [[ROWS]]})
+    (series,) = series_of(select, found, 10**9)
+    return dict(zip(series["columns"], map(list, zip(*series["values"], strict=True)), strict=True))
+
+
+def test_arithmetic() -> None:
+    """Whole numbers are divided with a fraction, and a spread is one value to what stands around it."""
+    assert ask("SELECT used / 4 AS v FROM m")["v"] == [0.25, 0.5, 2.0]
+    found = ask("SELECT 100 * min(used) / max(used) AS part, spread(used) * 2 AS twice FROM m")
+    assert (found["part"], found["twice"]) == ([12.5], [14])

@@ -3,6 +3,7 @@
 What is not translated is refused by name, never guessed: SQL is there for it.
 """
 
+import itertools
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -218,8 +219,9 @@ class Selection:
                 name = words.name()
             if name.lower() == "time" and not called:
                 continue
-            taken = sum(other.partition("_")[0] == name for other, _ in found)
-            found.append((f"{name}_{taken}" if taken else name, sql))
+            taken = {other for other, _ in found}
+            numbered = (f"{name}_{number}" if number else name for number in itertools.count())
+            found.append((next(one for one in numbered if one not in taken), sql))
         return found
 
     def _worked_out(self, sql: str) -> str:

@@ -37,3 +37,10 @@ def test_arithmetic() -> None:
     assert ask("SELECT used / 4 AS v FROM m")["v"] == [0.25, 0.5, 2.0]
     found = ask("SELECT 100 * min(used) / max(used) AS part, spread(used) * 2 AS twice FROM m")
     assert (found["part"], found["twice"]) == ([12.5], [14])
+
+
+def test_a_name_gets_a_number_only_where_it_is_taken() -> None:
+    """Not where another one begins with it."""
+    assert [*ask("SELECT used_percent, used, used FROM m")] == ["time", "used_percent", "used", "used_1"]
+    twice = ask("SELECT moving_average(used, 2), moving_average(used, 3) FROM m")
+    assert [*twice] == ["time", "moving_average", "moving_average_1"]

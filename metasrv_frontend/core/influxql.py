@@ -17,7 +17,8 @@ _AGGREGATES = {
     "median": "median({0})", "stddev": "stddev({0})", "spread": "(max({0}) - min({0}))",
     "first": "first_value({0} ORDER BY {time}) FILTER (WHERE {0} IS NOT NULL)",
     "last": "last_value({0} ORDER BY {time}) FILTER (WHERE {0} IS NOT NULL)",
-    "percentile": "approx_percentile_cont({0}, {1} / 100.0)",
+    "percentile": "array_element(array_sort(array_agg({0}) FILTER (WHERE {0} IS NOT NULL)), "
+    "CAST(floor(count({0}) * {1} / 100.0 + 0.5) AS BIGINT))",  # the value of the nearest rank
 }  # fmt: skip
 # Those that pick one point, and by which order it is the first. Where one is alone, all else is of that point, too.
 _SELECTORS = {"first": "{time}", "last": "{time} DESC", "min": "{0}, {time}", "max": "{0} DESC, {time}"}

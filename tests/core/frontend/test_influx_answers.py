@@ -44,3 +44,11 @@ def test_a_name_gets_a_number_only_where_it_is_taken() -> None:
     assert [*ask("SELECT used_percent, used, used FROM m")] == ["time", "used_percent", "used", "used_1"]
     twice = ask("SELECT moving_average(used, 2), moving_average(used, 3) FROM m")
     assert [*twice] == ["time", "moving_average", "moving_average_1"]
+
+
+def test_a_percentile_is_one_of_the_values() -> None:
+    """That of the nearest rank, and no estimate between two."""
+    found = ask(
+        "SELECT percentile(used_percent, 75) AS a, percentile(used, 50) AS b, percentile(used, 100) AS c FROM m"
+    )
+    assert (found["a"], found["b"], found["c"]) == ([10.0], [2], [8])

@@ -56,12 +56,14 @@ def series_of(select: Select, found: pa.Table, epoch_ns: int) -> list[dict[str, 
 def _filled(rows: list[list[Any]], select: Select) -> list[list[Any]]:
     """With a row for each step between the first and the last one."""
     step_ns = select.step_ns if rows[0][0] <= rows[-1][0] else -select.step_ns
-    filled = [rows[0]]
-    for before, row in pairwise(rows):
-        for time in range(before[0] + step_ns, row[0], step_ns):
-            part = (time - before[0]) / (row[0] - before[0])
-            filled.append([time, *(_fill(*ends, part, select.fill) for ends in zip(before[1:], row[1:], strict=True))])
-        filled.append(row)
+    there = {row[0]: row for row in rows}
+    times = range(rows[0][0], rows[-1][0] + step_ns, step_ns)
+    filled = [there.get(time) or [time, *(None for _ in select.columns)] for time in times]
+    for column in range(1, len(rows[0])):  # each by itself: a step may have a value in one, and none in another
+        known = [(place, row[column]) for place, row in enumerate(filled) if row[column] is not None]
+        for (start, before), (end, after) in pairwise([(-1, None), *known, (len(filled), None)]):
+            for place in range(start + 1, end):
+                filled[place][column] = _fill(before, after, (place - start) / (end - start), select.fill)
     return filled
 
 

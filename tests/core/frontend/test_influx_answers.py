@@ -52,3 +52,10 @@ def test_a_percentile_is_one_of_the_values() -> None:
         "SELECT percentile(used_percent, 75) AS a, percentile(used, 50) AS b, percentile(used, 100) AS c FROM m"
     )
     assert (found["a"], found["b"], found["c"]) == ([10.0], [2], [8])
+
+
+def test_each_column_is_filled_by_itself() -> None:
+    """Also in a step where another column has a value."""
+    steps = "SELECT sum(used) AS v, sum(used_percent) FROM m WHERE time > 0 GROUP BY time(2s) fill({})"
+    for fill, values in [("-1", [2, -1, -1, 8]), ("previous", [2, 2, 2, 8]), ("linear", [2, 4, 6, 8])]:
+        assert ask(steps.format(fill))["v"] == values, fill

@@ -59,3 +59,9 @@ def test_each_column_is_filled_by_itself() -> None:
     steps = "SELECT sum(used) AS v, sum(used_percent) FROM m WHERE time > 0 GROUP BY time(2s) fill({})"
     for fill, values in [("-1", [2, -1, -1, 8]), ("previous", [2, 2, 2, 8]), ("linear", [2, 4, 6, 8])]:
         assert ask(steps.format(fill))["v"] == values, fill
+
+
+def test_a_step_begins_before_its_rows() -> None:
+    """Also before 1970."""
+    found = ask("SELECT sum(used) FROM m GROUP BY time(4s)")
+    assert found == {"time": [-4, 0, 4], "sum": [1, 2, 8]}

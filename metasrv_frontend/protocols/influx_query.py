@@ -146,6 +146,8 @@ class QueryApi:
         keys = [words.name()]
         while many and words.took(","):
             keys.append(words.name())
+        if many:
+            words.expect(")")
         found = []
         where = words.took("WHERE")
         for table in tables:

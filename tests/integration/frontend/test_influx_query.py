@@ -42,6 +42,7 @@ async def test_what_clients_send_at_start(tmp_path: Path) -> None:
             ("SHOW FIELD KEYS FROM cpu", [["v", "float"], ["n", "integer"], ["note", "string"]]),
             ('SHOW TAG VALUES FROM "cpu" WITH KEY = "host"', [["host", "a"], ["host", "b"]]),
             ("""SHOW TAG VALUES FROM "cpu" WITH KEY = "host" WHERE "dc" =~ /^x$/""", [["host", "a"]]),
+            ("SHOW TAG VALUES FROM cpu WITH KEY IN (host, dc) WHERE dc = 'x'", [["host", "a"], ["dc", "x"]]),
         ]:
             assert [found["values"] for found in await ask(w, q, **db)] == [values], q
         assert (await ask(w, "SHOW RETENTION POLICIES ON telegraf"))[0]["values"][0][0] == "autogen"

@@ -136,7 +136,8 @@ def series_of(metric: Metric, rows: pa.Table) -> Iterator[wire.TimeSeries]:
     tags = [rows.column(i).combine_chunks() for i in range(rows.num_columns - 2)]
     times = rows.column(-2).combine_chunks().cast(pa.int64()).to_numpy()
     unit_ns = TIME_UNITS_NS[metric.table.schema.time.type]
-    values = rows.column(-1).combine_chunks().cast(pa.float64()).to_numpy(zero_copy_only=False)
+    # Whole numbers above 2**53 are rounded: Prometheus has no others than floats.
+    values = rows.column(-1).combine_chunks().cast(pa.float64(), safe=False).to_numpy(zero_copy_only=False)
     begins = np.zeros(rows.num_rows, dtype=bool)
     begins[:1] = True
     for tag in tags:

@@ -80,7 +80,8 @@ async def test_what_prometheus_writes_it_reads_back(tmp_path: Path) -> None:
             assert [labels for labels, _ in await read(w, (EQ, "__name__", "up"), matcher)] == found, matcher
         assert [f[0] for f in await read(w, (RE, "__name__", "up|http.*"), (EQ, "job", "a"))] == [total, up_a]
         assert await read(w, (EQ, "__name__", "up"), end_ms=999) == []
-        assert (await w.write('cpu,host=a usage_user=1.5,n=2i,s="x" 7000000')).status_code == 204
+        assert (await w.write('cpu,host=a usage_user=1.5,n=2i,big=9007199254740993i,s="x" 7000000')).status_code == 204
+        assert [samples for _, samples in await read(w, (EQ, "__name__", "cpu_big"))] == [[(7, 2.0**53)]]
         assert await read(w, (EQ, "__name__", "cpu_n")) == [({"__name__": "cpu_n", "host": "a"}, [(7, 2.0)])]
         made = """CREATE TABLE own (id INT PRIMARY KEY, ts TIMESTAMP(3) TIME INDEX, v DOUBLE);
                 INSERT INTO own VALUES (0, 1700000000123, 1.5), (7, 5, 2.5)"""

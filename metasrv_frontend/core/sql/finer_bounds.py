@@ -13,11 +13,11 @@ from typing import Any, ClassVar
 
 from sqlglot import TokenType, exp
 from sqlglot.errors import ParseError
-from sqlglot.parser import Parser
 
 from groundwork.core.table import TIME_UNITS_NS, Table
 from metasrv_frontend.core.sql.dialect import QUERY_WORDS, People
-from metasrv_frontend.core.sql.errors import Unsupported
+from metasrv_frontend.core.sql.errors import SqlSyntax, Unsupported
+from metasrv_frontend.core.sql.parts import BoundedParser
 from metasrv_frontend.core.sql.text import SQL_BYTES_MAX, statements
 
 _MAY_BE_FINER = re.compile(r"now\s*\(|current_timestamp|to_timestamp|interval|:\d\d\.\d", re.IGNORECASE)
@@ -39,7 +39,7 @@ _FORMS: dict[type[exp.Expr], str] = {
 _FLIPPED: dict[type[exp.Expr], type[exp.Expr]] = {exp.GTE: exp.LTE, exp.LTE: exp.GTE, exp.LT: exp.GT, exp.GT: exp.LT}
 
 
-class _Placing(Parser):
+class _Placing(BoundedParser):
     """Notes where in the text each side of a comparison is."""
 
     FUNCTIONS: ClassVar = {}  # the engine knows what they take
@@ -74,7 +74,7 @@ def with_exact_bounds(sql: str, tables: Iterable[Table]) -> str:
     begin = next((place for place, word in enumerate(words) if word.token_type in QUERY_WORDS), 0)  # behind EXPLAIN
     try:
         (tree,) = _Placing(dialect=People).parse(words[begin:], sql)
-    except (ParseError, ValueError, RecursionError):
+    except (ParseError, SqlSyntax, ValueError, RecursionError):
         return sql
     assert tree is not None
     changes, size = [], 0

@@ -32,7 +32,22 @@ _WORDS = {
 }
 
 
-class PartsParser(Parser):
+class BoundedParser(Parser):
+    """Raises SqlSyntax once it has taken too many steps."""
+
+    def reset(self) -> None:
+        """Before each statement."""
+        super().reset()
+        self._steps = 0
+
+    def _advance(self, times: Any = 1) -> None:
+        self._steps += 1
+        if self._steps > STEPS_MIN + STEPS_A_TOKEN * self._tokens_size:
+            raise SqlSyntax("the statement can be read in too many ways: put fewer brackets into each other")
+        super()._advance(times)
+
+
+class PartsParser(BoundedParser):
     """What it does not know it refuses, where other dialects of sqlglot keep it as text."""
 
     CONSTRAINT_PARSERS: ClassVar = {
@@ -49,17 +64,6 @@ class PartsParser(Parser):
         "PARTITION BY": lambda self: self.partition_by_hash(),
         "WITH": lambda self: self.options(),
     }
-
-    def reset(self) -> None:
-        """Before each statement."""
-        super().reset()
-        self._steps = 0
-
-    def _advance(self, times: Any = 1) -> None:
-        self._steps += 1
-        if self._steps > STEPS_MIN + STEPS_A_TOKEN * self._tokens_size:
-            raise SqlSyntax("the statement can be read in too many ways: put fewer brackets into each other")
-        super()._advance(times)
 
     def _parse_as_command(self, start: Token) -> exp.Command:
         if start is self._prev:

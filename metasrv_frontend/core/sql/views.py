@@ -8,6 +8,7 @@ from sqlglot.errors import SqlglotError
 from sqlglot.optimizer.scope import traverse_scope
 
 from metasrv_frontend.core.sql.errors import SqlSyntax
+from metasrv_frontend.core.sql.parts import BoundedParser
 from metasrv_frontend.core.sql.quoting import quoted
 
 
@@ -16,6 +17,9 @@ class _Queries(Postgres):
 
     class Tokenizer(Postgres.Tokenizer):
         IDENTIFIERS: ClassVar = ['"', "`"]
+
+    class Parser(BoundedParser, Postgres.Parser):
+        pass
 
 
 def with_databases(query: str, database: str) -> str:

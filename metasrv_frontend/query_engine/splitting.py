@@ -52,7 +52,10 @@ def split(session: SessionContext, plan: LogicalPlan, query: Query, here: Sessio
         return Split(why=f"it has more than {OPERATORS_MAX} operators, or {TOLD_MAX:,} characters")
     try:
         return _split(session, plan, query, here, explains)
-    except Exception as error:  # noqa: BLE001  the engine's are of this class; EXPLAIN tells it
+    except BaseException as error:  # EXPLAIN tells it
+        # The engine's are of the class Exception, but for its panics, whose class cannot be imported.
+        if not isinstance(error, Exception) and type(error).__name__ != "PanicException":
+            raise
         return Split(why=" ".join(f"{type(error).__name__} {error}".split())[:WHY_MAX])
 
 

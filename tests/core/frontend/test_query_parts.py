@@ -23,6 +23,7 @@ SECONDS = "RANGE BETWEEN INTERVAL '5 seconds' PRECEDING AND CURRENT ROW"
         "SELECT ts, last_value(v) IGNORE NULLS OVER (ORDER BY ts) FROM cpu",
         "SELECT ts, count(*) FILTER (WHERE ok) OVER (ORDER BY ts) FROM cpu",
         "SELECT ts, count(DISTINCT dc) OVER (PARTITION BY host) FROM cpu",
+        "SELECT host, dc, sum(n) FROM cpu GROUP BY GROUPING SETS ((host, dc))",
         f"SELECT ts, sum(n) OVER (ORDER BY ts {SECONDS}) FROM cpu",
         "SELECT ts, sum(n) OVER (ORDER BY n RANGE BETWEEN CURRENT ROW AND 3 FOLLOWING) FROM cpu",
     ],

@@ -97,6 +97,7 @@ def _check_size(size: int) -> None:
 def _exact(compared: exp.Expr, sql: str, unit_ns: int) -> tuple[int, int, str] | None:
     """From where to where a comparison is, and what stands there instead; None where it stays."""
     kind, value = type(compared), compared.this
+    kinds: list[type[exp.Expr]]
     if kind is exp.Between:
         bounds, kinds = [compared.args["low"], compared.args["high"]], [exp.GTE, exp.LTE]
     elif kind is exp.In:

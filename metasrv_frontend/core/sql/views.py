@@ -18,7 +18,7 @@ class _Queries(Postgres):
     class Tokenizer(Postgres.Tokenizer):
         IDENTIFIERS: ClassVar = ['"', "`"]
 
-    class Parser(BoundedParser, Postgres.Parser):
+    class Parser(BoundedParser, Postgres.Parser):  # type: ignore[valid-type, misc]
         pass
 
 

@@ -341,7 +341,6 @@ def _time(table: Table, step_ns: int, offset_ns: int) -> str:
         return name
     time_ns = f"CAST({name} AS BIGINT)" + (f" * {unit_ns}" if unit_ns > 1 else "")
     if step_ns:
-        time_ns = (
-            f"{time_ns} - (({time_ns} - {offset_ns}) % {step_ns} + {step_ns}) % {step_ns}"  # down, also before 1970
-        )
-    return f"to_timestamp_nanos({time_ns})"
+        past_ns = f"(({time_ns} - {offset_ns}) % {step_ns} + {step_ns}) % {step_ns}"  # not negative, also before 1970
+        time_ns = f"{time_ns} - {past_ns}"
+    return f"arrow_cast({time_ns}, 'Timestamp(ns)')"  # datanodes compute casts, and not to_timestamp_nanos

@@ -157,7 +157,8 @@ def _makes_finer(part: exp.Expr, unit_ns: int) -> bool:
     name = _called(part)
     if name in _FUNCTIONS_NS and part.expressions and not (given := part.expressions[0]).is_string:
         return not given.is_int or given.to_py() * _FUNCTIONS_NS[name] % unit_ns > 0
-    return name == "now" or isinstance(part, exp.CurrentTimestamp)
+    # Which millisecond it is, is all that anybody can know of the present: so the most usual bound costs nothing more.
+    return unit_ns > 10**6 and (name == "now" or isinstance(part, exp.CurrentTimestamp))
 
 
 def _called(part: exp.Expr) -> str:

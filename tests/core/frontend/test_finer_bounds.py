@@ -60,3 +60,10 @@ def test_it_does_not_grow_without_end() -> None:
     """What is compared is written several times for each bound."""
     with pytest.raises(Unsupported, match="give them in its unit"):
         with_exact_bounds(f"SELECT {'c' * 20_000} IN ({', '.join([HALF] * 100)}) FROM t", [TABLE])
+
+
+def test_the_present_is_finer_than_seconds_alone() -> None:
+    """Beside milliseconds the query stays as it is."""
+    sql = "SELECT ts FROM t WHERE ts < now() - INTERVAL '1 hour'"
+    finer = Table(1, "t", Schema(1, (Column("ts", "timestamp_ms", ColumnRole.TIME),)), (), 1)
+    assert with_exact_bounds(sql, [finer]) == sql != with_exact_bounds(sql, [TABLE])

@@ -65,3 +65,10 @@ def test_a_step_begins_before_its_rows() -> None:
     """Also before 1970."""
     found = ask("SELECT sum(used) FROM m GROUP BY time(4s)")
     assert found == {"time": [-4, 0, 4], "sum": [1, 2, 8]}
+
+
+def test_regions_work_out_the_steps_of_a_panel() -> None:
+    """So a row for each step travels, and not each row."""
+    select = Selection(statements("SELECT mean(used) FROM m WHERE time > now() - 1h GROUP BY time(1m)")[0].rest)
+    _, split, _ = QueryEngine(1 << 26).plan(Query(select.select(TABLE).sql, (TABLE,), Session()))
+    assert [bool(part.merge) for part in split.parts] == [True], split.why

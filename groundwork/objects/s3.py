@@ -100,6 +100,9 @@ class ObstoreStore:
         except TimeoutError as error:
             raise StoreUnavailable(f"create {key}: it took too long; its outcome is not known") from error
         except (exceptions.AlreadyExistsError, exceptions.PreconditionError) as error:
+            # The client says so of a 409, too: it met another create, perhaps an earlier attempt, which may yet fail.
+            if "status code: 409" in str(error) and not await self._is_there(key):
+                raise StoreUnavailable(f"create {key}: it met another request; its outcome is not known") from error
             raise AlreadyExists(f"{key} exists") from error
         except (exceptions.BaseError, OSError) as error:
             raise _failure("create", key, error) from error

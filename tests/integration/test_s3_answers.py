@@ -109,6 +109,29 @@ def test_a_fault_that_passes_is_no_refusal(monkeypatch: pytest.MonkeyPatch) -> N
         assert not isinstance(caught.value, StoreRefused)
 
 
+@pytest.mark.parametrize(("looked", "raised"), [(404, StoreUnavailable), (200, AlreadyExists)])
+async def test_p1_a_conflict_does_not_say_that_an_object_is_there(
+    looked: int, raised: type[Exception], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """P1: S3 says 409 while another create is under way, which may fail. A flush would name a file that is absent."""
+
+    class Handler(SlowLink):
+        def answer(self, status: int, body: str = "") -> None:
+            self.send_response(status)
+            self.send_header("content-length", str(len(body)))
+            self.end_headers()
+            self.wfile.write(body.encode())
+
+        def do_HEAD(self) -> None:
+            self.answer(looked)
+
+        def do_PUT(self) -> None:
+            self.answer(409, xml("ConditionalRequestConflict", "A conflicting operation occurred."))
+
+    with served(Handler, monkeypatch) as (store, _), pytest.raises(raised):
+        await store.create("a/b", b"")
+
+
 @pytest.mark.parametrize("url", ["localhost:9000", "http://", "http://a b", "s3://b", "http://h:port"])
 @pytest.mark.parametrize("setting", ["object_store.s3_endpoint", "AWS_ENDPOINT_URL"])
 def test_an_endpoint_that_is_no_url_is_refused(url: str, setting: str, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -41,11 +41,14 @@ _BEHIND_ITS_END = re.compile(r"status code: 416|Invalid range")  # the latter of
 _SERVER = re.compile(r"https?://[^/\s]+")
 _NO_CONNECTION = re.compile(r'kind: Connect,.*?(?:message|error): "([^"]+)"', re.DOTALL)
 _CODE = re.compile(r"<Code>(\w+)</Code>(?:\s*<Message>([^<]*)</Message>)?")
-# What never passes by itself: a redirect to another region, credentials, rights, a bucket that is not there.
-_REFUSALS = frozenset({"301", "401", "403", "404"})
+_REDIRECTED = "Received redirect without LOCATION"  # all that the client says of a 301 of S3
+# What never passes by itself: credentials, rights, a bucket that is not there; and each code that has a cure.
+_REFUSALS = frozenset({"401", "403", "404"})
 _CURES = {
     "RequestTimeTooSkewed": "set this host's clock, which may differ from the store's by 15 minutes",
     "NoSuchBucket": "correct s3_bucket or s3_endpoint",
+    "AuthorizationHeaderMalformed": "correct s3_region or AWS_ACCESS_KEY_ID",
+    "NotImplemented": "use a store that knows conditional writes (If-None-Match)",
 }
 _CURE = "correct AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, their rights on the bucket, s3_region or s3_endpoint"
 
@@ -223,9 +226,13 @@ def _failure(what: str, key: str, error: Exception) -> StoreUnavailable:
         return StoreRefused(
             f"{what} {key}: there are no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE"
         )
+    if _REDIRECTED in text:
+        return StoreRefused(f"{what} {key}: the bucket is somewhere else: correct s3_region or s3_endpoint")
     status, code = _STATUS.search(text), _CODE.search(text)
-    if status and status[1] in _REFUSALS:
+    if status and (code or status[1] in _REFUSALS):
         said = f"{status[1]} {code[1]} ({code[2]})" if code else f"{status[1]}, which is no answer of S3"
+        if code and status[1] not in _REFUSALS and code[1] not in _CURES:
+            return StoreUnavailable(f"{what} {key}: the object store says {said}; its outcome is not known")
         cure = _CURES.get(code[1], _CURE) if code else "correct s3_endpoint"
         return StoreRefused(f"{what} {key}: the object store does not let this process in: {said}: {cure}")
     server, unreachable = _SERVER.search(text), _NO_CONNECTION.search(text)

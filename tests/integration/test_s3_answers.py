@@ -81,8 +81,10 @@ def served(
         (403, xml("RequestTimeTooSkewed", "The difference is too large."), "clock"),
         (404, xml("NoSuchBucket", "The specified bucket does not exist."), "404 NoSuchBucket"),
         (404, "404 page not found", "404"),
+        (400, xml("AuthorizationHeaderMalformed", "The region is wrong."), "is wrong.*s3_region"),
+        (301, xml("PermanentRedirect", "Use the specified endpoint."), "s3_region"),
     ],
-    ids=["credentials", "clock", "bucket", "proxy"],
+    ids=["credentials", "clock", "bucket", "proxy", "region", "redirect"],
 )
 def test_a_store_that_lets_nobody_in_says_why(
     call: Call, status: int, body: str, said: str, monkeypatch: pytest.MonkeyPatch
@@ -104,9 +106,16 @@ def test_only_a_missing_key_is_not_found(monkeypatch: pytest.MonkeyPatch) -> Non
 def test_a_fault_that_passes_is_no_refusal(monkeypatch: pytest.MonkeyPatch) -> None:
     """A create that meets an overloaded server may be tried again: nothing is wrong with the configuration."""
     with answering(503, xml("SlowDown", "Please reduce your request rate."), monkeypatch) as (store, _):
-        with pytest.raises(StoreUnavailable) as caught:
+        with pytest.raises(StoreUnavailable, match="503 SlowDown") as caught:
             asyncio.run(_awaited(store.create("a/b", b"body")))
         assert not isinstance(caught.value, StoreRefused)
+
+
+async def test_a_store_that_knows_no_conditional_create_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Some say so, instead of ignoring the condition. No write would ever succeed there."""
+    refused = pytest.raises(BadInput, match="If-None-Match")
+    with answering(501, xml("NotImplemented", "A header."), monkeypatch) as (store, _), refused:
+        await check_access(store, "dn-1")
 
 
 @pytest.mark.parametrize(("looked", "raised"), [(404, StoreUnavailable), (200, AlreadyExists)])

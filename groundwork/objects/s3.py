@@ -35,6 +35,7 @@ BYTES_A_SECOND_MIN = 1 << 20  # of a link that large bodies get over at the firs
 SLOWNESS_MAX = 4  # times slower than that it may be
 _NEVER = timedelta(days=1)  # the client has a limit of its own, and knows no other way to have none
 METADATA_SERVICE = "169.254.169.254"  # whom the client asks for credentials where the environment holds none
+_FIRST_ENDPOINT = "AWS_ENDPOINT_URL_S3"  # the client prefers it to any endpoint that it is told
 _URL = re.compile(r"https?://([\w.-]+|\[[0-9A-Fa-f:.]+\])(:\d{1,5})?(/\S*)?")
 _STATUS = re.compile(r"status code: (\d{3})")
 _BEHIND_ITS_END = re.compile(r"status code: 416|Invalid range")  # the latter of stores that are no server
@@ -178,17 +179,15 @@ class ObstoreStore:
 def open_s3(config: ObjectStoreConfig) -> ObstoreStore:
     """The store of `[object_store] s3_*`; credentials come from the environment, or a profile. Raises BadInput."""
     options: dict[str, Any] = {"conditional_put": "etag", **of_profile()}
-    if config.s3_endpoint:
-        _check_endpoint("object_store.s3_endpoint", config.s3_endpoint)
-        options["endpoint"] = config.s3_endpoint
-    else:
-        _check_endpoint("AWS_ENDPOINT_URL", os.environ.get("AWS_ENDPOINT_URL", ""))  # the client reads it by itself
+    endpoint = _endpoint(config)
+    if endpoint:
+        options["endpoint"] = endpoint
     if config.s3_region:
         options["region"] = config.s3_region
     client: Any = {
         "timeout": _NEVER,
         "connect_timeout": timedelta(milliseconds=REQUEST_TIMEOUT_MS // 4),
-        "allow_http": config.s3_endpoint.startswith("http://"),
+        "allow_http": endpoint.startswith("http://"),
     }
 
     def store(retries: int, **limits: timedelta) -> Any:
@@ -206,10 +205,18 @@ def open_s3(config: ObjectStoreConfig) -> ObstoreStore:
         raise BadInput("object_store.s3_bucket", f"cannot use {config.s3_bucket}: {error}") from error
 
 
-def _check_endpoint(setting: str, url: str) -> None:
-    """Raise BadInput where it is no URL: the client would fail at its first request, with a page of its own defects."""
-    if url and not _URL.fullmatch(url):
+def _endpoint(config: ObjectStoreConfig) -> str:
+    """The URL of the store, or "" for Amazon's. Raises BadInput."""
+    setting, url = "object_store.s3_endpoint", config.s3_endpoint
+    if first := os.environ.get(_FIRST_ENDPOINT):
+        if url and url.rstrip("/") != first.rstrip("/"):
+            raise BadInput(_FIRST_ENDPOINT, f"{first} is not {url}, and objects would go there instead: unset it")
+        setting, url = _FIRST_ENDPOINT, first
+    elif not url:
+        setting, url = "AWS_ENDPOINT_URL", os.environ.get("AWS_ENDPOINT_URL", "")
+    if url and not _URL.fullmatch(url):  # the client would fail at its first request, with a page of its own defects
         raise BadInput(setting, f"{url} is no URL: write it as http://localhost:9000 or https://objects.example.net")
+    return url
 
 
 def _absent(error: Exception) -> bool:

@@ -152,6 +152,19 @@ def test_an_endpoint_that_is_no_url_is_refused(url: str, setting: str, monkeypat
     assert "\n" not in str(caught.value)
 
 
+@pytest.mark.parametrize("variable", ["AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"])
+async def test_the_environment_names_the_store_where_no_setting_does(
+    variable: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """And only there: what was exported for another tool must not send objects to another store."""
+    with answering(200, "here", monkeypatch) as (_, endpoint):
+        monkeypatch.setenv(variable, endpoint)
+        assert await open_s3(ObjectStoreConfig(s3_bucket="b")).get("a/b") == b"here"
+        monkeypatch.setenv("AWS_ENDPOINT_URL_S3", "http://[::1]:9")
+        with pytest.raises(BadInput, match=r"^AWS_ENDPOINT_URL_S3: .* is not "):
+            open_s3(ObjectStoreConfig(s3_bucket="b", s3_endpoint=endpoint))
+
+
 @pytest.mark.parametrize(
     ("url", "said", "call"),
     [("http://no..where", "failed to lookup address", "create"), ("http://[::1]:9", "Connection refused", "get")],

@@ -191,6 +191,15 @@ def test_brokers_that_end_transactions_early(tmp_path: Path) -> None:
             run_with_client(log_of(config, secrets.token_hex(16)).check("dn-1"))
 
 
+async def test_p1_brokers_that_compress_leave_a_lane_as_it_was_sent(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """P1: a datanode has no library to unpack it, so what was acknowledged could be neither sealed nor read."""
+    monkeypatch.setattr("aiokafka.codec.cramjam", None)  # only frontends bring it
+    with kafka_broker(tmp_path, more="compression.type=lz4") as address:
+        assert await _written(KafkaConfig((address,), replication_factor=1, min_insync_replicas=1)) == [b"entry"]
+
+
 async def test_a_name_and_a_password(tmp_path: Path) -> None:
     """SASL over TLS, by each mechanism; a wrong password is refused before anything is written."""
     authority, port = Authority(tmp_path), free_ports(1)[0]

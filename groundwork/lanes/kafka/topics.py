@@ -29,6 +29,7 @@ def settings_of(config: KafkaConfig) -> dict[str, str]:
         "unclean.leader.election.enable": "false",
         "min.insync.replicas": str(config.min_insync_replicas),
         "max.message.bytes": str(RECORD_BYTES_MAX),
+        "compression.type": "producer",  # else a broker may pack records in a way that no datanode can unpack
         "message.timestamp.type": "LogAppendTime",  # else a broker refuses what comes from a host whose clock is wrong
     }
 

@@ -57,7 +57,7 @@ def forget_context(folder: Path) -> None:
 def read_context() -> SavedContext | None:
     """The context file, None where there is none. Raises BadInput when it is damaged."""
     path = context_path()
-    if not path.exists():
+    if not os.path.exists(path):  # noqa: PTH110  it does not raise where the home is hidden, as from a service
         return None
     try:
         return msgspec.json.decode(path.read_bytes(), type=SavedContext)

@@ -27,6 +27,7 @@ def follow(walk: Walk, new_host: Callable[[str], Host]) -> None:
         assert 'Status: "ready"' in host.shell.type("systemctl status metasrv --no-pager -n 0")
     use(walk)
     back_up(walk)
+    tell(walk)
     lose(walk)
     upgrade(walk)
     begin_again(walk, new_host, set_up, start)
@@ -61,6 +62,20 @@ def back_up(walk: Walk) -> None:
     assert "metasrv-backup-follow.service" in said and "failed" not in said, said
     told = walk.yours.shell.until("metactl status", "\nlog ")
     assert "\nproof " in told and "\nsites " in told, told
+
+
+TELL = """
+printf 'whsec_%s' $(head -c 24 /dev/urandom | base64) > /etc/metasrv/webhook.secret
+export TELL='webhook http://localhost:9/ --secret-file /etc/metasrv/webhook.secret --kind forget'
+env | grep -e ^TELL= -e ^METASRV_ > /etc/metasrv/tell-ops.env
+systemctl enable --now metasrv-tell@ops
+"""
+
+
+def tell(walk: Walk) -> None:
+    """The unit of docs/metactl.md reaches the cluster, here under the name of the backups, and notes where it is."""
+    walk.hosts["s1"].shell.type(TELL)
+    walk.hosts["s1"].shell.until("test -s /var/lib/metasrv-tell/ops")
 
 
 def lose(walk: Walk) -> None:

@@ -134,8 +134,9 @@ async def test_who_was_away_for_too_long_hears_that_events_may_be_missing(receiv
     async with solo(tmp_path) as (service, _):
         asked = [f"--metasrv={service.config.listen}", *typed]
         assert asked.pop() == "--follow"
+        hidden = {"METACTL_CONTEXT": "x" * 300}  # not even root can look there, as the unit cannot into any home
         for told in (True, False):
-            done = await asyncio.to_thread(CliRunner().invoke, cli, asked)
+            done = await asyncio.to_thread(CliRunner(env=hidden).invoke, cli, asked)
             assert (done.exit_code, "some events after revision 1 may be missing" in done.stderr) == (0, told), (
                 done.stderr
             )

@@ -22,6 +22,7 @@ REQUEST_S = 3.0
 # waits, too: less than a datanode's lease, so that they can be renewed in time.
 TRANSACTION_S = 2.0
 PAGE_KEYS = 100
+PAGE_S = 60.0  # a page of a snapshot has up to 50 MB, and the member may be in another site
 # The same as for our own servers, but for the pings: etcd hangs up on who pings it more often than every five seconds.
 # That it lives shows in its answers to keep().
 _OPTIONS = [
@@ -135,7 +136,7 @@ class Client:
         while True:
             request = pb.RangeRequest(key=first, range_end=end.encode(), limit=PAGE_KEYS, revision=revision)
             with _told_as_a_store(self.address):
-                answer: pb.RangeResponse = await self._call(self._kv.Range, request)
+                answer: pb.RangeResponse = await self._call(self._kv.Range, request, PAGE_S)
             for found in answer.kvs:
                 yield found
             if not answer.more:

@@ -11,7 +11,7 @@ from groundwork.core.consensus import Leadership
 from groundwork.core.errors import BadInput, Damaged, Unknown
 from groundwork.etcd import EtcdConsensus
 from groundwork.etcd import log as logs
-from groundwork.etcd.client import Client, delete, get, put
+from groundwork.etcd.client import REQUEST_S, Client, delete, get, put
 from groundwork.etcd.log import EtcdLog, Tenure
 from groundwork.protos.etcd.v1 import etcd_pb2 as pb
 from groundwork.runtime.clock import SystemClock
@@ -23,6 +23,7 @@ from tests.integration.raft.cluster import CLUSTER, NAMES, Ledger, leader_of, pr
 from tests.ports import free_ports
 from tests.services import ASKED_FOR
 from tests.services.etcd import PASSWORD, USER, ask_for_passwords, etcd_members, etcd_server
+from tests.services.toxiproxy import proxies
 
 pytestmark = pytest.mark.skipif("etcd" not in ASKED_FOR, reason="make test-services runs this, with etcd")
 REPEATED = set[bytes]()  # commands whose outcome was not known at first
@@ -139,6 +140,15 @@ async def test_a_replica_begins_with_a_snapshot(config: EtcdConfig, monkeypatch:
     assert second.ledger.commands == commands
     for replica in (first, second):
         await replica.node.stop()
+
+
+async def test_a_large_state_is_read_over_a_slow_link(config: EtcdConfig) -> None:
+    """A page of a snapshot has up to 50 MB. Cut after the time of a small request, no replica there would start."""
+    with proxies() as ways:
+        async with Client(config, ways.add("etcd", config.endpoints[0])) as etcd:
+            await etcd.do(put(config.prefix, b"piece"))
+            ways.delay("etcd", int(REQUEST_S * 1_100))
+            assert [found.value async for found in etcd.read(config.prefix, f"{config.prefix}~", 0)] == [b"piece"]
 
 
 async def test_p1_another_leads_when_the_leader_ends_and_nothing_is_lost(config: EtcdConfig) -> None:

@@ -1,6 +1,7 @@
 """Lanes in Kafka, sealed while their writer goes on: P2 on a real broker. `make test-services` runs it."""
 
 import asyncio
+import contextlib
 import os
 import secrets
 import signal
@@ -248,9 +249,10 @@ def test_p1_a_record_that_is_missing_is_never_skipped(kafka: KafkaConfig) -> Non
 
 if __name__ == "__main__":
     configure_logs("zombie")
-    asyncio.run(
-        write_until_out(
-            log_of(msgspec.json.decode(sys.argv[1], type=KafkaConfig), sys.argv[2]),
-            lambda position, entry: print(position, entry.decode(), flush=True),
+    with contextlib.suppress(StoreUnavailable):  # where its topic is gone, no broker may ever tell it of the fence
+        asyncio.run(
+            write_until_out(
+                log_of(msgspec.json.decode(sys.argv[1], type=KafkaConfig), sys.argv[2]),
+                lambda position, entry: print(position, entry.decode(), flush=True),
+            )
         )
-    )

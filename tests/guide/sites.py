@@ -65,9 +65,11 @@ def back_up(walk: Walk) -> None:
 
 
 TELL = """
+useradd --system --user-group --no-create-home --shell /usr/sbin/nologin metasrv-tell
+install -m 0640 -g metasrv-tell /etc/metasrv/tls/backups.key /etc/metasrv/tls/ops.key
 printf 'whsec_%s' $(head -c 24 /dev/urandom | base64) > /etc/metasrv/webhook.secret
 export TELL='webhook http://localhost:9/ --secret-file /etc/metasrv/webhook.secret --kind forget'
-env | grep -e ^TELL= -e ^METASRV_ > /etc/metasrv/tell-ops.env
+env | grep -e ^TELL= -e ^METASRV_ | sed s/backups.key/ops.key/ > /etc/metasrv/tell-ops.env
 systemctl enable --now metasrv-tell@ops
 """
 

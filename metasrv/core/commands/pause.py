@@ -42,7 +42,7 @@ class PauseRequest(Request, frozen=True):
             raise BadInput("scope", f"{self.scope!r} does not exist; there is {there or 'none'}")
         if not 0 < self.for_ms <= PAUSE_MS_MAX:
             raise BadInput("for", f"{self.for_ms:,} ms is not from 1 ms to a week: a pause must end")
-        sentence = f"No failover and no voluntary move away within {self.scope} for {self.for_ms / 1000:.0f} s."
+        sentence = f"No failover, drain or rebalancing within {self.scope} for {self.for_ms / 1000:.0f} s."
         return Plan(sentence, Pause(scope=self.scope, for_ms=self.for_ms, reason=self.reason))
 
 

@@ -36,7 +36,7 @@ from metasrv.core.replicated.state import ACTS_MAX, AUDIT_MAX, Answer, ClusterSt
 T = TypeVar("T")
 MAGIC = b"metasrv-state"
 SLICE_ITEMS_MAX = 1_000
-SLICE_TABLES_MAX = 10  # each may have a thousand columns, and what is too long no replica reads back
+SLICE_FULL_BYTES = 1 << 20  # a table or an event may name a thousand columns; what is too long no replica reads back
 
 
 class _Scalars(Struct, frozen=True):
@@ -107,9 +107,8 @@ def _slices(
     yield _ENCODER.encode(("scalars", scalars))
     count = 2
     for name, items in lists.items():
-        step = SLICE_TABLES_MAX if name == "tables" else SLICE_ITEMS_MAX
-        for at in range(0, len(items), step):
-            yield _ENCODER.encode((name, items[at : at + step]))
+        for some in _cut(items):
+            yield _ENCODER.encode((name, some))
             count += 1
     batch: list[tuple[int, RegionRecord]] = []
     for shard in filter(None, regions):
@@ -122,6 +121,19 @@ def _slices(
         yield _ENCODER.encode(("regions", batch))
         count += 1
     yield _ENCODER.encode(("end", count))
+
+
+def _cut(items: list[Any]) -> Iterator[list[msgspec.Raw]]:
+    """Encoded, as many at a time as fill a slice."""
+    some, size = list[msgspec.Raw](), 0
+    for item in items:
+        some.append(msgspec.Raw(_ENCODER.encode(item)))
+        size += len(some[-1])
+        if len(some) >= SLICE_ITEMS_MAX or size >= SLICE_FULL_BYTES:
+            yield some
+            some, size = [], 0
+    if some:
+        yield some
 
 
 def decode(slices: Iterable[bytes]) -> ClusterState:

@@ -3,7 +3,7 @@
 from groundwork.core.table import COLUMNS_MAX, Column, ColumnRole
 from metasrv.core import commands as c
 from metasrv.core.machine import CHANGES_MAX, Machine
-from metasrv.core.replicated.audit import EVENT_REGIONS_MAX
+from metasrv.core.replicated.audit import EVENT_REGIONS_MAX, AuditEvent
 from metasrv.core.replicated.state import ANSWERS_MAX, AUDIT_MAX
 from tests.core.metasrv.world import COLUMNS, World, lane_of, three_nodes
 
@@ -33,6 +33,16 @@ def test_wide_tables_make_no_long_slices() -> None:
     slices = list(world.machine.snapshot())
     assert sum(map(len, slices)) > SLICE_BYTES
     assert max(map(len, slices)) < SLICE_BYTES
+
+
+def test_long_events_make_no_long_slices() -> None:
+    """P7: an event names all new columns of a table, so lines alone could make a slice that ended every replica."""
+    machine = Machine()
+    machine.state.audit.extend(AuditEvent(n, 0, "widen_table", "x" * COLUMNS_MAX * 255) for n in range(30))
+    events, slices = list(machine.state.audit), list(machine.snapshot())
+    assert max(map(len, slices)) < SLICE_BYTES < sum(map(len, slices))
+    machine.restore(slices)
+    assert list(machine.state.audit) == events
 
 
 def test_an_event_names_a_few_of_many_regions() -> None:

@@ -208,6 +208,8 @@ def check_new_columns(columns: Iterable[Column]) -> None:
     for c in columns:
         if c.name.startswith(RESERVED_PREFIX):
             raise BadInput(f"column {c.name}", f"names that begin with {RESERVED_PREFIX} are the datanodes' own")
+        if "\0" in c.name:
+            raise BadInput("columns", f"the name {c.name!r} has a NUL in it, where queries would take it to end")
 
 
 _WHOLE = {"int8": 8, "int16": 16, "int32": 32, "int64": 64, "uint8": 9, "uint16": 17, "uint32": 33, "uint64": 65}

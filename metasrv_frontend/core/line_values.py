@@ -67,6 +67,8 @@ def checked_name(raw: bytes, number: int, what: str) -> str:
         raise BadLine(
             number, f"the {what} name {show(raw)} begins with {RESERVED_PREFIX}, which datanodes use themselves"
         )
+    if what != "measurement" and 0 in raw:
+        raise BadLine(number, f"the {what} name {show(raw)} has a NUL in it, where queries would take it to end")
     return decoded(raw, number, f"the {what} name")
 
 

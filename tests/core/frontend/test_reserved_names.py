@@ -30,6 +30,14 @@ def test_p1_a_statement_cannot_make_it_either(name: str) -> None:
         check_new_columns([Column(name, "float64", ColumnRole.FIELD)])
 
 
+def test_no_name_of_a_column_has_a_nul() -> None:
+    """The engine ends a name there: with a second `v` no query of the table worked, and a lone one was always null."""
+    with pytest.raises(BadLine, match="NUL"):
+        parse_lines(b"cpu,v\0x=a v=1")
+    with pytest.raises(BadInput, match="NUL"):
+        check_new_columns([Column("v\0x", "float64", ColumnRole.FIELD)])
+
+
 def test_like_names_are_free() -> None:
     """Only the prefix is taken, and only of columns: a table may have any name."""
     tables = parse_lines(b"_metasrv_cpu,metasrv=x _metasrv=1,_Metasrv_epoch=2")

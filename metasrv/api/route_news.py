@@ -26,6 +26,7 @@ CHANGES_MAX = 4_096
 SHARED_MAX = 8
 TOLD_IN_A_TURN = 10  # watchers: what is encoded already takes some 40 µs for each
 WORK_IN_EVENT_MAX = 1_000  # routes and columns: some 5 ms
+WORK_BYTES = 1_000  # of a table count as a column, too: an event that is too long for gRPC reaches nobody
 NEW_OWNERS_S = 0.25  # so long is left for deciding who gets regions that were lost, before anybody hears of them
 
 
@@ -181,7 +182,7 @@ class RouteNews:
                 event.routes.append(route_to_wire(one))
             elif isinstance(one, TableRecord):
                 event.tables.append(table_to_wire(one))
-                work += len(one.schema.columns)
+                work += max(len(one.schema.columns), event.tables[-1].ByteSize() // WORK_BYTES)
             else:
                 event.dropped_table_ids.append(one)
         yield _encoded(event)

@@ -4,6 +4,8 @@ import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from groundwork.core.route_cache import RouteCache
 from groundwork.core.wire import table_from_wire, table_to_wire
 from groundwork.protos.metasrv.v1 import nodes_pb2, routes_pb2, types_pb2
@@ -14,7 +16,7 @@ from metasrv.api.parts import Parts
 from metasrv.api.route_news import TOLD_IN_A_TURN, WORK_IN_EVENT_MAX, RouteNews, Told
 from metasrv.api.routes import Routes
 from metasrv.core import commands as c
-from tests.core.metasrv.world import COLUMNS, Agent, World
+from tests.core.metasrv.world import COLUMNS, Agent, World, lane_of
 from tests.integration.metasrv.world import configs
 from tests.sim.clock import SimClock, run_sim
 from tests.sim.solo import SoloConsensus
@@ -67,6 +69,16 @@ async def test_tables_and_routes_come_in_slices() -> None:
             break
     assert slices >= 4
     assert _same(cache, world)
+
+
+async def test_long_tables_of_few_columns_come_in_slices_too() -> None:
+    """Comments, ranges and past columns count: a slice above 64 MiB would reach no frontend, however often it asked."""
+    world = _world()
+    columns = (replace(COLUMNS[0], comment="x" * 500_000), *COLUMNS[1:])
+    for n in range(8):
+        world.propose(c.CreateTable(name=f"t{n}", columns=columns, lanes=(lane_of(world, "dn-1"),), placement=(0,)))
+    sizes = [len(told.body) async for told in RouteNews(world.machine, Slices(1)).told(0)]
+    assert max(sizes) < 2_000_000 < sum(sizes)
 
 
 async def test_who_missed_the_same_is_told_the_same() -> None:

@@ -34,6 +34,7 @@ PARTITIONS_MAX = 4_000  # of a new table: all of it is made, and dropped, in one
 PARTITIONS_KEPT_MAX = 10_000  # of one that was made when more were allowed
 COLUMNS_MAX = 1_000
 NAME_BYTES_MAX = 255
+TEXT_BYTES_MAX = 2_000  # of a new comment or default: a table is sent, and kept in a snapshot, in one piece
 RESERVED_PREFIX = "_metasrv_"  # of the columns that datanodes add to each row: its place in the order of writes
 
 
@@ -210,6 +211,14 @@ def check_new_columns(columns: Iterable[Column]) -> None:
             raise BadInput(f"column {c.name}", f"names that begin with {RESERVED_PREFIX} are the datanodes' own")
         if "\0" in c.name:
             raise BadInput("columns", f"the name {c.name!r} has a NUL in it, where queries would take it to end")
+        check_text(f"the comment of column {c.name}", c.comment)
+        check_text(f"the default of column {c.name}", c.default)
+
+
+def check_text(what: str, text: str) -> None:
+    """Raise BadInput for a comment or a default that is too long."""
+    if len(text.encode()) > TEXT_BYTES_MAX:
+        raise BadInput(what, f"{len(text.encode()):,} bytes; at most {TEXT_BYTES_MAX:,}")
 
 
 _WHOLE = {"int8": 8, "int16": 16, "int32": 32, "int64": 64, "uint8": 9, "uint16": 17, "uint32": 33, "uint64": 65}

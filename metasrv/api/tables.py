@@ -15,6 +15,7 @@ from groundwork.core.table import (
     check_new_columns,
     check_partition_ranges,
     check_partitions,
+    check_text,
 )
 from groundwork.core.wire import column_from_wire, merge_mode_from_wire, ranges_from_wire, route_to_wire, table_to_wire
 from groundwork.protos.metasrv.v1 import catalog_pb2, types_pb2
@@ -251,6 +252,7 @@ def _check_create(request: catalog_pb2.CreateTableRequest, columns: tuple[Column
     if not 0 < len(request.name.encode()) <= NAME_BYTES_MAX:
         raise BadInput("name", f"the name {request.name!r} is not 1 to {NAME_BYTES_MAX} bytes long")
     check_partitions(partitions)
+    check_text("comment", request.comment)
     tags = {c.name for c in columns if c.role is ColumnRole.TAG}
     for name in request.partition_columns:
         if name not in tags:

@@ -128,6 +128,14 @@ async def test_tables_are_widened_and_dropped(tmp_path: Path) -> None:
             await routes.create_table("wide", CPU, partitions=4_001)
         with pytest.raises(BadInput, match="one time column"):
             await routes.create_table("odd", CPU[:1])
+        for long in (
+            replace(CPU[0], name="more", comment="é" * 1_001),
+            replace(CPU[0], name="more", default="x" * 2_001),
+        ):
+            with pytest.raises(BadInput, match="at most 2,000"):
+                await routes.widen_table("cpu", [long])
+        with pytest.raises(BadInput, match="at most 2,000"):
+            await routes.create_table("long", CPU, comment="x" * 2_001)
         await routes.drop_table("cpu")
         assert routes.table("cpu") is None
         assert await routes.refresh("cpu") is None

@@ -156,12 +156,14 @@ def _plain_values(column: "pa.ChunkedArray[Any]") -> list[Any]:
         column = column.cast(pa.int64())
     elif isinstance(column.type, pa.Time32Type):
         column = column.cast(pa.int32())
+    elif pa.types.is_date32(column.type):  # Python has no year 0, and none above 9999
+        column = column.cast(pa.string())
     kind = column.type
     if pa.types.is_floating(kind) or (pa.types.is_integer(kind) and not column.null_count):
         quick: list[Any] = column.to_numpy().tolist()  # of floats, a null is NaN there, and that is null in JSON
         return quick
     values: list[Any] = column.to_pylist()
-    if str(kind) in _SIMPLE and not pa.types.is_binary(kind) and _SIMPLE[str(kind)] != "Date":
+    if str(kind) in _SIMPLE and not pa.types.is_binary(kind):
         return values if _SIMPLE[str(kind)] != "IntervalMonthDayNano" else [v and str(v) for v in values]
     return [_json_value(v) for v in values]
 

@@ -25,6 +25,7 @@ from metasrv.core.verdicts import is_about
 
 SITES_MAX, NODES_MAX, TABLES_MAX, FINDINGS_MAX, WORK_MAX, EVENTS_MAX = 20, 60, 40, 12, 20, 50
 FAILOVERS_MAX = 4
+SENTENCE_CHARS_MAX = 600  # of an event, which may name a thousand columns
 FAILOVERS_MS = 15 * 60_000  # for how long one is shown among what happens now; and until who was lost is back
 DECISIVE = frozenset({"not_failed_over", "failover", "release", "suspect"})
 OF_FAILOVERS = DECISIVE | {"serving"}
@@ -279,7 +280,11 @@ def _told(events: Iterable[AuditEvent]) -> Iterator[Told]:
             first, *others = alike
             yield Told(first.revision, first.wall_ms, kind, first.sentence, len(others))
         else:
-            yield from (Told(e.revision, e.wall_ms, e.kind, e.sentence, 0) for e in alike)
+            yield from (Told(e.revision, e.wall_ms, e.kind, _short(e.sentence), 0) for e in alike)
+
+
+def _short(sentence: str) -> str:
+    return sentence if len(sentence) <= SENTENCE_CHARS_MAX else f"{sentence[:SENTENCE_CHARS_MAX]}..."
 
 
 def _failovers(decided: Sequence[AuditEvent], away: Set[str], wall_ms: int) -> list[Failover]:

@@ -7,6 +7,7 @@ import pytest
 
 from groundwork.core.ids import table_of
 from groundwork.core.routes import Phase
+from groundwork.core.table import Column, ColumnRole
 from groundwork.protos.metasrv.v1.admin_pb2 import Node, StatusReply
 from groundwork.protos.sitestore.v1 import sitestore_pb2
 from metasrv.core import commands as c
@@ -74,6 +75,8 @@ def test_a_large_cluster_is_still_one_page() -> None:
     world = three_nodes()
     for number in range(200):
         world.create_table(f"table-{number}", 1)
+    fields = tuple(Column(f"{n:0200}", "int64", ColumnRole.FIELD) for n in range(500))
+    assert not world.propose(c.WidenTable(name="table-0", columns=fields)).refused  # its event names them all
     spread = Spread()
     list(spread.count(world.machine))
     nodes = [Node(node_id=f"dn-{n}", locality=f"site-{n % 30}/a", status="lost", why="x" * 99) for n in range(1_000)]

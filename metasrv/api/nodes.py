@@ -12,7 +12,7 @@ from groundwork.core.ids import Lane, Locality, check_node_id
 from groundwork.core.orders import Order, Orders, TrimOrder
 from groundwork.core.reports import Serving, Stopped
 from groundwork.core.table import Table
-from groundwork.core.wire import add_orders, orders_to_wire
+from groundwork.core.wire import add_orders, orders_to_wire, table_to_wire
 from groundwork.protos.metasrv.v1 import nodes_pb2
 from groundwork.protos.metasrv.v1.nodes_pb2_grpc import NodesServicer, NodesStub
 from metasrv.api.batches import Batcher
@@ -30,7 +30,7 @@ REPORTS_WAITING_MAX = 200_000
 PROMPT_COMMITS_MAX = 8  # in flight
 REFUSED_LOGGED_MAX = 10  # of one request
 ORDERS_IN_SLICE = 500
-TABLES_IN_REPLY_MAX = 20  # each may have a thousand columns, and a connection takes 64 MB
+TABLES_IN_REPLY_MAX, REPLY_FULL_BYTES = 20, 1 << 20  # each may have megabytes, and a connection takes 64 MB
 REGISTER_TRIES = 3
 
 
@@ -194,9 +194,12 @@ class _OrdersWriter:
             trims = trim_orders_of(state, self._node_id) if TRIM in keys or NODE in keys else []
         widened = [] if keys is None else [k for kind, k in keys if kind == "table" and k in self._schemas]
         reply = orders_to_wire(Orders(state.revision, trims=self._new_trims(trims), snapshot=keys is None))
-        tables = self._new_tables(orders, widened)
-        for start in range(0, len(tables), TABLES_IN_REPLY_MAX):
-            yield orders_to_wire(Orders(tables=tables[start : start + TABLES_IN_REPLY_MAX]))
+        tables, some = self._new_tables(orders, widened), nodes_pb2.OrdersReply()
+        for table in tables:
+            some.tables.append(table_to_wire(table))
+            if table is tables[-1] or len(some.tables) >= TABLES_IN_REPLY_MAX or some.ByteSize() >= REPLY_FULL_BYTES:
+                yield some
+                some = nodes_pb2.OrdersReply()
         for start in range(0, len(orders), ORDERS_IN_SLICE):
             add_orders(reply, orders[start : start + ORDERS_IN_SLICE])
             await (self._slices.next() if keys is None else asyncio.sleep(0))  # what is new waits for nobody

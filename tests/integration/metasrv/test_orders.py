@@ -17,9 +17,9 @@ async def test_a_datanode_with_many_wide_tables_gets_its_orders() -> None:
     world.add("dn-1", "site-1/zone-a")
     columns = (
         *COLUMNS,
-        *(Column(f"{n:0200}", "int64", ColumnRole.FIELD) for n in range(COLUMNS_MAX - len(COLUMNS))),
+        *(Column(f"{n:0200}", "int64", ColumnRole.FIELD, comment="x" * 200) for n in range(COLUMNS_MAX - len(COLUMNS))),
     )
-    for n in range(40):
+    for n in range(21):
         command = c.CreateTable(name=f"t{n}", columns=columns, lanes=(lane_of(world, "dn-1"),), placement=(0,))
         assert not world.propose(command).refused
     known: set[int] = set()
@@ -29,5 +29,5 @@ async def test_a_datanode_with_many_wide_tables_gets_its_orders() -> None:
         known |= {table.table_id for table in reply.tables}
         sizes.append(reply.ByteSize())
         last = reply
-    assert (last.snapshot, len(last.orders), len(known)) == (True, 40, 40)
+    assert (last.snapshot, len(last.orders), len(known)) == (True, 21, 21)
     assert max(sizes) < MESSAGE_BYTES < sum(sizes)

@@ -16,7 +16,7 @@ from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1 import sitestore_pb2_grpc as pb_grpc
 
 LOOK_S = 1.0
-FIRST_LOOK_S = 0.25  # until anybody answers
+FIRST_LOOK_S = 0.25  # until this site has caught up
 COPIES_MIN = 2
 AWAY_S = 5.0  # one that is silent, or not ready, for less may be slow, and is not full for that
 
@@ -39,6 +39,7 @@ class Neighbours:
         self._status, self._others, self._reserve_bytes = status, others, reserve_bytes
         self._both_have, self._catch_up = both_have, catch_up
         self._had = self._have = -1  # the place in the log that the others had reached a look ago, and have now
+        self._has_caught_up = False  # once: after a power cut the others, too, have applied less than was committed
         # Until they have answered or not, nothing speaks against them.
         self.heard: dict[str, pb.StatusReply | None] = dict.fromkeys(others, pb.StatusReply(free_bytes=reserve_bytes))
 
@@ -50,8 +51,9 @@ class Neighbours:
         self._is_full = dict.fromkeys(others, False)  # as last heard; and of this site, from the first look on
 
     def missed(self, revision: int) -> int | None:
-        """How many changes behind `revision` the others had applied a look ago; None until one of them answers."""
-        return max(0, self._had - revision) if self._had >= 0 else None
+        """How many changes behind `revision` the others had applied a look ago; None until that is known."""
+        missed = max(0, self._had - revision)
+        return missed if missed or self._has_caught_up else None
 
     @property
     def away(self) -> int:
@@ -94,7 +96,7 @@ class Neighbours:
         """Ask them again and again. For ever."""
         while True:
             await self.look()
-            await asyncio.sleep(LOOK_S if self._had >= 0 else FIRST_LOOK_S)
+            await asyncio.sleep(LOOK_S if self._has_caught_up else FIRST_LOOK_S)
 
     async def look(self) -> None:
         """Ask them once."""
@@ -114,9 +116,10 @@ class Neighbours:
         if there:
             # Who is told of a change a moment later than others has not missed it, but for one that has just begun.
             self._had, self._have = max(there) if self._have < 0 else self._have, max(there)
-            if self._status().revision < self._have:
+            if not self._has_caught_up or self._status().revision < self._have:
                 with contextlib.suppress(StoreUnavailable):  # it is asked again at the next look
                     await self._catch_up()
+                    self._has_caught_up = True
 
     def _note_room(self, name: str, site: pb.StatusReply) -> None:
         """Each has a reserve of its own: that of a witness may be small. An older release does not tell it."""

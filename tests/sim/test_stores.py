@@ -165,3 +165,20 @@ def test_the_next_leader_is_where_clients_write() -> None:
             user.start()
 
     _tell(story)
+
+
+def test_p1_no_site_may_be_lost_before_the_log_is_applied() -> None:
+    """P1: after a power cut all know their leader before they know their names, and so what they lack."""
+
+    async def story(world: Told) -> None:
+        user = world.users[0]
+        await world.ends_writing()
+        await user.ask(lambda: user.writer.store.create("last", b"body"))
+        objects = max(store.status().objects for store in world.stores)
+        world.nemesis.sites.all_lose_power()
+        while not world.stored.bear_a_loss():  # noqa: ASYNC110  it must not be said for a moment, either
+            await asyncio.sleep(0.002)
+        assert [store.status().objects for store in world.stores] == [objects] * 3
+        await asyncio.sleep(5.0)  # the users notice meanwhile that their connections are gone
+
+    _tell(story)

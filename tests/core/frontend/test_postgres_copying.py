@@ -7,7 +7,7 @@ from typing import Any
 
 import pyarrow as pa
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from groundwork.core.table import Column, ColumnRole, Schema
@@ -40,6 +40,7 @@ def sent(messages: bytes | memoryview) -> bytes:
     st.integers(1, 40),
     st.booleans(),
 )
+@example([("a" * 40, None), ("b\n" + "c" * 40, None)], CSV, 10, False)  # a piece is full within the quotes
 def test_any_text_comes_back(
     rows: list[tuple[str | None, str | None]], form: CopyForm, step: int, header: bool
 ) -> None:

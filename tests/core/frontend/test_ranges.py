@@ -69,5 +69,6 @@ def test_a_range_reads_no_other() -> None:
     """Where it ends at a cut."""
     ranges = Ranges(((Cut("m", False),),), (0, 1))
     assert ranges.partitions_where([(0, "<", "m")]) == {0}
+    assert ranges.partitions_where([(0, "<", "n")]) == {0, 1}
     assert ranges.partitions_where([(0, ">=", "m")]) == {1}
     assert ranges.partitions_where([(0, "=", "m"), (0, "<", "b")]) == frozenset()

@@ -304,13 +304,15 @@ def test_one_of_three_neither_writes_nor_reads(tmp_path: Path) -> None:
     """P2: who is cut off cannot know what the others have: it says so, and goes on when one is back."""
 
     async def story(stores: Stores, ledger: Ledger) -> None:
-        store = stores.client("store-2")
+        leader = stores.running["store-1"].status().leader_id  # it is the one left, and thinks at first that it leads
+        own, third = (name for name in NAMES if name != leader)
+        store = stores.client(own)
         await ledger.write(store, "x", 5)
-        await stores.stop("store-2", "store-3")
+        await stores.stop(own, third)
         for _ in range(2):  # each time, and not that the store of its own site does not answer
             with pytest.raises(StoreUnavailable, match="two of three"):
                 await store.list("")
-        await stores.start("store-2")
+        await stores.start(own)
         await ledger.check(stores.client())
 
     _run(tmp_path, story)

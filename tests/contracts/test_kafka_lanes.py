@@ -106,7 +106,7 @@ def test_a_writer_that_was_asleep_is_out(kafka: KafkaConfig, forgotten: bool) ->
         cluster_id, acks = secrets.token_hex(16), Acks()
         zombie = await asyncio.create_subprocess_exec(
             sys.executable, "-m", "tests.contracts.test_kafka_lanes", msgspec.json.encode(kafka).decode(), cluster_id,
-            stdout=asyncio.subprocess.PIPE, cwd=Path(__file__).parents[2],
+            "deleted" if forgotten else "sealed", stdout=asyncio.subprocess.PIPE, cwd=Path(__file__).parents[2],
         )  # fmt: skip
         assert zombie.stdout is not None
         while len(acks) < 100:
@@ -249,7 +249,8 @@ def test_p1_a_record_that_is_missing_is_never_skipped(kafka: KafkaConfig) -> Non
 
 if __name__ == "__main__":
     configure_logs("zombie")
-    with contextlib.suppress(StoreUnavailable):  # where its topic is gone, no broker may ever tell it of the fence
+    # Where its topic is gone, no broker may ever tell it of the fence. Where it is only sealed, one must.
+    with contextlib.suppress(StoreUnavailable) if sys.argv[3] == "deleted" else contextlib.nullcontext():
         asyncio.run(
             write_until_out(
                 log_of(msgspec.json.decode(sys.argv[1], type=KafkaConfig), sys.argv[2]),

@@ -12,8 +12,6 @@ from tests.sim.stores import nearest
 from tests.sim.world import SETTLE_S, World
 
 PACE_S = 0.3
-# The first election needs all three votes, so any two candidates split it. After three such the next comes 8 s later.
-BEGIN_S = STORES_S + 8.0
 
 
 class User(FrontendHost):
@@ -63,8 +61,8 @@ class StoresAlone(World):
     async def _main(self) -> None:
         for host in self.machines:
             host.start()
-        if not await self.holds_within(self.stored.bear_a_loss, BEGIN_S):
-            self.fail(f"the stores did not begin within {BEGIN_S} s")
+        if not await self.holds_within(self.stored.bear_a_loss, STORES_S):
+            self.fail(f"the stores did not begin within {STORES_S} s")
             return
         await self._what_happens()
         self.nemesis.rest()

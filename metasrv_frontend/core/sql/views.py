@@ -6,6 +6,7 @@ from sqlglot import exp, parse_one
 from sqlglot.dialects.postgres import Postgres
 from sqlglot.errors import SqlglotError
 from sqlglot.optimizer.scope import traverse_scope
+from sqlglot.parsers.postgres import PostgresParser
 
 from metasrv_frontend.core.sql.errors import SqlSyntax
 from metasrv_frontend.core.sql.parts import BoundedParser
@@ -18,8 +19,8 @@ class _Queries(Postgres):
     class Tokenizer(Postgres.Tokenizer):
         IDENTIFIERS: ClassVar = ['"', "`"]
 
-    class Parser(BoundedParser, Postgres.Parser):  # type: ignore[valid-type, misc]
-        pass
+    class Parser(BoundedParser, PostgresParser):
+        """PostgreSQL's, which gives up after too many steps."""
 
 
 def with_databases(query: str, database: str) -> str:

@@ -4,6 +4,10 @@ So a replica that was cut off comes back without deposing anyone (its term did n
 live leader, or has only just started, helps nobody to depose that leader. Real votes are not refused for this reason:
 a handed-over leadership and a replica whose term did grow must be able to get through.
 
+Two replicas that ask at the same moment would each be granted, and then split the votes. So the one with the later name
+lets the other go first, and one that is about to stand grants nothing. It waits only once for each rival and term: a
+rival that asks and cannot win, because it hears nobody, must not keep the others from electing.
+
 A cluster without any history forms only when all of its replicas are there: see Ballot.needed().
 """
 
@@ -31,6 +35,8 @@ class Ballot:
         self._granted: set[str] = set()
         self._abstaining: set[str] = set()
         self._won_term = 0
+        self._rivals: dict[str, int] = {}  # the term that was last granted to each peer with an earlier name
+        self._waited_for: dict[str, int] = {}
         self._told_s = self._heard_s
         self.may_elect = False
         self.hears_leader = False
@@ -52,6 +58,8 @@ class Ballot:
         self._heard_s = self._led_s[peer] = now_s()
         self.hears_leader = True
         self._won_term = 0
+        self._rivals.clear()
+        self._waited_for.clear()
 
     def led_ago_ms(self) -> dict[str, float]:
         """How long ago each peer was last heard as the leader, ms."""
@@ -81,17 +89,19 @@ class Ballot:
             )
         )
 
-    def answer(self, core: Core, asked: pb.PreVote) -> pb.Message:
+    def answer(self, core: Core, peer: str, asked: pb.PreVote) -> pb.Message:
         """Whether this replica would vote for the asker now."""
         last = self._journal.last_index
         mine = (self._journal.term_of(last) or 0, last)
         granted = (
-            asked.term > core.term
+            asked.term > max(core.term, self._won_term)
             and not core.leads
             and (asked.last_log_term, asked.last_log_index) >= mine
             and now_s() - self._heard_s >= self._config.election_ms_min / 1000
             and may_vote(self._journal.standing, asked.last_log_index)
         )
+        if granted and peer < self._config.node_id:
+            self._rivals[peer] = asked.term
         return pb.Message(
             pre_vote_reply=pb.PreVoteReply(
                 asked_term=asked.term,
@@ -108,7 +118,13 @@ class Ballot:
             return
         if reply.granted:
             self._granted.add(peer)
-        if len(self._granted) >= self.needed() and not core.leads:
+        if len(self._granted) < self.needed() or core.leads:
+            return
+        rivals = {rival: term for rival, term in self._rivals.items() if term == self._asked_term}
+        if rivals.items() - self._waited_for.items():
+            self._waited_for, self._asked_term = rivals, 0
+            core.postpone_election(len(rivals) * self._config.election_ms_min / 2 / 1000)  # each has its turn
+        else:
             self._won_term = self._asked_term
             core.start_election()
 

@@ -268,7 +268,7 @@ class Replica:
     def _handle(self, peer: str, message: pb.Message) -> None:
         kind = message.WhichOneof("kind")
         if kind == "pre_vote":
-            self._filters.post(peer, self._ballot.answer(self.core, message.pre_vote))
+            self._filters.post(peer, self._ballot.answer(self.core, peer, message.pre_vote))
         elif kind == "pre_vote_reply":
             if message.pre_vote_reply.term > self.core.term:
                 self._filters.adopt(peer, message.pre_vote_reply.term)

@@ -236,6 +236,7 @@ class RouteClient(CatalogClient):
         request = routes_pb2.WatchRequest(
             sender=self.calls.sender, from_revision=self.cache.revision, release=release(),
             clock_ahead_ms=self._said_ahead_ms, certificate_end_s=self._said_end_s,
+            generation=self.cache.generation if self.cache.revision else 0,
         )  # fmt: skip
         stream = routes_pb2_grpc.RoutesStub(self.calls.channel(address)).Watch(request)
         try:

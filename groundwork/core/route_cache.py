@@ -2,6 +2,7 @@
 
 Two answers about one region are ordered by (epoch, revision): epochs only grow, so an answer of a replica that lags
 never replaces a newer one. A snapshot of a replica that lags behind what is held replaces nothing: it is merged.
+That of a new generation replaces all tables: the cluster began again from an older state, and may have lost changes.
 """
 
 from collections.abc import Iterable, Mapping
@@ -20,10 +21,11 @@ class RouteCache:
     """Tables and routes by the newest answer about each."""
 
     def __init__(self) -> None:
-        self.revision = 0
+        self.generation = self.revision = 0
         self._tables: dict[int, Table] = {}
         self._as_of: dict[int, int] = {}  # table id -> revision of the newest answer that had it
         self._gone: dict[int, None] = {}  # the last dropped table ids: an answer of a replica that lags may have them
+        self._outdated: set[int] = set()  # the ids of the tables that are known only from an older generation
         self._names: dict[tuple[str, str], int] = {}  # by database and name
         self._databases: tuple[int, dict[str, Database]] = (0, {DATABASE: Database(DATABASE)})  # as of a revision
         self._routes: dict[int, tuple[int, Route]] = {}  # region id -> (revision, route)
@@ -54,6 +56,11 @@ class RouteCache:
     def apply_event(self, event: routes_pb2.RoutesEvent) -> set[int]:
         """Take in one event of a watch; the ids of the regions whose route changed."""
         changed: set[int] = set()
+        if self.generation and event.generation not in (0, self.generation):
+            self.reset_revision()
+            self._gone.clear()
+            self._outdated = set(self._tables)
+        self.generation = event.generation or self.generation
         if event.databases:
             self.put_databases(event.revision, event.databases)
         for table_id in event.dropped_table_ids:
@@ -96,8 +103,10 @@ class RouteCache:
         held = self._tables.get(table.table_id)
         if held is not None:
             self._as_of[table.table_id] = max(revision, self._as_of[table.table_id])
-        if table.table_id in self._gone or (held is not None and held.schema.version > table.schema.version):
+        is_older = held is not None and held.schema.version > table.schema.version
+        if table.table_id in self._gone or (is_older and table.table_id not in self._outdated):
             return
+        self._outdated.discard(table.table_id)
         if held is not None and self._names.get((held.database, held.name)) == table.table_id:
             del self._names[held.database, held.name]
         self._tables[table.table_id] = table

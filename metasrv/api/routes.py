@@ -75,20 +75,24 @@ class Routes(RoutesServicer):
         in_progress = self._metrics.watchers.labels("routes").track_inprogress()
         with self._feeds.phase() as phase_s, self._frontends.listening(request), in_progress:
             self._require_state()
-            heard = request.from_revision
-            await self._catch_up(heard)
+            heard, generation = request.from_revision, request.generation or self._machine.state.generation
+            await self._catch_up(generation, heard)
             while not self._feeds.closing:
+                if generation < self._machine.state.generation:  # its revisions may have been used before
+                    heard, generation = 0, self._machine.state.generation
                 async for told in self._news.told(heard):
-                    yield told.body + self._now().SerializeToString()
+                    yield told.body + self._now(generation).SerializeToString()
                 if told.revision > heard:
                     await self._clock.sleep(1_000 * self._feeds.rest_s)
                 heard = told.revision
                 await self._news.wait(heard, phase_s)
 
-    def _now(self) -> routes_pb2.RoutesEvent:
+    def _now(self, generation: int) -> routes_pb2.RoutesEvent:
         """What is in each event, whatever it tells."""
         closed = bool(self._machine.state.closed)
-        return routes_pb2.RoutesEvent(led_ago_ms=self._led_ago_ms(), wall_ms=self._clock.wall_ms(), closed=closed)
+        return routes_pb2.RoutesEvent(
+            led_ago_ms=self._led_ago_ms(), wall_ms=self._clock.wall_ms(), closed=closed, generation=generation
+        )
 
     def _led_ago_ms(self) -> int:
         """A replica that is cut off answers from its state as ever: so its watchers learn that nothing new can come."""
@@ -101,8 +105,13 @@ class Routes(RoutesServicer):
         if not self._machine.state.cluster_id:
             raise Unknown("this replica has no state yet: it waits for the other replicas, or for the object store")
 
-    async def _catch_up(self, revision: int) -> None:
+    async def _catch_up(self, generation: int, revision: int) -> None:
         """A watcher must not see this replica's older state: wait a moment for it to catch up."""
+        mine = self._machine.state.generation
+        if generation > mine:
+            raise Unknown(f"this replica is in generation {mine}, behind {generation}: ask another")
+        if generation < mine:
+            return
         loop = asyncio.get_running_loop()
         until_s = loop.time() + BEHIND_S
         while revision > self._machine.state.revision and loop.time() < until_s:

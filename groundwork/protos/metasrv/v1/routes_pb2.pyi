@@ -113,6 +113,7 @@ class WatchRequest(_message.Message):
     RELEASE_FIELD_NUMBER: _builtins.int
     CLOCK_AHEAD_MS_FIELD_NUMBER: _builtins.int
     CERTIFICATE_END_S_FIELD_NUMBER: _builtins.int
+    GENERATION_FIELD_NUMBER: _builtins.int
     from_revision: _builtins.int
     release: _builtins.str
     """of the program that asks"""
@@ -120,6 +121,8 @@ class WatchRequest(_message.Message):
     """of that of this replica, as far as it knows"""
     certificate_end_s: _builtins.int
     """of the first that ends of its own, since 1970; 0: it has none"""
+    generation: _builtins.int
+    """in which `from_revision` was reached; 0: not known"""
     @_builtins.property
     def sender(self) -> _types_pb2.Sender: ...
     def __init__(
@@ -130,10 +133,11 @@ class WatchRequest(_message.Message):
         release: _builtins.str = ...,
         clock_ahead_ms: _builtins.int = ...,
         certificate_end_s: _builtins.int = ...,
+        generation: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["sender", b"sender"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["certificate_end_s", b"certificate_end_s", "clock_ahead_ms", b"clock_ahead_ms", "from_revision", b"from_revision", "release", b"release", "sender", b"sender"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["certificate_end_s", b"certificate_end_s", "clock_ahead_ms", b"clock_ahead_ms", "from_revision", b"from_revision", "generation", b"generation", "release", b"release", "sender", b"sender"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -153,6 +157,7 @@ class RoutesEvent(_message.Message):
     DATABASES_FIELD_NUMBER: _builtins.int
     WALL_MS_FIELD_NUMBER: _builtins.int
     CLOSED_FIELD_NUMBER: _builtins.int
+    GENERATION_FIELD_NUMBER: _builtins.int
     revision: _builtins.int
     snapshot: _builtins.bool
     """a slice of everything: tables that are in none of its slices are gone"""
@@ -164,6 +169,8 @@ class RoutesEvent(_message.Message):
     """the clock of this replica"""
     closed: _builtins.bool
     """the metadata were given up here, and go on elsewhere: no region gets an owner"""
+    generation: _builtins.int
+    """a new one begins with a snapshot, which replaces all that is held of an older one"""
     @_builtins.property
     def tables(self) -> _containers.RepeatedCompositeFieldContainer[_types_pb2.Table]:
         """new or changed"""
@@ -191,10 +198,11 @@ class RoutesEvent(_message.Message):
         databases: _abc.Iterable[_types_pb2.Database] | None = ...,
         wall_ms: _builtins.int = ...,
         closed: _builtins.bool = ...,
+        generation: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["closed", b"closed", "databases", b"databases", "dropped_table_ids", b"dropped_table_ids", "led_ago_ms", b"led_ago_ms", "more", b"more", "revision", b"revision", "routes", b"routes", "snapshot", b"snapshot", "tables", b"tables", "wall_ms", b"wall_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["closed", b"closed", "databases", b"databases", "dropped_table_ids", b"dropped_table_ids", "generation", b"generation", "led_ago_ms", b"led_ago_ms", "more", b"more", "revision", b"revision", "routes", b"routes", "snapshot", b"snapshot", "tables", b"tables", "wall_ms", b"wall_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

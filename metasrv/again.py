@@ -1,13 +1,27 @@
 """Two of three replicas are lost for good: what the third begins again with."""
 
-from groundwork.core.errors import BadInput
+import asyncio
+
+import structlog
+from msgspec.structs import replace
+
+from groundwork.core.errors import BadInput, Damaged
+from groundwork.core.ids import region_text, table_of
+from groundwork.core.ports import ObjectStore
+from groundwork.core.table import Table
+from groundwork.objects.manifests import newest_manifest
 from groundwork.runtime.clock import SystemClock
+from metasrv.api.propose import Proposer
 from metasrv.config import MetasrvConfig
 from metasrv.core import commands
+from metasrv.core.lost_changes import next_change
+from metasrv.core.machine import Machine
 
+log = structlog.get_logger()
+READS_AT_ONCE = 128
 LOST = (
-    "Lost may be what only the two other replicas had committed, in their last moment: a table or column that was "
-    "made then, or an operator's change. Rows of all other tables are in the object store, and stay."
+    "Lost may be what only the two other replicas had committed, in their last moment: a table that was made then, "
+    "a new name, or an operator's change. Rows of all other tables are in the object store, and stay."
 )
 
 
@@ -20,3 +34,37 @@ def first_command(config: MetasrvConfig, generation: int) -> bytes:
         raise BadInput("state", "it is not on disks of replicas, and none of it is lost: start metasrv on any machine")
     begin = commands.Bootstrap(cluster_id=config.cluster_id, generation=generation, wall_ms=SystemClock().wall_ms())
     return commands.encode(begin)
+
+
+async def make_lost_changes(store: ObjectStore, machine: Machine, proposer: Proposer) -> None:
+    """Give each table the newest version that one of its regions has. Raises StoreUnavailable, NotLeader, Unknown."""
+    for table_id, stored in (await _newer_tables(store, machine)).items():
+        while (table := machine.state.tables[table_id]).schema.version < stored.schema.version:
+            once = f"lost-{machine.state.generation}-{table_id}-{table.schema.version}"  # an earlier try may still land
+            outcome = await proposer.propose_first(replace(next_change(machine.state, table, stored), request_id=once))
+            if machine.state.tables[table_id].schema.version == table.schema.version:
+                log.error(
+                    "lost_change_not_made", table=table.title, reason=outcome.refused,
+                    means="its regions have columns that metasrv has not: copy its rows into a new table",
+                )  # fmt: skip
+                break
+            log.warning("lost_change_made_again", table=table.title, version=table.schema.version + 1)
+
+
+async def _newer_tables(store: ObjectStore, machine: Machine) -> dict[int, Table]:
+    tables = [table for table in machine.state.tables.values() if not table.dropping]
+    versions = {table.table_id: table.schema.version for table in tables}
+    regions = [region_id for table in tables for region_id in table.region_ids]
+    newer: dict[int, Table] = {}
+    for at in range(0, len(regions), READS_AT_ONCE):
+        some = regions[at : at + READS_AT_ONCE]
+        found = await asyncio.gather(*(newest_manifest(store, region) for region in some), return_exceptions=True)
+        for region_id, manifest in zip(some, found, strict=True):
+            table_id = table_of(region_id)
+            if isinstance(manifest, Damaged):  # that region does not open, so it takes no row either
+                log.warning("manifest_not_read", region=region_text(region_id), reason=str(manifest))
+            elif isinstance(manifest, BaseException):
+                raise manifest
+            elif manifest is not None and manifest.schema.version > versions[table_id]:
+                newer[table_id], versions[table_id] = manifest.table, manifest.schema.version
+    return newer

@@ -26,6 +26,7 @@ from groundwork.runtime.http import HttpListener
 from groundwork.runtime.pages import served_under
 from groundwork.runtime.rpc import listen
 from groundwork.runtime.shared_port import SharedServer, shared_server
+from metasrv.again import make_lost_changes
 from metasrv.api.gauges import count_outcomes
 from metasrv.api.interceptor import Guard
 from metasrv.api.metrics import Metrics
@@ -127,6 +128,8 @@ class Service:
             return "it hears no leader: a majority must be up and reach each other, and all where the cluster is new"
         if not self.machine.state.cluster_id:
             return self._not_begun or f"{leader_id}, which leads, has not begun the cluster yet: see why there"
+        if self._proposer.waits_for_lost_changes and leader_id == self.config.node_id:
+            return self._not_begun or "a new generation begins: it reads the manifests of all regions"
         if self.machine.state.closed and self.config.state == "store":
             return "it takes over the metadata of a cluster"
         if self.machine.state.closed:
@@ -302,10 +305,23 @@ class Service:
             self._given_up.set()
         await self.clock.sleep(STORE_RETRY_MS)
 
+    async def _make_lost_changes(self, generation: int) -> None:
+        try:
+            await make_lost_changes(self._store, self.machine, self._proposer)
+        except StoreUnavailable as error:
+            log.warning("generation_waits", reason=str(error), means="the manifests of all regions must be read first")
+            self._not_begun = f"generation {generation} has not begun: {error}"
+            await self.clock.sleep(STORE_RETRY_MS)
+        else:
+            self._proposer.made_lost_changes = generation
+
     async def _prepare(self) -> bool:
         """Whether the state is this cluster's and begun. Begins it (generation 1) where it is empty."""
         state = self.machine.state
         wanted = replicated(self.config)
+        if self._proposer.waits_for_lost_changes:
+            await self._make_lost_changes(state.generation)
+            return False
         if state.closed and self.config.state == "store":
             await self._proposer.propose(commands.Close(closed=False))
         elif state.closed:

@@ -111,6 +111,7 @@ class Engine:
         lanes = list(self._context.lanes.values())
         await self._end()
         self._context.lanes.clear()
+        self._context.tables.clear()  # a new generation of metasrv may have lost the newest version of one
         self._revision = 0
         self._departed.clear()
         self._assemble()

@@ -8,6 +8,7 @@ from groundwork.core.errors import Refused, Unknown
 from groundwork.core.ports import Clock
 from metasrv.api.metrics import Metrics
 from metasrv.core.commands import Command, encode
+from metasrv.core.lost_changes import has_just_begun_again
 from metasrv.core.machine import Machine
 from metasrv.core.replicated.audit import Outcome
 
@@ -23,9 +24,22 @@ class Proposer:
         self.clock = clock
         self._machine = machine
         self._metrics = metrics
+        self.made_lost_changes = 0  # the generation for which this replica has done so
+
+    @property
+    def waits_for_lost_changes(self) -> bool:
+        """Whether a new generation has yet to learn what its regions know (metasrv/core/lost_changes.py)."""
+        state = self._machine.state
+        return has_just_begun_again(state) and self.made_lost_changes < state.generation
 
     async def propose(self, command: Command, deadline_ms: float = PROPOSE_DEADLINE_MS) -> Outcome:
         """The outcome, refused or not. Raises NotLeader, Unknown, BadInput (too large)."""
+        if self.waits_for_lost_changes and self.consensus.leadership().is_leader:
+            raise Unknown("a new generation begins: the leader reads the manifests of all regions first")
+        return await self.propose_first(command, deadline_ms)
+
+    async def propose_first(self, command: Command, deadline_ms: float = PROPOSE_DEADLINE_MS) -> Outcome:
+        """As propose, for what a new generation must do before anything else."""
         active = self._machine.state.feature_level
         if command.feature_level > active:
             # An older replica would stop at it (docs/decisions/0026).

@@ -94,3 +94,18 @@ async def test_a_deletion_that_does_not_know_a_tag_deletes_no_other_row(bucket: 
     assert (await a.write(5, [("h", 1, None)], deletes=True)).outcome == pb.BAD_REQUEST
     assert await a.rows(5) == rows
     await a.kill()
+
+
+async def test_a_new_incarnation_forgets_a_version_that_metasrv_has_lost(bucket: Bucket) -> None:
+    """No row was written under it, so no manifest has it. A new generation gives that version to another change."""
+    catalog = Catalog()
+    first = catalog.schema
+    catalog.do(c.DropColumns(name="t", columns=("note",)))
+    a = await Node(bucket, "a", 1, QUIET).start()
+    a.tell(schema=catalog.schema)
+    await a.engine.abandon()
+    a.token = 2
+    await a.start()
+    await a.open(5, schema=first)
+    await a.put(5, [("h", 1, 7, "kept")], schema=first)
+    assert await a.rows(5) == [("h", 1, 7, "kept")]

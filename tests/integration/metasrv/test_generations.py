@@ -1,15 +1,33 @@
-"""A client that runs on while the cluster begins again from an older state."""
+"""The cluster begins again from an older state, while clients and regions know a newer one."""
 
 from pathlib import Path
 from typing import Any
 
+import grpc.aio
+import pytest
 from msgspec.structs import replace
 
 from groundwork.core.consensus import StateMachine
+from groundwork.core.manifest import Manifest, encode_manifest, manifest_key
 from groundwork.core.table import Column, ColumnRole
 from metasrv.core import commands
+from metasrv.service import ConsensusFactory, Service
 from tests.integration.metasrv.world import CLUSTER, CPU, client, configs, datanode, eventually, replica
 from tests.sim.solo import SoloConsensus
+
+MORE = [Column("more", "float64", ColumnRole.FIELD)]
+
+
+def begun_again_from(service: Service) -> ConsensusFactory:
+    """The consensus of generation 2, which begins with the state that this replica has now."""
+    state, revision = list(service.machine.snapshot()), service.machine.state.revision
+
+    def make(machine: StateMachine, *_: Any) -> SoloConsensus:
+        machine.restore(state)
+        machine.apply(revision + 1, commands.encode(commands.Bootstrap(cluster_id=CLUSTER, generation=2)))
+        return SoloConsensus(machine, first_revision=revision + 2)
+
+    return make
 
 
 async def test_a_client_forgets_what_the_next_generation_has_lost(tmp_path: Path) -> None:
@@ -21,8 +39,8 @@ async def test_a_client_forgets_what_the_next_generation_has_lost(tmp_path: Path
             async with datanode(config.listen, "dn-1"):
                 for name in ("widened", "dropped"):
                     await routes.create_table(name, CPU)
-            state, revision = list(service.machine.snapshot()), service.machine.state.revision
-            await routes.widen_table("widened", [Column("more", "float64", ColumnRole.FIELD)])
+            begun_again = begun_again_from(service)
+            await routes.widen_table("widened", MORE)
             await routes.drop_table("dropped")
             await routes.create_table("made", CPU)
             await routes.create_database("lost")
@@ -32,11 +50,6 @@ async def test_a_client_forgets_what_the_next_generation_has_lost(tmp_path: Path
 
             await eventually(heard_all)
 
-        def begun_again(machine: StateMachine, *_: Any) -> SoloConsensus:
-            machine.restore(state)
-            machine.apply(revision + 1, commands.encode(commands.Bootstrap(cluster_id=CLUSTER, generation=2)))
-            return SoloConsensus(machine, config.node_id, first_revision=revision + 2)
-
         async def heard_anew() -> bool:
             return routes.table("made") is None
 
@@ -44,3 +57,39 @@ async def test_a_client_forgets_what_the_next_generation_has_lost(tmp_path: Path
             await eventually(heard_anew, seconds=10)
         assert {table.name: len(table.schema.columns) for table in routes.tables()} == {"dropped": 3, "widened": 3}
         assert list(routes.databases()) == ["public"]
+
+
+async def test_nothing_is_decided_before_the_changes_that_regions_know_are_made_again(tmp_path: Path) -> None:
+    """One region has a lost column, one a damaged manifest, and that of the third cannot be read for a while."""
+    config = configs(tmp_path, 1)[0]
+    async with replica(config) as service, client([config.listen]) as routes:
+        await routes.ready()
+        async with datanode(config.listen, "dn-1"):
+            await routes.create_table("cpu", CPU, partitions=3)
+        begun_again = begun_again_from(service)
+        wide = await routes.widen_table("cpu", MORE)
+    knows, damaged, away = (Path(config.object_store.directory, manifest_key(r, 1)) for r in wide.region_ids)
+    for path in (knows, damaged, away):
+        path.parent.mkdir(parents=True)
+    stored = Manifest(region=wide.region_ids[0], version=1, epoch=1, owner="dn-1", nonce="n", table=wide.as_stored())
+    knows.write_bytes(encode_manifest(stored))
+    damaged.write_bytes(b"no manifest")
+    away.parent.rmdir()
+    away.parent.symlink_to(away.parent)  # whoever lists it gets an error
+    async with replica(replace(config, generation=2), begun_again) as service:
+
+        async def says_why() -> bool:
+            return service.waits_for().startswith("generation 2 has not begun: list regions/")
+
+        await eventually(says_why, seconds=5)
+        with pytest.raises(grpc.aio.AioRpcError, match="reads the manifests of all regions first"):
+            async with datanode(config.listen, "dn-1"):
+                pass
+        away.parent.unlink()
+        async with client([config.listen]) as routes:
+            wider = await routes.widen_table("cpu", [Column("other", "float64", ColumnRole.FIELD)])
+        assert [(column.name, column.since_version) for column in wider.schema.columns[3:]] == [
+            ("more", 2),
+            ("other", 3),
+        ]
+        assert service.waits_for() == ""

@@ -1,0 +1,45 @@
+"""A generation that begins from an older state makes the changes of tables again that the regions still know of.
+
+Rows are stored by the version of their table's schema. Were a lost version given to another change, its rows would be
+read as the columns of the lost one. A manifest has each schema before the first row in it, so no such change is missed.
+Manifests know columns by their names in files: a table or column that was renamed keeps its old name.
+"""
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from groundwork.core.ids import first_token
+from groundwork.core.table import Column, Schema, Table
+from metasrv.core import commands
+from metasrv.core.replicated.records import TableRecord
+from metasrv.core.replicated.state import ClusterState
+
+
+def has_just_begun_again(state: ClusterState) -> bool:
+    """Whether no datanode has registered in a new generation yet, and no table was made there."""
+    return state.generation > 1 and state.next_token == first_token(state.generation)
+
+
+def next_change(state: ClusterState, table: TableRecord, stored: Table) -> commands.Command:
+    """What gives `table` its next version, as `stored`, the table of a newer manifest, has had it."""
+    name, database, schema = table.name, table.database, table.schema
+    before = {column.stored_name: column for column in schema.columns}
+    after = {column.name: column for column in stored.schema.at(schema.version + 1).columns}
+    if added := [column for known_as, column in after.items() if known_as not in before]:
+        return commands.WidenTable(name=name, database=database, columns=_as_asked_for(schema, added))
+    if dropped := tuple(column.name for known_as, column in before.items() if known_as not in after):
+        return commands.DropColumns(name=name, database=database, columns=dropped)
+    for known_as, column in before.items():
+        if column.type != after[known_as].type:
+            return commands.ChangeType(name=name, database=database, column=column.name, to=after[known_as].type)
+    inherits = not stored.own_ttl and stored.ttl_ms == state.databases[database].ttl_ms
+    return commands.SetOptions(name=name, database=database, ttl_ms=None if inherits else stored.ttl_ms)
+
+
+def _as_asked_for(schema: Schema, added: Sequence[Column]) -> tuple[Column, ...]:
+    """A column with the name of an earlier one has its version behind that name in files."""
+    earlier = {column.stored_name for column in (*schema.columns, *schema.past)}
+    free = earlier - {column.name for column in schema.columns}
+    names = {f"{name}.{schema.version + 1}": name for name in free}
+    return tuple(replace(column, name=names.get(column.name, column.name), until_version=0) for column in added)

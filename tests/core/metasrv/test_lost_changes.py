@@ -1,0 +1,57 @@
+"""A generation that lost changes of a table makes them again from what a manifest says."""
+
+import random
+
+import pytest
+
+from groundwork.core.table import Column, ColumnRole, Table
+from metasrv.core import commands as c
+from metasrv.core.lost_changes import next_change
+from tests.core.metasrv.world import World
+
+NAMES = ("a", "b", "c")
+
+
+def _world() -> World:
+    world = World()
+    world.add("dn-1", "site-1/zone-a")
+    world.run(600)
+    world.create_table("cpu", 1)
+    return world
+
+
+def _change(chance: random.Random, number: int) -> c.Command:
+    """Names come again, so that many columns are called otherwise in files. Some of these are refused."""
+    name = chance.choice(NAMES)
+    fields = tuple(Column(n, "int32", ColumnRole.FIELD, default="1") for n in chance.sample(NAMES, 2))
+    return chance.choice(
+        [
+            c.WidenTable(name="cpu", columns=fields),
+            c.WidenTable(name="cpu", columns=(Column(f"tag{number}", "string", ColumnRole.TAG),)),
+            c.DropColumns(name="cpu", columns=(name,)),
+            c.ChangeType(name="cpu", column=name, to="int64"),
+            c.RenameColumn(name="cpu", column=name, to=f"renamed{number}"),
+            c.SetOptions(name="cpu", ttl_ms=chance.choice([None, 0, 1_000])),
+            c.SetDatabaseOptions(name="public", ttl_ms=1_000 * number),
+        ]
+    )
+
+
+def _for_datanodes(table: Table) -> tuple[object, ...]:
+    return table.as_stored().schema, table.ttl_ms
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_each_version_means_the_same_columns_again(seed: int) -> None:
+    """Whatever was lost. A column has the name that it was made with, too, where no new name was lost."""
+    chance, before, after = random.Random(seed), _world(), _world()
+    changes, known = [_change(chance, number) for number in range(16)], chance.randrange(12)
+    for number, change in enumerate(changes):
+        for world in (before, after) if number < known else (before,):
+            world.propose(change)
+    was, state = before.machine.state.tables[1], after.machine.state
+    for _ in range(was.schema.version - state.tables[1].schema.version):
+        assert not after.propose(next_change(state, state.tables[1], was.as_stored())).refused
+    assert _for_datanodes(state.tables[1]) == _for_datanodes(was)
+    if not any(isinstance(change, c.RenameColumn) for change in changes[known:]):
+        assert state.tables[1].schema == was.schema

@@ -37,8 +37,12 @@ def first_command(config: MetasrvConfig, generation: int) -> bytes:
 
 
 async def make_lost_changes(store: ObjectStore, machine: Machine, proposer: Proposer) -> None:
-    """Give each table the newest version that one of its regions has. Raises StoreUnavailable, NotLeader, Unknown."""
-    for table_id, stored in (await _newer_tables(store, machine)).items():
+    """Give each table the newest version that one of its regions has, and drop it where one of them was dropped.
+
+    Raises StoreUnavailable, NotLeader, Unknown.
+    """
+    newer, dropped = await _read_manifests(store, machine)
+    for table_id, stored in newer.items():
         while (table := machine.state.tables[table_id]).schema.version < stored.schema.version:
             once = f"lost-{machine.state.generation}-{table_id}-{table.schema.version}"  # an earlier try may still land
             outcome = await proposer.propose_first(replace(next_change(machine.state, table, stored), request_id=once))
@@ -49,13 +53,18 @@ async def make_lost_changes(store: ObjectStore, machine: Machine, proposer: Prop
                 )  # fmt: skip
                 break
             log.warning("lost_change_made_again", table=table.title, version=table.schema.version + 1)
+    for table in [machine.state.tables[table_id] for table_id in sorted(dropped)]:
+        # These come last: a drop takes a token, and with the first one others may decide again.
+        await proposer.propose_first(commands.DropTable(name=table.name, database=table.database, who="a lost replica"))
+        log.warning("lost_drop_made_again", table=table.title)
 
 
-async def _newer_tables(store: ObjectStore, machine: Machine) -> dict[int, Table]:
+async def _read_manifests(store: ObjectStore, machine: Machine) -> tuple[dict[int, Table], set[int]]:
+    """By their ids: the tables that manifests have in a newer version, and those with a tombstone."""
     tables = [table for table in machine.state.tables.values() if not table.dropping]
     versions = {table.table_id: table.schema.version for table in tables}
     regions = [region_id for table in tables for region_id in table.region_ids]
-    newer: dict[int, Table] = {}
+    newer, dropped = dict[int, Table](), set[int]()
     for at in range(0, len(regions), READS_AT_ONCE):
         some = regions[at : at + READS_AT_ONCE]
         found = await asyncio.gather(*(newest_manifest(store, region) for region in some), return_exceptions=True)
@@ -65,6 +74,8 @@ async def _newer_tables(store: ObjectStore, machine: Machine) -> dict[int, Table
                 log.warning("manifest_not_read", region=region_text(region_id), reason=str(manifest))
             elif isinstance(manifest, BaseException):
                 raise manifest
+            elif manifest is not None and manifest.tombstone:
+                dropped.add(table_id)
             elif manifest is not None and manifest.schema.version > versions[table_id]:
                 newer[table_id], versions[table_id] = manifest.table, manifest.schema.version
-    return newer
+    return newer, dropped

@@ -307,3 +307,25 @@ def test_lanes_with_many_regions_are_looked_at_in_several_goes() -> None:
     world.run(state.config.trim_every_ms + 1_000)
     assert [record.trim for record in state.lanes.values()] == [100] * 4
     assert len(trims) == 4
+
+
+def test_lanes_before_a_new_generation_stay_until_every_region_has_flushed() -> None:
+    """The second region may have moved into the first one's lane after the state that the generation began from."""
+    world = World()
+    agents = [world.add(f"dn-{n}", f"site-{n}/z") for n in range(2)]
+    world.run(600)
+    world.create_table("t", 2)
+    world.run(600)
+    state = world.machine.state
+    before = dict(state.regions.items())
+    world.propose(c.Bootstrap(cluster_id="c1", generation=2))
+    for agent in agents:
+        agent.register()
+    world.run(600)
+    for flushed_so_far, (region_id, was) in enumerate(before.items()):
+        assert [state.lanes[old.lane].trim for old in before.values()] == [0, 0], flushed_so_far
+        now = state.regions[region_id]
+        stays = (Stay(was.lane, was.epoch, 1, 9, 9), Stay(now.lane, now.epoch, 1, None, 1))
+        world.propose(c.Reports(items=(Covered(now.lane.node_id, now.lane.incarnation, region_id, now.epoch, stays),)))
+        world.run(2 * state.config.trim_every_ms)
+    assert [state.lanes[old.lane].trim for old in before.values()] == [9, 9]

@@ -135,9 +135,11 @@ def test_the_last_site_begins_again_though_it_still_copied_a_file(tmp_path: Path
 def test_columns_that_the_last_replica_never_heard_of_come_back(tmp_path: Path) -> None:
     """Else the next new column has the version of the lost one, and its values are stored under that one's name."""
     with _three_sites(tmp_path) as now:
-        run_sql(now.frontend, "CREATE TABLE notes (k STRING, ts TIMESTAMP TIME INDEX, PRIMARY KEY (k))")
-        until("the region serves", lambda: table_serves(lambda: now.client.routes("notes")))
+        for name in ("gone", "notes"):
+            run_sql(now.frontend, f"CREATE TABLE {name} (k STRING, ts TIMESTAMP TIME INDEX, PRIMARY KEY (k))")
+            run_sql(now.frontend, f"INSERT INTO {name} VALUES ('before', 1)")
         now.cluster.kill([f"metasrv-{LEFT}"])
+        run_sql(now.frontend, "DROP TABLE gone")
         run_sql(now.frontend, "ALTER TABLE notes ADD COLUMN earlier BIGINT")
         run_sql(now.frontend, "INSERT INTO notes (k, ts, earlier) VALUES ('a', 1, 1)")
         _lose_two_sites(now)
@@ -147,6 +149,7 @@ def test_columns_that_the_last_replica_never_heard_of_come_back(tmp_path: Path) 
             run_sql(now.frontend, f"INSERT INTO notes (k, ts, {column}) VALUES ('{key}', 1, 2)")
         assert run_sql(now.frontend, "SELECT k, later FROM notes WHERE k = 'b'") == [["b", 2]]
         assert run_sql(now.frontend, "SELECT k, earlier FROM notes WHERE earlier IS NOT NULL") == [["a", 1]]
+        assert run_sql(now.frontend, "SHOW TABLES") == [["notes"]]
 
 
 def _begin_again(cluster: Cluster) -> None:

@@ -21,6 +21,7 @@ from tests.sim.traps.told import told
 
 DETECTION_S = DRIFT * LEASE_S + TICK_S + HAND_OFF_S  # P3
 BACK_OFF_S = 5.0  # what an agent waits at most before it registers again
+TRIMMED_S = 15.0  # five seconds until a region that was taken over is flushed, and two rounds of trims
 OTHER = "f0" * 16
 
 
@@ -112,6 +113,11 @@ async def test_t20_restore_from_a_backup(stage: Stage) -> None:
     other = await _create(stage, "mem", partitions=3)
     assert other.table_id > table_id
     await stage.until(lambda: all(stage.serves(r) for r in other.region_ids), HAND_OFF_S, "a table can be made again")
+
+    def older_lanes_are_finished() -> bool:
+        return all(stage.state.is_finished(lane) for lane in stage.state.lanes if generation_of(lane.incarnation) < 2)
+
+    await stage.until(older_lanes_are_finished, TRIMMED_S, "the lanes of generation 1 are trimmed")
 
 
 def _all_in_generation(stage: Stage, generation: int) -> bool:

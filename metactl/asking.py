@@ -77,7 +77,11 @@ class Metasrv:
 
     def tables(self) -> Sequence[types_pb2.Table]:
         """All tables."""
-        return self.ask(lambda r: r.catalog.ListTables, catalog_pb2.ListTablesRequest(sender=self.sender)).tables
+        return self.listed().tables
+
+    def listed(self) -> catalog_pb2.ListTablesReply:
+        """All tables and databases."""
+        return self._run(self._calls.tables(1000 * self._deadline_s))
 
     def operate(
         self, name: str, body: Mapping[str, Any], who: str, *, dry_run: bool = False, request_id: str = "",

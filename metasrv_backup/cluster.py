@@ -16,7 +16,7 @@ from groundwork.core.routes import Phase, Route
 from groundwork.core.table import Table
 from groundwork.core.wire import database_from_wire, table_from_wire
 from groundwork.protos.datanode.v1 import datanode_pb2, datanode_pb2_grpc
-from groundwork.protos.metasrv.v1 import catalog_pb2, catalog_pb2_grpc
+from groundwork.protos.metasrv.v1 import catalog_pb2
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.rpc import aio_channel
 from groundwork.runtime.rpc_errors import RETRIABLE, typed
@@ -75,12 +75,9 @@ class RunningCluster:
 
     async def _tables(self) -> catalog_pb2.ListTablesReply:
         """Of a replica that is not behind the routes: one that has just started has an older state, or none."""
-        request = catalog_pb2.ListTablesRequest(sender=self._routes.calls.sender)
         revision, until_ms = self._routes.revision, self._clock.now_ms() + ASK_MS
         while True:
-            reply: catalog_pb2.ListTablesReply = await self._routes.calls.call(
-                lambda channel: catalog_pb2_grpc.CatalogStub(channel).ListTables, request, ASK_MS
-            )
+            reply = await self._routes.calls.tables(ASK_MS)
             if reply.revision >= revision:
                 return reply
             if self._clock.now_ms() > until_ms:

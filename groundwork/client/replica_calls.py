@@ -17,7 +17,7 @@ import msgspec
 
 from groundwork.core.errors import BadInput, Unknown
 from groundwork.core.ports import Clock
-from groundwork.protos.metasrv.v1 import admin_pb2, admin_pb2_grpc, types_pb2
+from groundwork.protos.metasrv.v1 import admin_pb2, admin_pb2_grpc, catalog_pb2, catalog_pb2_grpc, types_pb2
 from groundwork.runtime.calls import plain_calls
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import TlsConfig
@@ -31,6 +31,7 @@ ALONE_MS = 3_000  # of an attempt beside which no other may run: the next replic
 RETRY_MS_MIN = 25
 RETRY_MS_MAX = 1_000
 EVENTS_MS_MAX = 10_000
+PARTS_MAX = 1_000  # of a list of tables, each of some megabytes
 
 # Which method of which stub, given a channel: lambda channel: CatalogStub(channel).CreateTable
 DEADLINE_MS = 10_000
@@ -151,6 +152,19 @@ class ReplicaCalls:
         # A transfer is in no log, so metasrv would not know a repeat.
         hedged = name != "transfer-leader"
         return await self.call(lambda c: admin_pb2_grpc.AdminStub(c).Operate, request, deadline_ms, hedged=hedged)
+
+    async def tables(self, deadline_ms: float) -> catalog_pb2.ListTablesReply:
+        """All tables and databases as of one revision. The deadline is that of each part. Raises as call() does."""
+        request = catalog_pb2.ListTablesRequest(sender=self.sender, in_parts=True)
+        known: dict[int, types_pb2.Table] = {}
+        for _ in range(PARTS_MAX):
+            part = await self.call(lambda c: catalog_pb2_grpc.CatalogStub(c).ListTables, request, deadline_ms)
+            if not part.more:
+                tables = sorted([*part.tables, *(known[one] for one in part.unchanged)], key=lambda t: t.table_id)
+                return catalog_pb2.ListTablesReply(revision=part.revision, tables=tables, databases=part.databases)
+            for table in part.tables:
+                known[table.table_id], request.known[table.table_id] = table, table.schema_version
+        raise Unknown(f"the list of tables has not ended after {PARTS_MAX:,} parts: they change faster than they come")
 
     async def events(
         self, from_revision: int = 0, *, follow: bool = False, acts: bool = False

@@ -15,9 +15,8 @@ from starlette.routing import Route
 from groundwork.client.replica_calls import DEADLINE_MS, ReplicaCalls
 from groundwork.core.documents import document
 from groundwork.core.errors import BadInput, PermissionDenied
-from groundwork.protos.metasrv.v1 import admin_pb2, catalog_pb2
+from groundwork.protos.metasrv.v1 import admin_pb2
 from groundwork.protos.metasrv.v1.admin_pb2_grpc import AdminStub
-from groundwork.protos.metasrv.v1.catalog_pb2_grpc import CatalogStub
 from metactl.commands.operate import arguments
 from metasrv.api.http import Handler, as_json, dashboard_page, explain_request, typed
 
@@ -75,8 +74,7 @@ class Dashboard:
             change = msgspec.json.decode(await request.body(), type=Change)
         except msgspec.MsgspecError as error:
             raise BadInput("body", str(error)) from None
-        listed = catalog_pb2.ListTablesRequest(sender=self._calls.sender)
-        tables = (await self._calls.call(lambda c: CatalogStub(c).ListTables, listed, DEADLINE_MS)).tables
+        tables = (await self._calls.tables(DEADLINE_MS)).tables
         reply = await self._calls.operate(
             change.name, arguments(change.name, change.arguments, lambda: tables), self._who, DEADLINE_MS,
             dry_run=change.dry_run, request_id=change.request_id,

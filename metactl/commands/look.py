@@ -13,7 +13,7 @@ from rich.live import Live
 
 from groundwork.core.documents import document
 from groundwork.core.errors import BadInput, MetasrvError, Refused
-from groundwork.protos.metasrv.v1 import admin_pb2, catalog_pb2, types_pb2
+from groundwork.protos.metasrv.v1 import admin_pb2, types_pb2
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.confirming import confirm
 from metactl import render, stores, views
@@ -93,7 +93,7 @@ def tables(ctx: click.Context, watch: bool) -> None:
     """The tables: columns, partition rule, regions."""
 
     def ask(client: Metasrv) -> Answer:
-        reply = client.ask(lambda r: r.catalog.ListTables, catalog_pb2.ListTablesRequest(sender=client.sender))
+        reply = client.listed()
         return reply, [views.tables(reply)]
 
     _look(ctx, ask, watch)

@@ -40,6 +40,7 @@ from metasrv.core.replicated.records import TableRecord
 from metasrv.core.replicated.routes import live_tables, table_routes
 
 NAME_BYTES_MAX = 255
+PART_FULL_BYTES = 4 << 20  # of a list of tables: one more may have megabytes, and a connection takes 64 MB
 
 
 class Catalog(CatalogServicer):
@@ -73,10 +74,20 @@ class Catalog(CatalogServicer):
         )
 
     async def ListTables(self, request: catalog_pb2.ListTablesRequest, context: Any) -> catalog_pb2.ListTablesReply:
-        """All tables."""
-        state = self._machine.state
-        tables = map(table_to_wire, live_tables(state))
-        return catalog_pb2.ListTablesReply(revision=state.revision, tables=tables, databases=databases_told(state))
+        """All tables, or a part of those that the caller lacks."""
+        state, known = self._machine.state, dict(request.known)
+        tables, unchanged, size = list[types_pb2.Table](), list[int](), 0
+        for table in live_tables(state):
+            if known.get(table.table_id) == table.schema.version:
+                unchanged.append(table.table_id)
+            elif request.in_parts and size >= PART_FULL_BYTES:
+                return catalog_pb2.ListTablesReply(revision=state.revision, tables=tables, more=True)
+            else:
+                tables.append(table_to_wire(table))
+                size += tables[-1].ByteSize()
+        return catalog_pb2.ListTablesReply(
+            revision=state.revision, tables=tables, databases=databases_told(state), unchanged=unchanged
+        )
 
     async def _create(self, request: catalog_pb2.CreateTableRequest) -> catalog_pb2.TableReply:
         state = self._machine.state

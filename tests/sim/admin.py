@@ -7,7 +7,7 @@ deadline: then ask again under the same request id, which is applied once.
 from collections.abc import AsyncIterator, Sequence
 
 from groundwork.client.replica_calls import ReplicaCalls
-from groundwork.protos.metasrv.v1 import admin_pb2, catalog_pb2, catalog_pb2_grpc
+from groundwork.protos.metasrv.v1 import admin_pb2, catalog_pb2
 from groundwork.protos.metasrv.v1.admin_pb2_grpc import AdminStub
 from metasrv.core.commands import (
     OPERATIONS,
@@ -40,8 +40,7 @@ class AdminClient:
 
     async def tables(self, deadline_ms: float = DEADLINE_MS) -> catalog_pb2.ListTablesReply:
         """All tables."""
-        request = catalog_pb2.ListTablesRequest(sender=self.calls.sender)
-        return await self.calls.call(lambda c: catalog_pb2_grpc.CatalogStub(c).ListTables, request, deadline_ms)
+        return await self.calls.tables(deadline_ms)
 
     async def migrate(
         self,

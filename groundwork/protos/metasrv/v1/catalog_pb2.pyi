@@ -494,19 +494,53 @@ Global___TableReply: _TypeAlias = TableReply  # noqa: Y015
 
 @_typing.final
 class ListTablesRequest(_message.Message):
+    """All tables may be more than one message takes. Who asks `in_parts` says what he has, and gets some of what he lacks,
+    until a reply has no `more`. That one makes the list as of its revision, whichever replicas gave the other parts.
+    """
+
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class KnownEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.int
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.int = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     SENDER_FIELD_NUMBER: _builtins.int
+    IN_PARTS_FIELD_NUMBER: _builtins.int
+    KNOWN_FIELD_NUMBER: _builtins.int
+    in_parts: _builtins.bool
+    """without it, and from a replica of release 0.4.0, all come in one reply"""
     @_builtins.property
     def sender(self) -> _types_pb2.Sender: ...
+    @_builtins.property
+    def known(self) -> _containers.ScalarMap[_builtins.int, _builtins.int]:
+        """the schema_version, by table_id: every change of a table makes a new one"""
+
     def __init__(
         self,
         *,
         sender: _types_pb2.Sender | None = ...,
+        in_parts: _builtins.bool = ...,
+        known: _abc.Mapping[_builtins.int, _builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["sender", b"sender"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["sender", b"sender"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["in_parts", b"in_parts", "known", b"known", "sender", b"sender"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -519,21 +553,33 @@ class ListTablesReply(_message.Message):
     REVISION_FIELD_NUMBER: _builtins.int
     TABLES_FIELD_NUMBER: _builtins.int
     DATABASES_FIELD_NUMBER: _builtins.int
+    MORE_FIELD_NUMBER: _builtins.int
+    UNCHANGED_FIELD_NUMBER: _builtins.int
     revision: _builtins.int
+    more: _builtins.bool
+    """ask again, with these tables among the known ones"""
     @_builtins.property
     def tables(self) -> _containers.RepeatedCompositeFieldContainer[_types_pb2.Table]: ...
     @_builtins.property
-    def databases(self) -> _containers.RepeatedCompositeFieldContainer[_types_pb2.Database]: ...
+    def databases(self) -> _containers.RepeatedCompositeFieldContainer[_types_pb2.Database]:
+        """only where there is no `more`"""
+
+    @_builtins.property
+    def unchanged(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """the ids of the known tables that belong to the list, beside `tables`"""
+
     def __init__(
         self,
         *,
         revision: _builtins.int = ...,
         tables: _abc.Iterable[_types_pb2.Table] | None = ...,
         databases: _abc.Iterable[_types_pb2.Database] | None = ...,
+        more: _builtins.bool = ...,
+        unchanged: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["databases", b"databases", "revision", b"revision", "tables", b"tables"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["databases", b"databases", "more", b"more", "revision", b"revision", "tables", b"tables", "unchanged", b"unchanged"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

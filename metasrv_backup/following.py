@@ -58,9 +58,9 @@ class Following:
 
     async def _thin(self, rule: Rule) -> None:
         try:
-            records = await self._shelf.records()
-            numbers = staying(records, rule)
-            await prune(self._shelf, [record for record in records if record.number not in numbers])
+            records, now_ms = await self._shelf.records(), self._clock.wall_ms()
+            numbers = staying(records, rule, now_ms)
+            await prune(self._shelf, [record for record in records if record.number not in numbers], now_ms)
         except MetasrvError as error:
             self._told(f"old backups are still there, and go later: {error}")
 

@@ -8,14 +8,14 @@ from collections.abc import Collection
 
 from metasrv_backup.core.behind import LOG, piece_of
 from metasrv_backup.core.documents import CONTENTS, MOVES, RECORDS, Record, number_of
-from metasrv_backup.core.keeping import unneeded
+from metasrv_backup.core.keeping import believed, unneeded
 from metasrv_backup.shelf import Shelf
 
 KEYS_AT_ONCE = 1_000
 LOG_KEPT_MS = 3_600_000  # as long as every backup of `follow` stays
 
 
-async def prune(shelf: Shelf, going: Collection[Record]) -> int:
+async def prune(shelf: Shelf, going: Collection[Record], now_ms: int) -> int:
     """How many files went. Raises Damaged where a remaining backup cannot be read: what it needs is not known then."""
     lists = await shelf.give_up({record.number for record in going})
     remaining = await shelf.records()
@@ -29,7 +29,8 @@ async def prune(shelf: Shelf, going: Collection[Record]) -> int:
     ]  # fmt: skip
     numbers = {record.number for record in remaining}
     records = [key for key in await shelf.keys(RECORDS) if number_of(key) not in numbers and number_of(key) <= newest]
-    since_ms = remaining[-1].began_ms - LOG_KEPT_MS
+    timed = believed(remaining, now_ms)
+    since_ms = timed[-1].began_ms - LOG_KEPT_MS if timed else 0
     log = [key for key in await shelf.keys(LOG) if piece_of(key).copied_ms < since_ms]
     moves = [key for key in await shelf.keys(MOVES) if number_of(key) < since_ms]
     for keys in (files, contents, records, lists, log, moves):

@@ -339,7 +339,7 @@ def prune(ctx: click.Context, place: str, last: int, days: int, weeks: int, mont
         records = await shelf.records()
         if not records:
             raise BadInput("backup", f"there is none in {place}")
-        numbers = staying(records, Rule(last, days, weeks, months, recent))
+        numbers = staying(records, Rule(last, days, weeks, months, recent), world.clock.wall_ms())
         going = [record for record in records if record.number not in numbers]
         gone = list[Contents]()
         for record in going:
@@ -353,7 +353,7 @@ def prune(ctx: click.Context, place: str, last: int, days: int, weeks: int, mont
         click.echo("also to go: files that no backup needs, and log copied over an hour before the last backup")
         if not dry_run:
             confirm(yes)
-            click.echo(f"done: deleted {counted(await prune(shelf, going), 'file')}")
+            click.echo(f"done: deleted {counted(await prune(shelf, going, world.clock.wall_ms()), 'file')}")
 
     run(work, "the next time it goes on")
 

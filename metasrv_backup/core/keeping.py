@@ -5,6 +5,8 @@ from datetime import UTC, datetime
 from itertools import chain
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from metasrv_backup.core.documents import Contents, File, Record, file_of
 
 HOUR_MS = 3_600_000
@@ -33,15 +35,32 @@ def to_prove(records: Sequence[Record]) -> Record:
     return (summed or [newest])[-1]
 
 
-def staying(records: Sequence[Record], rule: Rule) -> set[int]:
-    """Their numbers. `records` are oldest first; the newest always stays, since the next backup builds on it."""
+def believed(records: Sequence[Record], now_ms: int) -> list[Record]:
+    """Each with the time that the datanodes had, where all of them had an earlier one; none that is still to come.
+
+    By a clock that is ahead everything else seems old, and would go.
+    """
+    timed = (replace(one, began_ms=one.began_ms + min(0, one.clocks.most)) if one.clocks else one for one in records)
+    return [record for record in timed if record.began_ms <= now_ms]
+
+
+def staying(records: Sequence[Record], rule: Rule, now_ms: int) -> set[int]:
+    """Their numbers. `records` are oldest first; the newest always stays, since the next backup builds on it.
+
+    Nobody knows which clock is right: what the rule keeps by either of them stays.
+    """
     found = {record.number for record in records[-max(1, rule.last) :]}
+    return found | _by_time(records, rule) | _by_time(believed(records, now_ms), rule)
+
+
+def _by_time(records: Sequence[Record], rule: Rule) -> set[int]:
+    found = set[int]()
     for count, form in ((rule.days, "%Y-%m-%d"), (rule.weeks, "%G-%V"), (rule.months, "%Y-%m")):
         of_period: dict[str, int] = {}
         for record in reversed(records):
             of_period.setdefault(datetime.fromtimestamp(record.began_ms / 1000, UTC).strftime(form), record.number)
         found.update(list(of_period.values())[:count])
-    if rule.recent:
+    if rule.recent and records:
         newest_ms = records[-1].began_ms
         day = [record for record in records if newest_ms - record.began_ms < 24 * HOUR_MS]
         found.update({record.began_ms // HOUR_MS: record.number for record in day}.values())

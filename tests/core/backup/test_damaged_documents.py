@@ -46,9 +46,9 @@ def test_backups_go_on_behind_one_that_cannot_be_read(begins: str) -> None:
         record = await world.taking(world.shelf()).run()
         assert (record.number, record.rows, record.copied_files) == (3, 4, record.files)
         with pytest.raises(Damaged, match=f"then delete {record_key(2)} from backups"):
-            await prune(world.shelf(), ())
+            await prune(world.shelf(), (), world.clock.wall_ms())
         del world.backups.objects[record_key(2)]
-        await prune(world.shelf(), ())
+        await prune(world.shelf(), (), world.clock.wall_ms())
         assert await world.check() == 2
 
     run_sim(main())

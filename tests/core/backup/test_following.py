@@ -9,7 +9,7 @@ from groundwork.core.errors import Refused, StoreUnavailable
 from groundwork.lanes.objects import ObjectsLog
 from metasrv_backup.archive import Archive
 from metasrv_backup.core.documents import CONTENTS, FILES, MOVES, RECORDS, Record, Sum
-from metasrv_backup.core.keeping import Rule, staying
+from metasrv_backup.core.keeping import Rule
 from metasrv_backup.following import Following
 from metasrv_backup.patience import PatientStore
 from metasrv_backup.pruning import prune
@@ -80,8 +80,12 @@ def test_a_new_owner_is_not_waited_for() -> None:
         assert len([key for key in world.backups.objects if key.startswith(MOVES)]) == 1
         work.cancel()
         await asyncio.sleep(4_000)
+        now_ms = world.clock.wall_ms()
+        await asyncio.sleep(1)
         await world.take()
-        await prune(world.shelf(), ())
+        await prune(world.shelf(), (), now_ms)  # the clock was set back: nobody knows when the last one was taken
+        assert len([key for key in world.backups.objects if key.startswith(MOVES)]) == 1
+        await prune(world.shelf(), (), world.clock.wall_ms())
         assert not [key for key in world.backups.objects if key.startswith(MOVES)]
 
     run_sim(main())
@@ -154,7 +158,7 @@ def test_who_was_too_slow_does_not_count() -> None:
         contents = await shelf.contents(first)
         for _ in range(2):
             last = await world.take()
-        await prune(world.shelf(), [one for one in await shelf.records() if one.number not in staying([last], Rule(1))])
+        await prune(world.shelf(), [one for one in await shelf.records() if one != last], world.clock.wall_ms())
         late = replace(first, number=2, contents="0000000002-late")
         with pytest.raises(Refused, match="another process finished backup 2"):
             await shelf.finish(late, contents, first)

@@ -2,10 +2,11 @@
 
 from msgspec.structs import replace
 
-from metasrv_backup.core.documents import Record
+from metasrv_backup.core.documents import Clocks, Record
 from metasrv_backup.core.keeping import Rule, staying, to_prove
 
 DAY_MS = 24 * 3600 * 1000
+NOW_MS = 100 * DAY_MS
 
 
 def _taken(number: int, day: float) -> Record:
@@ -15,22 +16,33 @@ def _taken(number: int, day: float) -> Record:
 def test_the_last_of_each_period_stays() -> None:
     """Two a day for 100 days from 1970-01-01: the last 3, and the last one of 2 days, 2 weeks and 3 months."""
     records = [_taken(n, n / 2) for n in range(200)]
-    assert staying(records, Rule(3)) == {197, 198, 199}
-    assert staying(records, Rule(1, days=2)) == {199, 197}
-    assert staying(records, Rule(1, weeks=2)) == {199, 2 * (4 + 7 * 13) - 1}  # the first of January was a Thursday
-    assert staying(records, Rule(1, months=3)) == {199, 2 * 90 - 1, 2 * 59 - 1}
+    assert staying(records, Rule(3), NOW_MS) == {197, 198, 199}
+    assert staying(records, Rule(1, days=2), NOW_MS) == {199, 197}
+    assert staying(records, Rule(1, weeks=2), NOW_MS) == {199, 2 * (4 + 7 * 13) - 1}  # 1970 began on a Thursday
+    assert staying(records, Rule(1, months=3), NOW_MS) == {199, 2 * 90 - 1, 2 * 59 - 1}
 
 
 def test_the_newest_always_stays() -> None:
     """The next backup builds on it."""
-    assert staying([_taken(1, 0), _taken(2, 1)], Rule(0)) == {2}
+    assert staying([_taken(1, 0), _taken(2, 1)], Rule(0), NOW_MS) == {2}
 
 
 def test_of_one_after_the_other_the_recent_stay() -> None:
     """One a minute for two days: 60 of the last hour, and the last one of each hour of the day before it."""
     records = [_taken(n, n / 1440) for n in range(2 * 1440)]
     hours = {60 * hour + 59 for hour in range(24, 48)}
-    assert staying(records, Rule(1, recent=True)) == {*range(2 * 1440 - 60, 2 * 1440), *hours}
+    assert staying(records, Rule(1, recent=True), NOW_MS) == {*range(2 * 1440 - 60, 2 * 1440), *hours}
+
+
+def test_a_clock_that_is_ahead_makes_no_other_backup_go() -> None:
+    """Neither once it is right again, nor while the datanodes know better."""
+    records, wrong = [_taken(n, n / 128) for n in range(3 * 128)], _taken(3 * 128, 1_000)
+    ahead_ms = records[-1].began_ms - wrong.began_ms
+    contradicted = replace(wrong, clocks=Clocks(ahead_ms, ahead_ms))
+    for rule in (Rule(1, recent=True), Rule(1, days=2)):
+        needed = staying(records, rule, 3 * DAY_MS) - {records[-1].number}
+        assert staying([*records, wrong], rule, 3 * DAY_MS) > needed
+        assert staying([*records, contradicted], rule, 1_000 * DAY_MS) > needed
 
 
 def test_what_has_checksums_is_proven() -> None:

@@ -78,7 +78,7 @@ def test_only_the_backup_that_was_given_up_goes() -> None:
                 await region.flush()
             await world.take()
         first, *others = await world.shelf().records()
-        await prune(world.shelf(), [first])
+        await prune(world.shelf(), [first], world.clock.wall_ms())
         assert await world.shelf().records() == others
         assert await world.check() == 2
 

@@ -353,8 +353,8 @@ class World:
         shelf = self.shelf()
         records = await shelf.records()
         if records:
-            numbers = staying(records, Rule(self.random.choice((1, 2))))
-            await prune(shelf, [record for record in records if record.number not in numbers])
+            numbers = staying(records, Rule(self.random.choice((1, 2))), self.clock.wall_ms())
+            await prune(shelf, [record for record in records if record.number not in numbers], self.clock.wall_ms())
 
     async def check(self) -> int:
         """Every backup that is there can be brought back whole; how many there are."""

@@ -83,6 +83,21 @@ class Words:
         """A whole number."""
         return _int(self.number().partition(".")[0])
 
+    def last_words(self) -> slice:
+        """The rows that LIMIT and OFFSET leave: all with LIMIT 0. Raises BadInput where anything else follows."""
+        limit = self.whole() if self.took("LIMIT") else 0
+        offset = self.whole() if self.took("OFFSET") else 0
+        if self.next.text:
+            raise BadInput("q", f"{self.next.text!r} is not known here: ask in SQL")
+        return slice(offset, offset + limit if limit else None)
+
+    def condition(self) -> "Words":
+        """Those up to the end of a condition, which are taken."""
+        start = self._at
+        while self._at < len(self._tokens) and not self.next.is_word("GROUP", "ORDER", "LIMIT", "OFFSET", "FILL"):
+            self._at += 1
+        return Words(self._tokens[start : self._at])
+
     def span_ns(self) -> int:
         """A length of time, such as 10s or 1h30m."""
         token = self.take()

@@ -106,7 +106,7 @@ class Selection:
     def select(self, table: Table) -> Select:
         """The SQL, over the measurement's table. Raises BadInput for what is not translated."""
         words, schema = self._words, table.schema
-        condition, since = condition_of(words, table) if words.took("WHERE") else Condition("", EPOCH)
+        condition, since = condition_of(words.condition(), table) if words.took("WHERE") else Condition("", EPOCH)
         tags, step_ns, offset_ns = self._groups(table) if words.took("GROUP", "BY") else ([], 0, 0)
         fill = self._fill() if words.took("FILL") else "null"
         keys = [f"_tag_{place}" for place in range(len(tags))]  # a column may have the same name
@@ -144,16 +144,12 @@ class Selection:
         down = words.took("DESC")
         words.took("ASC")
         sql += f" ORDER BY {', '.join([*keys, '_time' + (' DESC' if down else '')])}"
-        limit = words.whole() if words.took("LIMIT") else None
-        offset = words.whole() if words.took("OFFSET") else 0
+        rows = words.last_words()
         if not tags and not step_ns:  # else they count in each series, and once it is filled
-            sql += ("" if limit is None else f" LIMIT {limit}") + f" OFFSET {offset}"
-            limit, offset = None, 0
-        if words.next.text:
-            raise BadInput("q", f"{words.next.text!r} is not known here: ask in SQL")
-        shown_rows = slice(offset, None if limit is None else offset + limit)
+            sql += ("" if rows.stop is None else f" LIMIT {rows.stop - rows.start}") + f" OFFSET {rows.start}"
+            rows = slice(None)
         names = tuple(name for name, _ in columns)
-        return Select(table, sql, tuple(tags), names, step_ns if grouped else 0, fill, shown_rows)
+        return Select(table, sql, tuple(tags), names, step_ns if grouped else 0, fill, rows)
 
     def _fill(self) -> str:
         self._words.expect("(")
@@ -278,7 +274,7 @@ class Condition(NamedTuple):
 def condition_of(words: Words, table: Table) -> Condition:
     """As SQL. Raises BadInput."""
     pieces, since = [], [EPOCH]
-    while words.next.text and not words.next.is_word("GROUP", "ORDER", "LIMIT", "OFFSET", "FILL"):
+    while words.next.text:
         token = words.take()
         if token.is_word("AND", "OR", "(", ")"):
             pieces.append(token.text.upper())
@@ -293,7 +289,8 @@ def condition_of(words: Words, table: Table) -> Condition:
                 since.append(f"{moment} + INTERVAL '1 nanosecond'" if sign.text == ">" else moment)
         else:
             known = table.schema.column(token.text)
-            column = "''" if known is None else quoted(token.text)
+            absent = "''" if words.next.kind in ("text", "pattern") else "NULL"
+            column = absent if known is None else quoted(token.text)
             if known is not None and known.role is ColumnRole.TAG and not (sign.is_word("=") and words.next.text):
                 column = f"coalesce({column}, '')"  # an absent tag is an empty one
             pieces.append(f"{column} {_COMPARISONS[sign.text]} {_value(words)}")

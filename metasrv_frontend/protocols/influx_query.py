@@ -111,21 +111,26 @@ class QueryApi:
                 await self._routes.drop_database(words.name(), if_exists=True, deadline_ms=left_ms)
                 return []
             case "SHOW DATABASES":
-                return [_listing("databases", ["name"], [[name] for name in self._routes.databases()])]
+                names = [*self._routes.databases()][words.last_words()]
+                return [_listing("databases", ["name"], [[name] for name in names])]
             case "SELECT":
                 return await self._select(Selection(words), epoch_ns, asker)
         database = words.name() if words.took("ON") else asker.session.database
         if statement.what == "SHOW RETENTION POLICIES":
-            return [_listing("", ["name", "duration", "shardGroupDuration", "replicaN", "default"], [POLICY])]
+            columns = ["name", "duration", "shardGroupDuration", "replicaN", "default"]
+            return [_listing("", columns, [POLICY][words.last_words()])]
         tables = self._routes.tables(database)
         if statement.what == "SHOW MEASUREMENTS":
-            return _measurements(words, tables)
+            return await self._measurements(words, tables, asker)
         if words.took("FROM"):
             name = words.names()[-1]
             tables = [table for table in tables if table.name == name]
         if statement.what == "SHOW TAG VALUES":
             return await self._tag_values(words, tables, asker)
-        return [listed for table in tables if (listed := _keys(statement.what, table))["values"]]
+        if statement.what == "SHOW TAG KEYS":
+            return await self._tag_keys(words, tables, asker)
+        shown = words.last_words()
+        return [listed for table in tables if (listed := _field_keys(table, shown))["values"]]
 
     async def _select(self, selection: Selection, epoch_ns: int, asker: Asker) -> Series:
         *before, name = selection.measurement
@@ -136,6 +141,35 @@ class QueryApi:
         select = selection.select(table)
         found = await self._rows(select.sql, asker)
         return await self._ingest.worked(found.nbytes, functools.partial(series_of, select, found, epoch_ns))
+
+    async def _measurements(self, words: Words, tables: list[Table], asker: Asker) -> Series:
+        if words.took("WITH", "MEASUREMENT"):
+            tables = _named(words, tables)
+        where, shown = _where(words), words.last_words()
+        names: list[list[str]] = []
+        for table in tables:
+            if len(names) == shown.stop:
+                break
+            if where is None or await self._has_rows(table, _sql_of(where, table), asker):
+                names.append([table.name])
+        return [_listing("measurements", ["name"], names[shown])] if names[shown] else []
+
+    async def _tag_keys(self, words: Words, tables: list[Table], asker: Asker) -> Series:
+        where, shown = _where(words), words.last_words()
+        found = []
+        for table in tables:
+            keys = []
+            for tag in table.schema.tags:
+                condition = f"({_sql_of(where, table)}) AND {quoted(tag.name)} IS NOT NULL"
+                if where is None or await self._has_rows(table, condition, asker):
+                    keys.append([tag.name])
+            if keys[shown]:
+                found.append(_listing(table.name, ["tagKey"], keys[shown]))
+        return found
+
+    async def _has_rows(self, table: Table, condition: str, asker: Asker) -> bool:
+        sql = f"SELECT 1 FROM {quoted(table.database)}.{quoted(table.name)} WHERE {condition} LIMIT 1"  # noqa: S608 - all in it is quoted
+        return bool((await self._rows(sql, asker)).num_rows)
 
     async def _tag_values(self, words: Words, tables: list[Table], asker: Asker) -> Series:
         words.expect("WITH")
@@ -149,16 +183,16 @@ class QueryApi:
         if many:
             words.expect(")")
         found = []
-        where = words.took("WHERE")
+        where, shown = _where(words), words.last_words()
         for table in tables:
-            condition = f"WHERE {condition_of(copy.copy(words), table).sql}" if where else ""
+            condition = f"WHERE {_sql_of(where, table)}" if where else ""
             rows: list[list[str]] = []
             for key in (tag.name for tag in table.schema.tags if tag.name in keys):
                 source = f"{quoted(table.database)}.{quoted(table.name)}"
                 sql = f"SELECT DISTINCT {quoted(key)} FROM {source} {condition} ORDER BY 1"  # noqa: S608 - all in it is quoted
                 rows += [[key, value] for value in (await self._rows(sql, asker)).column(0).to_pylist() if value]
-            if rows:
-                found.append(_listing(table.name, ["key", "value"], rows))
+            if rows[shown]:
+                found.append(_listing(table.name, ["key", "value"], rows[shown]))
         return found
 
     async def _rows(self, sql: str, asker: Asker) -> pa.Table:
@@ -168,25 +202,27 @@ class QueryApi:
         return pa.ipc.open_stream(found.body).read_all()
 
 
-def _keys(what: str, table: Table) -> dict[str, Any]:
-    if what == "SHOW TAG KEYS":
-        return _listing(table.name, ["tagKey"], [[tag.name] for tag in table.schema.tags])
-    fields = [column for column in table.schema.columns if column.role is ColumnRole.FIELD]
+def _where(words: Words) -> Words | None:
+    return words.condition() if words.took("WHERE") else None
+
+
+def _sql_of(where: Words | None, table: Table) -> str:
+    """The same words are read anew for each table."""
+    return "TRUE" if where is None else condition_of(copy.copy(where), table).sql
+
+
+def _field_keys(table: Table, shown: slice) -> dict[str, Any]:
+    fields = [column for column in table.schema.columns if column.role is ColumnRole.FIELD][shown]
     return _listing(table.name, ["fieldKey", "fieldType"], [[f.name, TYPES.get(f.type, "integer")] for f in fields])
 
 
-def _measurements(words: Words, tables: list[Table]) -> Series:
-    names = [table.name for table in tables]
-    if words.took("WITH", "MEASUREMENT"):
-        sign, pattern = words.take(), words.take()
-        if pattern.kind == "pattern":
-            matched = pa.compute.match_substring_regex(pa.array(names, pa.string()), pattern.text).to_pylist()
-            names = [name for name, matches in zip(names, matched, strict=True) if matches is (sign.text == "=~")]
-        else:
-            names = [name for name in names if name == pattern.text]
-    if words.took("LIMIT"):
-        names = names[: words.whole()]
-    return [_listing("measurements", ["name"], [[name] for name in names])] if names else []
+def _named(words: Words, tables: list[Table]) -> list[Table]:
+    sign, pattern = words.take(), words.take()
+    if pattern.kind != "pattern":
+        return [table for table in tables if table.name == pattern.text]
+    names = pa.array([table.name for table in tables], pa.string())
+    matched = pa.compute.match_substring_regex(names, pattern.text).to_pylist()
+    return [table for table, matches in zip(tables, matched, strict=True) if matches is (sign.text == "=~")]
 
 
 def _listing(name: str, columns: list[str], values: list[list[Any]]) -> dict[str, Any]:

@@ -1,5 +1,6 @@
 """What a SELECT of InfluxQL found, as the series that clients of InfluxDB 1 read."""
 
+import math
 from itertools import pairwise
 from typing import Any
 
@@ -16,11 +17,13 @@ FILLED_MAX = (
 )
 
 
-def series_of(select: Select, found: pa.Table, epoch_ns: int) -> list[dict[str, Any]]:
+def series_of(select: Select, found: pa.Table, frame: pa.Table | None, epoch_ns: int) -> list[dict[str, Any]]:
     """The series, each with its tags where they are grouped by them. Rows come sorted by tags, then time.
 
-    Raises BadInput where filling makes too many rows.
+    `frame` is what `frame_sql` found, where there is that. Raises BadInput where filling makes too many rows.
     """
+    framing = [] if frame is None else [column[0].as_py() for column in frame.columns]
+    framing = [0 if value and not math.isfinite(value) else value for value in framing]  # so InfluxDB divides by 0
     # Python has no times of nanoseconds, and JSON none at all.
     plain = [c.cast(pa.string()) if pa.types.is_timestamp(c.type) else c for c in found.columns]
     columns = [column.to_pylist() for column in plain]
@@ -36,13 +39,16 @@ def series_of(select: Select, found: pa.Table, epoch_ns: int) -> list[dict[str, 
         rows: list[list[Any]] = [
             [times[row], *(column[row] for column in columns[tags + 1 :])] for row in range(at, end)
         ]
-        if select.step_ns and select.fill != "none":
-            steps += abs(rows[-1][0] - rows[0][0]) // select.step_ns + 1
+        if framing:
+            ends = (rows[0][0], rows[-1][0], *(bound for bound in framing[:2] if bound is not None))
+            first = min(ends) - (min(ends) - rows[0][0]) % select.step_ns
+            steps += (max(ends) - first) // select.step_ns + 1
             if steps > FILLED_MAX:
                 raise BadInput(
                     "q", f"filled, the answer has over {FILLED_MAX:,} rows: take longer steps, or fill(none)"
                 )
-            rows = _filled(rows, select)
+            every = range(first, max(ends) + 1, select.step_ns)
+            rows = _filled(rows, every[::-1] if select.down else every, select.fill, framing[2:])
         one: dict[str, Any] = {"name": select.table.name, "columns": ["time", *select.columns]}
         if tags:
             one["tags"] = {name: value or "" for name, value in zip(select.tags, keys[at], strict=True)}
@@ -53,31 +59,27 @@ def series_of(select: Select, found: pa.Table, epoch_ns: int) -> list[dict[str, 
     return series
 
 
-def _filled(rows: list[list[Any]], select: Select) -> list[list[Any]]:
-    """With a row for each step between the first and the last one."""
-    step_ns = select.step_ns if rows[0][0] <= rows[-1][0] else -select.step_ns
+def _filled(rows: list[list[Any]], times: range, fill: str, empty: list[Any]) -> list[list[Any]]:
+    """With a row for each of these times. `empty` is what each column has without rows, by null or a number."""
     there = {row[0]: row for row in rows}
-    times = range(rows[0][0], rows[-1][0] + step_ns, step_ns)
-    filled = [there.get(time) or [time, *(None for _ in select.columns)] for time in times]
-    for column in range(1, len(rows[0])):  # each by itself: a step may have a value in one, and none in another
+    filled = [there.get(time) or [time, *(None for _ in empty)] for time in times]
+    for column, nothing in enumerate(empty, 1):  # each by itself: a step may have a value in one, and none in another
         known = [(place, row[column]) for place, row in enumerate(filled) if row[column] is not None]
         for (start, before), (end, after) in pairwise([(-1, None), *known, (len(filled), None)]):
             for place in range(start + 1, end):
-                filled[place][column] = _fill(before, after, (place - start) / (end - start), select.fill)
+                filled[place][column] = _fill(before, after, (place - start) / (end - start), fill, nothing)
     return filled
 
 
-def _fill(before: Any, after: Any, part: float, fill: str) -> Any:
+def _fill(before: Any, after: Any, part: float, fill: str, nothing: Any) -> Any:
     match fill:
         case "previous":
             return before
         case "linear":
             numbers = isinstance(before, int | float) and isinstance(after, int | float)
             return before + (after - before) * part if numbers else None
-        case "null":
-            return None
         case _:
-            return float(fill)
+            return nothing
 
 
 def shown(time_ns: int, epoch_ns: int) -> int | str:

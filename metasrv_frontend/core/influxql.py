@@ -48,8 +48,12 @@ class Select(NamedTuple):
     tags: tuple[str, ...]
     columns: tuple[str, ...]
     step_ns: int  # from one time to the next; 0: they are as they were written
-    fill: str  # what a time without rows has between others: null, none, previous, linear, or a number
+    fill: str  # what a time without rows has: null, none, previous, linear, or a number
+    down: bool  # the latest time comes first
     rows: slice  # of each series, by LIMIT and OFFSET
+    # Where steps are filled, the SQL of one row: the first and the last time that WHERE allows, each null where the
+    # rows say that, and what each column is in a step without rows.
+    frame_sql: str
 
 
 KINDS = (
@@ -91,12 +95,7 @@ class Selection:
                 self._items.append([])
             else:
                 self._items[-1].append(token)
-        self._calls = [
-            (function.text.lower(), field.text)
-            for tokens in self._items
-            for function, sign, field in zip(tokens, tokens[1:], tokens[2:], strict=False)
-            if function.kind == "word" and sign.is_word("(")
-        ]
+        self._calls = [call for tokens in self._items for call in _calls_in(tokens)]
         self._changes = [function for function, _ in self._calls if function in _CHANGES]
         self._order, self._unit_ns = "", 0  # of their rows, and the unit of time
         self._first: dict[str, str] = {}  # what is worked out before a row is compared with another, and its name
@@ -106,18 +105,18 @@ class Selection:
     def select(self, table: Table) -> Select:
         """The SQL, over the measurement's table. Raises BadInput for what is not translated."""
         words, schema = self._words, table.schema
-        condition, since = condition_of(words.condition(), table) if words.took("WHERE") else Condition("", EPOCH)
+        condition, since, until = condition_of(words.condition(), table) if words.took("WHERE") else ("", "", "")
         tags, step_ns, offset_ns = self._groups(table) if words.took("GROUP", "BY") else ([], 0, 0)
         fill = self._fill() if words.took("FILL") else "null"
         keys = [f"_tag_{place}" for place in range(len(tags))]  # a column may have the same name
         partition = f"PARTITION BY {', '.join(keys)} " if keys else ""
         self._order = f"{partition}ORDER BY _time"
         self._unit_ns = step_ns or UNITS_NS["s"]
-        columns = self._columns(table, tags)
+        columns = self._columns(table, tags, fill)
         grouped = any(function in _AGGREGATES for function, _ in self._calls)
         shown = _time(table, step_ns, offset_ns)
         if grouped and not step_ns:
-            shown = self._point(table).format(shown) or since
+            shown = self._point(table).format(shown) or since or EPOCH
         # A row is there where it has one of the fields.
         of_tags = {quoted(tag.name) for tag in schema.tags}
         fields = [_column(field, table) for _, field in self._calls] or [sql for _, sql in columns]
@@ -149,7 +148,15 @@ class Selection:
             sql += ("" if rows.stop is None else f" LIMIT {rows.stop - rows.start}") + f" OFFSET {rows.start}"
             rows = slice(None)
         names = tuple(name for name, _ in columns)
-        return Select(table, sql, tuple(tags), names, step_ns if grouped else 0, fill, rows)
+        step_ns = step_ns if grouped else 0
+        frame_sql = self._frame(table, tags, fill, since, until) if step_ns and fill != "none" else ""
+        return Select(table, sql, tuple(tags), names, step_ns, fill, down, rows, frame_sql)
+
+    def _frame(self, table: Table, tags: Sequence[str], fill: str, since: str, until: str) -> str:
+        """What has a beginning and no end lasts until now."""
+        bounds = (f"CAST({bound or 'NULL'} AS BIGINT)" for bound in (since, until or (since and "now()")))
+        empty = (sql for _, sql in self._columns(table, tags, fill, empty=True))
+        return "SELECT " + ", ".join(f"{sql} AS _{place}" for place, sql in enumerate([*bounds, *empty]))
 
     def _fill(self) -> str:
         self._words.expect("(")
@@ -187,10 +194,11 @@ class Selection:
         order = _SELECTORS[function].format(_column(name, table), time=quoted(table.schema.time.name))
         return "first_value({} ORDER BY " + order.replace("{", "{{").replace("}", "}}") + ")"
 
-    def _columns(self, table: Table, tags: Sequence[str]) -> list[tuple[str, str]]:
-        """Name and SQL of each column."""
+    def _columns(self, table: Table, tags: Sequence[str], fill: str, empty: bool = False) -> list[tuple[str, str]]:
+        """Name and SQL of each column; `empty`: in a step without rows. Each function is filled before arithmetic."""
         found: list[tuple[str, str]] = []
-        point = self._point(table) or "{}"
+        nothing = "CAST(NULL AS DOUBLE)" if fill in _FILLS else f"({fill})"
+        point = nothing if empty else self._point(table) or "{}"
         for tokens in self._items:
             words = Words(tokens)
             if words.took("*"):
@@ -198,12 +206,19 @@ class Selection:
                 names = sorted(column.name for column in table.schema.columns if column.name not in apart)
                 found += [(name, point.format(quoted(name))) for name in names]
                 continue
-            name, sql, called = "", "", False
+            name, sql, calls = "", "", len(_calls_in(tokens))
             while words.next.text and not words.took("AS"):
                 token = words.take()
                 if token.kind == "word" and words.took("("):
-                    sql += self._call(token.text.lower(), words, table)
-                    called = True
+                    function = token.text.lower()
+                    call = self._call(function, words, table)
+                    if function == "count" and fill != "null" and not self._changes:
+                        call = f"nullif({call}, 0)"
+                    if empty:
+                        call = "0" if (function, fill) == ("count", "null") else nothing
+                    elif fill not in _FILLS and calls > 1:
+                        call = f"coalesce({call}, CAST({fill} AS DOUBLE))"
+                    sql += call
                 elif token.kind in ("name", "word"):
                     sql += self._worked_out(point.format(_column(token.text, table)))
                 elif token.kind == "number" or token.is_word("+", "-", "*", "/", "%", "(", ")"):
@@ -214,7 +229,7 @@ class Selection:
                 name = f"{name}_{token.text}" if name else token.text
             if words.next.text:
                 name = words.name()
-            if name.lower() == "time" and not called:
+            if name.lower() == "time" and not calls:
                 continue
             taken = {other for other, _ in found}
             numbered = (f"{name}_{number}" if number else name for number in itertools.count())
@@ -265,15 +280,16 @@ _COMPARISONS = {"=": "=", "!=": "<>", "<>": "<>", "<": "<", ">": ">", "<=": "<="
 
 
 class Condition(NamedTuple):
-    """What stands behind WHERE, and the first time that it allows: that of an answer about all of them."""
+    """What stands behind WHERE, and the first and the last time that it allows; "" where it names none."""
 
     sql: str
     since: str
+    until: str
 
 
 def condition_of(words: Words, table: Table) -> Condition:
     """As SQL. Raises BadInput."""
-    pieces, since = [], [EPOCH]
+    pieces, since, until = [], [], []
     while words.next.text:
         token = words.take()
         if token.is_word("AND", "OR", "(", ")"):
@@ -287,6 +303,8 @@ def condition_of(words: Words, table: Table) -> Condition:
             pieces.append(f"{quoted(table.schema.time.name)} {_COMPARISONS[sign.text]} {moment}")
             if sign.is_word(">", ">=", "="):
                 since.append(f"{moment} + INTERVAL '1 nanosecond'" if sign.text == ">" else moment)
+            if sign.is_word("<", "<=", "="):
+                until.append(f"{moment} - INTERVAL '1 nanosecond'" if sign.text == "<" else moment)
         else:
             known = table.schema.column(token.text)
             absent = "''" if words.next.kind in ("text", "pattern") else "NULL"
@@ -294,7 +312,8 @@ def condition_of(words: Words, table: Table) -> Condition:
             if known is not None and known.role is ColumnRole.TAG and not (sign.is_word("=") and words.next.text):
                 column = f"coalesce({column}, '')"  # an absent tag is an empty one
             pieces.append(f"{column} {_COMPARISONS[sign.text]} {_value(words)}")
-    return Condition(" ".join(pieces), since[0] if len(since) == 1 else f"greatest({', '.join(since)})")
+    first, last = f"greatest({', '.join(since)})" if since else "", f"least({', '.join(until)})" if until else ""
+    return Condition(" ".join(pieces), first, last)
 
 
 def _value(words: Words) -> str:
@@ -325,6 +344,12 @@ def _moment(words: Words) -> str:
     while words.next.is_word("+", "-"):
         base += f" {words.take().text} INTERVAL '{words.span_ns()} nanoseconds'"
     return base
+
+
+def _calls_in(tokens: Sequence[Token]) -> list[tuple[str, str]]:
+    """Each function, and its first word."""
+    threes = zip(tokens, tokens[1:], tokens[2:], strict=False)
+    return [(one.text.lower(), field.text) for one, sign, field in threes if one.kind == "word" and sign.is_word("(")]
 
 
 def _column(name: str, table: Table) -> str:

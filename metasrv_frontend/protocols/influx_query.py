@@ -22,7 +22,7 @@ from metasrv_frontend.core.influx_words import Words
 from metasrv_frontend.core.influxql import Selection, Statement, condition_of, statements
 from metasrv_frontend.core.session import Session
 from metasrv_frontend.core.sql.quoting import quoted
-from metasrv_frontend.ingest import Ingest
+from metasrv_frontend.ingest import IN_PLACE_BYTES_MAX, Ingest
 from metasrv_frontend.protocols.databases import database_of
 from metasrv_frontend.protocols.deadlines import deadline_of, left
 from metasrv_frontend.protocols.influx import VERSION_HEADERS
@@ -140,7 +140,9 @@ class QueryApi:
             return []  # InfluxDB finds nothing in a measurement that there is not
         select = selection.select(table)
         found = await self._rows(select.sql, asker)
-        return await self._ingest.worked(found.nbytes, functools.partial(series_of, select, found, epoch_ns))
+        frame = await self._rows(select.frame_sql, asker) if select.frame_sql and found.num_rows else None
+        size = found.nbytes + (0 if frame is None else IN_PLACE_BYTES_MAX)  # one row may be filled to a million
+        return await self._ingest.worked(size, functools.partial(series_of, select, found, frame, epoch_ns))
 
     async def _measurements(self, words: Words, tables: list[Table], asker: Asker) -> Series:
         if words.took("WITH", "MEASUREMENT"):

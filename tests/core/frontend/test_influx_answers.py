@@ -27,8 +27,10 @@ ROWS = pa.record_batch({
 def ask(q: str) -> dict[str, list[Any]]:
     """The columns of the one series, with times in seconds."""
     select = Selection(statements(q)[0].rest).select(TABLE)
-    found = QueryEngine(1 << 26).run(Query(select.sql, (TABLE,), Session()), {1: [[ROWS]]})
-    (series,) = series_of(select, found, 10**9)
+    engine = QueryEngine(1 << 26)
+    found = engine.run(Query(select.sql, (TABLE,), Session()), {1: [[ROWS]]})
+    frame = engine.run(Query(select.frame_sql, (), Session()), {}) if select.frame_sql else None
+    (series,) = series_of(select, found, frame, 10**9)
     return dict(zip(series["columns"], map(list, zip(*series["values"], strict=True)), strict=True))
 
 
@@ -56,9 +58,26 @@ def test_a_percentile_is_one_of_the_values() -> None:
 
 def test_each_column_is_filled_by_itself() -> None:
     """Also in a step where another column has a value."""
-    steps = "SELECT sum(used) AS v, sum(used_percent) FROM m WHERE time > 0 GROUP BY time(2s) fill({})"
+    steps = "SELECT sum(used) AS v, sum(used_percent) FROM m WHERE time > 0 AND time < 8s GROUP BY time(2s) fill({})"
     for fill, values in [("-1", [2, -1, -1, 8]), ("previous", [2, 2, 2, 8]), ("linear", [2, 4, 6, 8])]:
         assert ask(steps.format(fill))["v"] == values, fill
+
+
+def test_steps_are_filled_up_to_the_bounds() -> None:
+    """With a count of 0. What has no end lasts until now."""
+    found = ask("SELECT count(used), sum(used) FROM m WHERE time >= 3s AND time < 10s GROUP BY time(2s)")
+    assert found == {"time": [2, 4, 6, 8], "count": [0, 0, 1, 0], "sum": [None, None, 8, None]}
+    found = ask("SELECT sum(used) FROM m WHERE time > 5s AND time <= 8s GROUP BY time(2s) ORDER BY time DESC")
+    assert found["time"] == [8, 6, 4]
+    assert ask("SELECT sum(used) FROM m WHERE time > 0 GROUP BY time(1000w)")["sum"][:3] == [10, None, None]
+
+
+def test_functions_are_filled_before_arithmetic() -> None:
+    """The step at 2 has no `used`, and that at 4 has no row."""
+    steps = "SELECT {} AS v FROM m WHERE time > 0 AND time < 8s GROUP BY time(2s) fill(0)"
+    assert ask(steps.format("100 - sum(used)"))["v"] == [98, 100, 100, 92]
+    assert ask(steps.format("sum(used) + sum(used_percent)"))["v"] == [4, 10, 0, 108]
+    assert ask(steps.format("sum(used) / sum(used_percent)"))["v"] == [1, 0, 0, 0.08]
 
 
 def test_a_step_begins_before_its_rows() -> None:

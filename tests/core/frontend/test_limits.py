@@ -31,7 +31,9 @@ def test_a_dashboard_of_short_steps_over_a_long_time(monkeypatch: pytest.MonkeyP
 
     def answer(*seconds: int) -> list[int]:
         times = pa.array([second * 10**9 for second in seconds], pa.timestamp("ns"))
-        (series,) = influx_results.series_of(select, pa.table({"time": times, "mean": [1.0] * len(seconds)}), 10**9)
+        found = pa.table({"time": times, "mean": [1.0] * len(seconds)})
+        frame = pa.table({"since": [0], "until": [None], "mean": [None]})
+        (series,) = influx_results.series_of(select, found, frame, 10**9)
         return [time for time, _ in series["values"]]
 
     assert answer(0, 9) == list(range(10))

@@ -61,12 +61,12 @@ async def test_selects(tmp_path: Path) -> None:
         assert (await w.write(LINES, "/write", params={"db": "telegraf"})).status_code == 204
         db = {"db": "telegraf", "epoch": "s"}
         mean = """SELECT mean("v") FROM "cpu" WHERE time >= 0ms and time <= 20s GROUP BY time(4s), "host" fill({})"""
-        a = {"name": "cpu", "tags": {"host": "a"}, "columns": ["time", "mean"], "values": [[0, 2.0]]}
-        b = {**a, "tags": {"host": "b"}}
+        a, b = ({"name": "cpu", "tags": {"host": host}, "columns": ["time", "mean"]} for host in "ab")
         assert await ask(w, mean.format("null"), **db) == [
-            a, {**b, "values": [[0, 5.0], [4, None], [8, None], [12, 7.0]]}
+            {**a, "values": [[0, 2.0], *([second, None] for second in (4, 8, 12, 16, 20))]},
+            {**b, "values": [[0, 5.0], [4, None], [8, None], [12, 7.0], [16, None], [20, None]]},
         ]  # fmt: skip
-        assert await ask(w, mean.format("none"), **db) == [a, {**b, "values": [[0, 5.0], [12, 7.0]]}]
+        assert await ask(w, mean.format("none"), **db) == [a | {"values": [[0, 2]]}, b | {"values": [[0, 5], [12, 7]]}]
         assert (await ask(w, mean.format("0"), **db))[1]["values"][1] == [4, 0.0]
         for q, columns, values in [
             ('SELECT "v", host FROM "telegraf"."autogen"."cpu" WHERE host =~ /^b/ ORDER BY time DESC LIMIT 1',

@@ -144,9 +144,12 @@ def test_topics_are_made_as_they_must_be_and_deleted(kafka: KafkaConfig) -> None
             asked = ConfigResource(ConfigResourceType.TOPIC, topics.name(LANE), settings_of(kafka))
             (answer,) = await admin.describe_configs([asked])
             assert {name: value for name, value, *_ in answer.resources[0][4]} == settings_of(kafka)
+        late = log_of(kafka, cluster_id)
+        await late.trim(LANE, 0)
         await log.forget([LANE])
         await log.forget([LANE])
         await log.trim(LANE, 1)
+        await late.trim(LANE, 1)  # it has seen the topic, and nobody told it that it is gone
         assert await topics.left([LANE, other]) == [other]
 
     run_with_client(main())

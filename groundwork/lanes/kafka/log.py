@@ -151,7 +151,7 @@ class KafkaLog:
     async def trim(self, lane: Lane, below: int) -> None:
         """Delete data below a position, never beyond what exists. The SEAL stays: a late writer must find it."""
         async with self._tidying:
-            if lane in self._forgotten or not await self._topics.exists(lane):
+            if lane in self._forgotten or not await self._topics.exists(lane, anew=True):  # another may have deleted it
                 return
             topic = self._topics.name(lane)
             async with told_as_a_store(), self._brokers.partition(topic) as partition:

@@ -115,14 +115,14 @@ class Topics:
                 f"there: it has {', '.join(wrong)}. Delete it, and let nobody but datanodes make topics of that name"
             )
 
-    async def exists(self, lane: Lane) -> bool:
-        """Whether the lane has its topic. Raises StoreUnavailable.
+    async def exists(self, lane: Lane, *, anew: bool = False) -> bool:
+        """Whether the lane has its topic, or had it when that was last asked, unless `anew`. Raises StoreUnavailable.
 
         It asks for the topic's settings. To ask for the topic itself would make one where brokers are set to do so,
         with their own defaults: a single copy that is deleted after a week.
         """
         topic = self.name(lane)
-        if topic not in self._known:
+        if anew or topic not in self._known:
             async with told_as_a_store(), self._brokers.admin() as admin:
                 asked = ConfigResource(ConfigResourceType.TOPIC, topic, {"min.insync.replicas": None})
                 (answer,) = await admin.describe_configs([asked])

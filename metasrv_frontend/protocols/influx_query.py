@@ -13,6 +13,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from groundwork.client.routes import RouteClient
+from groundwork.core.database import Database
 from groundwork.core.errors import BadInput, MetasrvError
 from groundwork.core.ports import Clock
 from groundwork.core.table import ColumnRole, Table
@@ -31,7 +32,6 @@ from metasrv_frontend.query import Queries
 from metasrv_frontend.selects import Asker, Gone, Result
 
 QUERY_BYTES_MAX = 1 << 20
-POLICY = ["autogen", "0s", "168h0m0s", 1, True]  # there is none, and clients look for one
 TYPES = {"float64": "float", "float32": "float", "string": "string", "bool": "boolean"}
 Series = list[dict[str, Any]]
 
@@ -105,7 +105,8 @@ class QueryApi:
         words, left_ms = statement.rest, max(1.0, asker.until_ms - self._clock.now_ms())
         match statement.what:
             case "CREATE DATABASE":
-                await self._routes.create_database(words.name(), if_not_exists=True, deadline_ms=left_ms)
+                name, ttl_ms = words.name(), _duration_ms(words)
+                await self._routes.create_database(name, ttl_ms=ttl_ms, if_not_exists=True, deadline_ms=left_ms)
                 return []
             case "DROP DATABASE":
                 await self._routes.drop_database(words.name(), if_exists=True, deadline_ms=left_ms)
@@ -118,7 +119,7 @@ class QueryApi:
         database = words.name() if words.took("ON") else asker.session.database
         if statement.what == "SHOW RETENTION POLICIES":
             columns = ["name", "duration", "shardGroupDuration", "replicaN", "default"]
-            return [_listing("", columns, [POLICY][words.last_words()])]
+            return [_listing("", columns, [_policy(self._routes.databases().get(database))][words.last_words()])]
         tables = self._routes.tables(database)
         if statement.what == "SHOW MEASUREMENTS":
             return await self._measurements(words, tables, asker)
@@ -202,6 +203,18 @@ class QueryApi:
         found = await self._queries.execute(statement, asker)
         assert isinstance(found, Result)
         return pa.ipc.open_stream(found.body).read_all()
+
+
+def _duration_ms(words: Words) -> int:
+    """How long a new database keeps its rows; 0: for ever. Words about copies and shards mean nothing here."""
+    return words.span_ns() // 10**6 if words.took("WITH", "DURATION") and not words.took("INF") else 0
+
+
+def _policy(database: Database | None) -> list[Any]:
+    """Clients look for a retention policy. Of one, a database has only the time to live."""
+    minutes, seconds = divmod(database.ttl_ms // 1000 if database else 0, 60)
+    duration = f"{minutes // 60}h{minutes % 60}m{seconds}s" if minutes else f"{seconds}s"
+    return ["autogen", duration, "168h0m0s", 1, True]
 
 
 def _where(words: Words) -> Words | None:

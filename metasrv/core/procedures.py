@@ -13,7 +13,7 @@ from heapq import nsmallest
 
 from msgspec import Struct
 
-from groundwork.core.ids import Lane, generation_of, region_text, table_of
+from groundwork.core.ids import Lane, region_text, table_of
 from groundwork.core.routes import Phase
 from metasrv.core.commands import (
     GIVEN_UP,
@@ -230,20 +230,12 @@ class Procedures:
         return [Decision("trim", said, Trim(points=tuple(sorted(points, key=lambda p: p.lane))))]
 
     def _lanes_to_look_at(self, state: ClusterState) -> list[Lane]:
-        """Some of those that changed since, in turn: lanes that change all the time leave the others theirs.
-
-        A generation that began from an older state does not know which regions have entries in the lanes before it.
-        So it leaves those alone until every region has flushed: then none has a stay of an older generation.
-        """
+        """Some of those that changed since, in turn: lanes that change all the time leave the others theirs."""
         last = self._trim_last
-        oldest = min((generation_of(lane.incarnation) for lane, held in state.staying.items() if held), default=0)
-        first = state.generation if 0 < oldest < state.generation else 0
         changed = (
             lane
             for lane, record in state.lanes.items()
-            if record.changed > record.computed
-            and self._trim_seen.get(lane, -1) < record.changed
-            and generation_of(lane.incarnation) >= first
+            if record.changed > record.computed and self._trim_seen.get(lane, -1) < record.changed
         )
         self._trim_last = None
         return nsmallest(TRIM_LANES_MAX, changed, key=lambda x: (last is not None and x <= last, x))

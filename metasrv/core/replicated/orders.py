@@ -78,8 +78,11 @@ def trimmer_of(state: ClusterState, lane: Lane) -> str | None:
 def trim_orders_of(state: ClusterState, node_id: str) -> list[TrimOrder]:
     """Every trim order of a node, by lane. Of all lanes, only the first node that is up may have any but its own."""
     is_first = all(n.status is not NodeStatus.UP or n.node_id >= node_id for n in state.nodes.values())
+    lowest = state.lowest_trimmed_incarnation()
     return [
         TrimOrder(lane, record.trim, state.is_finished(lane))
         for lane in sorted(state.lanes if is_first else state.lanes_of.get(node_id, ()))
-        if ((record := state.lanes[lane]).trim or state.is_finished(lane)) and trimmer_of(state, lane) == node_id
+        if ((record := state.lanes[lane]).trim or state.is_finished(lane))
+        and trimmer_of(state, lane) == node_id
+        and lane.incarnation >= lowest
     ]

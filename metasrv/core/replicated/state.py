@@ -9,7 +9,7 @@ from collections.abc import Sequence
 import msgspec
 
 from groundwork.core.database import Database
-from groundwork.core.ids import Lane
+from groundwork.core.ids import Lane, first_token
 from groundwork.core.routes import Phase
 from groundwork.core.table import DATABASE
 from metasrv.core.replicated.audit import AuditEvent
@@ -152,6 +152,17 @@ class ClusterState:
         """
         needed = [s.covered for r in self.staying.get(lane, ()) for s in self.regions[r].stays if s.lane == lane]
         return min(needed) if needed else self.lanes.get(lane, _NO_LANE).reached
+
+    def lowest_trimmed_incarnation(self) -> int:
+        """Lanes of lower ones are left alone for now; 0 where there are none such.
+
+        A generation that began from an older state, or on an older object store, does not know what regions need of
+        the lanes before it. They need nothing there once each has flushed: then none has a stay in such a lane.
+        """
+        if self.generation <= 1:
+            return 0
+        first = first_token(self.generation)
+        return first if any(held and lane.incarnation < first for lane, held in self.staying.items()) else 0
 
     def table_named(self, name: str, database: str = DATABASE) -> TableRecord | None:
         """The table of that name that is not being dropped."""

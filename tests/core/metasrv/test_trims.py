@@ -310,7 +310,10 @@ def test_lanes_with_many_regions_are_looked_at_in_several_goes() -> None:
 
 
 def test_lanes_before_a_new_generation_stay_until_every_region_has_flushed() -> None:
-    """The second region may have moved into the first one's lane after the state that the generation began from."""
+    """A region may have moved into another's lane after the state that the generation began from.
+
+    And the last site's store may lack the flush by which a trim was committed: then that lane is needed again.
+    """
     world = World()
     agents = [world.add(f"dn-{n}", f"site-{n}/z") for n in range(2)]
     world.run(600)
@@ -318,14 +321,25 @@ def test_lanes_before_a_new_generation_stay_until_every_region_has_flushed() -> 
     world.run(600)
     state = world.machine.state
     before = dict(state.regions.items())
+
+    def flush(region_id: int, *left: Stay) -> None:
+        now = state.regions[region_id]
+        stays = (*left, Stay(now.lane, now.epoch, 1, None, 5))
+        world.propose(c.Reports(items=(Covered(now.lane.node_id, now.lane.incarnation, region_id, now.epoch, stays),)))
+        world.run(2 * state.config.trim_every_ms)
+
+    def ordered() -> list[int]:
+        orders = [order for agent in agents for order in trim_orders_of(state, agent.node_id)]
+        return [order.below for order in orders if order.lane in {was.lane for was in before.values()}]
+
+    for region_id in before:
+        flush(region_id)
+    assert ordered() == [5, 5]
     world.propose(c.Bootstrap(cluster_id="c1", generation=2))
     for agent in agents:
         agent.register()
     world.run(600)
-    for flushed_so_far, (region_id, was) in enumerate(before.items()):
-        assert [state.lanes[old.lane].trim for old in before.values()] == [0, 0], flushed_so_far
-        now = state.regions[region_id]
-        stays = (Stay(was.lane, was.epoch, 1, 9, 9), Stay(now.lane, now.epoch, 1, None, 1))
-        world.propose(c.Reports(items=(Covered(now.lane.node_id, now.lane.incarnation, region_id, now.epoch, stays),)))
-        world.run(2 * state.config.trim_every_ms)
-    assert [state.lanes[old.lane].trim for old in before.values()] == [9, 9]
+    for region_id, was in before.items():
+        assert ordered() == []
+        flush(region_id, Stay(was.lane, was.epoch, 1, 9, 9))
+    assert ordered() == [9, 9]

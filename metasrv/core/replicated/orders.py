@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from groundwork.core.ids import Lane, table_of
+from groundwork.core.ids import Lane, generation_of, table_of
 from groundwork.core.orders import Order, OrderKind, TrimOrder
 from groundwork.core.routes import Phase
 from metasrv.core.replicated.records import MigrationRecord, NodeStatus, RegionRecord
@@ -54,8 +54,10 @@ def _owner_order(state: ClusterState, region_id: int, region: RegionRecord, migr
     elif region.stay_epoch < region.epoch:
         kind = OrderKind.RESUME  # in the stay it has: an OPEN would claim, and meet its own open stay
     over = tuple(sorted({s.lane for s in region.stays if state.is_over(s.lane)}))
+    # The last site's store may lack the end of a lane of an older generation: there the seal says where a stay ends.
+    ends = region.ends and tuple(end for end in region.ends if generation_of(end.stay_epoch) >= state.generation)
     return Order(
-        region_id, table_of(region_id), kind, region.epoch, attempt, region.lane.index, region.ends, over,
+        region_id, table_of(region_id), kind, region.epoch, attempt, region.lane.index, ends, over,
         region.lane, state.revision, kind is OrderKind.OPEN and _accepted(state, region_id),
     )  # fmt: skip
 

@@ -1,12 +1,15 @@
-"""A generation that lost changes of a table makes them again from what a manifest says."""
+"""A generation that began from an older state: it makes lost changes of tables again, and trusts no old position."""
 
 import random
 
 import pytest
 
+from groundwork.core.ids import region_id
+from groundwork.core.orders import OrderKind
 from groundwork.core.table import Column, ColumnRole, Table
 from metasrv.core import commands as c
 from metasrv.core.lost_changes import next_change
+from metasrv.core.replicated.orders import order_for
 from tests.core.metasrv.world import World
 
 NAMES = ("a", "b", "c")
@@ -55,3 +58,22 @@ def test_each_version_means_the_same_columns_again(seed: int) -> None:
     assert _for_datanodes(state.tables[1]) == _for_datanodes(was)
     if not any(isinstance(change, c.RenameColumn) for change in changes[known:]):
         assert state.tables[1].schema == was.schema
+
+
+def test_a_seal_says_where_a_stay_of_an_older_generation_ends() -> None:
+    """The position of a hand-over may lie behind all that the last site's store has of that lane."""
+    world = _world()
+    target = world.add("dn-2", "site-2/zone-a")
+    world.run(600)
+    state, region = world.machine.state, region_id(1, 0)
+    source = state.regions[region].lane
+    command = world.plan(c.MigrateRequest((region,), "dn-2")).command
+    assert command is not None
+    world.propose(command)
+    world.run(600)
+    assert [end.lane for end in order_for(state, "dn-2", region).ends] == [source]
+    world.propose(c.Bootstrap(cluster_id="c1", generation=2))
+    target.register()
+    world.run(600)
+    order = order_for(state, "dn-2", region)
+    assert (order.kind, order.ends, source in order.over) == (OrderKind.OPEN, (), True)

@@ -64,6 +64,7 @@ class RouteClient(CatalogClient):
         self._why_foreign = ""
         self._complained = False
         self._last_failure = ""
+        self._behind = 0  # how often in a row a replica that hears the leader was behind what is held
         self._news: dict[asyncio.Event, None] = {}  # in the order of the calls
         self.led_ms = float("-inf")  # when a replica that hears the leader, or leads, was last heard to do so
         self.closed = False  # the cluster was given up, and goes on elsewhere: no region gets an owner here
@@ -206,7 +207,9 @@ class RouteClient(CatalogClient):
         pause_ms = float(REDIAL_MS_MIN)
         turn = fruitless = 0
         while True:
-            heard = await self._watch_one(self.calls.addresses[turn % len(self.calls.addresses)])
+            # Where all of them have been away for long, or refuse the revision, they are asked for whatever they have.
+            anew = fruitless >= ROUNDS_BEHIND_MAX * len(self.calls.addresses)
+            heard = await self._watch_one(self.calls.addresses[turn % len(self.calls.addresses)], anew)
             raise_if_cancelled()
             if self._has_news():
                 self._said_ahead_ms = self._ahead_ms.value
@@ -218,9 +221,6 @@ class RouteClient(CatalogClient):
                 continue
             fruitless += 1
             if fruitless % len(self.calls.addresses) == 0:
-                if fruitless >= ROUNDS_BEHIND_MAX * len(self.calls.addresses):
-                    # All of them are away or refuse the revision: the next snapshot counts, whatever its revision is.
-                    self.cache.reset_revision()
                 await self._clock.sleep(pause_ms)
                 pause_ms = min(2 * pause_ms, REDIAL_MS_MAX)
 
@@ -229,12 +229,25 @@ class RouteClient(CatalogClient):
         is_off = abs(self._ahead_ms.value - self._said_ahead_ms) > CLOCK_OFF_MS
         return is_off or int(self._ends_s()) != self._said_end_s
 
-    async def _watch_one(self, address: str) -> bool:
-        """Watch one replica until its stream breaks or stalls; whether it sent anything."""
+    def _counts(self, first: routes_pb2.RoutesEvent) -> bool:
+        """Whether to go on from the first event of a stream. A replica that starts is behind until it hears a leader.
+
+        Only where they stay behind although they hear one has the cluster gone back, as in a start from backup.
+        """
+        if first.revision < self.cache.revision:
+            self._behind += first.led_ago_ms <= STALL_MS
+            if self._behind < ROUNDS_BEHIND_MAX:
+                return False
+            self.cache.reset_revision()
+        self._behind = 0
+        return True
+
+    async def _watch_one(self, address: str, anew: bool) -> bool:
+        """Watch one replica until its stream breaks or stalls; whether it sent anything that counts."""
         heard = False
         began_ms, self._said_end_s = self._clock.now_ms(), int(self._ends_s())
         request = routes_pb2.WatchRequest(
-            sender=self.calls.sender, from_revision=self.cache.revision, release=release(),
+            sender=self.calls.sender, from_revision=0 if anew else self.cache.revision, release=release(),
             clock_ahead_ms=self._said_ahead_ms, certificate_end_s=self._said_end_s,
             generation=self.cache.generation if self.cache.revision else 0,
         )  # fmt: skip
@@ -244,8 +257,8 @@ class RouteClient(CatalogClient):
                 # Not wait_for(): on 3.11 it swallows a cancellation that comes together with the event.
                 async with asyncio.timeout(STALL_MS / 1000):
                     event = await stream.read()
-                if not isinstance(event, routes_pb2.RoutesEvent):
-                    return heard  # the end of the stream
+                if not isinstance(event, routes_pb2.RoutesEvent) or not (heard or self._counts(event)):
+                    return heard  # the end of the stream, or the past
                 heard = True
                 now_ms = self._clock.now_ms()
                 self.led_ms = max(self.led_ms, now_ms - event.led_ago_ms)

@@ -117,7 +117,8 @@ class RouteCache:
             self._names[table.database, table.name] = table.table_id
 
     def _drop(self, table_id: int) -> set[int]:
-        self._gone[table_id] = None
+        if self._as_of.get(table_id) != 0:  # after reset_revision() it may be a replica that lags which lacks it
+            self._gone[table_id] = None
         while len(self._gone) > GONE_MAX:
             del self._gone[next(iter(self._gone))]
         table = self._tables.pop(table_id, None)

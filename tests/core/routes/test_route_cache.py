@@ -120,6 +120,17 @@ def test_a_start_from_backup_is_followed() -> None:
     assert cache.revision == 40
 
 
+def test_a_table_that_an_older_snapshot_lacked_comes_back() -> None:
+    """T22: the replica was only behind, and tells of the table once it has caught up."""
+    cache = RouteCache()
+    cache.apply_event(_event(100, _route(1, 10), snapshot=True, tables=[_table(1)]))
+    cache.reset_revision()
+    cache.apply_event(_event(40, snapshot=True))
+    cache.apply_event(_event(101, _route(1, 10), tables=[_table(1)]))
+    assert cache.table("cpu") is not None
+    assert _held(cache) == "dn-1 10 SERVING"
+
+
 def test_a_revision_is_reached_with_its_last_slice() -> None:
     """A snapshot that comes in slices counts once it is whole: a stream that breaks before begins it again."""
     cache = RouteCache()

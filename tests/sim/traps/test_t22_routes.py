@@ -9,6 +9,7 @@ import pytest
 from groundwork.core.errors import Unknown
 from groundwork.core.routes import Phase
 from groundwork.core.table import Table
+from metasrv.core.commands import Note
 from metasrv.core.replicated.routes import route_of
 from tests.sim.clients import COLUMNS
 from tests.sim.frontends import FrontendHost
@@ -134,3 +135,29 @@ async def test_t22_a_replica_that_lags_takes_nothing_away(stage: Stage) -> None:
             lambda: ("public", "mem") in behind.service.machine.state.names, 2 * LEASE_S, "it has caught up"
         )
         await stage.writes_go_on(HAND_OFF_S, since="all links were mended")
+
+
+@pytest.mark.long
+@told(keys=2)
+async def test_t22_replicas_that_start_again_take_nothing_away(stage: Stage) -> None:
+    """T22, P7: all replicas were away for long, and each starts from its last snapshot, which lacks the newest table."""
+    first, *others = stage.metasrvs
+    maker = stage.frontends[0]
+    while not list(first.raft_folder.glob("snapshot*")):
+        await stage.proposes(stage.leader, Note(kind="note", sentence="the journal grows"))
+    table = await maker.ask(
+        lambda: maker.routes.create_table("mem", COLUMNS, partition_columns=("key",), deadline_ms=5_000)
+    )
+    await stage.passes(QUIET_S)
+    async with _looked_at(stage, table):
+        stage.befalls("no_lease", *stage.datanodes, silent_s=30.0)
+        stage.kill(*stage.metasrvs)
+        await stage.passes(5 * STALL_S)
+        first.start()
+        await stage.passes(2 * STALL_S)
+        assert first.service.machine.state.cluster_id
+        assert ("public", "mem") not in first.service.machine.state.names
+        for host in others:
+            host.start()
+        await stage.elected()
+        await stage.passes(STALL_S)

@@ -69,12 +69,25 @@ class Authority:
                     "HOST", f"{host} is also the name of a process, and any other that has it on its certificate could "
                     "pose as that one: name the host in full, as in s1.example.net, or by its address"
                 )  # fmt: skip
+        for other in self.names():
+            for name in roles.keys() & self._hosts_of(other):
+                raise BadInput(
+                    "NAME", f"{self._folder / other}.pem has {name} as its host, so its holder could pose as {name}: "
+                    "take another name, or move that one and its key away, and sign it anew with the host in full"
+                )  # fmt: skip
         reached = [_host(host) for host in hosts]
         made = []
         for name, role in roles.items():
             mine = [x509.DNSName(name), x509.UniformResourceIdentifier(role_name(role))]
             made.append(self._issue(name, x509.SubjectAlternativeName([*mine, *reached]), days))
         return made
+
+    def _hosts_of(self, name: str) -> list[str]:
+        try:
+            said = _read(self._folder / f"{name}.pem").extensions.get_extension_for_class(x509.SubjectAlternativeName)
+        except (ValueError, x509.ExtensionNotFound):
+            return []
+        return said.value.get_values_for_type(x509.DNSName)
 
     def check_renewable(self, names: Iterable[str]) -> None:
         """Raises BadInput where `renew` would, and changes nothing."""

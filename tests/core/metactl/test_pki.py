@@ -104,6 +104,16 @@ def test_nothing_is_overwritten_but_by_renewal(tmp_path: Path) -> None:
     assert {path.name for path, was in before.items() if path.read_bytes() != was} == {"dn-1.key", "dn-1.pem"}
 
 
+def test_nobody_gets_a_name_that_another_certificate_has_as_its_host(tmp_path: Path) -> None:
+    """The datanode on the host metasrv-2 would be let in as the replica of that name, whichever is signed first."""
+    _pki(tmp_path, "authority")
+    _pki(tmp_path, "host", "metasrv-2", "dn-2")
+    for posed_as in (("host", "metasrv-2", "metasrv-2"), ("host", "s2.example.net", "metasrv-2")):
+        with pytest.raises(BadInput, match=r"dn-2\.pem has metasrv-2 as its host.*could pose as"):
+            _pki(tmp_path, *posed_as)
+    assert not (tmp_path / "metasrv-2.pem").exists()
+
+
 def test_renewal_asks_first(tmp_path: Path) -> None:
     """Without a terminal and without `--yes` it says whose keys it would replace, and leaves them."""
     _pki(tmp_path, "authority")

@@ -42,6 +42,8 @@ def context(tls: TlsConfig, is_server: bool) -> ssl.SSLContext:
         if tls.authority:
             made.verify_mode = ssl.CERT_REQUIRED
             made.load_verify_locations(tls.authority)
+            if is_server:  # who resumes a session shows no certificate, and before TLS 1.3 that cannot be turned off
+                made.minimum_version, made.num_tickets = ssl.TLSVersion.TLSv1_3, 0
     except OSError as error:  # ssl.SSLError too
         raise BadInput("tls", f"cannot use {', '.join(filter(None, _paths(tls)))}: {error}") from error
     return made

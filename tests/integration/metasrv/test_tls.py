@@ -1,6 +1,7 @@
 """Mutual TLS: only certificates of the cluster's authority get in, and only under the names they carry."""
 
 import asyncio
+import contextlib
 import json
 import ssl
 from pathlib import Path
@@ -18,6 +19,7 @@ from groundwork.protos.metasrv.v1.catalog_pb2_grpc import CatalogStub
 from groundwork.protos.metasrv.v1.nodes_pb2_grpc import NodesStub
 from groundwork.protos.metasrv.v1.replica_pb2_grpc import ReplicasStub
 from groundwork.protos.metasrv.v1.routes_pb2_grpc import RoutesStub
+from groundwork.runtime.certificates import Files, context, server_context
 from groundwork.runtime.config import Access, Role, TlsConfig
 from groundwork.runtime.rpc import aio_channel
 from groundwork.runtime.rpc_errors import typed
@@ -170,6 +172,29 @@ async def test_pages_that_others_can_reach_are_for_those_with_a_certificate(tmp_
                 await http.get(url)
         async with httpx.AsyncClient(verify=known, trust_env=False) as http:
             assert "metasrv_leader" in (await http.get(url)).text
+
+
+def test_each_connection_shows_its_certificate(tmp_path: Path) -> None:
+    """Who resumed a session showed none, and was let in after his own had ended, or its authority was dropped."""
+    mine = Authority(tmp_path).issue("metasrv-1")
+    serving, asking = server_context(Files(mine)), context(mine, is_server=False)
+
+    def connect(session: ssl.SSLSession | None) -> ssl.SSLObject:
+        there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+        client = asking.wrap_bio(back, there, server_hostname="metasrv-1", session=session)
+        server = serving.wrap_bio(there, back, server_side=True)
+        for end in (client, server) * 3:
+            with contextlib.suppress(ssl.SSLWantReadError):
+                end.do_handshake()
+        server.write(b"!")
+        assert client.read() == b"!"
+        return client
+
+    first = connect(None)
+    assert not connect(first.session).session_reused
+    asking.maximum_version = ssl.TLSVersion.TLSv1_2
+    with pytest.raises(ssl.SSLError, match="UNSUPPORTED_PROTOCOL"):
+        connect(None)
 
 
 async def test_pages_tell_no_more_than_a_role_may_know(tmp_path: Path) -> None:

@@ -68,6 +68,10 @@ class Metactl(click.Group):
             if error.errno not in OF_FILES:
                 raise
             _end(f"{error.filename or 'a file'}: {error.strerror}: {OF_FILES[error.errno]}", EXIT_BAD_INPUT)
+        except UnicodeEncodeError as error:
+            if error.encoding != "utf-8":
+                raise
+            _end("an argument or a variable of the environment is not UTF-8: write it in that encoding", EXIT_BAD_INPUT)
         except KeyboardInterrupt as error:
             _end(f"interrupted: {str(error) or 'everything that was started here is ended'}", EXIT_INTERRUPTED)
 

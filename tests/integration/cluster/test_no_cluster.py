@@ -20,6 +20,13 @@ def test_an_unreachable_cluster_is_exit_3(tmp_path: Path) -> None:
     assert "127.0.0.1:1" in done.stderr
 
 
+def test_text_that_is_not_utf_8_is_exit_2(tmp_path: Path) -> None:
+    """As a terminal with another encoding sends it: one line, and no traceback."""
+    typed = "pause cluster --for 1h --yes --reason caf\udce9"
+    done = in_process(tmp_path, "--metasrv", "127.0.0.1:1", "--deadline", "0.1", *typed.split())
+    assert (done.returncode, done.stderr.count("\n"), "not UTF-8" in done.stderr) == (2, 1, True)
+
+
 CHANGES = (
     "migrate 1.0", "drain dn-1", "drain dn-1 --undo", "pause cluster --for 1h", "resume cluster", "cancel 0x1",
     "accept-loss 1.0", "rebalance", "forget dn-1", "transfer-leader metasrv-2", "set moves_max 8", "activate",

@@ -9,6 +9,7 @@ from typing import Any
 import click
 
 from groundwork.core.errors import BadInput, Refused, Unknown
+from groundwork.core.table import DATABASE
 from groundwork.core.words import counted
 from metactl.context import settings, started_here
 
@@ -63,6 +64,15 @@ def _quoted(name: str) -> str:
     return '"' + name.replace('"', '""') + '"'
 
 
+def _named(url: str, table: str) -> tuple[str, str]:
+    """Database and name. Both may have a slash in them, so it takes the databases to tell where one ends."""
+    if "/" not in table:
+        return DATABASE, table
+    with closing(Frontend(url, DATABASE)) as frontend:
+        found = [database for (database,) in frontend.rows("SHOW DATABASES") if table.startswith(f"{database}/")]
+    return (max(found), table.removeprefix(f"{max(found)}/")) if found else (DATABASE, table)
+
+
 def _files(frontend: Frontend, name: str) -> Iterator[bytes]:
     """The rows as Parquet, ordered by time from file to file. A span with too many for one of them is halved."""
     (time_column,) = [row[0] for row in frontend.rows(f"DESCRIBE TABLE {_quoted(name)}") if row[5] == "TIMESTAMP"]
@@ -104,13 +114,13 @@ def export(ctx: click.Context, table: str, folder: Path, url: str | None) -> Non
 
     Each row is there once, as it was when its file was written; others may write meanwhile.
     """
-    database, _, name = table.rpartition("/")
     if folder.exists() and any(folder.iterdir()):
         raise BadInput("FOLDER", f"{folder} is not empty: name a new one")
     url = url or _started_here(settings(ctx).metasrv)
+    database, name = _named(url, table)
     folder.mkdir(parents=True, exist_ok=True)
     files = size = 0
-    with closing(Frontend(url, database or "public")) as frontend:
+    with closing(Frontend(url, database)) as frontend:
         for files, file in enumerate(_files(frontend, name), 1):
             (folder / f"{files:06}.parquet").write_bytes(file)
             size += len(file)

@@ -35,3 +35,7 @@ async def test_a_table_as_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
         assert "is not empty" in str(await asyncio.to_thread(refused, "cpu", str(folder)))
         found = duckdb.sql(f"SELECT host, count(*), sum(v), sum(w) FROM '{folder}/*.parquet' GROUP BY ALL ORDER BY ALL")
         assert found.fetchall() == [("a", 50, 1225.0, None), ("b", 50, None, 1225.0)]
+
+        assert (await w.write("http/requests v=1 1")).status_code == 204
+        for number, name in enumerate(("http/requests", "public/http/requests")):
+            assert "1 file with " in await asyncio.to_thread(exported, name, str(tmp_path / f"slash-{number}"))

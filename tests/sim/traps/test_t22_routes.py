@@ -140,7 +140,7 @@ async def test_t22_a_replica_that_lags_takes_nothing_away(stage: Stage) -> None:
 @pytest.mark.long
 @told(keys=2)
 async def test_t22_replicas_that_start_again_take_nothing_away(stage: Stage) -> None:
-    """T22, P7: all replicas were away for long, and each starts from its last snapshot, which lacks the newest table."""
+    """T22, P7: all replicas were away for long, and each starts from a snapshot that lacks the newest table."""
     first, *others = stage.metasrvs
     maker = stage.frontends[0]
     while not list(first.raft_folder.glob("snapshot*")):

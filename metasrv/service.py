@@ -125,7 +125,8 @@ class Service:
         if not self._tasks:
             return "it reads its state"
         if leader_id is None:
-            return "it hears no leader: a majority must be up and reach each other, and all where the cluster is new"
+            needs = "a majority must be up and reach each other, and all where the cluster is new"
+            return f"it hears no leader: {self.consensus.leadership().why_none or needs}"
         if not self.machine.state.cluster_id:
             return self._not_begun or f"{leader_id}, which leads, has not begun the cluster yet: see why there"
         if self._proposer.waits_for_lost_changes and leader_id == self.config.node_id:

@@ -177,7 +177,8 @@ class Agreement:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(LOOK_AGAIN_S):
                     await self._changed.wait()
-        raise StoreUnavailable("this site hears no leader of the store: two of three must be up and reach each other")
+        why = leadership.why_none or "two of three must be up and reach each other"
+        raise StoreUnavailable(f"this site hears no leader of the store: {why}")
 
     def _leadership_changed(self, leadership: Leadership) -> None:
         now_s, before, self._leader_id = asyncio.get_running_loop().time(), self._leader_id, leadership.leader_id

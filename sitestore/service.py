@@ -100,7 +100,8 @@ class Service:
         if not self._tasks:
             return "it reads its names from disk"
         if self._raft.leadership().leader_id is None:
-            return "it hears no leader: two of three sites must be up and reach each other, and all where it is new"
+            needs = "two of three sites must be up and reach each other, and all where it is new"
+            return f"it hears no leader: {self._raft.leadership().why_none or needs}"
         if not self._raft.counts():
             return "it lost its disk and copies everything from the others: until then the store bears no other loss"
         missed = self._neighbours.missed(self._machine.names.revision)

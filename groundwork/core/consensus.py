@@ -8,6 +8,8 @@ tests/contracts/test_consensus.py.
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple, Protocol
 
+DISK_FULL = "its disk is full, or its quota is used up; it goes on when there is room in its data_dir"
+
 
 class Applied(NamedTuple):
     """A command that a quorum holds durably and that is applied here. `outcome` is what the machine returned."""
@@ -22,6 +24,7 @@ class Leadership(NamedTuple):
     term: int
     leader_id: str | None
     is_leader: bool
+    why_none: str = ""  # for people, where it knows more than that it hears nobody
 
 
 class StateMachine(Protocol):

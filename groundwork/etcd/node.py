@@ -168,14 +168,16 @@ class EtcdConsensus:
     async def _run(self) -> None:
         try:
             while True:
+                why = ""
                 try:
                     async with self._member() as etcd:
                         await self._session(etcd)
                 except* StoreUnavailable as failed:
-                    log.warning("etcd_session_ended", reason="; ".join(map(str, failed.exceptions)))
+                    why = "; ".join(map(str, failed.exceptions))
+                    log.warning("etcd_session_ended", reason=why)
                 raise_if_cancelled()
                 self._failed += 1
-                self._end_session()
+                self._end_session(why)
                 await self._clock.sleep(RETRY_MS)
         except Exception as error:
             log.exception("etcd_home_failed")
@@ -216,11 +218,11 @@ class EtcdConsensus:
             await etcd.revoke(self._lease)
             self._lease = 0
 
-    def _end_session(self) -> None:
+    def _end_session(self, why: str = "") -> None:
         if self._lost_ms is None:
             self._lost_ms = self._clock.now_ms()
         self._end_tenure()
-        self._notify(Leadership(self._leadership.term, None, False))
+        self._notify(Leadership(self._leadership.term, None, False, why))
 
     # ---------------------------------------------------------------- leadership
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 import structlog
 
 from groundwork.core.check import require
-from groundwork.core.consensus import Leadership, StateMachine
+from groundwork.core.consensus import DISK_FULL, Leadership, StateMachine
 from groundwork.core.errors import BadInput, NotLeader
 from groundwork.protos.raft.v1 import raft_pb2 as pb
 from groundwork.raft.ballot import Ballot
@@ -128,7 +128,7 @@ class Replica:
     def leadership(self) -> Leadership:
         """Who leads, as known here."""
         leads = self.core.leads_and_applied and not self._full and not self._hangs
-        return Leadership(self.core.term, self._leader_id, leads)
+        return Leadership(self.core.term, self._leader_id, leads, DISK_FULL if self._full else "")
 
     @property
     def _leader_id(self) -> str | None:

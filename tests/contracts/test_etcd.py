@@ -58,6 +58,19 @@ async def leading(etcd: Client, config: EtcdConfig, name: str) -> Tenure:
     return Tenure(etcd, log, done.header.revision)
 
 
+async def test_a_replica_says_that_etcd_is_out_of_quota(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nobody leads then, though all replicas are up and reach each other."""
+    monkeypatch.setenv("ETCD_QUOTA_BACKEND_BYTES", str(1 << 20))
+    with etcd_server(tmp_path) as address:
+        node = Replica(EtcdConfig((address,)), NAMES[0]).node
+        await node.start()
+        await until(lambda: node.leadership().is_leader, "it leads")
+        with pytest.raises(Unknown):
+            await node.propose(b"x" * (1 << 20))
+        await until(lambda: "database space exceeded" in node.leadership().why_none, "it says why")
+        await node.stop()
+
+
 async def test_p2_a_leader_that_was_replaced_changes_nothing(config: EtcdConfig) -> None:
     """It has not heard of it: neither a command of its, nor a question, nor a snapshot gets through."""
     async with Client(config, config.endpoints[0]) as etcd:

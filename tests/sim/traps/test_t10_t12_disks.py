@@ -30,6 +30,7 @@ async def test_t10_a_full_disk_on_the_leader(stage: Stage) -> None:
     assert stage.leader is not leader
     assert stage.status(victim) is NodeStatus.LOST
     assert stage.said("disk_full", by=leader)
+    assert "its disk is full" in leader.service.waits_for()
     assert leader.starts == 1, "a full disk ends no process"
 
     leader.disk.full = False

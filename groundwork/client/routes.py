@@ -232,9 +232,9 @@ class RouteClient(CatalogClient):
     def _counts(self, first: routes_pb2.RoutesEvent) -> bool:
         """Whether to go on from the first event of a stream. A replica that starts is behind until it hears a leader.
 
-        Only where they stay behind although they hear one has the cluster gone back, as in a start from backup.
+        Only where they stay behind although they hear one has the cluster gone back without a new generation.
         """
-        if first.revision < self.cache.revision:
+        if self.cache.is_ahead_of(first):
             self._behind += first.led_ago_ms <= STALL_MS
             if self._behind < ROUNDS_BEHIND_MAX:
                 return False
@@ -246,10 +246,10 @@ class RouteClient(CatalogClient):
         """Watch one replica until its stream breaks or stalls; whether it sent anything that counts."""
         heard = False
         began_ms, self._said_end_s = self._clock.now_ms(), int(self._ends_s())
+        revision = 0 if anew else self.cache.revision
         request = routes_pb2.WatchRequest(
-            sender=self.calls.sender, from_revision=0 if anew else self.cache.revision, release=release(),
-            clock_ahead_ms=self._said_ahead_ms, certificate_end_s=self._said_end_s,
-            generation=self.cache.generation if self.cache.revision else 0,
+            sender=self.calls.sender, from_revision=revision, generation=revision and self.cache.generation,
+            release=release(), clock_ahead_ms=self._said_ahead_ms, certificate_end_s=self._said_end_s,
         )  # fmt: skip
         stream = routes_pb2_grpc.RoutesStub(self.calls.channel(address)).Watch(request)
         try:

@@ -53,6 +53,12 @@ class RouteCache:
         entry = self._routes.get(region_id)
         return None if entry is None else entry[1]
 
+    def is_ahead_of(self, event: routes_pb2.RoutesEvent) -> bool:
+        """Whether that tells of the past. Revisions of two generations say nothing about that."""
+        if self.generation and event.generation not in (0, self.generation):
+            return event.generation < self.generation
+        return event.revision < self.revision
+
     def apply_event(self, event: routes_pb2.RoutesEvent) -> set[int]:
         """Take in one event of a watch; the ids of the regions whose route changed."""
         changed: set[int] = set()

@@ -120,6 +120,14 @@ def test_a_start_from_backup_is_followed() -> None:
     assert cache.revision == 40
 
 
+def test_the_past_is_known_by_generation_and_then_by_revision() -> None:
+    """A replica of the release before names no generation."""
+    cache = RouteCache()
+    cache.apply_event(_event(100, snapshot=True, generation=2))
+    told = [(1, 200), (2, 99), (0, 99), (0, 100), (2, 100), (3, 40)]
+    assert [cache.is_ahead_of(_event(at, generation=of)) for of, at in told] == [True] * 3 + [False] * 3
+
+
 def test_a_table_that_an_older_snapshot_lacked_comes_back() -> None:
     """T22: the replica was only behind, and tells of the table once it has caught up."""
     cache = RouteCache()

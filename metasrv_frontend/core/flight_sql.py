@@ -56,12 +56,13 @@ class Prepared(msgspec.Struct, frozen=True):
     def texts(self) -> Iterator[str]:
         """What to run: one INSERT for many rows, else a statement for each."""
         head = head_of(self.sql)
-        if not head or len(self.rows) < 2:
+        values = self.sql[head:].rstrip(" \r\n\t;")
+        if not head or len(self.rows) < 2 or ";" in values:
             yield from (bound(self.sql, row) for row in self.rows or [[]])
             return
-        values, found, size = self.sql[head:].rstrip(" \r\n\t;"), [], 0
+        found, size = [], 0
         for row in self.rows:
-            found.append(bound(values, row))
+            found.append(bound(values, row) + "\n")  # a comment behind the values ends there
             size += len(found[-1])
             if size >= INSERT_BYTES:
                 yield self.sql[:head] + ",".join(found)

@@ -19,7 +19,8 @@ from metasrv_frontend.core.postgres.messages import BadMessage, Bind, Parse, Que
 from metasrv_frontend.core.postgres.parameter_types import parameter_types
 from metasrv_frontend.core.postgres.parameters import bound, is_empty, literal, parameters
 from metasrv_frontend.core.postgres.rows import NUMERIC, columns_of, data_rows, numeric
-from metasrv_frontend.core.sql.text import statements
+from metasrv_frontend.core.sql.statements import Insert
+from metasrv_frontend.core.sql.text import parse, statements
 from metasrv_frontend.core.sql.values import column_array
 
 BODIES = {
@@ -107,6 +108,14 @@ def test_a_time_of_flight_keeps_its_zone() -> None:
     values = pa.table([pa.array([0], pa.timestamp("s", zone)) for zone in ("+02:00", None)], names=["a", "b"])
     statement = flight_sql.kept(flight_sql.with_values(flight_sql.prepared("SELECT ?, ?"), values))
     assert statement.rows == [["TIMESTAMPTZ '1970-01-01 00:00:00Z'", "TIMESTAMP '1970-01-01 00:00:00'"]]
+
+
+@pytest.mark.parametrize("end", ["", ";", " -- of today", "; -- of today", "; SELECT 1"])
+def test_every_row_of_flight_is_inserted(end: str) -> None:
+    """Whatever stands behind the values of the statement."""
+    handle = flight_sql.with_values(flight_sql.prepared(f"INSERT INTO t VALUES (?){end}"), pa.table({"v": [7, 8, 9]}))
+    inserts = [parse(s) for text in flight_sql.kept(handle).texts() for s in statements(text) if s.verb == "INSERT"]
+    assert [v for insert in inserts if isinstance(insert, Insert) for v in insert.values[0]] == ["7", "8", "9"]
 
 
 @pytest.mark.parametrize(

@@ -18,7 +18,7 @@ from groundwork.core.errors import BadInput
 from groundwork.core.table import ColumnRole
 from groundwork.protos.flight.v1 import sql_pb2 as wire
 from metasrv_frontend.core.information_schema import Known
-from metasrv_frontend.core.postgres.parameters import bound, is_insert, literal, numbered
+from metasrv_frontend.core.postgres.parameters import bound, is_insert, literal, numbered, parameters
 from metasrv_frontend.core.postgres.rows import kind_of
 from metasrv_frontend.core.session import CATALOG
 from metasrv_frontend.core.sql.errors import Unsupported
@@ -87,6 +87,8 @@ def kept(handle: bytes) -> Prepared:
 def with_values(handle: bytes, rows: pa.Table) -> bytes:
     """The same statement with rows of values. Raises BadInput for a value that cannot be written as SQL."""
     statement = kept(handle)
+    if rows.num_columns > (places := parameters(statement.sql)):
+        raise BadInput("rows", f"each has {rows.num_columns} values, and the statement has places for {places}")
     plain = is_insert(statement.sql)
     columns = [_literals(column, plain) for column in rows.columns]
     return msgspec.msgpack.encode(Prepared(statement.sql, [list(row) for row in zip(*columns, strict=True)]))
@@ -101,8 +103,10 @@ def _literals(column: "pa.ChunkedArray[Any]", plain: bool) -> list[str]:
     if pa.types.is_nested(column.type):
         raise BadInput("parameter", f"a value of type {column.type} cannot be sent")
     kind = kind_of(column.type).oid
-    values = (None if value is None else str(value).encode() for value in column.to_pylist())
-    return [literal(value, kind, False, plain) for value in values]
+    values = column.to_pylist()
+    if any(isinstance(value, bytes) for value in values):
+        raise BadInput("parameter", "bytes cannot be sent as a parameter")
+    return [literal(None if value is None else str(value).encode(), kind, False, plain) for value in values]
 
 
 def unpacked(body: bytes) -> Message:

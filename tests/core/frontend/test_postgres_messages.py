@@ -118,6 +118,15 @@ def test_every_row_of_flight_is_inserted(end: str) -> None:
     assert [v for insert in inserts if isinstance(insert, Insert) for v in insert.values[0]] == ["7", "8", "9"]
 
 
+def test_values_of_flight_that_would_be_lost() -> None:
+    """Those for which the statement has no place, and bytes, which would become the text that Python has for them."""
+    handle = flight_sql.prepared("INSERT INTO t VALUES (?)")
+    with pytest.raises(BadInput, match="2 values"):
+        flight_sql.with_values(handle, pa.table({"a": [1], "b": [2]}))
+    with pytest.raises(BadInput, match="bytes cannot be sent"):
+        flight_sql.with_values(handle, pa.table({"a": pa.array([b"ab"], pa.binary(2))}))
+
+
 @pytest.mark.parametrize(
     ("sql", "types"),
     [

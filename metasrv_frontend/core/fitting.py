@@ -10,6 +10,7 @@ import pyarrow as pa
 
 from groundwork.core.arrow import arrow_type
 from groundwork.core.table import COLUMNS_MAX, Column, ColumnRole
+from metasrv_frontend.core.decimals import checked_cast
 from metasrv_frontend.core.refusals import Refusals
 from metasrv_frontend.core.table_rows import FieldColumn, TableRows
 
@@ -75,7 +76,7 @@ def _not_of_type(texts: set[str], column: Column) -> set[str]:
 
     def readable(some: list[str]) -> bool:
         try:
-            pa.array(some, pa.string()).cast(arrow_type(column.type))
+            checked_cast(pa.array(some, pa.string()), arrow_type(column.type))
         except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
             return False
         return True

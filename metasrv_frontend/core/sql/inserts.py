@@ -8,6 +8,7 @@ import pyarrow.compute
 
 from groundwork.core.arrow import arrow_schema, arrow_type
 from groundwork.core.table import Column, Schema
+from metasrv_frontend.core.decimals import checked_cast
 from metasrv_frontend.core.sql.errors import BadValue, NoColumn, SqlSyntax
 from metasrv_frontend.core.sql.statements import Insert, InsertQuery
 from metasrv_frontend.core.sql.values import DEFAULT, NOT_OF_TYPE, NULL, column_array, is_plain, of_text, plain_of
@@ -96,6 +97,8 @@ def _fitted(array: "pa.Array[Any]", column: Column, zone: str) -> "pa.Array[Any]
     try:
         if _is_text(array.type) and column.type != "string":
             return of_text(array.cast(pa.string()), column.type, zone)
+        if column.type.startswith("decimal"):
+            return checked_cast(array, arrow_type(column.type))
         # What is finer than the column keeps is cut off; a time that it cannot hold is refused.
         fitted: pa.Array[Any] = pc.cast(
             array, options=pc.CastOptions(arrow_type(column.type), allow_time_truncate=True)

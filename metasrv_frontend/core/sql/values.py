@@ -16,6 +16,7 @@ from sqlglot import exp
 
 from groundwork.core.arrow import arrow_type
 from groundwork.core.table import TIME_UNITS_NS, Column, ColumnRole, ColumnType
+from metasrv_frontend.core.decimals import checked_cast
 from metasrv_frontend.core.line_values import TIME_NS_MAX
 from metasrv_frontend.core.sql.errors import BadValue, Unsupported
 from metasrv_frontend.core.sql.nodes import Source
@@ -105,7 +106,7 @@ def of_text(texts: "pa.Array[Any]", kind: ColumnType, zone: str = "UTC") -> "pa.
         for text in texts.to_pylist():
             if text is not None:
                 msgspec.json.decode(text)
-    found: pa.Array[Any] = texts.cast(arrow_type(kind))
+    found = checked_cast(texts, arrow_type(kind))
     if "float" in kind:
         infinite = pc.and_(pc.is_inf(found), pc.invert(pc.match_substring(texts, "inf", ignore_case=True)))
         if pc.any(infinite).as_py():

@@ -1,0 +1,20 @@
+"""Casts to decimal numbers, which Arrow lets wrap around at 128 bits without a word."""
+
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute
+
+pc: Any = pyarrow.compute  # whose types do not know all that it takes
+
+
+def checked_cast(given: "pa.Array[Any]", kind: pa.DataType) -> "pa.Array[Any]":
+    """The same values in another type. Raises ArrowInvalid, also for a decimal that would become another number."""
+    found: pa.Array[Any] = given.cast(kind)
+    if pa.types.is_decimal(kind) and not pa.types.is_floating(given.type):  # Arrow rounds floats, and checks them
+        meant, made = (pc.cast(one, pa.float64(), safe=False) for one in (given, found))
+        # What has wrapped around is off by more than half of its size, which floats are exact enough to tell.
+        wrapped = given.filter(pc.greater(pc.abs(pc.subtract(meant, made)), pc.divide(pc.abs(made), 2)))
+        if len(wrapped):
+            raise pa.ArrowInvalid(f"{str(wrapped[0])[:50]} has too many digits")
+    return found

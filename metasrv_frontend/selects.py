@@ -24,6 +24,7 @@ from metasrv_frontend.core.pushdown import Planned, Read, Split, reads_of
 from metasrv_frontend.core.results import Code, NoSuchTable, QueryFailed, arrow_stream
 from metasrv_frontend.core.session import Session, TableName
 from metasrv_frontend.core.sql.aligned import Aligned
+from metasrv_frontend.core.sql.decimal_bounds import with_exact_numbers
 from metasrv_frontend.core.sql.finer_bounds import with_exact_bounds
 from metasrv_frontend.core.sql.spellings import with_engine_names
 from metasrv_frontend.core.sql.text import Statement, statements
@@ -341,8 +342,10 @@ class Selects:
 
 
 def _with_exact_bounds(query: Query) -> Query:
-    views = tuple(view._replace(sql=with_exact_bounds(view.sql, query.tables)) for view in query.views)
-    return replace(query, sql=with_exact_bounds(query.sql, query.tables), views=views)
+    def exact(sql: str) -> str:
+        return with_exact_numbers(with_exact_bounds(sql, query.tables), query.tables)
+
+    return replace(query, sql=exact(query.sql), views=tuple(view._replace(sql=exact(view.sql)) for view in query.views))
 
 
 def _regions_apart(query: Query, planned: Planned) -> list[Planned]:

@@ -70,6 +70,11 @@ def with_exact_bounds(sql: str, tables: Iterable[Table]) -> str:
     unit_ns = max((TIME_UNITS_NS.get(one.type, 1) for table in tables for one in table.schema.columns), default=1)
     if unit_ns == 1 or not _MAY_BE_FINER.search(sql):
         return sql
+    return with_comparisons(sql, partial(_exact, sql=sql, unit_ns=unit_ns))
+
+
+def with_comparisons(sql: str, anew: Callable[[exp.Expr], tuple[int, int, str] | None]) -> str:
+    """The query with what `anew` says of each comparison: from where to where it is, and what stands there instead."""
     words = list(statements(sql)[0].words)
     begin = next((place for place, word in enumerate(words) if word.token_type in QUERY_WORDS), 0)  # behind EXPLAIN
     try:
@@ -78,7 +83,7 @@ def with_exact_bounds(sql: str, tables: Iterable[Table]) -> str:
         return sql
     assert tree is not None
     changes, size = [], 0
-    for change in filter(None, (_exact(one, sql, unit_ns) for one in tree.find_all(*_FORMS, exp.Between, exp.In))):
+    for change in filter(None, map(anew, tree.find_all(*_FORMS, exp.Between, exp.In))):
         changes.append(change)
         _check_size(size := size + len(change[2]))
     parts, at = [], 0
@@ -91,7 +96,10 @@ def with_exact_bounds(sql: str, tables: Iterable[Table]) -> str:
 
 def _check_size(size: int) -> None:
     if size > SQL_BYTES_MAX:
-        raise Unsupported("so many times that are finer than their column are not supported: give them in its unit")
+        raise Unsupported(
+            "so many times that are finer than their column are not supported: give them in its unit. "
+            "Give so many numbers beside a decimal in quotes"
+        )
 
 
 def _exact(compared: exp.Expr, sql: str, unit_ns: int) -> tuple[int, int, str] | None:

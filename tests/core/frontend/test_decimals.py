@@ -5,15 +5,18 @@ from decimal import Decimal
 import pyarrow as pa
 import pytest
 
-from groundwork.core.table import Column, ColumnRole, Schema
+from groundwork.core.table import Column, ColumnRole, Schema, Table
 from metasrv_frontend.core.fitting import fitting
 from metasrv_frontend.core.line_protocol import parse_lines
 from metasrv_frontend.core.refusals import Refusals
-from metasrv_frontend.core.session import TableName
+from metasrv_frontend.core.session import Session, TableName
 from metasrv_frontend.core.sql.errors import BadValue
 from metasrv_frontend.core.sql.inserts import found_to_batch
 from metasrv_frontend.core.sql.statements import InsertQuery
 from metasrv_frontend.core.sql.values import column_array
+from metasrv_frontend.query_engine.engine import QueryEngine
+from metasrv_frontend.query_engine.wire import Query
+from metasrv_frontend.selects import _with_exact_bounds
 
 TIME = Column("ts", "timestamp_ns", ColumnRole.TIME)
 
@@ -32,3 +35,22 @@ def test_a_number_that_is_too_long_is_not_stored_as_another() -> None:
     assert list(fitting(rows, (column, TIME), refusals).times_ns) == [2]
     fit = ["9" * 28 + "." + "9" * 10, "-1E-10", "0E-38"]
     assert column_array([*fit, "NULL"], column, "UTC", 0).to_pylist() == [*map(Decimal, fit), None]
+
+
+def test_a_decimal_is_compared_with_the_number_that_is_written() -> None:
+    """The engine reads 8.2 as a float, and makes 8.199999999999999 of that. Beside a float it stays one."""
+    table = Table(1, "t", Schema(1, (TIME, Column("d", "decimal(18,2)", ColumnRole.FIELD))), (), 1)
+    values = [Decimal("-8.20"), Decimal("8.20"), Decimal("1234567890123456.01")]
+    rows = pa.record_batch(
+        [pa.array(range(3), pa.timestamp("ns")), pa.array(values, pa.decimal128(18, 2))], ["ts", "d"]
+    )
+    right = {
+        "d = 8.2": [1], "d > 8.2": [2], "(-8.2) >= t.d": [0], "d <> 82e-1": [0, 2], "d < 8.201": [0, 1],
+        "d IN (1, 1234567890123456.01)": [2], "d NOT BETWEEN -8.2 AND 8.2": [2], "abs(d) = 8.2": [0, 1],
+        "CAST(d AS DOUBLE) / 3 > 0.1": [1, 2], "CAST(d AS DOUBLE) = 8.2": [1],
+    }  # fmt: skip
+    columns = ", ".join(f"{condition} AS c{n}" for n, condition in enumerate(right))
+    query = _with_exact_bounds(Query(f"SELECT {columns} FROM t", (table,), Session()))
+    found = QueryEngine(1 << 26).run(query, {1: [[rows]]})
+    for (condition, places), column in zip(right.items(), found.columns, strict=True):
+        assert [n for n, holds in enumerate(column.to_pylist()) if holds] == places, condition

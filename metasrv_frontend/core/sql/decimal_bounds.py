@@ -1,0 +1,59 @@
+"""Comparisons of a decimal with a number, written so that the engine gets them right.
+
+The engine reads a number with a point as a float, and beside a decimal it makes a decimal of that float: of `8.2`,
+8.199999999999999. So the number is said as a decimal, where what it is compared with is one. Whether it is, the engine
+works out while it plans: what is left is a plain comparison.
+"""
+
+import re
+from collections.abc import Iterable, Set
+from decimal import Decimal
+from functools import partial
+
+from sqlglot import exp
+
+from groundwork.core.table import DECIMAL_DIGITS_MAX, Table, decimal_digits
+from metasrv_frontend.core.sql.finer_bounds import with_comparisons
+
+_MAY_BE_FLOAT = re.compile(r"\d[.eE]|\.\d|\d{20}")
+_NUMBER = re.compile(r"(?:\d++\.?\d*+|\.\d++)(?:[eE][+-]?\d\d?)?")
+
+
+def with_exact_numbers(sql: str, tables: Iterable[Table]) -> str:
+    """The same query over these tables. It stays as it is where they have no decimals. Raises Unsupported."""
+    names = {one.name.lower() for table in tables for one in table.schema.columns if decimal_digits(one.type)}
+    if not names or not _MAY_BE_FLOAT.search(sql):
+        return sql
+    return with_comparisons(sql, partial(_exact, sql, names))
+
+
+def _exact(sql: str, names: Set[str], compared: exp.Expr) -> tuple[int, int, str] | None:
+    """From where to where a comparison is, and what stands there instead; None where it stays."""
+    sides = list(compared.iter_expressions())
+    value = next((side for side in sides if any(c.name.lower() in names for c in side.find_all(exp.Column))), None)
+    if value is None or compared.find(exp.Query) or not all("place" in side.meta for side in sides):
+        return None
+    numbers = sorted((*side.meta["place"], said) for side in sides if (said := _as_decimal(side)))
+    if not numbers:
+        return None
+    start = min(side.meta["place"][0] for side in sides)
+    stop = compared.meta.get("stop", max(side.meta["place"][1] for side in sides))
+    parts, at = [], start
+    for begin, end, said in numbers:
+        parts += [sql[at:begin], said]
+        at = end
+    kind = f"arrow_typeof(cast_to_type(NULL, {sql[slice(*value.meta['place'])]}))"
+    exact = "".join([*parts, sql[at:stop]])
+    return start, stop, f"CASE WHEN starts_with({kind}, 'Decimal') THEN {exact} ELSE {sql[start:stop]} END"
+
+
+def _as_decimal(side: exp.Expr) -> str:
+    """A number that the engine would read as a float, and that a decimal holds; else nothing."""
+    side = side.unnest()
+    sign, number = ("-", side.this) if isinstance(side, exp.Neg) else ("", side)
+    if not (number.is_number and _NUMBER.fullmatch(number.name) and _MAY_BE_FLOAT.search(number.name)):
+        return ""
+    text = format(Decimal(number.name), "f")
+    whole, _, part = text.partition(".")
+    digits = max(1, len(whole.lstrip("0")) + len(part))
+    return f" CAST('{sign}{text}' AS DECIMAL({digits}, {len(part)})) " if digits <= DECIMAL_DIGITS_MAX else ""

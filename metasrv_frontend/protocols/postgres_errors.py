@@ -3,7 +3,7 @@
 from groundwork.core.errors import MetasrvError
 from metasrv_frontend.core.postgres.messages import BadMessage, report
 from metasrv_frontend.core.postgres.settings import InFailedBlock
-from metasrv_frontend.core.results import Code
+from metasrv_frontend.core.results import Code, QueryFailed
 from metasrv_frontend.core.users import NotLetIn
 from metasrv_frontend.protocols.sql_http import code_of
 from metasrv_frontend.selects import Gone
@@ -43,6 +43,13 @@ class NoSuchStatement(MetasrvError):
     """A client names a statement or a portal that it has not made, or has closed."""
 
 
+class OtherColumns(QueryFailed):
+    """A prepared statement has other columns than its client was told."""
+
+    def __init__(self) -> None:
+        super().__init__(Code.UNSUPPORTED, "the columns of the statement have changed: prepare it again")
+
+
 class CopyBroken(MetasrvError):
     """A COPY from a client that was not written to its end."""
 
@@ -77,7 +84,9 @@ def sqlstate(error: MetasrvError) -> str:
 
 def refusal(error: MetasrvError, severity: str = "ERROR") -> bytes:
     """The message for a client."""
-    return report(b"E", {"S": severity, "V": severity, "C": sqlstate(error), "M": _words(error)})
+    # By this name of PostgreSQL's, clients know that they are to prepare the statement again.
+    routine = {"R": "RevalidateCachedQuery"} if isinstance(error, OtherColumns) else {}
+    return report(b"E", {"S": severity, "V": severity, "C": sqlstate(error), "M": _words(error), **routine})
 
 
 def warning(words: str) -> bytes:

@@ -1,9 +1,11 @@
 """What a statement of a PostgreSQL connection came to, and the statements that wait for their rows to be asked for."""
 
 from contextlib import ExitStack
+from typing import NamedTuple
 
 import pyarrow as pa
 
+from metasrv_frontend.core.postgres.rows import columns_of
 from metasrv_frontend.core.sql.statements import CopyIn, CopyOut
 from metasrv_frontend.flow import Flow
 
@@ -57,10 +59,22 @@ class Outcome:
         return f"{self._tag} {self._sent}" if self._tag in ("SELECT", "COPY") else self._tag
 
 
+class Described(NamedTuple):
+    """A statement without values, and the columns that its client was told: by these it reads all later rows."""
+
+    sql: str
+    schema: pa.Schema | None
+
+    def is_like(self, schema: pa.Schema | None) -> bool:
+        """Whether a client would be told the same of these columns."""
+        return self.schema is None or (schema is not None and columns_of(schema) == columns_of(self.schema))
+
+
 class Portal:
     """A statement with its values."""
 
-    def __init__(self, sql: str, formats: tuple[int, ...]) -> None:
+    def __init__(self, sql: str, formats: tuple[int, ...], described: Described | None) -> None:
+        self.described = described  # None: the client knows the columns of this portal itself, or of nothing
         self.sql = sql
         self.formats = formats
         self.outcome: Outcome | None = None
@@ -69,3 +83,13 @@ class Portal:
         """Let go of its rows."""
         if self.outcome is not None:
             self.outcome.close()
+
+
+def tag_of(verb: str, sql: str, rows: int) -> str:
+    """How PostgreSQL calls what was done: with the rows, or CREATE TABLE and the like."""
+    if verb in ("COPY", "DELETE", "INSERT"):
+        return f"{verb}{' 0' if verb == 'INSERT' else ''} {rows}"
+    if verb == "TRUNCATE":
+        return "TRUNCATE TABLE"
+    words = sql.upper().split(maxsplit=4)
+    return " ".join(words[:1] + words[3:4] if words[1:3] == ["OR", "REPLACE"] else words[:2])

@@ -43,8 +43,8 @@ from metasrv_frontend.core.users import User
 from metasrv_frontend.flow import Flow
 from metasrv_frontend.metrics import Metrics
 from metasrv_frontend.protocols.postgres_copy import ROWS_AT_ONCE, give_rows, take_rows
-from metasrv_frontend.protocols.postgres_errors import NoSuchStatement, refusal, sqlstate, warning
-from metasrv_frontend.protocols.postgres_outcomes import Outcome, Portal
+from metasrv_frontend.protocols.postgres_errors import NoSuchStatement, OtherColumns, refusal, sqlstate, warning
+from metasrv_frontend.protocols.postgres_outcomes import Described, Outcome, Portal, tag_of
 from metasrv_frontend.protocols.postgres_stream import Left, Stream
 from metasrv_frontend.query import Queries
 from metasrv_frontend.selects import Affected, Asker, Output, Result, as_arrow
@@ -71,6 +71,7 @@ class Session:
         self.secret = secret
         self._block = Block()
         self._statements: dict[str, Parse] = {}
+        self._described: dict[str, Described] = {}  # of those statements
         self._portals: dict[str, Portal] = {}
         self._stop: asyncio.Future[None] | None = None  # of the statement that runs
         self._told: dict[str, str] = {}  # the settings that the client knows of
@@ -161,6 +162,7 @@ class Session:
         if len(self._statements) >= KEPT_MAX or held + len(parse.sql) > KEPT_BYTES_MAX:
             raise BadInput("statement", f"a connection keeps at most {KEPT_MAX} statements, of {KEPT_BYTES_MAX} bytes")
         self._statements[parse.name] = parse
+        self._described.pop(parse.name, None)
         self._stream.write(messages.PARSED)
 
     def _kept(self, name: str) -> Parse:
@@ -181,12 +183,14 @@ class Session:
             raise BadMessage(f"{len(formats)} formats for {len(bind.values)} values, {len(self._portals)} portals")
         plain = is_insert(kept.sql)
         literals = [literal(*one, plain) for one in zip(bind.values, types, map(bool, formats), strict=False)]
-        self._portals[bind.portal] = Portal(bound(kept.sql, literals), bind.result_formats)
+        sql = bound(kept.sql, literals)
+        self._portals[bind.portal] = Portal(sql, bind.result_formats, self._described.get(bind.statement))
         self._stream.write(messages.BOUND)
 
     def _forget(self, kind: str, name: str) -> None:
         if kind == "S":
             self._statements.pop(name, None)
+            self._described.pop(name, None)
         elif name in self._portals:
             self._portals.pop(name).close()
         self._stream.write(messages.CLOSED)
@@ -204,11 +208,13 @@ class Session:
                 schema = await self._columns(portal.sql)
             else:
                 schema = (await self._outcome(portal)).schema
-            formats = portal.formats
+            formats, portal.described = portal.formats, None
         else:
             kept = self._statements[name] = await self._typed(self._kept(name))
             self._stream.write(messages.parameter_description(kept.types))
-            schema, formats = await self._columns(bound(kept.sql, ["NULL"] * len(kept.types))), ()
+            sql = bound(kept.sql, ["NULL"] * len(kept.types))
+            schema, formats = await self._columns(sql), ()
+            self._described[name] = Described(sql, schema)
         columns = None if schema is None else columns_of(schema, formats)
         self._stream.write(messages.NO_DATA if columns is None else messages.row_description(columns))
 
@@ -233,6 +239,10 @@ class Session:
         else:
             outcome = await self._outcome(portal, flows=rows <= 0)
             try:
+                if portal.described is not None and not portal.described.is_like(outcome.schema):
+                    if not portal.described.is_like(await self._columns(portal.described.sql)):
+                        raise OtherColumns
+                    outcome.schema = portal.described.schema  # it is the values that made them others
                 await self._send(outcome, portal.formats, rows)
             finally:
                 if rows <= 0:
@@ -312,7 +322,7 @@ class Session:
         output = await self._within(functools.partial(self._ask, statement, flows))
         self._block.changed |= verb not in READS
         if isinstance(output, Affected):
-            return Outcome(_tag(verb, sql, output.rows))
+            return Outcome(tag_of(verb, sql, output.rows))
         return await self._held("SELECT", output)
 
     async def _copied(self, copy: CopyOut) -> Outcome:
@@ -337,7 +347,7 @@ class Session:
     async def _within(self, ask: Callable[[Asker], Coroutine[Any, Any, T]]) -> T:
         """Ask for this client: until its deadline, until it cancels, and until it has gone."""
         start_ms = self._clock.now_ms()
-        self._stop = asyncio.get_running_loop().create_future()
+        self._stop = self._stop or asyncio.get_running_loop().create_future()
         if self._stream.gone.done():
             raise Left
         within_ms = min(self._settings.timeout_ms or self._config.deadline_ms, self._config.deadline_ms_max)
@@ -383,13 +393,3 @@ class Session:
             if self._told.get(name) != self._settings.get(name):
                 self._told[name] = self._settings.get(name)
                 self._stream.write(messages.parameter_status(name, self._told[name]))
-
-
-def _tag(verb: str, sql: str, rows: int) -> str:
-    """How PostgreSQL calls what was done: with the rows, or CREATE TABLE and the like."""
-    if verb in ("COPY", "DELETE", "INSERT"):
-        return f"{verb}{' 0' if verb == 'INSERT' else ''} {rows}"
-    if verb == "TRUNCATE":
-        return "TRUNCATE TABLE"
-    words = sql.upper().split(maxsplit=4)
-    return " ".join(words[:1] + words[3:4] if words[1:3] == ["OR", "REPLACE"] else words[:2])

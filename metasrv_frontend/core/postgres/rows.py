@@ -19,6 +19,7 @@ import pyarrow as pa
 import pyarrow.compute
 
 from metasrv_frontend.core.postgres.messages import Column
+from metasrv_frontend.core.sql.errors import BadValue
 
 pc: Any = pyarrow.compute  # whose types do not know all that it takes
 UNIX_TO_2000_DAYS = 10_957  # the protocol counts days and microseconds from 2000-01-01
@@ -50,6 +51,10 @@ _KINDS = {
     "month_day_nano_interval": Kind(INTERVAL, 16, 1187),
 }
 _TEXT = Kind(TEXT, -1, 1009)
+_TOLD = {
+    16: pa.bool_(), 21: pa.int16(), 23: pa.int32(), INT8: pa.int64(), 700: pa.float32(), 701: pa.float64(),
+    1082: pa.date32(), TIMESTAMP: pa.timestamp("us"), TIMESTAMPTZ: pa.timestamp("us", "UTC"),
+}  # fmt: skip
 
 
 def kind_of(arrow: pa.DataType) -> Kind:
@@ -93,7 +98,7 @@ def data_rows(batch: pa.RecordBatch, columns: Sequence[Column], letter: bytes = 
         return b""
     if not columns:
         return letter + b"\0\0\0\6\0\0" * batch.num_rows
-    made = [_binary(v) if column.binary else written(v) for v, column in zip(batch.columns, columns, strict=True)]
+    made = [_binary_as(v, one) if one.binary else written(v) for v, one in zip(batch.columns, columns, strict=True)]
     lengths = [pc.fill_null(pc.binary_length(values), -1).to_numpy(zero_copy_only=False) for values in made]
     cells = [
         part for length, values in zip(lengths, made, strict=True) for part in (_fixed(length.astype(">i4")), values)
@@ -224,6 +229,22 @@ def _interval(months: int, days: int, microseconds: int) -> str:
         time = f"{sign}{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}"
         parts.append(time + (f".{rest:06}".rstrip("0") if rest else ""))
     return " ".join(parts)
+
+
+def _binary_as(values: Array, column: Column) -> Array:
+    """In the type that the client was told, which may have been before the statement had values. Raises BadValue."""
+    if column.type == TEXT:
+        return written(values)
+    if column.type == kind_of(values.type).oid:
+        return _binary(values)
+    try:
+        if column.type == NUMERIC:
+            return _each(values, lambda v: numeric(decimal.Decimal(str(v))))
+        return _binary(values.cast(_TOLD[column.type]))
+    except (pa.ArrowException, KeyError, decimal.InvalidOperation) as error:
+        raise BadValue(
+            f"column {column.name!r} was described with type {column.type}, and a value is none: cast it to a wider one"
+        ) from error
 
 
 def _binary(values: Array) -> Array:

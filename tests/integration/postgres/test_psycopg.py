@@ -4,8 +4,10 @@ import asyncio
 import datetime
 import random
 import struct
+from decimal import Decimal
 from pathlib import Path
 
+import asyncpg
 import psycopg
 import pytest
 
@@ -30,9 +32,26 @@ async def a_time_with_a_zone_is_that_moment(client: Connection) -> None:
     assert await rows(client, "SELECT greptime_timestamp FROM cpu WHERE host = 'z'") == [(moment,)]
 
 
+async def rows_are_as_they_were_described(address: str) -> None:
+    """asyncpg asks for the columns once, before there are values, and reads all later rows by what it was told."""
+    client = await asyncpg.connect(**psycopg.conninfo.conninfo_to_dict(address))
+    await client.execute("CREATE TABLE n (ts TIMESTAMP TIME INDEX, i INT, r FLOAT, d DECIMAL(9, 2), v DOUBLE)")
+    await client.execute("INSERT INTO n VALUES (1, 7, 1.5, 1.25, 2)")
+    found = await client.fetchrow("SELECT i + $1, r * $2, d * $3 FROM n", 1, 2.0, Decimal("0.5"))
+    assert tuple(found) == (8, 3.0, Decimal("0.625"))
+    with pytest.raises(asyncpg.PostgresError, match="was described"):
+        await client.fetch("SELECT i + $1 FROM n", 2**31 - 1)
+    assert await client.fetchval("SELECT v FROM n") == 2.0
+    await client.execute(
+        "DROP TABLE n; CREATE TABLE n (ts TIMESTAMP TIME INDEX, v BIGINT); INSERT INTO n VALUES (1, 3)"
+    )
+    assert await client.fetchval("SELECT v FROM n") == 3
+    await client.close()
+
+
 async def test_queries_with_values(tmp_path: Path) -> None:
     """Text and binary results, values of each type, kept statements, and refusals with their SQLSTATE."""
-    async with connected(tmp_path) as (_, client, _):
+    async with connected(tmp_path) as (_, client, address):
         assert await rows(client, "SELECT 1") == [(1,)]
         for binary in (False, True):
             assert await rows(
@@ -75,6 +94,7 @@ async def test_queries_with_values(tmp_path: Path) -> None:
         gone = await client.execute("DELETE FROM cpu WHERE host = %s", ["d"])
         assert (gone.rowcount, gone.statusmessage) == (1, "DELETE 1")
         await a_time_with_a_zone_is_that_moment(client)
+        await rows_are_as_they_were_described(address)
         counted = await client.execute("SELECT count(*), max(usage), 1 FROM cpu")
         assert [column.name for column in counted.description or ()] == ["count", "max", "?column?"]
         works("psycopg", "queries and inserts with values, as text and binary, prepared statements")

@@ -128,7 +128,19 @@ def _fixed(values: "np.ndarray[Any, Any]", valid: Array = None) -> Array:
 
 
 def _each(values: Array, make: Callable[[Any], bytes]) -> Array:
+    values = values.cast(_in_microseconds(values.type), safe=False)
     return pa.array([None if v is None else make(v) for v in values.to_pylist()], pa.binary())
+
+
+def _in_microseconds(arrow: Any) -> Any:
+    """The same type without nanoseconds, which Python's times do not hold."""
+    if pa.types.is_list(arrow) or pa.types.is_large_list(arrow):
+        return pa.large_list(_in_microseconds(arrow.value_type))
+    if pa.types.is_struct(arrow):
+        return pa.struct([field.with_type(_in_microseconds(field.type)) for field in arrow])
+    if pa.types.is_timestamp(arrow):
+        return pa.timestamp("us", arrow.tz)
+    return pa.duration("us") if pa.types.is_duration(arrow) else arrow
 
 
 def written(values: Array, exact: bool = False) -> Array:
@@ -149,7 +161,7 @@ def written(values: Array, exact: bool = False) -> Array:
         return values.cast(pa.string()).cast(pa.binary())
     if _is_text(arrow):
         return values.cast(pa.binary())
-    return _each(values.cast(pa.duration("us"), safe=False) if pa.types.is_duration(arrow) else values, _value_text)
+    return _each(values, _value_text)
 
 
 def _is_text(arrow: pa.DataType) -> bool:
@@ -256,9 +268,7 @@ def _binary(values: Array) -> Array:
     if kind.oid == NUMERIC:
         return _each(values, lambda v: numeric(decimal.Decimal(v)))
     if kind.oid == INTERVAL:
-        return _each(
-            values.cast(pa.duration("us"), safe=False) if pa.types.is_duration(arrow) else values, _binary_interval
-        )
+        return _each(values, _binary_interval)
     if pa.types.is_list(arrow) or pa.types.is_large_list(arrow):
         return _each(values, lambda v: _binary_list(v, arrow.value_type))
     if kind is _TEXT or pa.types.is_binary(arrow) or kind.oid == 17:

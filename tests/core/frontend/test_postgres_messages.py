@@ -5,6 +5,7 @@ import decimal
 import random
 import struct
 import time
+from typing import Literal
 
 import psycopg
 import pyarrow as pa
@@ -193,6 +194,19 @@ def test_every_type_is_read_back(form: int) -> None:
         wanted = [v.to_pydatetime() if hasattr(v, "to_pydatetime") else v for v in expected.values()]
         assert [_same(v) for v in found] == [_same(v) for v in wanted]
     assert sent == b""
+
+
+@pytest.mark.parametrize("form", [0, 1])
+def test_times_within_lists_are_cut_like_others(form: int) -> None:
+    """To the microsecond, as `array_agg` finds them in a table of line protocol. Python's times hold no more."""
+
+    def sent(unit: Literal["us", "ns"], value: int) -> bytes:
+        time = pa.timestamp(unit)
+        lists, pairs = pa.array([[value]], pa.list_(time)), pa.array([{"t": value}], pa.struct({"t": time}))
+        batch = pa.record_batch({"list": lists, "pair": pairs})
+        return bytes(data_rows(batch, columns_of(batch.schema, [form])))
+
+    assert sent("ns", 1_001) == sent("us", 1)
 
 
 def _same(value: object) -> object:

@@ -140,9 +140,11 @@ def _time(time: datetime.datetime) -> str:
 
 def numeric_text(value: bytes) -> str:
     """A decimal number in PostgreSQL's format, as text. Raises ValueError, struct.error."""
-    count, weight, sign = struct.unpack_from(">hhH", value)
+    count, weight, sign, scale = struct.unpack_from(">hhHH", value)
     if sign not in (0, 0x4000):
         raise ValueError("not a finite number")
     groups = struct.unpack_from(f">{count}h", value, 8)
     digits = tuple(int(digit) for group in groups for digit in f"{group:04}")
-    return format(decimal.Decimal((int(sign != 0), digits or (0,), 4 * (weight + 1 - count))), "f")
+    number = decimal.Decimal((int(sign != 0), digits or (0,), 4 * (weight + 1 - count)))
+    whole, _, part = format(number, "f").partition(".")
+    return f"{whole}.{part[:scale]}{part[scale:].rstrip('0')}".removesuffix(".")  # zeros only fill the last group

@@ -219,6 +219,7 @@ def test_exact_numbers() -> None:
     for text in ("0", "1", "-12345.678", "0.00001", "1E+20", "10000", "99999999999999999999999999999999999.5"):
         value = decimal.Decimal(text)
         assert decimal.Decimal(literal(numeric(value), NUMERIC, True).strip("()")) == value
+        assert literal(numeric(value), NUMERIC, True).strip("()") == format(value, "f")
 
 
 def test_answers_have_their_length() -> None:

@@ -12,8 +12,9 @@ from metasrv_frontend.core.postgres.rows import INT8, INTERVAL, NUMERIC, TEXT, T
 
 # Strings, quoted names and comments, in which nothing else begins. Nothing is looked at twice, and what has no end goes
 # to the end.
-HIDDEN = r"""(?P<hidden>[eE]'(?:[^'\\]++|\\.|'')*+(?:'|\Z)|'(?:[^']++|'')*+(?:'|\Z)|"(?:[^"]++|"")*+(?:"|\Z)
-    |--[^\n]*+|/\*(?>.*?(?:\*/|\Z))|\$(?P<tag>[A-Za-z_]*)\$(?>.*?(?:\$(?P=tag)\$|\Z)))"""
+HIDDEN = r"""(?P<hidden>(?<![\w$])[eE]'(?:[^'\\]++|\\.|'')*+(?:'|\Z)|'(?:[^']++|'')*+(?:'|\Z)
+    |"(?:[^"]++|"")*+(?:"|\Z)|`[^`]*+(?:`|\Z)|--[^\n]*+|/\*(?>.*?(?:\*/|\Z))
+    |(?<![\w$])\$(?P<tag>(?!\d)\w*+)\$(?>.*?(?:\$(?P=tag)\$|\Z)))"""
 _PARTS = re.compile(HIDDEN + r"|(?<![\w$])\$(?P<number>[1-9][0-9]{0,4})\b", re.DOTALL | re.VERBOSE)
 _MARKS = re.compile(HIDDEN + r"|\?", re.DOTALL | re.VERBOSE)
 _EMPTY = re.compile(r"(?:\s++|;|--[^\n]*+|/\*(?>.*?(?:\*/|\Z)))*+", re.DOTALL)
@@ -38,6 +39,8 @@ def bound(sql: str, literals: Sequence[str]) -> str:
     """The statement with its parameters written in. Raises BadInput where one has no value."""
 
     def put(found: re.Match[str]) -> str:
+        if literals and found[0].startswith("/*") and "/*" in found[0][2:]:  # it goes on behind its first end
+            raise BadInput("statement", "one with values cannot have a comment within a comment")
         if not found["number"]:
             return found[0]
         place = int(found["number"])

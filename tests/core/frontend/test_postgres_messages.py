@@ -88,6 +88,19 @@ def test_parameters_are_written_where_they_stand() -> None:
             literal(*wrong)
 
 
+def test_quotes_and_comments_end_where_the_engine_ends_them() -> None:
+    """A value that is written into one could end it, and go on as SQL."""
+    for sql in (
+        "SELECT $a1$ $1 $a1$, $2",
+        "SELECT `$1`, `it's`, $2",
+        "SELECT a LIKE'\\', ' $1', $2",
+        "SELECT a$b$, $2",
+    ):
+        assert bound(sql, ["A", "B"]) == sql.replace("$2", "B")
+    with pytest.raises(BadInput, match="comment"):
+        bound("SELECT /* a /* b */ $1 */ 1", ["A"])
+
+
 def test_a_negative_value_behind_a_minus_begins_no_comment() -> None:
     """In an INSERT it has no brackets. A comment would hide the rest of the line, and the quote of a later value."""
     values = [literal(b"-3", 20, False, plain=True), literal(b"x\n; DROP TABLE t; --", 25, False, plain=True)]

@@ -127,7 +127,8 @@ def _any(words: Sequence[Token], place: int, inside: _Bracket) -> list[Change]:
     # All are text, which the engine reads as the column's type: beside a number it would make a column of text numbers.
     values = [_value(quoted, plain.strip()) for quoted, plain in _ELEMENT.findall(told.text)]
     put = f"IN ({', '.join(values)})" if values else "IN (NULL) IS TRUE"  # false, and not null: NOT makes it true
-    return [(before.start, words[inside.end].end + 1, put)]
+    apart = " " if words[place - 2].end + 1 == before.start else ""
+    return [(before.start, words[inside.end].end + 1, apart + put)]
 
 
 def _value(quoted: str, plain: str) -> str:

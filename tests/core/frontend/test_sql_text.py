@@ -349,6 +349,7 @@ def test_times_are_written_as_the_engine_reads_them(written: str, expected: str 
         ("SELECT last(v, ts), last(v) FROM t", "SELECT last_value(v ORDER BY ts), last(v) FROM t"),
         ("SELECT to_char(ts, 'YYYY-MM-DD hh24:mi'), to_char(ts, '%Y') FROM t",
          "SELECT to_char(ts, '%Y-%m-%d %H:%M'), to_char(ts, '%Y') FROM t"),
+        ("SELECT 1 FROM t WHERE s=ANY('{1}')", "SELECT 1 FROM t WHERE s IN ('1')"),
         ("SELECT 1 FROM t WHERE a = ANY('{a,\"it''s \\\\,\",7,07,NULL}') AND b = ANY('{}') OR c = ANY('{5,-7}')",
          "SELECT 1 FROM t WHERE a IN ('a', 'it''s \\,', '7', '07', NULL) AND b IN (NULL) IS TRUE OR c IN ('5', '-7')"),
         ("SELECT EXISTS (SELECT FROM t)",

@@ -100,7 +100,7 @@ class Session:
         await self._stream.flush()
         skipping = False
         while not isinstance(message := await self._stream.next(), Terminate):
-            if isinstance(message, Query | Sync):
+            if isinstance(message, Sync):
                 skipping = False
             elif skipping or isinstance(message, CopyPart):
                 continue

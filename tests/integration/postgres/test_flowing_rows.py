@@ -100,6 +100,8 @@ async def test_half_of_the_rows_are_not_all_when_they_are_asked_for_again() -> N
             writer.write(asked)
             found = await kinds(reader)
             assert b"E" in found and b"C" not in found
+        writer.write(execute[:-5] + said(b"Q", b"ROLLBACK\0") + said(b"S", b""))  # all is left out up to the Sync
+        assert await kinds(reader) == [b"", b"E", b"Z"]
         writer.close()
 
 

@@ -114,9 +114,11 @@ class Session:
             finally:
                 self._stop = None
             if isinstance(message, Query | Sync):
-                self._stream.write(messages.ready(self._block.status))
                 if self._block.status == "I":
                     self._close_portals()
+                    self._settings.end_block()
+                    self._tell_settings()
+                self._stream.write(messages.ready(self._block.status))
             if isinstance(message, Query | Sync | Flush):
                 await self._stream.flush()
 
@@ -385,6 +387,8 @@ class Session:
     def _own(self, done: Done) -> Outcome:
         if done.warning:
             self._stream.write(warning(done.warning))
+        if done.tag in ("COMMIT", "ROLLBACK") and self._block.status == "I":
+            self._settings.end_block()
         self._tell_settings()
         return Outcome(done.tag, None if done.shown is None else pa.table({done.shown[0]: [done.shown[1]]}))
 

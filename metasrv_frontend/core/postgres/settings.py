@@ -32,7 +32,8 @@ _CHANGED = {
 _UNITS_MS = {"": 1, "ms": 1, "s": 1_000, "min": 60_000, "h": 3_600_000}
 _TIMEOUT = re.compile(r"(\d{1,9})\s*(ms|s|min|h|)")
 _SET = re.compile(
-    r"SET\s+(?:SESSION\s+|LOCAL\s+)?(?:(?:(?P<zone>TIME\s+ZONE)|(?P<names>NAMES))\s+|(?P<name>[\w.\"]+)\s*(?:=|\s+TO\s)\s*)(?P<value>.+)",
+    r"SET\s+(?:SESSION\s+|(?P<local>LOCAL)\s+)?"
+    r"(?:(?:(?P<zone>TIME\s+ZONE)|(?P<names>NAMES))\s+|(?P<name>[\w.\"]+)\s*(?:=|\s+TO\s)\s*)(?P<value>.+)",
     re.IGNORECASE | re.DOTALL,
 )
 _TRANSACTION = re.compile(r"SET\s+(?:SESSION\s+CHARACTERISTICS\s+AS\s+)?TRANSACTION\b", re.IGNORECASE)
@@ -67,6 +68,7 @@ class Settings:
         self._first["session_authorization"] = ("session_authorization", user)
         self._first["search_path"] = ("search_path", database)
         self._now = dict(self._first)
+        self._lasting: dict[str, tuple[str, str]] = {}  # what holds again behind the block, where SET LOCAL changed it
         for name, value in given.items():
             self.set(name, value)
         self._first = dict(self._now)
@@ -108,14 +110,31 @@ class Settings:
         if lower == "timezone":
             zone_of(value)
         self._now[lower] = (known, now if known in _FIXED else value)
+        self._lasting.pop(lower, None)
 
     def reset(self, name: str) -> None:
         """As it was when the connection began."""
         if name.lower() == "all":
-            self._now = dict(self._first)
+            self._now, self._lasting = dict(self._first), {}
         else:
             self.get(name)
             self._now[name.lower()] = self._first.get(name.lower(), (name, ""))
+            self._lasting.pop(name.lower(), None)
+
+    def change(self, name: str, value: str, local: bool) -> None:
+        """As SET does, a local one until `end_block`. Raises as `set` does."""
+        lasting = self._lasting.get(name.lower()) or self._now.get(name.lower(), (name, ""))
+        if value.upper() == "DEFAULT":
+            self.reset(name)
+        else:
+            self.set(name, value)
+        if local:
+            self._lasting[name.lower()] = lasting
+
+    def end_block(self) -> None:
+        """Take back what SET LOCAL changed."""
+        self._now.update(self._lasting)
+        self._lasting = {}
 
     @property
     def timeout_ms(self) -> int:
@@ -186,10 +205,7 @@ def about_settings(verb: str, sql: str, settings: Settings) -> Done | None:
             raise QueryFailed(Code.INVALID_SYNTAX, "write SET name = value")
         value = _unquoted(found["value"])
         name = "TimeZone" if found["zone"] else "client_encoding" if found["names"] else _unquoted(found["name"])
-        if value.upper() == "DEFAULT":
-            settings.reset(name)
-        else:
-            settings.set(name, value)
+        settings.change(name, value, bool(found["local"]))
         return Done("SET")
     if verb in ("RESET", "DISCARD") and (found := _RESET.fullmatch(sql)):
         if verb == "RESET" or found["name"].upper() == "ALL":

@@ -123,8 +123,12 @@ async def test_blocks_settings_and_cancelling(tmp_path: Path) -> None:
         await client.rollback()
         assert said == ["there are no transactions here: what was changed before this ROLLBACK stays"]
         assert await rows(client, "SELECT host FROM cpu WHERE host = 'e'") == [("e",)]
+        await client.execute("SET LOCAL search_path = elsewhere; SET LOCAL my.own = 1; SET my.own = 2")
+        assert await rows(client, "SHOW search_path") == [("elsewhere",)]
         await client.commit()
         await client.set_autocommit(True)
+        await client.execute("SET LOCAL my.own = 3")
+        assert [await rows(client, f"SHOW {name}") for name in ("search_path", "my.own")] == [[("public",)], [("2",)]]
         await client.execute("SET application_name = 'report'")
         assert await rows(client, "SHOW application_name") == [("report",)]
         assert client.info.parameter_status("application_name") == "report"

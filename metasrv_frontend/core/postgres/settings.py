@@ -169,7 +169,7 @@ class Block:
     def step(self, verb: str, sql: str) -> Done | None:
         """BEGIN, COMMIT and the like; None for any other statement."""
         if verb in _BEGIN:
-            self.status, self.changed = "T", False
+            self.status, self.changed = "T", self.changed and self.status == "T"
             return Done("START TRANSACTION" if verb == "START" else "BEGIN")
         if verb in _SAVEPOINTS:
             return Done(verb)

@@ -20,6 +20,7 @@ from metasrv_frontend.core.postgres.messages import BadMessage, Bind, Parse, Que
 from metasrv_frontend.core.postgres.parameter_types import parameter_types
 from metasrv_frontend.core.postgres.parameters import bound, is_empty, literal, parameters
 from metasrv_frontend.core.postgres.rows import NUMERIC, columns_of, data_rows, numeric
+from metasrv_frontend.core.postgres.settings import Block
 from metasrv_frontend.core.sql.statements import Insert
 from metasrv_frontend.core.sql.text import parse, statements
 from metasrv_frontend.core.sql.values import column_array
@@ -225,6 +226,16 @@ def test_times_within_lists_are_cut_like_others(form: int) -> None:
 def _same(value: object) -> object:
     """A time with a zone is an instant."""
     return value.astimezone(datetime.UTC) if isinstance(value, datetime.datetime) and value.tzinfo else value
+
+
+def test_a_second_begin_forgets_no_change() -> None:
+    """The ROLLBACK still warns of it."""
+    block = Block()
+    block.step("BEGIN", "BEGIN")
+    block.changed = True
+    block.step("BEGIN", "BEGIN")
+    done = block.step("ROLLBACK", "ROLLBACK")
+    assert done is not None and "stays" in done.warning
 
 
 def test_exact_numbers() -> None:

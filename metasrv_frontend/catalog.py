@@ -86,6 +86,13 @@ class Catalog:
         database = self._routes.databases().get(name.database or session.database)
         return database.view(name.name) if database else None
 
+    def meant(self, name: TableName, session: Session) -> TableName:
+        """The engine says database and name with a dot between, and each may have dots: which of them is that one."""
+        whole = f"{name.database or session.database}.{name.name}"
+        found = [TableName(one, whole[len(one) + 1 :]) for one in self.databases() if whole.startswith(f"{one}.")]
+        found.sort(key=lambda one: (self.view(one, session) is None, len(one.database)))
+        return found[0] if found and found[0].name != name.name else name
+
     def views(self) -> list[ListedView]:
         """Of all databases."""
         return listed(self._routes.databases())

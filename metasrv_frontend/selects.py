@@ -280,7 +280,7 @@ class Selects:
             try:
                 return query, await self._engines.plan(await self._exact(query))
             except NoSuchTable as missing:
-                query = await self._with_missing(query, missing.table, asker)
+                query = await self._with_missing(query, self._catalog.meant(missing.table, asker.session), asker)
             except QueryFailed as refused:
                 if refused.code is Code.INVALID_SYNTAX and statement.names() >= {"range", "align"}:
                     text = await self._in_steps(statement, asker)

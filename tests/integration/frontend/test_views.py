@@ -27,6 +27,8 @@ async def test_views(tmp_path: Path) -> None:
                 SELECT count(*) FROM cpu, top JOIN public.busy ON name = host"""
         assert await w.rows(elsewhere) == [[0]]
         assert await w.rows("SELECT * FROM other.top ORDER BY name") == [["b"], ["c"]]
+        dotted = 'CREATE DATABASE "other.b"; CREATE VIEW "other.b"."c.d" AS SELECT 7; SELECT * FROM "other.b"."c.d"'
+        assert await w.rows(dotted) == [[7]]
         assert await w.rows("SHOW TABLES") == [["busy"], ["cpu"], ["hosts"]]
         assert await w.rows("SHOW VIEWS LIKE 'h%'") == [["hosts"]]
         assert [row[:2] for row in await w.rows("DESC hosts")] == [["name", "String"], ["most", "Float64"]]

@@ -20,6 +20,7 @@ from metasrv_frontend.core.decimals import checked_cast
 from metasrv_frontend.core.line_values import TIME_NS_MAX
 from metasrv_frontend.core.sql.errors import BadValue, Unsupported
 from metasrv_frontend.core.sql.nodes import Source
+from metasrv_frontend.core.sql.types import column_type
 
 TEXT = r"""'(?:[^']|'')*+'|"(?:[^"]|"")*+\""""
 PLAIN = rf"(?:{TEXT}|[+-]?+(?:\d++(?:\.\d*+)?+|\.\d++)(?:[eE][+-]?+\d++)?+|NULL|TRUE|FALSE)"
@@ -51,8 +52,28 @@ def default_text(source: Source, name: str, kind: ColumnType) -> str:
         raise Unsupported(f"column {name!r}: DEFAULT {source.name} is neither a plain value nor, for a time, now()")
     if text.upper() == NULL:
         return ""
+    for written in source.args["tree"].find_all(exp.Cast):
+        if not _stays(text, name, column_type(written.to), kind):
+            raise Unsupported(
+                f"column {name!r}: the cast in DEFAULT {source.name} may change its value, and is not kept"
+            )
     column_array([text], Column(name, kind, ColumnRole.FIELD), "UTC", 0)
     return text
+
+
+def _stays(text: str, name: str, through: ColumnType, kind: ColumnType) -> bool:
+    """Whether a value is the same in a column when it was of another type on its way. Raises BadValue."""
+    now_ns = 10**6  # which millisecond it is, is all that anybody can know of the present
+    kept = column_array([text], Column(name, kind, ColumnRole.FIELD), "UTC", now_ns)
+    if through in (kind, "string"):
+        return True
+    try:
+        other = column_array([text], Column(name, through, ColumnRole.FIELD), "UTC", now_ns)
+        if through.startswith("decimal") and "float" in kind:  # Arrow's own cast may miss the nearest float
+            other = other.cast(pa.string())
+        return other.cast(kept.type, safe=False).equals(kept)
+    except (BadValue, *NOT_OF_TYPE):
+        return False
 
 
 def plain_of(scalar: "pa.Scalar[Any]") -> str:

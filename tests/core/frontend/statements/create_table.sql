@@ -163,6 +163,14 @@ CREATE TABLE d (t TIMESTAMP TIME INDEX, a DOUBLE DEFAULT 0 NOT NULL, b DOUBLE NO
 --> d: t timestamp_ms TIME, a float64 NOT NULL = 0, b float64 NOT NULL = 0
 CREATE TABLE d (t TIMESTAMP TIME INDEX, a DOUBLE DEFAULT NULL, b STRING DEFAULT '', c TEXT DEFAULT 'new'::text);
 --> d: t timestamp_ms TIME, a float64, b string = '', c string = 'new'
+CREATE TABLE d (t TIMESTAMPTZ TIME INDEX DEFAULT now()::timestamp, a DOUBLE DEFAULT CAST(1 AS INT), b DOUBLE DEFAULT 8.2::numeric);
+--> d: t timestamp_us TIME = now(), a float64 = 1, b float64 = 8.2
+CREATE TABLE d (t TIMESTAMP TIME INDEX, a DOUBLE DEFAULT CAST(1.7 AS INT));
+--> Unsupported: column 'a': the cast in DEFAULT CAST(1.7 AS INT) may change its value, and is not kept
+CREATE TABLE d (t TIMESTAMP TIME INDEX DEFAULT now()::date);
+--> Unsupported: column 't': the cast in DEFAULT now()::date may change its value, and is not kept
+CREATE TABLE d (t TIMESTAMP TIME INDEX DEFAULT now()::timestamp(0));
+--> Unsupported: column 't': the cast in DEFAULT now()::timestamp(0) may change its value, and is not kept
 CREATE TABLE d (t TIMESTAMP TIME INDEX, host STRING DEFAULT 'unknown' PRIMARY KEY);
 --> d: t timestamp_ms TIME, host string TAG = 'unknown'
 CREATE TABLE d (t TIMESTAMP TIME INDEX, a INT DEFAULT 'many');

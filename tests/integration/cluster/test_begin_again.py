@@ -3,7 +3,7 @@
 import random
 import shutil
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
@@ -67,7 +67,8 @@ def _ask(now: Running, *command: str) -> str:
 def _lose_two_sites(now: Running, spoil: Callable[[Path], None] = lambda _: None) -> None:
     """For good; then do what the page says. `spoil` gets the folder of the store that is left."""
     cluster, folder = now.cluster, now.cluster.layout.folder
-    until("all is in all sites", lambda: "every object is in" in told(statuses(now.stores, None)))
+    if cluster.running(f"store-{LEFT}"):
+        until("all is in all sites", lambda: "every object is in" in told(statuses(now.stores, None)))
     lost = [member.name for member in cluster.layout.members if member.site != LEFT]
     cluster.kill([*lost, f"store-{LEFT}", f"metasrv-{LEFT}"])
     for name in lost:
@@ -138,6 +139,9 @@ def test_columns_that_the_last_replica_never_heard_of_come_back(tmp_path: Path) 
         for name in ("gone", "notes"):
             run_sql(now.frontend, f"CREATE TABLE {name} (k STRING, ts TIMESTAMP TIME INDEX, PRIMARY KEY (k))")
             run_sql(now.frontend, f"INSERT INTO {name} VALUES ('before', 1)")
+        layout = now.cluster.layout
+        with closing(Metasrv([layout.member(f"metasrv-{LEFT}").listen], layout.cluster_id)) as last:
+            until("the last replica has both tables", lambda: len(last.tables()) == 2)
         now.cluster.kill([f"metasrv-{LEFT}"])
         run_sql(now.frontend, "DROP TABLE gone")
         run_sql(now.frontend, "ALTER TABLE notes ADD COLUMN earlier BIGINT")
@@ -150,6 +154,28 @@ def test_columns_that_the_last_replica_never_heard_of_come_back(tmp_path: Path) 
         assert run_sql(now.frontend, "SELECT k, later FROM notes WHERE k = 'b'") == [["b", 2]]
         assert run_sql(now.frontend, "SELECT k, earlier FROM notes WHERE earlier IS NOT NULL") == [["a", 1]]
         assert run_sql(now.frontend, "SHOW TABLES") == [["notes"]]
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_a_region_whose_move_the_last_store_has_missed_serves_again(tmp_path: Path) -> None:
+    """The last replica knows where the region left its lane, and the last store does not have the lane up to there."""
+    with _three_sites(tmp_path) as now:
+        run_sql(now.frontend, "CREATE TABLE notes (k STRING, ts TIMESTAMP TIME INDEX, PRIMARY KEY (k))")
+        run_sql(now.frontend, "INSERT INTO notes VALUES ('before', 1)")
+
+        def revisions() -> list[int]:
+            return [status.revision if status else 0 for status in statuses(now.stores, None).values()]
+
+        written = max(revisions())
+        until("all stores have that row", lambda: min(revisions()) >= written)
+        now.cluster.kill([f"store-{LEFT}"])
+        run_sql(now.frontend, "INSERT INTO notes VALUES ('missed', 1)")
+        _ask(now, "migrate", "notes.0", "--yes", "--wait")
+        _lose_two_sites(now)
+        until("the region serves again", lambda: serving(now.client.routes("notes")))
+        run_sql(now.frontend, "INSERT INTO notes VALUES ('after', 1)")
+        assert run_sql(now.frontend, "SELECT k FROM notes ORDER BY k") == [["after"], ["before"]]
 
 
 def _begin_again(cluster: Cluster) -> None:

@@ -11,7 +11,6 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 from groundwork.core.errors import BadInput
-from groundwork.objects import generations
 from groundwork.raft.again import Configured, NextGeneration
 from groundwork.runtime.folder import LockedFolder
 from metasrv import again as of_metasrv
@@ -78,18 +77,20 @@ def begin_again(files: Path, folder: Path, ask: Callable[[str], None]) -> str:
         raise BadInput("object_store", "it is not in the sites, so nothing of it is lost: type `metasrv begin-again`")
     store = _Last(kept, data_folder(kept))
     metasrv = _Last(told, DataFolder(Path(told.data_dir), told.cluster_id, told.node_id))
-    first = of_metasrv.first_command(told, metasrv.generation.number)
+    of_metasrv.check_may_begin(told)
     with store.locked(), metasrv.locked():
+        with metasrv.as_its_account():
+            number = metasrv.generation.number = of_metasrv.next_generation(told)
         if not store.generation.has_begun:
             with store.as_its_account():
                 # Whoever begins metasrv's generation is written down in the store, which has no other site to ask.
                 objects = of_stores.LastStore(store.generation)
-                asyncio.run(generations.begin(objects, told.cluster_id, metasrv.generation.number, told.node_id))
+                asyncio.run(of_metasrv.take_generation(objects, told, number))
                 store.generation.prepare(objects.created)
         elif not metasrv.generation.has_begun:
             raise BadInput("data_dir", "the store has begun again alone: start it, then type `metasrv begin-again`")
         with metasrv.as_its_account():
-            metasrv.generation.prepare([first])
+            metasrv.generation.prepare([of_metasrv.first_command(told, number)])
         ask(f"{of_stores.LOST}\n{of_metasrv.LOST}")
         folder.mkdir(parents=True, exist_ok=True)
         for last in (metasrv, store):
@@ -98,5 +99,5 @@ def begin_again(files: Path, folder: Path, ask: Callable[[str], None]) -> str:
     return (
         f"Copy what {folder} has for each new host to it: a folder there is the data_dir of the process of that name. "
         f"Then write `generation = {store.generation.number}` into every sitestore.toml, "
-        f"`generation = {metasrv.generation.number}` into every metasrv.toml, and start them."
+        f"`generation = {number}` into every metasrv.toml, and start them."
     )

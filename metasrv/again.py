@@ -6,10 +6,12 @@ import structlog
 from msgspec.structs import replace
 
 from groundwork.core.errors import BadInput, Damaged
-from groundwork.core.ids import region_text, table_of
+from groundwork.core.ids import generation_of, region_text, table_of
 from groundwork.core.ports import ObjectStore
 from groundwork.core.table import Table
+from groundwork.objects import generations
 from groundwork.objects.manifests import newest_manifest
+from groundwork.raft.again import NextGeneration
 from groundwork.runtime.clock import SystemClock
 from metasrv.api.propose import Proposer
 from metasrv.config import MetasrvConfig
@@ -25,13 +27,41 @@ LOST = (
 )
 
 
+def check_may_begin(config: MetasrvConfig) -> None:
+    """Raises BadInput where no replica has the state."""
+    if config.state != "replicas":
+        raise BadInput("state", "it is not on disks of replicas, and none of it is lost: start metasrv on any machine")
+
+
+def next_generation(config: MetasrvConfig) -> int:
+    """The lowest one whose tokens are above all that this replica knows of. Raises BadInput, Damaged.
+
+    Where a backup was restored, tokens went on from those of its cluster, which may have been of a higher generation.
+    """
+    slices, behind = NextGeneration(config).state()
+    machine = Machine()
+    if slices:
+        machine.restore(slices)
+    for command in behind:
+        machine.apply(machine.state.revision + 1, command)
+    return max(config.generation, generation_of(machine.state.next_token)) + 1
+
+
+async def take_generation(store: generations.Store, config: MetasrvConfig, generation: int) -> None:
+    """Have the object store say that this replica begins it, and no other. Raises BadInput, StoreUnavailable.
+
+    It takes those that it leaves out, too: another replica may know of no restore, and begin one of them.
+    """
+    begun = min(generation, await generations.newest(store, config.cluster_id))
+    for number in range(max(begun, config.generation + 1), generation + 1):
+        await generations.begin(store, config.cluster_id, number, config.node_id)
+
+
 def first_command(config: MetasrvConfig, generation: int) -> bytes:
-    """That of the new generation. Raises BadInput where no replica has the state.
+    """That of the new generation.
 
     What the two others did last is unknown: no datanode goes on before it has registered again.
     """
-    if config.state != "replicas":
-        raise BadInput("state", "it is not on disks of replicas, and none of it is lost: start metasrv on any machine")
     begin = commands.Bootstrap(cluster_id=config.cluster_id, generation=generation, wall_ms=SystemClock().wall_ms())
     return commands.encode(begin)
 

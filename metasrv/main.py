@@ -22,7 +22,7 @@ with quick_imports():
 
     from groundwork.core.consensus import Consensus, StateMachine
     from groundwork.core.routes import Phase
-    from groundwork.objects import generations, open_object_store
+    from groundwork.objects import open_object_store
     from groundwork.objects.counted import CountedStore
     from groundwork.owned import OwnedLog, StoreConsensus
     from groundwork.raft import EmbeddedRaft, RaftConfig
@@ -33,7 +33,7 @@ with quick_imports():
     from groundwork.runtime.rpc import check_free
     from groundwork.runtime.shared_port import SharedServer
     from groundwork.runtime.workers import ThreadWorkers
-    from metasrv.again import LOST, first_command
+    from metasrv.again import LOST, check_may_begin, first_command, next_generation, take_generation
     from metasrv.api.folder import DataFolder
     from metasrv.config import MetasrvConfig, load
     from metasrv.growth import GrownRaft
@@ -132,28 +132,27 @@ def cli(context: click.Context, path: Path | None, rejoin: bool) -> None:
 
 @cli.command("begin-again")
 @CONFIG
-@click.option("--generation", type=int, required=True, help="One more than `generation` in metasrv.toml.")
+@click.option("--generation", type=int, required=True, help="One more than in metasrv.toml, unless it names another.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
 def begin_again_command(path: Path | None, generation: int, yes: bool) -> None:
     """Two of three replicas are lost for good: begin again from what this one has."""
     config = _configured(path)
-    first = first_command(config, generation)
+    check_may_begin(config)
     DataFolder(Path(config.data_dir), config.cluster_id, config.node_id).open()
 
     def take() -> None:
         confirm(yes, f"give up the two other replicas for good. {LOST}")
         _take(config, generation)
 
-    print(begin_again(config, generation, [first], take))
+    print(begin_again(config, generation, [first_command(config, generation)], take, next_generation(config)))
     print(LOST)
 
 
 def _take(config: MetasrvConfig, generation: int) -> None:
-    """Have the object store say that this replica begins it, and no other. Raises BadInput, StoreUnavailable."""
     workers = ThreadWorkers("object-store", STORE_THREADS)
     try:
         store = open_object_store(config.object_store, workers, config.tls)
-        asyncio.run(generations.begin(store, config.cluster_id, generation, config.node_id))
+        asyncio.run(take_generation(store, config, generation))
     finally:
         workers.close()
 

@@ -51,4 +51,5 @@ class LastStore:
         """As ObjectStore.create."""
         if self._names.find(key) is not None:
             raise AlreadyExists(f"{key} exists")
+        self._names.apply(self._names.revision + 1, commands.Create(key, body))
         self.created.append(commands.encode(commands.Create(key, body)))

@@ -51,12 +51,16 @@ class NextGeneration:
     """The generation that comes after a replica's own, made of what this one has. Its process must have ended."""
 
     def __init__(self, config: Configured) -> None:
-        self.number = config.generation + 1
+        self.number = config.generation + 1  # a higher one may be set before prepare()
         data_dir = Path(config.data_dir)
-        self.folder = data_dir / f"generation-{self.number}"
         self.others = [name for name in sorted(config.peers) if name != config.node_id]
         self._config = config
         self._mine, self._before = data_dir / "raft", data_dir / f"raft.{config.generation}"
+
+    @property
+    def folder(self) -> Path:
+        """Where the folders of the three replicas are prepared."""
+        return Path(self._config.data_dir) / f"generation-{self.number}"
 
     @property
     def has_begun(self) -> bool:
@@ -94,7 +98,7 @@ class NextGeneration:
 
     @contextmanager
     def _opened(self) -> Iterator[Storage]:
-        config, mine = self._config, self._mine
+        config, mine = self._config, self._before if self.has_begun else self._mine
         if not (mine / "journal").exists():
             raise BadInput("data_dir", f"{mine} holds no log to begin again from")
         group = group_id(config.cluster_id, config.generation)
@@ -108,14 +112,17 @@ class NextGeneration:
 
 
 def begin_again(
-    config: Configured, generation: int, first: Sequence[bytes] = (), take: Callable[[], None] = lambda: None
-) -> str:
+    config: Configured, generation: int, first: Sequence[bytes] = (), take: Callable[[], None] = lambda: None,
+    lowest: int = 0,
+) -> str:  # fmt: skip
     """Begin a generation from what this replica has; what is left to do, for people.
 
     Its process must have ended. `first` are the first commands of the new generation. `take` is called when nothing
-    speaks against it, and may still raise. Raises BadInput and Damaged, and then the replica is as it was.
+    speaks against it, and may still raise. Generations below `lowest` are left out. Raises BadInput and Damaged, and
+    then the replica is as it was.
     """
     following = NextGeneration(config)
+    following.number = max(following.number, lowest)
     if generation != following.number:
         raise BadInput("--generation", f"this one is {config.generation}, so the next is {following.number}")
     following.prepare(first)

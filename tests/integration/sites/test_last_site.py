@@ -17,6 +17,7 @@ import msgspec
 import pytest
 
 from groundwork.core.errors import BadInput
+from groundwork.core.ids import first_token
 from groundwork.objects import generations
 from groundwork.objects.directory import DirectoryStore
 from groundwork.raft import RaftConfig, again
@@ -48,9 +49,9 @@ def marker(generation: int, by: str) -> Create:
 
 
 class Left:
-    """The files of the third of three sites, whose processes have ended."""
+    """The files of the third of three sites, whose processes have ended. It has a backup of generation `restored`."""
 
-    def __init__(self, folder: Path, *markers: Create) -> None:
+    def __init__(self, folder: Path, *markers: Create, restored: int = 1) -> None:
         self.layout = plan_layout(
             folder, free_ports(ports_needed(stores="sites")), LocalTiming(), CLUSTER, stores="sites"
         )
@@ -68,6 +69,7 @@ class Left:
         for revision, one in enumerate((marker(1, ""), *markers), start=2):
             names.apply(revision, one)
         machine.apply(2, commands.encode(commands.Bootstrap(cluster_id=CLUSTER, generation=1)))
+        machine.apply(3, commands.encode(commands.ReserveTable(newest_token=first_token(restored))))
         for config, state in ((self.store, names.snapshot()), (self.metasrv, machine.snapshot())):
             raft = RaftConfig(CLUSTER, config.node_id, dict(config.peers), Path(config.data_dir) / "raft")
             again.begin_with(raft, 9, state)
@@ -93,24 +95,30 @@ class Left:
         return [*there, *(again.NextGeneration(config).state() for config in configs)]
 
 
-def test_both_begin_again_together(tmp_path: Path) -> None:
-    """One command begins both, metasrv's marker in the store, and writes what the new hosts begin with."""
-    left = Left(tmp_path)
+@pytest.mark.parametrize("number", [2, 4])
+def test_both_begin_again_together(tmp_path: Path, number: int) -> None:
+    """One command begins both, metasrv's marker in the store, and writes what the new hosts begin with.
+
+    P2: no token is given again, also where they went on from those of a backup of a higher generation.
+    """
+    left = Left(tmp_path, restored=number - 1)
     for _ in range(2):  # once more says the same, and changes nothing
         done = in_process(tmp_path, *BEGIN, "--yes")
         assert (done.returncode, done.stderr) == (0, ""), done
         assert "Lost is what only the two other sites had" in done.stdout
-        assert "`generation = 2` into every sitestore.toml, `generation = 2` into every metasrv.toml" in done.stdout
+        assert f"`generation = 2` into every sitestore.toml, `generation = {number}` into every metasrv" in done.stdout
     given = sorted(path.name for path in (tmp_path / "new/127.0.0.1").iterdir())
     assert given == ["metasrv-1", "metasrv-2", "store-1", "store-2"]
 
     store = LastStore(again.NextGeneration(msgspec.structs.replace(left.store, generation=2)))
-    assert b'"by":"metasrv-3"' in asyncio.run(store.get(generations.key_of(2)))
-    slices, behind = again.NextGeneration(msgspec.structs.replace(left.metasrv, generation=2)).state()
+    for taken in range(2, number + 1):
+        assert b'"by":"metasrv-3"' in asyncio.run(store.get(generations.key_of(taken)))
+    slices, behind = again.NextGeneration(msgspec.structs.replace(left.metasrv, generation=number)).state()
     machine = Machine()
     machine.restore(slices)
     machine.apply(10, behind[-1])
-    assert (machine.state.cluster_id, machine.state.generation) == (CLUSTER, 2)
+    assert (machine.state.cluster_id, machine.state.generation) == (CLUSTER, number)
+    assert machine.state.next_token == first_token(number)
 
 
 @pytest.mark.parametrize(
@@ -170,6 +178,13 @@ def test_neither_begins_again_unasked(
     with pytest.raises(BadInput, match=r"--yes: there is nobody to ask.* Lost "):
         program(["begin-again", "--config", str(tmp_path / "files" / file), "--generation", "2"], standalone_mode=False)
     assert left.logs() == before
+
+
+def test_metasrv_names_the_generation_above_its_tokens(tmp_path: Path) -> None:
+    """P2: those of a backup of generation 2 came back, so the lost replicas gave tokens of that one."""
+    Left(tmp_path, restored=2)
+    with pytest.raises(BadInput, match="this one is 1, so the next is 3"):
+        cli(["begin-again", "--config", f"{tmp_path}/files/metasrv.toml", "--generation", "2"], standalone_mode=False)
 
 
 def test_metasrv_alone(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

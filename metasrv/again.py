@@ -6,7 +6,8 @@ import structlog
 from msgspec.structs import replace
 
 from groundwork.core.errors import BadInput, Damaged
-from groundwork.core.ids import generation_of, region_text, table_of
+from groundwork.core.ids import first_token, generation_of, region_text, table_of
+from groundwork.core.manifest import Manifest
 from groundwork.core.ports import ObjectStore
 from groundwork.core.table import Table
 from groundwork.objects import generations
@@ -69,9 +70,10 @@ def first_command(config: MetasrvConfig, generation: int) -> bytes:
 async def make_lost_changes(store: ObjectStore, machine: Machine, proposer: Proposer) -> None:
     """Give each table the newest version that one of its regions has, and drop it where one of them was dropped.
 
+    Tokens go above those of the regions: the lost replicas may have restored a backup of a higher generation.
     Raises StoreUnavailable, NotLeader, Unknown.
     """
-    newer, dropped = await _read_manifests(store, machine)
+    newer, dropped, epoch = await _read_manifests(store, machine)
     for table_id, stored in newer.items():
         while (table := machine.state.tables[table_id]).schema.version < stored.schema.version:
             once = f"lost-{machine.state.generation}-{table_id}-{table.schema.version}"  # an earlier try may still land
@@ -83,18 +85,20 @@ async def make_lost_changes(store: ObjectStore, machine: Machine, proposer: Prop
                 )  # fmt: skip
                 break
             log.warning("lost_change_made_again", table=table.title, version=table.schema.version + 1)
+    # These come last: they move the next token, and from then on others may decide again.
+    if epoch >= machine.state.next_token:
+        await proposer.propose_first(commands.ReserveTable(newest_token=first_token(generation_of(epoch) + 1) - 1))
     for table in [machine.state.tables[table_id] for table_id in sorted(dropped)]:
-        # These come last: a drop takes a token, and with the first one others may decide again.
         await proposer.propose_first(commands.DropTable(name=table.name, database=table.database, who="a lost replica"))
         log.warning("lost_drop_made_again", table=table.title)
 
 
-async def _read_manifests(store: ObjectStore, machine: Machine) -> tuple[dict[int, Table], set[int]]:
-    """By their ids: the tables that manifests have in a newer version, and those with a tombstone."""
+async def _read_manifests(store: ObjectStore, machine: Machine) -> tuple[dict[int, Table], set[int], int]:
+    """By their ids: the tables that manifests have in a newer version, and those with a tombstone; the newest epoch."""
     tables = [table for table in machine.state.tables.values() if not table.dropping]
     versions = {table.table_id: table.schema.version for table in tables}
     regions = [region_id for table in tables for region_id in table.region_ids]
-    newer, dropped = dict[int, Table](), set[int]()
+    newer, dropped, epoch = dict[int, Table](), set[int](), 0
     for at in range(0, len(regions), READS_AT_ONCE):
         some = regions[at : at + READS_AT_ONCE]
         found = await asyncio.gather(*(newest_manifest(store, region) for region in some), return_exceptions=True)
@@ -108,4 +112,6 @@ async def _read_manifests(store: ObjectStore, machine: Machine) -> tuple[dict[in
                 dropped.add(table_id)
             elif manifest is not None and manifest.schema.version > versions[table_id]:
                 newer[table_id], versions[table_id] = manifest.table, manifest.schema.version
-    return newer, dropped
+            if isinstance(manifest, Manifest):
+                epoch = max(epoch, manifest.epoch)
+    return newer, dropped, epoch

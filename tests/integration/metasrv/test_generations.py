@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from groundwork.core.consensus import StateMachine
+from groundwork.core.ids import first_token
 from groundwork.core.manifest import Manifest, encode_manifest, manifest_key
 from groundwork.core.table import Column, ColumnRole
 from metasrv.core import commands
@@ -60,7 +61,10 @@ async def test_a_client_forgets_what_the_next_generation_has_lost(tmp_path: Path
 
 
 async def test_nothing_is_decided_before_the_changes_that_regions_know_are_made_again(tmp_path: Path) -> None:
-    """One region has a lost column, one a damaged manifest, and that of the third cannot be read for a while."""
+    """One region has a lost column, one a damaged manifest, and that of the third cannot be read for a while.
+
+    The first was opened under a token that followed those of a backup, whose restore is lost, too.
+    """
     config = configs(tmp_path, 1)[0]
     async with replica(config) as service, client([config.listen]) as routes:
         await routes.ready()
@@ -71,7 +75,8 @@ async def test_nothing_is_decided_before_the_changes_that_regions_know_are_made_
     knows, damaged, away = (Path(config.object_store.directory, manifest_key(r, 1)) for r in wide.region_ids)
     for path in (knows, damaged, away):
         path.parent.mkdir(parents=True)
-    stored = Manifest(region=wide.region_ids[0], version=1, epoch=1, owner="dn-1", nonce="n", table=wide.as_stored())
+    region, epoch = wide.region_ids[0], first_token(3) + 7
+    stored = Manifest(region=region, version=1, epoch=epoch, owner="dn-1", nonce="n", table=wide.as_stored())
     knows.write_bytes(encode_manifest(stored))
     damaged.write_bytes(b"no manifest")
     away.parent.rmdir()
@@ -93,3 +98,4 @@ async def test_nothing_is_decided_before_the_changes_that_regions_know_are_made_
             ("other", 3),
         ]
         assert service.waits_for() == ""
+        assert service.machine.state.next_token == first_token(4)

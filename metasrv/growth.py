@@ -29,10 +29,11 @@ class GrownRaft(EmbeddedRaft):
     """A replica that first looks whether a standalone has lived in the store."""
 
     def __init__(
-        self, config: RaftConfig, machine: StateMachine, store: ObjectStore, clock: Clock, registry: CollectorRegistry
-    ) -> None:
+        self, config: RaftConfig, machine: StateMachine, store: ObjectStore, clock: Clock, registry: CollectorRegistry,
+        cluster_id: str, generation: int,
+    ) -> None:  # fmt: skip
         super().__init__(config, machine, registry=registry)
-        self._store, self._clock = store, clock
+        self._store, self._clock, self._cluster_id, self._generation = store, clock, cluster_id, generation
 
     async def start(self) -> None:
         """Recover from disk, or begin with that state, and join. Raises Damaged, ForeignCluster, BadInput."""
@@ -46,7 +47,11 @@ class GrownRaft(EmbeddedRaft):
     async def _grow(self) -> None:
         config, machine = self.config, Machine()
         me = f"{config.node_id}, a replica of the cluster,"
-        standalone = OwnedLog(self._store, self._clock, machine, config.cluster_id, me)
+        standalone = OwnedLog(self._store, self._clock, machine, self._cluster_id, me)
+        if self._generation > 1:
+            await standalone.read()
+            if machine.state.generation != self._generation:  # this one began from another state, or is to be imported
+                return
         await standalone.end(config.node_id, config.peers)
         if await begin_once(config, standalone, machine):
             log.info("replica_begins_with_state_of_standalone", revision=machine.state.revision)

@@ -25,7 +25,7 @@ with quick_imports():
     from groundwork.objects import open_object_store
     from groundwork.objects.counted import CountedStore
     from groundwork.owned import OwnedLog, StoreConsensus
-    from groundwork.raft import EmbeddedRaft, RaftConfig
+    from groundwork.raft import RaftConfig
     from groundwork.raft.again import begin_again, group_id
     from groundwork.runtime.clock import SystemClock
     from groundwork.runtime.pages import CertificateMetrics
@@ -71,10 +71,7 @@ class Replica(Serving):
 
         def embedded(machine: StateMachine, server: SharedServer, registry: CollectorRegistry) -> Consensus:
             told = raft_config(config, rejoin)
-            if config.generation == 1:
-                raft: EmbeddedRaft = GrownRaft(told, machine, store, clock, registry)
-            else:  # it began with the state of the one before
-                raft = EmbeddedRaft(told, machine, registry=registry)
+            raft = GrownRaft(told, machine, store, clock, registry, config.cluster_id, config.generation)
             raft.register(server)
             return raft
 

@@ -24,7 +24,7 @@ from groundwork.runtime.workers import ThreadWorkers
 from metasrv.config import MetasrvConfig
 from metasrv.core import commands as c
 from metasrv.core.machine import Machine
-from metasrv.main import raft_config
+from metasrv.main import Replica, raft_config
 from metasrv.moving_in import move_in
 from tests.integration.metasrv.world import configs, eventually, replica
 
@@ -110,6 +110,22 @@ def test_a_standalone_goes_on_with_what_any_generation_exported(tmp_path: Path) 
 
     with closing(ThreadWorkers("store", 2)) as workers:
         asyncio.run(main(open_object_store(config.object_store, workers)))
+
+
+@pytest.mark.parametrize("generation", [2, 3])
+async def test_a_standalone_of_a_later_generation_becomes_a_cluster(tmp_path: Path, generation: int) -> None:
+    """P2: only replicas of that generation begin with its state. To those of a later one it is an old state."""
+    await asyncio.to_thread(export, tmp_path, c.Bootstrap(cluster_id=CLUSTER, generation=2))
+    one = Replica(replace(configs(tmp_path, 1)[0], cluster_id=CLUSTER, generation=generation))
+    running, raft = asyncio.create_task(one.run()), tmp_path / "metasrv-1" / "raft"
+
+    async def has_started() -> bool:
+        return (raft / "journal").exists() and not (raft / BEGINS).exists()
+
+    await eventually(has_started)
+    one.stop()
+    await running
+    assert (raft / "snapshot").exists() == (generation == 2)
 
 
 def test_a_replica_that_was_started_too_early_is_in_nobodys_way(tmp_path: Path) -> None:

@@ -82,7 +82,7 @@ def returns(contents: Contents, names: Sequence[str] = (), new_name: str = "") -
     if not (names and new_name):  # a database has its new name already
         return wanted
     [(table, its_regions)] = wanted
-    database, _, plain = new_name.rpartition("/")
+    database, plain = new_name.split("/", 1) if "/" in new_name else ("", new_name)
     if not 0 < len(plain.encode()) <= NAME_BYTES_MAX:
         raise BadInput("--as", f"write NAME or DATABASE/NAME, with a NAME of 1 to {NAME_BYTES_MAX} bytes")
     return [Return(replace(table, name=plain, database=database or table.database), its_regions)]

@@ -166,6 +166,7 @@ def test_those_tables_come_back_that_were_named() -> None:
         assert found() == found("lasting", "other") == ["lasting", "other"]
         assert found("lasting") == ["lasting"]
         assert found("lasting", new_name="logs/before") == ["logs/before"]
+        assert found("lasting", new_name="public/http/requests") == ["http/requests"]
         with pytest.raises(BadInput, match="no table 'lost'"):
             found("lasting", "lost")
 

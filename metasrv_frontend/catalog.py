@@ -74,6 +74,21 @@ class Catalog:
             raise NoSuchTable(name, next(alike, ""))
         return table
 
+    async def present(self, name: TableName, session: Session, until_ms: float) -> Table:
+        """The table that has this name at the leader of metasrv, however far behind this frontend is.
+
+        Raises NoSuchTable, Unknown.
+        """
+        known = await self.table(name, session, until_ms)
+        try:  # only the leader answers this, and without new columns it changes nothing
+            return await self._routes.widen_table(
+                known.name, (), database=known.database, deadline_ms=self._left_ms(until_ms)
+            )
+        except Refused as refused:
+            if refused.kind == "not_found":
+                raise NoSuchTable(name) from refused
+            raise
+
     async def described(self, name: TableName, session: Session, until_ms: float) -> Table:
         """That table, or the view of that name with its columns as those of a table. Raises NoSuchTable."""
         view = self.view(name, session)

@@ -287,7 +287,7 @@ class Queries(Selects):
 
     async def _delete(self, delete: Delete, asker: Asker) -> int:
         """Delete the rows that a condition fits, as they are when it is looked at; how many they were."""
-        table = await self._catalog.table(delete.table, asker.session, asker.until_ms)
+        table = await self._catalog.present(delete.table, asker.session, asker.until_ms)
         reader = asker.user if delete.where else ANYBODY  # who deletes all rows learns nothing of any
         # Strong: rows that another owner has acknowledged are there to be deleted, too.
         found = await self.table(keys_query(table, delete.where), asker._replace(strong=True, user=reader))

@@ -1,9 +1,20 @@
 """A table is changed while others ask it."""
 
 import asyncio
+from contextlib import AsyncExitStack
 from pathlib import Path
 
-from tests.integration.frontend.harness import cluster
+from groundwork.client.routes import RouteClient
+from tests.integration.agent.harness import CLUSTER_ID
+from tests.integration.frontend.harness import World, cluster
+
+
+async def _deafen(world: World) -> None:
+    """Its frontend hears no more news from metasrv, until its routes are started again."""
+    watch = world.frontend.routes._task
+    assert watch is not None
+    watch.cancel()
+    await asyncio.wait([watch])
 
 
 async def test_a_wider_type_while_queries_run(tmp_path: Path) -> None:
@@ -30,3 +41,19 @@ async def test_a_wider_type_while_queries_run(tmp_path: Path) -> None:
         over.set()
         assert all(await asyncio.gather(*asking))
         assert await w.rows("SELECT id, v FROM t ORDER BY id") == [[1, 1], [2, 2], [3, 3], [4, 2**63 - 1]]
+
+
+async def test_a_frontend_that_is_behind_deletes_in_the_table_that_has_the_name(tmp_path: Path) -> None:
+    """It emptied the table that had been put aside under another name."""
+    async with cluster(tmp_path) as c:
+        w = c.world
+        assert (await w.write("cpu v=1 1")).status_code == 204
+        await _deafen(w)
+        other = RouteClient([w.replica.address], CLUSTER_ID)
+        async with AsyncExitStack() as stack:
+            stack.push_async_callback(other.stop)
+            aside = await other.rename_table("cpu", "aside")
+            assert (await w.sql("TRUNCATE cpu")).json().get("code") == 4001
+            await other.create_table("cpu", aside.schema.columns)
+        assert (await w.sql("TRUNCATE cpu")).json()["output"] == [{"affectedrows": 0}]
+        assert await w.rows("SELECT v FROM aside") == [[1]]

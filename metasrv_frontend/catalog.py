@@ -63,6 +63,7 @@ class Catalog:
         database = name.database or session.database
         if database == INFORMATION_SCHEMA:
             raise NoSuchTable(name)
+        await self._routes.catch_up(until_ms)
         table = self._routes.table(name.name, database)
         if table is None:
             table = await self._routes.refresh(name.name, deadline_ms=self._left_ms(until_ms), database=database)

@@ -94,6 +94,7 @@ class Ingest:
         """
         self._after_work.passed(intake.size)
         with step("fit to tables"):
+            await self._routes.catch_up(intake.until_ms)
             pieces, names = await self._pieces(tables, intake)
         await self.write_pieces(pieces, names, intake.until_ms)
         return sum(piece.rows for queue in pieces.values() for piece in queue)

@@ -37,6 +37,7 @@ from groundwork.runtime.rpc_errors import typed
 log = structlog.get_logger()
 STALL_MS = 3_000  # a replica sends an empty event at least every second: a stream silent for so long is dead
 POLL_MS = 500  # while someone waits, other replicas are asked too: the watched one may be cut off from the leader
+CATCH_UP_MS = 1_000  # that a watch is given after a silence, where somebody is about to go by what it told
 ROUNDS_BEHIND_MAX = 20
 REDIAL_MS_MIN = 25
 REDIAL_MS_MAX = 500
@@ -67,6 +68,8 @@ class RouteClient(CatalogClient):
         self._behind = 0  # how often in a row a replica that hears the leader was behind what is held
         self._news: dict[asyncio.Event, None] = {}  # in the order of the calls
         self.led_ms = float("-inf")  # when a replica that hears the leader, or leads, was last heard to do so
+        self._current_ms = float("-inf")  # when the last whole event came from such a replica
+        self._catch_up_ms: float | None = None  # until when the end of the present silence is waited for
         self.closed = False  # the cluster was given up, and goes on elsewhere: no region gets an owner here
         self._ahead_ms = Least()  # of the clock of the replica that is watched
         self._ends_s = ends_s
@@ -139,6 +142,19 @@ class RouteClient(CatalogClient):
             return  # the caller looks after both
         finally:
             del self._news[news]
+
+    async def catch_up(self, until_ms: float) -> None:
+        """Where the watch has been silent, as in a process that was stopped, give it a moment to tell what was missed.
+
+        That is one moment for each silence: while metasrv is away, callers go on with what is known.
+        """
+        while self._ready.is_set() and (now_ms := self._clock.now_ms()) - self._current_ms > STALL_MS:
+            if self._catch_up_ms is None:
+                self._catch_up_ms = now_ms + CATCH_UP_MS
+            left_ms = min(until_ms, self._catch_up_ms) - now_ms
+            if left_ms <= 0:
+                return
+            await self.changed(min(left_ms, REDIAL_MS_MIN))
 
     async def wait_newer(self, region_id: int, than_epoch: int, deadline_ms: float = DEADLINE_MS) -> Route:
         """The region's route once it has an owner under an epoch above `than_epoch`.
@@ -265,6 +281,8 @@ class RouteClient(CatalogClient):
                 self._tell(self.cache.apply_event(event))
                 if not event.more:
                     self.closed = event.closed
+                    if event.led_ago_ms <= STALL_MS:
+                        self._current_ms, self._catch_up_ms = now_ms, None
                     if event.wall_ms:  # a replica of the release before does not say it
                         self._ahead_ms.add(self._clock.wall_ms() - event.wall_ms)
                     self._ready.set()

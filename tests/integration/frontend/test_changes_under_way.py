@@ -4,8 +4,9 @@ import asyncio
 from contextlib import AsyncExitStack
 from pathlib import Path
 
-from groundwork.client.routes import RouteClient
+from groundwork.client.routes import STALL_MS, RouteClient
 from tests.integration.agent.harness import CLUSTER_ID
+from tests.integration.agent.replica import until
 from tests.integration.frontend.harness import World, cluster
 
 
@@ -57,3 +58,25 @@ async def test_a_frontend_that_is_behind_deletes_in_the_table_that_has_the_name(
             await other.create_table("cpu", aside.schema.columns)
         assert (await w.sql("TRUNCATE cpu")).json()["output"] == [{"affectedrows": 0}]
         assert await w.rows("SELECT v FROM aside") == [[1]]
+
+
+async def test_a_frontend_that_wakes_hears_the_news_before_it_writes(tmp_path: Path) -> None:
+    """Its first values were acknowledged, and stored in a column that had been dropped and added again meanwhile."""
+    async with cluster(tmp_path) as c, AsyncExitStack() as stack:
+        w, routes = c.world, c.world.frontend.routes
+        other = RouteClient([w.replica.address], CLUSTER_ID)
+        stack.push_async_callback(other.stop)
+        assert (await w.write("cpu u=1,v=1 1")).status_code == 204
+        column = routes.tables()[0].schema.column("v")
+        assert column is not None
+        insert = "INSERT INTO cpu (greptime_timestamp, v) VALUES (1, 3)"
+        for value, write in ((2, lambda: w.write("cpu v=2 1")), (3, lambda: w.sql(insert))):
+            await _deafen(w)
+            await other.drop_columns("cpu", ["v"])
+            await other.widen_table("cpu", [column])
+            routes._current_ms -= 2 * STALL_MS  # so long it has slept
+            writing = asyncio.create_task(write())
+            await until(lambda task=writing: task.done() or bool(routes._news), routes.calls.clock, "it has come")
+            await routes.start()
+            assert (await writing).is_success
+            assert await w.rows("SELECT v FROM cpu") == [[value]]

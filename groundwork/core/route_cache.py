@@ -53,6 +53,10 @@ class RouteCache:
         entry = self._routes.get(region_id)
         return None if entry is None else entry[1]
 
+    def is_dropped(self, region_id: int) -> bool:
+        """Whether its table is known to be gone for good."""
+        return table_of(region_id) in self._gone
+
     def is_ahead_of(self, event: routes_pb2.RoutesEvent) -> bool:
         """Whether that tells of the past. Revisions of two generations say nothing about that."""
         if self.generation and event.generation not in (0, self.generation):

@@ -73,7 +73,8 @@ class RouteWaits:
         while self._waits:
             for wait in list(self._waits):
                 route = self._newer_now(wait.region_id, wait.than_epoch)
-                if (route is not None or self._routes.closed) and not wait.found.done():
+                is_over = self._routes.closed or self._routes.cache.is_dropped(wait.region_id)
+                if (route is not None or is_over) and not wait.found.done():
                     wait.found.set_result(route)
                     self._waits.pop(wait, None)
             await self._routes.changed(LOOK_MS)

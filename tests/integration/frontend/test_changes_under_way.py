@@ -7,12 +7,12 @@ from pathlib import Path
 from groundwork.client.routes import STALL_MS, RouteClient
 from tests.integration.agent.harness import CLUSTER_ID
 from tests.integration.agent.replica import until
-from tests.integration.frontend.harness import World, cluster
+from tests.integration.frontend.harness import World, cluster, world
 
 
-async def _deafen(world: World) -> None:
+async def _deafen(w: World) -> None:
     """Its frontend hears no more news from metasrv, until its routes are started again."""
-    watch = world.frontend.routes._task
+    watch = w.frontend.routes._task
     assert watch is not None
     watch.cancel()
     await asyncio.wait([watch])
@@ -80,3 +80,13 @@ async def test_a_frontend_that_wakes_hears_the_news_before_it_writes(tmp_path: P
             await routes.start()
             assert (await writing).is_success
             assert await w.rows("SELECT v FROM cpu") == [[value]]
+
+
+async def test_a_write_to_a_table_that_is_dropped_meanwhile_is_answered_at_once() -> None:
+    """It waited for a new owner until its deadline, which is 50 s here."""
+    async with world() as w:
+        writing = asyncio.create_task(w.write("cpu v=1 1"))
+        await until(lambda: bool(w.frontend._waits._waits), w.frontend.routes.calls.clock, "it waits for an owner")
+        assert (await w.sql("DROP TABLE cpu")).status_code == 200
+        async with asyncio.timeout(10):
+            assert "its table was dropped" in (await writing).text

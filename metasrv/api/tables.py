@@ -182,6 +182,7 @@ class Catalog(CatalogServicer):
         to = request.rename_table.to
         if state.table_named(to, database) is not None:
             raise Refused("exists", f"there is a table {to!r} already")
+        self._check_not_dropping(to, database)
         outcome = await self._proposer.commit(_alteration(request, database))
         return self._reply(self._machine.state.tables.get(outcome.value), request.name)
 
@@ -206,6 +207,7 @@ class Catalog(CatalogServicer):
         command = change_of(request)
         refused = why_not(self._machine.state, command)
         if refused is None:
+            self._check_not_dropping(request.create_view.view.name, request.name)
             outcome = await self._proposer.propose(command)
             if outcome.refused:  # perhaps somebody else was quicker
                 refused = why_not(self._machine.state, command) or Refused("conflict", outcome.refused)
@@ -217,6 +219,12 @@ class Catalog(CatalogServicer):
                 await self._nothing_to_drop(request.request_id, str(refused))
         state = self._machine.state
         return catalog_pb2.DatabasesReply(revision=state.revision, databases=databases_told(state))
+
+    def _check_not_dropping(self, name: str, database: str) -> None:
+        """The name of a dropped table is free in a moment: who wants it asks again, within his deadline."""
+        state = self._machine.state
+        if (database, name) in state.names and state.table_named(name, database) is None:
+            raise Unknown(f"the table {name!r} is being dropped: its name is free once its regions are gone")
 
     async def _nothing_to_drop(self, request_id: str, why: str) -> None:
         """Remember the request: a repetition that comes late must not drop what was made under that name since."""

@@ -90,3 +90,11 @@ async def test_a_write_to_a_table_that_is_dropped_meanwhile_is_answered_at_once(
         assert (await w.sql("DROP TABLE cpu")).status_code == 200
         async with asyncio.timeout(10):
             assert "its table was dropped" in (await writing).text
+
+
+async def test_the_name_of_a_dropped_table_can_be_taken_at_once(tmp_path: Path) -> None:
+    """By a table that is renamed, or by a view: they wait until its regions are gone, as CREATE TABLE does."""
+    async with cluster(tmp_path) as c:
+        assert (await c.world.write("cpu v=1 1\nnew v=2 1")).status_code == 204
+        for taking in ("ALTER TABLE new RENAME TO cpu", "CREATE VIEW cpu AS SELECT 2 AS v"):
+            assert await c.world.rows(f"DROP TABLE cpu; {taking}; SELECT v FROM cpu") == [[2]]

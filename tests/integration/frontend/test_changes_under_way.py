@@ -4,6 +4,8 @@ import asyncio
 from contextlib import AsyncExitStack
 from pathlib import Path
 
+import pytest
+
 from groundwork.client.routes import STALL_MS, RouteClient
 from tests.integration.agent.harness import CLUSTER_ID
 from tests.integration.agent.replica import until
@@ -44,6 +46,7 @@ async def test_a_wider_type_while_queries_run(tmp_path: Path) -> None:
         assert await w.rows("SELECT id, v FROM t ORDER BY id") == [[1, 1], [2, 2], [3, 3], [4, 2**63 - 1]]
 
 
+@pytest.mark.long
 async def test_a_frontend_that_is_behind_deletes_in_the_table_that_has_the_name(tmp_path: Path) -> None:
     """It emptied the table that had been put aside under another name."""
     async with cluster(tmp_path) as c:
@@ -60,6 +63,7 @@ async def test_a_frontend_that_is_behind_deletes_in_the_table_that_has_the_name(
         assert await w.rows("SELECT v FROM aside") == [[1]]
 
 
+@pytest.mark.long
 async def test_a_frontend_that_wakes_hears_the_news_before_it_writes(tmp_path: Path) -> None:
     """Its first values were acknowledged, and stored in a column that had been dropped and added again meanwhile."""
     async with cluster(tmp_path) as c, AsyncExitStack() as stack:
@@ -92,6 +96,7 @@ async def test_a_write_to_a_table_that_is_dropped_meanwhile_is_answered_at_once(
             assert "its table was dropped" in (await writing).text
 
 
+@pytest.mark.long
 async def test_the_name_of_a_dropped_table_can_be_taken_at_once(tmp_path: Path) -> None:
     """By a table that is renamed, or by a view: they wait until its regions are gone, as CREATE TABLE does."""
     async with cluster(tmp_path) as c:

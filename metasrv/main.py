@@ -3,7 +3,6 @@
 Bad input is one line on stderr and exit code 2.
 """
 
-import asyncio
 import gc
 import os
 import platform
@@ -149,7 +148,7 @@ def _take(config: MetasrvConfig, generation: int) -> None:
     workers = ThreadWorkers("object-store", STORE_THREADS)
     try:
         store = open_object_store(config.object_store, workers, config.tls)
-        asyncio.run(take_generation(store, config, generation))
+        uvloop.run(take_generation(store, config, generation))
     finally:
         workers.close()
 

@@ -4,10 +4,11 @@ They begin a new generation there. So whoever starts a replica of the former hom
 log, should it be met, is that of strangers; and no datanode believes its tokens.
 """
 
-import asyncio
 import shutil
 from contextlib import closing
 from pathlib import Path
+
+import uvloop
 
 from groundwork.core.errors import BadInput, ForeignCluster
 from groundwork.core.ports import Clock, ObjectStore
@@ -41,7 +42,7 @@ def move_in(config: MetasrvConfig) -> str:
     folder.open()  # no metasrv runs here
     with closing(folder), closing(ThreadWorkers("object-store", STORE_THREADS)) as workers:
         store = open_object_store(config.object_store, workers, config.tls)
-        asyncio.run(_Move(config, store, SystemClock()).run())
+        uvloop.run(_Move(config, store, SystemClock()).run())
     if config.state == ETCD:
         return "the metadata are in etcd: start all metasrv"
     return "this replica has the metadata: do the same on the hosts of the others, and start all metasrv"

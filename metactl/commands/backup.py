@@ -1,6 +1,5 @@
 """`metactl backup` and `metactl restore`: to a second object store, and back."""
 
-import asyncio
 import logging
 import re
 import sys
@@ -12,6 +11,7 @@ from typing import TYPE_CHECKING, ClassVar
 import click
 import msgspec
 import structlog
+import uvloop
 
 from groundwork.core.errors import BadInput, Damaged
 from groundwork.core.words import counted
@@ -72,7 +72,7 @@ def run(work: Callable[["World"], Awaitable[None]], interrupted: str = "nothing 
 
     with errors_alone():
         try:
-            asyncio.run(main())
+            uvloop.run(main())
         except KeyboardInterrupt as error:
             raise KeyboardInterrupt(interrupted) from error
         finally:

@@ -13,6 +13,8 @@ import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from pathlib import Path
 
+import uvloop
+
 from groundwork.core.errors import BadInput, NotFound, StoreUnavailable
 from groundwork.core.ports import ObjectStore, Workers
 from groundwork.objects import open_object_store
@@ -56,7 +58,7 @@ def move(files: Sequence[Path], replica: MetasrvConfig, objects: ObjectStoreConf
 def whole(option: str, work: Coroutine[None, None, None]) -> None:
     """Do all of a move. Who interrupts it is told what that means. Raises BadInput."""
     try:
-        asyncio.run(work)
+        uvloop.run(work)
     except StoreUnavailable as error:
         raise BadInput(option, f"{error}; type the same again, and it goes on") from error
     except KeyboardInterrupt as error:

@@ -3,11 +3,12 @@
 metadata/users/{n:020d}    the users of a standalone, as a users_file; the newest counts
 """
 
-import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import TypeVar
+
+import uvloop
 
 from groundwork.core.errors import AlreadyExists, BadInput, StoreUnavailable
 from groundwork.core.ports import ObjectStore
@@ -74,6 +75,6 @@ def _ask(objects: ObjectStoreConfig, question: Callable[[ObjectStore], Awaitable
             return await question(open_object_store(objects, workers))
 
     try:
-        return asyncio.run(ask())
+        return uvloop.run(ask())
     except StoreUnavailable as error:
         raise BadInput("--store", str(error)) from error

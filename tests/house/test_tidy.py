@@ -8,6 +8,10 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 FILE_LINES_MAX = 400
 FUNCTION_LINES_MAX = 60
+WITHOUT_BUCKET = (
+    "datanode_agent/main.py", "datanode_agent/release.py", "metactl/commands/dashboard.py",
+    "metactl/commands/doctor.py", "metactl/last_site.py",
+)  # fmt: skip
 
 
 def _sources() -> list[Path]:
@@ -39,6 +43,12 @@ def test_files_are_tidy() -> None:
     sources = _sources()
     assert len(sources) > 20, "a check of nothing would always pass"
     assert [f"{path.relative_to(ROOT)}: {why}" for path in sources for why in _untidy(path.read_text())] == []
+
+
+def test_what_may_use_a_bucket_runs_on_uvloop() -> None:
+    """A thread of the S3 client wakes asyncio's own loop by a socket. If Python ends meanwhile, the process aborts."""
+    found = [str(path.relative_to(ROOT)) for path in _sources() if "asyncio." + "run(" in path.read_text()]
+    assert sorted(name for name in found if not name.startswith(("tests/", "benchmarks/"))) == sorted(WITHOUT_BUCKET)
 
 
 def test_untidy_files_are_noticed() -> None:

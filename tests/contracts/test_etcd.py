@@ -66,7 +66,8 @@ async def test_a_replica_says_that_etcd_is_out_of_quota(tmp_path: Path, monkeypa
         await node.start()
         await until(lambda: node.leadership().is_leader, "it leads")
         with pytest.raises(Unknown):
-            await node.propose(b"x" * (1 << 20))
+            for _ in range(100):  # etcd notes its size only now and then, and takes more meanwhile
+                await node.propose(b"x" * (1 << 20))
         await until(lambda: "database space exceeded" in node.leadership().why_none, "it says why")
         await node.stop()
 

@@ -68,7 +68,7 @@ def test_an_isolated_replica_does_not_raise_terms(trio: Trio) -> None:
     for wire in trio.wires.values():
         wire.clear()
     trio.pump(seconds=2)
-    assert trio.replicas[A].leadership() == (term, A, True)
+    assert trio.replicas[A].leadership() == (term, A, True, "")
 
 
 def test_a_higher_term_gets_through(trio: Trio) -> None:

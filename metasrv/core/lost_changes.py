@@ -1,8 +1,8 @@
-"""A generation that begins from an older state makes the changes of tables again that the regions still know of.
+"""A generation that begins from an older state may have lost changes of tables. It makes them again from manifests.
 
-Rows are stored by the version of their table's schema. Were a lost version given to another change, its rows would be
-read as the columns of the lost one. A manifest has each schema before the first row in it, so no such change is missed.
-Manifests know columns by their names in files: a table or column that was renamed keeps its old name.
+Rows are stored under the version of their table's schema. If another change got the version of a lost one, new values
+would be stored in the lost columns. A region writes each schema into its manifest before the first row that uses it.
+Manifests have only the names that columns have in files, so a lost renaming is not made again.
 """
 
 from collections.abc import Sequence
@@ -22,7 +22,7 @@ def has_just_begun_again(state: ClusterState) -> bool:
 
 
 def next_change(state: ClusterState, table: TableRecord, stored: Table) -> commands.Command:
-    """What gives `table` its next version, as `stored`, the table of a newer manifest, has had it."""
+    """The command that gives `table` its next version. `stored` is the same table, as a newer manifest has it."""
     name, database, schema = table.name, table.database, table.schema
     before = {column.stored_name: column for column in schema.columns}
     after = {column.name: column for column in stored.schema.at(schema.version + 1).columns}
@@ -38,7 +38,7 @@ def next_change(state: ClusterState, table: TableRecord, stored: Table) -> comma
 
 
 def _as_asked_for(schema: Schema, added: Sequence[Column]) -> tuple[Column, ...]:
-    """A column with the name of an earlier one has its version behind that name in files."""
+    """These columns by the names that users gave them: in files, a name that is used again ends with the version."""
     earlier = {column.stored_name for column in (*schema.columns, *schema.past)}
     free = earlier - {column.name for column in schema.columns}
     names = {f"{name}.{schema.version + 1}": name for name in free}

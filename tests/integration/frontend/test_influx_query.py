@@ -74,7 +74,7 @@ async def test_selects(tmp_path: Path) -> None:
             ('SELECT "v", host FROM "telegraf"."autogen"."cpu" WHERE host =~ /^b/ ORDER BY time DESC LIMIT 1',
              ["v", "host"], [[13, 7.0, "b"]]),
             ("SELECT note FROM cpu WHERE note = 'it\\'s'", ["note"], [[13, "it's"]]),
-            ("SELECT n FROM cpu LIMIT 0", ["n"], [[1, 1]]),
+            *((f"SELECT n FROM cpu{limit}", ["n"], [[1, 1]]) for limit in ("", " LIMIT 0")),
             ("SELECT last(v), count(v) AS many FROM cpu WHERE dc = ''", ["last", "many"], [[0, 7.0, 2]]),
             ("SELECT max(v) - min(v) AS \"range\" FROM cpu", ["range"], [[0, 6.0]]),
             ("SELECT mean(v) FROM cpu WHERE time >= 3s AND time > 1s", ["mean"], [[3, 5.0]]),

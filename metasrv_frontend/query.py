@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator, Callable
 
 import pyarrow as pa
 
+from groundwork.client.catalog import USER
 from groundwork.core.arrow import check_times
 from groundwork.core.database import VIEW_CHARS_MAX, View
 from groundwork.core.errors import MetasrvError
@@ -101,6 +102,7 @@ class Queries(Selects):
             return await self.select(statement, asker)
         parsed = await self.beside(statement.size, functools.partial(parse, statement))
         session, until_ms = asker.session, asker.until_ms
+        USER.set(asker.user.name)
         match parsed:
             case CreateTable():
                 await self._catalog.create(parsed, session, until_ms)

@@ -6,6 +6,7 @@ call returns, however far behind the watched replica is.
 
 import uuid
 from collections.abc import Sequence
+from contextvars import ContextVar
 
 from groundwork.client.replica_calls import DEADLINE_MS, ReplicaCalls
 from groundwork.core.database import View
@@ -15,6 +16,7 @@ from groundwork.core.table import DATABASE, Column, MergeMode, Table
 from groundwork.core.wire import column_to_wire, ranges_to_wire, table_from_wire, view_to_wire
 from groundwork.protos.metasrv.v1 import catalog_pb2, catalog_pb2_grpc, routes_pb2
 
+USER: ContextVar[str] = ContextVar("user", default="")  # for whom this task asks: `metactl audit` names him
 _Change = catalog_pb2.AlterTableRequest
 _DatabaseChange = catalog_pb2.DatabaseRequest
 
@@ -132,7 +134,7 @@ class CatalogClient:
 
     async def _alter(self, name: str, database: str, request: _Change, deadline_ms: float) -> Table:
         request.sender.CopyFrom(self.calls.sender)
-        request.name, request.database, request.request_id = name, database, uuid.uuid4().hex
+        request.name, request.database, request.request_id, request.who = name, database, uuid.uuid4().hex, USER.get()
         reply = await self.calls.call(lambda c: catalog_pb2_grpc.CatalogStub(c).AlterTable, request, deadline_ms)
         return self._take(reply)
 
@@ -151,6 +153,7 @@ class CatalogClient:
             name=name,
             database=database,
             if_exists=if_exists,
+            who=USER.get(),
             request_id=request_id or uuid.uuid4().hex,
         )
         reply = await self.calls.call(
@@ -200,7 +203,7 @@ class CatalogClient:
 
     async def _change_database(self, name: str, request: _DatabaseChange, quietly: bool, deadline_ms: float) -> None:
         request.sender.CopyFrom(self.calls.sender)
-        request.name, request.quietly, request.request_id = name, quietly, uuid.uuid4().hex
+        request.name, request.quietly, request.request_id, request.who = name, quietly, uuid.uuid4().hex, USER.get()
         reply = await self.calls.call(lambda c: catalog_pb2_grpc.CatalogStub(c).ChangeDatabase, request, deadline_ms)
         self.cache.put_databases(reply.revision, reply.databases)
 

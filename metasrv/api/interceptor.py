@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from functools import cache
 from typing import Any
 
@@ -10,10 +10,11 @@ from google.protobuf.descriptor import Descriptor
 
 from groundwork.core.errors import BadInput, ForeignCluster, MetasrvError, NotLeader, PermissionDenied, Unknown
 from groundwork.runtime.config import Access
-from groundwork.runtime.rpc_checks import CheckedCalls, certificate_names
+from groundwork.runtime.rpc_checks import CheckedCalls, certificate_names, holder_of
 from metasrv.api.roles import OPERATE, check_role
 
 FORWARDED = "x-forwarded"
+WHO_CHARS_MAX = 255  # a command holds no more
 # Heartbeats come over plain streams, and are checked as this. A foreign agent is answered, so that it can say why it
 # gets no lease.
 HEARTBEATS = "/metasrv.v1.Heartbeat/Beat"
@@ -109,3 +110,12 @@ class Guard(CheckedCalls):
 def was_forwarded(context: Any) -> bool:
     """Whether another replica passed this request on: it must not be passed on again."""
     return any(key == FORWARDED for key, _ in context.invocation_metadata() or ())
+
+
+def who_asks(said: str, context: Any, replicas: Container[str]) -> str:
+    """Whom the certificate names, before what he calls himself. Another replica has looked at that already."""
+    names = None if context is None else certificate_names(context.auth_context())
+    if names is None or any(name in replicas for name in names):
+        return said[:WHO_CHARS_MAX]
+    holder = holder_of(context.auth_context())
+    return (holder if said in ("", holder) else f"{holder} ({said[:100]})")[:WHO_CHARS_MAX]

@@ -1,6 +1,6 @@
 """The Admin service: what operators ask. What they change is in metasrv/core/commands; followers forward it."""
 
-from collections.abc import AsyncIterator, Container
+from collections.abc import AsyncIterator
 from typing import Any
 
 import msgspec
@@ -10,9 +10,8 @@ from groundwork.core.errors import BadInput, MetasrvError, NotLeader, Refused
 from groundwork.core.ids import region_text
 from groundwork.protos.metasrv.v1 import admin_pb2
 from groundwork.protos.metasrv.v1.admin_pb2_grpc import AdminServicer, AdminStub
-from groundwork.runtime.rpc_checks import certificate_names, holder_of
 from metasrv.api.dashboard import Summary
-from metasrv.api.interceptor import was_forwarded
+from metasrv.api.interceptor import was_forwarded, who_asks
 from metasrv.api.parts import Parts
 from metasrv.api.refusals import Refusals
 from metasrv.api.status import StatusFace
@@ -46,12 +45,12 @@ class Admin(AdminServicer):
 
     async def Operate(self, request: admin_pb2.OperateRequest, context: Any) -> admin_pb2.PlanReply:
         """A change: its plan, and without dry_run what the plan says."""
-        request.who = _who(request.who, context, self._peers.addresses)
+        request.who = who_asks(request.who, context, self._peers.addresses)
         return await self._forwarder.run(request, context, self._operate, lambda c: AdminStub(c).Operate)
 
     def denied(self, request: admin_pb2.OperateRequest, context: Any, error: MetasrvError) -> None:
         """Somebody asked for a change, and his certificate does not allow it."""
-        self._refusals.note(request, _who(request.who, context, self._peers.addresses), error)
+        self._refusals.note(request, who_asks(request.who, context, self._peers.addresses), error)
 
     async def Procedures(self, request: admin_pb2.ProceduresRequest, context: Any) -> admin_pb2.ProceduresReply:
         """Those in flight, and on request those that ended."""
@@ -150,12 +149,3 @@ class Admin(AdminServicer):
             )
         beat = self._book.last_beat(state.nodes[request.node_id])
         return admin_pb2.ExplainReply(sentences=explain_node(state, request.node_id, inventory, beat))
-
-
-def _who(said: str, context: Any, replicas: Container[str]) -> str:
-    """Whom the certificate names, before what he calls himself. Another replica has looked at that already."""
-    names = None if context is None else certificate_names(context.auth_context())
-    if names is None or any(name in replicas for name in names):
-        return said
-    holder = holder_of(context.auth_context())
-    return holder if said in ("", holder) else f"{holder} ({said[:100]})"

@@ -1,7 +1,7 @@
 """Who was refused what stays on all replicas, in the record of what operators did.
 
-Anybody with a certificate can be refused as often as he likes. So of many within a minute only the first are kept; the
-log of the replica that was asked has them all.
+Anybody with a certificate can be refused as often as he likes. So of many within a minute or a week only the first are
+kept; the log of the replica that was asked has them all.
 """
 
 import asyncio
@@ -13,6 +13,7 @@ from groundwork.core.errors import MetasrvError
 from groundwork.protos.metasrv.v1 import admin_pb2, types_pb2
 from groundwork.protos.metasrv.v1.admin_pb2_grpc import AdminStub
 from metasrv.api.parts import Parts
+from metasrv.core.acts import has_room
 from metasrv.core.commands import NoteRefusalRequest, cut
 
 log = structlog.get_logger()
@@ -25,6 +26,7 @@ class Refusals:
 
     def __init__(self, parts: Parts) -> None:
         self._clock, self._proposer, self._forwarder = parts.clock, parts.proposer, parts.forwarder
+        self._machine = parts.machine
         self._sender = types_pb2.Sender(cluster_id=parts.config.cluster_id, node_id=parts.config.node_id)
         self._minute, self._noted = -1, 0
         self._tasks: set[asyncio.Task[None]] = set()
@@ -33,7 +35,7 @@ class Refusals:
         """Whoever is refused does not wait for it."""
         minute = int(self._clock.now_ms()) // 60_000
         self._minute, self._noted = minute, self._noted + 1 if minute == self._minute else 1
-        if self._noted > A_MINUTE_MAX:
+        if self._noted > A_MINUTE_MAX or not has_room(self._machine.state.acts, self._clock.wall_ms()):
             return
         refused = NoteRefusalRequest(request.name[:NAME_CHARS_MAX], cut(request.body), cut(str(error)))
         task = asyncio.create_task(self._note(refused, who), name="note-refusal")

@@ -3,6 +3,7 @@
 from collections import Counter
 from typing import Any
 
+import structlog
 from msgspec.structs import replace
 
 from groundwork.core.errors import BadInput, Refused, Unknown
@@ -21,7 +22,9 @@ from groundwork.core.wire import column_from_wire, merge_mode_from_wire, ranges_
 from groundwork.protos.metasrv.v1 import catalog_pb2, types_pb2
 from groundwork.protos.metasrv.v1.catalog_pb2_grpc import CatalogServicer, CatalogStub
 from metasrv.api.databases import change_of, databases_told, why_not
+from metasrv.api.interceptor import who_asks
 from metasrv.api.parts import Parts
+from metasrv.core.acts import as_asked, has_room
 from metasrv.core.commands import (
     ChangeType,
     Command,
@@ -39,6 +42,7 @@ from metasrv.core.placement import silent_for_now
 from metasrv.core.replicated.records import TableRecord
 from metasrv.core.replicated.routes import live_tables, table_routes
 
+log = structlog.get_logger()
 NAME_BYTES_MAX = 255
 PART_FULL_BYTES = 4 << 20  # of a list of tables: one more may have megabytes, and a connection takes 64 MB
 
@@ -48,7 +52,7 @@ class Catalog(CatalogServicer):
 
     def __init__(self, parts: Parts) -> None:
         self._machine, self._proposer = parts.machine, parts.proposer
-        self._forwarder, self._book = parts.forwarder, parts.book
+        self._forwarder, self._book, self._peers = parts.forwarder, parts.book, parts.peers
         self._planned: Counter[Lane] = Counter()  # regions of the tables that are being made
 
     async def CreateTable(self, request: catalog_pb2.CreateTableRequest, context: Any) -> catalog_pb2.TableReply:
@@ -61,14 +65,17 @@ class Catalog(CatalogServicer):
 
     async def AlterTable(self, request: catalog_pb2.AlterTableRequest, context: Any) -> catalog_pb2.TableReply:
         """One change."""
+        request.who = who_asks(request.who, context, self._peers.addresses)
         return await self._forwarder.run(request, context, self._alter, lambda c: CatalogStub(c).AlterTable)
 
     async def DropTable(self, request: catalog_pb2.DropTableRequest, context: Any) -> catalog_pb2.TableReply:
         """Drop it for good."""
+        request.who = who_asks(request.who, context, self._peers.addresses)
         return await self._forwarder.run(request, context, self._drop, lambda c: CatalogStub(c).DropTable)
 
     async def ChangeDatabase(self, request: catalog_pb2.DatabaseRequest, context: Any) -> catalog_pb2.DatabasesReply:
         """One change of one."""
+        request.who = who_asks(request.who, context, self._peers.addresses)
         return await self._forwarder.run(
             request, context, self._change_database, lambda c: CatalogStub(c).ChangeDatabase
         )
@@ -183,7 +190,7 @@ class Catalog(CatalogServicer):
         if state.table_named(to, database) is not None:
             raise Refused("exists", f"there is a table {to!r} already")
         self._check_not_dropping(to, database)
-        outcome = await self._proposer.commit(_alteration(request, database))
+        outcome = await self._proposer.commit(self._signed(_alteration(request, database), request.who))
         return self._reply(self._machine.state.tables.get(outcome.value), request.name)
 
     async def _drop(self, request: catalog_pb2.DropTableRequest) -> catalog_pb2.TableReply:
@@ -199,7 +206,7 @@ class Catalog(CatalogServicer):
             raise Refused("not_found", f"there is no table {request.name!r} in {database}")
         if not request.dry_run:
             command = DropTable(request_id=request.request_id, name=request.name, database=database)
-            revision = (await self._proposer.commit(command)).revision
+            revision = (await self._proposer.commit(self._signed(command, request.who))).revision
         gone = types_pb2.Table(table_id=table.table_id, name=table.name, partitions=table.partitions)
         return catalog_pb2.TableReply(revision=revision, table=gone)
 
@@ -208,7 +215,7 @@ class Catalog(CatalogServicer):
         refused = why_not(self._machine.state, command)
         if refused is None:
             self._check_not_dropping(request.create_view.view.name, request.name)
-            outcome = await self._proposer.propose(command)
+            outcome = await self._proposer.propose(self._signed(command, request.who))
             if outcome.refused:  # perhaps somebody else was quicker
                 refused = why_not(self._machine.state, command) or Refused("conflict", outcome.refused)
         if refused is not None:
@@ -219,6 +226,13 @@ class Catalog(CatalogServicer):
                 await self._nothing_to_drop(request.request_id, str(refused))
         state = self._machine.state
         return catalog_pb2.DatabasesReply(revision=state.revision, databases=databases_told(state))
+
+    def _signed(self, command: Command, who: str) -> Command:
+        """With who asked for it, for the record of acts. The log also has those that find no room there."""
+        asked = as_asked(command)
+        log.info("operation", name=asked.name, who=who, arguments=asked.body)
+        recorded = has_room(self._machine.state.acts, self._proposer.clock.wall_ms())
+        return replace(command, who=who, asked=asked if recorded else None)
 
     def _check_not_dropping(self, name: str, database: str) -> None:
         """The name of a dropped table is free in a moment: who wants it asks again, within his deadline."""

@@ -8,6 +8,7 @@ from starlette.datastructures import Headers
 from starlette.responses import JSONResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from groundwork.client.catalog import USER
 from groundwork.core.errors import MetasrvError
 from metasrv_frontend.core.users import ANYBODY, NotAllowed, NotLetIn, User
 from metasrv_frontend.users import TooManyTries, Users
@@ -36,6 +37,7 @@ class Guard:
                 await _refusal(error)(scope, receive, send)
                 return
         scope.setdefault("state", {})["user"] = user
+        USER.set(user.name)
         await self._app(scope, receive, send)
 
     async def _user(self, scope: Scope) -> User:

@@ -8,10 +8,13 @@ import msgspec
 import pytest
 from click.testing import CliRunner
 
+from groundwork.client.catalog import USER
 from groundwork.client.replica_calls import ReplicaCalls
+from groundwork.client.routes import RouteClient
 from groundwork.core.errors import PermissionDenied, Refused
 from groundwork.runtime.config import ObjectStoreConfig
 from metactl.main import cli
+from metasrv.core.acts import A_WEEK_MAX, WEEK_MS, has_room
 from tests.authority import Authority
 from tests.integration.metasrv.world import CLUSTER, configs, eventually, replica
 from tests.integration.raft.cluster import until
@@ -59,6 +62,37 @@ async def test_each_act_is_told_with_whom_the_certificate_names(tmp_path: Path) 
         why = {act["who"]: act["outcome"] for act in refused}
         assert why["on-call (root)"] == "refused: cluster is not paused"
         assert why["looks (root)"].startswith("refused: the certificate of")
+
+
+async def test_who_drops_a_database_is_told_and_pushes_out_no_act(tmp_path: Path) -> None:
+    """A frontend names its user. Once half of the record is younger than a week, it takes only acts of operators."""
+    authority = Authority(tmp_path)
+    config = msgspec.structs.replace(configs(tmp_path, 1)[0], tls=authority.issue("metasrv-1"))
+    async with replica(config) as service:
+
+        async def begun() -> str:
+            return service.machine.state.cluster_id
+
+        await eventually(begun)
+        acts = service.machine.state.acts
+        routes = RouteClient([config.listen], CLUSTER, authority.issue("frontend-1", "frontend"))
+        calls = ReplicaCalls([config.listen], CLUSTER, authority.issue("on-call", "operator"))
+        USER.set("ann")
+        await routes.create_database("old")
+        await routes.drop_database("old")
+        told = {"who": "frontend-1 (ann)", "arguments": '{"name":"old"}', "outcome": "committed"}
+        assert (acts[-1].kind, acts[-1].fields) == ("drop-database", told)
+        assert service.machine.state.audit[-1].sentence.startswith("frontend-1 (ann) drops database old")
+
+        acts.extend([acts[-1]] * (A_WEEK_MAX - len(acts)))
+        await routes.create_database("new")
+        with pytest.raises(PermissionDenied):
+            await AdminClient(routes.calls).pause("cluster", 1, "")
+        await AdminClient(calls).pause("cluster", 60_000, "new disk")
+        assert [act.kind for act in list(acts)[A_WEEK_MAX:]] == ["pause"]
+        assert has_room(acts, acts[-1].wall_ms + WEEK_MS + 1)
+        await routes.calls.close()
+        await calls.close()
 
 
 async def test_who_leads_the_stores_is_told(tmp_path: Path) -> None:

@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import ssl
+from collections.abc import Sequence
 from pathlib import Path
 
 import httpx
@@ -10,6 +11,7 @@ import psycopg
 import pytest
 
 from groundwork.core.errors import BadInput
+from metasrv.core.replicated.audit import AuditEvent
 from metasrv_frontend.config import FrontendConfig, ServerTls, check_config
 from metasrv_frontend.core.users import verifier_of
 from tests.authority import Authority
@@ -52,6 +54,16 @@ async def http_story(http: httpx.AsyncClient) -> None:
         assert answer.status_code == status, answer.text
 
 
+async def changes_story(http: httpx.AsyncClient, address: str, acts: Sequence[AuditEvent]) -> None:
+    """At each door, what somebody changes is recorded under his name."""
+    await http.post("/v1/sql", data={"sql": "ALTER TABLE own SET 'ttl'='1d'"}, auth=("agent", "secret"))
+    await http.post("/query", data={"q": "CREATE DATABASE old"}, auth=("root", "secret"))
+    async with await psycopg.AsyncConnection.connect(f"{address} user=ann password=secret", autocommit=True) as ann:
+        await ann.execute("DROP TABLE own")
+    told = [(act.fields["who"], act.kind) for act in acts]
+    assert told == [("agent", "set-options"), ("root", "create-database"), ("ann", "drop-table")]
+
+
 async def test_users_and_tls(tmp_path: Path) -> None:
     """Right passwords come in, in each form that clients send; others do not, and not without limit."""
     tls = Authority(tmp_path).issue("fe-1")
@@ -85,6 +97,7 @@ async def test_users_and_tls(tmp_path: Path) -> None:
         async with httpx.AsyncClient(base_url=base, verify=context, timeout=60) as http:
             await http_story(http)
             address = f"host=127.0.0.1 port={port} sslmode=verify-full sslrootcert={tls.authority}"
+            await changes_story(http, address, found.world.replica.machine.state.acts)
             await postgres_story(address)
             await asyncio.gather(*(http.get("/metrics", auth=("ann", "guess")) for _ in range(8)))
             last = await http.get("/metrics", auth=("ann", "guess"))

@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from groundwork.protos.metasrv.v1 import types_pb2 as metasrv_dot_v1_dot_types__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18metasrv/v1/catalog.proto\x12\nmetasrv.v1\x1a\x16metasrv/v1/types.proto\"\xd2\x02\n\x12\x43reateTableRequest\x12\"\n\x06sender\x18\x01 \x01(\x0b\x32\x12.metasrv.v1.Sender\x12\x0c\n\x04name\x18\x02 \x01(\t\x12#\n\x07\x63olumns\x18\x03 \x03(\x0b\x32\x12.metasrv.v1.Column\x12\x19\n\x11partition_columns\x18\x04 \x03(\t\x12\x12\n\npartitions\x18\x05 \x01(\r\x12\x15\n\rif_not_exists\x18\x06 \x01(\x08\x12\x10\n\x08priority\x18\x07 \x01(\r\x12\x12\n\nrequest_id\x18\x08 \x01(\t\x12\x12\n\nmerge_mode\x18\t \x01(\t\x12\x10\n\x08\x64\x61tabase\x18\n \x01(\t\x12\x13\n\x06ttl_ms\x18\x0b \x01(\x04H\x00\x88\x01\x01\x12\x0f\n\x07\x63omment\x18\x0c \x01(\t\x12\"\n\x06ranges\x18\r \x01(\x0b\x32\x12.metasrv.v1.RangesB\t\n\x07_ttl_ms\"\x90\x01\n\x11WidenTableRequest\x12\"\n\x06sender\x18\x01 \x01(\x0b\x32\x12.metasrv.v1.Sender\x12\x0c\n\x04name\x18\x02 \x01(\t\x12#\n\x07\x63olumns\x18\x03 \x03(\x0b\x32\x12.metasrv.v1.Column\x12\x12\n\nrequest_id\x18\x04 \x01(\t\x12\x10\n\x08\x64\x61tabase\x18\x05 \x01(\t\"\x83\x05\n\x11\x41lterTableRequest\x12\"\n\x06sender\x18\x01 \x01(\x0b\x32\x12.metasrv.v1.Sender\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x10\n\x08\x64\x61tabase\x18\x03 \x01(\t\x12\x12\n\nrequest_id\x18\x04 \x01(\t\x12\x41\n\x0c\x64rop_columns\x18\x05 \x01(\x0b\x32).metasrv.v1.AlterTableRequest.DropColumnsH\x00\x12\x43\n\rrename_column\x18\x06 \x01(\x0b\x32*.metasrv.v1.AlterTableRequest.RenameColumnH\x00\x12?\n\x0b\x63hange_type\x18\x07 \x01(\x0b\x32(.metasrv.v1.AlterTableRequest.ChangeTypeH\x00\x12?\n\x0bset_options\x18\x08 \x01(\x0b\x32(.metasrv.v1.AlterTableRequest.SetOptionsH\x00\x12\x41\n\x0crename_table\x18\t \x01(\x0b\x32).metasrv.v1.AlterTableRequest.RenameTableH\x00\x1a\x1e\n\x0b\x44ropColumns\x12\x0f\n\x07\x63olumns\x18\x01 \x03(\t\x1a*\n\x0cRenameColumn\x12\x0e\n\x06\x63olumn\x18\x01 \x01(\t\x12\n\n\x02to\x18\x02 \x01(\t\x1a*\n\nChangeType\x12\x0e\n\x06\x63olumn\x18\x01 \x01(\t\x12\x0c\n\x04type\x18\x02 \x01(\t\x1a,\n\nSetOptions\x12\x13\n\x06ttl_ms\x18\x01 \x01(\x04H\x00\x88\x01\x01\x42\t\n\x07_ttl_ms\x1a\x19\n\x0bRenameTable\x12\n\n\x02to\x18\x01 \x01(\tB\x08\n\x06\x63hange\"\x8e\x01\n\x10\x44ropTableRequest\x12\"\n\x06sender\x18\x01 \x01(\x0b\x32\x12.metasrv.v1.Sender\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x11\n\tif_exists\x18\x03 \x01(\x08\x12\x0f\n\x07\x64ry_run\x18\x04 \x01(\x08\x12\x12\n\nrequest_id\x18\x05 \x01(\t\x12\x10\n\x08\x64\x61tabase\x18\x06 \x01(\t\"\xac\x04\n\x0f\x44\x61tabaseRequest\x12\"\n\x06sender\x18\x01 \x01(\x0b\x32\x12.metasrv.v1.Sender\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0f\n\x07quietly\x18\x03 \x01(\x08\x12\x12\n\nrequest_id\x18\x04 \x01(\t\x12\x34\n\x06\x63reate\x18\x05 \x01(\x0b\x32\".metasrv.v1.DatabaseRequest.CreateH\x00\x12\x30\n\x04\x64rop\x18\x06 \x01(\x0b\x32 .metasrv.v1.DatabaseRequest.DropH\x00\x12=\n\x0b\x63reate_view\x18\x07 \x01(\x0b\x32&.metasrv.v1.DatabaseRequest.CreateViewH\x00\x12\x39\n\tdrop_view\x18\x08 \x01(\x0b\x32$.metasrv.v1.DatabaseRequest.DropViewH\x00\x12=\n\x0bset_options\x18\t \x01(\x0b\x32&.metasrv.v1.DatabaseRequest.SetOptionsH\x00\x1a\x18\n\x06\x43reate\x12\x0e\n\x06ttl_ms\x18\x01 \x01(\x04\x1a\x06\n\x04\x44rop\x1a\x1c\n\nSetOptions\x12\x0e\n\x06ttl_ms\x18\x01 \x01(\x04\x1a=\n\nCreateView\x12\x1e\n\x04view\x18\x01 \x01(\x0b\x32\x10.metasrv.v1.View\x12\x0f\n\x07replace\x18\x02 \x01(\x08\x1a\x18\n\x08\x44ropView\x12\x0c\n\x04name\x18\x01 \x01(\tB\x08\n\x06\x63hange\"K\n\x0e\x44\x61tabasesReply\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12\'\n\tdatabases\x18\x02 \x03(\x0b\x32\x14.metasrv.v1.Database\"c\n\nTableReply\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12 \n\x05table\x18\x02 \x01(\x0b\x32\x11.metasrv.v1.Table\x12!\n\x06routes\x18\x03 \x03(\x0b\x32\x11.metasrv.v1.Route\"\xb0\x01\n\x11ListTablesRequest\x12\"\n\x06sender\x18\x01 \x01(\x0b\x32\x12.metasrv.v1.Sender\x12\x10\n\x08in_parts\x18\x02 \x01(\x08\x12\x37\n\x05known\x18\x03 \x03(\x0b\x32(.metasrv.v1.ListTablesRequest.KnownEntry\x1a,\n\nKnownEntry\x12\x0b\n\x03key\x18\x01 \x01(\x04\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\"\x90\x01\n\x0fListTablesReply\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12!\n\x06tables\x18\x02 \x03(\x0b\x32\x11.metasrv.v1.Table\x12\'\n\tdatabases\x18\x03 \x03(\x0b\x32\x14.metasrv.v1.Database\x12\x0c\n\x04more\x18\x04 \x01(\x08\x12\x11\n\tunchanged\x18\x05 \x03(\x04\x32\xb2\x03\n\x07\x43\x61talog\x12\x45\n\x0b\x43reateTable\x12\x1e.metasrv.v1.CreateTableRequest\x1a\x16.metasrv.v1.TableReply\x12\x43\n\nWidenTable\x12\x1d.metasrv.v1.WidenTableRequest\x1a\x16.metasrv.v1.TableReply\x12\x43\n\nAlterTable\x12\x1d.metasrv.v1.AlterTableRequest\x1a\x16.metasrv.v1.TableReply\x12\x41\n\tDropTable\x12\x1c.metasrv.v1.DropTableRequest\x1a\x16.metasrv.v1.TableReply\x12H\n\nListTables\x12\x1d.metasrv.v1.ListTablesRequest\x1a\x1b.metasrv.v1.ListTablesReply\x12I\n\x0e\x43hangeDatabase\x12\x1b.metasrv.v1.DatabaseRequest\x1a\x1a.metasrv.v1.DatabasesReplyb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18metasrv/v1/catalog.proto\x12\nmetasrv.v1\x1a\x16metasrv/v1/types.proto\"\xd2\x02\n\x12\x43reateTableRequest\x12\"\n\x06sender\x18\x01 \x01(\x0b\x32\x12.metasrv.v1.Sender\x12\x0c\n\x04name\x18\x02 \x01(\t\x12#\n\x07\x63olumns\x18\x03 \x03(\x0b\x32\x12.metasrv.v1.Column\x12\x19\n\x11partition_columns\x18\x04 \x03(\t\x12\x12\n\npartitions\x18\x05 \x01(\r\x12\x15\n\rif_not_exists\x18\x06 \x01(\x08\x12\x10\n\x08priority\x18\x07 \x01(\r\x12\x12\n\nrequest_id\x18\x08 \x01(\t\x12\x12\n\nmerge_mode\x18\t \x01(\t\x12\x10\n\x08\x64\x61tabase\x18\n \x01(\t\x12\x13\n\x06ttl_ms\x18\x0b \x01(\x04H\x00\x88\x01\x01\x12\x0f\n\x07\x63omment\x18\x0c \x01(\t\x12\"\n\x06ranges\x18\r \x01(\x0b\x32\x12.metasrv.v1.RangesB\t\n\x07_ttl_ms\"\x90\x01\n\x11WidenTableRequest\x12\"\n\x06sender\x18\x01 \x01(\x0b\x32\x12.metasrv.v1.Sender\x12\x0c\n\x04name\x18\x02 \x01(\t\x12#\n\x07\x63olumns\x18\x03 \x03(\x0b\x32\x12.metasrv.v1.Column\x12\x12\n\nrequest_id\x18\x04 \x01(\t\x12\x10\n\x08\x64\x61tabase\x18\x05 \x01(\t\"\x90\x05\n\x11\x41lterTableRequest\x12\"\n\x06sender\x18\x01 \x01(\x0b\x32\x12.metasrv.v1.Sender\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x10\n\x08\x64\x61tabase\x18\x03 \x01(\t\x12\x12\n\nrequest_id\x18\x04 \x01(\t\x12\x41\n\x0c\x64rop_columns\x18\x05 \x01(\x0b\x32).metasrv.v1.AlterTableRequest.DropColumnsH\x00\x12\x43\n\rrename_column\x18\x06 \x01(\x0b\x32*.metasrv.v1.AlterTableRequest.RenameColumnH\x00\x12?\n\x0b\x63hange_type\x18\x07 \x01(\x0b\x32(.metasrv.v1.AlterTableRequest.ChangeTypeH\x00\x12?\n\x0bset_options\x18\x08 \x01(\x0b\x32(.metasrv.v1.AlterTableRequest.SetOptionsH\x00\x12\x41\n\x0crename_table\x18\t \x01(\x0b\x32).metasrv.v1.AlterTableRequest.RenameTableH\x00\x12\x0b\n\x03who\x18\n \x01(\t\x1a\x1e\n\x0b\x44ropColumns\x12\x0f\n\x07\x63olumns\x18\x01 \x03(\t\x1a*\n\x0cRenameColumn\x12\x0e\n\x06\x63olumn\x18\x01 \x01(\t\x12\n\n\x02to\x18\x02 \x01(\t\x1a*\n\nChangeType\x12\x0e\n\x06\x63olumn\x18\x01 \x01(\t\x12\x0c\n\x04type\x18\x02 \x01(\t\x1a,\n\nSetOptions\x12\x13\n\x06ttl_ms\x18\x01 \x01(\x04H\x00\x88\x01\x01\x42\t\n\x07_ttl_ms\x1a\x19\n\x0bRenameTable\x12\n\n\x02to\x18\x01 \x01(\tB\x08\n\x06\x63hange\"\x9b\x01\n\x10\x44ropTableRequest\x12\"\n\x06sender\x18\x01 \x01(\x0b\x32\x12.metasrv.v1.Sender\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x11\n\tif_exists\x18\x03 \x01(\x08\x12\x0f\n\x07\x64ry_run\x18\x04 \x01(\x08\x12\x12\n\nrequest_id\x18\x05 \x01(\t\x12\x10\n\x08\x64\x61tabase\x18\x06 \x01(\t\x12\x0b\n\x03who\x18\x07 \x01(\t\"\xb9\x04\n\x0f\x44\x61tabaseRequest\x12\"\n\x06sender\x18\x01 \x01(\x0b\x32\x12.metasrv.v1.Sender\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0f\n\x07quietly\x18\x03 \x01(\x08\x12\x12\n\nrequest_id\x18\x04 \x01(\t\x12\x34\n\x06\x63reate\x18\x05 \x01(\x0b\x32\".metasrv.v1.DatabaseRequest.CreateH\x00\x12\x30\n\x04\x64rop\x18\x06 \x01(\x0b\x32 .metasrv.v1.DatabaseRequest.DropH\x00\x12=\n\x0b\x63reate_view\x18\x07 \x01(\x0b\x32&.metasrv.v1.DatabaseRequest.CreateViewH\x00\x12\x39\n\tdrop_view\x18\x08 \x01(\x0b\x32$.metasrv.v1.DatabaseRequest.DropViewH\x00\x12=\n\x0bset_options\x18\t \x01(\x0b\x32&.metasrv.v1.DatabaseRequest.SetOptionsH\x00\x12\x0b\n\x03who\x18\n \x01(\t\x1a\x18\n\x06\x43reate\x12\x0e\n\x06ttl_ms\x18\x01 \x01(\x04\x1a\x06\n\x04\x44rop\x1a\x1c\n\nSetOptions\x12\x0e\n\x06ttl_ms\x18\x01 \x01(\x04\x1a=\n\nCreateView\x12\x1e\n\x04view\x18\x01 \x01(\x0b\x32\x10.metasrv.v1.View\x12\x0f\n\x07replace\x18\x02 \x01(\x08\x1a\x18\n\x08\x44ropView\x12\x0c\n\x04name\x18\x01 \x01(\tB\x08\n\x06\x63hange\"K\n\x0e\x44\x61tabasesReply\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12\'\n\tdatabases\x18\x02 \x03(\x0b\x32\x14.metasrv.v1.Database\"c\n\nTableReply\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12 \n\x05table\x18\x02 \x01(\x0b\x32\x11.metasrv.v1.Table\x12!\n\x06routes\x18\x03 \x03(\x0b\x32\x11.metasrv.v1.Route\"\xb0\x01\n\x11ListTablesRequest\x12\"\n\x06sender\x18\x01 \x01(\x0b\x32\x12.metasrv.v1.Sender\x12\x10\n\x08in_parts\x18\x02 \x01(\x08\x12\x37\n\x05known\x18\x03 \x03(\x0b\x32(.metasrv.v1.ListTablesRequest.KnownEntry\x1a,\n\nKnownEntry\x12\x0b\n\x03key\x18\x01 \x01(\x04\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\"\x90\x01\n\x0fListTablesReply\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12!\n\x06tables\x18\x02 \x03(\x0b\x32\x11.metasrv.v1.Table\x12\'\n\tdatabases\x18\x03 \x03(\x0b\x32\x14.metasrv.v1.Database\x12\x0c\n\x04more\x18\x04 \x01(\x08\x12\x11\n\tunchanged\x18\x05 \x03(\x04\x32\xb2\x03\n\x07\x43\x61talog\x12\x45\n\x0b\x43reateTable\x12\x1e.metasrv.v1.CreateTableRequest\x1a\x16.metasrv.v1.TableReply\x12\x43\n\nWidenTable\x12\x1d.metasrv.v1.WidenTableRequest\x1a\x16.metasrv.v1.TableReply\x12\x43\n\nAlterTable\x12\x1d.metasrv.v1.AlterTableRequest\x1a\x16.metasrv.v1.TableReply\x12\x41\n\tDropTable\x12\x1c.metasrv.v1.DropTableRequest\x1a\x16.metasrv.v1.TableReply\x12H\n\nListTables\x12\x1d.metasrv.v1.ListTablesRequest\x1a\x1b.metasrv.v1.ListTablesReply\x12I\n\x0e\x43hangeDatabase\x12\x1b.metasrv.v1.DatabaseRequest\x1a\x1a.metasrv.v1.DatabasesReplyb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -39,41 +39,41 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_WIDENTABLEREQUEST']._serialized_start=406
   _globals['_WIDENTABLEREQUEST']._serialized_end=550
   _globals['_ALTERTABLEREQUEST']._serialized_start=553
-  _globals['_ALTERTABLEREQUEST']._serialized_end=1196
-  _globals['_ALTERTABLEREQUEST_DROPCOLUMNS']._serialized_start=995
-  _globals['_ALTERTABLEREQUEST_DROPCOLUMNS']._serialized_end=1025
-  _globals['_ALTERTABLEREQUEST_RENAMECOLUMN']._serialized_start=1027
-  _globals['_ALTERTABLEREQUEST_RENAMECOLUMN']._serialized_end=1069
-  _globals['_ALTERTABLEREQUEST_CHANGETYPE']._serialized_start=1071
-  _globals['_ALTERTABLEREQUEST_CHANGETYPE']._serialized_end=1113
-  _globals['_ALTERTABLEREQUEST_SETOPTIONS']._serialized_start=1115
-  _globals['_ALTERTABLEREQUEST_SETOPTIONS']._serialized_end=1159
-  _globals['_ALTERTABLEREQUEST_RENAMETABLE']._serialized_start=1161
-  _globals['_ALTERTABLEREQUEST_RENAMETABLE']._serialized_end=1186
-  _globals['_DROPTABLEREQUEST']._serialized_start=1199
-  _globals['_DROPTABLEREQUEST']._serialized_end=1341
-  _globals['_DATABASEREQUEST']._serialized_start=1344
-  _globals['_DATABASEREQUEST']._serialized_end=1900
-  _globals['_DATABASEREQUEST_CREATE']._serialized_start=1739
-  _globals['_DATABASEREQUEST_CREATE']._serialized_end=1763
-  _globals['_DATABASEREQUEST_DROP']._serialized_start=1765
-  _globals['_DATABASEREQUEST_DROP']._serialized_end=1771
-  _globals['_DATABASEREQUEST_SETOPTIONS']._serialized_start=1773
-  _globals['_DATABASEREQUEST_SETOPTIONS']._serialized_end=1801
-  _globals['_DATABASEREQUEST_CREATEVIEW']._serialized_start=1803
-  _globals['_DATABASEREQUEST_CREATEVIEW']._serialized_end=1864
-  _globals['_DATABASEREQUEST_DROPVIEW']._serialized_start=1866
-  _globals['_DATABASEREQUEST_DROPVIEW']._serialized_end=1890
-  _globals['_DATABASESREPLY']._serialized_start=1902
-  _globals['_DATABASESREPLY']._serialized_end=1977
-  _globals['_TABLEREPLY']._serialized_start=1979
-  _globals['_TABLEREPLY']._serialized_end=2078
-  _globals['_LISTTABLESREQUEST']._serialized_start=2081
-  _globals['_LISTTABLESREQUEST']._serialized_end=2257
-  _globals['_LISTTABLESREQUEST_KNOWNENTRY']._serialized_start=2213
-  _globals['_LISTTABLESREQUEST_KNOWNENTRY']._serialized_end=2257
-  _globals['_LISTTABLESREPLY']._serialized_start=2260
-  _globals['_LISTTABLESREPLY']._serialized_end=2404
-  _globals['_CATALOG']._serialized_start=2407
-  _globals['_CATALOG']._serialized_end=2841
+  _globals['_ALTERTABLEREQUEST']._serialized_end=1209
+  _globals['_ALTERTABLEREQUEST_DROPCOLUMNS']._serialized_start=1008
+  _globals['_ALTERTABLEREQUEST_DROPCOLUMNS']._serialized_end=1038
+  _globals['_ALTERTABLEREQUEST_RENAMECOLUMN']._serialized_start=1040
+  _globals['_ALTERTABLEREQUEST_RENAMECOLUMN']._serialized_end=1082
+  _globals['_ALTERTABLEREQUEST_CHANGETYPE']._serialized_start=1084
+  _globals['_ALTERTABLEREQUEST_CHANGETYPE']._serialized_end=1126
+  _globals['_ALTERTABLEREQUEST_SETOPTIONS']._serialized_start=1128
+  _globals['_ALTERTABLEREQUEST_SETOPTIONS']._serialized_end=1172
+  _globals['_ALTERTABLEREQUEST_RENAMETABLE']._serialized_start=1174
+  _globals['_ALTERTABLEREQUEST_RENAMETABLE']._serialized_end=1199
+  _globals['_DROPTABLEREQUEST']._serialized_start=1212
+  _globals['_DROPTABLEREQUEST']._serialized_end=1367
+  _globals['_DATABASEREQUEST']._serialized_start=1370
+  _globals['_DATABASEREQUEST']._serialized_end=1939
+  _globals['_DATABASEREQUEST_CREATE']._serialized_start=1778
+  _globals['_DATABASEREQUEST_CREATE']._serialized_end=1802
+  _globals['_DATABASEREQUEST_DROP']._serialized_start=1804
+  _globals['_DATABASEREQUEST_DROP']._serialized_end=1810
+  _globals['_DATABASEREQUEST_SETOPTIONS']._serialized_start=1812
+  _globals['_DATABASEREQUEST_SETOPTIONS']._serialized_end=1840
+  _globals['_DATABASEREQUEST_CREATEVIEW']._serialized_start=1842
+  _globals['_DATABASEREQUEST_CREATEVIEW']._serialized_end=1903
+  _globals['_DATABASEREQUEST_DROPVIEW']._serialized_start=1905
+  _globals['_DATABASEREQUEST_DROPVIEW']._serialized_end=1929
+  _globals['_DATABASESREPLY']._serialized_start=1941
+  _globals['_DATABASESREPLY']._serialized_end=2016
+  _globals['_TABLEREPLY']._serialized_start=2018
+  _globals['_TABLEREPLY']._serialized_end=2117
+  _globals['_LISTTABLESREQUEST']._serialized_start=2120
+  _globals['_LISTTABLESREQUEST']._serialized_end=2296
+  _globals['_LISTTABLESREQUEST_KNOWNENTRY']._serialized_start=2252
+  _globals['_LISTTABLESREQUEST_KNOWNENTRY']._serialized_end=2296
+  _globals['_LISTTABLESREPLY']._serialized_start=2299
+  _globals['_LISTTABLESREPLY']._serialized_end=2443
+  _globals['_CATALOG']._serialized_start=2446
+  _globals['_CATALOG']._serialized_end=2880
 # @@protoc_insertion_point(module_scope)

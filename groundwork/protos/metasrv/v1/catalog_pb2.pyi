@@ -227,9 +227,12 @@ class AlterTableRequest(_message.Message):
     CHANGE_TYPE_FIELD_NUMBER: _builtins.int
     SET_OPTIONS_FIELD_NUMBER: _builtins.int
     RENAME_TABLE_FIELD_NUMBER: _builtins.int
+    WHO_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     database: _builtins.str
     request_id: _builtins.str
+    who: _builtins.str
+    """here and below: the user who asked for it, for `metactl audit`"""
     @_builtins.property
     def sender(self) -> _types_pb2.Sender: ...
     @_builtins.property
@@ -254,10 +257,11 @@ class AlterTableRequest(_message.Message):
         change_type: Global___AlterTableRequest.ChangeType | None = ...,
         set_options: Global___AlterTableRequest.SetOptions | None = ...,
         rename_table: Global___AlterTableRequest.RenameTable | None = ...,
+        who: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "change_type", b"change_type", "drop_columns", b"drop_columns", "rename_column", b"rename_column", "rename_table", b"rename_table", "sender", b"sender", "set_options", b"set_options"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "change_type", b"change_type", "database", b"database", "drop_columns", b"drop_columns", "name", b"name", "rename_column", b"rename_column", "rename_table", b"rename_table", "request_id", b"request_id", "sender", b"sender", "set_options", b"set_options"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "change_type", b"change_type", "database", b"database", "drop_columns", b"drop_columns", "name", b"name", "rename_column", b"rename_column", "rename_table", b"rename_table", "request_id", b"request_id", "sender", b"sender", "set_options", b"set_options", "who", b"who"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["drop_columns", "rename_column", "change_type", "set_options", "rename_table"]  # noqa: Y015
     _WhichOneofArgType_change: _TypeAlias = _typing.Literal["change", b"change"]  # noqa: Y015
@@ -275,11 +279,13 @@ class DropTableRequest(_message.Message):
     DRY_RUN_FIELD_NUMBER: _builtins.int
     REQUEST_ID_FIELD_NUMBER: _builtins.int
     DATABASE_FIELD_NUMBER: _builtins.int
+    WHO_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     if_exists: _builtins.bool
     dry_run: _builtins.bool
     request_id: _builtins.str
     database: _builtins.str
+    who: _builtins.str
     @_builtins.property
     def sender(self) -> _types_pb2.Sender: ...
     def __init__(
@@ -291,10 +297,11 @@ class DropTableRequest(_message.Message):
         dry_run: _builtins.bool = ...,
         request_id: _builtins.str = ...,
         database: _builtins.str = ...,
+        who: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["sender", b"sender"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["database", b"database", "dry_run", b"dry_run", "if_exists", b"if_exists", "name", b"name", "request_id", b"request_id", "sender", b"sender"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["database", b"database", "dry_run", b"dry_run", "if_exists", b"if_exists", "name", b"name", "request_id", b"request_id", "sender", b"sender", "who", b"who"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -399,10 +406,12 @@ class DatabaseRequest(_message.Message):
     CREATE_VIEW_FIELD_NUMBER: _builtins.int
     DROP_VIEW_FIELD_NUMBER: _builtins.int
     SET_OPTIONS_FIELD_NUMBER: _builtins.int
+    WHO_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     quietly: _builtins.bool
     """it is fine where what is to be made is there already, or what is to go is gone"""
     request_id: _builtins.str
+    who: _builtins.str
     @_builtins.property
     def sender(self) -> _types_pb2.Sender: ...
     @_builtins.property
@@ -427,10 +436,11 @@ class DatabaseRequest(_message.Message):
         create_view: Global___DatabaseRequest.CreateView | None = ...,
         drop_view: Global___DatabaseRequest.DropView | None = ...,
         set_options: Global___DatabaseRequest.SetOptions | None = ...,
+        who: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "create", b"create", "create_view", b"create_view", "drop", b"drop", "drop_view", b"drop_view", "sender", b"sender", "set_options", b"set_options"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "create", b"create", "create_view", b"create_view", "drop", b"drop", "drop_view", b"drop_view", "name", b"name", "quietly", b"quietly", "request_id", b"request_id", "sender", b"sender", "set_options", b"set_options"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "create", b"create", "create_view", b"create_view", "drop", b"drop", "drop_view", b"drop_view", "name", b"name", "quietly", b"quietly", "request_id", b"request_id", "sender", b"sender", "set_options", b"set_options", "who", b"who"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["create", "drop", "create_view", "drop_view", "set_options"]  # noqa: Y015
     _WhichOneofArgType_change: _TypeAlias = _typing.Literal["change", b"change"]  # noqa: Y015

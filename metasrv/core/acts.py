@@ -1,0 +1,29 @@
+"""Changes of tables and refusals in the record of what operators did.
+
+Whoever may write can cause any number of the first, and whoever has a certificate any number of the second. So they
+are limited, or he could push the acts of operators out of the record.
+"""
+
+import re
+from collections.abc import Sequence
+
+import msgspec
+
+from metasrv.core.commands import Asked, Command, cut
+from metasrv.core.replicated.audit import AuditEvent
+from metasrv.core.replicated.state import ACTS_MAX
+
+A_WEEK_MAX = ACTS_MAX // 2
+WEEK_MS = 7 * 24 * 3_600_000
+
+
+def has_room(acts: Sequence[AuditEvent], wall_ms: int) -> bool:
+    """Whether one more may be recorded: not while the acts of the last week fill half of the record."""
+    return len(acts) < A_WEEK_MAX or wall_ms - acts[-A_WEEK_MAX].wall_ms > WEEK_MS
+
+
+def as_asked(command: Command) -> Asked:
+    """What a change of a table or a database is called in the record, and its arguments. It has no plan."""
+    name = re.sub(r"\B([A-Z])", r"-\1", type(command).__name__).lower()
+    arguments = {k: v for k, v in msgspec.structs.asdict(command).items() if k not in Command.__struct_fields__}
+    return Asked(name, cut(msgspec.json.encode(arguments).decode()), "")

@@ -2,7 +2,8 @@
 
 Rows are stored under the version of their table's schema. If another change got the version of a lost one, new values
 would be stored in the lost columns. A region writes each schema into its manifest before the first row that uses it.
-Manifests have only the names that columns have in files, so a lost renaming is not made again.
+Manifests have only the names that columns have in files, so a lost renaming is not made again. Where it had freed a
+name that a later column took, the renamed one gets a name that is made up.
 """
 
 from collections.abc import Sequence
@@ -14,6 +15,8 @@ from groundwork.core.table import Column, Schema, Table
 from metasrv.core import commands
 from metasrv.core.replicated.records import TableRecord
 from metasrv.core.replicated.state import ClusterState
+
+NAME_CHARS_KEPT = 50  # in a name that is made up, which must not become too long
 
 
 def has_just_begun_again(state: ClusterState) -> bool:
@@ -33,8 +36,23 @@ def next_change(state: ClusterState, table: TableRecord, stored: Table) -> comma
     for known_as, column in before.items():
         if column.type != after[known_as].type:
             return commands.ChangeType(name=name, database=database, column=column.name, to=after[known_as].type)
+    if in_the_way := _in_the_way(schema, stored.schema):
+        made_up = f"{in_the_way[:NAME_CHARS_KEPT]}_renamed_{schema.version + 1}"
+        return commands.RenameColumn(name=name, database=database, column=in_the_way, to=made_up)
     inherits = not stored.own_ttl and stored.ttl_ms == state.databases[database].ttl_ms
     return commands.SetOptions(name=name, database=database, ttl_ms=None if inherits else stored.ttl_ms)
+
+
+def _in_the_way(schema: Schema, stored: Schema) -> str:
+    """The first name that a later column takes from one that is still there by then; "" where there is none."""
+    seen = {column.stored_name for column in (*schema.columns, *schema.past)}
+    for later in sorted((*stored.columns, *stored.past), key=lambda column: column.since_version):
+        if later.name not in seen:
+            holder = schema.column(later.name.removesuffix(f".{later.since_version}"))
+            if holder and stored.at(later.since_version).column(holder.stored_name):
+                return holder.name
+            seen.add(later.name)
+    return ""
 
 
 def _as_asked_for(schema: Schema, added: Sequence[Column]) -> tuple[Column, ...]:

@@ -34,6 +34,7 @@ def _change(chance: random.Random, number: int) -> c.Command:
             c.DropColumns(name="cpu", columns=(name,)),
             c.ChangeType(name="cpu", column=name, to="int64"),
             c.RenameColumn(name="cpu", column=name, to=f"renamed{number}"),
+            c.RenameColumn(name="cpu", column=name, to=chance.choice(NAMES)),
             c.SetOptions(name="cpu", ttl_ms=chance.choice([None, 0, 1_000])),
             c.SetDatabaseOptions(name="public", ttl_ms=1_000 * number),
         ]
@@ -58,6 +59,25 @@ def test_each_version_means_the_same_columns_again(seed: int) -> None:
     assert _for_datanodes(state.tables[1]) == _for_datanodes(was)
     if not any(isinstance(change, c.RenameColumn) for change in changes[known:]):
         assert state.tables[1].schema == was.schema
+
+
+@pytest.mark.parametrize("first_name", ["a", "b"])
+def test_a_column_that_took_a_freed_name_has_it_again(first_name: str) -> None:
+    """Its writers go on using that name. The new name of the other column is lost."""
+    before, after = _world(), _world()
+    for world in (before, after):
+        world.propose(c.WidenTable(name="cpu", columns=(Column(first_name, "int32", ColumnRole.FIELD),)))
+        world.propose(c.RenameColumn(name="cpu", column=first_name, to="a"))
+    before.propose(c.RenameColumn(name="cpu", column="a", to="old"))
+    before.propose(c.WidenTable(name="cpu", columns=(Column("a", "string", ColumnRole.FIELD),)))
+    was, state = before.machine.state.tables[1], after.machine.state
+    for _ in range(2):
+        assert not after.propose(next_change(state, state.tables[1], was.as_stored())).refused
+    assert _for_datanodes(state.tables[1]) == _for_datanodes(was)
+    assert [(one.name, one.type) for one in state.tables[1].schema.columns[-2:]] == [
+        ("a_renamed_4", "int32"),
+        ("a", "string"),
+    ]
 
 
 def test_a_seal_says_where_a_stay_of_an_older_generation_ends() -> None:

@@ -58,12 +58,15 @@ class Users:
     async def by_password(self, name: str, password: str, address: str) -> User:
         """The user who has this password. Raises NotLetIn, TooManyTries."""
         user = self.named(name)
-        proof = hmac.digest(self._key, f"{len(name)} {name} {password}".encode(), "sha256")
+        # With the address: else one who may guess no more would still be told a password that is in use.
+        proof = hmac.digest(self._key, f"{_network(address)} {len(name)} {name} {password}".encode(), "sha256")
         if user is not None and self._proven.get(proof) == name:
             return user
         self.check_tries(address)
         asked = user or nobody(name, self._secret)
-        if not await self._workers.run(functools.partial(has_password, asked, password)):
+        right = await self._workers.run(functools.partial(has_password, asked, password))
+        self.check_tries(address)  # again, for guesses that came all at once
+        if not right:
             self.failed(address)
             raise NotLetIn("the user name or the password is wrong")
         if self._users.get(name) is user:  # else the file has changed meanwhile, and this password perhaps with it

@@ -142,6 +142,7 @@ class HttpServer:
         config = uvicorn.Config(
             _OwnPages(app, any_name), log_config=None, access_log=False, lifespan="off", ws="none", backlog=1024,
             timeout_keep_alive=KEEP_ALIVE_S, http=_Connection,
+            proxy_headers=False,  # else whoever comes by a proxy on this host names his own address
         )  # fmt: skip
         config.load()
         config.ssl = tls

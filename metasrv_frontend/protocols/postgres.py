@@ -155,7 +155,9 @@ class PostgresServer:
         try:
             asked = exchange.challenge(messages.read_sasl_first(await self._proof(stream)))
             stream.write(messages.authentication(11, asked.encode()))
-            proven = exchange.finish((await self._proof(stream)).decode("latin-1"))
+            proof = await self._proof(stream)
+            self._users.check_tries(stream.address)  # again, for guesses that were begun all at once
+            proven = exchange.finish(proof.decode("latin-1"))
         except NotLetIn:
             self._users.failed(stream.address)
             raise

@@ -11,7 +11,7 @@ import pytest
 from groundwork.core.errors import BadInput
 from metasrv_frontend import users as people
 from metasrv_frontend.core.users import NotLetIn, Scram, User, has_password, nobody, read_users, verifier_of
-from metasrv_frontend.users import LOOK_MS, Users
+from metasrv_frontend.users import LOOK_MS, TooManyTries, Users
 from tests.sim.clock import SimClock, run_sim
 from tests.sim.workers import InlineWorkers
 
@@ -102,5 +102,25 @@ def test_wrong_passwords_are_remembered_of_so_many_addresses(tmp_path: Path, mon
         for n in range(50):
             users.failed(f"10.0.0.{n}")
         assert len(users._wrong) == 10
+
+    run_sim(story())
+
+
+def test_who_has_guessed_too_often_learns_nothing_more(tmp_path: Path) -> None:
+    """Neither by guesses that came all at once, nor of a password that its owner has used elsewhere."""
+    path = tmp_path / "users"
+    path.write_text(f"ann={ANN}\n")
+
+    async def story() -> None:
+        users = Users(str(path), 2, "secret", SimClock(), InlineWorkers())
+        await users.by_password("ann", "right", "10.0.0.1")
+        guesses = [users.by_password("ann", guess, "10.0.0.2") for guess in ("a", "b", "c", "right")]
+        told = await asyncio.gather(*guesses, return_exceptions=True)
+        assert [type(one) for one in told] == [NotLetIn, NotLetIn, TooManyTries, TooManyTries]
+        with pytest.raises(TooManyTries):
+            await users.by_password("ann", "right", "10.0.0.2")
+        for _ in range(2):
+            users.failed("10.0.0.1")
+        assert (await users.by_password("ann", "right", "10.0.0.1")).name == "ann"
 
     run_sim(story())

@@ -28,3 +28,8 @@ async def connected(folder: Path, **settings: Any) -> AsyncIterator[tuple[Cluste
 async def rows(client: Connection, sql: str, *values: object, **options: bool) -> list[tuple[object, ...]]:
     """What a query finds."""
     return await (await client.execute(sql, values or None, **options)).fetchall()
+
+
+def said(kind: bytes, body: bytes) -> bytes:
+    """A message of the protocol."""
+    return kind + (len(body) + 4).to_bytes(4) + body

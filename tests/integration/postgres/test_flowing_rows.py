@@ -13,7 +13,7 @@ from metasrv_frontend.core.results import PIECE_BYTES
 from metasrv_frontend.flow import WAITING_BYTES
 from tests.integration.agent.replica import until
 from tests.integration.frontend.harness import World, world
-from tests.integration.postgres.harness import Connection
+from tests.integration.postgres.harness import Connection, said
 from tests.ports import free_ports
 
 ROWS = 20_000
@@ -70,11 +70,6 @@ async def test_half_of_the_rows_are_an_error() -> None:
                         assert [row async for row in cursor.stream(sql)]
             assert await (await client.execute("SELECT 1")).fetchone() == (1,)
         assert not w.frontend._queries.running
-
-
-def said(kind: bytes, body: bytes) -> bytes:
-    """A message of the protocol."""
-    return kind + (len(body) + 4).to_bytes(4) + body
 
 
 async def kinds(reader: asyncio.StreamReader) -> list[bytes]:

@@ -16,7 +16,7 @@ from metasrv_frontend.config import FrontendConfig, ServerTls, check_config
 from metasrv_frontend.core.users import verifier_of
 from tests.authority import Authority
 from tests.integration.frontend.harness import cluster
-from tests.integration.postgres.harness import LINES, rows
+from tests.integration.postgres.harness import LINES, rows, said
 from tests.ports import free_ports
 
 SECRET = verifier_of("secret", b"0123456789abcdef")
@@ -85,12 +85,12 @@ async def test_users_and_tls(tmp_path: Path) -> None:
                 async with asyncio.timeout(30):  # the file is looked at once a second
                     while True:
                         await bob.execute("SELECT 1")
-        said = set()
+        words = set()
         for wrong in ("user=ann password=wrong", "user=eve password=secret", "user=bob password=secret"):
             with pytest.raises(psycopg.OperationalError) as told:
                 await psycopg.AsyncConnection.connect(f"{address} {wrong}")
-            said.add(str(told.value).rpartition("FATAL:")[2].strip())
-        assert said == {"the user name or the password is wrong"}
+            words.add(str(told.value).rpartition("FATAL:")[2].strip())
+        assert words == {"the user name or the password is wrong"}
 
     async with cluster(tmp_path, postgres_listen=f"127.0.0.1:{port}", **settings) as found:
         base = str(found.world.http.base_url).replace("http:", "https:")
@@ -99,8 +99,14 @@ async def test_users_and_tls(tmp_path: Path) -> None:
             address = f"host=127.0.0.1 port={port} sslmode=verify-full sslrootcert={tls.authority}"
             await changes_story(http, address, found.world.replica.machine.state.acts)
             await postgres_story(address)
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            writer.write(said(b"", b"\0\3\0\0user\0ann\0\0") + said(b"p", b"SCRAM-SHA-256\0\0\0\0\x09n,,n=,r=x"))
+            await reader.readuntil(b",i=")
             await asyncio.gather(*(http.get("/metrics", auth=("ann", "guess")) for _ in range(8)))
-            last = await http.get("/metrics", auth=("ann", "guess"))
+            writer.write(said(b"p", b"a guess that was begun before the others"))
+            assert b"wrong_passwords_max" in await reader.read()
+            writer.close()
+            last = await http.get("/metrics", auth=("ann", "guess"), headers={"X-Forwarded-For": "10.0.0.1"})
             assert (last.status_code, "wrong_passwords_max" in last.text) == (429, True)
             assert (await http.get("/metrics", auth=("ann", "secret"))).status_code == 429
             with pytest.raises(psycopg.OperationalError, match="wrong_passwords_max"):

@@ -53,7 +53,7 @@ def credentials(headers: Headers, query: str) -> tuple[str, str] | None:
     scheme, _, value = (headers.get("x-greptime-auth") or headers.get("authorization", "")).partition(" ")
     if scheme.lower() == "basic":
         try:
-            value = base64.b64decode(value, validate=True).decode()
+            value = base64.b64decode(value + "=" * (-len(value) % 4), validate=True).decode()  # ADBC sends no padding
         except (binascii.Error, UnicodeDecodeError):
             return None
     elif scheme.lower() not in ("token", "bearer"):

@@ -89,7 +89,7 @@ async def test_who_may_ask(tmp_path: Path) -> None:
     """With TLS and a password, once for a connection; a user who may only read writes nothing."""
     tls = Authority(tmp_path).issue("fe-1")
     verifier = verifier_of("sécret:", b"0123456789abcdef")
-    (tmp_path / "users").write_text(f"ann={verifier}\nbob:ro={verifier}\n")
+    (tmp_path / "users").write_text(f"ann={verifier}\nbert:ro={verifier}\n")
     port = free_ports(1)[0]
     settings = {"users_file": str(tmp_path / "users"), "client_tls": ServerTls(tls.certificate, tls.key)}
 
@@ -102,7 +102,7 @@ async def test_who_may_ask(tmp_path: Path) -> None:
     def ask() -> None:
         with connect("ann", "sécret:") as ann, ann.cursor() as cursor:
             cursor.execute("CREATE TABLE t (ts TIMESTAMP TIME INDEX, v INT)")
-        with connect("bob", "sécret:") as bob, bob.cursor() as cursor:
+        with connect("bert", "sécret:") as bert, bert.cursor() as cursor:
             cursor.execute("SELECT count(*) FROM t")
             assert cursor.fetchall() == [(0,)]
             with pytest.raises(adbc_driver_manager.Error, match="may not write"):

@@ -35,6 +35,8 @@ async def http_story(http: httpx.AsyncClient) -> None:
     assert await write(params={"u": "ann", "p": "secret"}) == 204
     greptime = "Basic " + base64.b64encode(b"ann:secret").decode()
     assert await write(headers={"x-greptime-auth": greptime}) == 204
+    unpadded = base64.b64encode(b"ann:secret").decode().rstrip("=")  # as ADBC sends it to the port of Flight
+    assert await write(headers={"Authorization": f"Basic {unpadded}"}) == 204
     for nobody in ({}, {"auth": ("ann", "wrong")}, {"auth": ("eve", "secret")}):
         assert await write(**nobody) == 401
     assert await write(auth=("bob", "secret")) == 403

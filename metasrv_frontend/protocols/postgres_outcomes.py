@@ -5,9 +5,12 @@ from typing import NamedTuple
 
 import pyarrow as pa
 
+from metasrv_frontend.core.budget import ByteBudget
+from metasrv_frontend.core.postgres.messages import Parse
 from metasrv_frontend.core.postgres.rows import columns_of
 from metasrv_frontend.core.sql.statements import CopyIn, CopyOut
 from metasrv_frontend.flow import Flow
+from metasrv_frontend.selects import Output, Result, as_arrow
 
 
 class Outcome:
@@ -59,8 +62,21 @@ class Outcome:
         return f"{self._tag} {self._sent}" if self._tag in ("SELECT", "COPY") else self._tag
 
 
+async def outcome_of(tag: str, output: Output | Flow, memory: ByteBudget, copy: CopyOut | None = None) -> Outcome:
+    """The rows of a query, which count as held until it is closed. Raises Overloaded."""
+    hold = ExitStack()
+    if isinstance(output, Flow):
+        hold.callback(output.close)
+        columns = pa.ipc.read_schema(pa.py_buffer(await anext(output)))
+        return Outcome(tag, columns.empty_table(), hold, copy, output)
+    if not isinstance(output, Result):
+        return Outcome(tag, as_arrow(output), copy=copy)
+    hold.enter_context(memory.share()).take(len(output.body))
+    return Outcome(tag, output.body, hold, copy)
+
+
 class Described(NamedTuple):
-    """A statement without values, and the columns that its client was told: by these it reads all later rows."""
+    """A statement as it was asked about, and the columns that its client was told: by these it reads all later rows."""
 
     sql: str
     schema: pa.Schema | None
@@ -73,7 +89,8 @@ class Described(NamedTuple):
 class Portal:
     """A statement with its values."""
 
-    def __init__(self, sql: str, formats: tuple[int, ...], described: Described | None) -> None:
+    def __init__(self, statement: Parse, sql: str, formats: tuple[int, ...], described: Described | None) -> None:
+        self.statement = statement
         self.described = described  # None: the client knows the columns of this portal itself, or of nothing
         self.sql = sql
         self.formats = formats

@@ -3,7 +3,6 @@
 import asyncio
 import functools
 from collections.abc import Callable, Coroutine
-from contextlib import ExitStack
 from typing import Any, TypeVar
 
 import pyarrow as pa
@@ -44,10 +43,10 @@ from metasrv_frontend.flow import Flow
 from metasrv_frontend.metrics import Metrics
 from metasrv_frontend.protocols.postgres_copy import ROWS_AT_ONCE, give_rows, take_rows
 from metasrv_frontend.protocols.postgres_errors import NoSuchStatement, OtherColumns, refusal, sqlstate, warning
-from metasrv_frontend.protocols.postgres_outcomes import Described, Outcome, Portal, tag_of
+from metasrv_frontend.protocols.postgres_outcomes import Described, Outcome, Portal, outcome_of, tag_of
 from metasrv_frontend.protocols.postgres_stream import Left, Stream
 from metasrv_frontend.query import Queries
-from metasrv_frontend.selects import Affected, Asker, Output, Result, as_arrow
+from metasrv_frontend.selects import Affected, Asker, Output
 
 T = TypeVar("T")
 KEPT_MAX = 1_000  # statements of one connection, and as many portals
@@ -160,7 +159,7 @@ class Session:
                 outcome.close()
 
     def _keep(self, parse: Parse) -> None:
-        held = sum(len(s.sql) for s in self._statements.values()) + sum(len(p.sql) for p in self._portals.values())
+        held = sum(len(one.sql) for kept in (self._statements, self._described, self._portals) for one in kept.values())
         if len(self._statements) >= KEPT_MAX or held + len(parse.sql) > KEPT_BYTES_MAX:
             raise BadInput("statement", f"a connection keeps at most {KEPT_MAX} statements, of {KEPT_BYTES_MAX} bytes")
         self._statements[parse.name] = parse
@@ -186,7 +185,7 @@ class Session:
         plain = is_insert(kept.sql)
         literals = [literal(*one, plain) for one in zip(bind.values, types, map(bool, formats), strict=False)]
         sql = bound(kept.sql, literals)
-        self._portals[bind.portal] = Portal(sql, bind.result_formats, self._described.get(bind.statement))
+        self._portals[bind.portal] = Portal(kept, sql, bind.result_formats, self._described.get(bind.statement))
         self._stream.write(messages.BOUND)
 
     def _forget(self, kind: str, name: str) -> None:
@@ -211,6 +210,8 @@ class Session:
             else:
                 schema = (await self._outcome(portal)).schema
             formats, portal.described = portal.formats, None
+            if schema is not None and self._statements.get(portal.statement.name) is portal.statement:
+                self._described[portal.statement.name] = Described(portal.sql, schema)  # JDBC asks of no later portal
         else:
             kept = self._statements[name] = await self._typed(self._kept(name))
             self._stream.write(messages.parameter_description(kept.types))
@@ -325,7 +326,7 @@ class Session:
         self._block.changed |= verb not in READS
         if isinstance(output, Affected):
             return Outcome(tag_of(verb, sql, output.rows))
-        return await self._held("SELECT", output)
+        return await outcome_of("SELECT", output, self._queries.memory)
 
     async def _copied(self, copy: CopyOut) -> Outcome:
         """What the query of a COPY finds."""
@@ -333,18 +334,7 @@ class Session:
         if query.verb not in QUERIES:
             raise Unsupported(f"COPY ({query.verb} ...) is not supported: it takes a query")
         output = await self._within(functools.partial(self._ask, query, True))
-        return await self._held("COPY", output, copy)
-
-    async def _held(self, tag: str, output: Output | Flow, copy: CopyOut | None = None) -> Outcome:
-        hold = ExitStack()
-        if isinstance(output, Flow):
-            hold.callback(output.close)
-            columns = pa.ipc.read_schema(pa.py_buffer(await anext(output)))
-            return Outcome(tag, columns.empty_table(), hold, copy, output)
-        if not isinstance(output, Result):
-            return Outcome(tag, as_arrow(output), copy=copy)
-        hold.enter_context(self._queries.memory.share()).take(len(output.body))
-        return Outcome(tag, output.body, hold, copy)
+        return await outcome_of("COPY", output, self._queries.memory, copy)
 
     async def _within(self, ask: Callable[[Asker], Coroutine[Any, Any, T]]) -> T:
         """Ask for this client: until its deadline, until it cancels, and until it has gone."""

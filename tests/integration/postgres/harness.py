@@ -1,5 +1,6 @@
 """A cluster with a little data, and clients of it that speak PostgreSQL's protocol."""
 
+import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -33,3 +34,12 @@ async def rows(client: Connection, sql: str, *values: object, **options: bool) -
 def said(kind: bytes, body: bytes) -> bytes:
     """A message of the protocol."""
     return kind + (len(body) + 4).to_bytes(4) + body
+
+
+async def kinds(reader: asyncio.StreamReader) -> list[bytes]:
+    """What answers come until the next statement may: D is a row, C the end of all of them, E an error."""
+    found = [b""]
+    while found[-1] != b"Z":
+        found.append(await reader.readexactly(1))
+        await reader.readexactly(int.from_bytes(await reader.readexactly(4)) - 4)
+    return found

@@ -13,7 +13,7 @@ from metasrv_frontend.core.results import PIECE_BYTES
 from metasrv_frontend.flow import WAITING_BYTES
 from tests.integration.agent.replica import until
 from tests.integration.frontend.harness import World, world
-from tests.integration.postgres.harness import Connection, said
+from tests.integration.postgres.harness import Connection, kinds, said
 from tests.ports import free_ports
 
 ROWS = 20_000
@@ -70,15 +70,6 @@ async def test_half_of_the_rows_are_an_error() -> None:
                         assert [row async for row in cursor.stream(sql)]
             assert await (await client.execute("SELECT 1")).fetchone() == (1,)
         assert not w.frontend._queries.running
-
-
-async def kinds(reader: asyncio.StreamReader) -> list[bytes]:
-    """What answers come until the next statement may: D is a row, C the end of all of them, E an error."""
-    found = [b""]
-    while found[-1] != b"Z":
-        found.append(await reader.readexactly(1))
-        await reader.readexactly(int.from_bytes(await reader.readexactly(4)) - 4)
-    return found
 
 
 async def test_half_of_the_rows_are_not_all_when_they_are_asked_for_again() -> None:

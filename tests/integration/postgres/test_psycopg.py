@@ -15,7 +15,7 @@ from groundwork.runtime.clock import SystemClock
 from metasrv_frontend.protocols import postgres_session
 from tests.clients.works import works
 from tests.integration.agent.replica import until
-from tests.integration.postgres.harness import Connection, connected, rows
+from tests.integration.postgres.harness import Connection, connected, kinds, rows, said
 from tests.ports import free_ports
 
 TIME = datetime.datetime.fromisoformat("2023-11-14 22:13:20")
@@ -47,6 +47,26 @@ async def rows_are_as_they_were_described(address: str) -> None:
     )
     assert await client.fetchval("SELECT v FROM n") == 3
     await client.close()
+
+
+async def rows_are_as_a_portal_was_described(address: str) -> None:
+    """JDBC asks for the columns of one portal, and reads those of all later ones of that statement by them."""
+    reader, writer = await asyncio.open_connection("127.0.0.1", int(address.split("port=")[1].split()[0]))
+    writer.write(said(b"", b"\0\3\0\0user\0ann\0\0"))
+    await kinds(reader)
+    bind, describe = said(b"B", b"\0s\0" + bytes(6)), said(b"D", b"P\0")
+
+    async def answered(first: bytes) -> bool:
+        writer.write(first + said(b"E", bytes(5)) + said(b"S", b""))
+        return b"D" in await kinds(reader)
+
+    assert await answered(said(b"P", b"s\0SELECT * FROM n\0\0\0") + bind + describe)
+    assert await answered(bind)
+    writer.write(said(b"Q", b"ALTER TABLE n ADD COLUMN w DOUBLE\0"))
+    await kinds(reader)
+    assert not await answered(bind)
+    assert await answered(bind + describe)
+    writer.close()
 
 
 async def test_queries_with_values(tmp_path: Path) -> None:
@@ -95,6 +115,7 @@ async def test_queries_with_values(tmp_path: Path) -> None:
         assert (gone.rowcount, gone.statusmessage) == (1, "DELETE 1")
         await a_time_with_a_zone_is_that_moment(client)
         await rows_are_as_they_were_described(address)
+        await rows_are_as_a_portal_was_described(address)
         counted = await client.execute("SELECT count(*), max(usage), 1 FROM cpu")
         assert [column.name for column in counted.description or ()] == ["count", "max", "?column?"]
         works("psycopg", "queries and inserts with values, as text and binary, prepared statements")
@@ -112,8 +133,8 @@ async def test_the_next_address_where_a_site_is_lost(tmp_path: Path) -> None:
 async def test_blocks_settings_and_cancelling(tmp_path: Path) -> None:
     """A connection keeps its settings, says what a ROLLBACK does not undo, and a query ends when its client wants."""
     async with connected(tmp_path, postgres_connections_max=2) as (found, client, address):
-        said: list[str | None] = []
-        client.add_notice_handler(lambda notice: said.append(notice.message_primary))
+        notices: list[str | None] = []
+        client.add_notice_handler(lambda notice: notices.append(notice.message_primary))
         await client.set_autocommit(False)
         await client.execute("INSERT INTO cpu (host, greptime_timestamp, usage) VALUES ('e', 0, 1)")
         with pytest.raises(psycopg.errors.UndefinedTable):
@@ -121,7 +142,7 @@ async def test_blocks_settings_and_cancelling(tmp_path: Path) -> None:
         with pytest.raises(psycopg.errors.InFailedSqlTransaction):
             await client.execute("SELECT 1")
         await client.rollback()
-        assert said == ["there are no transactions here: what was changed before this ROLLBACK stays"]
+        assert notices == ["there are no transactions here: what was changed before this ROLLBACK stays"]
         assert await rows(client, "SELECT host FROM cpu WHERE host = 'e'") == [("e",)]
         await client.execute("SET LOCAL search_path = elsewhere; SET LOCAL my.own = 1; SET my.own = 2")
         assert await rows(client, "SHOW search_path") == [("elsewhere",)]

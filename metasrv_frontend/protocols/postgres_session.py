@@ -140,6 +140,7 @@ class Session:
                 await self._execute(self._portal(name), rows)
             case Close(kind, name):
                 self._forget(kind, name)
+                self._stream.write(messages.CLOSED)
             case Password():
                 raise BadMessage("nobody asked for a password")
             case _:
@@ -194,7 +195,6 @@ class Session:
             self._described.pop(name, None)
         elif name in self._portals:
             self._portals.pop(name).close()
-        self._stream.write(messages.CLOSED)
 
     def _close_portals(self) -> None:
         while self._portals:
@@ -375,6 +375,11 @@ class Session:
         return statement if plain == statement.text else (await self._queries.read(plain))[0]
 
     def _own(self, done: Done) -> Outcome:
+        if done.forgets:
+            self._forget("S", self._kept(done.forgets).name)
+        if done.tag in ("DEALLOCATE ALL", "DISCARD ALL"):
+            for name in self._statements.keys() - {""}:
+                self._forget("S", name)
         if done.warning:
             self._stream.write(warning(done.warning))
         if done.tag in ("COMMIT", "ROLLBACK") and self._block.status == "I":

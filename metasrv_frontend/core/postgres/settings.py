@@ -39,6 +39,7 @@ _SET = re.compile(
 _TRANSACTION = re.compile(r"SET\s+(?:SESSION\s+CHARACTERISTICS\s+AS\s+)?TRANSACTION\b", re.IGNORECASE)
 _SHOW = re.compile(r"SHOW\s+(?P<name>TIME\s+ZONE|TRANSACTION\s+ISOLATION\s+LEVEL|[\w.\"]+)\s*", re.IGNORECASE)
 _RESET = re.compile(r"(?:RESET|DISCARD)\s+(?P<name>[\w.\"]+)\s*", re.IGNORECASE)
+_DEALLOCATE = re.compile(r'DEALLOCATE\s+(?:PREPARE\s+)?(?:(?P<plain>\w+)|"(?P<quoted>[^"]+)")', re.IGNORECASE)
 _BEGIN = frozenset({"BEGIN", "START"})
 _END = frozenset({"COMMIT", "END", "ROLLBACK", "ABORT"})
 _SAVEPOINTS = frozenset({"SAVEPOINT", "RELEASE"})
@@ -50,6 +51,7 @@ class Done(NamedTuple):
     tag: str
     shown: tuple[str, str] | None = None
     warning: str = ""
+    forgets: str = ""  # the name of a prepared statement
 
 
 def session_words(user: str, database: str, schema: str) -> dict[str, str]:
@@ -196,7 +198,10 @@ class InFailedBlock(QueryFailed):
 
 
 def about_settings(verb: str, sql: str, settings: Settings) -> Done | None:
-    """SET, RESET, DISCARD and SHOW of a setting; None for any other statement. Raises QueryFailed."""
+    """SET, RESET, DISCARD and SHOW of a setting, and DEALLOCATE; None for any other statement. Raises QueryFailed."""
+    if verb == "DEALLOCATE" and (found := _DEALLOCATE.fullmatch(sql)):
+        plain = (found["plain"] or "").lower()
+        return Done("DEALLOCATE ALL") if plain == "all" else Done("DEALLOCATE", forgets=found["quoted"] or plain)
     if verb == "SET":
         if _TRANSACTION.match(sql):
             return Done("SET")

@@ -222,7 +222,7 @@ async def test_bytes_that_are_no_protocol(tmp_path: Path) -> None:
 
 
 async def test_statements_that_a_client_never_closes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A connection keeps so many; one more is refused, and those that are there go on."""
+    """A connection keeps so many; one more is refused, and those that are there go on, until they are let go."""
     monkeypatch.setattr(postgres_session, "KEPT_MAX", 3)
     async with connected(tmp_path) as (_, client, _):
         for number in range(3):
@@ -230,3 +230,12 @@ async def test_statements_that_a_client_never_closes(tmp_path: Path, monkeypatch
         with pytest.raises(psycopg.Error, match="keeps at most 3 statements"):
             await rows(client, "SELECT 3", prepare=True)
         assert await rows(client, "SELECT 2", prepare=True) == [(2,)]
+        await client.execute("DEALLOCATE PREPARE _PG3_0")
+        assert await rows(client, "SELECT 3", prepare=True) == [(3,)]
+        with pytest.raises(psycopg.errors.InvalidSqlStatementName):
+            await client.execute('DEALLOCATE "_pg3_0"')
+        # Behind a ROLLBACK, psycopg itself lets go of all.
+        for forget in ("BEGIN; ROLLBACK", "DISCARD ALL"):
+            await client.execute(forget)
+            for number in range(3):
+                assert await rows(client, f"SELECT {number}", prepare=True) == [(number,)]

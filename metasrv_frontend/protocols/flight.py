@@ -10,7 +10,7 @@ import functools
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import unquote
 
 import grpc
@@ -48,6 +48,7 @@ from metasrv_frontend.query import Queries
 from metasrv_frontend.selects import Affected, Asker, as_arrow
 from metasrv_frontend.users import TooManyTries, Users
 
+T = TypeVar("T")
 Context = grpc.aio.ServicerContext[Any, Any]
 GRACE_S = 2.0
 OPTIONS = {"grpc.max_connection_idle_ms": 300_000, "grpc.server_handshake_timeout_ms": 10_000}
@@ -124,12 +125,15 @@ class FlightServer(FlightServiceServicer):
                 await context.send_initial_metadata((("authorization", f"Bearer {token}"),))
             yield flight.HandshakeResponse()
 
-    async def GetFlightInfo(self, request: flight.FlightDescriptor, context: Context) -> flight.FlightInfo:
+    async def GetFlightInfo(
+        self, requests: AsyncIterator[flight.FlightDescriptor], context: Context
+    ) -> flight.FlightInfo:
         """The columns of a result, which is then fetched by the same command: nothing is kept here.
 
         What changes something is done now, and once: a client may never fetch what it came to.
         """
         async with self._asked(context) as asker:
+            request = await self._only(requests, asker)
             command, ticket = flight_sql.unpacked(request.cmd), request.cmd
             schema = await self._schema(command, asker)
             if schema is None:
@@ -140,14 +144,18 @@ class FlightServer(FlightServiceServicer):
                 schema=_written(schema), flight_descriptor=request, endpoint=[place], total_records=-1, total_bytes=-1
             )
 
-    async def GetSchema(self, request: flight.FlightDescriptor, context: Context) -> flight.SchemaResult:
+    async def GetSchema(
+        self, requests: AsyncIterator[flight.FlightDescriptor], context: Context
+    ) -> flight.SchemaResult:
         """The columns of a result alone."""
         async with self._asked(context) as asker:
+            request = await self._only(requests, asker)
             return flight.SchemaResult(schema=_written(await self._schema(flight_sql.unpacked(request.cmd), asker)))
 
-    async def DoGet(self, request: flight.Ticket, context: Context) -> AsyncIterator[flight.FlightData]:
+    async def DoGet(self, requests: AsyncIterator[flight.Ticket], context: Context) -> AsyncIterator[flight.FlightData]:
         """Run a command, and send its rows at the pace of the client."""
         async with self._asked(context) as asker:
+            request = await self._only(requests, asker)
             command = _influx_query(request.ticket, asker) or flight_sql.unpacked(request.ticket)
             found = await self._result(command, asker)
             if isinstance(found, Flow):
@@ -175,25 +183,38 @@ class FlightServer(FlightServiceServicer):
                 answer = await self._put(command, rows, size, asker)
             yield flight.PutResult(app_metadata=answer.SerializeToString())
 
+    async def _only(self, requests: AsyncIterator[T], asker: Asker) -> T:
+        """The request of a call that has one: taken in once it is known who sends it. Raises TooSlow, BadInput."""
+        async with self._in_time(asker):
+            async for request in requests:
+                return request
+        raise BadInput("request", "the call has none")
+
+    @asynccontextmanager
+    async def _in_time(self, asker: Asker) -> AsyncIterator[None]:
+        try:
+            async with asyncio.timeout(max(0.0, asker.until_ms - self._clock.now_ms()) / 1000):
+                yield
+        except TimeoutError as error:
+            raise TooSlow("what the client sends did not come within the deadline of the call") from error
+
     async def _taken(
         self, requests: AsyncIterator[flight.FlightData], share: Share, asker: Asker
     ) -> tuple[Message | None, list[bytes]]:
         """The command that a client sends, and the messages of its rows. Raises TooSlow, Overloaded, BadInput."""
         command, messages = None, []
-        try:
-            async with asyncio.timeout(max(0.0, asker.until_ms - self._clock.now_ms()) / 1000):
-                async for data in requests:
-                    command = command or flight_sql.unpacked(data.flight_descriptor.cmd)
-                    share.take(len(data.data_header) + len(data.data_body))
-                    if data.data_header:
-                        messages.append(flight_sql.framed(data.data_header, data.data_body))
-        except TimeoutError as error:
-            raise TooSlow("the rows did not come within the deadline of the call") from error
+        async with self._in_time(asker):
+            async for data in requests:
+                command = command or flight_sql.unpacked(data.flight_descriptor.cmd)
+                share.take(len(data.data_header) + len(data.data_body))
+                if data.data_header:
+                    messages.append(flight_sql.framed(data.data_header, data.data_body))
         return command, messages
 
-    async def DoAction(self, request: flight.Action, context: Context) -> AsyncIterator[flight.Result]:
+    async def DoAction(self, requests: AsyncIterator[flight.Action], context: Context) -> AsyncIterator[flight.Result]:
         """Prepare a statement, or forget it, which takes nothing."""
         async with self._asked(context) as asker:
+            request = await self._only(requests, asker)
             if request.type == "CreatePreparedStatement":
                 made = await self._prepared(flight_sql.unpacked(request.body), asker)
                 yield flight.Result(body=flight_sql.packed(made))

@@ -122,11 +122,11 @@ async def test_calls_are_bounded_and_end_with_their_client() -> None:
     async with world(flight_listen=address, flight_calls_max=1) as w, grpc.aio.insecure_channel(address) as channel:
         stub: flight_pb2_grpc.FlightServiceAsyncStub = flight_pb2_grpc.FlightServiceStub(channel)
         ticket = flight_pb2.Ticket(ticket=packed(endless))
-        call = stub.DoGet(ticket)
+        call = stub.DoGet(iter([ticket]))
         running = asyncio.ensure_future(call.read())
         await until(lambda: w.frontend.running_queries == 1, SystemClock(), "it runs")
         with pytest.raises(grpc.aio.AioRpcError, match="flight_calls_max"):
-            await stub.GetFlightInfo(flight_pb2.FlightDescriptor(cmd=packed(CommandGetCatalogs())))
+            await stub.GetFlightInfo(iter([flight_pb2.FlightDescriptor(cmd=packed(CommandGetCatalogs()))]))
         call.cancel()
         with pytest.raises(asyncio.CancelledError):
             await running
@@ -135,4 +135,4 @@ async def test_calls_are_bounded_and_end_with_their_client() -> None:
         with pytest.raises(grpc.aio.AioRpcError, match="DEADLINE_EXCEEDED"):
             await silent.read()
         await until(lambda: not w.frontend._flight.busy, SystemClock(), "nothing waits for it")
-        await stub.GetFlightInfo(flight_pb2.FlightDescriptor(cmd=packed(CommandGetCatalogs())))
+        await stub.GetFlightInfo(iter([flight_pb2.FlightDescriptor(cmd=packed(CommandGetCatalogs()))]))

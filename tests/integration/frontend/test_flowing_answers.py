@@ -22,6 +22,7 @@ from metasrv_frontend.core.results import PIECE_BYTES
 from metasrv_frontend.core.session import Session
 from metasrv_frontend.flow import WAITING_BYTES
 from metasrv_frontend.selects import Asker
+from metasrv_frontend.core.users import verifier_of
 from tests.integration.agent.replica import until
 from tests.integration.frontend.harness import World, cluster, world
 from tests.ports import free_ports
@@ -49,7 +50,7 @@ async def over_flight(w: World, sql: str) -> AsyncIterator[Pieces]:
     """The same, by Arrow Flight SQL."""
     async with grpc.aio.insecure_channel(w.frontend._config.flight_listen) as channel:
         ticket = flight_pb2.Ticket(ticket=packed(CommandStatementQuery(query=sql)))
-        call = FlightServiceStub(channel).DoGet(ticket)
+        call = FlightServiceStub(channel).DoGet(iter([ticket]))
 
         async def pieces() -> AsyncGenerator[bytes]:
             async for data in call:
@@ -183,3 +184,17 @@ async def test_a_query_that_is_ended_twice_gives_up_its_place(turns: int) -> Non
             await asyncio.sleep(0)
         rows.close()
         await until(lambda: not queries.running, clock, "its place is free")
+
+
+async def test_a_stranger_is_refused_before_what_he_sends_is_taken(tmp_path: Path, address: str) -> None:
+    """At each call of Flight. Else he fills the memory of a frontend with many large requests at once."""
+    (tmp_path / "users").write_text(f"ann={verifier_of('secret', b'0123456789abcdef')}\n")
+    async with (
+        world(flight_listen=address, users_file=str(tmp_path / "users")),
+        grpc.aio.insecure_channel(address) as channel,
+    ):
+        for method in flight_pb2.DESCRIPTOR.services_by_name["FlightService"].methods:
+            call: grpc.aio.StreamStreamCall[bytes, bytes] = channel.stream_stream(
+                f"/arrow.flight.protocol.FlightService/{method.name}"
+            )(timeout=30)
+            assert await call.code() == grpc.StatusCode.UNAUTHENTICATED

@@ -26,7 +26,9 @@ if _version_not_supported:
 
 
 class FlightServiceStub:
-    """Missing associated documentation comment in .proto file."""
+    """All calls but Handshake and DoPut have one request. On the wire that is the same as a stream of one; but gRPC would take
+    a single request in, whole, before anybody has looked at who sends it.
+    """
 
     def __init__(self, channel):
         """Constructor.
@@ -39,17 +41,17 @@ class FlightServiceStub:
                 request_serializer=flight_dot_v1_dot_flight__pb2.HandshakeRequest.SerializeToString,
                 response_deserializer=flight_dot_v1_dot_flight__pb2.HandshakeResponse.FromString,
                 _registered_method=True)
-        self.GetFlightInfo = channel.unary_unary(
+        self.GetFlightInfo = channel.stream_unary(
                 '/arrow.flight.protocol.FlightService/GetFlightInfo',
                 request_serializer=flight_dot_v1_dot_flight__pb2.FlightDescriptor.SerializeToString,
                 response_deserializer=flight_dot_v1_dot_flight__pb2.FlightInfo.FromString,
                 _registered_method=True)
-        self.GetSchema = channel.unary_unary(
+        self.GetSchema = channel.stream_unary(
                 '/arrow.flight.protocol.FlightService/GetSchema',
                 request_serializer=flight_dot_v1_dot_flight__pb2.FlightDescriptor.SerializeToString,
                 response_deserializer=flight_dot_v1_dot_flight__pb2.SchemaResult.FromString,
                 _registered_method=True)
-        self.DoGet = channel.unary_stream(
+        self.DoGet = channel.stream_stream(
                 '/arrow.flight.protocol.FlightService/DoGet',
                 request_serializer=flight_dot_v1_dot_flight__pb2.Ticket.SerializeToString,
                 response_deserializer=flight_dot_v1_dot_flight__pb2.FlightData.FromString,
@@ -59,7 +61,7 @@ class FlightServiceStub:
                 request_serializer=flight_dot_v1_dot_flight__pb2.FlightData.SerializeToString,
                 response_deserializer=flight_dot_v1_dot_flight__pb2.PutResult.FromString,
                 _registered_method=True)
-        self.DoAction = channel.unary_stream(
+        self.DoAction = channel.stream_stream(
                 '/arrow.flight.protocol.FlightService/DoAction',
                 request_serializer=flight_dot_v1_dot_flight__pb2.Action.SerializeToString,
                 response_deserializer=flight_dot_v1_dot_flight__pb2.Result.FromString,
@@ -67,7 +69,9 @@ class FlightServiceStub:
 
 
 class FlightServiceServicer:
-    """Missing associated documentation comment in .proto file."""
+    """All calls but Handshake and DoPut have one request. On the wire that is the same as a stream of one; but gRPC would take
+    a single request in, whole, before anybody has looked at who sends it.
+    """
 
     def Handshake(self, request_iterator, context):
         """Missing associated documentation comment in .proto file."""
@@ -75,19 +79,19 @@ class FlightServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
-    def GetFlightInfo(self, request, context):
+    def GetFlightInfo(self, request_iterator, context):
         """Missing associated documentation comment in .proto file."""
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
-    def GetSchema(self, request, context):
+    def GetSchema(self, request_iterator, context):
         """Missing associated documentation comment in .proto file."""
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
-    def DoGet(self, request, context):
+    def DoGet(self, request_iterator, context):
         """Missing associated documentation comment in .proto file."""
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -99,7 +103,7 @@ class FlightServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
-    def DoAction(self, request, context):
+    def DoAction(self, request_iterator, context):
         """Missing associated documentation comment in .proto file."""
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -113,17 +117,17 @@ def add_FlightServiceServicer_to_server(servicer, server):
                     request_deserializer=flight_dot_v1_dot_flight__pb2.HandshakeRequest.FromString,
                     response_serializer=flight_dot_v1_dot_flight__pb2.HandshakeResponse.SerializeToString,
             ),
-            'GetFlightInfo': grpc.unary_unary_rpc_method_handler(
+            'GetFlightInfo': grpc.stream_unary_rpc_method_handler(
                     servicer.GetFlightInfo,
                     request_deserializer=flight_dot_v1_dot_flight__pb2.FlightDescriptor.FromString,
                     response_serializer=flight_dot_v1_dot_flight__pb2.FlightInfo.SerializeToString,
             ),
-            'GetSchema': grpc.unary_unary_rpc_method_handler(
+            'GetSchema': grpc.stream_unary_rpc_method_handler(
                     servicer.GetSchema,
                     request_deserializer=flight_dot_v1_dot_flight__pb2.FlightDescriptor.FromString,
                     response_serializer=flight_dot_v1_dot_flight__pb2.SchemaResult.SerializeToString,
             ),
-            'DoGet': grpc.unary_stream_rpc_method_handler(
+            'DoGet': grpc.stream_stream_rpc_method_handler(
                     servicer.DoGet,
                     request_deserializer=flight_dot_v1_dot_flight__pb2.Ticket.FromString,
                     response_serializer=flight_dot_v1_dot_flight__pb2.FlightData.SerializeToString,
@@ -133,7 +137,7 @@ def add_FlightServiceServicer_to_server(servicer, server):
                     request_deserializer=flight_dot_v1_dot_flight__pb2.FlightData.FromString,
                     response_serializer=flight_dot_v1_dot_flight__pb2.PutResult.SerializeToString,
             ),
-            'DoAction': grpc.unary_stream_rpc_method_handler(
+            'DoAction': grpc.stream_stream_rpc_method_handler(
                     servicer.DoAction,
                     request_deserializer=flight_dot_v1_dot_flight__pb2.Action.FromString,
                     response_serializer=flight_dot_v1_dot_flight__pb2.Result.SerializeToString,
@@ -147,7 +151,9 @@ def add_FlightServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class FlightService:
-    """Missing associated documentation comment in .proto file."""
+    """All calls but Handshake and DoPut have one request. On the wire that is the same as a stream of one; but gRPC would take
+    a single request in, whole, before anybody has looked at who sends it.
+    """
 
     @staticmethod
     def Handshake(request_iterator,
@@ -177,7 +183,7 @@ class FlightService:
             _registered_method=True)
 
     @staticmethod
-    def GetFlightInfo(request,
+    def GetFlightInfo(request_iterator,
             target,
             options=(),
             channel_credentials=None,
@@ -187,8 +193,8 @@ class FlightService:
             wait_for_ready=None,
             timeout=None,
             metadata=None):
-        return grpc.experimental.unary_unary(
-            request,
+        return grpc.experimental.stream_unary(
+            request_iterator,
             target,
             '/arrow.flight.protocol.FlightService/GetFlightInfo',
             flight_dot_v1_dot_flight__pb2.FlightDescriptor.SerializeToString,
@@ -204,7 +210,7 @@ class FlightService:
             _registered_method=True)
 
     @staticmethod
-    def GetSchema(request,
+    def GetSchema(request_iterator,
             target,
             options=(),
             channel_credentials=None,
@@ -214,8 +220,8 @@ class FlightService:
             wait_for_ready=None,
             timeout=None,
             metadata=None):
-        return grpc.experimental.unary_unary(
-            request,
+        return grpc.experimental.stream_unary(
+            request_iterator,
             target,
             '/arrow.flight.protocol.FlightService/GetSchema',
             flight_dot_v1_dot_flight__pb2.FlightDescriptor.SerializeToString,
@@ -231,7 +237,7 @@ class FlightService:
             _registered_method=True)
 
     @staticmethod
-    def DoGet(request,
+    def DoGet(request_iterator,
             target,
             options=(),
             channel_credentials=None,
@@ -241,8 +247,8 @@ class FlightService:
             wait_for_ready=None,
             timeout=None,
             metadata=None):
-        return grpc.experimental.unary_stream(
-            request,
+        return grpc.experimental.stream_stream(
+            request_iterator,
             target,
             '/arrow.flight.protocol.FlightService/DoGet',
             flight_dot_v1_dot_flight__pb2.Ticket.SerializeToString,
@@ -285,7 +291,7 @@ class FlightService:
             _registered_method=True)
 
     @staticmethod
-    def DoAction(request,
+    def DoAction(request_iterator,
             target,
             options=(),
             channel_credentials=None,
@@ -295,8 +301,8 @@ class FlightService:
             wait_for_ready=None,
             timeout=None,
             metadata=None):
-        return grpc.experimental.unary_stream(
-            request,
+        return grpc.experimental.stream_stream(
+            request_iterator,
             target,
             '/arrow.flight.protocol.FlightService/DoAction',
             flight_dot_v1_dot_flight__pb2.Action.SerializeToString,

@@ -29,28 +29,40 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class FlightServiceStub:
+    """All calls but Handshake and DoPut have one request. On the wire that is the same as a stream of one; but gRPC would take
+    a single request in, whole, before anybody has looked at who sends it.
+    """
+
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> FlightServiceAsyncStub: ...
     Handshake: _grpc.StreamStreamMultiCallable[_flight_pb2.HandshakeRequest, _flight_pb2.HandshakeResponse]
-    GetFlightInfo: _grpc.UnaryUnaryMultiCallable[_flight_pb2.FlightDescriptor, _flight_pb2.FlightInfo]
-    GetSchema: _grpc.UnaryUnaryMultiCallable[_flight_pb2.FlightDescriptor, _flight_pb2.SchemaResult]
-    DoGet: _grpc.UnaryStreamMultiCallable[_flight_pb2.Ticket, _flight_pb2.FlightData]
+    GetFlightInfo: _grpc.StreamUnaryMultiCallable[_flight_pb2.FlightDescriptor, _flight_pb2.FlightInfo]
+    GetSchema: _grpc.StreamUnaryMultiCallable[_flight_pb2.FlightDescriptor, _flight_pb2.SchemaResult]
+    DoGet: _grpc.StreamStreamMultiCallable[_flight_pb2.Ticket, _flight_pb2.FlightData]
     DoPut: _grpc.StreamStreamMultiCallable[_flight_pb2.FlightData, _flight_pb2.PutResult]
-    DoAction: _grpc.UnaryStreamMultiCallable[_flight_pb2.Action, _flight_pb2.Result]
+    DoAction: _grpc.StreamStreamMultiCallable[_flight_pb2.Action, _flight_pb2.Result]
 
 @_typing.type_check_only
 class FlightServiceAsyncStub(FlightServiceStub):
+    """All calls but Handshake and DoPut have one request. On the wire that is the same as a stream of one; but gRPC would take
+    a single request in, whole, before anybody has looked at who sends it.
+    """
+
     def __init__(self, channel: _aio.Channel) -> None: ...
     Handshake: _aio.StreamStreamMultiCallable[_flight_pb2.HandshakeRequest, _flight_pb2.HandshakeResponse]  # type: ignore[assignment]
-    GetFlightInfo: _aio.UnaryUnaryMultiCallable[_flight_pb2.FlightDescriptor, _flight_pb2.FlightInfo]  # type: ignore[assignment]
-    GetSchema: _aio.UnaryUnaryMultiCallable[_flight_pb2.FlightDescriptor, _flight_pb2.SchemaResult]  # type: ignore[assignment]
-    DoGet: _aio.UnaryStreamMultiCallable[_flight_pb2.Ticket, _flight_pb2.FlightData]  # type: ignore[assignment]
+    GetFlightInfo: _aio.StreamUnaryMultiCallable[_flight_pb2.FlightDescriptor, _flight_pb2.FlightInfo]  # type: ignore[assignment]
+    GetSchema: _aio.StreamUnaryMultiCallable[_flight_pb2.FlightDescriptor, _flight_pb2.SchemaResult]  # type: ignore[assignment]
+    DoGet: _aio.StreamStreamMultiCallable[_flight_pb2.Ticket, _flight_pb2.FlightData]  # type: ignore[assignment]
     DoPut: _aio.StreamStreamMultiCallable[_flight_pb2.FlightData, _flight_pb2.PutResult]  # type: ignore[assignment]
-    DoAction: _aio.UnaryStreamMultiCallable[_flight_pb2.Action, _flight_pb2.Result]  # type: ignore[assignment]
+    DoAction: _aio.StreamStreamMultiCallable[_flight_pb2.Action, _flight_pb2.Result]  # type: ignore[assignment]
 
 class FlightServiceServicer(metaclass=_abc_1.ABCMeta):
+    """All calls but Handshake and DoPut have one request. On the wire that is the same as a stream of one; but gRPC would take
+    a single request in, whole, before anybody has looked at who sends it.
+    """
+
     @_abc_1.abstractmethod
     def Handshake(
         self,
@@ -61,21 +73,21 @@ class FlightServiceServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
     def GetFlightInfo(
         self,
-        request: _flight_pb2.FlightDescriptor,
+        request_iterator: _MaybeAsyncIterator[_flight_pb2.FlightDescriptor],
         context: _ServicerContext,
     ) -> _typing.Union[_flight_pb2.FlightInfo, _abc.Awaitable[_flight_pb2.FlightInfo]]: ...
 
     @_abc_1.abstractmethod
     def GetSchema(
         self,
-        request: _flight_pb2.FlightDescriptor,
+        request_iterator: _MaybeAsyncIterator[_flight_pb2.FlightDescriptor],
         context: _ServicerContext,
     ) -> _typing.Union[_flight_pb2.SchemaResult, _abc.Awaitable[_flight_pb2.SchemaResult]]: ...
 
     @_abc_1.abstractmethod
     def DoGet(
         self,
-        request: _flight_pb2.Ticket,
+        request_iterator: _MaybeAsyncIterator[_flight_pb2.Ticket],
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_flight_pb2.FlightData], _abc.AsyncIterator[_flight_pb2.FlightData]]: ...
 
@@ -89,7 +101,7 @@ class FlightServiceServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
     def DoAction(
         self,
-        request: _flight_pb2.Action,
+        request_iterator: _MaybeAsyncIterator[_flight_pb2.Action],
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_flight_pb2.Result], _abc.AsyncIterator[_flight_pb2.Result]]: ...
 

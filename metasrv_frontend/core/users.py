@@ -108,7 +108,7 @@ class Scram:
     """The server's side of one SCRAM-SHA-256 exchange."""
 
     def __init__(self, user: User, nonce: str) -> None:
-        self._user = user
+        self.user = user
         self._nonce = nonce
         self._header = ""
         self._said = ""
@@ -118,7 +118,7 @@ class Scram:
         match = _FIRST.fullmatch(first)
         if match is None:
             raise NotLetIn("the password was not sent as SCRAM-SHA-256 without channel binding")
-        verifier = self._user.verifier
+        verifier = self.user.verifier
         self._nonce = match["nonce"] + self._nonce
         self._header = base64.b64encode(match["header"].encode()).decode()
         salt = base64.b64encode(verifier.salt).decode()
@@ -132,13 +132,13 @@ class Scram:
         if match is None or match["header"] != self._header or match["nonce"] != self._nonce:
             raise NotLetIn("the user name or the password is wrong")
         said = f"{self._said},{match['before']}".encode()
-        signature = hmac.digest(self._user.verifier.stored_key, said, "sha256")
+        signature = hmac.digest(self.user.verifier.stored_key, said, "sha256")
         try:
             proof = base64.b64decode(match["proof"], validate=True)
         except ValueError:
             proof = b""
         key = bytes(a ^ b for a, b in zip(proof, signature, strict=False))
-        right = hmac.compare_digest(hashlib.sha256(key).digest(), self._user.verifier.stored_key)
-        if not (right and self._user.mode):
+        right = hmac.compare_digest(hashlib.sha256(key).digest(), self.user.verifier.stored_key)
+        if not (right and self.user.mode):
             raise NotLetIn("the user name or the password is wrong")
-        return "v=" + base64.b64encode(hmac.digest(self._user.verifier.server_key, said, "sha256")).decode()
+        return "v=" + base64.b64encode(hmac.digest(self.user.verifier.server_key, said, "sha256")).decode()

@@ -86,15 +86,15 @@ class PostgresServer:
 
     async def _serve(self, stream: Stream) -> None:
         try:
-            settings = await self._log_in(stream)
-            if settings is not None:
-                await self._talk(stream, settings)
+            came = await self._log_in(stream)
+            if came is not None:
+                await self._talk(stream, *came)
         except Left:
             return
         except MetasrvError as error:
             stream.write(refusal(error, "FATAL"))
 
-    async def _log_in(self, stream: Stream) -> Settings | None:
+    async def _log_in(self, stream: Stream) -> tuple[Settings, User] | None:
         """Who comes, and as whom; None for one who came to cancel. Where too many come, the slowest gives way.
 
         Raises Left, BadMessage, NotLetIn, TooManyTries, SlowLogin.
@@ -106,10 +106,10 @@ class PostgresServer:
             async with asyncio.timeout(config.postgres_login_ms_max / 1000) as limit:
                 self._logins[stream] = limit
                 startup = await self._startup(stream)
-                settings = None if startup is None else self._settings(startup)
-                if settings is not None and self._users.needed:
-                    await self._let_in(stream, settings.user)
-                return settings
+                if startup is None:
+                    return None
+                settings = self._settings(startup)
+                return settings, await self._let_in(stream, settings.user) if self._users.needed else ANYBODY
         except TimeoutError as error:
             if stream in self._logins:
                 raise SlowLogin(f"there was no login within {config.postgres_login_ms_max} ms "
@@ -148,7 +148,7 @@ class PostgresServer:
         other = database in (user, "postgres") and not self._queries.has_database(database)
         return Settings(user, DATABASE if other else database, given)
 
-    async def _let_in(self, stream: Stream, name: str) -> None:
+    async def _let_in(self, stream: Stream, name: str) -> User:
         """Have the client prove its password. Raises NotLetIn, TooManyTries, BadMessage."""
         exchange = self._users.scram(name, stream.address)
         stream.write(messages.authentication(10, b"SCRAM-SHA-256\0\0"))
@@ -162,6 +162,7 @@ class PostgresServer:
             self._users.failed(stream.address)
             raise
         stream.write(messages.authentication(12, proven.encode()))
+        return exchange.user
 
     async def _proof(self, stream: Stream) -> bytes:
         await stream.flush()
@@ -170,23 +171,25 @@ class PostgresServer:
             raise BadMessage("a password was expected")
         return message.body
 
-    def _user(self, name: str) -> User:
-        """As users_file has this user now. Raises NotLetIn."""
+    def _user(self, came: User) -> User:
+        """As users_file has this user now, with the password that was proven. Raises NotLetIn."""
         if not self._users.needed:
             return ANYBODY
-        user = self._users.named(name)
+        user = self._users.named(came.name)
         if user is None:
-            raise NotLetIn(f"there is no user {name} any more")
+            raise NotLetIn(f"there is no user {came.name} any more")
+        if user.verifier != came.verifier:
+            raise NotLetIn(f"the user {came.name} has another password now")
         return user
 
-    async def _talk(self, stream: Stream, settings: Settings) -> None:
+    async def _talk(self, stream: Stream, settings: Settings, user: User) -> None:
         if len(self._sessions) >= self._config.postgres_connections_max:
             raise TooManyConnections(self._config.postgres_connections_max)
         self._last = self._last % 0x7FFF_FFFF + 1
         number = self._last
         session = Session(
             self._config, self._queries, self._clock, self._metrics, stream, settings,
-            functools.partial(self._user, settings.user), secrets.randbits(31),
+            functools.partial(self._user, user), secrets.randbits(31),
         )  # fmt: skip
         self._sessions[number] = session
         try:

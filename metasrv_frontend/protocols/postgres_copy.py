@@ -1,7 +1,7 @@
 """COPY over a PostgreSQL connection: rows go to the client at its pace, or are written as they come from it."""
 
 import functools
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 
 from groundwork.core.errors import MetasrvError
 from groundwork.core.ports import Clock
@@ -10,6 +10,7 @@ from metasrv_frontend.core.postgres.binary_copying import BinaryPieces
 from metasrv_frontend.core.postgres.copying import Pieces, copied_names, copied_rows
 from metasrv_frontend.core.postgres.messages import BadMessage, CopyPart, Flush, Sync
 from metasrv_frontend.core.sql.statements import CopyForm, CopyIn
+from metasrv_frontend.core.users import User
 from metasrv_frontend.protocols.postgres_errors import CopyBroken
 from metasrv_frontend.protocols.postgres_outcomes import Outcome
 from metasrv_frontend.protocols.postgres_stream import Stream
@@ -37,8 +38,10 @@ async def give_rows(outcome: Outcome, form: CopyForm, stream: Stream, queries: Q
     stream.write(messages.COPIED)
 
 
-async def take_rows(copy: CopyIn, stream: Stream, queries: Queries, clock: Clock, asker: Asker) -> int:
-    """Write what a client sends, piece by piece; how many rows. Each piece has as much time as a statement.
+async def take_rows(
+    copy: CopyIn, stream: Stream, queries: Queries, clock: Clock, user: Callable[[], User], asker: Asker
+) -> int:
+    """Write what a client sends, piece by piece; how many rows. Each piece has a statement's time and rights.
 
     Raises CopyBroken, which says what was written before, Left and BadMessage.
     """
@@ -49,7 +52,8 @@ async def take_rows(copy: CopyIn, stream: Stream, queries: Queries, clock: Clock
     written = 0
     try:
         async for piece in _pieces(stream, copy, queries, asker):
-            async for rows in queries.copy_rows(copy, piece, asker._replace(until_ms=clock.now_ms() + within_ms)):
+            now = asker._replace(until_ms=clock.now_ms() + within_ms, user=user())
+            async for rows in queries.copy_rows(copy, piece, now):
                 written += rows
             copy = copy._replace(form=copy.form._replace(header=False))
     except BadMessage:

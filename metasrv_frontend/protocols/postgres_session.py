@@ -38,7 +38,7 @@ from metasrv_frontend.core.session import zone_of
 from metasrv_frontend.core.sql.errors import Unsupported
 from metasrv_frontend.core.sql.statements import CopyIn, CopyOut
 from metasrv_frontend.core.sql.text import PLANNED, QUERIES, READS, Statement, parse
-from metasrv_frontend.core.users import User
+from metasrv_frontend.core.users import NotLetIn, User
 from metasrv_frontend.flow import Flow
 from metasrv_frontend.metrics import Metrics
 from metasrv_frontend.protocols.postgres_copy import ROWS_AT_ONCE, give_rows, take_rows
@@ -86,7 +86,7 @@ class Session:
             self._stop.set_result(None)
 
     async def run(self) -> None:
-        """Until the client leaves. Raises Left, BadMessage."""
+        """Until the client leaves. Raises Left, BadMessage, NotLetIn."""
         self._stream.gone.add_done_callback(lambda _: self.cancel())
         try:
             await self._converse()
@@ -106,7 +106,7 @@ class Session:
             try:
                 await self._answer(message)
             except MetasrvError as error:
-                if isinstance(error, BadMessage) or self._stream.gone.done():
+                if isinstance(error, BadMessage | NotLetIn) or self._stream.gone.done():
                     raise
                 self._fail(error)
                 skipping = not isinstance(message, Query)
@@ -298,7 +298,7 @@ class Session:
             await give_rows(outcome, copy.form, self._stream, self._queries)
             return outcome.tag
         self._block.changed = True
-        take = functools.partial(take_rows, copy, self._stream, self._queries, self._clock)
+        take = functools.partial(take_rows, copy, self._stream, self._queries, self._clock, self._user)
         return f"COPY {await self._within(take)}"
 
     def _complete(self, tag: str) -> None:

@@ -82,11 +82,16 @@ async def test_users_and_tls(tmp_path: Path) -> None:
             assert len(str((await rows(bob, "SELECT repeat('x', 1000000)"))[0][0])) == 1_000_000
             with pytest.raises(psycopg.errors.InsufficientPrivilege):
                 await bob.execute("DROP TABLE cpu")
-            users.write_text(f"ann={SECRET}\n")
-            with pytest.raises(psycopg.errors.InvalidPassword, match="no user bob any more"):
-                async with asyncio.timeout(30):  # the file is looked at once a second
-                    while True:
-                        await bob.execute("SELECT 1")
+            agent = await psycopg.AsyncConnection.connect(f"{address} user=agent password=secret", autocommit=True)
+            with pytest.raises(psycopg.errors.InvalidPassword, match="agent has another password now; no row"):
+                async with agent, agent.cursor().copy("COPY cpu (host) FROM STDIN") as copy:
+                    users.write_text(f"ann={SECRET}\nagent:wo={verifier_of('another', b'0123456789abcdef')}\n")
+                    with pytest.raises(psycopg.errors.InvalidPassword, match="no user bob any more"):
+                        async with asyncio.timeout(30):  # the file is looked at once a second
+                            while True:
+                                await bob.execute("SELECT 1")
+                    await copy.write("late\n")
+            assert bob.closed
         words = set()
         for wrong in ("user=ann password=wrong", "user=eve password=secret", "user=bob password=secret"):
             with pytest.raises(psycopg.OperationalError) as told:

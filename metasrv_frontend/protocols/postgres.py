@@ -14,6 +14,7 @@ import structlog
 from groundwork.core.errors import BadInput, MetasrvError
 from groundwork.core.ports import Clock
 from groundwork.core.table import DATABASE
+from groundwork.runtime.rpc import is_loopback
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.postgres import messages
 from metasrv_frontend.core.postgres.messages import BadMessage, Cancel, Password, Startup, read_first
@@ -108,6 +109,8 @@ class PostgresServer:
                 startup = await self._startup(stream)
                 if startup is None:
                     return None
+                if not (stream.encrypted or is_loopback(config.postgres_listen) or config.serve_unprotected):
+                    raise NotLetIn("this frontend is spoken to with TLS only: connect with sslmode=verify-full")
                 settings = self._settings(startup)
                 return settings, await self._let_in(stream, settings.user) if self._users.needed else ANYBODY
         except TimeoutError as error:

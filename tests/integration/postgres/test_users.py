@@ -15,7 +15,7 @@ from metasrv.core.replicated.audit import AuditEvent
 from metasrv_frontend.config import FrontendConfig, ServerTls, check_config
 from metasrv_frontend.core.users import verifier_of
 from tests.authority import Authority
-from tests.integration.frontend.harness import cluster
+from tests.integration.frontend.harness import cluster, world
 from tests.integration.postgres.harness import LINES, rows, said
 from tests.ports import free_ports
 
@@ -135,3 +135,16 @@ def test_what_other_machines_can_reach() -> None:
                 check_config(config(**there, **more))
         check_config(config(**there, users_file="users", client_tls=files))
         check_config(config(**there, serve_unprotected=True))
+
+
+async def test_other_machines_speak_tls_to_the_port_of_postgres(tmp_path: Path) -> None:
+    """There it is the client that asks for TLS; one that does not is not served in the clear."""
+    tls = Authority(tmp_path).issue("fe-1")
+    (tmp_path / "users").write_text(f"ann={SECRET}\n")
+    port = free_ports(1)[0]
+    settings = {"users_file": str(tmp_path / "users"), "client_tls": ServerTls(tls.certificate, tls.key)}
+    async with world(postgres_listen=f"0.0.0.0:{port}", **settings):
+        address = f"host=127.0.0.1 port={port} user=ann password=secret"
+        with pytest.raises(psycopg.OperationalError, match="sslmode"):
+            await psycopg.AsyncConnection.connect(f"{address} sslmode=disable")
+        await (await psycopg.AsyncConnection.connect(address)).close()

@@ -18,7 +18,7 @@ from groundwork.runtime.rpc import is_loopback
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.postgres import messages
 from metasrv_frontend.core.postgres.messages import BadMessage, Cancel, Password, Startup, read_first
-from metasrv_frontend.core.postgres.settings import Settings
+from metasrv_frontend.core.postgres.settings import Settings, of_options
 from metasrv_frontend.core.users import ANYBODY, NotLetIn, User
 from metasrv_frontend.metrics import Metrics
 from metasrv_frontend.protocols.postgres_errors import SlowLogin, TooManyConnections, refusal
@@ -146,7 +146,8 @@ class PostgresServer:
         database = given.pop("database", user)
         if given.pop("replication", "false").lower() not in ("false", "off", "no", "0"):
             raise BadMessage("there is no replication over this protocol")
-        given = {name: value for name, value in given.items() if not name.startswith("_pq_.") and name != "options"}
+        options = of_options(given.pop("options", ""))
+        given = options | {name: value for name, value in given.items() if not name.startswith("_pq_.")}
         # Clients that name no database send the user's name, and many tools name the one that every PostgreSQL has.
         other = database in (user, "postgres") and not self._queries.has_database(database)
         return Settings(user, DATABASE if other else database, given)

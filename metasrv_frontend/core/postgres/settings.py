@@ -60,6 +60,15 @@ def session_words(user: str, database: str, schema: str) -> dict[str, str]:
     return {"user": user, "database": database, "schema": schema, "process": "0", "version": version}
 
 
+def of_options(options: str) -> dict[str, str]:
+    """The settings that change something here, of those that a client gives as `-c name=value` when it connects."""
+    found = {}
+    for word in re.findall(r"(?:\\.|\S)+", options):
+        name, _, value = re.sub(r"\\(.)", r"\1", word).partition("=")
+        found[name.removeprefix("--").removeprefix("-c").replace("-", "_").lower()] = _unquoted(value)
+    return {name: found[name] for name in ("search_path", "statement_timeout", "timezone") if name in found}
+
+
 class Settings:
     """The settings of one connection, by their names in any case."""
 

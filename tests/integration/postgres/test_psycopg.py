@@ -170,7 +170,10 @@ async def test_blocks_settings_and_cancelling(tmp_path: Path) -> None:
             await running
         assert await rows(client, "SELECT 1") == [(1,)]
 
-        other = await psycopg.AsyncConnection.connect(address, autocommit=True)
+        options = r"-c work_mem=1MB -csearch_path=elsewhere,\ public --statement-timeout=5min -c TimeZone=Asia/Tokyo"
+        other = await psycopg.AsyncConnection.connect(address, autocommit=True, options=options)
+        shown = [await rows(other, f"SHOW {name}") for name in ("search_path", "statement_timeout", "TimeZone")]
+        assert shown == [[("elsewhere, public",)], [("5min",)], [("Asia/Tokyo",)]]
         with pytest.raises(psycopg.OperationalError, match="postgres_connections_max"):
             await psycopg.AsyncConnection.connect(address)
         leaving = asyncio.create_task(other.execute(endless))

@@ -9,8 +9,11 @@ pc: Any = pyarrow.compute  # whose types do not know all that it takes
 
 
 def checked_cast(given: "pa.Array[Any]", kind: pa.DataType) -> "pa.Array[Any]":
-    """The same values in another type. Raises ArrowInvalid, also for a decimal that would become another number."""
+    """The same values in another type. Raises ArrowInvalid, also for a number that would become another number."""
     found: pa.Array[Any] = given.cast(kind)
+    of_text = pa.types.is_integer(kind) and pa.types.is_string(given.type)
+    if of_text and pc.any(pc.starts_with(given, "0x", ignore_case=True)).as_py():  # 0xFF would be a TINYINT of -1
+        raise pa.ArrowInvalid("a whole number is written with decimal digits")
     if pa.types.is_decimal(kind) and not pa.types.is_floating(given.type):  # Arrow rounds floats, and checks them
         meant, made = (pc.cast(one, pa.float64(), safe=False) for one in (given, found))
         # What has wrapped around is off by more than half of its size, which floats are exact enough to tell.

@@ -54,3 +54,12 @@ def test_a_decimal_is_compared_with_the_number_that_is_written() -> None:
     found = QueryEngine(1 << 26).run(query, {1: [[rows]]})
     for (condition, places), column in zip(right.items(), found.columns, strict=True):
         assert [n for n, holds in enumerate(column.to_pylist()) if holds] == places, condition
+
+
+def test_a_hexadecimal_number_is_not_stored_as_another() -> None:
+    """Arrow takes it for the bits of an integer: this one was -1."""
+    column, refusals = Column("n", "int32", ColumnRole.TAG), Refusals()
+    with pytest.raises(BadValue, match="decimal digits"):
+        column_array(["'+0xFFFFFFFF'"], column, "UTC", 0)
+    rows = parse_lines(b"t,n=0xFFFFFFFF v=1 1\nt,n=-1 v=1 2", "ns", 0, refusals)["t"]
+    assert list(fitting(rows, (column, TIME), refusals).times_ns) == [2]

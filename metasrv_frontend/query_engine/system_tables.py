@@ -118,6 +118,9 @@ class SystemTables:
         self._show(system_tables(tables, views, question.databases, question.session, question.settings))
         self._show(helper_tables([*tables, *(view.table for view in views)], question.session["schema"]))
         try:
+            # Whatever a statement left in this engine, later ones of all users would find.
+            if [one.type for one in self._engine.extract_statements(query)] != [duckdb.StatementType.SELECT]:
+                raise QueryFailed(Code.UNSUPPORTED, "the system tables can only be read")
             found: pa.Table = self._engine.sql(query).to_arrow_table()
         except duckdb.Error as error:
             raise _refusal(error) from error

@@ -43,3 +43,5 @@ def test_what_tools_ask() -> None:
     for wrong in ("SELECT * FROM read_csv('/etc/passwd')", "DROP TABLE pg_class", "SELECT * FROM weather", "SELECT ("):
         with pytest.raises(QueryFailed):
             ask(wrong)
+    with pytest.raises(QueryFailed, match="can only be read"):  # it would be there for the next user, too
+        ask("SELECT 666 AS v INTO weather FROM pg_class")

@@ -20,9 +20,9 @@ from metasrv_frontend import flow
 from metasrv_frontend.core.flight_sql import framed, packed
 from metasrv_frontend.core.results import PIECE_BYTES
 from metasrv_frontend.core.session import Session
+from metasrv_frontend.core.users import verifier_of
 from metasrv_frontend.flow import WAITING_BYTES
 from metasrv_frontend.selects import Asker
-from metasrv_frontend.core.users import verifier_of
 from tests.integration.agent.replica import until
 from tests.integration.frontend.harness import World, cluster, world
 from tests.ports import free_ports

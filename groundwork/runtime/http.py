@@ -1,19 +1,24 @@
 """An ASGI application served on the running event loop, beside gRPC.
 
 No page of another origin gets an answer, whichever program serves: who only looks at a page must not change a cluster.
+
+A connection is a stranger's until it has shown a certificate, or the application has let it in. Where strangers have
+too many, the oldest gives way: they use up neither descriptors nor memory, and keep nobody out.
 """
 
 import asyncio
 import contextlib
 import functools
 import re
+import resource
 import socket
 import ssl
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from email.utils import formatdate
 from typing import Protocol
 from urllib.parse import urlsplit
 
+import structlog
 import uvicorn
 from starlette.applications import Starlette
 from starlette.datastructures import Headers
@@ -26,9 +31,12 @@ from groundwork.core.errors import BadInput
 from groundwork.runtime.clock import wall_ms
 from groundwork.runtime.streams import names_on
 
+log = structlog.get_logger()
 GRACE_S = 2.0
 # An idle connection is kept so long. With uvicorn's 5 s it would close just when clients that wait as long use it.
 KEEP_ALIVE_S = 75
+STRANGERS_MAX = 1_000  # and no more than a quarter of the descriptors
+ACCEPT_AGAIN_S = 0.1
 _NOT_BY_DNS = re.compile(r"(localhost|[0-9.]+|\[[0-9a-f:.]+\])(:[0-9]+)?")
 
 
@@ -68,13 +76,52 @@ class _Server(uvicorn.Server):
 
 
 class _Connection(AutoHTTPProtocol):  # type: ignore[misc, valid-type]
-    """uvicorn does not tell an application who asks. Here each request has `names`, of a certificate, in its state."""
+    """uvicorn does not tell an application who asks. Here each request has `names`, of a certificate, in its state.
+
+    Nor does uvicorn wait for a request with any limit, once a byte of it has come, or where it is the first.
+    """
+
+    def __init__(self, server: _Server, no_stranger: Callable[[], object]) -> None:
+        super().__init__(config=server.config, server_state=server.server_state, app_state={})
+        self._no_stranger = no_stranger
+        self._patience: asyncio.TimerHandle
 
     def connection_made(self, transport: asyncio.Transport) -> None:
         """Under TLS the other side is proven by now."""
         certificate = transport.get_extra_info("peercert")
-        self.app_state = {"names": names_on(certificate) if certificate else None}
+        self.app_state = {"names": names_on(certificate) if certificate else None, "let_in": self._no_stranger}
+        if certificate:
+            self._no_stranger()
+        self._patience = self.loop.call_later(KEEP_ALIVE_S, self._close_if_idle)
         super().connection_made(transport)
+
+    def on_response_complete(self) -> None:
+        """The wait for the next request begins."""
+        self._patience.cancel()
+        self._patience = self.loop.call_later(KEEP_ALIVE_S, self._close_if_idle)
+        super().on_response_complete()
+
+    def connection_lost(self, error: Exception | None) -> None:
+        """Nothing is kept of it."""
+        self._patience.cancel()
+        self._no_stranger()
+        super().connection_lost(error)
+
+    def _close_if_idle(self) -> None:
+        if self.cycle is None or self.cycle.response_complete:
+            self.transport.close()
+
+
+def let_in(scope: Scope) -> None:
+    """Who sent this request is no stranger: his connection gives way to no other."""
+    if "let_in" in scope["state"]:
+        scope["state"]["let_in"]()
+
+
+def _hang_up(connection: socket.socket) -> None:
+    """Whoever serves it, TLS or HTTP, finds it ended and closes it."""
+    with contextlib.suppress(OSError):  # it has ended already
+        connection.shutdown(socket.SHUT_RDWR)
 
 
 class HttpListener(Protocol):
@@ -140,33 +187,74 @@ class HttpServer:
         self._address = address
         self._grace_s = grace_s
         config = uvicorn.Config(
-            _OwnPages(app, any_name), log_config=None, access_log=False, lifespan="off", ws="none", backlog=1024,
-            timeout_keep_alive=KEEP_ALIVE_S, http=_Connection,
+            _OwnPages(app, any_name), log_config=None, access_log=False, lifespan="off", ws="none",
+            timeout_keep_alive=KEEP_ALIVE_S,
             proxy_headers=False,  # else whoever comes by a proxy on this host names his own address
         )  # fmt: skip
         config.load()
-        config.ssl = tls
+        self._tls = tls
         self._server = _Server(config)
         self._task: asyncio.Task[None] | None = None
+        self._bound: socket.socket
+        self._strangers: dict[socket.socket, None] = {}  # in the order of their coming
+        self._beginning: dict[asyncio.Task[None], socket.socket] = {}  # under TLS until the handshake is over
 
     async def start(self) -> None:
         """Listen. Raises BadInput when the port is in use or not allowed."""
         host, _, port = self._address.rpartition(":")
         try:
             family = socket.AF_INET6 if ":" in host else socket.AF_INET
-            bound = socket.create_server((host.strip("[]"), int(port)), family=family, backlog=1024)
+            self._bound = socket.create_server((host.strip("[]"), int(port)), family=family, backlog=1024)
         except OSError as error:
             raise BadInput("http_listen", f"cannot listen on {self._address}: {error.strerror}") from error
-        self._task = asyncio.create_task(self._server.serve(sockets=[bound]), name="http")
+        self._bound.setblocking(False)
+        self._task = asyncio.create_task(self._server.serve(sockets=[]), name="http")
+        self._listen()
+
+    def _listen(self) -> None:
+        """Connections are accepted here: a server of asyncio tells nobody of one that is still in its handshake."""
+        if not self._server.should_exit:
+            asyncio.get_running_loop().add_reader(self._bound.fileno(), self._accept)
+
+    def _accept(self) -> None:
+        loop = asyncio.get_running_loop()
+        try:
+            connection, _ = self._bound.accept()
+        except (BlockingIOError, ConnectionAbortedError):
+            return
+        except OSError as error:  # as where no descriptor is left
+            log.warning("connection_not_accepted", reason=str(error))
+            loop.remove_reader(self._bound.fileno())
+            loop.call_later(ACCEPT_AGAIN_S, self._listen)
+            return
+        if len(self._strangers) >= min(STRANGERS_MAX, resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 4):
+            oldest = next(iter(self._strangers))
+            del self._strangers[oldest]
+            _hang_up(oldest)
+        self._strangers[connection] = None
+        task = loop.create_task(self._begin(connection))
+        self._beginning[task] = connection
+        task.add_done_callback(self._beginning.pop)
+
+    async def _begin(self, connection: socket.socket) -> None:
+        no_stranger = functools.partial(self._strangers.pop, connection, None)
+        served = functools.partial(_Connection, self._server, no_stranger)
+        try:
+            await asyncio.get_running_loop().connect_accepted_socket(served, connection, ssl=self._tls)
+        except OSError:  # its handshake failed, or took more than a minute
+            no_stranger()
 
     async def stop(self) -> None:
         """Stop listening at once; requests under way get a moment to end, then what is open is cut off."""
-        self._server.should_exit = True
-        self._server.ends.set()
-        if self._task is None:
+        if self._task is None or self._server.should_exit:
             return
-        for listener in getattr(self._server, "servers", ()):
-            listener.close()
+        self._server.should_exit = True
+        asyncio.get_running_loop().remove_reader(self._bound.fileno())
+        self._bound.close()
+        for connection in self._beginning.values():
+            _hang_up(connection)
+        await asyncio.gather(*self._beginning)
+        self._server.ends.set()
         await asyncio.wait({self._task}, timeout=self._grace_s)
         self._server.force_exit = True
         await self._task

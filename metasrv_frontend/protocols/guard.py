@@ -10,6 +10,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from groundwork.client.catalog import USER
 from groundwork.core.errors import MetasrvError
+from groundwork.runtime.http import let_in
 from metasrv_frontend.core.users import ANYBODY, NotAllowed, NotLetIn, User
 from metasrv_frontend.users import TooManyTries, Users
 
@@ -37,6 +38,8 @@ class Guard:
                 await _refusal(error)(scope, receive, send)
                 return
         scope.setdefault("state", {})["user"] = user
+        if scope["path"] not in FOR_ALL:
+            let_in(scope)
         USER.set(user.name)
         await self._app(scope, receive, send)
 

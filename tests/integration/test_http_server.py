@@ -1,8 +1,11 @@
 """The HTTP server's end: nothing new comes in, what is under way gets a moment."""
 
 import asyncio
+import contextlib
+import ssl
 import time
 from email.utils import parsedate_to_datetime
+from pathlib import Path
 
 import httpx
 import pytest
@@ -11,8 +14,12 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse
 from starlette.routing import Route
 
+from groundwork.runtime import http as served
+from groundwork.runtime.certificates import Files, server_context
+from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.http import HttpServer
 from groundwork.runtime.pages import served_under
+from tests.authority import Authority
 from tests.ports import free_ports
 
 
@@ -126,3 +133,70 @@ async def test_on_loopback_a_browser_is_answered_under_names_of_this_machine_onl
             for host in ("localhost:8000", "127.0.0.1", "[::1]:4101", "192.168.0.7:4101"):
                 assert not await refused(host, browser)
     await server.stop()
+
+
+async def ended(reader: asyncio.StreamReader) -> None:
+    """Return when the server has ended the connection."""
+    with contextlib.suppress(ConnectionError):
+        await asyncio.wait_for(reader.read(), 20)
+
+
+async def test_a_request_that_never_ends_its_headers_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
+    """As the first of its connection, or behind another. One that is being answered takes as long as it needs."""
+    began, go_on = asyncio.Event(), asyncio.Event()
+
+    async def slow(request: Request) -> PlainTextResponse:
+        began.set()
+        await go_on.wait()
+        return PlainTextResponse("whole")
+
+    [port] = free_ports(1)
+    server = HttpServer(Starlette(routes=[Route("/slow", slow)]), f"127.0.0.1:{port}")
+    monkeypatch.setattr(served, "KEEP_ALIVE_S", 0.1)
+    await server.start()
+    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    writer.write(b"GET /slow HTTP/1.1\r\nhost: here\r\n\r\n")
+    await began.wait()
+    other, other_writer = await asyncio.open_connection("127.0.0.1", port)
+    other_writer.write(b"GET / HT")
+    await ended(other)
+    go_on.set()
+    await reader.readuntil(b"whole")
+    writer.write(b"GET / HT")
+    await ended(reader)
+    writer.close()
+    other_writer.close()
+    await server.stop()
+
+
+@pytest.mark.parametrize("encrypted", [False, True])
+async def test_the_oldest_stranger_gives_way(encrypted: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """However many say nothing, also of TLS: the next one is answered, and who was let in keeps his connection."""
+
+    async def door(request: Request) -> PlainTextResponse:
+        served.let_in(request.scope)
+        return PlainTextResponse("welcome")
+
+    async def ask(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(b"GET / HTTP/1.1\r\nhost: here\r\n\r\n")
+        await reader.readuntil(b"welcome")
+
+    monkeypatch.setattr(served, "STRANGERS_MAX", 2)
+    [port], files = free_ports(1), Authority(tmp_path).issue("there")
+    tls = server_context(Files(TlsConfig(files.certificate, files.key, ""))) if encrypted else None
+    trust = ssl.create_default_context(cafile=files.authority)
+    trust.check_hostname = False
+    server = HttpServer(Starlette(routes=[Route("/", door)]), f"127.0.0.1:{port}", tls=tls)
+    await server.start()
+    known = await asyncio.open_connection("127.0.0.1", port, ssl=trust if encrypted else None)
+    await ask(*known)
+    strangers = [await asyncio.open_connection("127.0.0.1", port) for _ in range(4)]
+    late = await asyncio.open_connection("127.0.0.1", port, ssl=trust if encrypted else None)
+    await ask(*late)
+    await ask(*known)
+    for reader, _ in strangers[:3]:
+        await ended(reader)
+    await server.stop()
+    await ended(strangers[3][0])
+    for _, writer in (known, late, *strangers):
+        writer.close()

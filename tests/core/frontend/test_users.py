@@ -7,10 +7,13 @@ import hmac
 from pathlib import Path
 
 import pytest
+from starlette.responses import Response
+from starlette.types import Message
 
 from groundwork.core.errors import BadInput
 from metasrv_frontend import users as people
 from metasrv_frontend.core.users import NotLetIn, Scram, User, has_password, nobody, read_users, verifier_of
+from metasrv_frontend.protocols.guard import Guard
 from metasrv_frontend.users import LOOK_MS, TooManyTries, Users
 from tests.sim.clock import SimClock, run_sim
 from tests.sim.workers import InlineWorkers
@@ -124,3 +127,25 @@ def test_who_has_guessed_too_often_learns_nothing_more(tmp_path: Path) -> None:
         assert (await users.by_password("ann", "right", "10.0.0.1")).name == "ann"
 
     run_sim(story())
+
+
+@pytest.mark.parametrize(
+    ("path", "query", "status", "known"),
+    [
+        ("/metrics", "u=ann&p=right", 200, True),
+        ("/metrics", "u=ann&p=wrong", 401, False),
+        ("/health", "", 200, False),
+    ],
+)
+def test_whose_connection_is_no_strangers(path: str, query: str, status: int, known: bool, tmp_path: Path) -> None:
+    """That of somebody who has proven who he is, and no other: it will not have to give way."""
+    (tmp_path / "users").write_text(f"ann={ANN}\n")
+    told, sent = list[bool](), asyncio.Queue[Message]()
+
+    async def story() -> None:
+        guard = Guard(Response(), Users(str(tmp_path / "users"), 3, "secret", SimClock(), InlineWorkers()))
+        scope = {"type": "http", "method": "GET", "path": path, "query_string": query.encode(), "headers": []}
+        await guard({**scope, "state": {"let_in": lambda: told.append(True)}}, sent.get, sent.put)
+
+    run_sim(story())
+    assert (sent.get_nowait()["status"], bool(told)) == (status, known)

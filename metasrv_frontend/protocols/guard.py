@@ -60,7 +60,7 @@ def credentials(headers: Headers, query: str) -> tuple[str, str] | None:
         except (binascii.Error, UnicodeDecodeError):
             return None
     elif scheme.lower() not in ("token", "bearer"):
-        asked = parse_qs(query, max_num_fields=64)
+        asked = parse_qs(query)
         return (asked["u"][-1], asked["p"][-1]) if "u" in asked and "p" in asked else None
     name, colon, password = value.partition(":")
     return (name, password) if colon else None

@@ -135,6 +135,7 @@ def test_who_has_guessed_too_often_learns_nothing_more(tmp_path: Path) -> None:
         ("/metrics", "u=ann&p=right", 200, True),
         ("/metrics", "u=ann&p=wrong", 401, False),
         ("/health", "", 200, False),
+        pytest.param("/metrics", "a=1&" * 65, 401, False, id="many parameters"),
     ],
 )
 def test_whose_connection_is_no_strangers(path: str, query: str, status: int, known: bool, tmp_path: Path) -> None:

@@ -11,10 +11,18 @@ from groundwork.protos.datanode.v1 import datanode_pb2
 from metasrv_frontend.catalog import Catalog
 from metasrv_frontend.core.outcomes import FailedAttempt, refusal_of
 from metasrv_frontend.core.sql.errors import BadValue
-from metasrv_frontend.core.sql.statements import Flush, MigrateRegion
+from metasrv_frontend.core.sql.statements import Flush, MigrateRegion, Parsed
 from metasrv_frontend.regions.datanodes import Datanodes, unreachable
 from metasrv_frontend.regions.owners import Owners
 from metasrv_frontend.selects import Asker
+
+FLUSHED = pa.schema({"regions": pa.int64()})
+MIGRATED = pa.schema({"procedure_id": pa.string(), "plan": pa.string()})
+
+
+def columns_of_order(order: Parsed) -> pa.Schema:
+    """What it will be answered with."""
+    return MIGRATED if isinstance(order, MigrateRegion) else FLUSHED
 
 
 class Administration:
@@ -43,7 +51,7 @@ class Administration:
                     return unreachable(route.node_id, error)
                 return refusal_of(reply.outcomes[0])
 
-        return pa.table({"regions": [len(await self._owners.ask(regions, asker.until_ms, attempt))]})
+        return pa.table({"regions": [len(await self._owners.ask(regions, asker.until_ms, attempt))]}, FLUSHED)
 
     async def migrate(self, order: MigrateRegion, asker: Asker) -> pa.Table:
         """Begin to move a region. Raises BadInput, Refused."""
@@ -54,7 +62,7 @@ class Administration:
         body = {"region_ids": [order.region_id], "to": order.target}
         plan = await self._routes.calls.operate("migrate", body, asker.user.name, left_ms)
         procedure = token_text(plan.procedure_id) if plan.committed else None  # None: it is there already
-        return pa.table({"procedure_id": pa.array([procedure], pa.string()), "plan": [plan.summary]})
+        return pa.table({"procedure_id": [procedure], "plan": [plan.summary]}, MIGRATED)
 
     def _known(self, region_id: int) -> Route:
         route = self._routes.route(region_id)

@@ -55,6 +55,7 @@ from metasrv_frontend.core.sql.statements import (
     Insert,
     InsertQuery,
     MigrateRegion,
+    Parsed,
     RenameColumn,
     RenameTable,
     SetDatabaseTtl,
@@ -100,7 +101,7 @@ class Queries(Selects):
         asker.user.check("a" if statement.verb == "ADMIN" else "r" if statement.verb in READS else "w")
         if statement.verb in QUERIES:
             return await self.select(statement, asker)
-        parsed = await self.beside(statement.size, functools.partial(parse, statement))
+        parsed = await self.parsed(statement)
         session, until_ms = asker.session, asker.until_ms
         USER.set(asker.user.name)
         match parsed:
@@ -155,6 +156,10 @@ class Queries(Selects):
                 found = await self.table(parsed.sql, asker)
                 return Affected(await self._write_found(parsed, found, asker))
         return Affected()
+
+    async def parsed(self, statement: Statement) -> Parsed:
+        """What a statement says that is no query. Raises SqlSyntax, BadInput."""
+        return await self.beside(statement.size, functools.partial(parse, statement))
 
     async def _create_as(self, create: CreateAs, asker: Asker) -> int:
         """A table with what a query finds; how many rows. Where they cannot all be written there is no table."""

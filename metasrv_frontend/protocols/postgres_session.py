@@ -9,6 +9,7 @@ import pyarrow as pa
 
 from groundwork.core.errors import BadInput, MetasrvError
 from groundwork.core.ports import Clock
+from metasrv_frontend.administration import columns_of_order
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.postgres import messages
 from metasrv_frontend.core.postgres.catalog_sql import is_of_system, with_session
@@ -37,7 +38,7 @@ from metasrv_frontend.core.session import Session as Asking
 from metasrv_frontend.core.session import zone_of
 from metasrv_frontend.core.sql.errors import Unsupported
 from metasrv_frontend.core.sql.statements import CopyIn, CopyOut
-from metasrv_frontend.core.sql.text import PLANNED, QUERIES, READS, Statement, parse
+from metasrv_frontend.core.sql.text import PLANNED, QUERIES, READS, SHOWS, Statement
 from metasrv_frontend.core.users import NotLetIn, User
 from metasrv_frontend.flow import Flow
 from metasrv_frontend.metrics import Metrics
@@ -201,11 +202,11 @@ class Session:
             self._portals.popitem()[1].close()
 
     async def _describe(self, kind: str, name: str) -> None:
-        """What the columns are. A portal that is no query runs for it, and what it came to waits for Execute."""
+        """What the columns are. A portal that only shows something runs for it, and its rows wait for Execute."""
         if kind == "P":
             portal = self._portal(name)
             read = [] if portal.outcome is not None or is_empty(portal.sql) else await self._queries.read(portal.sql)
-            if len(read) == 1 and self._flows(read[0]):
+            if len(read) == 1 and (self._flows(read[0]) or read[0].verb not in SHOWS):
                 schema = await self._columns(portal.sql)
             else:
                 schema = (await self._outcome(portal)).schema
@@ -269,8 +270,8 @@ class Session:
         if self._flows(statement):
             statement = await self._plain(statement)
             return await self._within(lambda asker: self._queries.columns(statement, asker))
-        if statement.verb not in READS:
-            return None
+        if statement.verb not in SHOWS:
+            return columns_of_order(await self._queries.parsed(statement)) if statement.verb == "ADMIN" else None
         outcome = await self._run(statement)
         outcome.close()
         return outcome.schema
@@ -317,7 +318,7 @@ class Session:
         if done is not None:
             return self._own(done)
         if verb == "COPY":
-            copy = await self._queries.beside(statement.size, functools.partial(parse, statement))
+            copy = await self._queries.parsed(statement)
             if isinstance(copy, CopyIn):
                 return Outcome("COPY", copy=copy)
             if isinstance(copy, CopyOut):

@@ -16,7 +16,8 @@ from metasrv_frontend.core.sql.statements import Insert, Parsed
 SQL_BYTES_MAX = 1 << 20
 QUERIES = frozenset({"SELECT", "WITH", "VALUES", "EXPLAIN", "(", "TABLE"})
 PLANNED = QUERIES - {"EXPLAIN"}  # whose columns are known before they run
-READS = QUERIES | {"SHOW", "DESCRIBE", "DESC", "USE", "SET"}  # what changes nothing
+SHOWS = QUERIES | {"SHOW", "DESCRIBE", "DESC"}  # what changes nothing
+READS = SHOWS | {"USE", "SET"}  # what changes nothing but its session
 # What people know from other databases, and do not find here.
 _ELSEWHERE = {
     **dict.fromkeys(("ANALYZE", "CALL", "GRANT", "MERGE", "REVOKE", "VACUUM"), ""),

@@ -66,6 +66,11 @@ async def rows_are_as_a_portal_was_described(address: str) -> None:
     await kinds(reader)
     assert not await answered(bind)
     assert await answered(bind + describe)
+    for change in (b"DROP TABLE n", b"SET search_path = elsewhere", b"ADMIN flush_table('nowhere')"):
+        writer.write(said(b"P", b"\0" + change + bytes(3)) + said(b"D", b"S\0") + said(b"B", bytes(8)) + describe)
+        writer.write(said(b"S", b""))
+        assert b"E" not in await kinds(reader), "what is only described does not run"
+        assert await answered(bind)
     writer.close()
 
 
@@ -116,6 +121,7 @@ async def test_queries_with_values(tmp_path: Path) -> None:
         await a_time_with_a_zone_is_that_moment(client)
         await rows_are_as_they_were_described(address)
         await rows_are_as_a_portal_was_described(address)
+        assert await rows(client, "ADMIN flush_table(%s)", "cpu", binary=True) == [(1,)]
         counted = await client.execute("SELECT count(*), max(usage), 1 FROM cpu")
         assert [column.name for column in counted.description or ()] == ["count", "max", "?column?"]
         works("psycopg", "queries and inserts with values, as text and binary, prepared statements")

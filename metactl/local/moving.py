@@ -7,10 +7,11 @@ nobody can start on the old data, and what is left is to say where the new ones 
 
 import asyncio
 import contextlib
+import fcntl
 import os
 import re
 import time
-from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
 from pathlib import Path
 
 import uvloop
@@ -80,6 +81,20 @@ def _check_ended(log: OwnedLog) -> None:
         raise BadInput("--data", "a cluster went on with it: move that one, or restore a backup")
 
 
+@contextlib.contextmanager
+def _alone(folder: Path) -> Iterator[None]:
+    """A second move would outlast the first, and delete what was written into the new store since. Raises BadInput."""
+    descriptor = os.open(folder, os.O_RDONLY)
+    try:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError as error:
+            raise BadInput(str(folder.parent), "another command moves it: let that one finish, or end it") from error
+        yield
+    finally:
+        os.close(descriptor)
+
+
 class Move:
     """One standalone's."""
 
@@ -109,7 +124,11 @@ class Move:
         return "the time of a start"
 
     async def run(self) -> None:
-        """Raises BadInput where the target is not empty, StoreUnavailable."""
+        """Raises BadInput where the target is not empty or another move runs, StoreUnavailable."""
+        with _alone(self._folder):
+            await self._run()
+
+    async def _run(self) -> None:
         if not await self._is_over():
             there = await self.target.list("")
             if there and self._mark not in there:

@@ -138,3 +138,17 @@ def test_p1_a_move_that_was_given_up_is_not_taken_for_done(tmp_path: Path) -> No
     asyncio.run(replica.finish())
     with pytest.raises(BadInput, match="a cluster went on with it"):
         moving(tmp_path, source, target)
+
+
+def test_p1_a_second_move_is_refused_while_the_first_one_lives(tmp_path: Path) -> None:
+    """It would wait on while others write into the new store, and then delete all that the old one does not have."""
+    source, target, standalone = Bucket(), Bucket(), Standalone()
+    asyncio.run(standalone.live(source))
+
+    async def typed_again(operation: str, key: str, moment: str) -> None:
+        if (operation, moment) == ("create", "before"):
+            with pytest.raises(BadInput, match="another command moves it"):
+                await asyncio.to_thread(moving, tmp_path, source, target)
+
+    moving(tmp_path, source, target, typed_again)
+    asyncio.run(standalone.live(target))

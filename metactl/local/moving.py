@@ -37,6 +37,7 @@ AT_ONCE = 8
 LOOK_S = 0.2
 REST = 10  # while it waits, it copies for one part of its time in so many
 LAST = ("cluster/", FIRST)  # without them nobody starts on a half of it
+OWN = (MOVING, COME, "probes/")  # of the new store: the mark, and what the programs that wait for it put there
 _SECTION = re.compile(r"\[object_store\]\n(?:[^\[\n][^\n]*\n)*")
 Say = Callable[[str], None]
 
@@ -176,7 +177,7 @@ class Move:
     async def _finish(self) -> None:
         await self._mirror()
         held = set(await self.source.list(""))
-        gone = [key for key in await self.target.list("") if key not in held and not key.startswith((MOVING, COME))]
+        gone = [key for key in await self.target.list("") if key not in held and not key.startswith(OWN)]
         await self.target.delete(gone)
         for key in sorted(key for key in held if key.startswith(LAST)):
             await self.put(key)

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from datanode_agent.service import check_access
 from groundwork.core.errors import BadInput
 from groundwork.objects import generations
 from groundwork.owned import OwnedLog
@@ -152,3 +153,16 @@ def test_p1_a_second_move_is_refused_while_the_first_one_lives(tmp_path: Path) -
 
     moving(tmp_path, source, target, typed_again)
     asyncio.run(standalone.live(target))
+
+
+def test_a_datanode_may_try_the_store_while_a_move_ends(tmp_path: Path) -> None:
+    """Those of the new cluster start meanwhile. One whose probe is deleted takes the store for unsafe, and ends."""
+    source, target = Bucket(), Bucket()
+    asyncio.run(Standalone().live(source))
+    target.objects[f"{MOVING}{CLUSTER}"] = b""
+
+    async def meanwhile(operation: str, key: str, moment: str) -> None:
+        if (operation, moment) == ("create", "after"):
+            await asyncio.to_thread(moving, tmp_path, source, target)
+
+    asyncio.run(check_access(SimObjectStore(target, gate=meanwhile), "dn-1"))

@@ -159,9 +159,10 @@ class Move:
         return True
 
     async def _mirror(self) -> int:
-        """Copy what is missing, but for the last; how many objects are there then."""
-        there = set(await self.target.list(""))
-        wanted = [key for key in await self.source.list("") if not key.startswith(LAST)]
+        """Delete what is gone, and copy what is missing, but for the last; how many objects are there then."""
+        there, held = set(await self.target.list("")), await self.source.list("")
+        await self.target.delete(sorted(key for key in there.difference(held) if not key.startswith(OWN)))
+        wanted = [key for key in held if not key.startswith(LAST)]
         missing = [key for key in wanted if key not in there]
         for start in range(0, len(missing), AT_ONCE):
             await asyncio.gather(*map(self.put, missing[start : start + AT_ONCE]))
@@ -176,11 +177,9 @@ class Move:
 
     async def _finish(self) -> None:
         await self._mirror()
-        held = set(await self.source.list(""))
-        gone = [key for key in await self.target.list("") if key not in held and not key.startswith(OWN)]
-        await self.target.delete(gone)
-        for key in sorted(key for key in held if key.startswith(LAST)):
-            await self.put(key)
+        for key in await self.source.list(""):
+            if key.startswith(LAST):
+                await self.put(key)
         log = self._log()
         await log.finish()
         _check_ended(log)

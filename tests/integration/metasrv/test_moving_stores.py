@@ -166,3 +166,19 @@ def test_a_datanode_may_try_the_store_while_a_move_ends(tmp_path: Path) -> None:
             await asyncio.to_thread(moving, tmp_path, source, target)
 
     asyncio.run(check_access(SimObjectStore(target, gate=meanwhile), "dn-1"))
+
+
+def test_a_move_gives_room_back_before_it_takes_more(tmp_path: Path) -> None:
+    """It may wait for days. What the standalone has deleted meanwhile must not fill the new store."""
+    source, target, standalone = Bucket(), Bucket(), Standalone()
+    asyncio.run(standalone.live(source))
+    target.objects = {**source.objects, f"{MOVING}{CLUSTER}": b""}
+    for _ in range(5):
+        asyncio.run(standalone.live(source))
+
+    def has_room(key: str, body: bytes) -> None:
+        assert target.objects.keys() - source.objects.keys() == {f"{MOVING}{CLUSTER}"}
+
+    target.on_put = has_room
+    moving(tmp_path, source, target)
+    assert standalone.rows.items() <= target.objects.items()

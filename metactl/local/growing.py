@@ -22,6 +22,7 @@ from groundwork.runtime.workers import ThreadWorkers
 from metactl.local.cluster import Cluster
 from metactl.local.moving import AT_ONCE, LOOK_S, SETTINGS, Move, Say, name_store, whole
 from metactl.local.ports import is_free
+from metactl.local.shared import check_here, check_lived_in
 from metactl.render import bytes_text
 from metactl.stores import statuses
 from metasrv.config import MetasrvConfig
@@ -44,6 +45,7 @@ def grow(
     programs of the cluster may be started.
     """
     files, replica = [folder / name for name in SETTINGS], settings_of(folder)
+    check_here(folder.resolve(), Path(replica.data_dir))
     _check(replica, site, say)
     others = [address for name, address in site.peers.items() if name != site.node_id]
     objects = ObjectStoreConfig(sites=(site.peers[site.node_id], *others), tls=(here or site).tls)
@@ -88,6 +90,7 @@ def _check(replica: MetasrvConfig, site: SitestoreConfig, say: Say) -> None:
         raise BadInput("FOLDER", "its data are in the stores of three sites already: start the cluster")
     if replica.state != "store" or not replica.object_store.directory:
         raise BadInput("FOLDER", "its data are not on this disk: start the cluster on the store where they are")
+    check_lived_in(replica.object_store)
     if site.cluster_id != replica.cluster_id:
         raise BadInput(
             "cluster_id", f"write {replica.cluster_id}, that of the standalone, into all files of the cluster"

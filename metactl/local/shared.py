@@ -37,6 +37,15 @@ def cluster_in(objects: ObjectStoreConfig, new: str = "") -> str:
     return _ask(objects, ask)
 
 
+def check_here(folder: Path, data_dir: Path) -> None:
+    """The settings name whole paths, so those of a copy name the original. Raises BadInput."""
+    own = folder / data_dir.name
+    if own.is_dir() and not (data_dir.is_dir() and own.samefile(data_dir)):
+        raise BadInput(
+            "--data", f"it was copied or moved: write {folder} instead of {data_dir.parent} into its *.toml files"
+        )
+
+
 def check_lived_in(objects: ObjectStoreConfig) -> None:
     """For a standalone that has its settings: its log began before they were written. Raises BadInput."""
     gone = objects.directory and not Path(objects.directory).is_dir()  # to open it would make it

@@ -30,7 +30,7 @@ from metactl.context import SavedContext, write_context
 from metactl.local.layout import Toml, how_to_talk, section_of, to_toml
 from metactl.local.moving import SETTINGS, move
 from metactl.local.ports import OF_A_STANDALONE, is_free
-from metactl.local.shared import check_lived_in, cluster_in, users_in
+from metactl.local.shared import check_here, check_lived_in, cluster_in, users_in
 from metasrv.main import Replica
 from metasrv_frontend.config import FrontendConfig, check_config
 from metasrv_frontend.core.users import read_users
@@ -112,7 +112,7 @@ def _run(
         console.print(f"{_age_s():5.1f} s  {what}", markup=False, highlight=False, soft_wrap=True)
 
     replica = metasrv.config.load(files[0])
-    _check_here(folder.resolve(), Path(replica.data_dir))
+    check_here(folder.resolve(), Path(replica.data_dir))
     if replica.state == "store":
         check_lived_in(replica.object_store)
     if objects is not None and replica.object_store != objects:
@@ -154,15 +154,6 @@ def _check_port(port: int, listens: str, folder: Path) -> None:
     """Who types again what the first start was given, means the same. Raises BadInput for another port."""
     if listens.rpartition(":")[2] != str(port):
         raise BadInput("--port", f"{folder} has its settings already, with {listens}: change its *.toml files instead")
-
-
-def _check_here(folder: Path, data_dir: Path) -> None:
-    """The settings name whole paths, so those of a copy name the original. Raises BadInput."""
-    own = folder / data_dir.name
-    if own.is_dir() and not (data_dir.is_dir() and own.samefile(data_dir)):
-        raise BadInput(
-            "--data", f"it was copied or moved: write {folder} instead of {data_dir.parent} into its *.toml files"
-        )
 
 
 def with_users(frontend: FrontendConfig, kept: Path, new: Path | None) -> FrontendConfig:

@@ -1,4 +1,4 @@
-"""Where `metactl standalone` does not start, since the rows that it took or has would be lost."""
+"""Where `metactl standalone` does not start, or grow, since the rows that it took or has would be lost."""
 
 import shutil
 from pathlib import Path
@@ -8,6 +8,8 @@ import pytest
 from groundwork.core.errors import BadInput
 from groundwork.owned.log import MOVING
 from groundwork.runtime.config import ObjectStoreConfig
+from metactl.local.growing import grow
+from sitestore.config import SitestoreConfig
 from tests.integration.cluster.metactl_runner import metactl
 from tests.integration.cluster.standalones import prepared
 
@@ -48,3 +50,16 @@ def test_p1_a_shared_store_is_not_moved_for_its_name(tmp_path: Path) -> None:
     prepared(tmp_path / "data", ObjectStoreConfig(directory=str(tmp_path / "data-shared")))
     done = metactl(tmp_path, "standalone", "--data", "data", "--store", str(tmp_path / "other"), timeout_s=20)
     assert (done.returncode, "of another store" in done.stderr) == (2, True), done.stderr
+
+
+def test_p1_neither_a_copy_grows_nor_one_whose_objects_are_gone(tmp_path: Path) -> None:
+    """The first would end the original. The second would empty the stores, and begin a cluster without any table."""
+    prepared(tmp_path / "data")
+    (tmp_path / "data" / "metasrv").mkdir()
+    shutil.copytree(tmp_path / "data", tmp_path / "copy")
+    site = SitestoreConfig(cluster_id="c" * 32, node_id="store-1", data_dir="", listen="", http_listen="", peers={})
+    with pytest.raises(BadInput, match="it was copied or moved"):
+        grow(tmp_path / "copy", site, print, print)
+    shutil.rmtree(tmp_path / "data" / "objects")
+    with pytest.raises(BadInput, match="objects has no metadata/log/"):
+        grow(tmp_path / "data", site, print, print)

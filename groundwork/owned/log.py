@@ -38,6 +38,7 @@ T = TypeVar("T")
 
 LOG, SNAPSHOTS, COME, BEGUN = "metadata/log/", "metadata/snapshots/", "metadata/come/", "metadata/begun/"
 FIRST, MOVING = f"{LOG}{0:020d}", "moving/"
+MOVER = "who moved it into another store"  # as the old log names him
 RECORDS_MAX = 500  # since the last snapshot; then there is a new one
 READ_AT_ONCE = 32
 BACKOFF_MS, BACKOFF_MS_MAX = 20.0, 1_000.0
@@ -222,6 +223,8 @@ class OwnedLog:
         while not await self._read():
             if self._ended and kind is Kind.END:
                 break
+            if self.ended_by == MOVER:
+                raise BadInput("object_store", "all of it is in another store: type the command that moved it again")
             if self._ended:
                 raise BadInput(
                     "object_store", "a cluster lives there: `metactl meta export` gives it up for a standalone"

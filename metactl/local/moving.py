@@ -21,7 +21,7 @@ from groundwork.core.ports import ObjectStore, Workers
 from groundwork.objects import open_object_store
 from groundwork.objects.copying import fetch
 from groundwork.owned import OwnedLog, cluster_of
-from groundwork.owned.log import COME, FIRST, MOVING
+from groundwork.owned.log import COME, FIRST, MOVER, MOVING
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import ObjectStoreConfig
 from groundwork.runtime.disk import Disk
@@ -32,7 +32,6 @@ from metasrv.core.machine import Machine
 from metasrv_backup.patience import PatientStore
 
 SETTINGS = ("metasrv.toml", "datanode.toml", "frontend.toml")  # of a standalone
-MOVER = "who moved it into another store"  # as the old log names him
 AT_ONCE = 8
 LOOK_S = 0.2
 REST = 10  # while it waits, it copies for one part of its time in so many

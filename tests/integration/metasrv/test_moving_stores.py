@@ -96,7 +96,7 @@ def test_killed_anywhere_the_standalone_or_the_move_goes_on(tmp_path: Path) -> N
         assert standalone.rows.items() <= target.objects.items()
         with suppress(Killed):
             move(killed_at=again)
-        with pytest.raises(BadInput):
+        with pytest.raises(BadInput, match="type the command that moved it again"):
             asyncio.run(standalone.live(source))
     asyncio.run(standalone.live(target))
     assert not any(key.startswith(MOVING) for key in target.objects)

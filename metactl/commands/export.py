@@ -1,5 +1,6 @@
 """`metactl export`: a table as Parquet files, for DuckDB, Polars, Spark, and whatever else reads them."""
 
+import os
 import time
 from collections.abc import Iterator
 from contextlib import closing
@@ -16,6 +17,7 @@ from metactl.context import settings, started_here
 ROWS_A_FILE = 1_000_000
 DEADLINE_S = 600
 TRIES_MAX = 60
+UNFINISHED = ".exporting"  # ends the name of each file until all are there: nobody takes a part for the table
 TOO_MUCH = "6000"  # the code of a limit: of the query itself with 400, of all that run now with 503
 
 
@@ -114,16 +116,20 @@ def export(ctx: click.Context, table: str, folder: Path, url: str | None) -> Non
 
     Each row is there once, as it was when its file was written; others may write meanwhile.
     """
-    if folder.exists() and any(folder.iterdir()):
+    if folder.exists() and any(path.suffix != UNFINISHED for path in folder.iterdir()):
         raise BadInput("FOLDER", f"{folder} is not empty: name a new one")
     url = url or _started_here(settings(ctx).metasrv)
     database, name = _named(url, table)
     folder.mkdir(parents=True, exist_ok=True)
-    files = size = 0
+    for left in list(folder.glob(f"*{UNFINISHED}")):
+        left.unlink()
+    files, size, ending = 0, 0, f".{os.getpid()}{UNFINISHED}"  # who still runs beside this one fails, and mixes in none
     with closing(Frontend(url, database)) as frontend:
         for files, file in enumerate(_files(frontend, name), 1):
-            (folder / f"{files:06}.parquet").write_bytes(file)
+            (folder / f"{files:06}{ending}").write_bytes(file)
             size += len(file)
+    for number in range(1, files + 1):
+        (folder / f"{number:06}{ending}").rename(folder / f"{number:06}.parquet")
     click.echo(f"{counted(files, 'file')} with {size:,} bytes in {folder}")
 
 

@@ -1,6 +1,7 @@
 """`metactl export`: other programs read the whole table from its files, each row once."""
 
 import asyncio
+import errno
 from pathlib import Path
 
 import duckdb
@@ -28,7 +29,15 @@ async def test_a_table_as_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
         def refused(*arguments: str) -> object:
             return CliRunner().invoke(export.export, [*arguments, "--frontend=http://x"]).exception
 
+        def no_room(path: Path, data: bytes) -> None:
+            path.touch()
+            raise OSError(errno.ENOSPC, "No space left on device")
+
         folder = tmp_path / "cpu"
+        with monkeypatch.context() as full:
+            full.setattr(Path, "write_bytes", no_room)
+            await asyncio.to_thread(exported, "logs/cpu", str(folder))
+        assert any(folder.iterdir()) and not any(folder.glob("*.parquet")), "a part of it looks like the table"
         assert " files with " in await asyncio.to_thread(exported, "logs/cpu", str(folder))
         rows = [len(pyarrow.parquet.read_table(file)) for file in folder.iterdir()]
         assert sum(rows) == 100 and max(rows) <= 30

@@ -77,8 +77,10 @@ def _named(url: str, table: str) -> tuple[str, str]:
 
 def _files(frontend: Frontend, name: str) -> Iterator[bytes]:
     """The rows as Parquet, ordered by time from file to file. A span with too many for one of them is halved."""
-    (time_column,) = [row[0] for row in frontend.rows(f"DESCRIBE TABLE {_quoted(name)}") if row[5] == "TIMESTAMP"]
-    table, at = _quoted(name), _quoted(time_column)
+    times = [row[0] for row in frontend.rows(f"DESCRIBE TABLE {_quoted(name)}") if row[5] == "TIMESTAMP"]
+    if not times:
+        raise BadInput("TABLE", f"{name} is a view: name a table, or have COPY (SELECT ...) TO write its rows")
+    table, at = _quoted(name), _quoted(times[0])
     spans = ["true"]
     while spans:
         found = f"FROM {table} WHERE {spans.pop()}"

@@ -48,3 +48,7 @@ async def test_a_table_as_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
         assert (await w.write("http/requests v=1 1")).status_code == 204
         for number, name in enumerate(("http/requests", "public/http/requests")):
             assert "1 file with " in await asyncio.to_thread(exported, name, str(tmp_path / f"slash-{number}"))
+
+        assert (await w.sql("CREATE VIEW hosts AS SELECT * FROM logs.cpu")).status_code == 200
+        arguments = ["hosts", str(tmp_path / "view"), f"--frontend={w.http.base_url}"]
+        assert "is a view" in str((await asyncio.to_thread(CliRunner().invoke, export.export, arguments)).exception)

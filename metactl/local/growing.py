@@ -139,6 +139,12 @@ def _size(folder: Path) -> int:
 class Growth(Move):
     """`may_start` is called once the programs of the cluster may be started: they wait for all of it."""
 
+    NOT_EMPTY = (
+        "--config",
+        "a cluster has begun in these stores, as it does where metasrv is started too early. If it has nothing that you"
+        " need, stop all its programs, empty the data_dir of each, and start the stores alone",
+    )
+
     def __init__(
         self, replica: MetasrvConfig, workers: Workers, target: SitesStore, linking: Linking, say: Say,
         may_start: Callable[[], None], kept_out: Collection[str],

@@ -98,6 +98,8 @@ def _alone(folder: Path) -> Iterator[None]:
 class Move:
     """One standalone's."""
 
+    NOT_EMPTY = ("--store", "it is not empty: name a folder or a prefix of its own")
+
     def __init__(
         self, replica: MetasrvConfig, source: ObjectStore, target: ObjectStore, workers: Workers, say: Say
     ) -> None:
@@ -132,7 +134,7 @@ class Move:
         if not await self._is_over():
             there = await self.target.list("")
             if there and self._mark not in there:
-                raise BadInput("--store", "it is not empty: name a folder or a prefix of its own")
+                raise BadInput(*self.NOT_EMPTY)
             await self.target.put(self._mark, b"")
             self.say(f"{await self._mirror()} objects are there")
             then = await self.ready()

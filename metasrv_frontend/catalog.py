@@ -38,6 +38,10 @@ class Catalog:
         self._routes = routes
         self._clock = clock
 
+    async def heard(self, until_ms: float) -> None:
+        """Wait for the first routes: until then it would seem that there is nothing. Raises Unknown."""
+        await self._routes.ready(self._left_ms(until_ms))
+
     def database(self, name: str) -> Database:
         """What it has beside its tables. Raises NoDatabase."""
         self._check_database(name)

@@ -104,6 +104,7 @@ class Queries(Selects):
         parsed = await self.parsed(statement)
         session, until_ms = asker.session, asker.until_ms
         USER.set(asker.user.name)
+        await self._catalog.heard(until_ms)
         match parsed:
             case CreateTable():
                 await self._catalog.create(parsed, session, until_ms)

@@ -145,6 +145,7 @@ class Selects:
     async def ask_system(self, sql: str, session: dict[str, str], settings: dict[str, str], asker: Asker) -> Result:
         """Run a query of PostgreSQL's system tables. Raises as `execute` does."""
         asker.user.check("r")
+        await self._catalog.heard(asker.until_ms)
         known = self._catalog.known()
         question = SystemQuestion(sql, list(known.tables), list(known.views), list(known.databases), session, settings)
         return await self._while_wanted(self._asked_system(question), asker)
@@ -273,6 +274,7 @@ class Selects:
 
     async def _planned(self, statement: Statement, asker: Asker) -> tuple[Query, Planned]:
         """The query and its plan. A table not yet heard of is asked for."""
+        await self._catalog.heard(asker.until_ms)
         statement = await self._in_engine_words(statement, asker)
         asked = Query(statement.text, (), asker.session, analyzes=statement.analyzes)
         query = await self._with_named(asked, statement)

@@ -92,7 +92,9 @@ class RouteClient(CatalogClient):
             async with asyncio.timeout(deadline_ms / 1000):
                 await self._ready.wait()
         except TimeoutError as error:
-            raise Unknown(f"no metasrv replica sent its routes within {deadline_ms:.0f} ms") from error
+            raise Unknown(
+                f"no metasrv replica sent its routes within {deadline_ms:.0f} ms{self._last_failure}"
+            ) from error
 
     def waits_for(self) -> str:
         """Why it has no routes yet, for people; "" once it has had some."""

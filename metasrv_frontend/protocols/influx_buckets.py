@@ -55,22 +55,24 @@ class BucketsApi:
 
     async def buckets(self, request: Request) -> Response:
         """List them all, or the one of a name; or make one."""
-        if request.method == "POST":
-            return await self._changed(request, self._make)
+        return await self._answered(request, self._make if request.method == "POST" else self._list)
+
+    async def _list(self, request: Request, until_ms: float) -> Response:
         asked = request.query_params
         found = [_bucket(name) for name in self._routes.databases() if asked.get("name", name) == name]
         return JSONResponse({"buckets": [one for one in found if asked.get("id", one["id"]) == one["id"]]})
 
     async def drop(self, request: Request) -> Response:
         """Drop one with all that is in it."""
-        return await self._changed(request, self._drop)
+        return await self._answered(request, self._drop)
 
-    async def _changed(self, request: Request, change: Any) -> Response:
+    async def _answered(self, request: Request, work: Any) -> Response:
         try:
             until_ms = self._clock.now_ms() + deadline_of(
                 request, self._config.deadline_ms, self._config.deadline_ms_max
             )
-            answer: Response = await change(request, until_ms)
+            await self._routes.ready(until_ms - self._clock.now_ms())
+            answer: Response = await work(request, until_ms)
         except ClientDisconnect:
             return Response(status_code=499)
         except Refused as error:

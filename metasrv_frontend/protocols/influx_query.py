@@ -103,6 +103,7 @@ class QueryApi:
 
     async def _series(self, statement: Statement, epoch_ns: int, asker: Asker) -> Series:
         words, left_ms = statement.rest, max(1.0, asker.until_ms - self._clock.now_ms())
+        await self._routes.ready(left_ms)
         match statement.what:
             case "CREATE DATABASE":
                 name, ttl_ms = words.name(), _duration_ms(words)

@@ -94,6 +94,7 @@ class PrometheusApi:
         return Response(packed, headers=PACKED)
 
     async def _result(self, query: wire.Query, asker: Asker) -> wire.QueryResult:
+        await self._routes.ready(asker.until_ms - self._clock.now_ms())
         result = wire.QueryResult()
         for metric in metrics_of(self._routes.tables(asker.session.database), query.matchers):
             sql = sql_of(metric, query)

@@ -160,10 +160,14 @@ class Session:
             finally:
                 outcome.close()
 
-    def _keep(self, parse: Parse) -> None:
-        held = sum(len(one.sql) for kept in (self._statements, self._described, self._portals) for one in kept.values())
-        if len(self._statements) >= KEPT_MAX or held + len(parse.sql) > KEPT_BYTES_MAX:
+    def _check_room(self, count: int, size: int) -> None:
+        kinds = (self._statements, self._described, self._portals)
+        held = sum(len(name) + len(one.sql) for kept in kinds for name, one in kept.items())
+        if count >= KEPT_MAX or held + size > KEPT_BYTES_MAX:
             raise BadInput("statement", f"a connection keeps at most {KEPT_MAX} statements, of {KEPT_BYTES_MAX} bytes")
+
+    def _keep(self, parse: Parse) -> None:
+        self._check_room(len(self._statements), len(parse.sql))
         self._statements[parse.name] = parse
         self._described.pop(parse.name, None)
         self._stream.write(messages.PARSED)
@@ -184,9 +188,9 @@ class Session:
         formats = bind.formats * len(bind.values) if len(bind.formats) == 1 else bind.formats or (0,) * len(bind.values)
         if len(formats) != len(bind.values) or len(self._portals) >= KEPT_MAX:
             raise BadMessage(f"{len(formats)} formats for {len(bind.values)} values, {len(self._portals)} portals")
-        plain = is_insert(kept.sql)
-        literals = [literal(*one, plain) for one in zip(bind.values, types, map(bool, formats), strict=False)]
-        sql = bound(kept.sql, literals)
+        plain, values = is_insert(kept.sql), zip(bind.values, types, map(bool, formats), strict=False)
+        sql = bound(kept.sql, [literal(*one, plain) for one in values])
+        self._check_room(len(self._portals), len(sql))
         self._portals[bind.portal] = Portal(kept, sql, bind.result_formats, self._described.get(bind.statement))
         self._stream.write(messages.BOUND)
 

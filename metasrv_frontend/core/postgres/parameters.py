@@ -9,7 +9,11 @@ from collections.abc import Sequence
 
 from groundwork.core.errors import BadInput
 from metasrv_frontend.core.postgres.rows import INT8, INTERVAL, NUMERIC, TEXT, TIMESTAMP, TIMESTAMPTZ
+from metasrv_frontend.core.sql.errors import SqlSyntax
+from metasrv_frontend.core.sql.text import SQL_BYTES_MAX
 
+VALUES_MAX = 65_535  # the protocol counts them in two bytes
+ZERO_GROUPS_MAX = 100  # of four digits, between a number and its point: more than any DOUBLE has
 # Strings, quoted names and comments, in which nothing else begins. Nothing is looked at twice, and what has no end goes
 # to the end.
 HIDDEN = r"""(?P<hidden>(?<![\w$])[eE]'(?:[^'\\]++|\\.|'')*+(?:'|\Z)|'(?:[^']++|'')*+(?:'|\Z)
@@ -31,14 +35,19 @@ def is_empty(sql: str) -> bool:
 
 
 def parameters(sql: str) -> int:
-    """The highest `$n`."""
-    return max((int(found["number"]) for found in _PARTS.finditer(sql) if found["number"]), default=0)
+    """The highest `$n`. Raises BadInput."""
+    highest = max((int(found["number"]) for found in _PARTS.finditer(sql) if found["number"]), default=0)
+    if highest > VALUES_MAX:
+        raise BadInput(f"${highest}", f"a statement has at most {VALUES_MAX} values")
+    return highest
 
 
 def bound(sql: str, literals: Sequence[str]) -> str:
-    """The statement with its parameters written in. Raises BadInput where one has no value."""
+    """The statement with its parameters written in. Raises BadInput where one has no value, and SqlSyntax."""
+    written = 0
 
     def put(found: re.Match[str]) -> str:
+        nonlocal written
         if literals and found[0].startswith("/*") and "/*" in found[0][2:]:  # it goes on behind its first end
             raise BadInput("statement", "one with values cannot have a comment within a comment")
         if not found["number"]:
@@ -46,6 +55,9 @@ def bound(sql: str, literals: Sequence[str]) -> str:
         place = int(found["number"])
         if place > len(literals):
             raise BadInput(f"${place}", f"the statement has {len(literals)} values")
+        written += len(literals[place - 1])
+        if written > SQL_BYTES_MAX:  # before it is put together: one value may stand in many places
+            raise SqlSyntax(f"with its values the text is longer than {SQL_BYTES_MAX} bytes")
         return literals[place - 1]
 
     return _PARTS.sub(put, sql)
@@ -146,6 +158,8 @@ def numeric_text(value: bytes) -> str:
     count, weight, sign, scale = struct.unpack_from(">hhHH", value)
     if sign not in (0, 0x4000):
         raise ValueError("not a finite number")
+    if abs(weight) > count + ZERO_GROUPS_MAX:
+        raise ValueError("it has more zeros than any column takes")
     groups = struct.unpack_from(f">{count}h", value, 8)
     digits = tuple(int(digit) for group in groups for digit in f"{group:04}")
     number = decimal.Decimal((int(sign != 0), digits or (0,), 4 * (weight + 1 - count)))

@@ -254,3 +254,15 @@ def test_answers_have_their_length() -> None:
         messages.report(b"E", {"C": "42601", "M": "x"}),
     ):
         assert struct.unpack_from(">I", message, 1)[0] == len(message) - 1
+
+
+def test_a_small_message_does_not_become_a_large_statement() -> None:
+    """Neither by one value in many places, nor by a number that is all zeros, nor by more places than can be told."""
+    with pytest.raises(BadInput, match="longer than"):
+        bound("SELECT " + "$1," * 100, ["1" * 20_000])
+    for weight in (32_767, -32_768):
+        with pytest.raises(BadInput, match="zeros"):
+            literal(struct.pack(">hhHHh", 1, weight, 0, 0, 1), NUMERIC, True)
+    assert literal(struct.pack(">hhHHh", 1, 77, 0, 0, 1), NUMERIC, True) == "1" + "0" * 308
+    with pytest.raises(BadInput, match="65535"):
+        parameters("SELECT $65536")

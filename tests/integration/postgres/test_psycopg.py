@@ -233,6 +233,7 @@ async def test_bytes_that_are_no_protocol(tmp_path: Path) -> None:
 async def test_statements_that_a_client_never_closes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A connection keeps so many; one more is refused, and those that are there go on, until they are let go."""
     monkeypatch.setattr(postgres_session, "KEPT_MAX", 3)
+    monkeypatch.setattr(postgres_session, "KEPT_BYTES_MAX", 1_000)
     async with connected(tmp_path) as (_, client, _):
         for number in range(3):
             assert await rows(client, f"SELECT {number}", prepare=True) == [(number,)]
@@ -248,3 +249,6 @@ async def test_statements_that_a_client_never_closes(tmp_path: Path, monkeypatch
             await client.execute(forget)
             for number in range(3):
                 assert await rows(client, f"SELECT {number}", prepare=True) == [(number,)]
+        await client.execute("DISCARD ALL")
+        with pytest.raises(psycopg.Error, match="of 1000 bytes"):  # values count, too
+            await rows(client, "SELECT %s", "x" * 1_000)

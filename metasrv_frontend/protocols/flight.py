@@ -10,6 +10,7 @@ import functools
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
+from resource import RLIMIT_NOFILE, getrlimit
 from typing import Any, TypeVar
 from urllib.parse import unquote
 
@@ -51,6 +52,7 @@ from metasrv_frontend.users import TooManyTries, Users
 T = TypeVar("T")
 Context = grpc.aio.ServicerContext[Any, Any]
 GRACE_S = 2.0
+CONNECTIONS_MAX = 10_000
 OPTIONS = {"grpc.max_connection_idle_ms": 300_000, "grpc.server_handshake_timeout_ms": 10_000}
 STATUSES = {
     Code.UNSUPPORTED: grpc.StatusCode.UNIMPLEMENTED,
@@ -98,9 +100,12 @@ class FlightServer(FlightServiceServicer):
     async def start(self) -> None:
         """Listen. Raises BadInput when the port is in use or not allowed."""
         address = self._config.flight_listen
-        self._server = aio_server(
-            options={**OPTIONS, "grpc.max_receive_message_length": self._config.request_bytes_max}
-        )
+        limits = {
+            "grpc.max_receive_message_length": self._config.request_bytes_max,
+            # Whoever fills this port leaves descriptors to the others.
+            "grpc.max_allowed_incoming_connections": min(CONNECTIONS_MAX, getrlimit(RLIMIT_NOFILE)[0] // 4),
+        }
+        self._server = aio_server(options=OPTIONS | limits)
         add_FlightServiceServicer_to_server(self, self._server)
         try:
             if self._tls is None:

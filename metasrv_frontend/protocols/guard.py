@@ -16,7 +16,8 @@ from metasrv_frontend.users import TooManyTries, Users
 
 FOR_ALL = frozenset({"/health", "/ready", "/ping", "/v1/influxdb/ping", "/v1/influxdb/health"})
 # These look at what each statement does: to read may take a POST.
-BY_STATEMENT = frozenset({"/v1/sql", "/query", "/v1/influxdb/query", "/v1/prometheus/read"})
+BY_STATEMENT = frozenset({"/v1/sql", "/query", "/v1/influxdb/query"})
+READS_BY_POST = frozenset({"/v1/prometheus/read"})
 
 
 class Guard:
@@ -33,7 +34,7 @@ class Guard:
             try:
                 user = await self._user(scope)
                 if scope["path"] not in BY_STATEMENT:
-                    user.check("r" if scope["method"] in ("GET", "HEAD") else "w")
+                    user.check("r" if scope["method"] in ("GET", "HEAD") or scope["path"] in READS_BY_POST else "w")
             except (NotLetIn, NotAllowed, TooManyTries) as error:
                 await _refusal(error)(scope, receive, send)
                 return

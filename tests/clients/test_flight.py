@@ -18,6 +18,7 @@ from groundwork.runtime.clock import SystemClock
 from metasrv_frontend.config import ServerTls
 from metasrv_frontend.core.flight_sql import packed
 from metasrv_frontend.core.users import verifier_of
+from metasrv_frontend.protocols import flight
 from tests.authority import Authority
 from tests.clients.works import works
 from tests.integration.agent.replica import until
@@ -136,3 +137,18 @@ async def test_calls_are_bounded_and_end_with_their_client() -> None:
             await silent.read()
         await until(lambda: not w.frontend._flight.busy, SystemClock(), "nothing waits for it")
         await stub.GetFlightInfo(iter([flight_pb2.FlightDescriptor(cmd=packed(CommandGetCatalogs()))]))
+
+
+async def test_connections_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+    """One too many is closed at once, where the others are greeted."""
+    monkeypatch.setattr(flight, "CONNECTIONS_MAX", 2)
+    port = free_ports(1)[0]
+    async with world(flight_listen=f"127.0.0.1:{port}"):
+        greeted, writers = [], []
+        for _ in range(3):
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            greeted.append(bool(await reader.read(1)))
+            writers.append(writer)
+        for writer in writers:
+            writer.close()
+        assert greeted == [True, True, False]

@@ -101,8 +101,7 @@ class Queries(Selects):
         asker.user.check("a" if statement.verb == "ADMIN" else "r" if statement.verb in READS else "w")
         if statement.verb in QUERIES:
             return await self.select(statement, asker)
-        parsed = await self.parsed(statement)
-        session, until_ms = asker.session, asker.until_ms
+        parsed, session, until_ms = await self.parsed(statement), asker.session, asker.until_ms
         USER.set(asker.user.name)
         await self._catalog.heard(until_ms)
         match parsed:

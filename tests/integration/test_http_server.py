@@ -138,7 +138,8 @@ async def test_on_loopback_a_browser_is_answered_under_names_of_this_machine_onl
 async def ended(reader: asyncio.StreamReader) -> None:
     """Return when the server has ended the connection."""
     with contextlib.suppress(ConnectionError):
-        await asyncio.wait_for(reader.read(), 20)
+        async with asyncio.timeout(20):
+            await reader.read()
 
 
 async def test_a_request_that_never_ends_its_headers_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:

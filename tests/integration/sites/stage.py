@@ -191,11 +191,12 @@ class Stage:
 
         await self._until("writes go on", done)
 
-    async def refused(self) -> None:
-        """Nobody gets any, and is told why."""
+    async def refused(self, *full: str) -> None:
+        """Nobody gets any, and is told why: at the sites that are `full` that it is their disk."""
+        words = ["its disk is full" if str(site) in full else "two " for site in range(1, len(self._writers) + 1)]
 
         async def done() -> bool:
-            return all(writer.refusals > 1 and "two " in writer.reason for writer in self._writers)
+            return all(one.refusals > 1 and said in one.reason for one, said in zip(self._writers, words, strict=True))
 
         await self._until("writers are refused, and told what is missing", done)
 

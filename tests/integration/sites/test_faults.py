@@ -22,7 +22,7 @@ DRILLS = {
     "stopped": "stop 1, writes, wake 1",
     "slow": "slow 1, writes, quick 1",
     "full": "fill 1, writes, room 1",
-    "two are full": "fill 1, fill 2, refused, room 1, writes, room 2",
+    "two are full": "fill 1, fill 2, refused 1 2, room 1, writes, room 2",
     "emptied": "lose 1, writes, start 1",
     "restored from an old copy": "copy 1, writes, restore 1, writes",
     "cut off from a datanode": "cut 11-1, writes, mend",

@@ -1,30 +1,24 @@
-"""Arrow Flight SQL: its commands, statements with values, and what clients ask about the tables.
+"""Arrow Flight SQL: its commands, and what clients ask about the tables.
 
 A frontend keeps nothing from one call to the next. What a client is given to keep, for a prepared statement or for a
 result that it may fetch, says all that there is to know: so any frontend can go on with it.
 """
 
-from collections.abc import Iterator, Sequence
 from typing import Any
 
-import msgspec
 import pyarrow as pa
 import pyarrow.compute as pc
 from google.protobuf.any_pb2 import Any as Packed
 from google.protobuf.message import DecodeError, Message
 
-from groundwork.core.arrow import END_OF_STREAM, arrow_schema
+from groundwork.core.arrow import arrow_schema
 from groundwork.core.errors import BadInput
 from groundwork.core.table import ColumnRole
 from groundwork.protos.flight.v1 import sql_pb2 as wire
 from metasrv_frontend.core.information_schema import Known
-from metasrv_frontend.core.postgres.parameters import bound, is_insert, literal, numbered, parameters
-from metasrv_frontend.core.postgres.rows import kind_of
 from metasrv_frontend.core.session import CATALOG
 from metasrv_frontend.core.sql.errors import Unsupported
-from metasrv_frontend.core.sql.plain_inserts import head_of
 
-INSERT_BYTES = 512 << 10  # of values that are sent for many rows, in one statement
 LISTINGS = (
     wire.CommandGetSqlInfo, wire.CommandGetCatalogs, wire.CommandGetTableTypes, wire.CommandGetDbSchemas,
     wire.CommandGetTables, wire.CommandGetPrimaryKeys,
@@ -47,68 +41,6 @@ _INFO_VALUES = {
 }  # fmt: skip
 
 
-class Prepared(msgspec.Struct, frozen=True):
-    """A statement with `$1`, `$2` in it, and rows of values for them, as SQL."""
-
-    sql: str
-    rows: list[list[str]] = []
-
-    def texts(self) -> Iterator[str]:
-        """What to run: one INSERT for many rows, else a statement for each."""
-        head = head_of(self.sql)
-        values = self.sql[head:].rstrip(" \r\n\t;")
-        if not head or len(self.rows) < 2 or ";" in values:
-            yield from (bound(self.sql, row) for row in self.rows or [[]])
-            return
-        found, size = [], 0
-        for row in self.rows:
-            found.append(bound(values, row) + "\n")  # a comment behind the values ends there
-            size += len(found[-1])
-            if size >= INSERT_BYTES:
-                yield self.sql[:head] + ",".join(found)
-                found, size = [], 0
-        if found:
-            yield self.sql[:head] + ",".join(found)
-
-
-def prepared(sql: str) -> bytes:
-    """What a client keeps of a statement. It may write `?` for the next value."""
-    return msgspec.msgpack.encode(Prepared(numbered(sql)))
-
-
-def kept(handle: bytes) -> Prepared:
-    """The statement that a client has kept. Raises BadInput."""
-    try:
-        return msgspec.msgpack.decode(handle, type=Prepared)
-    except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-        raise BadInput("prepared_statement_handle", f"it was not made here: {error}") from error
-
-
-def with_values(handle: bytes, rows: pa.Table) -> bytes:
-    """The same statement with rows of values. Raises BadInput for a value that cannot be written as SQL."""
-    statement = kept(handle)
-    if rows.num_columns > (places := parameters(statement.sql)):
-        raise BadInput("rows", f"each has {rows.num_columns} values, and the statement has places for {places}")
-    plain = is_insert(statement.sql)
-    columns = [_literals(column, plain) for column in rows.columns]
-    return msgspec.msgpack.encode(Prepared(statement.sql, [list(row) for row in zip(*columns, strict=True)]))
-
-
-def _literals(column: "pa.ChunkedArray[Any]", plain: bool) -> list[str]:
-    if pa.types.is_timestamp(column.type):  # to the nanosecond, which Python's own times do not have
-        texts = column.cast(pa.timestamp(column.type.unit)).cast(pa.string()).to_pylist()
-        name, behind = ("TIMESTAMPTZ", "Z'") if column.type.tz else ("TIMESTAMP", "'")
-        before = "'" if plain else f"{name} '"
-        return ["NULL" if text is None else before + text + behind for text in texts]
-    if pa.types.is_nested(column.type):
-        raise BadInput("parameter", f"a value of type {column.type} cannot be sent")
-    kind = kind_of(column.type).oid
-    values = column.to_pylist()
-    if any(isinstance(value, bytes) for value in values):
-        raise BadInput("parameter", "bytes cannot be sent as a parameter")
-    return [literal(None if value is None else str(value).encode(), kind, False, plain) for value in values]
-
-
 def unpacked(body: bytes) -> Message:
     """The command in it. Raises BadInput, and Unsupported for one that is not answered here."""
     found = Packed()
@@ -127,22 +59,6 @@ def packed(message: Message) -> bytes:
     found = Packed()
     found.Pack(message)
     return found.SerializeToString()
-
-
-def framed(header: bytes, body: bytes) -> bytes:
-    """One message of an Arrow stream, from the two parts in which Flight sends it."""
-    padded = header + bytes(-len(header) % 8)
-    return b"\xff\xff\xff\xff" + len(padded).to_bytes(4, "little") + padded + body
-
-
-def rows_of(messages: Sequence[bytes]) -> pa.Table:
-    """The rows that a client sent, after a look at every value. Raises BadInput."""
-    try:
-        found = pa.ipc.open_stream(b"".join((*messages, END_OF_STREAM))).read_all()
-        found.validate(full=True)
-    except (pa.ArrowException, UnicodeDecodeError, OSError, EOFError) as error:
-        raise BadInput("rows", f"they are no Arrow stream: {error}") from error
-    return found
 
 
 def listing(command: Message, known: Known) -> pa.Table:

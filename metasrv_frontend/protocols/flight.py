@@ -29,8 +29,9 @@ from groundwork.protos.flight.v1.flight_pb2_grpc import FlightServiceServicer, a
 from groundwork.runtime.rpc import aio_server
 from metasrv_frontend.bodies import TooSlow
 from metasrv_frontend.config import FrontendConfig
-from metasrv_frontend.core import flight_sql
+from metasrv_frontend.core import flight_sql, flight_values
 from metasrv_frontend.core.budget import Share
+from metasrv_frontend.core.flight_values import Prepared, statement_of
 from metasrv_frontend.core.postgres.parameter_types import parameter_types
 from metasrv_frontend.core.postgres.parameters import BOOL, DATE, FLOAT4, FLOAT8, INT2, INT4, bound, parameters
 from metasrv_frontend.core.postgres.rows import INT8, TIMESTAMP
@@ -142,7 +143,7 @@ class FlightServer(FlightServiceServicer):
             command, ticket = flight_sql.unpacked(request.cmd), request.cmd
             schema = await self._schema(command, asker)
             if schema is None:
-                changed = str(await self._change(command, asker)).encode()
+                changed = str(await self._change(statement_of(command), asker)).encode()
                 ticket = flight_sql.packed(sql.TicketStatementQuery(statement_handle=changed))
             place = flight.FlightEndpoint(ticket=flight.Ticket(ticket=ticket))
             return flight.FlightInfo(
@@ -182,10 +183,9 @@ class FlightServer(FlightServiceServicer):
         async with self._asked(context) as asker:
             with self._ingest.memory.share() as share:
                 command, messages = await self._taken(requests, share, asker)
-                size = sum(map(len, messages))
-                read = functools.partial(flight_sql.rows_of, messages)
-                rows = await self._queries.beside(size, read) if messages else pa.table({})
-                answer = await self._put(command, rows, size, asker)
+                read = functools.partial(flight_values.rows_of, messages, self._config.request_bytes_max)
+                rows = await self._queries.beside(share.held, read) if messages else pa.table({})
+                answer = await self._put(command, rows, max(share.held, rows.num_rows * rows.num_columns), asker)
             yield flight.PutResult(app_metadata=answer.SerializeToString())
 
     async def _only(self, requests: AsyncIterator[T], asker: Asker) -> T:
@@ -211,9 +211,11 @@ class FlightServer(FlightServiceServicer):
         async with self._in_time(asker):
             async for data in requests:
                 command = command or flight_sql.unpacked(data.flight_descriptor.cmd)
-                share.take(len(data.data_header) + len(data.data_body))
                 if data.data_header:
-                    messages.append(flight_sql.framed(data.data_header, data.data_body))
+                    messages.append(flight_values.framed(data.data_header, data.data_body))
+                    if share.held + len(messages[-1]) > self._config.request_bytes_max:
+                        raise flight_values.too_many_rows(self._config.request_bytes_max)
+                    share.take(len(messages[-1]))
         return command, messages
 
     async def DoAction(self, requests: AsyncIterator[flight.Action], context: Context) -> AsyncIterator[flight.Result]:
@@ -274,7 +276,7 @@ class FlightServer(FlightServiceServicer):
         """The columns of what a command gives; None where it changes something."""
         if isinstance(command, flight_sql.LISTINGS):
             return flight_sql.listing(command, self._queries.known(asker)).schema
-        return await self._columns(next(_statement(command).texts()), asker)
+        return await self._columns(next(statement_of(command).texts()), asker)
 
     async def _columns(self, text: str, asker: Asker) -> pa.Schema | None:
         """The columns of a statement; None for one that changes something."""
@@ -291,7 +293,7 @@ class FlightServer(FlightServiceServicer):
             return as_arrow(flight_sql.listing(command, self._queries.known(asker)))
         if isinstance(command, sql.TicketStatementQuery):
             return as_arrow(Affected(int(command.statement_handle)))
-        statement = _statement(command)
+        statement = statement_of(command)
         if len(statement.rows) > 1:
             raise BadInput("rows", f"{len(statement.rows)} rows of values for one query: send one")
         (text,) = statement.texts()
@@ -303,22 +305,23 @@ class FlightServer(FlightServiceServicer):
         return as_arrow(await self._queries.execute(last, asker))
 
     async def _put(self, command: Message | None, rows: pa.Table, size: int, asker: Asker) -> Message:
-        if isinstance(command, sql.CommandPreparedStatementQuery):
-            bind = functools.partial(flight_sql.with_values, command.prepared_statement_handle, rows)
-            return sql.DoPutPreparedStatementResult(prepared_statement_handle=await self._queries.beside(size, bind))
-        if isinstance(command, sql.CommandPreparedStatementUpdate) and rows.num_rows:
-            bind = functools.partial(flight_sql.with_values, command.prepared_statement_handle, rows)
-            command = sql.CommandPreparedStatementUpdate(
-                prepared_statement_handle=await self._queries.beside(size, bind)
-            )
         if command is None:
             raise BadInput("command", "the first message of a DoPut says what it is for")
-        return sql.DoPutUpdateResult(record_count=await self._change(command, asker))
+        statement = statement_of(command)
+        if isinstance(command, sql.CommandPreparedStatementQuery):
+            statement = await self._queries.beside(size, functools.partial(flight_values.with_values, statement, rows))
+            return sql.DoPutPreparedStatementResult(prepared_statement_handle=flight_values.handle_of(statement))
+        if not isinstance(command, sql.CommandPreparedStatementUpdate) or not rows.num_rows:
+            return sql.DoPutUpdateResult(record_count=await self._change(statement, asker))
+        changed, parts = 0, flight_values.in_parts(statement, rows)
+        while part := await self._queries.beside(size, lambda: next(parts, None)):
+            changed += await self._change(part, asker)
+        return sql.DoPutUpdateResult(record_count=changed)
 
-    async def _change(self, command: Message, asker: Asker) -> int:
+    async def _change(self, prepared: Prepared, asker: Asker) -> int:
         """Run what changes something; how many rows it changed."""
         changed = 0
-        for text in _statement(command).texts():
+        for text in prepared.texts():
             for statement in await self._queries.read(text):
                 output = await self._queries.execute(statement, asker)
                 changed += output.rows if isinstance(output, Affected) else 0
@@ -327,8 +330,8 @@ class FlightServer(FlightServiceServicer):
     async def _prepared(self, request: Message, asker: Asker) -> sql.ActionCreatePreparedStatementResult:
         if not isinstance(request, sql.ActionCreatePreparedStatementRequest):
             raise BadInput("action", "there is no statement in it")
-        handle = flight_sql.prepared(request.query)
-        text = flight_sql.kept(handle).sql
+        handle = flight_values.handle_of(flight_values.prepared(request.query))
+        text = flight_values.kept(handle).sql
         count = parameters(text)
         columns = await self._columns(bound(text, ["NULL"] * count), asker)
         tables = [t for s in await self._queries.read(text) for t in await self._queries.tables_of(s, asker.session)]
@@ -359,16 +362,6 @@ def _status(error: MetasrvError) -> grpc.StatusCode:
             return grpc.StatusCode.RESOURCE_EXHAUSTED
         case _:
             return STATUSES.get(code_of(error), grpc.StatusCode.INVALID_ARGUMENT)
-
-
-def _statement(command: Message) -> flight_sql.Prepared:
-    """The statement of a command, with its values. Raises BadInput."""
-    match command:
-        case sql.CommandStatementQuery() | sql.CommandStatementUpdate():
-            return flight_sql.Prepared(command.query)
-        case sql.CommandPreparedStatementQuery() | sql.CommandPreparedStatementUpdate():
-            return flight_sql.kept(command.prepared_statement_handle)
-    raise BadInput("command", f"{command.DESCRIPTOR.name} has no rows")
 
 
 def _influx_query(ticket: bytes, asker: Asker) -> Message | None:

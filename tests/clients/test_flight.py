@@ -68,6 +68,19 @@ def use_adbc(port: int) -> None:
     works("adbc-driver-flightsql", "queries with values, many rows written at once, lists of tables and columns")
 
 
+def write_much(port: int) -> None:
+    """More than one statement may hold is written. Of more than one call may have, nothing is."""
+    with dbapi.connect(f"grpc://127.0.0.1:{port}", autocommit=True) as db, db.cursor() as cursor:
+        cursor.execute("CREATE TABLE t (ts TIMESTAMP TIME INDEX, v STRING)")
+        rows = pa.table({"ts": pa.array(range(24), pa.timestamp("ms")), "v": ["x" * 100_000] * 24})
+        with pytest.raises(adbc_driver_manager.Error, match="request_bytes_max"):
+            cursor.executemany("INSERT INTO t VALUES (?, ?)", pa.concat_tables([rows[:12], rows[12:]]))
+        cursor.executemany("INSERT INTO t VALUES (?, ?)", rows[12:])
+        assert cursor.rowcount == 12
+        cursor.execute("SELECT count(*) FROM t")
+        assert cursor.fetchall() == [(12,)]
+
+
 def use_influx(port: int) -> None:
     """The library asks for its rows by Flight, at a port of its own."""
     with InfluxDBClient3(
@@ -80,9 +93,10 @@ def use_influx(port: int) -> None:
 async def test_rows_come_as_arrow(tmp_path: Path) -> None:
     """Each reads what was written by line protocol."""
     port = free_ports(1)[0]
-    async with cluster(tmp_path, flight_listen=f"127.0.0.1:{port}") as c:
+    async with cluster(tmp_path, flight_listen=f"127.0.0.1:{port}", request_bytes_max=2_000_000) as c:
         assert (await c.world.write(LINES)).status_code == 204
         await asyncio.to_thread(use_adbc, port)
+        await asyncio.to_thread(write_much, port)
         await asyncio.to_thread(use_influx, port)
 
 

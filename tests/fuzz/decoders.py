@@ -17,7 +17,7 @@ from groundwork.core.table import Column, ColumnRole, Schema, Table
 from groundwork.protos.flight.v1 import sql_pb2
 from groundwork.protos.prometheus.v1 import remote_pb2
 from metasrv_frontend.bodies import unsnap, unzip
-from metasrv_frontend.core import flight_sql
+from metasrv_frontend.core import flight_sql, flight_values
 from metasrv_frontend.core.influxql import Selection, statements
 from metasrv_frontend.core.line_protocol import parse_lines
 from metasrv_frontend.core.postgres.binary_copying import BinaryPieces
@@ -139,7 +139,7 @@ COMMANDS = [
     flight_sql.packed(sql_pb2.CommandStatementQuery(query="SELECT 1")),
     flight_sql.packed(
         sql_pb2.CommandPreparedStatementQuery(
-            prepared_statement_handle=flight_sql.with_values(flight_sql.prepared("SELECT ?"), pa.table({"a": [1]}))
+            prepared_statement_handle=flight_values.handle_of(flight_values.Prepared("SELECT $1", [["1"]]))
         )
     ),
     flight_sql.packed(sql_pb2.CommandGetTables(db_schema_filter_pattern="%", table_types=["TABLE"])),
@@ -165,6 +165,11 @@ def _select(body: bytes) -> None:
     for statement in statements(body.decode(errors="replace")):
         if statement.what == "SELECT":
             Selection(statement.rest).select(CPU)
+
+
+def _values(body: bytes) -> None:
+    rows = flight_values.rows_of([body], 1 << 16)
+    list(flight_values.in_parts(flight_values.Prepared("SELECT $100"), rows))
 
 
 def _read(body: bytes) -> None:
@@ -213,7 +218,7 @@ def _copied_binary(body: bytes) -> None:
 def _command(body: bytes) -> None:
     command = flight_sql.unpacked(body)
     if isinstance(command, sql_pb2.CommandPreparedStatementQuery):
-        list(flight_sql.kept(command.prepared_statement_handle).texts())
+        list(flight_values.kept(command.prepared_statement_handle).texts())
 
 
 DECODERS: dict[str, Decoder] = {
@@ -232,7 +237,7 @@ DECODERS: dict[str, Decoder] = {
     "COPY": (COPIED, _copied),
     "binary COPY": ([b"PGCOPY\n\xff\r\n\0" + bytes(8) + ROW * 3 + b"\xff\xff"], _copied_binary),
     "Flight SQL": (COMMANDS, _command),
-    "Arrow rows": ([_stream()], lambda body: flight_sql.rows_of([body])),
+    "Arrow rows": ([_stream()], _values),
     "snappy": ([bytes(cramjam.snappy.compress_raw(LINES * 3))], lambda body: unsnap(body, 10_000)),
     "gzip": ([gzip.compress(LINES * 3, mtime=0)], lambda body: unzip(body, 10_000)),
 }

@@ -14,15 +14,13 @@ from psycopg.adapt import Transformer
 
 from groundwork.core.errors import BadInput
 from groundwork.core.table import Column, ColumnRole
-from metasrv_frontend.core import flight_sql
 from metasrv_frontend.core.postgres import messages
 from metasrv_frontend.core.postgres.messages import BadMessage, Bind, Parse, Query, read_first, read_message
 from metasrv_frontend.core.postgres.parameter_types import parameter_types
 from metasrv_frontend.core.postgres.parameters import bound, is_empty, literal, parameters
 from metasrv_frontend.core.postgres.rows import NUMERIC, columns_of, data_rows, numeric
 from metasrv_frontend.core.postgres.settings import Block
-from metasrv_frontend.core.sql.statements import Insert
-from metasrv_frontend.core.sql.text import parse, statements
+from metasrv_frontend.core.sql.text import statements
 from metasrv_frontend.core.sql.values import column_array
 
 BODIES = {
@@ -116,30 +114,6 @@ def test_a_date_fits_a_column_of_dates_and_one_of_times() -> None:
     for value in (literal(b"2000-01-02", 1082, False, plain=True), literal(b"\0\0\0\1", 1082, True, plain=True)):
         for kind, meant in (("date", "2000-01-02"), ("timestamp_s", "2000-01-02 00:00:00")):
             assert str(column_array([value], Column("c", kind, ColumnRole.FIELD), "UTC", 0)[0]) == meant
-
-
-def test_a_time_of_flight_keeps_its_zone() -> None:
-    """The engine drops the zone of a TIMESTAMP, and then takes it for a time of the session's zone."""
-    values = pa.table([pa.array([0], pa.timestamp("s", zone)) for zone in ("+02:00", None)], names=["a", "b"])
-    statement = flight_sql.kept(flight_sql.with_values(flight_sql.prepared("SELECT ?, ?"), values))
-    assert statement.rows == [["TIMESTAMPTZ '1970-01-01 00:00:00Z'", "TIMESTAMP '1970-01-01 00:00:00'"]]
-
-
-@pytest.mark.parametrize("end", ["", ";", " -- of today", "; -- of today", "; SELECT 1"])
-def test_every_row_of_flight_is_inserted(end: str) -> None:
-    """Whatever stands behind the values of the statement."""
-    handle = flight_sql.with_values(flight_sql.prepared(f"INSERT INTO t VALUES (?){end}"), pa.table({"v": [7, 8, 9]}))
-    inserts = [parse(s) for text in flight_sql.kept(handle).texts() for s in statements(text) if s.verb == "INSERT"]
-    assert [v for insert in inserts if isinstance(insert, Insert) for v in insert.values[0]] == ["7", "8", "9"]
-
-
-def test_values_of_flight_that_would_be_lost() -> None:
-    """Those for which the statement has no place, and bytes, which would become the text that Python has for them."""
-    handle = flight_sql.prepared("INSERT INTO t VALUES (?)")
-    with pytest.raises(BadInput, match="2 values"):
-        flight_sql.with_values(handle, pa.table({"a": [1], "b": [2]}))
-    with pytest.raises(BadInput, match="bytes cannot be sent"):
-        flight_sql.with_values(handle, pa.table({"a": pa.array([b"ab"], pa.binary(2))}))
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,8 @@ from groundwork.protos.flight.v1.flight_pb2_grpc import FlightServiceStub
 from groundwork.protos.flight.v1.sql_pb2 import CommandStatementQuery
 from groundwork.runtime.clock import SystemClock
 from metasrv_frontend import flow
-from metasrv_frontend.core.flight_sql import framed, packed
+from metasrv_frontend.core.flight_sql import packed
+from metasrv_frontend.core.flight_values import framed
 from metasrv_frontend.core.results import PIECE_BYTES
 from metasrv_frontend.core.session import Session
 from metasrv_frontend.core.users import verifier_of

@@ -1,0 +1,196 @@
+"""Statements of Flight SQL with their values, which come as Arrow and are written into the text.
+
+A few bytes of Arrow can stand for very many: nulls take none, a dictionary repeats its texts, and a batch may be
+compressed. So rows become SQL part by part, and each step has a limit.
+"""
+
+import struct
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import msgspec
+import pyarrow as pa
+from google.protobuf.message import Message
+
+from groundwork.core.arrow import END_OF_STREAM
+from groundwork.core.errors import BadInput
+from groundwork.protos.flight.v1 import sql_pb2 as wire
+from metasrv_frontend.core.postgres.parameters import bound, is_insert, literal, numbered, parameters
+from metasrv_frontend.core.postgres.rows import kind_of
+from metasrv_frontend.core.sql.plain_inserts import head_of
+from metasrv_frontend.core.sql.text import SQL_BYTES_MAX
+
+INSERT_BYTES = 512 << 10  # of values that are sent for many rows, in one statement
+HANDLE_BYTES_MAX = 2 * SQL_BYTES_MAX  # a statement, and as much again for its values
+VALUES_AT_ONCE = 8_192  # that are taken out of Arrow together
+
+
+class Prepared(msgspec.Struct, frozen=True):
+    """A statement with `$1`, `$2` in it, and rows of values for them, as SQL."""
+
+    sql: str
+    rows: list[list[str]] = []
+
+    def texts(self) -> Iterator[str]:
+        """What to run: one INSERT for many rows, else a statement for each."""
+        head = head_of(self.sql)
+        values = self.sql[head:].rstrip(" \r\n\t;")
+        if not head or len(self.rows) < 2 or ";" in values:
+            yield from (bound(self.sql, row) for row in self.rows or [[]])
+            return
+        found, size = [], 0
+        for row in self.rows:
+            found.append(bound(values, row) + "\n")  # a comment behind the values ends there
+            size += len(found[-1])
+            if size >= INSERT_BYTES:
+                yield self.sql[:head] + ",".join(found)
+                found, size = [], 0
+        if found:
+            yield self.sql[:head] + ",".join(found)
+
+
+def prepared(sql: str) -> Prepared:
+    """A statement as a client wrote it, which may have `?` for the next value."""
+    return Prepared(numbered(sql))
+
+
+def handle_of(statement: Prepared) -> bytes:
+    """What a client keeps of it."""
+    return msgspec.msgpack.encode(statement)
+
+
+def kept(handle: bytes) -> Prepared:
+    """The statement that a client has kept. Raises BadInput."""
+    if len(handle) > HANDLE_BYTES_MAX:
+        raise BadInput("statement", f"with its values it has {len(handle)} bytes, of at most {HANDLE_BYTES_MAX}")
+    try:
+        return msgspec.msgpack.decode(handle, type=Prepared)
+    except (msgspec.MsgspecError, UnicodeDecodeError) as error:
+        raise BadInput("prepared_statement_handle", f"it was not made here: {error}") from error
+
+
+def statement_of(command: Message) -> Prepared:
+    """The statement of a command, with its values. Raises BadInput."""
+    match command:
+        case wire.CommandStatementQuery() | wire.CommandStatementUpdate():
+            return Prepared(command.query)
+        case wire.CommandPreparedStatementQuery() | wire.CommandPreparedStatementUpdate():
+            return kept(command.prepared_statement_handle)
+    raise BadInput("command", f"{command.DESCRIPTOR.name} has no rows")
+
+
+def with_values(statement: Prepared, rows: pa.Table) -> Prepared:
+    """The same statement with values that a client is to keep. Raises BadInput."""
+    parts = in_parts(statement, rows)
+    found = next(parts)
+    if next(parts, None) is not None:
+        raise BadInput("rows", f"{rows.num_rows} rows of values are too many for a query: run it as an update")
+    return found
+
+
+def in_parts(statement: Prepared, rows: pa.Table) -> Iterator[Prepared]:
+    """The same statement, once or more, each time with as many rows as one INSERT takes. Raises BadInput."""
+    if rows.num_columns > (places := parameters(statement.sql)):
+        raise BadInput("rows", f"each has {rows.num_columns} values, and the statement has places for {places}")
+    part: list[list[str]] = []
+    size = 0
+    for row, row_size in _rows(rows, is_insert(statement.sql)):
+        if part and size + row_size > INSERT_BYTES:
+            yield Prepared(statement.sql, part)
+            part, size = [], 0
+        part.append(row)
+        size += row_size
+    yield Prepared(statement.sql, part)
+
+
+def _rows(rows: pa.Table, plain: bool) -> Iterator[tuple[list[str], int]]:
+    """The values of each row as SQL, and their size with what stands between them."""
+    for batch in rows.to_reader(max(1, VALUES_AT_ONCE // rows.num_columns)) if rows.num_columns else ():
+        columns = [_literals(column, plain) for column in batch.columns]
+        for _ in range(batch.num_rows):
+            row, size = [], len("(),\n")
+            for column in columns:
+                row.append(next(column))
+                size += len(row[-1]) + len(", ")
+                if size > SQL_BYTES_MAX:
+                    raise BadInput("rows", f"as SQL the values of one row are longer than {SQL_BYTES_MAX} bytes")
+            yield row, size
+
+
+def _literals(column: "pa.Array[Any]", plain: bool) -> Iterator[str]:
+    if pa.types.is_timestamp(column.type):  # to the nanosecond, which Python's own times do not have
+        texts = column.cast(pa.timestamp(column.type.unit)).cast(pa.string()).to_pylist()
+        name, behind = ("TIMESTAMPTZ", "Z'") if column.type.tz else ("TIMESTAMP", "'")
+        before = "'" if plain else f"{name} '"
+        yield from ("NULL" if text is None else before + text + behind for text in texts)
+        return
+    kind = kind_of(column.type).oid
+    for scalar in column:
+        try:
+            value = scalar.as_py()
+        except (OverflowError, ValueError) as error:
+            raise BadInput("parameter", f"a value of type {column.type} is out of range: {error}") from error
+        if isinstance(value, bytes):
+            raise BadInput("parameter", "bytes cannot be sent as a parameter")
+        yield literal(None if value is None else str(value).encode(), kind, False, plain)
+
+
+def framed(header: bytes, body: bytes) -> bytes:
+    """One message of an Arrow stream, from the two parts in which Flight sends it."""
+    padded = header + bytes(-len(header) % 8)
+    return b"\xff\xff\xff\xff" + len(padded).to_bytes(4, "little") + padded + body
+
+
+def rows_of(messages: Sequence[bytes], bytes_max: int) -> pa.Table:
+    """The rows that a client sent, after a look at every value. Each counts at least one byte. Raises BadInput."""
+    stream = b"".join((*messages, END_OF_STREAM))
+    batches, size = [], 0
+    try:
+        if any(_is_compressed(message) for message in pa.ipc.MessageReader.open_stream(stream)):
+            raise BadInput("rows", "they are compressed: send them plain")
+        reader = pa.ipc.open_stream(stream)
+        for kind in reader.schema.types:
+            if not _is_flat(kind):
+                raise BadInput("parameter", f"a value of type {kind} cannot be sent")
+        for batch in reader:
+            size += max(batch.get_total_buffer_size(), batch.num_rows * batch.num_columns)
+            if size > bytes_max:
+                raise too_many_rows(bytes_max)
+            batch.validate(full=True)
+            batches.append(batch)
+    except (pa.ArrowException, UnicodeDecodeError, OSError, EOFError) as error:
+        raise BadInput("rows", f"they are no Arrow stream: {error}") from error
+    return pa.Table.from_batches(batches, reader.schema)
+
+
+def too_many_rows(bytes_max: int) -> BadInput:
+    return BadInput("rows", f"they have more than {bytes_max} bytes (request_bytes_max): send fewer in one call")
+
+
+def _is_flat(kind: pa.DataType) -> bool:
+    if isinstance(kind, pa.DictionaryType):
+        return _is_flat(kind.value_type)
+    if isinstance(kind, pa.BaseExtensionType):
+        return _is_flat(kind.storage_type)
+    return not kind.num_fields and not pa.types.is_nested(kind)
+
+
+def _is_compressed(message: pa.ipc.Message) -> bool:
+    """Arrow would unpack it to any size, and does not tell beforehand. It has checked the header, a FlatBuffer."""
+    header = message.metadata.to_pybytes()
+
+    def number(form: str, at: int) -> int:
+        return int(struct.unpack_from(form, header, at)[0])
+
+    def field(table: int, place: int) -> int:
+        """Where the table is that this field of another one names; 0 where there is none."""
+        fields = table - number("<i", table)
+        at = table and 4 + 2 * place < number("<H", fields) and number("<H", fields + 4 + 2 * place)
+        return at and table + at + number("<I", table + at)
+
+    batch = field(number("<I", 0), 2)  # Message.header
+    if message.type == "dictionary":
+        batch = field(batch, 1)  # DictionaryBatch.data
+    elif message.type != "record batch":
+        return False
+    return bool(field(batch, 3)) or b"ARROW:experimental_compression" in header  # RecordBatch.compression, or of old

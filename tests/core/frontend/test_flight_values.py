@@ -1,0 +1,98 @@
+"""Values that a client of Flight SQL sends for a statement."""
+
+import itertools
+from typing import Any
+
+import pyarrow as pa
+import pytest
+
+from groundwork.core.errors import BadInput
+from metasrv_frontend.core.flight_values import (
+    HANDLE_BYTES_MAX,
+    INSERT_BYTES,
+    Prepared,
+    handle_of,
+    in_parts,
+    kept,
+    prepared,
+    rows_of,
+    with_values,
+)
+from metasrv_frontend.core.sql.statements import Insert
+from metasrv_frontend.core.sql.text import parse, statements
+
+INSERT = prepared("INSERT INTO t VALUES (?)")
+
+
+def sent(*batches: pa.RecordBatch, **options: Any) -> list[bytes]:
+    sink = pa.BufferOutputStream()
+    with pa.ipc.new_stream(sink, batches[0].schema, options=pa.ipc.IpcWriteOptions(**options)) as stream:
+        for batch in batches:
+            stream.write_batch(batch)
+    return [sink.getvalue().to_pybytes()]
+
+
+def repeated(texts: list[str], rows: int) -> "pa.Array[Any]":
+    """The first of these texts in so many rows, as a dictionary."""
+    return pa.DictionaryArray.from_arrays(pa.array([0] * rows, pa.int8()), pa.array(texts))
+
+
+def test_a_time_of_flight_keeps_its_zone() -> None:
+    """The engine drops the zone of a TIMESTAMP, and then takes it for a time of the session's zone."""
+    values = pa.table([pa.array([0], pa.timestamp("s", zone)) for zone in ("+02:00", None)], names=["a", "b"])
+    statement = kept(handle_of(with_values(prepared("SELECT ?, ?"), values)))
+    assert statement.rows == [["TIMESTAMPTZ '1970-01-01 00:00:00Z'", "TIMESTAMP '1970-01-01 00:00:00'"]]
+
+
+@pytest.mark.parametrize("end", ["", ";", " -- of today", "; -- of today", "; SELECT 1"])
+def test_every_row_of_flight_is_inserted(end: str) -> None:
+    """Whatever stands behind the values of the statement."""
+    statement = with_values(prepared(f"INSERT INTO t VALUES (?){end}"), pa.table({"v": [7, 8, 9]}))
+    inserts = [parse(s) for text in statement.texts() for s in statements(text) if s.verb == "INSERT"]
+    assert [v for insert in inserts if isinstance(insert, Insert) for v in insert.values[0]] == ["7", "8", "9"]
+
+
+def test_values_of_flight_that_would_be_lost() -> None:
+    """Those for which the statement has no place, and bytes, which would become the text that Python has for them."""
+    with pytest.raises(BadInput, match="2 values"):
+        with_values(INSERT, pa.table({"a": [1], "b": [2]}))
+    with pytest.raises(BadInput, match="bytes cannot be sent"):
+        with_values(INSERT, pa.table({"a": pa.array([b"ab"], pa.binary(2))}))
+    with pytest.raises(BadInput, match="out of range"):
+        with_values(INSERT, pa.table({"a": pa.array([2**31 - 1], pa.date32())}))
+
+
+def test_rows_become_text_part_by_part() -> None:
+    """Each is in one part, in its order. Of rows that would be 50 GB as text, only the first are looked at."""
+    texts = [f"{n:01000}" for n in range(1_200)]
+    parts = list(in_parts(INSERT, pa.table({"v": pa.chunked_array([texts[:7], texts[7:]])})))
+    assert len(parts) == 3
+    assert [row for part in parts for row in part.rows] == [[f"'{text}'"] for text in texts]
+    rows = pa.table({"v": repeated(["x" * (INSERT_BYTES - 100)], 100_000)})
+    assert [len(part.rows) for part in itertools.islice(in_parts(INSERT, rows), 2)] == [1, 1]
+    with pytest.raises(BadInput, match="too many for a query"):
+        with_values(INSERT, rows)
+    with pytest.raises(BadInput, match="values of one row are longer"):
+        with_values(prepared("SELECT ?, ?, ?"), pa.table(dict.fromkeys("abc", rows["v"])))
+    with pytest.raises(BadInput, match=f"at most {HANDLE_BYTES_MAX}"):
+        kept(handle_of(Prepared("", [[]] * HANDLE_BYTES_MAX)))
+
+
+def test_few_bytes_that_stand_for_very_many_are_refused() -> None:
+    """Nulls, a dictionary that grows with each batch, lists, and whatever is compressed."""
+    growing = [pa.record_batch({"v": repeated(["x" * 1_000, *"abcdefghij"[:n]], 1)}) for n in range(10)]
+    assert rows_of(sent(*growing[:4], emit_dictionary_deltas=True), 5_000).num_rows == 4
+    for messages in (sent(*growing, emit_dictionary_deltas=True), sent(pa.record_batch({"v": pa.nulls(5_001)}))):
+        assert len(messages[0]) < 6_000
+        with pytest.raises(BadInput, match="request_bytes_max"):
+            rows_of(messages, 5_000)
+    lists = pa.array([[None] * 10])
+    for column in (lists, pa.DictionaryArray.from_arrays(pa.array([0]), lists)):
+        with pytest.raises(BadInput, match="cannot be sent"):
+            rows_of(sent(pa.record_batch({"v": column})), 5_000)
+    plain = pa.record_batch({"v": [1]})
+    for batch, version in itertools.product((plain, growing[0]), (pa.MetadataVersion.V4, pa.MetadataVersion.V5)):
+        assert rows_of(sent(batch, metadata_version=version), 5_000).to_batches() == [batch]
+        schema, first, *_ = pa.ipc.MessageReader.open_stream(*sent(batch, metadata_version=version, compression="zstd"))
+        with pytest.raises(BadInput, match="compressed"):
+            rows_of([schema.serialize().to_pybytes(), first.serialize().to_pybytes()], 5_000)

@@ -168,6 +168,16 @@ groups:
           do: |-
             metactl pki renew                     # where the authority is; then copy the files to where the old ones are
           runbook_url: http://localhost:8000/docs/alerts.html#certificateends
+      - alert: UsersNotRead
+        expr: frontend_users_stale == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          means: The users file of this frontend is gone or has a mistake. Whoever was taken out of it still comes in.
+          look: The log names the line. Mend it before a restart, since a frontend does not start with such a file.
+          do: |-
+            journalctl -u metasrv-frontend -g users_not_read -n 1
+          runbook_url: http://localhost:8000/docs/alerts.html#usersnotread
       - alert: ProcessDown
         expr: up{job=~"metasrv|datanode|frontend|sitestore"} == 0
         for: 1m

@@ -41,3 +41,8 @@ class Metrics:
         self.in_flight_bytes = Gauge(
             "frontend_in_flight_bytes", "Bytes of write bodies being handled", registry=self.registry
         )
+        self.users_stale = Gauge(
+            "frontend_users_stale",
+            "1 while users_file is gone or has a mistake, so that the users of before still count",
+            registry=self.registry,
+        )

@@ -98,6 +98,7 @@ class Frontend:
         self.app.add_middleware(_Counted, self)
         users = Users(config.users_file, config.wrong_passwords_max, config.cluster_id, clock, self._workers)
         self.app.add_middleware(Guard, users)
+        self.metrics.users_stale.set_function(users.is_stale)
         shown = TlsConfig(config.client_tls.certificate, config.client_tls.key, "") if config.client_tls else None
         tls = server_context(Files(shown)) if shown else None
         credentials = server_credentials(Files(shown)) if shown else None

@@ -35,6 +35,8 @@ class Users:
         self._users: dict[str, User] = {}
         self._read: tuple[int, int, int] | None = None
         self._looked_ms = -float(LOOK_MS)
+        self._taken: tuple[int, int, int] | None = None  # the file whose users count; `_read` may have had a mistake
+        self._stale = False
         self._key = secrets.token_bytes(32)
         self._proven: dict[bytes, str] = {}  # what has been found right, so that each request need not take 5 ms
         self._wrong: dict[str, tuple[float, int]] = {}  # address -> since when, how many
@@ -48,12 +50,13 @@ class Users:
 
     def named(self, name: str) -> User | None:
         """That user, as the file has it now."""
-        if self._path is not None and self._clock.now_ms() - self._looked_ms >= LOOK_MS:
-            try:
-                self._look()
-            except BadInput as error:
-                log.error("users_not_read", why=str(error), means="those of before still count")  # noqa: TRY400
+        self._look_again()
         return self._users.get(name)
+
+    def is_stale(self) -> bool:
+        """Whether the file is gone or has a mistake, so that the users of before still count."""
+        self._look_again()
+        return self._stale
 
     async def by_password(self, name: str, password: str, address: str) -> User:
         """The user who has this password. Raises NotLetIn, TooManyTries."""
@@ -97,6 +100,16 @@ class Users:
             del self._wrong[next(iter(self._wrong))]
         log.warning("wrong_password", address=address)
 
+    def _look_again(self) -> None:
+        if self._path is None or self._clock.now_ms() - self._looked_ms < LOOK_MS:
+            return
+        try:
+            self._look()
+            self._stale = self._taken != self._read
+        except BadInput as error:
+            self._stale = True
+            log.error("users_not_read", why=str(error), means="those of before still count")  # noqa: TRY400
+
     def _look(self) -> None:
         """Read the file if it is another one than before. Raises BadInput."""
         self._looked_ms = self._clock.now_ms()
@@ -110,7 +123,7 @@ class Users:
         except (OSError, UnicodeDecodeError) as error:
             raise BadInput("users_file", f"cannot read {path}: {error}") from error
         self._read = now  # also of a file with a mistake: it is told once
-        self._users = read_users(text)
+        self._users, self._taken = read_users(text), now
         self._proven.clear()
         log.info("users_read", users=len(self._users))
 

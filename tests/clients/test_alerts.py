@@ -31,6 +31,7 @@ WRONG = {
     "SettingForgotten": ({"metasrv_settings_by_hand": 1}, 3 * DAY + 1),
     "CertificateEndsSoon": ({"metasrv_certificate_end_timestamp_seconds": 10 * 86_400}, 1),
     "CertificateEnds": ({"metasrv_certificate_end_timestamp_seconds": 0}, 1),
+    "UsersNotRead": ({"frontend_users_stale": 1}, 2),
     "ProcessDown": ({'up{job="metasrv"}': 0}, 2),
     "BackupTooOld": ({'metasrv_backup_age_seconds{kind="backup"}': 180_000}, 1),
     "BackupsStopped": ({'metasrv_backup_age_seconds{kind="backup"}': 12 * "9 0 " + "90"}, 30),

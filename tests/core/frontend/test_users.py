@@ -94,6 +94,32 @@ def test_a_password_that_is_changed_while_it_is_looked_at_is_good_once(tmp_path:
     run_sim(story())
 
 
+def test_a_file_that_cannot_be_taken_is_told_for_as_long_as_it_is_so(tmp_path: Path) -> None:
+    """Whoever was to be taken out with it still comes in, so somebody has to hear of it."""
+    path = tmp_path / "users"
+    path.write_text(f"ann={ANN}\n")
+
+    async def story() -> None:
+        clock = SimClock()
+        users = Users(str(path), 3, "secret", clock, InlineWorkers())
+
+        async def seen() -> tuple[bool, bool]:
+            await clock.sleep(LOOK_MS + 1)
+            return users.is_stale(), users.named("ann") is not None
+
+        assert await seen() == (False, True)
+        path.rename(tmp_path / "away")
+        assert await seen() == (True, True)
+        (tmp_path / "away").rename(path)
+        assert await seen() == (False, True)
+        path.write_text("bert\n")
+        assert [await seen(), await seen()] == [(True, True)] * 2
+        path.write_text(f"bert={ANN}\n")
+        assert await seen() == (False, False)
+
+    run_sim(story())
+
+
 def test_wrong_passwords_are_remembered_of_so_many_addresses(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whoever has a botnet does not fill the memory of a frontend."""
     path = tmp_path / "users"

@@ -224,11 +224,15 @@ class LeaseBook:
         return "", 0, mine
 
     def was_heard(self, node_id: str, incarnation: int, now_ms: float) -> bool:
-        """Some replica heard this incarnation within a lease. An election alone is not hearing."""
+        """Some replica heard this incarnation within a lease."""
+        return self.heard_ago_ms(node_id, incarnation, now_ms) < self._lease_ms
+
+    def heard_ago_ms(self, node_id: str, incarnation: int, now_ms: float) -> float:
+        """How long ago some replica heard it, which may be more than its silence. An election alone is not hearing."""
         memory = self._nodes.get(node_id)
         if memory is None or memory.incarnation != incarnation or not memory.known:
-            return False
-        return now_ms - memory.heard_at_ms < self._lease_ms
+            return math.inf
+        return now_ms - memory.heard_at_ms
 
     def may_judge(self, now_ms: float, config: Config, replicas: Iterable[str]) -> bool:
         """Whether enough is known after the election: all replicas reported, or two beats have passed."""

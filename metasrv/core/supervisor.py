@@ -65,7 +65,7 @@ class Supervisor:
             if 0 < p.expires_wall_ms <= wall_ms
         ]
         silent = self._silent(state, inventory)
-        out += self._clear(now_ms, silent, book, inventory)
+        out += self._clear(now_ms, silent, book)
         paused = self._paused(state, wall_ms, silent)
         out += [self._not("paused", n.node_id, said) for n, said in paused.items() if self._new(n.node_id, said)]
         silent = [n for n in silent if n not in paused]
@@ -100,13 +100,12 @@ class Supervisor:
         self._said = {key: said for key, said in self._said.items() if key in names or key not in state.nodes}
         return found
 
-    def _clear(
-        self, now_ms: float, silent: Iterable[NodeRecord], book: LeaseBook, inventory: Inventory
-    ) -> list[Decision]:
+    def _clear(self, now_ms: float, silent: Iterable[NodeRecord], book: LeaseBook) -> list[Decision]:
         out = []
         for node in silent:
             if node.status is NodeStatus.SUSPECT and book.was_heard(node.node_id, node.incarnation, now_ms):
-                said = f"heard {inventory.silent_ms(node.node_id):,.0f} ms ago, before it was failed over"
+                ago_ms = book.heard_ago_ms(node.node_id, node.incarnation, now_ms)
+                said = f"heard {ago_ms:,.0f} ms ago, before it was failed over"
                 command = Clear(node_id=node.node_id, incarnation=node.incarnation, sentence=said)
                 out.append(
                     Decision("clear", f"{node.node_id} is cleared: {said}", command, fields={"node_id": node.node_id})

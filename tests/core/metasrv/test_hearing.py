@@ -136,3 +136,19 @@ def test_of_five_replicas_two_that_are_silent_are_no_quorum() -> None:
     assert silence_ms(book) == 100.0, "A, D and E may have been one"
     book.reported("E", [], 2_000.0, Past(7, {"A": 700.0}, 60_000.0))
     assert silence_ms(book) == 400.0
+
+
+def test_a_new_leader_says_when_a_suspect_was_heard_and_not_since_when_it_leads() -> None:
+    """Its silence is shorter: the dead leader may have granted it a lease for as long as it led."""
+    world = World(config=Config(settle_ms=10_000_000))
+    world.add("dn-1", "site-1/zone-a")
+    world.run(600)
+    agent = world.agents["dn-1"]
+    agent.running = False
+    world.run(1_000)
+    world.propose(c.Suspect(node_id="dn-1", incarnation=agent.incarnation, silent_ms=3_000))
+    world.kill_leader()
+    world.elect("metasrv-2")
+    world.run(1_100)
+    (said,) = [event.sentence for event in world.machine.state.audit if "ms ago" in event.sentence]
+    assert int(said.partition("heard ")[2].partition(" ms")[0].replace(",", "")) >= 2_000, said

@@ -11,11 +11,12 @@ import grpc.aio
 import msgspec
 import structlog
 
-from groundwork.core.consensus import Consensus
+from groundwork.core.consensus import DISK_FULL, Consensus
 from groundwork.core.errors import NotFound, StoreUnavailable
 from groundwork.core.ports import Workers
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1 import sitestore_pb2_grpc as pb_grpc
+from groundwork.runtime.disk import FULL
 from groundwork.runtime.uploads import upload
 from sitestore.agreement import Agreement
 from sitestore.bodies import Bodies
@@ -189,7 +190,8 @@ class Copies:
                 await self._workers.run(large.finish)
                 return Body(large.size, large.sums, file=file)
         except OSError as error:
-            raise StoreUnavailable(f"this site could not write it: {error.strerror}") from error
+            why = DISK_FULL if error.errno in FULL else error.strerror
+            raise StoreUnavailable(f"this site could not write it: {why}") from error
         finally:
             self._arriving.discard(file)
 

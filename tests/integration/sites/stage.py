@@ -111,6 +111,7 @@ class Stage:
         self._writers: list[Writer] = []
         self._files = set[str]()
         self._slowing: asyncio.Task[None] | None = None
+        self._failed = ""
 
     async def begin(self) -> None:
         """All stores are ready."""
@@ -133,7 +134,10 @@ class Stage:
 
     def play(self, steps: str) -> None:
         """Do a drill, and see that all is well behind it."""
+        assert not self._failed, f"the stores are as a drill left them that failed: {self._failed}"
+        self._failed = steps
         self._runner.run(self._play(steps))
+        self._failed = ""
 
     async def _play(self, steps: str) -> None:
         await self.well()

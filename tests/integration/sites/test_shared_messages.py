@@ -1,6 +1,8 @@
 """Calls that come at the same moment share a message: what a store does with those that it cannot take."""
 
 import asyncio
+import errno
+import os
 from pathlib import Path
 
 import pytest
@@ -28,6 +30,25 @@ async def test_full_disks_take_the_marks_of_a_batch(tmp_path: Path) -> None:
     assert "fewer than two sites have" in str(results[2])
     assert await store.list("k/") == ["k/1", "k/2", "k/3"]
     await store.close()
+    await stores.stop()
+
+
+async def test_a_body_that_shares_no_message_is_told_of_a_full_disk(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It goes to the disk before the log is asked. Its refusal has the same words, which say what to do."""
+    stores = Stores(tmp_path)
+    await stores.start()
+    store, body, write = stores.client(), b"large" * MESSAGE_BODY_MAX, os.pwrite
+
+    def no_room(descriptor: int, data: bytes, offset: int) -> int:
+        if bytes(data[:10]) == body[:10]:
+            raise OSError(errno.EDQUOT, os.strerror(errno.EDQUOT))
+        return write(descriptor, data, offset)
+
+    monkeypatch.setattr(os, "pwrite", no_room)
+    with pytest.raises(StoreUnavailable, match="could not write it: its disk is full"):
+        await store.create("k", body)
     await stores.stop()
 
 

@@ -2,7 +2,10 @@
 
 import asyncio
 import json
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
+from typing import Any
 
 import msgspec
 import pytest
@@ -14,7 +17,9 @@ from groundwork.client.routes import RouteClient
 from groundwork.core.errors import PermissionDenied, Refused
 from groundwork.runtime.config import ObjectStoreConfig
 from metactl.main import cli
+from metasrv.config import MetasrvConfig
 from metasrv.core.acts import A_WEEK_MAX, WEEK_MS, has_room
+from metasrv.service import Service
 from tests.authority import Authority
 from tests.integration.metasrv.world import CLUSTER, configs, eventually, replica
 from tests.integration.raft.cluster import until
@@ -22,16 +27,19 @@ from tests.sim.admin import AdminClient
 from tests.stores import Stores
 
 
+@asynccontextmanager
+async def alone(folder: Path, **settings: Any) -> AsyncIterator[tuple[MetasrvConfig, Service]]:
+    """One replica that has begun its cluster."""
+    config = msgspec.structs.replace(configs(folder, 1)[0], **settings)
+    async with replica(config) as service:
+        await until(lambda: bool(service.machine.state.cluster_id), "the cluster has begun")
+        yield config, service
+
+
 async def test_each_act_is_told_with_whom_the_certificate_names(tmp_path: Path) -> None:
     """Whatever he calls himself, and also where he was refused. A plan that was only looked at is no act."""
     authority = Authority(tmp_path)
-    config = msgspec.structs.replace(configs(tmp_path, 1)[0], tls=authority.issue("metasrv-1"))
-    async with replica(config) as service:
-
-        async def begun() -> str:
-            return service.machine.state.cluster_id
-
-        await eventually(begun)
+    async with alone(tmp_path, tls=authority.issue("metasrv-1")) as (config, service):
         mine = authority.issue("on-call", "operator")
         calls = ReplicaCalls([config.listen], CLUSTER, mine)
         admin = AdminClient(calls, who="root")
@@ -67,13 +75,7 @@ async def test_each_act_is_told_with_whom_the_certificate_names(tmp_path: Path) 
 async def test_who_drops_a_database_is_told_and_pushes_out_no_act(tmp_path: Path) -> None:
     """A frontend names its user. Once half of the record is younger than a week, it takes only acts of operators."""
     authority = Authority(tmp_path)
-    config = msgspec.structs.replace(configs(tmp_path, 1)[0], tls=authority.issue("metasrv-1"))
-    async with replica(config) as service:
-
-        async def begun() -> str:
-            return service.machine.state.cluster_id
-
-        await eventually(begun)
+    async with alone(tmp_path, tls=authority.issue("metasrv-1")) as (config, service):
         acts = service.machine.state.acts
         routes = RouteClient([config.listen], CLUSTER, authority.issue("frontend-1", "frontend"))
         calls = ReplicaCalls([config.listen], CLUSTER, authority.issue("on-call", "operator"))
@@ -101,14 +103,8 @@ async def test_who_leads_the_stores_is_told(tmp_path: Path) -> None:
     await stores.start()
     try:
         sites = tuple(config.listen for config in stores.configs.values())
-        config = configs(tmp_path, 1)[0]
-        objects = ObjectStoreConfig(directory=config.object_store.directory, sites=sites)
-        async with replica(msgspec.structs.replace(config, object_store=objects)) as service:
-
-            async def begun() -> str:
-                return service.machine.state.cluster_id
-
-            await eventually(begun)
+        objects = ObjectStoreConfig(directory=configs(tmp_path, 1)[0].object_store.directory, sites=sites)
+        async with alone(tmp_path, object_store=objects) as (config, service):
 
             def lead(name: str) -> int:
                 typed = [f"--metasrv={config.listen}", f"--cluster-id={CLUSTER}", "stores", "--lead", name, "--yes"]

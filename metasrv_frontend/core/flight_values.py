@@ -149,9 +149,10 @@ def rows_of(messages: Sequence[bytes], bytes_max: int) -> pa.Table:
         if any(_is_compressed(message) for message in pa.ipc.MessageReader.open_stream(stream)):
             raise BadInput("rows", "they are compressed: send them plain")
         reader = pa.ipc.open_stream(stream)
-        for kind in reader.schema.types:
-            if not _is_flat(kind):
-                raise BadInput("parameter", f"a value of type {kind} cannot be sent")
+        for column in reader.schema:
+            name = column.name  # which may be no text
+            if not _is_flat(column.type):
+                raise BadInput("parameter", f"{name!r} is of type {column.type}, and such a value cannot be sent")
         for batch in reader:
             size += max(batch.get_total_buffer_size(), batch.num_rows * batch.num_columns)
             if size > bytes_max:
@@ -172,7 +173,8 @@ def _is_flat(kind: pa.DataType) -> bool:
         return _is_flat(kind.value_type)
     if isinstance(kind, pa.BaseExtensionType):
         return _is_flat(kind.storage_type)
-    return not kind.num_fields and not pa.types.is_nested(kind)
+    is_interval = str(kind).endswith("interval")  # of its three kinds, Python can hold only one
+    return not (kind.num_fields or pa.types.is_nested(kind) or is_interval)
 
 
 def _is_compressed(message: pa.ipc.Message) -> bool:

@@ -103,6 +103,11 @@ class RouteNews:
         self._all_owned.set()
         self.wake()
 
+    @property
+    def last_change(self) -> int:
+        """The revision of the last change that watchers are told of."""
+        return self._changes[-1].revision if self._changes else self._complete_from
+
     def wake(self) -> None:
         """Let all who wait look again."""
         for event in self._waiting:
@@ -110,7 +115,7 @@ class RouteNews:
 
     async def wait(self, since: int, phase_s: float = 0.0) -> None:
         """Until there is a change after a revision, or it is time to say that there is none."""
-        if since < self._complete_from or (self._changes and self._changes[-1].revision > since):
+        if since < self.last_change:
             return
         event = asyncio.Event()
         self._waiting[event] = None

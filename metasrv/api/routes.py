@@ -77,21 +77,26 @@ class Routes(RoutesServicer):
             self._require_state()
             heard, generation = request.from_revision, request.generation or self._machine.state.generation
             await self._catch_up(generation, heard)
+            due = self._news.last_change  # whoever has a whole event goes by it, so the first ones reach this far
             while not self._feeds.closing:
                 if generation < self._machine.state.generation:  # its revisions may have been used before
-                    heard, generation = 0, self._machine.state.generation
+                    heard, due, generation = 0, 0, self._machine.state.generation
                 async for told in self._news.told(heard):
-                    yield told.body + self._now(generation).SerializeToString()
+                    yield told.body + self._now(generation, told.revision < due).SerializeToString()
                 if told.revision > heard:
                     await self._clock.sleep(1_000 * self._feeds.rest_s)
                 heard = told.revision
                 await self._news.wait(heard, phase_s)
 
-    def _now(self, generation: int) -> routes_pb2.RoutesEvent:
+    def _now(self, generation: int, more: bool) -> routes_pb2.RoutesEvent:
         """What is in each event, whatever it tells."""
         closed = bool(self._machine.state.closed)
         return routes_pb2.RoutesEvent(
-            led_ago_ms=self._led_ago_ms(), wall_ms=self._clock.wall_ms(), closed=closed, generation=generation
+            led_ago_ms=self._led_ago_ms(),
+            wall_ms=self._clock.wall_ms(),
+            closed=closed,
+            generation=generation,
+            more=more,
         )
 
     def _led_ago_ms(self) -> int:

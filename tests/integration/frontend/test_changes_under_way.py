@@ -70,12 +70,16 @@ async def test_a_frontend_that_wakes_hears_the_news_before_it_writes(tmp_path: P
         w, routes = c.world, c.world.frontend.routes
         other = RouteClient([w.replica.address], CLUSTER_ID)
         stack.push_async_callback(other.stop)
+        await other.start()
         assert (await w.write("cpu u=1,v=1 1")).status_code == 204
         column = routes.tables()[0].schema.column("v")
         assert column is not None
         insert = "INSERT INTO cpu (greptime_timestamp, v) VALUES (1, 3)"
         for value, write in ((2, lambda: w.write("cpu v=2 1")), (3, lambda: w.sql(insert))):
             await _deafen(w)
+            await other.create_table(f"t{value}", routes.tables()[0].schema.columns)
+            made = w.replica.machine.state.revision
+            await until(lambda n=made: other.revision >= n, routes.calls.clock, "others were told the first news")
             await other.drop_columns("cpu", ["v"])
             await other.widen_table("cpu", [column])
             routes._current_ms -= 2 * STALL_MS  # so long it has slept

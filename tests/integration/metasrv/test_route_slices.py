@@ -99,6 +99,21 @@ async def test_who_missed_the_same_is_told_the_same() -> None:
     assert _event((await anext(news.told(began))).body).snapshot
 
 
+async def test_who_comes_back_is_told_all_that_he_missed_before_it_is_whole() -> None:
+    """He got what was made for others long ago, and wrote by it as if he were up to date."""
+    world = _world()
+    routes = Routes(_parts(world))
+    request = routes_pb2.WatchRequest(from_revision=world.machine.state.revision)
+    for names in (["first"], ["first", "second"]):
+        world.create_table(names[-1], 1)
+        heard: list[str] = []
+        async for body in routes.Watch(request, None):
+            heard += [table.name for table in _event(body).tables]
+            if not _event(body).more:
+                break
+        assert heard == names
+
+
 async def test_a_thousand_watchers_hold_up_no_decision() -> None:
     """P3: those who hear of a failover take turns, and each is still told the same while the leader decides more."""
     world = _world()

@@ -3,8 +3,10 @@
 The engine is DuckDB: what tools ask has subqueries and functions that DataFusion does not have.
 """
 
+import json
 import re
 from collections.abc import Mapping
+from typing import Any
 
 import duckdb
 import pyarrow as pa
@@ -70,6 +72,8 @@ parse_ident(a) AS list_transform(regexp_extract_all(a, '"(?:[^"]|"")*"|[^.]+'), 
 array_lower(a, b) AS if(len(a) > 0, 1, NULL)
 array_upper(a, b) AS if(len(a) > 0, len(a), NULL)
 """
+# Of the functions that stand for a table, those that only give rows: others keep things, or turn a log on.
+TABLE_FUNCTIONS = ("generate_series", "range", "unnest", "json_each", "pg_get_keywords", "pg_timezone_names")
 _NO_TABLE = re.compile(r"Table with name (\S+) does not exist")
 _CODES: dict[type[duckdb.Error], Code] = {
     duckdb.ParserException: Code.INVALID_SYNTAX,
@@ -121,10 +125,26 @@ class SystemTables:
             # Whatever a statement left in this engine, later ones of all users would find.
             if [one.type for one in self._engine.extract_statements(query)] != [duckdb.StatementType.SELECT]:
                 raise QueryFailed(Code.UNSUPPORTED, "the system tables can only be read")
+            self._check_functions(query)
             found: pa.Table = self._engine.sql(query).to_arrow_table()
         except duckdb.Error as error:
             raise _refusal(error) from error
         return found
+
+    def _check_functions(self, query: str) -> None:
+        """By the tree that the engine itself makes of a query. Raises QueryFailed."""
+
+        def check(node: dict[str, Any]) -> dict[str, Any]:
+            if node.get("error"):
+                raise QueryFailed(Code.UNSUPPORTED, f"the system tables can only be read: {node['error_message']}")
+            if node.get("type") == "TABLE_FUNCTION":
+                name = node["function"].get("function_name", "").lower()
+                if name not in TABLE_FUNCTIONS:
+                    raise QueryFailed(Code.UNSUPPORTED, f"the system tables can only be read, and not by {name}()")
+            return node
+
+        [(tree,)] = self._engine.execute("SELECT json_serialize_sql(?)", [query]).fetchall()
+        json.loads(tree, object_hook=check)
 
     def _show(self, tables: Mapping[str, pa.Table]) -> None:
         for name, rows in tables.items():

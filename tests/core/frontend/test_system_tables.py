@@ -45,3 +45,10 @@ def test_what_tools_ask() -> None:
             ask(wrong)
     with pytest.raises(QueryFailed, match="can only be read"):  # it would be there for the next user, too
         ask("SELECT 666 AS v INTO weather FROM pg_class")
+    for keeps in (
+        "register_external_resource_type('t', kind => 'catalog', create_function => 'range')",
+        'pg_class, LATERAL system.main."ENABLE_LOGGING"()',
+        "query('SELECT * FROM enable' || '_logging()')",
+    ):
+        with pytest.raises(QueryFailed, match="can only be read"):
+            ask(f"SELECT * FROM {keeps}")

@@ -2,9 +2,10 @@
 
 import json
 from functools import lru_cache
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import pyarrow as pa
+import pyarrow.compute as pc
 from datafusion import DataFrame, RuntimeEnvBuilder, SessionConfig, SessionContext
 from datafusion.substrait import Consumer, Plan, Serde
 
@@ -15,9 +16,18 @@ from datanode_agent.engine.merge import stacked
 from datanode_agent.engine.runs import Runs, deciding_rows
 from groundwork.core.arrow import in_zone
 from groundwork.core.errors import BadInput
-from groundwork.core.fragments import FRAGMENT_BYTES_MAX, ROWS, check_fragment, take_zone, values_of
+from groundwork.core.fragments import (
+    FRAGMENT_BYTES_MAX,
+    ROWS,
+    check_fragment,
+    functions_of,
+    literal_bytes,
+    take_zone,
+    values_of,
+)
 
 VALUE_BYTES = 32  # about what a value takes whose length is unknown
+BATCH_ROWS = 8_192  # to so many the engine joins batches, unless it is told fewer
 FRAGMENTS_KEPT = 64
 
 
@@ -27,6 +37,7 @@ class _Checked(NamedTuple):
     plan: Plan
     counts: bool
     values: int  # that it computes of each row
+    value_bytes: int  # that one of them may take, whatever is in the row
     decides: Decisive | None
     schema: pa.Schema  # of its results
     runs: Runs | None  # where it adds up rows that lie side by side
@@ -57,6 +68,7 @@ def _checked(fragment: bytes, rows: pa.Schema) -> _Checked:
             plan,
             counts,
             values_of(told["relations"]),
+            max(VALUE_BYTES, literal_bytes(told["relations"], functions_of(told))),
             decides,
             results,
             runs if runs and runs.possible else None,
@@ -85,11 +97,13 @@ class Computed:
         if len(fragment) > FRAGMENT_BYTES_MAX:
             raise BadInput("fragment", f"{len(fragment):,} bytes; at most {FRAGMENT_BYTES_MAX:,}")
         checked = _checked(fragment, rows)
-        self._plan, self.counts, self._values, decides, self.schema, self._runs, self._rows, config, by_key = checked
+        self._plan, self.counts, self._values, self._value_bytes = checked[:4]
+        decides, self.schema, self._runs, self._rows, config, by_key = checked[4:]
         self.found = Found(decides, rows.names) if decides else None
         self._by_key = decides if by_key else None
         runtime = RuntimeEnvBuilder().with_disk_manager_disabled().with_greedy_memory_pool(POOL_BYTES)
         self._session = SessionContext(config, runtime)
+        self._joins_rows = BATCH_ROWS
         self._held: list[pa.Table] = []
         self._added: list[pa.Table] = []  # up already: a row for each run
         self._held_bytes = 0
@@ -122,9 +136,12 @@ class Computed:
     def _run(self, rows: pa.Table) -> list[bytes]:
         """The engine, over some rows."""
         found: list[pa.RecordBatch] = []
-        size = 0
+        size, batch_rows = 0, self._batch_rows(rows)
+        if self._joins_rows != min(batch_rows, BATCH_ROWS):
+            self._joins_rows = min(batch_rows, BATCH_ROWS)
+            self._session.sql(f"SET datafusion.execution.batch_size = {self._joins_rows}")
         try:
-            for item in _over(rows, self._plan, self._session, self._batch_rows(rows)).execute_stream():
+            for item in _over(rows, self._plan, self._session, batch_rows).execute_stream():
                 found.append(item.to_pyarrow())
                 size += found[-1].nbytes
                 if size > RESULT_BYTES:
@@ -142,6 +159,20 @@ class Computed:
         return messages(results)
 
     def _batch_rows(self, rows: pa.Table) -> int:
-        """The engine's pool does not count what it computes of one batch, so that is what bounds a batch."""
-        of_row = max(1, self._values) * max(VALUE_BYTES, rows.nbytes // max(1, rows.num_rows))
-        return max(1, POOL_BYTES // of_row)
+        """The engine's pool does not count what it computes of one batch, so that is what bounds a batch.
+
+        Raises NotComputed where one row may take more.
+        """
+        room = POOL_BYTES // max(1, self._values)
+        # A text of a dictionary is there once, and is computed for each of its rows.
+        looked_at = (c for c in rows.columns if rows.nbytes > room or pa.types.is_dictionary(c.type))
+        longest = max([self._value_bytes, *(_longest(chunk) for column in looked_at for chunk in column.chunks)])
+        if longest > room:
+            raise NotComputed(f"it makes {self._values:,} values of a row, and each may have {longest:,} bytes")
+        return room // longest
+
+
+def _longest(values: Any) -> int:
+    """The bytes of the longest text among them; 0 for what is neither text nor bytes."""
+    values = values.dictionary if pa.types.is_dictionary(values.type) else values
+    return pc.max(pc.binary_length(values)).as_py() or 0 if values.type in (pa.string(), pa.binary()) else 0

@@ -17,6 +17,7 @@ from groundwork.core.patterns import steps_of_pattern
 Json = dict[str, Any]
 ROWS = "rows"
 FRAGMENT_BYTES_MAX = 64 << 10  # so that some megabytes of rows take a second or two, whatever it computes
+LITERAL_BYTES_MAX = 1 << 10  # of one value in it: each row may get it, and functions then look at all of it
 _CONDITIONS = ("condition", "filter", "bestEffortFilter", "countExpr", "offsetExpr")
 SCALARS = frozenset((
     "equal", "not_equal", "lt", "lte", "gt", "gte", "and", "or", "not", "is_null", "is_not_null", "is_true", "is_false",
@@ -32,6 +33,7 @@ TRIMS = frozenset(("btrim", "ltrim", "rtrim"))
 STEPS_MAX = 256  # of one of them (groundwork/core/patterns.py); a character of LIKE is a step
 FRAGMENT_STEPS_MAX = 4 * STEPS_MAX  # of all together; a plan has the keys of its groups twice
 AGGREGATES = frozenset(("count", "sum", "min", "max", "first_value", "last_value", "var_pop"))
+_FIXED = "'fixedBinary':"  # no column has this type, of which each value takes as many bytes as it says, even a null
 _MADE = frozenset(("literal", "cast", "singularOrList", "ifThen", "scalarFunction"))
 
 
@@ -45,11 +47,11 @@ def is_plain(expression: Json, functions: dict[int, str]) -> bool:
     """Whether a fragment may have it."""
     [(kind, body)] = expression.items()
     if kind == "literal":
-        return True
+        return _FIXED not in str(body)
     if kind == "selection":
         return "directReference" in body and "rootReference" in body
     if kind == "cast":
-        return is_plain(body["input"], functions)
+        return _FIXED not in str(body["type"]) and is_plain(body["input"], functions)
     if kind == "singularOrList":
         return all_plain([body["value"], *body["options"]], functions)
     if kind == "ifThen":
@@ -111,6 +113,17 @@ def values_of(plan: Any) -> int:
     return sum(map(values_of, plan)) if isinstance(plan, list) else 0
 
 
+def literal_bytes(plan: Any, functions: dict[int, str]) -> int:
+    """Of the longest value in a plan, or in a part of one, that each row may get. No row gets a pattern."""
+    if isinstance(plan, dict):
+        if "literal" in plan:
+            return len(str(plan["literal"]).encode())
+        call = plan.get("scalarFunction")
+        matches = call is not None and functions[call.get("functionReference", 0)] in MATCHES
+        plan = arguments_of(plan["scalarFunction"])[:1] if matches else [*plan.values()]
+    return max((literal_bytes(part, functions) for part in plan), default=0) if isinstance(plan, list) else 0
+
+
 def read_below(relation: Json) -> Json:
     """What a chain of relations reads."""
     [(kind, body)] = relation.items()
@@ -138,6 +151,8 @@ def check_fragment(plan: Json) -> bool:
                 raise BadInput("fragment", "it has a function that datanodes do not compute")
         if _all_steps(relation, functions) > FRAGMENT_STEPS_MAX:
             raise BadInput("fragment", "its patterns together may take too long")
+        if literal_bytes(relation, functions) > LITERAL_BYTES_MAX:
+            raise BadInput("fragment", f"it has a value of more than about {LITERAL_BYTES_MAX:,} bytes")
         name, *zone = body["namedTable"]["names"]
         if name != ROWS or len(zone) > 1:
             raise BadInput("fragment", f"it reads another table than {ROWS!r}")

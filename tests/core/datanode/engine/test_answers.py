@@ -7,7 +7,7 @@ import pytest
 from datafusion import SessionContext
 from datafusion.substrait import Plan, Producer
 
-from datanode_agent.engine.answers import NotComputed
+from datanode_agent.engine.answers import POOL_BYTES, NotComputed
 from datanode_agent.engine.scanning import answer_of
 from groundwork.core.errors import BadInput
 from groundwork.core.fragments import ROWS, Json, values_of
@@ -18,7 +18,7 @@ NUMBERS = pa.table({"n": range(500_000)})
 def plan_of(sql: str, rows: pa.Table = NUMBERS) -> Json:
     """A query of the rows as it travels."""
     session = SessionContext()
-    session.register_record_batches(ROWS, [rows.slice(0, 1).to_batches()])
+    session.register_record_batches(ROWS, [[pa.RecordBatch.from_pylist([], rows.schema)]])
     plan: Json = json.loads(Producer.to_substrait_plan(session.sql(sql).optimized_logical_plan(), session).to_json())
     return plan
 
@@ -35,6 +35,28 @@ def test_results_larger_than_the_rows_are_not_kept() -> None:
     )
     with pytest.raises(NotComputed, match="more than"):
         [*answer.take(NUMBERS), *answer.rest()]
+
+
+@pytest.mark.parametrize(("text", "size"), [("repeat('x', 1000)", 1), ("host", 1_000)])
+def test_long_values_are_computed_of_few_rows_at_once(text: str, size: int) -> None:
+    """Each row may get a text that is there once, in the plan or in a dictionary. A filter joins no batches again."""
+    rows = pa.table({"n": range(4_000), "host": pa.array(["x" * size]).dictionary_encode().take([0] * 4_000)})
+    plain = pa.schema({"n": pa.int64(), "host": pa.string()}).empty_table()
+    made = ", ".join(f"starts_with(CASE WHEN n > {k} THEN {text} END, CAST(n AS TEXT)) AS c{k}" for k in range(20))
+    answer = answer_of(encoded(plan_of(f"SELECT host IS NULL, {made} FROM rows WHERE n <> 7", plain)), plain.schema)
+    batches = [pa.ipc.read_record_batch(pa.py_buffer(m), answer.schema) for m in [*answer.take(rows), *answer.rest()]]
+    assert sum(map(len, batches)) == 3_999
+    assert max(map(len, batches)) * 20 * 1_000 <= POOL_BYTES
+    with pytest.raises(BadInput, match="a value of more than"):  # it would take minutes for a million rows
+        answer_of(encoded(plan_of("SELECT CASE WHEN n > 0 THEN repeat('x', 2000) END FROM rows")), NUMBERS.schema)
+
+
+@pytest.mark.parametrize("value", ["NULL", "arrow_cast(CAST(n AS TEXT), 'Binary')"])
+def test_no_type_says_how_long_its_values_are(value: str) -> None:
+    """Even a null of such a type takes that many bytes, in each row."""
+    plan = plan_of(f"SELECT n, arrow_cast({value}, 'FixedSizeBinary(1000)') FROM rows")
+    with pytest.raises(BadInput, match="do not compute"):
+        answer_of(encoded(plan), NUMBERS.schema)
 
 
 @pytest.mark.parametrize("where", ["filter", "bestEffortFilter"])

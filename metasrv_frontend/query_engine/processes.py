@@ -43,6 +43,7 @@ PROGRAMS: dict[type[msgspec.Struct], str] = {
     SystemQuestion: "metasrv_frontend.query_engine.system_tables",
 }
 PLANNED_MAX, PLANNED_BYTES_MAX = 256, 32 << 10  # plans that are kept, and the longest question of which one is
+PLAN_BYTES_MAX = 128 << 10  # of one that is kept: it has what repeat() and others made of a short question
 # Functions that a plan has already worked out: it holds for that moment alone.
 TIME_OF_DAY = re.compile(rb"\b(now|today|current_|local)", re.IGNORECASE)
 AnyQuestion = Question | SystemQuestion
@@ -256,6 +257,8 @@ class Engines:
         if planned is None:
             answer, _ = await self._ask(question, [])
             planned = Planned(answer.needs, answer.split, pa.ipc.read_schema(pa.py_buffer(answer.schema)))
+            if len(msgspec.msgpack.encode(answer)) > PLAN_BYTES_MAX:
+                return planned
         if len(key) <= PLANNED_BYTES_MAX and not TIME_OF_DAY.search(key):
             self._planned[key] = planned  # the last used is last
             if len(self._planned) > PLANNED_MAX:

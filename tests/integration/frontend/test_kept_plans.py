@@ -23,12 +23,14 @@ def engines() -> Iterator[Engines]:
 
 
 async def test_a_question_is_planned_once(engines: Engines) -> None:
-    """As long as it and its tables are the same."""
+    """As long as it and its tables are the same, and the plan is small."""
     asked = query("SELECT host, max(v) FROM cpu GROUP BY host")
     planned = await engines.plan(asked)
     assert await engines.plan(asked) is planned
     wider = replace(CPU, schema=replace(CPU.schema, version=2))
     assert await engines.plan(replace(asked, tables=(wider,))) is not planned
+    grows = query("SELECT v FROM cpu WHERE host = repeat('x', 200000)")
+    assert await engines.plan(grows) is not await engines.plan(grows)
 
 
 async def test_now_is_now(engines: Engines) -> None:

@@ -196,6 +196,7 @@ class Queries(Selects):
 
     async def _copy_from(self, copy: CopyFrom, asker: Asker) -> int:
         """Write the rows of a file to a table; how many."""
+        asker.user.check("r")  # anybody may have made the file, and a refusal shows what is in it
         table = await self._catalog.table(copy.table, asker.session, asker.until_ms)
         body = await self._copies.load(copy.place, asker.until_ms)
         found = await self.beside(len(body), lambda: read_rows(body, copy.form, table.schema, copy.columns))

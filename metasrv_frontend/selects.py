@@ -215,8 +215,6 @@ class Selects:
         """Planned, and run. Where a table was changed in between, both once more, unless rows have left already."""
         while True:
             query, planned = await self._planned(statement, asker)
-            if planned.needs or query.system:  # also within a change: its refusal or its count tells of what was read
-                asker.user.check("r")
             try:
                 return await self._computed(statement, query, planned, asker, flow)
             except (RegionUnreachable, QueryFailed):
@@ -277,11 +275,13 @@ class Selects:
         await self._catalog.heard(asker.until_ms)
         statement = await self._in_engine_words(statement, asker)
         asked = Query(statement.text, (), asker.session, analyzes=statement.analyzes)
-        query = await self._with_named(asked, statement)
+        # Also within a change: its refusal or its count tells of tables, views and their rows.
+        query = await self._with_named(asked, statement) if "r" in asker.user.mode else asked
         for _ in range(TABLES_OF_QUERY_MAX):
             try:
                 return query, await self._engines.plan(await self._exact(query))
             except NoSuchTable as missing:
+                asker.user.check("r")
                 query = await self._with_missing(query, self._catalog.meant(missing.table, asker.session), asker)
             except QueryFailed as refused:
                 if refused.code is Code.INVALID_SYNTAX and statement.names() >= {"range", "align"}:

@@ -49,6 +49,7 @@ async def http_story(http: httpx.AsyncClient) -> None:
         # A refusal would show the value that does not fit.
         ("agent", "INSERT INTO cpu (usage) VALUES ((SELECT max(host) FROM cpu))", 403),
         ("agent", "INSERT INTO cpu (usage) VALUES ((SELECT max(table_name) FROM information_schema.tables))", 403),
+        ("agent", "INSERT INTO cpu (usage) VALUES ((SELECT absent FROM cpu))", 403),  # or name the columns
         ("agent", "COPY cpu FROM 'of/another.csv'", 403),
         ("agent", "DELETE FROM cpu WHERE CAST(host AS INT) = 1", 403),
         ("agent", "CREATE TABLE own (ts TIMESTAMP TIME INDEX); INSERT INTO own VALUES (now()); TRUNCATE own", 200),

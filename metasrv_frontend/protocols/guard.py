@@ -33,8 +33,9 @@ class Guard:
         if self._users.needed and scope["path"] not in FOR_ALL:
             try:
                 user = await self._user(scope)
-                if scope["path"] not in BY_STATEMENT:
-                    user.check("r" if scope["method"] in ("GET", "HEAD") or scope["path"] in READS_BY_POST else "w")
+                path = scope["path"].removesuffix("\n")  # a route also takes its path with a line end behind it
+                if path not in BY_STATEMENT:
+                    user.check("r" if scope["method"] in ("GET", "HEAD") or path in READS_BY_POST else "w")
             except (NotLetIn, NotAllowed, TooManyTries) as error:
                 await _refusal(error)(scope, receive, send)
                 return

@@ -41,7 +41,8 @@ async def http_story(http: httpx.AsyncClient) -> None:
         assert await write(**nobody) == 401
     assert await write(auth=("bob", "secret")) == 403
     for name, status in (("agent", 403), ("bob", 400)):  # its answer would tell which tables there are
-        assert (await http.post("/v1/prometheus/read", content=b"?", auth=(name, "secret"))).status_code == status
+        for path in ("/v1/prometheus/read", "/v1/prometheus/read%0A"):
+            assert (await http.post(path, content=b"?", auth=(name, "secret"))).status_code == status
     for name, sql, status in (
         ("bob", "SELECT count(*) FROM cpu", 200),
         ("bob", "DROP TABLE cpu", 403),

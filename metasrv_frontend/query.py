@@ -280,9 +280,10 @@ class Queries(Selects):
         """Whether it is there, as far as this frontend knows."""
         return name in self._catalog.databases()
 
-    def known(self, asker: Asker) -> Known:
-        """The databases and tables, for clients that list them."""
+    async def known(self, asker: Asker) -> Known:
+        """The databases and tables, for clients that list them. Raises NotAllowed, Unknown."""
         asker.user.check("r")
+        await self._catalog.heard(asker.until_ms)
         return self._catalog.known()
 
     async def _write(self, name: TableName, rows: int, size: int, batch: Batch, asker: Asker) -> None:

@@ -275,7 +275,7 @@ class FlightServer(FlightServiceServicer):
     async def _schema(self, command: Message, asker: Asker) -> pa.Schema | None:
         """The columns of what a command gives; None where it changes something."""
         if isinstance(command, flight_sql.LISTINGS):
-            return flight_sql.listing(command, self._queries.known(asker)).schema
+            return flight_sql.listing(command, await self._queries.known(asker)).schema
         return await self._columns(next(statement_of(command).texts()), asker)
 
     async def _columns(self, text: str, asker: Asker) -> pa.Schema | None:
@@ -290,7 +290,7 @@ class FlightServer(FlightServiceServicer):
     async def _result(self, command: Message, asker: Asker) -> bytes | Flow:
         """An Arrow stream, where it is a query's as it comes."""
         if isinstance(command, flight_sql.LISTINGS):
-            return as_arrow(flight_sql.listing(command, self._queries.known(asker)))
+            return as_arrow(flight_sql.listing(command, await self._queries.known(asker)))
         if isinstance(command, sql.TicketStatementQuery):
             return as_arrow(Affected(int(command.statement_handle)))
         statement = statement_of(command)

@@ -237,7 +237,10 @@ def _named(words: Words, tables: list[Table]) -> list[Table]:
     if pattern.kind != "pattern":
         return [table for table in tables if table.name == pattern.text]
     names = pa.array([table.name for table in tables], pa.string())
-    matched = pa.compute.match_substring_regex(names, pattern.text).to_pylist()
+    try:
+        matched = pa.compute.match_substring_regex(names, pattern.text).to_pylist()
+    except pa.ArrowInvalid as error:
+        raise BadInput("q", f"/{pattern.text}/ is no pattern: {error}") from error
     return [table for table, matches in zip(tables, matched, strict=True) if matches is (sign.text == "=~")]
 
 

@@ -159,6 +159,7 @@ async def test_what_is_refused(tmp_path: Path) -> None:
             ("SELECT v FROM cpu LIMIT x", "a number is expected"),
             ("SHOW FIELD KEYS WHERE host = 'a'", "'WHERE' is not known"),
             ("SHOW TAG KEYS FROM cpu, mem", "',' is not known"),
+            ("SHOW MEASUREMENTS WITH MEASUREMENT =~ /(/", "is no pattern"),
             ("SHOW MEASUREMENTS LIMIT x", "a number is expected"),
             (f"SELECT v FROM cpu LIMIT {'9' * 5_000}", "larger than any number"),
         ]:

@@ -105,8 +105,9 @@ class Selection:
     def select(self, table: Table) -> Select:
         """The SQL, over the measurement's table. Raises BadInput for what is not translated."""
         words, schema = self._words, table.schema
-        condition, since, until = condition_of(words.condition(), table) if words.took("WHERE") else ("", "", "")
+        where = words.condition() if words.took("WHERE") else Words(())
         tags, step_ns, offset_ns = self._groups(table) if words.took("GROUP", "BY") else ([], 0, 0)
+        condition, since, until = condition_of(where, table, step_ns if self._looks_back() else 0)
         fill = self._fill() if words.took("FILL") else "null"
         keys = [f"_tag_{place}" for place in range(len(tags))]  # a column may have the same name
         partition = f"PARTITION BY {', '.join(keys)} " if keys else ""
@@ -151,6 +152,10 @@ class Selection:
         step_ns = step_ns if grouped else 0
         frame_sql = self._frame(table, tags, fill, since, until) if step_ns and fill != "none" else ""
         return Select(table, sql, tuple(tags), names, step_ns, fill, down, rows, frame_sql)
+
+    def _looks_back(self) -> bool:
+        """Whether each function needs the step before the first: InfluxDB reads it for those, and for no others."""
+        return "cumulative_sum" not in self._changes and 0 < 2 * len(self._changes) == len(self._calls)
 
     def _frame(self, table: Table, tags: Sequence[str], fill: str, since: str, until: str) -> str:
         """What has a beginning and no end lasts until now."""
@@ -287,8 +292,8 @@ class Condition(NamedTuple):
     until: str
 
 
-def condition_of(words: Words, table: Table) -> Condition:
-    """As SQL. Raises BadInput."""
+def condition_of(words: Words, table: Table, earlier_ns: int = 0) -> Condition:
+    """As SQL, in which time begins so much earlier. Raises BadInput."""
     pieces, since, until = [], [], []
     while words.next.text:
         token = words.take()
@@ -300,6 +305,8 @@ def condition_of(words: Words, table: Table) -> Condition:
             raise BadInput("q", f"a comparison such as \"host\" = 'a' is expected where {token.text!r} is")
         if token.text.lower() == "time":
             moment = _moment(words)
+            if earlier_ns and sign.is_word(">", ">="):
+                moment += f" - INTERVAL '{earlier_ns} nanoseconds'"
             pieces.append(f"{quoted(table.schema.time.name)} {_COMPARISONS[sign.text]} {moment}")
             if sign.is_word(">", ">=", "="):
                 since.append(f"{moment} + INTERVAL '1 nanosecond'" if sign.text == ">" else moment)

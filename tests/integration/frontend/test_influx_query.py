@@ -140,6 +140,8 @@ async def test_a_table_that_counts_milliseconds(tmp_path: Path) -> None:
             ("SELECT mean(v) FROM t GROUP BY time(1m)", [[60, 2.5]]),
             ("SELECT last(v) FROM t", [[62, 4.0]]),
             ("SELECT difference(v) FROM t", [[62, 3.0]]),
+            ("SELECT derivative(mean(v)) FROM t WHERE time >= 62s GROUP BY time(1s)", [[62, 3.0]]),  # by the one before
+            ("SELECT cumulative_sum(max(v)) FROM t WHERE time >= 62s GROUP BY time(1s)", [[62, 4.0]]),
         ]:
             (found,) = await ask(w, q, epoch="s")
             assert found["values"] == values, q

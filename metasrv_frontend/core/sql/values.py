@@ -31,6 +31,7 @@ _PLAIN = re.compile(PLAIN, re.IGNORECASE)
 _NULLS = frozenset(map("".join, itertools.product("nN", "uU", "lL", "lL")))  # quicker than upper() of each value
 _CLOCKS = ("NOW", "CURRENT_TIMESTAMP", "LOCALTIMESTAMP")
 _ZONED = r"(?::\d\d|T\d\d)(?:\.\d+)?(?:Z|[+-]\d\d(?::?\d\d)?)$"
+ZONE_OF_DAY = r" [+-]\d\d(:\d\d){0,2}$"  # JDBC sends it behind a day, and PostgreSQL passes over it
 _BOOLS = {"t": "true", "f": "false", "yes": "true", "no": "false", "on": "true", "off": "false"}
 _WORDS, _TRUTHS = pa.array(_BOOLS.keys()), pa.array(_BOOLS.values())
 
@@ -123,6 +124,8 @@ def of_text(texts: "pa.Array[Any]", kind: ColumnType, zone: str = "UTC") -> "pa.
         texts = pc.coalesce(_TRUTHS.take(pc.index_in(pc.utf8_lower(texts), value_set=_WORDS)), texts)
     elif "int" in kind:
         texts = pc.replace_substring_regex(texts, r"^\+", "")
+    elif kind == "date":
+        texts = pc.replace_substring_regex(texts, ZONE_OF_DAY, "")
     elif kind == "json":
         for text in texts.to_pylist():
             if text is not None:

@@ -114,6 +114,9 @@ def test_a_date_fits_a_column_of_dates_and_one_of_times() -> None:
     for value in (literal(b"2000-01-02", 1082, False, plain=True), literal(b"\0\0\0\1", 1082, True, plain=True)):
         for kind, meant in (("date", "2000-01-02"), ("timestamp_s", "2000-01-02 00:00:00")):
             assert str(column_array([value], Column("c", kind, ColumnRole.FIELD), "UTC", 0)[0]) == meant
+    # Of JDBC's setDate: without a type at first, and with one once the statement was described.
+    of_jdbc = [literal(day, oid, False, True) for day in (b"2000-01-02 +05:30", b"2000-01-02 -08") for oid in (0, 1082)]
+    assert set(map(str, column_array(of_jdbc, Column("c", "date", ColumnRole.FIELD), "UTC", 0))) == {"2000-01-02"}
 
 
 @pytest.mark.parametrize(

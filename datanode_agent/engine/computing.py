@@ -23,6 +23,7 @@ from groundwork.core.fragments import (
     functions_of,
     literal_bytes,
     take_zone,
+    uses_of,
     values_of,
 )
 
@@ -36,7 +37,7 @@ class _Checked(NamedTuple):
 
     plan: Plan
     counts: bool
-    values: int  # that it computes of each row
+    values: int  # that it computes of each row, or copies: groups and sorts do so for each use of a column
     value_bytes: int  # that one of them may take, whatever is in the row
     decides: Decisive | None
     schema: pa.Schema  # of its results
@@ -67,7 +68,7 @@ def _checked(fragment: bytes, rows: pa.Schema) -> _Checked:
         return _Checked(
             plan,
             counts,
-            values_of(told["relations"]),
+            values_of(told["relations"]) + max(0, uses_of(told["relations"]) - len(rows)),
             max(VALUE_BYTES, literal_bytes(told["relations"], functions_of(told))),
             decides,
             results,

@@ -18,6 +18,7 @@ Json = dict[str, Any]
 ROWS = "rows"
 FRAGMENT_BYTES_MAX = 64 << 10  # so that some megabytes of rows take a second or two, whatever it computes
 LITERAL_BYTES_MAX = 1 << 10  # of one value in it: each row may get it, and functions then look at all of it
+REPEATS_MAX = 8  # columns that it has once more under another name: a sort copies each of them, all rows at once
 _CONDITIONS = ("condition", "filter", "bestEffortFilter", "countExpr", "offsetExpr")
 SCALARS = frozenset((
     "equal", "not_equal", "lt", "lte", "gt", "gte", "and", "or", "not", "is_null", "is_not_null", "is_true", "is_false",
@@ -113,6 +114,13 @@ def values_of(plan: Any) -> int:
     return sum(map(values_of, plan)) if isinstance(plan, list) else 0
 
 
+def uses_of(plan: Any) -> int:
+    """How often a plan, or a part of one, names a column."""
+    if isinstance(plan, dict):
+        return ("selection" in plan) + uses_of([*plan.values()])
+    return sum(map(uses_of, plan)) if isinstance(plan, list) else 0
+
+
 def literal_bytes(plan: Any, functions: dict[int, str]) -> int:
     """Of the longest value in a plan, or in a part of one, that each row may get. No row gets a pattern."""
     if isinstance(plan, dict):
@@ -141,7 +149,7 @@ def check_fragment(plan: Json) -> bool:
     functions = functions_of(plan)
     try:
         [relation] = plan["relations"]
-        kind, body = "root", relation["root"]
+        kind, body, repeats = "root", relation["root"], 0
         while kind != "read":
             [(kind, body)] = body["input"].items()
             if kind not in ("read", "filter", "project", "sort", "fetch", "aggregate"):
@@ -149,6 +157,10 @@ def check_fragment(plan: Json) -> bool:
             aggregates = {functions[m["measure"].get("functionReference", 0)] for m in body.get("measures", [])}
             if not aggregates <= AGGREGATES or not all_plain(expressions_of(body), functions):
                 raise BadInput("fragment", "it has a function that datanodes do not compute")
+            columns = [str(one) for one in body.get("expressions", []) if "selection" in one]
+            repeats += len(columns) - len(set(columns))
+        if repeats > REPEATS_MAX:
+            raise BadInput("fragment", f"it repeats columns more than {REPEATS_MAX} times")
         if _all_steps(relation, functions) > FRAGMENT_STEPS_MAX:
             raise BadInput("fragment", "its patterns together may take too long")
         if literal_bytes(relation, functions) > LITERAL_BYTES_MAX:

@@ -1,5 +1,6 @@
 """What a fragment may do at a datanode: look at rows, in memory that has a bound."""
 
+import itertools
 import json
 
 import pyarrow as pa
@@ -49,6 +50,17 @@ def test_long_values_are_computed_of_few_rows_at_once(text: str, size: int) -> N
     assert max(map(len, batches)) * 20 * 1_000 <= POOL_BYTES
     with pytest.raises(BadInput, match="a value of more than"):  # it would take minutes for a million rows
         answer_of(encoded(plan_of("SELECT CASE WHEN n > 0 THEN repeat('x', 2000) END FROM rows")), NUMBERS.schema)
+
+
+def test_a_column_that_is_named_many_times_is_copied_as_often() -> None:
+    """By sorts and by groups, before the engine counts that."""
+    rows = pa.table({"s": ["x" * (3 << 20)], **{name: [1] for name in "abcde"}})
+    with pytest.raises(BadInput, match="repeats columns"):
+        answer_of(encoded(plan_of(f"SELECT {', '.join(f's AS s{k}' for k in range(10))} FROM rows", rows)), rows.schema)
+    firsts = ", ".join(f"first_value(s ORDER BY {', '.join(order)})" for order in itertools.permutations("abcde", 2))
+    answer = answer_of(encoded(plan_of(f"SELECT {firsts} FROM rows", rows)), rows.schema)
+    with pytest.raises(NotComputed, match="values of a row"):
+        [*answer.take(rows), *answer.rest()]
 
 
 @pytest.mark.parametrize("value", ["NULL", "arrow_cast(CAST(n AS TEXT), 'Binary')"])

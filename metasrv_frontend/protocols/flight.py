@@ -280,11 +280,13 @@ class FlightServer(FlightServiceServicer):
 
     async def _columns(self, text: str, asker: Asker) -> pa.Schema | None:
         """The columns of a statement; None for one that changes something."""
-        statement = (await self._queries.read(text))[-1]
-        if statement.verb in PLANNED:
-            return sent_schema(await self._queries.columns(statement, asker))
+        *before, statement = await self._queries.read(text)
         if statement.verb not in READS:
             return None
+        for setting in (one for one in before if one.verb in ("USE", "SET")):  # its columns depend on these
+            await self._queries.execute(setting, asker)
+        if statement.verb in PLANNED:
+            return sent_schema(await self._queries.columns(statement, asker))
         return sent_schema(pa.ipc.open_stream(as_arrow(await self._queries.execute(statement, asker))).schema)
 
     async def _result(self, command: Message, asker: Asker) -> bytes | Flow:

@@ -62,6 +62,8 @@ def use_adbc(port: int) -> None:
         assert cursor.fetchall() == [(100, 4950.0, 50)]
         cursor.execute("SELECT repeat('x', 100000) AS x FROM generate_series(1, 100)")
         assert sum(len(text) for (text,) in cursor.fetchall()) == 10_000_000
+        cursor.execute("USE information_schema; SELECT table_name FROM tables WHERE table_name = 'cpu'")
+        assert cursor.fetchall() == [("cpu",)]
         with pytest.raises(adbc_driver_manager.ProgrammingError, match="nowhere"):
             cursor.execute("SELECT * FROM nowhere")
         see_tables(db)

@@ -59,10 +59,16 @@ class _Last:
             self.generation.begin()
 
     def give_out(self, folder: Path) -> None:
-        """Copy what the two others begin with, each into the folder of its host."""
+        """Copy what the two others begin with, each into the folder of its host. Raises BadInput."""
         for name in self.generation.others:
             host = self._config.peers[name].rpartition(":")[0]
-            shutil.copytree(self.generation.folder / name, folder / host / name, dirs_exist_ok=True)
+            try:
+                shutil.copytree(self.generation.folder / name, folder / host / name, dirs_exist_ok=True)
+            except shutil.Error as error:
+                _, file, why = error.args[0][0]
+                raise BadInput(
+                    "FOLDER", f"cannot write {file} ({why}): make room there, and type the same again"
+                ) from error
 
 
 def begin_again(files: Path, folder: Path, ask: Callable[[str], None]) -> str:
@@ -94,8 +100,9 @@ def begin_again(files: Path, folder: Path, ask: Callable[[str], None]) -> str:
         ask(f"{of_stores.LOST}\n{of_metasrv.LOST}")
         folder.mkdir(parents=True, exist_ok=True)
         for last in (metasrv, store):
-            last.begin()
             last.give_out(folder)
+        for last in (metasrv, store):  # last, since that takes no room
+            last.begin()
     return (
         f"Copy what {folder} has for each new host to it: a folder there is the data_dir of the process of that name. "
         f"Then write `generation = {store.generation.number}` into every sitestore.toml, "

@@ -14,7 +14,7 @@ from typing import Protocol
 from groundwork.core.errors import BadInput
 from groundwork.raft.config import RaftConfig
 from groundwork.raft.core import COMMAND
-from groundwork.raft.journal import Journal, Membership
+from groundwork.raft.journal import DiskFull, Journal, Membership
 from groundwork.raft.snapshot import SnapshotWriter, slices
 from groundwork.raft.storage import Storage, open_storage
 from groundwork.runtime.config import TlsConfig
@@ -87,7 +87,14 @@ class NextGeneration:
                 raise BadInput("peers", f"{name} answers: two of three are enough, so start this one instead")
         shutil.rmtree(self.folder, ignore_errors=True)  # of an attempt that broke off
         with self._opened() as storage:
-            _write(storage, first, group_id(config.cluster_id, self.number), self.folder, config.peers)
+            try:
+                _write(storage, first, group_id(config.cluster_id, self.number), self.folder, config.peers)
+            except (DiskFull, OSError) as error:
+                raise BadInput(
+                    "data_dir",
+                    f"cannot write {self.folder}, which takes three times the room of {self._mine} ({error}): "
+                    "make room there, and type the same again",
+                ) from error
 
     def begin(self) -> None:
         """Have this replica go on with what was prepared. What it had stays beside it. Once more does no harm."""

@@ -5,6 +5,7 @@
 
 import asyncio
 import io
+import resource
 import socket
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -139,6 +140,29 @@ def test_neither_changes_anything_where_one_refuses(tmp_path: Path, runs: str, s
     assert (done.returncode, done.stderr.count("\n")) == (2, 1), done
     assert said in done.stderr
     assert left.logs() == before and not (tmp_path / "new").exists()
+
+
+def test_neither_begins_where_there_is_no_room(tmp_path: Path) -> None:
+    """In a data_dir, or in the folder for the new hosts. One line says so, and the same command does it later."""
+    left = Left(tmp_path)
+    for folder in left.folders.values():
+        folder.open()
+        folder.close()
+    before, limits = left.logs(), resource.getrlimit(resource.RLIMIT_FSIZE)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (10, limits[1]))
+    try:
+        refused = [in_process(tmp_path, *BEGIN, "--yes")]
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+    full = tmp_path / "new/127.0.0.1/store-2/raft/journal"
+    full.parent.mkdir(parents=True)
+    full.symlink_to("/dev/full")
+    refused.append(in_process(tmp_path, *BEGIN, "--yes"))
+    for done in refused:
+        assert (done.returncode, done.stderr.count("\n"), "type the same again" in done.stderr) == (2, 1, True), done
+    assert left.logs() == before
+    full.unlink()
+    assert in_process(tmp_path, *BEGIN, "--yes").returncode == 0
 
 
 def test_p2_a_store_that_hangs_is_not_lost(tmp_path: Path) -> None:

@@ -51,6 +51,8 @@ class GrownRaft(EmbeddedRaft):
         if self._generation > 1:
             await standalone.read()
             if machine.state.generation != self._generation:  # this one began from another state, or is to be imported
+                if (config.data_dir / BEGINS).exists():  # with a log of its own it would count as one that lost it
+                    raise BadInput("data_dir", "`metactl meta import` was interrupted here: type that again")
                 return
         await standalone.end(config.node_id, config.peers)
         if await begin_once(config, standalone, machine):

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
+from prometheus_client import CollectorRegistry
 
 from groundwork.core.consensus import StateMachine
 from groundwork.core.errors import BadInput
@@ -24,6 +25,7 @@ from groundwork.runtime.workers import ThreadWorkers
 from metasrv.config import MetasrvConfig
 from metasrv.core import commands as c
 from metasrv.core.machine import Machine
+from metasrv.growth import GrownRaft
 from metasrv.main import Replica, raft_config
 from metasrv.moving_in import move_in
 from tests.integration.metasrv.world import configs, eventually, replica
@@ -138,7 +140,7 @@ def test_a_replica_that_was_started_too_early_is_in_nobodys_way(tmp_path: Path) 
 
 
 def test_an_import_that_finds_no_room_can_be_repeated(tmp_path: Path) -> None:
-    """Nothing counts as begun before it is whole on the disk."""
+    """Nothing counts as begun before it is whole on the disk, also where the replica is started in between."""
     export(tmp_path, *[c.Note(kind="test", sentence="x" * TEXT_CHARS_MAX)] * 100)
     config, before = configured(tmp_path, "metasrv-1", 2), resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (50 * TEXT_CHARS_MAX, before[1]))
@@ -147,5 +149,13 @@ def test_an_import_that_finds_no_room_can_be_repeated(tmp_path: Path) -> None:
             move_in(config)
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, before)
+
+    async def start() -> None:
+        with closing(ThreadWorkers("store", 1)) as workers:
+            store, raft = open_object_store(config.object_store, workers), raft_config(config, rejoin=False)
+            await GrownRaft(raft, Machine(), store, SystemClock(), CollectorRegistry(), CLUSTER, 2).start()
+
+    with pytest.raises(BadInput, match="was interrupted here"):
+        asyncio.run(start())
     move_in(config)
     assert (tmp_path / "metasrv-1" / "raft" / "snapshot").exists()

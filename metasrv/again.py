@@ -34,6 +34,19 @@ def check_may_begin(config: MetasrvConfig) -> None:
         raise BadInput("state", "it is not on disks of replicas, and none of it is lost: start metasrv on any machine")
 
 
+def check_not_over(config: MetasrvConfig, begun: int) -> None:
+    """Raises BadInput where a later generation has begun. Who began it may have the only metadata."""
+    following = NextGeneration(config)
+    following.number = begun
+    if begun > config.generation and following.folder.exists():
+        raise BadInput(
+            "generation",
+            f"this replica is of {config.generation}, and `begin-again` was typed here for {begun}: keep its data_dir, "
+            "and type that again. It finishes what was interrupted, and says what is left to do",
+        )
+    generations.check_not_over(begun, config.generation)
+
+
 def next_generation(config: MetasrvConfig) -> int:
     """The lowest one whose tokens are above all that this replica knows of. Raises BadInput, Damaged.
 

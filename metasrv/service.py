@@ -26,7 +26,7 @@ from groundwork.runtime.http import HttpListener
 from groundwork.runtime.pages import served_under
 from groundwork.runtime.rpc import listen
 from groundwork.runtime.shared_port import SharedServer, shared_server
-from metasrv.again import make_lost_changes
+from metasrv.again import check_not_over, make_lost_changes
 from metasrv.api.gauges import count_outcomes
 from metasrv.api.interceptor import Guard
 from metasrv.api.metrics import Metrics
@@ -98,7 +98,7 @@ class Service:
         try:
             begun = await generations.newest(self._store, self.config.cluster_id)
             if self.config.state != "store":  # there the log says who goes on
-                generations.check_not_over(begun, self.config.generation)
+                check_not_over(self.config, begun)
         except StoreUnavailable as error:
             log.warning("object_store_unavailable", reason=str(error), means="checked again before a bootstrap")
         self._faces.add_to(self._server, self._guard)

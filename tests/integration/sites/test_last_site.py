@@ -6,6 +6,7 @@
 import asyncio
 import io
 import resource
+import shutil
 import socket
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -29,7 +30,7 @@ from metasrv.api.folder import DataFolder
 from metasrv.config import load as load_metasrv
 from metasrv.core import commands
 from metasrv.core.machine import Machine
-from metasrv.main import cli
+from metasrv.main import Replica, cli
 from sitestore.again import LastStore
 from sitestore.config import data_folder
 from sitestore.config import load as load_store
@@ -212,7 +213,10 @@ def test_metasrv_names_the_generation_above_its_tokens(tmp_path: Path) -> None:
 
 
 def test_metasrv_alone(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """Where objects outlive the sites, it begins again by itself, and their store says who did."""
+    """Where objects outlive the sites, it begins again by itself, and their store says who did.
+
+    P1: started as of the old generation, it is not told to empty its folder, which alone has the metadata.
+    """
     layout = plan_layout(tmp_path, free_ports(ports_needed()), LocalTiming(), CLUSTER)
     layout.write()
     config = load_metasrv(layout.config_path("metasrv-3"))
@@ -224,3 +228,11 @@ def test_metasrv_alone(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> No
     cli(arguments, standalone_mode=False)
     assert f"Copy {tmp_path}/metasrv-3/generation-2/metasrv-1 to" in capsys.readouterr().out
     assert '"by":"metasrv-3"' in (tmp_path / "objects" / generations.key_of(2)).read_text()
+
+    shutil.copytree(config.data_dir, tmp_path / "same")  # the command keeps its lock until its process ends
+
+    async def start() -> None:
+        await Replica(msgspec.structs.replace(config, data_dir=str(tmp_path / "same"))).run()
+
+    with pytest.raises(BadInput, match="keep its data_dir, and type that again"):
+        asyncio.run(start())

@@ -135,7 +135,6 @@ def run(folder: Path, timing: LocalTiming, console: Console, objects: ObjectStor
     folder.mkdir(parents=True, exist_ok=True)
     ports = PortHolder()
     ended = threading.Event()
-    signal.signal(signal.SIGTERM, lambda *_: ended.set())
     try:
         layout, state = _layout(folder, timing, ports, objects, stores, kafka, etcd, standalone)
         since = psutil.Process().create_time()
@@ -147,6 +146,7 @@ def run(folder: Path, timing: LocalTiming, console: Console, objects: ObjectStor
                 cluster.start()
             else:
                 start_from(standalone, cluster, lambda said: console.print(said, markup=False, soft_wrap=True))
+            signal.signal(signal.SIGTERM, lambda *_: ended.set())  # not sooner: a move would go on to its end
             cluster.wait_ready(deadline_s=UP_DEADLINE_S)
             path = write_context(SavedContext(layout.cluster_id, layout.metasrv_addresses, str(folder.resolve())))
             console.print(f"ready; metactl talks to it from now on ({path})", markup=False)
@@ -276,7 +276,7 @@ def may_wipe(folder: Path) -> bool:
 def down(folder: Path, wipe: bool, console: Console) -> None:
     """End the supervisor, and with it everything. A cluster that does not run is no error.
 
-    Ask `may_wipe` before you have it delete the folder.
+    Raises BadInput as `may_wipe` does: a standalone may have moved in since that was asked.
     """
     state = read_state(folder)
     if state is not None and state.runs:
@@ -286,7 +286,7 @@ def down(folder: Path, wipe: bool, console: Console) -> None:
             process.wait(DOWN_DEADLINE_S)
         except psutil.TimeoutExpired:
             process.kill()
-    if wipe and state is not None:
+    if wipe and may_wipe(folder):
         shutil.rmtree(folder)
         forget_context(folder)
     console.print("down" + (" and wiped" if wipe else f"; the data stays in {folder}"), markup=False)
@@ -294,7 +294,10 @@ def down(folder: Path, wipe: bool, console: Console) -> None:
 
 def _check_elsewhere(folder: Path, standalone: Path) -> None:
     """Whether a standalone that became this cluster has its data, or was deleted. Raises BadInput."""
-    if (standalone / SETTINGS[0]).exists() and settings_of(standalone).object_store.sites:
+    if not (standalone / SETTINGS[0]).exists():
+        return
+    objects = settings_of(standalone).object_store
+    if objects.sites or needs_its_cluster(objects):  # its log is ended before its settings name the sites
         raise BadInput(
             "--wipe",
             f"{folder} has all data of the standalone in {standalone}, and nothing else has them."

@@ -8,14 +8,18 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from rich.console import Console
 
+from groundwork.core.errors import BadInput
 from groundwork.objects import open_object_store
 from groundwork.owned import OwnedLog
+from groundwork.owned.log import MOVER
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import ObjectStoreConfig
 from groundwork.runtime.workers import ThreadWorkers
 from metactl.context import SavedContext
-from metactl.local.dev import LocalCluster
+from metactl.local.dev import LocalCluster, down, may_wipe
+from metactl.local.growing import settings_of
 from metactl.local.layout import LocalTiming
 from metactl.local.moving import SETTINGS, name_store
 from metactl.local.standalone import write_settings
@@ -43,6 +47,28 @@ def test_the_only_copy_of_what_a_standalone_had_is_not_wiped(tmp_path: Path) -> 
     assert in_process(tmp_path, "dev", "down", "--wipe", "--yes", "--dir", "here").returncode == 0
     assert not here.exists()
     assert (tmp_path / "context.json").exists(), "metactl talks to the standalone, which goes on"
+
+
+def _grown(here: Path, data: Path) -> None:
+    """What `metactl dev up --from` has written when it begins to copy."""
+    write_settings(data, 4000)
+    here.mkdir()
+    state = LocalCluster(1, settings_of(data).cluster_id, [], LocalTiming(), stores="sites", standalone=str(data))
+    (here / "cluster.json").write_bytes(msgspec.json.encode(state))
+
+
+def test_p1_nothing_is_wiped_once_the_standalone_cannot_start(tmp_path: Path) -> None:
+    """Its move ended while the question waited, and was killed before its settings said where everything is."""
+    here, data = tmp_path / "here", tmp_path / "data"
+    _grown(here, data)
+    assert may_wipe(here)
+    told = settings_of(data)
+    with closing(ThreadWorkers("store", 1)) as workers:
+        store = open_object_store(told.object_store, workers)
+        asyncio.run(OwnedLog(store, SystemClock(), Machine(), told.cluster_id, MOVER).finish())
+    with pytest.raises(BadInput, match="has all data of the standalone"):
+        down(here, True, Console(quiet=True))
+    assert here.exists()
 
 
 def test_p1_the_only_metadata_of_a_store_are_not_wiped(tmp_path: Path) -> None:

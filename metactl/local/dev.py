@@ -21,7 +21,7 @@ from groundwork.core.errors import BadInput
 from groundwork.runtime.config import EtcdConfig, KafkaConfig, ObjectStoreConfig
 from metactl.context import SavedContext, called, forget_context, write_context
 from metactl.local.cluster import Cluster, ClusterFailed, is_ready
-from metactl.local.growing import settings_of, start_from
+from metactl.local.growing import may_grow, settings_of, start_from
 from metactl.local.layout import Layout, LocalTiming, StoreKind, how_to_talk, plan_layout, ports_needed
 from metactl.local.members import start_asked
 from metactl.local.moving import SETTINGS
@@ -103,6 +103,8 @@ def _layout(
         raise BadInput("--log", f"the data in {folder} has its log beside it: leave it out, or name another --dir")
     if before is not None and etcd is not None and before.etcd is None:
         raise BadInput("--meta", f"the state of {folder} is on disks: leave it out, or name another --dir")
+    if standalone is not None:
+        _check_from(standalone, folder, before)
     stores = before.stores if before is not None else stores or "shared"
     needed = ports_needed(stores=stores)
     known = before is not None and len(before.ports) == needed and ports.hold(before.ports)
@@ -122,6 +124,16 @@ def _layout(
         FORMAT_VERSION, layout.cluster_id, taken, timing, objects=objects, stores=stores, kafka=kafka, etcd=etcd,
         standalone=grown,
     )  # fmt: skip
+
+
+def _check_from(standalone: Path, folder: Path, before: LocalCluster | None) -> None:
+    """Before cluster.json names it: that decides what may be wiped. Raises BadInput."""
+    cluster_id = may_grow(standalone).cluster_id
+    if before is None:
+        return
+    first = Path(before.standalone or standalone)
+    if before.cluster_id != cluster_id or (first.exists() and not first.samefile(standalone)):
+        raise BadInput("--from", f"the data in {folder} is not that of {standalone}: name another --dir")
 
 
 def run(folder: Path, timing: LocalTiming, console: Console, objects: ObjectStoreConfig | None = None,

@@ -44,8 +44,7 @@ def grow(
     `site` is the store of this machine, and `here` the replica of metasrv that will be. `may_start` is called once the
     programs of the cluster may be started.
     """
-    files, replica = [folder / name for name in SETTINGS], settings_of(folder)
-    check_here(folder.resolve(), Path(replica.data_dir))
+    files, replica = [folder / name for name in SETTINGS], may_grow(folder)
     _check(replica, site, say)
     others = [address for name, address in site.peers.items() if name != site.node_id]
     objects = ObjectStoreConfig(sites=(site.peers[site.node_id], *others), tls=(here or site).tls)
@@ -85,12 +84,19 @@ def start_from(folder: Path, cluster: Cluster, say: Say) -> None:
     grow(folder, load_store(cluster.layout.config_path(stores[0])), say, start_the_others)
 
 
-def _check(replica: MetasrvConfig, site: SitestoreConfig, say: Say) -> None:
+def may_grow(folder: Path) -> MetasrvConfig:
+    """The settings of a standalone that has its data on this disk. Raises BadInput."""
+    replica = settings_of(folder)
+    check_here(folder.resolve(), Path(replica.data_dir))
     if replica.object_store.sites:
         raise BadInput("FOLDER", "its data are in the stores of three sites already: start the cluster")
     if replica.state != "store" or not replica.object_store.directory:
         raise BadInput("FOLDER", "its data are not on this disk: start the cluster on the store where they are")
     check_lived_in(replica.object_store)
+    return replica
+
+
+def _check(replica: MetasrvConfig, site: SitestoreConfig, say: Say) -> None:
     if site.cluster_id != replica.cluster_id:
         raise BadInput(
             "cluster_id", f"write {replica.cluster_id}, that of the standalone, into all files of the cluster"

@@ -71,6 +71,19 @@ def test_p1_nothing_is_wiped_once_the_standalone_cannot_start(tmp_path: Path) ->
     assert here.exists()
 
 
+@pytest.mark.parametrize("other", ["another", "copy"])
+def test_p1_a_cluster_does_not_forget_whose_data_it_has(tmp_path: Path, other: str) -> None:
+    """Who named a wrong standalone was refused, but from then on `--wipe` looked at that one, and deleted."""
+    here, data = tmp_path / "here", tmp_path / "data"
+    _grown(here, data)
+    write_settings(tmp_path / "another", 4000)
+    shutil.copytree(data, tmp_path / "copy")
+    before = (here / "cluster.json").read_bytes()
+    refused = in_process(tmp_path, "dev", "up", "--layout=sites", "--dir", "here", "--from", other)
+    assert (refused.returncode, "name another --dir" in refused.stderr) == (2, True), refused
+    assert (here / "cluster.json").read_bytes() == before
+
+
 def test_p1_the_only_metadata_of_a_store_are_not_wiped(tmp_path: Path) -> None:
     """A standalone lived in that store, and the cluster has its metadata on disks of its own until an export."""
     here, objects = tmp_path / "here", ObjectStoreConfig(directory=str(tmp_path / "shared"))

@@ -5,6 +5,7 @@ from groundwork.core.errors import BadInput, StoreUnavailable
 from groundwork.core.ports import Clock, LogStore, ObjectStore, Workers
 from groundwork.lanes.objects import ObjectsLog
 from groundwork.lanes.places import SITES_SEGMENTS, LaneLimits
+from groundwork.runtime.config import KafkaConfig
 from groundwork.runtime.extras import brought_by
 
 
@@ -13,9 +14,14 @@ async def open_logs(config: DatanodeConfig, store: ObjectStore, clock: Clock, wo
     if config.kafka is None:
         limits = LaneLimits(segments=SITES_SEGMENTS) if config.object_store.sites else LaneLimits()
         return ObjectsLog(store, clock, workers, limits._replace(put_ms=config.put_ms))
+    return await open_kafka(config, config.kafka, clock)
+
+
+async def open_kafka(config: DatanodeConfig, kafka: KafkaConfig, clock: Clock) -> LogStore:
+    """As open_logs, of a log that is there."""
     with brought_by("kafka"):
         from groundwork.lanes.kafka.log import KafkaLog
-    logs = KafkaLog(config.kafka, config.cluster_id, clock)
+    logs = KafkaLog(kafka, config.cluster_id, clock)
     try:
         await logs.check(config.node_id)
     except StoreUnavailable as error:

@@ -274,14 +274,16 @@ def grow_command(folder: Path, path: Path) -> None:
     Its large files stay where they are, and the other sites copy them in the background. It says how long the
     standalone will be away, and then asks you to stop it. Interrupted, it goes on when you type the same again.
     """
+    from datanode_agent.config import load as load_datanode
     from metactl.local.growing import grow
     from metasrv.config import load as load_metasrv
     from sitestore.config import load
 
-    beside = path.with_name("metasrv.toml")
+    beside, its_datanode = path.with_name("metasrv.toml"), path.with_name("datanode.toml")
     ask = "start metasrv, the datanodes and the frontends of the cluster now: they wait for what the standalone has"
     here = load_metasrv(beside) if beside.exists() else None
-    grow(folder, load(path), click.echo, lambda: click.echo(ask), here)
+    datanode = load_datanode(its_datanode) if its_datanode.exists() else None
+    grow(folder, load(path), click.echo, lambda: click.echo(ask), here, datanode)
 
 
 COMMANDS = (demo, dev, standalone, grow_command)

@@ -21,7 +21,7 @@ from groundwork.core.errors import BadInput
 from groundwork.runtime.config import EtcdConfig, KafkaConfig, ObjectStoreConfig
 from metactl.context import SavedContext, called, forget_context, write_context
 from metactl.local.cluster import Cluster, ClusterFailed, is_ready
-from metactl.local.growing import may_grow, settings_of, start_from
+from metactl.local.growing import check_same_log, may_grow, settings_of, start_from
 from metactl.local.layout import Layout, LocalTiming, StoreKind, how_to_talk, plan_layout, ports_needed
 from metactl.local.members import start_asked
 from metactl.local.moving import SETTINGS
@@ -104,7 +104,7 @@ def _layout(
     if before is not None and etcd is not None and before.etcd is None:
         raise BadInput("--meta", f"the state of {folder} is on disks: leave it out, or name another --dir")
     if standalone is not None:
-        _check_from(standalone, folder, before)
+        _check_from(standalone, folder, before, kafka)
     stores = before.stores if before is not None else stores or "shared"
     needed = ports_needed(stores=stores)
     known = before is not None and len(before.ports) == needed and ports.hold(before.ports)
@@ -126,9 +126,10 @@ def _layout(
     )  # fmt: skip
 
 
-def _check_from(standalone: Path, folder: Path, before: LocalCluster | None) -> None:
-    """Before cluster.json names it: that decides what may be wiped. Raises BadInput."""
+def _check_from(standalone: Path, folder: Path, before: LocalCluster | None, kafka: KafkaConfig | None) -> None:
+    """Before cluster.json names it: that decides what may be wiped, and where the log is. Raises BadInput."""
     cluster_id = may_grow(standalone).cluster_id
+    check_same_log(standalone, kafka or (before.kafka if before is not None else None), "--log")
     if before is None:
         return
     first = Path(before.standalone or standalone)

@@ -10,13 +10,19 @@ import time
 from collections.abc import Callable, Collection
 from pathlib import Path
 
+import uvloop
+
+from datanode_agent.config import DatanodeConfig
+from datanode_agent.config import load as load_datanode
+from datanode_agent.logs import open_kafka
 from groundwork.core.errors import AlreadyExists, BadInput, NotFound
 from groundwork.core.ports import Workers
 from groundwork.objects import open_object_store
 from groundwork.objects.sites import SitesStore
 from groundwork.owned import still_to_come
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
-from groundwork.runtime.config import ObjectStoreConfig
+from groundwork.runtime.clock import SystemClock
+from groundwork.runtime.config import KafkaConfig, ObjectStoreConfig
 from groundwork.runtime.retry import while_unavailable
 from groundwork.runtime.workers import ThreadWorkers
 from metactl.local.cluster import Cluster
@@ -37,14 +43,19 @@ OPENING_MS = 1_000  # as promised for the loss of a leader with a datanode: P5 i
 
 
 def grow(
-    folder: Path, site: SitestoreConfig, say: Say, may_start: Callable[[], None], here: MetasrvConfig | None = None
-) -> None:
+    folder: Path, site: SitestoreConfig, say: Say, may_start: Callable[[], None], here: MetasrvConfig | None = None,
+    datanode: DatanodeConfig | None = None,
+) -> None:  # fmt: skip
     """Return when the cluster has all that the standalone in `folder` had. Raises BadInput.
 
-    `site` is the store of this machine, and `here` the replica of metasrv that will be. `may_start` is called once the
-    programs of the cluster may be started.
+    `site` is the store of this machine, `here` the replica of metasrv that will be, and `datanode` a datanode.
+    `may_start` is called once the programs of the cluster may be started.
     """
     files, replica = [folder / name for name in SETTINGS], may_grow(folder)
+    if datanode is not None:
+        check_same_log(folder, datanode.kafka, "log_store")
+    if datanode is not None and datanode.kafka is not None:
+        uvloop.run(open_kafka(datanode, datanode.kafka, SystemClock()))
     _check(replica, site, say)
     others = [address for name, address in site.peers.items() if name != site.node_id]
     objects = ObjectStoreConfig(sites=(site.peers[site.node_id], *others), tls=(here or site).tls)
@@ -81,7 +92,8 @@ def start_from(folder: Path, cluster: Cluster, say: Say) -> None:
             if member.kind != "store":
                 cluster.spawn(member.name)
 
-    grow(folder, load_store(cluster.layout.config_path(stores[0])), say, start_the_others)
+    datanode = load_datanode(cluster.layout.config_path(cluster.layout.of("datanode")[0].name))
+    grow(folder, load_store(cluster.layout.config_path(stores[0])), say, start_the_others, datanode=datanode)
 
 
 def may_grow(folder: Path) -> MetasrvConfig:
@@ -94,6 +106,14 @@ def may_grow(folder: Path) -> MetasrvConfig:
         raise BadInput("FOLDER", "its data are not on this disk: start the cluster on the store where they are")
     check_lived_in(replica.object_store)
     return replica
+
+
+def check_same_log(folder: Path, kafka: KafkaConfig | None, option: str) -> None:
+    """Raises BadInput where the cluster would look for the standalone's log in another place: no region would open."""
+    own = load_datanode(folder / SETTINGS[1]).kafka
+    if (own is None) != (kafka is None):
+        where = "beside its objects" if own is None else f"in Kafka, at {','.join(own.bootstrap_servers)}"
+        raise BadInput(option, f"the standalone has its log {where}: give the cluster the same")
 
 
 def _check(replica: MetasrvConfig, site: SitestoreConfig, say: Say) -> None:

@@ -7,11 +7,13 @@ import pytest
 
 from groundwork.core.errors import BadInput
 from groundwork.owned.log import MOVING
-from groundwork.runtime.config import ObjectStoreConfig
-from metactl.local.growing import grow
+from groundwork.runtime.config import KafkaConfig, ObjectStoreConfig
+from metactl.local.growing import grow, settings_of
+from metactl.local.layout import LocalTiming, plan_layout, ports_needed
 from sitestore.config import SitestoreConfig
-from tests.integration.cluster.metactl_runner import metactl
+from tests.integration.cluster.metactl_runner import in_process, metactl
 from tests.integration.cluster.standalones import prepared
+from tests.ports import free_ports
 
 
 def test_p1_not_on_a_store_that_is_not_mounted(tmp_path: Path) -> None:
@@ -63,3 +65,18 @@ def test_p1_neither_a_copy_grows_nor_one_whose_objects_are_gone(tmp_path: Path) 
     shutil.rmtree(tmp_path / "data" / "objects")
     with pytest.raises(BadInput, match="objects has no metadata/log/"):
         grow(tmp_path / "data", site, print, print)
+
+
+def test_it_grows_only_where_the_cluster_finds_its_log(tmp_path: Path) -> None:
+    """Else the standalone is ended for good, and no region of the cluster opens."""
+    kafka = KafkaConfig(("127.0.0.1:1",), replication_factor=1, min_insync_replicas=1)
+    prepared(tmp_path / "data", kafka=kafka)
+    refused = in_process(tmp_path, "dev", "up", "--layout=sites", "--dir", "here", "--from", "data")
+    assert "--log: the standalone has its log in Kafka, at 127.0.0.1:1" in refused.stderr
+    assert not list((tmp_path / "here").iterdir()), "the folder would keep its log beside it"
+    ports, cluster_id = free_ports(ports_needed(stores="sites")), settings_of(tmp_path / "data").cluster_id
+    for its, said in ((None, "log_store: the standalone has its log in Kafka"), (kafka, "or start the brokers")):
+        layout = plan_layout(tmp_path / "etc", ports, LocalTiming(), cluster_id, stores="sites", kafka=its)
+        layout.write()
+        layout.config_path("dn-1").rename(tmp_path / "etc" / "datanode.toml")
+        assert said in in_process(tmp_path, "grow", "data", "--config", "etc/store-1.toml").stderr

@@ -86,14 +86,15 @@ def start_from(folder: Path, cluster: Cluster, say: Say) -> None:
     for name in stores:
         cluster.spawn(name)
     cluster.wait_ready(stores)
+    others = [member.name for member in cluster.layout.members if member.kind != "store"]
 
     def start_the_others() -> None:
-        for member in cluster.layout.members:
-            if member.kind != "store":
-                cluster.spawn(member.name)
+        while others:
+            cluster.spawn(others.pop(0))
 
     datanode = load_datanode(cluster.layout.config_path(cluster.layout.of("datanode")[0].name))
     grow(folder, load_store(cluster.layout.config_path(stores[0])), say, start_the_others, datanode=datanode)
+    start_the_others()  # a move that was as good as done before does not ask for them
 
 
 def may_grow(folder: Path) -> MetasrvConfig:

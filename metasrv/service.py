@@ -134,7 +134,7 @@ class Service:
         if self.machine.state.closed and self.config.state == "store":
             return "it takes over the metadata of a cluster"
         if self.machine.state.closed:
-            return "the metadata were given up here, and go on elsewhere: stop this replica"
+            return "the metadata were given up: keep this replica until `metactl meta export` ends without an error"
         if not self.consensus.counts():
             return "it lost its disk and copies everything from the others: until then the cluster bears no other loss"
         return ""

@@ -1,12 +1,13 @@
 """The Admin service: what operators ask. What they change is in metasrv/core/commands; followers forward it."""
 
+import asyncio
 from collections.abc import AsyncIterator
 from typing import Any
 
 import msgspec
 import structlog
 
-from groundwork.core.errors import BadInput, MetasrvError, NotLeader, Refused
+from groundwork.core.errors import BadInput, MetasrvError, NotLeader, Refused, Unknown
 from groundwork.core.ids import region_text
 from groundwork.protos.metasrv.v1 import admin_pb2
 from groundwork.protos.metasrv.v1.admin_pb2_grpc import AdminServicer, AdminStub
@@ -25,6 +26,11 @@ from metasrv.core.verdicts import NO_LEADER
 
 log = structlog.get_logger()
 WAIT_MS = 1_000
+EXPORT_MS = 3_000
+NOT_EXPORTED = (
+    "the cluster is given up, but its metadata are not in the object store yet, which may be full or away: keep all "
+    "metasrv and their folders, and type `metactl meta export` again until it ends without an error"
+)
 
 
 class Admin(AdminServicer):
@@ -91,9 +97,14 @@ class Admin(AdminServicer):
                 await feed.wait(WAIT_MS)
 
     async def _operate(self, request: admin_pb2.OperateRequest) -> admin_pb2.PlanReply:
+        wait_ms = 0 if self._machine.state.closed else EXPORT_MS  # who asks again hears why at once
         done = await self._carry_out(request)
         if self._machine.state.closed and not request.dry_run:
-            await self._given_up.wait()  # or whoever stops this process next would stop it too early
+            try:
+                async with asyncio.timeout(wait_ms / 1000):
+                    await self._given_up.wait()  # or whoever stops this process next would stop it too early
+            except TimeoutError:
+                raise Unknown(NOT_EXPORTED) from None
         return done
 
     async def _carry_out(self, request: admin_pb2.OperateRequest) -> admin_pb2.PlanReply:

@@ -7,6 +7,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from grpc.aio import AioRpcError
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
@@ -16,11 +17,15 @@ from groundwork.core.ids import TEXT_CHARS_MAX, first_token
 from groundwork.core.ports import ObjectStore
 from groundwork.objects import generations, open_object_store
 from groundwork.owned import OwnedLog, StoreConsensus
+from groundwork.protos.metasrv.v1.admin_pb2 import OperateRequest
+from groundwork.protos.metasrv.v1.admin_pb2_grpc import AdminStub
+from groundwork.protos.metasrv.v1.types_pb2 import Sender
 from groundwork.raft.snapshot import slices
 from groundwork.raft.storage import BEGINS, open_storage
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import EtcdConfig, ObjectStoreConfig
 from groundwork.runtime.disk import Disk
+from groundwork.runtime.rpc import aio_channel
 from groundwork.runtime.workers import ThreadWorkers
 from metasrv.config import MetasrvConfig
 from metasrv.core import commands as c
@@ -128,6 +133,23 @@ async def test_a_standalone_of_a_later_generation_becomes_a_cluster(tmp_path: Pa
     one.stop()
     await running
     assert (raft / "snapshot").exists() == (generation == 2)
+
+
+async def test_p1_an_export_says_that_the_store_has_not_taken_it(tmp_path: Path) -> None:
+    """P1: the cluster is given up all the same. Who takes that for the end deletes the only metadata."""
+    config = configs(tmp_path, 3)[0]
+    asked = OperateRequest(sender=Sender(cluster_id=config.cluster_id), name="meta-export", body="{}")
+
+    async def has_begun() -> bool:
+        return bool(service.machine.state.cluster_id)
+
+    async with replica(config) as service, aio_channel(config.listen, None) as channel:
+        await eventually(has_begun)
+        (tmp_path / "objects" / "metadata").touch()  # nothing can be created below it
+        await service.consensus.propose(c.encode(c.Close(closed=True)))
+        with pytest.raises(AioRpcError, match="not in the object store yet"):
+            await AdminStub(channel).Operate(asked, timeout=10)
+        assert "keep this replica until" in service.waits_for()
 
 
 def test_a_replica_that_was_started_too_early_is_in_nobodys_way(tmp_path: Path) -> None:

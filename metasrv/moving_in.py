@@ -13,6 +13,7 @@ import uvloop
 from groundwork.core.errors import BadInput, ForeignCluster
 from groundwork.core.ports import Clock, ObjectStore
 from groundwork.etcd.beginning import begin_with as begin_in_etcd
+from groundwork.etcd.beginning import check_answers
 from groundwork.objects import generations, open_object_store
 from groundwork.owned import OwnedLog, has_log
 from groundwork.raft import RaftConfig
@@ -62,6 +63,8 @@ class _Move:
             raise BadInput("object_store", "no metadata were exported into it: see `metactl meta export`")
         await self._log.read()
         self._check()
+        if config.etcd is not None:
+            await check_answers(config.etcd)  # behind the end of the log no standalone goes on with them
         await self._log.finish()
         acts = machine.state.acts or machine.state.audit
         for command in (
@@ -102,8 +105,10 @@ class _Move:
 
         group = group_id(config.cluster_id, config.generation)
         revision = self._machine.state.revision
-        await begin_in_etcd(config.etcd, group, config.node_id, self._machine, revision, take)
-        await self._log.begin(ETCD, b"")
+        new = await begin_in_etcd(config.etcd, group, config.node_id, self._machine, revision, take)
+        await self._log.begin(ETCD, b"")  # also for an import that was killed just before this
+        if not new:
+            raise BadInput("etcd", "it has metadata of this cluster and generation already: start metasrv")
 
     async def _onto_disk(self, raft: RaftConfig) -> None:
         _set_aside(raft, self._config.generation)

@@ -11,6 +11,12 @@ from groundwork.runtime.config import EtcdConfig
 WRITE_S = 60  # for how long nobody else may lead: if this process dies, replicas wait for so long
 
 
+async def check_answers(config: EtcdConfig) -> None:
+    """Ask this before begin_with(). Raises BadInput, StoreUnavailable."""
+    async with Client(config, config.endpoints[0]) as etcd:
+        await etcd.check_version()
+
+
 async def begin_with(
     config: EtcdConfig,
     cluster_id: str,
@@ -18,26 +24,28 @@ async def begin_with(
     machine: StateMachine,
     revision: int,
     take: Callable[[], Awaitable[None]],
-) -> None:
-    """Keep the state of this machine, which is that after `revision`, as the first snapshot.
+) -> bool:
+    """Keep the state of this machine, which is that after `revision`, as the first snapshot. False where there is one.
 
-    `take` is called when nothing speaks against it, and may still raise. Raises BadInput where there is a state or a
-    leader already, StoreUnavailable.
+    `take` is called when nothing speaks against it, and may still raise. Raises BadInput where there is a leader
+    already, StoreUnavailable.
     """
     log = EtcdLog(f"{config.prefix}{cluster_id}/", machine)
     async with Client(config, config.endpoints[0]) as etcd:
-        await etcd.check_version()
         lease, _ = await etcd.grant(WRITE_S)
         try:
             leads = await etcd.do(put(log.leader, who.encode(), lease), only_if=[unchanged(log.leader, 0)])
             if not leads.succeeded:
-                raise BadInput("etcd", "a metasrv leads there: stop all of them first")
+                raise BadInput(
+                    "etcd", f"a metasrv leads there: stop all of them first. After a killed import, wait {WRITE_S} s"
+                )
             await log.catch_up(etcd)
             if log.revision:
-                raise BadInput("etcd", "it has metadata of this cluster and generation already: start metasrv")
+                return False
             await take()
             # A replica that has begun without the state finds that a record is missing, and starts again with it.
             log.at, log.revision = log.at + 1, revision
             await Tenure(etcd, log, leads.header.revision).compact()
+            return True
         finally:
             await etcd.revoke(lease)

@@ -10,6 +10,7 @@ import pytest
 
 from groundwork.core.errors import BadInput
 from groundwork.etcd.client import Client, delete
+from groundwork.owned.log import BEGUN
 from groundwork.runtime.config import EtcdConfig
 from metactl.drill.waiting import until
 from metasrv.moving_in import move_in
@@ -86,6 +87,7 @@ async def test_p1_what_etcd_lost_does_not_come_back_from_the_export(tmp_path: Pa
         config = configured(tmp_path, "metasrv-1", 2, EtcdConfig((address,)))
         await asyncio.to_thread(export, tmp_path)
         await asyncio.to_thread(move_in, config)
+        (tmp_path / "objects" / BEGUN / f"{3:020d}" / "etcd").unlink()  # as where it is killed before its last step
         with pytest.raises(BadInput, match="has metadata of this cluster and generation already"):
             await asyncio.to_thread(move_in, config)
         async with Client(EtcdConfig((address,)), address) as etcd:

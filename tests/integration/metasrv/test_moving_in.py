@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
 from groundwork.core.consensus import StateMachine
-from groundwork.core.errors import BadInput
+from groundwork.core.errors import BadInput, StoreUnavailable
 from groundwork.core.ids import TEXT_CHARS_MAX, first_token
 from groundwork.core.ports import ObjectStore
 from groundwork.objects import generations, open_object_store
@@ -181,3 +181,12 @@ def test_an_import_that_finds_no_room_can_be_repeated(tmp_path: Path) -> None:
         asyncio.run(start())
     move_in(config)
     assert (tmp_path / "metasrv-1" / "raft" / "snapshot").exists()
+
+
+def test_an_import_that_does_not_reach_etcd_changes_nothing(tmp_path: Path) -> None:
+    """Else no standalone could go on with what was exported, and was told to export it."""
+    export(tmp_path)
+    before = sorted((tmp_path / "objects").rglob("*"))
+    with pytest.raises(StoreUnavailable, match="etcd at"):
+        move_in(configured(tmp_path, "metasrv-1", 2, EtcdConfig(("127.0.0.1:1",))))
+    assert sorted((tmp_path / "objects").rglob("*")) == before

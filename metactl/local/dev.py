@@ -300,7 +300,12 @@ def down(folder: Path, wipe: bool, console: Console) -> None:
         except psutil.TimeoutExpired:
             process.kill()
     if wipe and may_wipe(folder):
-        shutil.rmtree(folder)
+        for path in sorted(folder.iterdir(), key=lambda path: path.name == STATE_FILE):  # that says what this is
+            if path.is_dir() and not path.is_symlink():
+                shutil.rmtree(path)
+            else:
+                path.unlink()
+        folder.resolve().rmdir()
         forget_context(folder)
     console.print("down" + (" and wiped" if wipe else f"; the data stays in {folder}"), markup=False)
 

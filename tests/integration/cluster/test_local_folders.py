@@ -1,6 +1,7 @@
 """The folders that `metactl standalone` and `metactl dev` are told: those that cannot be used, and what is deleted."""
 
 import asyncio
+import os
 import shutil
 from collections.abc import Awaitable, Callable
 from contextlib import closing
@@ -135,6 +136,25 @@ def test_settings_are_written_all_or_none(tmp_path: Path) -> None:
     with pytest.raises(OSError, match="No space left"):
         write_settings(tmp_path, 4000)
     assert not list(tmp_path.glob("*.toml"))
+
+
+def test_a_wipe_that_was_interrupted_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Without its cluster.json it took the folder for that of nobody, said "wiped", and left the rest."""
+    here, rmdir = tmp_path / "here", os.rmdir
+    for number in range(50):
+        (here / f"dn-{number}").mkdir(parents=True)
+    (here / "cluster.json").write_bytes(msgspec.json.encode(LocalCluster(1, "c" * 32, [], LocalTiming())))
+
+    def interrupted_at_the_last(path: Path, dir_fd: int | None = None) -> None:
+        if len(list(here.glob("dn-*"))) == 1:
+            raise KeyboardInterrupt
+        rmdir(path, dir_fd=dir_fd)
+
+    with monkeypatch.context() as patched:
+        patched.setattr(os, "rmdir", interrupted_at_the_last)
+        assert "interrupted" in in_process(tmp_path, "dev", "down", "--wipe", "--yes", "--dir", "here").stderr
+    assert in_process(tmp_path, "dev", "down", "--wipe", "--yes", "--dir", "here").returncode == 0
+    assert not here.exists()
 
 
 def test_down_without_up_is_no_error(tmp_path: Path) -> None:

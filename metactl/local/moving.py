@@ -70,9 +70,10 @@ def name_store(files: Sequence[Path], objects: ObjectStoreConfig) -> None:
     """Write it into the settings of a standalone. The first of them counts, and is the last one."""
     section = to_toml({"object_store": section_of(objects)}).lstrip()
     for file in reversed(files):
-        before = file.stat()
-        Disk().put(file, _SECTION.sub(lambda _: section, file.read_text()).encode())
-        os.chown(file, before.st_uid, before.st_gid)  # the account of the service goes on reading it
+        before, new = file.stat(), file.with_suffix(".new")
+        Disk().put(new, _SECTION.sub(lambda _: section, file.read_text()).encode())
+        os.chown(new, before.st_uid, before.st_gid)  # the account of the service goes on reading it
+        Disk().replace(new, file)
 
 
 def _check_ended(log: OwnedLog) -> None:

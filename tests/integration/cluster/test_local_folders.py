@@ -157,6 +157,21 @@ def test_a_wipe_that_was_interrupted_goes_on(tmp_path: Path, monkeypatch: pytest
     assert not here.exists()
 
 
+def test_settings_never_belong_to_who_moved_them(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """That is root. Where he was interrupted before he gave a file back, the service could never read it again."""
+
+    def interrupted(*_: object) -> None:
+        raise KeyboardInterrupt
+
+    write_settings(tmp_path, 4000)
+    files = [tmp_path / name for name in SETTINGS]
+    before = [file.stat().st_ino for file in files]
+    monkeypatch.setattr(os, "chown", interrupted)
+    with pytest.raises(KeyboardInterrupt):
+        name_store(files, ObjectStoreConfig(directory="/elsewhere"))
+    assert [file.stat().st_ino for file in files] == before
+
+
 def test_down_without_up_is_no_error(tmp_path: Path) -> None:
     """Ending what does not run is fine; asking for its status is not."""
     assert in_process(tmp_path, "dev", "down").returncode == 0

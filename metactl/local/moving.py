@@ -8,6 +8,7 @@ nobody can start on the old data, and what is left is to say where the new ones 
 import asyncio
 import contextlib
 import fcntl
+import functools
 import os
 import re
 import time
@@ -70,9 +71,15 @@ def name_store(files: Sequence[Path], objects: ObjectStoreConfig) -> None:
     """Write it into the settings of a standalone. The first of them counts, and is the last one."""
     section = to_toml({"object_store": section_of(objects)}).lstrip()
     for file in reversed(files):
-        before, new = file.stat(), file.with_suffix(".new")
-        Disk().put(new, _SECTION.sub(lambda _: section, file.read_text()).encode())
-        os.chown(new, before.st_uid, before.st_gid)  # the account of the service goes on reading it
+        # Root does this in a folder of the service, which may have put a link to any file in the place of the new one.
+        new = file.with_suffix(".new")
+        new.unlink(missing_ok=True)
+        with file.open() as old, open(new, "x", opener=functools.partial(os.open, mode=0o600)) as written:
+            owner = os.fstat(old.fileno())
+            os.chown(written.fileno(), owner.st_uid, owner.st_gid)  # the account of the service goes on reading it
+            written.write(_SECTION.sub(lambda _: section, old.read()))
+            written.flush()
+            Disk().sync(written.fileno())
         Disk().replace(new, file)
 
 

@@ -172,6 +172,18 @@ def test_settings_never_belong_to_who_moved_them(tmp_path: Path, monkeypatch: py
     assert [file.stat().st_ino for file in files] == before
 
 
+def test_settings_are_not_written_through_a_link(tmp_path: Path) -> None:
+    """Whoever had taken over the service could have root replace any file of the host, and give it to him."""
+    write_settings(tmp_path, 4000)
+    files, of_root = [tmp_path / name for name in SETTINGS], tmp_path / "of-root"
+    of_root.write_text("as it was")
+    for suffix in (".tmp", ".new"):
+        files[0].with_suffix(suffix).symlink_to(of_root)
+    name_store(files, ObjectStoreConfig(directory="/elsewhere"))
+    assert of_root.read_text() == "as it was"
+    assert "/elsewhere" in files[0].read_text()
+
+
 def test_down_without_up_is_no_error(tmp_path: Path) -> None:
     """Ending what does not run is fine; asking for its status is not."""
     assert in_process(tmp_path, "dev", "down").returncode == 0

@@ -8,7 +8,6 @@ from typing import Any
 
 from aiokafka import AIOKafkaProducer
 from aiokafka.admin import AIOKafkaAdminClient
-from aiokafka.client import AIOKafkaClient
 from aiokafka.conn import create_conn
 from aiokafka.errors import (
     AuthenticationFailedError,
@@ -26,6 +25,7 @@ from aiokafka.protocol.fetch import FetchRequest
 
 from groundwork.core.entry import ENTRY_BYTES_MAX
 from groundwork.core.errors import BadInput, StoreRefused, StoreUnavailable
+from groundwork.lanes.kafka.client import Client
 from groundwork.lanes.kafka.partition import TRANSACTION_MS, Partition
 from groundwork.runtime.config import KafkaConfig
 
@@ -70,11 +70,11 @@ class Shared:
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._options = options
-        self._client: AIOKafkaClient | None = None
+        self._client: Client | None = None
         self._users, self._connecting = 0, asyncio.Lock()
 
     @contextlib.asynccontextmanager
-    async def client(self) -> AsyncIterator[AIOKafkaClient]:
+    async def client(self) -> AsyncIterator[Client]:
         """For the length of a block."""
         async with self._connecting:
             client = self._client or await self._connected()
@@ -88,8 +88,8 @@ class Shared:
                 self._client = None
                 await client.close()
 
-    async def _connected(self) -> AIOKafkaClient:
-        client = AIOKafkaClient(**self._options)
+    async def _connected(self) -> Client:
+        client = Client(**self._options)
         try:
             await client.bootstrap()
         except BaseException:

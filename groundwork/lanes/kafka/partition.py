@@ -9,7 +9,7 @@ import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any, NamedTuple
 
-from aiokafka.client import AIOKafkaClient, CoordinationType
+from aiokafka.client import CoordinationType
 from aiokafka.errors import (
     ConcurrentTransactions,
     DuplicateSequenceNumber,
@@ -31,6 +31,8 @@ from aiokafka.protocol.produce import ProduceRequest
 from aiokafka.protocol.transaction import AddPartitionsToTxnRequest, InitProducerIdRequest
 from aiokafka.record.default_records import DefaultRecordBatchBuilder
 from aiokafka.record.memory_records import MemoryRecords
+
+from groundwork.lanes.kafka.client import Client
 
 UNCOMMITTED = 0  # also what is in open or aborted transactions
 EARLIEST, LATEST = -2, -1
@@ -54,7 +56,7 @@ class Record(NamedTuple):
 class Partition:
     """Every call raises what the client raises (see told_as_a_store), and TimeoutError."""
 
-    def __init__(self, client: AIOKafkaClient, topic: str, leaders: dict[str, int]) -> None:
+    def __init__(self, client: Client, topic: str, leaders: dict[str, int]) -> None:
         self._client, self.topic, self._leaders = client, topic, leaders
         self._coordinator: int | None = None
         self._producer = (-1, -1)  # its id and epoch, once the transactional id is taken
@@ -135,7 +137,7 @@ class Partition:
 
     async def _ask(self, find: Callable[[], Awaitable[int]], request: Any, code: Callable[[Any], int]) -> Any:
         """The answer of the broker that `find` names. A request may be repeated, and another broker have its place."""
-        async with asyncio.timeout(ANSWER_S):
+        async with self._in_time():
             while True:
                 try:
                     answer = await self._client.send(await find(), request)
@@ -150,6 +152,17 @@ class Partition:
                         self._coordinator = None
                         self._leaders.pop(self.topic, None)
                 await asyncio.sleep(AGAIN_S)
+
+    @contextlib.asynccontextmanager
+    async def _in_time(self) -> AsyncIterator[None]:
+        """Raises TimeoutError. The next try must not wait for the same broker, or on the same connection."""
+        try:
+            async with asyncio.timeout(ANSWER_S):
+                yield
+        except TimeoutError:
+            self._leaders.clear()
+            self._client.hang_up()
+            raise
 
     async def _find_leader(self) -> int:
         if self.topic not in self._leaders:

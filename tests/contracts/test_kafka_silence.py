@@ -1,0 +1,81 @@
+"""Lanes in Kafka where no answer comes, and no connection ends. `make test-services` runs it."""
+
+import asyncio
+import secrets
+import socket
+from collections.abc import Callable, Coroutine
+from typing import Any
+
+import pytest
+from aiokafka.structs import BrokerMetadata
+
+from groundwork.core.errors import StoreUnavailable
+from groundwork.lanes.kafka import partition
+from groundwork.lanes.kafka.brokers import Brokers
+from groundwork.lanes.kafka.log import KafkaLog
+from groundwork.runtime.clock import SystemClock
+from groundwork.runtime.config import KafkaConfig
+from tests.contracts.test_kafka_lanes import LANE
+from tests.services import ASKED_FOR
+from tests.services.kafka import run_with_client
+
+pytestmark = pytest.mark.skipif("kafka" not in ASKED_FOR, reason="make test-services runs this, with Kafka")
+NOBODY = 99  # the id of no broker
+
+
+@pytest.fixture
+def run_async() -> Callable[[Coroutine[Any, Any, None]], None]:
+    """As all tests here."""
+    return run_with_client
+
+
+def silence(client: Any) -> None:
+    """Nothing that is sent on the connections which it has now arrives."""
+    for connection in client._conns.values():
+        connection._writer.write = lambda request: None
+
+
+async def test_p3_a_connection_that_fell_silent_is_given_up(
+    kafka: KafkaConfig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """P3: a datanode keeps its connections, and each try of a seal or a replay would wait on the same one."""
+    log = KafkaLog(kafka, secrets.token_hex(16), SystemClock())
+
+    async def read() -> list[bytes]:
+        return [bytes(chunk.body) async for chunk in log.read(LANE, 0, None)]
+
+    writer = await log.open_writer(LANE, lambda position, entries: None)
+    writer.admit()
+    position = await writer.append(b"entry")
+    await read()
+    for shared in (log._brokers._asks, log._brokers._reads):
+        silence(shared._client)
+    with monkeypatch.context() as meanwhile:
+        meanwhile.setattr(partition, "ANSWER_S", 0.2)
+        for call in (read(), log.seal(LANE)):
+            with pytest.raises(StoreUnavailable):
+                await call
+    assert await read() == [b"entry"]
+    assert await log.seal(LANE) > position
+    await writer.close()
+
+
+async def test_p3_a_broker_that_is_silent_keeps_nobody_from_the_others(
+    kafka: KafkaConfig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """P3: neither while somebody connects to it, nor because it has led the lane."""
+    log = KafkaLog(kafka, secrets.token_hex(16), SystemClock())
+    end, topic, brokers = await log.seal(LANE), log._topics.name(LANE), Brokers(kafka)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        async with brokers.reader(topic) as reader:
+            client = reader._client
+            client.cluster._brokers[NOBODY] = BrokerMetadata(NOBODY, *silent.getsockname(), None)
+            client.cluster.update_metadata = lambda told: None  # the others have not missed it
+            brokers._leaders[topic] = NOBODY
+            connecting = asyncio.create_task(client.ready(NOBODY))
+            with monkeypatch.context() as meanwhile, pytest.raises(TimeoutError):
+                meanwhile.setattr(partition, "ANSWER_S", 0.2)
+                await reader.end()
+            assert await reader.end() > end
+            assert not connecting.done()
+            connecting.cancel()

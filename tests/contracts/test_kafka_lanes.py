@@ -125,7 +125,9 @@ def test_a_writer_that_was_asleep_is_out(kafka: KafkaConfig, forgotten: bool) ->
             acks[int(position)] = entry
         assert await zombie.wait() == 0
         assert max(acks) < end
-        if not forgotten:
+        if forgotten:
+            assert not await log._topics.left([LANE]), "its topic has come back"
+        else:
             await hold_to_the_seal(log, end, acks)
 
     run_with_client(main())

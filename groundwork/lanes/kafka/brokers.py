@@ -2,10 +2,12 @@
 
 import asyncio
 import contextlib
+import functools
 import logging
 from collections.abc import AsyncIterator, Mapping
 from typing import Any
 
+import aiokafka.client
 from aiokafka import AIOKafkaProducer
 from aiokafka.admin import AIOKafkaAdminClient
 from aiokafka.conn import create_conn
@@ -22,6 +24,7 @@ from aiokafka.errors import (
 )
 from aiokafka.helpers import create_ssl_context
 from aiokafka.protocol.fetch import FetchRequest
+from aiokafka.protocol.metadata import MetadataRequest
 
 from groundwork.core.entry import ENTRY_BYTES_MAX
 from groundwork.core.errors import BadInput, StoreRefused, StoreUnavailable
@@ -45,6 +48,8 @@ _REFUSALS = (
 
 # What the client tries again it also logs. What does not succeed it raises, and that is told here.
 logging.getLogger("aiokafka").addHandler(logging.NullHandler())
+# A producer that asks where its topic is would have the brokers make it again once it is deleted. No setting says no.
+aiokafka.client.MetadataRequest = functools.partial(MetadataRequest, allow_auto_topic_creation=False)
 
 
 def said(error: BaseException) -> str:

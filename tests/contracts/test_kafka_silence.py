@@ -9,10 +9,11 @@ from typing import Any
 import pytest
 from aiokafka.structs import BrokerMetadata
 
-from groundwork.core.errors import StoreUnavailable
+from groundwork.core.errors import Sealed, StoreUnavailable
 from groundwork.lanes.kafka import partition
-from groundwork.lanes.kafka.brokers import Brokers
+from groundwork.lanes.kafka.brokers import Brokers, begin
 from groundwork.lanes.kafka.log import KafkaLog
+from groundwork.lanes.places import LaneLimits
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import KafkaConfig
 from tests.contracts.test_kafka_lanes import LANE
@@ -79,3 +80,18 @@ async def test_p3_a_broker_that_is_silent_keeps_nobody_from_the_others(
             assert await reader.end() > end
             assert not connecting.done()
             connecting.cancel()
+
+
+async def test_a_writer_that_is_closed_leaves_nothing_behind(kafka: KafkaConfig) -> None:
+    """Also where its topic was deleted between two transactions: the client would ask for it fifty times a second."""
+    before = asyncio.all_tasks()
+    log = KafkaLog(kafka, secrets.token_hex(16), SystemClock(), LaneLimits(append_ms=200))
+    writer = await log.open_writer(LANE, lambda position, entries: None)
+    writer.admit()
+    await writer._producer.commit_transaction()
+    await begin(writer._producer)
+    await log.forget([LANE])
+    with pytest.raises((StoreUnavailable, Sealed)):  # the latter, where the broker has not heard of the deletion yet
+        await writer.append(b"entry")
+    await writer.close()
+    assert asyncio.all_tasks() == before

@@ -208,13 +208,17 @@ async def begin(producer: AIOKafkaProducer) -> None:
 
 
 async def stop(producer: AIOKafkaProducer) -> None:
-    """Let a producer go, fenced or not. What it has in its hands is given up after a while."""
+    """Let a producer go, fenced or not. What it has in its hands is given up.
+
+    Its own stop() waits until that is sent, and it tries for ever, also when nobody waits any more.
+    """
+    producer._closed = True
+    sender = producer._sender.sender_task
     try:
-        with contextlib.suppress(KafkaError, TimeoutError):
-            async with asyncio.timeout(REQUEST_MS / 1000):
-                await producer.stop()
+        while sender and sender.cancel():  # noqa: ASYNC110  cancelled once, it still waits for its request
+            await asyncio.sleep(0)
     finally:
-        await producer.client.close()  # where a fenced one raises, it has left its connections open
+        await producer.client.close()
 
 
 def _ssl_context(config: KafkaConfig) -> Any:

@@ -1,4 +1,4 @@
-"""Lanes in Kafka where no answer comes, and no connection ends. `make test-services` runs it."""
+"""Lanes in Kafka where no answer comes. `make test-services` runs it."""
 
 import asyncio
 import secrets
@@ -11,7 +11,7 @@ from aiokafka.structs import BrokerMetadata
 
 from groundwork.core.errors import Sealed, StoreUnavailable
 from groundwork.lanes.kafka import partition
-from groundwork.lanes.kafka.brokers import Brokers, begin
+from groundwork.lanes.kafka.brokers import Brokers, Shared, begin
 from groundwork.lanes.kafka.log import KafkaLog
 from groundwork.lanes.places import LaneLimits
 from groundwork.runtime.clock import SystemClock
@@ -95,3 +95,11 @@ async def test_a_writer_that_is_closed_leaves_nothing_behind(kafka: KafkaConfig)
         await writer.append(b"entry")
     await writer.close()
     assert asyncio.all_tasks() == before
+
+
+async def test_brokers_that_go_away_while_a_lane_is_opened_are_no_defect(kafka: KafkaConfig) -> None:
+    """Its topic is made, and the next connection fails: the datanode tries again, and does not end."""
+    log = KafkaLog(kafka, secrets.token_hex(16), SystemClock())
+    log._brokers._reads = Shared(log._brokers.options | {"bootstrap_servers": ["127.0.0.1:9"]})
+    with pytest.raises(StoreUnavailable, match="Kafka: "):
+        await log.open_writer(LANE, lambda position, entries: None)

@@ -64,7 +64,8 @@ class KafkaLog:
         """Put the OPEN mark. Raises Sealed, Damaged, StoreUnavailable (then it may be called again)."""
         topic = await self._topics.ensure(lane, to_write=True)
         async with contextlib.AsyncExitStack() as held:
-            await held.enter_async_context(self._brokers.held())
+            async with told_as_a_store():
+                await held.enter_async_context(self._brokers.held())
             producer = await self._brokers.writer(topic)
             held.push_async_callback(stop, producer)
             try:

@@ -16,10 +16,12 @@ from groundwork.core.errors import MetasrvError
 
 PIECE_BYTES = 2 << 20  # of one message, but for a single row that is longer
 COMPUTED_BYTES = 8 << 20  # of rows, in one run of a fragment
+SPELLED_BYTES = 32 << 20  # of rows that are taken at once, with each tag spelled out: a dictionary has it once
 RESULT_BYTES = 4 * COMPUTED_BYTES  # of what it makes of them: with more it is better to send the rows
 POOL_BYTES = 64 << 20  # for its groups and what it sorts
 HELD_BYTES = COMPUTED_BYTES + RESULT_BYTES + POOL_BYTES  # by a fragment
 KEYS_MAX = 100_000  # of results, kept: of others older rows are read
+KEY_BYTES_MAX = 1 << 10  # on average, of those that are kept
 Key = tuple[Any, ...]
 
 
@@ -40,8 +42,9 @@ class Found:
         """Some more. The keys come first."""
         self.rows += results.num_rows
         if self.decisive.keys and len(self.keys) < KEYS_MAX:
-            places = range(len(self.decisive.keys))
-            self.keys.update(zip(*(results.column(place).to_pylist() for place in places), strict=True))
+            keys = results.columns[: len(self.decisive.keys)]
+            if sum(key.nbytes for key in keys) <= KEY_BYTES_MAX * results.num_rows:
+                self.keys.update(zip(*(key.to_pylist() for key in keys), strict=True))
 
 
 class Answer(Protocol):
@@ -53,6 +56,10 @@ class Answer(Protocol):
     @property
     def found(self) -> Found | None:
         """None: every row matters."""
+        ...
+
+    def portions(self, rows: pa.Table) -> list[pa.Table]:
+        """The rows in parts, of which it takes one at a time."""
         ...
 
     def take(self, rows: pa.Table) -> list[bytes]:
@@ -75,6 +82,10 @@ class Sent:
 
     def __init__(self, schema: pa.Schema) -> None:
         self.schema = schema
+
+    def portions(self, rows: pa.Table) -> list[pa.Table]:
+        """See Answer."""
+        return cut(rows, SPELLED_BYTES)
 
     def take(self, rows: pa.Table) -> list[bytes]:
         """See Answer."""

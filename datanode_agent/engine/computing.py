@@ -11,9 +11,18 @@ from datafusion.substrait import Consumer, Plan, Serde
 
 from datanode_agent.core.deciding import Decisive, decisive
 from datanode_agent.core.grouping import grouping_of, takes_all
-from datanode_agent.engine.answers import COMPUTED_BYTES, POOL_BYTES, RESULT_BYTES, Found, NotComputed, messages
+from datanode_agent.engine.answers import (
+    COMPUTED_BYTES,
+    POOL_BYTES,
+    RESULT_BYTES,
+    SPELLED_BYTES,
+    Found,
+    NotComputed,
+    messages,
+)
 from datanode_agent.engine.merge import stacked
 from datanode_agent.engine.runs import Runs, deciding_rows
+from datanode_agent.engine.sst import cut
 from groundwork.core.arrow import in_zone
 from groundwork.core.errors import BadInput
 from groundwork.core.fragments import (
@@ -108,6 +117,10 @@ class Computed:
         self._held: list[pa.Table] = []
         self._added: list[pa.Table] = []  # up already: a row for each run
         self._held_bytes = 0
+
+    def portions(self, rows: pa.Table) -> list[pa.Table]:
+        """See Answer."""
+        return cut(rows, SPELLED_BYTES)
 
     def take(self, rows: pa.Table) -> list[bytes]:
         """See Answer."""

@@ -256,6 +256,8 @@ def _runs(footer: pq.FileMetaData, wanted: Wanted) -> Iterator[_Run]:
     """Those that may have some of the rows, with the columns that are wanted of them."""
     places = {name: place for place, name in enumerate(footer.schema.names)}
     columns = sorted(places[name] for name in wanted.columns if name in places)
+    # Tags of these types are spelled out when they are read, and the file does not say how long that makes them.
+    spelled = any(tag.type in ("binary", "json") and tag.name in wanted.columns for tag in wanted.schema.tags)
     run, room, fetch_bytes = _Run([], []), 0, wanted.step_bytes // FETCH_SHARE
     for number in range(footer.num_row_groups):
         group = footer.row_group(number)
@@ -264,6 +266,7 @@ def _runs(footer: pq.FileMetaData, wanted: Wanted) -> Iterator[_Run]:
         chosen = [group.column(place) for place in columns]
         spans = _joined([*run.spans, *map(_span, chosen)])
         size = sum(max(column.total_uncompressed_size, VALUE_BYTES * group.num_rows) for column in chosen)
+        size = max(size, GROUP_BYTES) if spelled else size
         # Each step costs the same beside its rows, so none begins where little room is left for it.
         if run.steps and sum(end - start for start, end in spans) > fetch_bytes // (2 if size > room else 1):
             yield run

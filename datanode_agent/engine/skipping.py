@@ -9,8 +9,8 @@ from functools import partial
 
 import pyarrow as pa
 
-from datanode_agent.engine.answers import Answer, Key
-from datanode_agent.engine.merge import plain
+from datanode_agent.engine.answers import SPELLED_BYTES, Answer, Key
+from datanode_agent.engine.merge import plain, plain_bytes
 from datanode_agent.engine.reading import Fetched, OpenFile, Wanted
 from datanode_agent.engine.runs import run_starts
 from groundwork.core.manifest import Sst
@@ -54,7 +54,7 @@ class Skipping:
             return False
         if not self._keys:
             return found.rows >= found.decisive.enough
-        if not await workers.run(lambda: _as_set(_keys(rows, self._keys)) <= found.keys):
+        if not await workers.run(lambda: _are_among(_keys(rows, self._keys), found.keys)):
             return False
         for sst in ssts:
             if not await self._all_known(sst, tags, found.keys, workers):
@@ -68,12 +68,15 @@ class Skipping:
         name, parts = () if tags or len(known) > KEYS_KEPT_MAX else (sst.key, *self._keys), list[pa.Table]()
         remembered = groups.footers.series.find(name)
         if remembered is not None:
-            return await workers.run(lambda: _as_set(remembered) <= known)
+            return await workers.run(lambda: _are_among(remembered, known))
 
         def are_known(fetched: Fetched) -> bool:
-            some = [_keys(fetched.decode(), self._keys) for _ in range(fetched.left)]
-            parts.extend(some if name else ())
-            return all(_as_set(keys) <= known for keys in some)
+            while fetched.left:
+                keys = _keys(fetched.decode(), self._keys)
+                if not _are_among(keys, known):
+                    return False
+                parts.extend([plain(keys)] if name else ())
+            return True
 
         def each_once() -> pa.Table:
             return pa.concat_tables(parts).group_by(self._keys, use_threads=False).aggregate([])
@@ -89,11 +92,14 @@ class Skipping:
         return True
 
 
-def _as_set(keys: pa.Table) -> set[Key]:
-    return set(zip(*(column.to_pylist() for column in keys.columns), strict=True))
+def _are_among(keys: pa.Table, known: set[Key]) -> bool:
+    """False also where they are too long to be looked at."""
+    if plain_bytes(keys) > SPELLED_BYTES:
+        return False
+    return known.issuperset(zip(*(column.to_pylist() for column in plain(keys).columns), strict=True))
 
 
 def _keys(rows: pa.Table, names: Sequence[str]) -> pa.Table:
     """The different values of these tags, some more than once. Rows are sorted by all tags."""
     few = rows.select(names)
-    return plain(few.take(run_starts(few)) if few.num_rows else few)
+    return few.take(run_starts(few)) if few.num_rows else few

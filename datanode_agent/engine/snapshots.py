@@ -7,6 +7,7 @@ that overlap, not with the region, and `held_bytes` says how much that may be.
 
 import asyncio
 import sys
+from collections import deque
 from collections.abc import AsyncIterator, Sequence
 from functools import partial
 from typing import NamedTuple
@@ -160,10 +161,11 @@ async def pieces(
             wanted = wanted._replace(step_bytes=STEP_BYTES)
         files = [FileSource(open_file(sst, wanted), rows.slice(0, 0)) for sst in ssts]
         sources: list[Source] = [*files, *([Source(rows, ended=True)] if rows.num_rows else [])]
+        portions = deque[pa.Table]()
         try:
-            while left and any(source.rows.num_rows or not source.ended for source in sources):
+            while portions or (left and any(source.rows.num_rows or not source.ended for source in sources)):
                 await asyncio.gather(*(file.fetch() for file in files))
-                count, messages = await workers.run(partial(_step, files, sources, plan, left, answer))
+                count, messages = await workers.run(partial(_step, files, sources, portions, plan, left, answer))
                 for message in messages:
                     yield message
                 left -= count
@@ -175,22 +177,20 @@ async def pieces(
 
 
 def _step(
-    files: Sequence[FileSource], sources: Sequence[Source], plan: ScanPlan, limit: int, answer: Answer
-) -> tuple[int, list[bytes]]:
-    """Take the next rows of a group, until something is to be sent or has to be fetched: how many, and what is sent."""
-    taken, messages = 0, list[bytes]()
-    while taken < limit and not messages:
+    files: Sequence[FileSource], sources: Sequence[Source], portions: deque[pa.Table], plan: ScanPlan, limit: int,
+    answer: Answer,
+) -> tuple[int, list[bytes]]:  # fmt: skip
+    """Give the answer its next portion: how many rows were taken out of the sources for that, and what is sent."""
+    taken = 0
+    if not portions:
         for file in files:
             file.decode()
-        here = [source for source in sources if source.rows.num_rows]
-        if not here or any(file.waits for file in files):
-            break
-        table = without_deletions(take_final(sources, plan.schema, STEP_BYTES))
-        table = table.select(plan.columns).slice(0, limit - taken)
-        taken += table.num_rows
-        messages = answer.take(table)
-        del table  # before the next rows are decoded
-    return taken, messages
+        if not any(source.rows.num_rows for source in sources) or any(file.waits for file in files):
+            return 0, []
+        table = without_deletions(take_final(sources, plan.schema, STEP_BYTES)).select(plan.columns).slice(0, limit)
+        taken = table.num_rows
+        portions.extend(answer.portions(table))
+    return taken, answer.take(portions.popleft())
 
 
 def _memory(parts: Sequence[Part], plan: ScanPlan, groups: Sequence[Group]) -> list[pa.Table]:

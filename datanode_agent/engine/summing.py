@@ -8,30 +8,24 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from datanode_agent.engine.answers import Sent
 from datanode_agent.engine.merge import plain
 
 Numbers = npt.NDArray[np.uint64]
 _NULL = np.uint64(0x9E3779B97F4A7C15)
 
 
-class Summed:
+class Summed(Sent):
     """An Answer that sends no rows."""
 
-    counts = False
-    found = None
-
     def __init__(self, schema: pa.Schema) -> None:
-        self.schema = schema
+        super().__init__(schema)
         self.rows = self.checksum = 0
 
     def take(self, rows: pa.Table) -> list[bytes]:
         """See Answer."""
         self.rows += rows.num_rows
         self.checksum = (self.checksum + int(_of_each(plain(rows)).sum(dtype=np.uint64))) % (1 << 64)
-        return []
-
-    def rest(self) -> list[bytes]:
-        """See Answer."""
         return []
 
 

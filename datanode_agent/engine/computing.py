@@ -20,7 +20,7 @@ from datanode_agent.engine.answers import (
     NotComputed,
     messages,
 )
-from datanode_agent.engine.merge import stacked
+from datanode_agent.engine.merge import plain_bytes, stacked
 from datanode_agent.engine.runs import Runs, deciding_rows
 from datanode_agent.engine.sst import cut
 from groundwork.core.arrow import in_zone
@@ -34,11 +34,15 @@ from groundwork.core.fragments import (
     take_zone,
     uses_of,
     values_of,
+    work_of,
 )
 
 VALUE_BYTES = 32  # about what a value takes whose length is unknown
 BATCH_ROWS = 8_192  # to so many the engine joins batches, unless it is told fewer
 FRAGMENTS_KEPT = 64
+# Nothing interrupts a run of the engine, and flushes and other scans need the same workers. So a run has about so
+# many steps (groundwork/core/patterns.py), which take a second or two at the worst, and so many batches.
+RUN_STEPS, RUN_BATCHES_MAX = 1 << 28, 1 << 10
 
 
 class _Checked(NamedTuple):
@@ -54,6 +58,7 @@ class _Checked(NamedTuple):
     rows: pa.Schema  # that it is computed of: its times may have a zone
     config: SessionConfig
     by_key: bool  # one row of each key decides, whatever else is in it
+    run_bytes: int  # of the rows of one run, spelled out; and of one value for each of them
 
 
 @lru_cache(maxsize=FRAGMENTS_KEPT)
@@ -85,6 +90,7 @@ def _checked(fragment: bytes, rows: pa.Schema) -> _Checked:
             rows,
             config,
             decides is not None and bool(decides.keys) and takes_all(told),
+            int(RUN_STEPS / max(1, work_of(told["relations"], functions_of(told)))),
         )
     except BadInput:
         raise
@@ -108,7 +114,7 @@ class Computed:
             raise BadInput("fragment", f"{len(fragment):,} bytes; at most {FRAGMENT_BYTES_MAX:,}")
         checked = _checked(fragment, rows)
         self._plan, self.counts, self._values, self._value_bytes = checked[:4]
-        decides, self.schema, self._runs, self._rows, config, by_key = checked[4:]
+        decides, self.schema, self._runs, self._rows, config, by_key, self._run_bytes = checked[4:]
         self.found = Found(decides, rows.names) if decides else None
         self._by_key = decides if by_key else None
         runtime = RuntimeEnvBuilder().with_disk_manager_disabled().with_greedy_memory_pool(POOL_BYTES)
@@ -116,11 +122,13 @@ class Computed:
         self._joins_rows = BATCH_ROWS
         self._held: list[pa.Table] = []
         self._added: list[pa.Table] = []  # up already: a row for each run
-        self._held_bytes = 0
+        self._held_bytes = self._work_bytes = 0
 
     def portions(self, rows: pa.Table) -> list[pa.Table]:
         """See Answer."""
-        return cut(rows, SPELLED_BYTES)
+        count = max(1, self._run_bytes // self._value_bytes)
+        parts = cut(rows, min(SPELLED_BYTES, self._run_bytes))
+        return [part.slice(at, count) for part in parts for at in range(0, max(1, part.num_rows), count)]
 
     def take(self, rows: pa.Table) -> list[bytes]:
         """See Answer."""
@@ -130,7 +138,12 @@ class Computed:
         added = self._runs.of(rows) if self._runs else None
         (self._held if added is None else self._added).append(rows if added is None else added)
         self._held_bytes += rows.nbytes if added is None else added.get_total_buffer_size()
-        return self.rest() if self._held_bytes >= COMPUTED_BYTES else []
+        if added is None:
+            size = plain_bytes(rows)
+            if rows.num_rows == 1 and size > self._run_bytes:
+                raise NotComputed(f"it may take too long for a row of {size:,} bytes")
+            self._work_bytes += max(size, rows.num_rows * self._value_bytes)
+        return self.rest() if self._held_bytes >= COMPUTED_BYTES or 2 * self._work_bytes >= self._run_bytes else []
 
     def _named(self, rows: pa.Table) -> pa.Table:
         """With the names and zones that the fragment has for them."""
@@ -143,7 +156,7 @@ class Computed:
     def rest(self) -> list[bytes]:
         """See Answer. Raises NotComputed."""
         held, added = self._held, self._added
-        self._held, self._added, self._held_bytes = [], [], 0
+        self._held, self._added, self._held_bytes, self._work_bytes = [], [], 0, 0
         joined = messages(self._runs.joined(added)) if self._runs and added else []
         return [*joined, *(self._run(stacked(held)) if held else [])]
 
@@ -151,6 +164,8 @@ class Computed:
         """The engine, over some rows."""
         found: list[pa.RecordBatch] = []
         size, batch_rows = 0, self._batch_rows(rows)
+        if rows.num_rows > RUN_BATCHES_MAX * batch_rows:
+            raise NotComputed(f"some values are so long that it could take only {batch_rows:,} rows at a time")
         if self._joins_rows != min(batch_rows, BATCH_ROWS):
             self._joins_rows = min(batch_rows, BATCH_ROWS)
             self._session.sql(f"SET datafusion.execution.batch_size = {self._joins_rows}")

@@ -16,7 +16,7 @@ from groundwork.core.patterns import steps_of_pattern
 
 Json = dict[str, Any]
 ROWS = "rows"
-FRAGMENT_BYTES_MAX = 64 << 10  # so that some megabytes of rows take a second or two, whatever it computes
+FRAGMENT_BYTES_MAX = 64 << 10  # about a thousand expressions; the more it has, the fewer rows it is given at once
 LITERAL_BYTES_MAX = 1 << 10  # of one value in it: each row may get it, and functions then look at all of it
 REPEATS_MAX = 8  # columns that it has once more under another name: a sort copies each of them, all rows at once
 _CONDITIONS = ("condition", "filter", "bestEffortFilter", "countExpr", "offsetExpr")
@@ -25,14 +25,20 @@ SCALARS = frozenset((
     "is_distinct_from", "is_not_distinct_from", "add", "subtract", "multiply", "divide", "modulus", "negate", "abs",
     "round", "floor", "ceil", "lower", "upper", "nullif", "date_trunc", "date_bin", "date_part",
     "sqrt", "power", "exp", "ln", "log10", "log2", "signum", "trunc", "is_nan", "character_length",
-    "substring", "left", "right", "split_part", "strpos", "starts_with", "ends_with", "contains", "reverse",
+    "substring", "left", "right", "split_part", "starts_with", "ends_with", "contains", "reverse",
 ))  # fmt: skip
 # What these cost for a byte of text depends on their second argument, so that must be written in the plan.
 MATCHES = frozenset(("regex_match", "regex_not_match", "regex_imatch", "regex_not_imatch"))
 LIKES = frozenset(("like", "ilike"))  # their third argument is the character that escapes
 TRIMS = frozenset(("btrim", "ltrim", "rtrim"))
+SEARCHES = frozenset(("strpos",))  # it compares all of its second argument at each byte
 STEPS_MAX = 256  # of one of them (groundwork/core/patterns.py); a character of LIKE is a step
 FRAGMENT_STEPS_MAX = 4 * STEPS_MAX  # of all together; a plan has the keys of its groups twice
+_WALKS = TRIMS | {  # through a text, character by character
+    "lower", "upper", "reverse", "substring", "left", "right", "split_part", "contains", "ilike",
+}  # fmt: skip
+WALK_STEPS, LOOK_STEPS = 2, 1 / 8  # for a byte: of one of these, and of whatever else is done with a value
+_LOOKS = frozenset(("selection", "cast", "then", "measure", "scalarFunction"))
 AGGREGATES = frozenset(("count", "sum", "min", "max", "first_value", "last_value", "var_pop"))
 _FIXED = "'fixedBinary':"  # no column has this type, of which each value takes as many bytes as it says, even a null
 _MADE = frozenset(("literal", "cast", "singularOrList", "ifThen", "scalarFunction"))
@@ -72,7 +78,7 @@ def _steps(function: Json, functions: dict[int, str]) -> float:
         return math.inf
     if name in MATCHES:
         return steps_of_pattern(written)
-    return len(written) if name in TRIMS | LIKES else math.inf
+    return len(written) if name in TRIMS | LIKES | SEARCHES else math.inf
 
 
 def _all_steps(plan: Any, functions: dict[int, str]) -> float:
@@ -119,6 +125,19 @@ def uses_of(plan: Any) -> int:
     if isinstance(plan, dict):
         return ("selection" in plan) + uses_of([*plan.values()])
     return sum(map(uses_of, plan)) if isinstance(plan, list) else 0
+
+
+def work_of(plan: Any, functions: dict[int, str]) -> float:
+    """At most so many steps (groundwork/core/patterns.py) for a byte of a row: of a plan, or of a part of one."""
+    if not isinstance(plan, dict):
+        return sum(work_of(part, functions) for part in plan) if isinstance(plan, list) else 0
+    own = LOOK_STEPS * len(_LOOKS & plan.keys())
+    if call := plan.get("scalarFunction"):
+        own += _steps(call, functions) + WALK_STEPS * (functions[call.get("functionReference", 0)] in _WALKS)
+    options = plan.get("singularOrList", {}).get("options", [])
+    if not all("literal" in option for option in options):  # otherwise they are looked up
+        own += LOOK_STEPS * len(options)
+    return own + work_of([*plan.values()], functions)
 
 
 def literal_bytes(plan: Any, functions: dict[int, str]) -> int:

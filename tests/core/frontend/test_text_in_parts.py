@@ -77,6 +77,7 @@ def test_functions_of_text(function: str, column: str) -> None:
         pytest.param("{0} !~* '" + "a." * 200 + "'", id="a long pattern"),
         pytest.param("{0} ~* '^(" + "|".join(map(str, range(3_000))) + ")$'", id="too many words"),
         "btrim({0}, {0}) = ''",
+        "strpos({0}, right({0}, 9)) = 1",
         "{0} LIKE {0}",
         pytest.param("{0} LIKE '%a" + "_" * 300 + "c%'", id="a long LIKE"),
         pytest.param("{0} NOT ILIKE '%" + "a" * 300 + "c%'", id="a long ILIKE"),

@@ -9,6 +9,7 @@ from datafusion import SessionContext
 from datafusion.substrait import Plan, Producer
 
 from datanode_agent.engine.answers import POOL_BYTES, NotComputed
+from datanode_agent.engine.computing import RUN_STEPS
 from datanode_agent.engine.scanning import answer_of
 from groundwork.core.errors import BadInput
 from groundwork.core.fragments import ROWS, Json, values_of
@@ -50,6 +51,30 @@ def test_long_values_are_computed_of_few_rows_at_once(text: str, size: int) -> N
     assert max(map(len, batches)) * 20 * 1_000 <= POOL_BYTES
     with pytest.raises(BadInput, match="a value of more than"):  # it would take minutes for a million rows
         answer_of(encoded(plan_of("SELECT CASE WHEN n > 0 THEN repeat('x', 2000) END FROM rows")), NUMBERS.schema)
+
+
+@pytest.mark.parametrize(("text", "size"), [("repeat('x', 1000)", 1), ("host", 1_000)])
+def test_what_computes_much_runs_over_few_rows(text: str, size: int) -> None:
+    """Nothing interrupts a run, and over 8 MB of rows one took minutes."""
+    rows = pa.table({"n": range(100_000), "host": pa.array(["x" * size]).dictionary_encode().take([0] * 100_000)})
+    plain = pa.schema({"n": pa.int64(), "host": pa.string()}).empty_table()
+    sql = f"SELECT max(host), count(CASE WHEN n >= 0 THEN {text} END ~ 'a.{{200}}b') FROM rows"
+    answer = answer_of(encoded(plan_of(sql, plain)), plain.schema)
+    portions = answer.portions(rows)
+    assert sum(map(len, portions)) == len(rows)
+    assert max(map(len, portions)) * 1_000 * 200 <= RUN_STEPS
+    assert answer.take(portions[0]), "it does not wait for more"
+    with pytest.raises(NotComputed, match="too long for a row"):
+        answer.take(pa.table({"n": [0], "host": ["x" * (2 << 20)]}))
+
+
+def test_one_long_text_makes_no_batch_of_each_row() -> None:
+    """Each batch takes its time for each expression, however few rows it has."""
+    rows = pa.table({"n": range(2_000), "s": ["x" * (3 << 20), *[""] * 1_999]})
+    made = ", ".join(f"max(n + {k})" for k in range(1, 6))
+    answer = answer_of(encoded(plan_of(f"SELECT count(s), {made} FROM rows", rows)), rows.schema)
+    with pytest.raises(NotComputed, match="rows at a time"):
+        [*answer.take(rows.set_column(1, "s", rows["s"].dictionary_encode())), *answer.rest()]
 
 
 def test_a_column_that_is_named_many_times_is_copied_as_often() -> None:

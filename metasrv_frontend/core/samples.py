@@ -11,6 +11,7 @@ VALUE = "greptime_value"
 STALE = struct.unpack("<d", struct.pack("<Q", 0x7FF0000000000002))[0]  # Prometheus' sign that a series has ended
 TABLES_MAX = 10_000  # a scrape of a big program has some thousand metrics, each with few samples
 NULLS_MAX = 10_000_000
+LABEL_CHARACTERS_MAX = 1 << 27  # of all rows: a request has a value once, and each of its samples gets it
 
 
 class Samples:
@@ -19,7 +20,7 @@ class Samples:
     def __init__(self, refusals: Refusals) -> None:
         self.tables: dict[str, TableRows] = {}
         self._refusals = refusals
-        self._nulls = 0
+        self._nulls = self._characters = 0
 
     def add(
         self, number: int, metric: str, labels: Mapping[str, str], times_ns: Sequence[int], values: Sequence[float]
@@ -45,6 +46,9 @@ class Samples:
         self._nulls += table.add_series(tags)
         if self._nulls > NULLS_MAX:
             raise TooCostly(f"series with so different labels that they make more than {NULLS_MAX} nulls")
+        self._characters += len(times_ns) * sum(map(len, tags.values()))
+        if self._characters > LABEL_CHARACTERS_MAX:
+            raise TooCostly(f"samples whose labels have more than {LABEL_CHARACTERS_MAX} characters in all")
         table.row_series.extend([table.series - 1] * len(times_ns))
         table.times_ns.extend(times_ns)
         table.lines.extend([number] * len(times_ns))

@@ -9,8 +9,9 @@ from metasrv_frontend.core import line_protocol, rows
 from metasrv_frontend.core.budget import ByteBudget, Overloaded
 from metasrv_frontend.core.fitting import columns_for, time_column
 from metasrv_frontend.core.line_protocol import parse_lines
-from metasrv_frontend.core.refusals import TooCostly
+from metasrv_frontend.core.refusals import Refusals, TooCostly
 from metasrv_frontend.core.rows import pieces_of_rows
+from metasrv_frontend.core.samples import Samples
 
 LINES = 2_000
 
@@ -42,6 +43,14 @@ def test_absent_tags_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(line_protocol, "NULLS_MAX", 1_000)
     with pytest.raises(TooCostly, match="different fields and tags"):
         parse_lines(b"\n".join(b"m,t%d=a f=1" % n for n in range(100)))
+
+
+def test_a_label_counts_for_each_of_its_samples() -> None:
+    """A body of 150 KB with one long label took 3 GB. All metrics of a request count together."""
+    samples, labels = Samples(Refusals()), {"host": "x" * 60_000}
+    assert samples.add(1, "a", labels, range(2_000), [1.0] * 2_000)
+    with pytest.raises(TooCostly, match="characters in all"):
+        samples.add(2, "b", labels, range(2_000), [1.0] * 2_000)
 
 
 def test_short_rows_of_a_wide_table_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -58,7 +58,7 @@ class DatanodeConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     stop_deadline_ms: int = 60_000
     writes_in_flight_max: int = 4_096  # write requests handled at once; what is more is told to come again
     scans_in_flight_max: int = 64  # scan requests handled at once; what is more is told to come again
-    worker_threads: int = 4  # threads that encode, merge and read rows
+    worker_threads: int = 4  # threads that encode, merge and read rows; the log has as many of its own
     kafka: KafkaConfig | None = None
     tls: TlsConfig | None = None
     access: Access = Access()

@@ -107,16 +107,19 @@ class Agent:
         workers = ThreadWorkers("work", self._config.worker_threads)
         # Apart from the work: its threads only wait for the disk, and a takeover claims many regions at a time.
         syncs = ThreadWorkers("object-store", STORE_THREADS)
+        # Apart as well: a large write would wait behind every scan, and its lane be given up as one that hangs.
+        lanes = ThreadWorkers("lanes", self._config.worker_threads)
         try:
             store = CountedStore(open_object_store(self._config.object_store, syncs, self._config.tls))
             store.metrics.register(self._metrics.registry)
             CertificateMetrics(self._metrics.registry, self._config.tls)
-            logs = await self._let_in(store, workers)
+            logs = await self._let_in(store, lanes)
             if logs is None:
                 return EXIT_OK
             return await self.serve(store, logs, workers)
         finally:
             workers.close()
+            lanes.close()
             syncs.close()
             self._folder.close()
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+import threading
 from pathlib import Path
 from typing import Any
 
@@ -44,6 +45,22 @@ async def test_rows_come_back_as_an_oracle_has_them(tmp_path: Path) -> None:
             answer = await c.world.write("\n".join(lines) + "\n")
             assert answer.status_code == 204, answer.text
         await _compare(c, kept)
+
+
+async def test_a_large_write_waits_for_no_scan(tmp_path: Path) -> None:
+    """Heavy queries may have all workers of the engine for seconds."""
+    async with cluster(tmp_path, auto_partitions=1) as c:
+        assert (await c.world.write("cpu v=1 1")).status_code == 204
+        agent, over = c.nodes["dn-1"].agent, threading.Event()
+        workers = agent._engine._context.workers
+        busy = asyncio.gather(*(workers.run(over.wait) for _ in range(agent._config.worker_threads)))
+        try:
+            async with asyncio.timeout(20):
+                answer = await c.world.write("\n".join(f"cpu v=1 {n}" for n in range(20_000)))
+        finally:
+            over.set()
+            await busy
+        assert answer.status_code == 204, answer.text
 
 
 async def _compare(c: Cluster, kept: dict[tuple[str, str, int], dict[str, Any]]) -> None:

@@ -20,7 +20,7 @@ from datanode_agent.engine.answers import (
     NotComputed,
     messages,
 )
-from datanode_agent.engine.merge import plain_bytes, stacked
+from datanode_agent.engine.merge import plain_bytes_beyond, stacked
 from datanode_agent.engine.runs import Runs, deciding_rows
 from datanode_agent.engine.sst import cut
 from groundwork.core.arrow import in_zone
@@ -139,7 +139,7 @@ class Computed:
         (self._held if added is None else self._added).append(rows if added is None else added)
         self._held_bytes += rows.nbytes if added is None else added.get_total_buffer_size()
         if added is None:
-            size = plain_bytes(rows)
+            size = plain_bytes_beyond(rows, self._run_bytes // 8)
             if rows.num_rows == 1 and size > self._run_bytes:
                 raise NotComputed(f"it may take too long for a row of {size:,} bytes")
             self._work_bytes += max(size, rows.num_rows * self._value_bytes)

@@ -100,6 +100,17 @@ def plain_bytes(table: pa.Table) -> int:
     return size
 
 
+def plain_bytes_beyond(table: pa.Table, enough: int) -> int:
+    """As plain_bytes(); or, far sooner, a number that may be too high and is still no more than `enough`."""
+    size = table.get_total_buffer_size()
+    for place, kind in enumerate(table.schema.types):
+        chunks: list[Any] = table.column(place).chunks if pa.types.is_dictionary(kind) else []
+        for chunk in chunks:
+            ends = np.frombuffer(chunk.dictionary.buffers()[1] or b"", np.int32)
+            size += len(chunk) * int((ends[1:] - ends[:-1]).max(initial=0))
+    return size if size <= enough else plain_bytes(table)
+
+
 def _plain_bytes(column: Any) -> int:
     """The same of one array with a dictionary."""
     lengths = pc.binary_length(column.dictionary)

@@ -11,7 +11,18 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 from numpy.typing import NDArray
 
-from datanode_agent.engine.merge import EPOCH, OP, ORDER, SEQUENCE, Op, coded, conform, plain_bytes, times
+from datanode_agent.engine.merge import (
+    EPOCH,
+    OP,
+    ORDER,
+    SEQUENCE,
+    Op,
+    coded,
+    conform,
+    plain_bytes,
+    plain_bytes_beyond,
+    times,
+)
 from groundwork.core.errors import Damaged
 from groundwork.core.manifest import Sst
 from groundwork.core.table import TIME_UNITS_NS, Schema
@@ -137,7 +148,7 @@ def _repeats(values: "pa.ChunkedArray[Any]") -> bool:
 
 def cut(rows: pa.Table, bytes_max: int) -> list[pa.Table]:
     """In pieces that are no larger, but for a single row that is."""
-    parts = math.ceil(plain_bytes(rows) / bytes_max)
+    parts = math.ceil(plain_bytes_beyond(rows, bytes_max) / bytes_max)
     if parts <= 1 or rows.num_rows == 1:
         return [rows]
     count = math.ceil(rows.num_rows / parts)

@@ -20,6 +20,7 @@ LINES = 2_000
 def test_lines_take_some_times_their_size(line: bytes) -> None:
     """Each with a tag of its own, they took 36 times as much: two big bodies of these filled 2.6 GB."""
     body = b"\n".join(line.replace(b"%d", b"%d" % n) for n in range(LINES))
+    parse_lines(body)  # numpy imports a megabyte of its modules when it first needs them
     tracemalloc.start()
     try:
         table = parse_lines(body)["m"]

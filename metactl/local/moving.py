@@ -68,19 +68,28 @@ def whole(option: str, work: Coroutine[None, None, None]) -> None:
 
 
 def name_store(files: Sequence[Path], objects: ObjectStoreConfig) -> None:
-    """Write it into the settings of a standalone. The first of them counts, and is the last one."""
+    """Write it into the settings of a standalone. The first of them counts, and is the last one. Raises BadInput."""
     section = to_toml({"object_store": section_of(objects)}).lstrip()
     for file in reversed(files):
-        # Root does this in a folder of the service, which may have put a link to any file in the place of the new one.
-        new = file.with_suffix(".new")
-        new.unlink(missing_ok=True)
-        with file.open() as old, open(new, "x", opener=functools.partial(os.open, mode=0o600)) as written:
-            owner = os.fstat(old.fileno())
-            os.chown(written.fileno(), owner.st_uid, owner.st_gid)  # the account of the service goes on reading it
-            written.write(_SECTION.sub(lambda _: section, old.read()))
-            written.flush()
-            Disk().sync(written.fileno())
-        Disk().replace(new, file)
+        try:
+            _replace_section(file, section)
+        except OSError as error:
+            raise BadInput(
+                str(file), f"the data are moved, and it cannot say so yet ({error}): mend that, and type the same again"
+            ) from error
+
+
+def _replace_section(file: Path, section: str) -> None:
+    """Root does this in a folder of the service, which may have put a link to any file in the place of the new one."""
+    new = file.with_suffix(".new")
+    new.unlink(missing_ok=True)
+    with file.open() as old, open(new, "x", opener=functools.partial(os.open, mode=0o600)) as written:
+        owner = os.fstat(old.fileno())
+        os.chown(written.fileno(), owner.st_uid, owner.st_gid)  # the account of the service goes on reading it
+        written.write(_SECTION.sub(lambda _: section, old.read()))
+        written.flush()
+        Disk().sync(written.fileno())
+    Disk().replace(new, file)
 
 
 def _check_ended(log: OwnedLog) -> None:

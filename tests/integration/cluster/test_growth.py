@@ -166,18 +166,18 @@ def back_to_one_disk(tmp_path: Path, writer: Writer, address: str, start: Callab
 @pytest.mark.long
 @pytest.mark.timeout(500)
 def test_a_growth_that_broke_off_at_its_last_step_is_typed_again(tmp_path: Path) -> None:
-    """All was in the stores, and there was no room to say so in the settings. The second time the cluster starts."""
+    """All was in the stores, and that could not be written into the settings. The second time the cluster starts."""
     data = tmp_path / "data"
     address, start = prepared(data)
     with start() as alone:
         until("it listens", lambda: (tmp_path / "context.json").exists() or alone.poll() is not None)
         write_big(address)
     grow = ("dev", "up", "--layout=sites", "--dir", str(tmp_path / "here"), "--from", str(data))
-    (data / "datanode.tmp").symlink_to("/dev/full")
+    (data / "datanode.new").mkdir()
     with metactl(tmp_path, *grow) as full:
         said(full, "type the same again")
         assert full.wait(60) == 2
-    (data / "datanode.tmp").unlink()
+    (data / "datanode.new").rmdir()
     with metactl(tmp_path, *grow) as cluster:
         assert big_rows(said(cluster, "write:").split("/")[2]) == ROWS
 

@@ -172,7 +172,9 @@ def test_a_region_whose_move_the_last_store_has_missed_serves_again(tmp_path: Pa
         now.cluster.kill([f"store-{LEFT}"])
         run_sql(now.frontend, "INSERT INTO notes VALUES ('missed', 1)")
         _ask(now, "migrate", "notes.0", "--yes", "--wait")
-        _lose_two_sites(now)
+        # A new owner that has not flushed yet has the missed row in its memory, and would save it.
+        _lose_two_sites(now, lambda _: now.cluster.kill([f"dn-{LEFT}"]))
+        now.cluster.spawn(f"dn-{LEFT}")
         until("the region serves again", lambda: serving(now.client.routes("notes")))
         run_sql(now.frontend, "INSERT INTO notes VALUES ('after', 1)")
         assert run_sql(now.frontend, "SELECT k FROM notes ORDER BY k") == [["after"], ["before"]]

@@ -5,13 +5,13 @@ They do so together. Both say what speaks against it before either changes anyth
 
 import asyncio
 import os
-import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager
 from pathlib import Path
 
 from groundwork.core.errors import BadInput
 from groundwork.raft.again import Configured, NextGeneration
+from groundwork.runtime.disk import Disk, make_folder
 from groundwork.runtime.folder import LockedFolder
 from metasrv import again as of_metasrv
 from metasrv.api.folder import DataFolder
@@ -62,13 +62,29 @@ class _Last:
         """Copy what the two others begin with, each into the folder of its host. Raises BadInput."""
         for name in self.generation.others:
             host = self._config.peers[name].rpartition(":")[0]
+            with self.as_its_account():
+                files = {file.name: file.read_bytes() for file in (self.generation.folder / name / "raft").iterdir()}
+            place = folder / host / name / "raft"
             try:
-                shutil.copytree(self.generation.folder / name, folder / host / name, dirs_exist_ok=True)
-            except shutil.Error as error:
-                _, file, why = error.args[0][0]
+                _write(place, files)
+            except OSError as error:
                 raise BadInput(
-                    "FOLDER", f"cannot write {file} ({why}): make room there, and type the same again"
+                    "FOLDER", f"cannot write in {place} ({error.strerror}): make room there, and type the same again"
                 ) from error
+
+
+def _write(folder: Path, files: Mapping[str, bytes]) -> None:
+    """For good: a log that a power loss has cut short would pass for a whole one."""
+    disk = Disk()
+    make_folder(folder)
+    for name, data in files.items():
+        descriptor = disk.open(folder / name, create=True)
+        try:
+            disk.write(descriptor, data, 0)
+            disk.sync(descriptor)
+        finally:
+            disk.close(descriptor)
+    disk.sync_folder(folder)
 
 
 def begin_again(files: Path, folder: Path, ask: Callable[[str], None]) -> str:
@@ -98,7 +114,6 @@ def begin_again(files: Path, folder: Path, ask: Callable[[str], None]) -> str:
         with metasrv.as_its_account():
             metasrv.generation.prepare([of_metasrv.first_command(told, number)])
         ask(f"{of_stores.LOST}\n{of_metasrv.LOST}")
-        folder.mkdir(parents=True, exist_ok=True)
         for last in (metasrv, store):
             last.give_out(folder)
         for last in (metasrv, store):  # last, since that takes no room

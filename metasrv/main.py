@@ -25,7 +25,7 @@ with quick_imports():
     from groundwork.objects.counted import CountedStore
     from groundwork.owned import OwnedLog, StoreConsensus
     from groundwork.raft import RaftConfig
-    from groundwork.raft.again import begin_again, group_id
+    from groundwork.raft.again import begin_again, check_not_interrupted, group_id
     from groundwork.runtime.clock import SystemClock
     from groundwork.runtime.pages import CertificateMetrics
     from groundwork.runtime.process import Serving, begin, run
@@ -62,6 +62,7 @@ class Replica(Serving):
     """One replica as a program, in a data folder that nobody else has. Raises BadInput."""
 
     def __init__(self, config: MetasrvConfig, rejoin: bool = False) -> None:
+        check_not_interrupted(config)
         self._folder = DataFolder(Path(config.data_dir), config.cluster_id, config.node_id)
         self._folder.open()
         check_free(config.listen)

@@ -10,7 +10,7 @@ import structlog
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1 import sitestore_pb2_grpc as pb_grpc
 from groundwork.raft import RaftConfig
-from groundwork.raft.again import group_id
+from groundwork.raft.again import check_not_interrupted, group_id
 from groundwork.runtime.calls import plain_calls
 from groundwork.runtime.certificates import check_says_role
 from groundwork.runtime.pages import CertificateMetrics, Readiness, pages
@@ -37,6 +37,7 @@ class Service:
     """See the module docstring."""
 
     def __init__(self, config: SitestoreConfig, rejoin: bool, around: Environment) -> None:
+        check_not_interrupted(config)
         self.config, self._group_id = config, group_id(config.cluster_id, config.generation)
         self._process = secrets.token_hex(8)
         self._folder, self._disk, self._metrics = Path(config.data_dir), around.disk, Metrics()

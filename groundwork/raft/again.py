@@ -18,7 +18,7 @@ from groundwork.raft.journal import DiskFull, Journal, Membership
 from groundwork.raft.snapshot import SnapshotWriter, slices
 from groundwork.raft.storage import Storage, open_storage
 from groundwork.runtime.config import TlsConfig
-from groundwork.runtime.disk import Disk, make_folder
+from groundwork.runtime.disk import Disk, make_folder, sync_folder
 
 _ANSWER_S = 2.0  # of the way there: a process that listens need not do anything for it
 _WRITE_S = 60.0
@@ -98,10 +98,15 @@ class NextGeneration:
 
     def begin(self) -> None:
         """Have this replica go on with what was prepared. What it had stays beside it. Once more does no harm."""
+        prepared = self.folder / self._config.node_id
         if not self.has_begun:
             self._mine.rename(self._before)
+        sync_folder(self._mine.parent)
         if not self._mine.exists():
-            (self.folder / self._config.node_id / "raft").rename(self._mine)
+            (prepared / "raft").rename(self._mine)
+        sync_folder(self._mine.parent)
+        if prepared.exists():
+            sync_folder(prepared)
 
     @contextmanager
     def _opened(self) -> Iterator[Storage]:
@@ -116,6 +121,18 @@ class NextGeneration:
             yield storage
         finally:
             storage.close()
+
+
+def check_not_interrupted(config: Configured) -> None:
+    """Before a start, which takes a replica without a log for a new one. Raises BadInput where begin() broke off."""
+    data_dir, generation = Path(config.data_dir), config.generation
+    traces = (f"raft.{generation}", f"generation-{generation}/{config.node_id}/raft")  # as of the old one, or the new
+    if not (data_dir / "raft").exists() and any((data_dir / trace).exists() for trace in traces):
+        raise BadInput(
+            "data_dir",
+            f"`begin-again` was interrupted here, and {data_dir} may have the only copy of its state. Keep that "
+            "folder, and type the same again, with the `generation` that the configuration had then",
+        )
 
 
 def begin_again(

@@ -5,10 +5,11 @@
 
 import asyncio
 import io
+import os
 import resource
 import shutil
 import socket
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
@@ -36,7 +37,9 @@ from sitestore.config import data_folder
 from sitestore.config import load as load_store
 from sitestore.core.commands import Create
 from sitestore.core.names import Names
+from sitestore.environment import of_this_machine
 from sitestore.main import cli as store_cli
+from sitestore.service import Service
 from tests.integration.cluster.metactl_runner import in_process
 from tests.ports import free_ports
 
@@ -164,6 +167,53 @@ def test_neither_begins_where_there_is_no_room(tmp_path: Path) -> None:
     assert left.logs() == before
     full.unlink()
     assert in_process(tmp_path, *BEGIN, "--yes").returncode == 0
+
+
+@pytest.mark.parametrize("generation", [1, 2])
+def test_p1_neither_starts_empty_between_the_two_renames(tmp_path: Path, generation: int) -> None:
+    """P1: the command was killed there. A log that a start makes would later be taken for the one that was prepared."""
+    left = Left(tmp_path)
+    assert in_process(tmp_path, *BEGIN, "--yes").returncode == 0
+    for name in left.folders:
+        (tmp_path / name / "raft").rename(tmp_path / name / "generation-2" / name / "raft")
+    store, metasrv = (msgspec.structs.replace(config, generation=generation) for config in (left.store, left.metasrv))
+
+    async def start(program: Callable[[], object]) -> None:
+        program()
+
+    for program in (lambda: Service(store, False, of_this_machine()), lambda: Replica(metasrv)):
+        with pytest.raises(BadInput, match="`begin-again` was interrupted here"):
+            asyncio.run(start(program))
+    assert in_process(tmp_path, *BEGIN, "--yes").returncode == 0
+    for config in (left.store, left.metasrv):
+        assert again.NextGeneration(msgspec.structs.replace(config, generation=2)).state()[0]
+
+
+def test_p1_what_has_begun_outlasts_a_power_loss(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """P1: the copies for the new hosts are durable before anything begins, and each rename before the next step."""
+    Left(tmp_path)
+    calls, rename = list[str](), os.rename
+
+    def renamed(source: Path, target: Path) -> None:
+        rename(source, target)
+        calls.append(f"rename {target}")
+
+    monkeypatch.setattr(os, "rename", renamed)
+    for sync in ("fsync", "fdatasync"):
+        monkeypatch.setattr(
+            os, sync, lambda descriptor: calls.append(str(Path(f"/proc/self/fd/{descriptor}").resolve()))
+        )
+    assert in_process(tmp_path, *BEGIN, "--yes").returncode == 0
+    for name in ("metasrv-3", "store-3"):
+        folder = tmp_path / name
+        at = calls.index(f"rename {folder}/raft.1")
+        assert calls[at + 1 : at + 5] == [
+            f"{folder}",
+            f"rename {folder}/raft",
+            f"{folder}",
+            f"{folder}/generation-2/{name}",
+        ]
+        assert {str(path) for path in (tmp_path / "new").rglob("*")} <= set(calls[:at])
 
 
 def test_p2_a_store_that_hangs_is_not_lost(tmp_path: Path) -> None:

@@ -4,13 +4,13 @@ They do so together. Both say what speaks against it before either changes anyth
 """
 
 import asyncio
-import os
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import closing, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager
 from pathlib import Path
 
 from groundwork.core.errors import BadInput
 from groundwork.raft.again import Configured, NextGeneration
+from groundwork.runtime.accounts import Owner
 from groundwork.runtime.disk import Disk, make_folder
 from groundwork.runtime.folder import LockedFolder
 from metasrv import again as of_metasrv
@@ -38,20 +38,9 @@ class _Last:
         with closing(self._data):
             yield
 
-    @contextmanager
-    def as_its_account(self) -> Iterator[None]:
+    def as_its_account(self) -> AbstractContextManager[None]:
         """What root writes there the service could not read."""
-        if os.geteuid():
-            yield
-            return
-        owner = self._data.path.stat()
-        os.setegid(owner.st_gid)
-        os.seteuid(owner.st_uid)
-        try:
-            yield
-        finally:
-            os.seteuid(0)
-            os.setegid(0)
+        return Owner(self._data.path).acting()
 
     def begin(self) -> None:
         """Go on with what was prepared."""

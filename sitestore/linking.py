@@ -5,9 +5,11 @@ is interrupted before the log has heard of it has no name there, and is swept.
 """
 
 import errno
+import os
 import secrets
-from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
+from typing import BinaryIO
 
 import grpc.aio
 
@@ -16,8 +18,9 @@ from groundwork.core.ports import Workers
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1 import sitestore_pb2_grpc as pb_grpc
 from groundwork.raft.again import group_id
+from groundwork.runtime.accounts import Owner
 from groundwork.runtime.calls import plain_calls
-from groundwork.runtime.disk import Disk, sync_folder
+from groundwork.runtime.disk import Disk
 from sitestore.bodies import LargeFile
 from sitestore.config import SitestoreConfig
 from sitestore.core import commands
@@ -29,10 +32,10 @@ READABLE = 0o644  # by the accounts of both programs: their folders are closed t
 
 
 class Linking:
-    """`config` is that of the store in whose site the files are."""
+    """`config` is that of the store in whose site the files are. They are read with the rights of `owner`."""
 
-    def __init__(self, config: SitestoreConfig, workers: Workers) -> None:
-        self._config, self._workers = config, workers
+    def __init__(self, config: SitestoreConfig, workers: Workers, owner: Owner) -> None:
+        self._config, self._workers, self._owner = config, workers, owner
         self._folder = Path(config.data_dir) / "bodies" / "large"
         self._channels = {
             name: plain_calls(address, config.tls, server_name=name) for name, address in config.peers.items()
@@ -67,41 +70,55 @@ class Linking:
         return status
 
     def _take_in(self, source: Path, file: str) -> Body:
-        target = self._folder / file
         try:
-            try:
-                target.hardlink_to(source)
-                size, sums = 0, b""
-                for piece in _pieces(target):
-                    size, sums = size + len(piece), sums + checksum(piece)
-            except OSError as error:
-                if error.errno != errno.EXDEV:
-                    raise
-                size, sums = self._copy(source, target)
-            target.chmod(READABLE)
-            sync_folder(self._folder)
+            with self._owner.acting():
+                opened = source.open("rb")
+            with opened:
+                return self._link(opened, file) or self._copy(opened, file)
         except FileNotFoundError as error:
-            if not self._folder.is_dir():
-                raise BadInput("data_dir", f"no store has begun in {self._config.data_dir}: start it first") from error
-            raise NotFound(f"{source} does not exist") from error
+            if error.filename == str(source):
+                raise NotFound(f"{source} does not exist") from error
+            raise BadInput("data_dir", f"there is no {error.filename}: start the store, and do it again") from error
         except PermissionError as error:
             raise BadInput(
-                "data_dir", f"this account may not link {source} into {self._folder}: do it as root"
+                "data_dir",
+                f"{source} may not be linked into {self._folder}: do it as root, and see that the owner of each of the "
+                "two folders may use all that is in it",
             ) from error
         except OSError as error:
-            raise StoreUnavailable(f"{target}: {error.strerror}") from error
+            raise StoreUnavailable(f"{source} into {self._folder}: {error.strerror}") from error
+
+    def _link(self, opened: BinaryIO, file: str) -> Body | None:
+        """None where it has to be copied. Only this takes root, so it goes by descriptors: names may lead anywhere."""
+        if os.fstat(opened.fileno()).st_uid != self._owner.uid:
+            return None
+        folder = os.open(self._folder, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            if self._store().uid not in (0, os.fstat(folder).st_uid):
+                return None
+            os.link(f"/proc/self/fd/{opened.fileno()}", file, dst_dir_fd=folder)
+            os.fchmod(opened.fileno(), READABLE)
+            os.fsync(folder)
+        except OSError as error:
+            if error.errno not in (errno.EXDEV, errno.ENOENT):  # another file system; deleted just now, or no /proc
+                raise
+            return None
+        finally:
+            os.close(folder)
+        size, sums = 0, b""
+        while piece := opened.read(PIECE_BYTES):
+            size, sums = size + len(piece), sums + checksum(piece)
         return Body(size, sums, file=file)
 
-    def _copy(self, source: Path, target: Path) -> tuple[int, bytes]:
-        """From another file system."""
-        large = LargeFile(target, Disk())
-        try:
-            for piece in _pieces(source):
+    def _copy(self, opened: BinaryIO, file: str) -> Body:
+        with self._store().acting(), closing(LargeFile(self._folder / file, Disk())) as large:
+            while piece := opened.read(PIECE_BYTES):
                 large.add(piece)
             large.finish()
-        finally:
-            large.close()
-        return large.size, large.sums
+        return Body(large.size, large.sums, file=file)
+
+    def _store(self) -> Owner:
+        return Owner(Path(self._config.data_dir))
 
     async def _commit(self, leader_id: str, command: Name) -> Outcome:
         group = group_id(self._config.cluster_id, self._config.generation)
@@ -113,9 +130,3 @@ class Linking:
         if not reply.leads or reply.outcome == Outcome.TOO_OLD:
             raise StoreUnavailable(f"{command.key}: another site leads now, or it took too long: do it again")
         return Outcome(reply.outcome)
-
-
-def _pieces(path: Path) -> Iterator[bytes]:
-    with path.open("rb") as file:
-        while piece := file.read(PIECE_BYTES):
-            yield piece

@@ -72,8 +72,8 @@ class Disk:
         sync_folder(folder)
 
     def lock(self, path: Path) -> int:
-        """A descriptor that keeps every other process from locking `path`. Raises BlockingIOError."""
-        descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        """A descriptor that keeps every other process from locking `path`, which is no link. Raises BlockingIOError."""
+        descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:

@@ -2,12 +2,15 @@
 
 The store of the standalone's site takes its large files where they are, and the other two copy them in the background.
 What is small goes through the log of the stores, as all that they are given, and is in two sites at once.
+
+Root types this. Whatever the standalone's folder or its settings name is read and written as the owner of that folder.
 """
 
 import asyncio
 import contextlib
+import os
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 
 import uvloop
@@ -21,6 +24,7 @@ from groundwork.objects import open_object_store
 from groundwork.objects.sites import SitesStore
 from groundwork.owned import still_to_come
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
+from groundwork.runtime.accounts import Owner, OwnersWorkers
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import KafkaConfig, ObjectStoreConfig
 from groundwork.runtime.retry import while_unavailable
@@ -51,15 +55,16 @@ def grow(
     `site` is the store of this machine, `here` the replica of metasrv that will be, and `datanode` a datanode.
     `may_start` is called once the programs of the cluster may be started.
     """
-    files, replica = [folder / name for name in SETTINGS], may_grow(folder)
+    files, owner = [folder / name for name in SETTINGS], Owner(folder)
+    replica = may_grow(folder)
     if datanode is not None:
         check_same_log(folder, datanode.kafka, "log_store")
     if datanode is not None and datanode.kafka is not None:
         uvloop.run(open_kafka(datanode, datanode.kafka, SystemClock()))
-    _check(replica, site, say)
+    _check(replica, owner, site, say)
     others = [address for name, address in site.peers.items() if name != site.node_id]
     objects = ObjectStoreConfig(sites=(site.peers[site.node_id], *others), tls=(here or site).tls)
-    whole("--config", _move(replica, site, objects, say, may_start, _kept_out(here)))
+    whole("--config", _move(replica, owner, site, objects, say, may_start, _kept_out(here)))
     name_store(files, objects)
     say(
         f"delete {replica.object_store.directory} now: what the cluster deletes keeps its room as long as that is there"
@@ -72,11 +77,28 @@ def _kept_out(here: MetasrvConfig | None) -> set[str]:
     return {here.node_id} if here is not None and taken else set()
 
 
+@contextlib.contextmanager
+def _as(owner: Owner) -> Iterator[None]:
+    """As Owner.acting. Raises BadInput for what that account cannot do, but for a lock that another has."""
+    try:
+        with owner.acting():
+            yield
+    except BlockingIOError:
+        raise
+    except OSError as error:
+        raise BadInput(
+            "FOLDER",
+            f"its owner cannot use {error.filename} ({error.strerror}). If you did not put that there, somebody may "
+            "have taken over the standalone. Else mend it, and type the same again",
+        ) from error
+
+
 def settings_of(folder: Path) -> MetasrvConfig:
     """Those of the metadata of a standalone. Raises BadInput."""
     if not (folder / SETTINGS[0]).exists():
         raise BadInput("FOLDER", f"{folder} is not the --data of a standalone: it lacks {SETTINGS[0]}")
-    return load_metasrv(folder / SETTINGS[0])
+    with _as(Owner(folder)):
+        return load_metasrv(folder / SETTINGS[0])
 
 
 def start_from(folder: Path, cluster: Cluster, say: Say) -> None:
@@ -100,33 +122,43 @@ def start_from(folder: Path, cluster: Cluster, say: Say) -> None:
 def may_grow(folder: Path) -> MetasrvConfig:
     """The settings of a standalone that has its data on this disk. Raises BadInput."""
     replica = settings_of(folder)
-    check_here(folder.resolve(), Path(replica.data_dir))
-    if replica.object_store.sites:
-        raise BadInput("FOLDER", "its data are in the stores of three sites already: start the cluster")
-    if replica.state != "store" or not replica.object_store.directory:
-        raise BadInput("FOLDER", "its data are not on this disk: start the cluster on the store where they are")
-    check_lived_in(replica.object_store)
+    with _as(Owner(folder)):
+        check_here(folder.resolve(), Path(replica.data_dir))
+        if replica.object_store.sites:
+            raise BadInput("FOLDER", "its data are in the stores of three sites already: start the cluster")
+        if replica.state != "store" or not replica.object_store.directory:
+            raise BadInput("FOLDER", "its data are not on this disk: start the cluster on the store where they are")
+        check_lived_in(replica.object_store)
     return replica
 
 
 def check_same_log(folder: Path, kafka: KafkaConfig | None, option: str) -> None:
     """Raises BadInput where the cluster would look for the standalone's log in another place: no region would open."""
-    own = load_datanode(folder / SETTINGS[1]).kafka
+    with _as(Owner(folder)):
+        own = load_datanode(folder / SETTINGS[1]).kafka
     if (own is None) != (kafka is None):
         where = "beside its objects" if own is None else f"in Kafka, at {','.join(own.bootstrap_servers)}"
         raise BadInput(option, f"the standalone has its log {where}: give the cluster the same")
 
 
-def _check(replica: MetasrvConfig, site: SitestoreConfig, say: Say) -> None:
+def _check(replica: MetasrvConfig, owner: Owner, site: SitestoreConfig, say: Say) -> None:
     if site.cluster_id != replica.cluster_id:
         raise BadInput(
             "cluster_id", f"write {replica.cluster_id}, that of the standalone, into all files of the cluster"
         )
     if site.witness == site.node_id:
         raise BadInput("witness", "this store keeps no files: make another one the witness")
-    size = _size(Path(replica.object_store.directory))
-    for reply in _stores(site, say):
-        _check_room(reply, site, size)
+    replies = _stores(site, say)
+    if not Path(site.data_dir).is_dir():
+        raise BadInput("data_dir", f"there is no {site.data_dir}: type this on the host of {site.node_id}")
+    device = Path(site.data_dir).stat().st_dev
+    with _as(owner):
+        files = list(_files(Path(replica.object_store.directory)))
+    size = sum(file.st_size for file in files)
+    stay = (f.st_size for f in files if f.st_size > LOGGED_BYTES and (f.st_dev, f.st_uid) == (device, owner.uid))
+    copied = size - sum(stay)
+    for reply in replies:
+        _check_room(reply, copied if reply.node_id == site.node_id else size)
 
 
 def _stores(site: SitestoreConfig, say: Say) -> Collection[pb.StatusReply]:
@@ -144,23 +176,23 @@ def _stores(site: SitestoreConfig, say: Say) -> Collection[pb.StatusReply]:
         time.sleep(LOOK_S)
 
 
-def _check_room(reply: pb.StatusReply, site: SitestoreConfig, size: int) -> None:
-    if reply.witness or reply.node_id == site.node_id:
-        return
+def _check_room(reply: pb.StatusReply, size: int) -> None:
+    """What the store has already is of an attempt that was interrupted."""
     room = reply.free_bytes - reply.reserve_bytes + reply.bytes - reply.lacking_bytes
-    if room < size:
+    if room < size and not reply.witness:
         raise BadInput(
-            "FOLDER", f"it has {bytes_text(size)}, and {reply.node_id} has room for {bytes_text(max(0, room))}"
+            "FOLDER",
+            f"{bytes_text(size)} of it must be copied to {reply.node_id}, which has room for {bytes_text(max(0, room))}"
+            " beyond its reserve_bytes: make room there, and type the same again",
         )
 
 
-def _size(folder: Path) -> int:
-    """Of all files below it, while some come and go."""
-    size = 0
+def _files(folder: Path) -> Iterator[os.stat_result]:
+    """All below it, while some come and go."""
     for path in folder.rglob("*"):
         with contextlib.suppress(FileNotFoundError):
-            size += path.stat().st_size if path.is_file() else 0
-    return size
+            if path.is_file():
+                yield path.stat()
 
 
 class Growth(Move):
@@ -173,19 +205,27 @@ class Growth(Move):
     )
 
     def __init__(
-        self, replica: MetasrvConfig, workers: Workers, target: SitesStore, linking: Linking, say: Say,
+        self, replica: MetasrvConfig, owner: Owner, workers: Workers, target: SitesStore, linking: Linking, say: Say,
         may_start: Callable[[], None], kept_out: Collection[str],
     ) -> None:  # fmt: skip
-        super().__init__(replica, open_object_store(replica.object_store, workers), target, workers, say)
-        self._timing, self._kept_out = replica.timing, frozenset(kept_out)
+        with _as(owner):
+            source = open_object_store(replica.object_store, OwnersWorkers(workers, owner))
+        super().__init__(replica, source, target, workers, say)
+        self._owner, self._timing, self._kept_out = owner, replica.timing, frozenset(kept_out)
         self._files, self._linking, self._may_start = Path(replica.object_store.directory), linking, may_start
+
+    def _in_folder(self) -> contextlib.AbstractContextManager[None]:
+        return _as(self._owner)
 
     async def put(self, key: str) -> None:
         """A large file stays where it is."""
         file = self._files / key
-        if not file.exists():
-            return
-        if file.stat().st_size <= LOGGED_BYTES:
+        with self._in_folder():
+            try:
+                size = file.stat().st_size
+            except FileNotFoundError:  # deleted meanwhile
+                return
+        if size <= LOGGED_BYTES:
             await super().put(key)
             return
         until_ms = self.clock.now_ms() + PATIENCE_MS
@@ -206,13 +246,13 @@ class Growth(Move):
 
 
 async def _move(
-    replica: MetasrvConfig, site: SitestoreConfig, objects: ObjectStoreConfig, say: Say, may_start: Callable[[], None],
-    kept_out: Collection[str],
+    replica: MetasrvConfig, owner: Owner, site: SitestoreConfig, objects: ObjectStoreConfig, say: Say,
+    may_start: Callable[[], None], kept_out: Collection[str],
 ) -> None:  # fmt: skip
     with contextlib.closing(ThreadWorkers("object-store", 2 * AT_ONCE)) as workers:
-        target, linking = SitesStore(objects.sites, site.tls), Linking(site, workers)
+        target, linking = SitesStore(objects.sites, site.tls), Linking(site, workers, owner)
         try:
-            await Growth(replica, workers, target, linking, say, may_start, kept_out).run()
+            await Growth(replica, owner, workers, target, linking, say, may_start, kept_out).run()
         finally:
             await linking.close()
             await target.close()

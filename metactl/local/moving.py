@@ -23,6 +23,7 @@ from groundwork.objects import open_object_store
 from groundwork.objects.copying import fetch
 from groundwork.owned import OwnedLog, cluster_of
 from groundwork.owned.log import COME, FIRST, MOVER, MOVING
+from groundwork.runtime.accounts import Owner
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import ObjectStoreConfig
 from groundwork.runtime.disk import Disk
@@ -72,7 +73,8 @@ def name_store(files: Sequence[Path], objects: ObjectStoreConfig) -> None:
     section = to_toml({"object_store": section_of(objects)}).lstrip()
     for file in reversed(files):
         try:
-            _replace_section(file, section)
+            with Owner(file.parent).acting():
+                _replace_section(file, section)
         except OSError as error:
             raise BadInput(
                 str(file), f"the data are moved, and it cannot say so yet ({error}): mend that, and type the same again"
@@ -80,12 +82,13 @@ def name_store(files: Sequence[Path], objects: ObjectStoreConfig) -> None:
 
 
 def _replace_section(file: Path, section: str) -> None:
-    """Root does this in a folder of the service, which may have put a link to any file in the place of the new one."""
+    """The service may have put a link to any file in the place of the new one."""
     new = file.with_suffix(".new")
     new.unlink(missing_ok=True)
     with file.open() as old, open(new, "x", opener=functools.partial(os.open, mode=0o600)) as written:
         owner = os.fstat(old.fileno())
-        os.chown(written.fileno(), owner.st_uid, owner.st_gid)  # the account of the service goes on reading it
+        with contextlib.suppress(PermissionError):  # then it stays with the owner of the folder, who has made it
+            os.chown(written.fileno(), owner.st_uid, owner.st_gid)  # the account of the service goes on reading it
         written.write(_SECTION.sub(lambda _: section, old.read()))
         written.flush()
         Disk().sync(written.fileno())
@@ -99,9 +102,8 @@ def _check_ended(log: OwnedLog) -> None:
 
 
 @contextlib.contextmanager
-def _alone(folder: Path) -> Iterator[None]:
+def _alone(folder: Path, descriptor: int) -> Iterator[None]:
     """A second move would outlast the first, and delete what was written into the new store since. Raises BadInput."""
-    descriptor = os.open(folder, os.O_RDONLY)
     try:
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -138,13 +140,19 @@ class Move:
         with contextlib.suppress(NotFound):
             await self.target.put(key, await fetch(self.source, key, self._workers))
 
+    def _in_folder(self) -> contextlib.AbstractContextManager[None]:
+        """Around what is done in the folder of the standalone."""
+        return contextlib.nullcontext()
+
     async def ready(self) -> str:
         """Return when the standalone may be stopped; for how long it will be away besides, for people."""
         return "the time of a start"
 
     async def run(self) -> None:
         """Raises BadInput where the target is not empty or another move runs, StoreUnavailable."""
-        with _alone(self._folder):
+        with self._in_folder():
+            descriptor = os.open(self._folder, os.O_RDONLY | os.O_DIRECTORY)
+        with _alone(self._folder, descriptor):
             await self._run()
 
     async def _run(self) -> None:
@@ -208,7 +216,8 @@ class Move:
         disk, lock, again_s = Disk(), -1, 0.0
         while lock < 0:
             try:
-                lock = disk.lock(self._folder / "lock")
+                with self._in_folder():
+                    lock = disk.lock(self._folder / "lock")
             except BlockingIOError:
                 if not again_s:
                     self.say(ask)

@@ -1,9 +1,11 @@
 """Where `metactl standalone` does not start, or grow, since the rows that it took or has would be lost."""
 
+import asyncio
 import shutil
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from groundwork.core.errors import BadInput
 from groundwork.owned.log import MOVING
@@ -11,9 +13,11 @@ from groundwork.runtime.config import KafkaConfig, ObjectStoreConfig
 from metactl.local.growing import grow, settings_of
 from metactl.local.layout import LocalTiming, plan_layout, ports_needed
 from sitestore.config import SitestoreConfig
+from sitestore.core.body import LOGGED_BYTES
 from tests.integration.cluster.metactl_runner import in_process, metactl
 from tests.integration.cluster.standalones import prepared
 from tests.ports import free_ports
+from tests.stores import Stores
 
 
 def test_p1_not_on_a_store_that_is_not_mounted(tmp_path: Path) -> None:
@@ -80,3 +84,20 @@ def test_it_grows_only_where_the_cluster_finds_its_log(tmp_path: Path) -> None:
         layout.write()
         layout.config_path("dn-1").rename(tmp_path / "etc" / "datanode.toml")
         assert said in in_process(tmp_path, "grow", "data", "--config", "etc/store-1.toml").stderr
+
+
+@pytest.mark.long
+async def test_it_grows_only_where_its_own_site_has_room(tmp_path: Path) -> None:
+    """What is small is copied there, too. A large file stays where it is, and needs none."""
+    await asyncio.to_thread(prepared, tmp_path / "data")
+    stores, cluster_id = Stores(tmp_path / "sites"), settings_of(tmp_path / "data").cluster_id
+    stores.configs = {name: replace(config, cluster_id=cluster_id) for name, config in stores.configs.items()}
+    site = stores.configs["store-1"] = replace(stores.configs["store-1"], reserve_bytes=1 << 60)
+    for name, size in (("large", 4 * LOGGED_BYTES), ("small", LOGGED_BYTES)):
+        (tmp_path / "data/objects" / name).write_bytes(bytes(size))
+    await stores.start()
+    try:
+        with pytest.raises(BadInput, match=r"256(\.\d)? KiB of it must be copied to store-1, which has room for 0"):
+            await asyncio.to_thread(grow, tmp_path / "data", site, print, lambda: pytest.fail("it has begun"))
+    finally:
+        await stores.stop()

@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from groundwork.core.errors import AlreadyExists, NotFound
+from groundwork.runtime.accounts import Owner
 from groundwork.runtime.workers import ThreadWorkers
 from sitestore.core.body import LOGGED_BYTES
 from sitestore.linking import Linking
@@ -19,7 +20,7 @@ async def test_a_file_stays_where_it_is_and_the_others_copy_it(tmp_path: Path) -
     file.chmod(0o600)
     stores, workers = Stores(tmp_path / "sites"), ThreadWorkers("files", 2)
     await stores.start()
-    linking = Linking(stores.configs["store-1"], workers)
+    linking = Linking(stores.configs["store-1"], workers, Owner(tmp_path))
     await linking.create("ssts/1", file)
     assert file.stat().st_nlink == 2
     with pytest.raises(AlreadyExists):

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import uvloop
 
-from groundwork.core.errors import BadInput, ForeignCluster
+from groundwork.core.errors import BadInput, ForeignCluster, StoreUnavailable
 from groundwork.core.ports import Clock, ObjectStore
 from groundwork.etcd.beginning import begin_with as begin_in_etcd
 from groundwork.etcd.beginning import check_answers
@@ -30,6 +30,11 @@ from metasrv.growth import begin_once
 from metasrv.main import STORE_THREADS, raft_config
 
 ETCD = "etcd"
+PATIENCE_MS = 30_000.0  # for one request: stores elect a leader sooner, and a full one does not get well by itself
+UNCHANGED = "Nothing was changed"
+UNFINISHED = (
+    "The import is not finished, and what was exported is whole in the object store. Do not start metasrv here yet"
+)
 
 
 def move_in(config: MetasrvConfig) -> str:
@@ -43,28 +48,38 @@ def move_in(config: MetasrvConfig) -> str:
     folder.open()  # no metasrv runs here
     with closing(folder), closing(ThreadWorkers("object-store", STORE_THREADS)) as workers:
         store = open_object_store(config.object_store, workers, config.tls)
-        uvloop.run(_Move(config, store, SystemClock()).run())
+        uvloop.run(Import(config, store, SystemClock()).run())
     if config.state == ETCD:
         return "the metadata are in etcd: start all metasrv"
     return "this replica has the metadata: do the same on the hosts of the others, and start all metasrv"
 
 
-class _Move:
+class Import:
     """See move_in."""
 
     def __init__(self, config: MetasrvConfig, store: ObjectStore, clock: Clock) -> None:
         self._config, self._store, self._clock = config, store, clock
-        self._machine = Machine()
-        self._log = OwnedLog(store, clock, self._machine, config.cluster_id, f"the import at {config.node_id}")
+        self._machine, me = Machine(), f"the import at {config.node_id}"
+        self._log = OwnedLog(store, clock, self._machine, config.cluster_id, me, patience_ms=PATIENCE_MS)
+        self._left = UNCHANGED
 
     async def run(self) -> None:
+        """Raises as move_in does."""
+        try:
+            await self._run()
+        except StoreUnavailable as error:
+            then = "Make room there, or bring back what does not answer, and type the same again"
+            raise StoreUnavailable(f"{error}. {self._left}. {then}") from error
+
+    async def _run(self) -> None:
         config, machine = self._config, self._machine
-        if not await has_log(self._store, self._clock):
+        if not await has_log(self._store, self._clock, PATIENCE_MS):
             raise BadInput("object_store", "no metadata were exported into it: see `metactl meta export`")
         await self._log.read()
         self._check()
         if config.etcd is not None:
             await check_answers(config.etcd)  # behind the end of the log no standalone goes on with them
+        self._left = UNFINISHED
         await self._log.finish()
         acts = machine.state.acts or machine.state.audit
         for command in (

@@ -19,6 +19,7 @@ tried, and left out, in tests/model/owned_model.py:
 
 import asyncio
 import contextlib
+import math
 import secrets
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterator
 from typing import TypeVar
@@ -46,9 +47,9 @@ SLICE_WAIT_MS = 10.0
 COME_MS = 500.0
 
 
-async def has_log(store: ObjectStore, clock: Clock) -> bool:
-    """Whether a standalone has lived in the store. Waits for one that does not answer."""
-    return (await _patiently(clock, lambda: store.get_many([FIRST])))[0] is not None
+async def has_log(store: ObjectStore, clock: Clock, patience_ms: float = math.inf) -> bool:
+    """Whether a standalone has lived in the store. Waits for one that does not answer, as OwnedLog does."""
+    return (await _patiently(clock, lambda: store.get_many([FIRST]), patience_ms))[0] is not None
 
 
 async def while_moving(store: ObjectStore, clock: Clock, replica_id: str, replicas: Collection[str]) -> None:
@@ -108,13 +109,16 @@ async def is_elsewhere(store: ObjectStore) -> bool:
 
 
 class OwnedLog:
-    """The log as one process sees it. `owner` says who that is, to the one that it replaces and to people."""
+    """The log as one process sees it. `owner` says who that is, to the one that it replaces and to people.
+
+    A request that the store has not done after `patience_ms` raises StoreUnavailable.
+    """
 
     def __init__(
         self, store: ObjectStore, clock: Clock, machine: StateMachine, cluster_id: str, owner: str,
-        records_max: int = RECORDS_MAX,
+        records_max: int = RECORDS_MAX, patience_ms: float = math.inf,
     ) -> None:  # fmt: skip
-        self._store, self._clock, self._machine = store, clock, machine
+        self._store, self._clock, self._machine, self._patience_ms = store, clock, machine, patience_ms
         self._cluster_id, self._owner, self._records_max = cluster_id, owner, records_max
         self._process = secrets.token_hex(16)
         self._swept = 0
@@ -361,13 +365,14 @@ class OwnedLog:
 
     async def _patiently(self, call: Callable[[], Awaitable[T]]) -> T:
         """Repeat what may be repeated: reads, and puts of the same bytes under the same name."""
-        return await _patiently(self._clock, call)
+        return await _patiently(self._clock, call, self._patience_ms)
 
 
-async def _patiently(clock: Clock, call: Callable[[], Awaitable[T]]) -> T:
-    return await while_unavailable(
-        clock, BACKOFF_MS, BACKOFF_MS_MAX, call, lambda reason: log.warning("metadata_waits_for_store", reason=reason)
-    )
+async def _patiently(clock: Clock, call: Callable[[], Awaitable[T]], patience_ms: float = math.inf) -> T:
+    def note(reason: str) -> None:
+        log.warning("metadata_waits_for_store", reason=reason)
+
+    return await while_unavailable(clock, BACKOFF_MS, BACKOFF_MS_MAX, call, note, clock.now_ms() + patience_ms)
 
 
 def _key(at: int) -> str:

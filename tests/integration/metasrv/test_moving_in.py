@@ -32,8 +32,10 @@ from metasrv.core import commands as c
 from metasrv.core.machine import Machine
 from metasrv.growth import GrownRaft
 from metasrv.main import Replica, raft_config
-from metasrv.moving_in import move_in
+from metasrv.moving_in import Import, move_in
 from tests.integration.metasrv.world import configs, eventually, replica
+from tests.sim.clock import SimClock, run_sim
+from tests.sim.objects import Bucket, Gate, SimObjectStore
 
 CLUSTER = "c" * 32
 
@@ -190,3 +192,24 @@ def test_an_import_that_does_not_reach_etcd_changes_nothing(tmp_path: Path) -> N
     with pytest.raises(StoreUnavailable, match="etcd at"):
         move_in(configured(tmp_path, "metasrv-1", 2, EtcdConfig(("127.0.0.1:1",))))
     assert sorted((tmp_path / "objects").rglob("*")) == before
+
+
+@pytest.mark.parametrize("full_at", ["metadata/log/", generations.PREFIX, "metadata/begun/"])
+def test_an_import_ends_where_the_store_is_full(tmp_path: Path, full_at: str) -> None:
+    """At each of its creates. It says what it has left, and the same goes on when there is room."""
+    export(tmp_path)
+    config, objects, bucket = configured(tmp_path, "metasrv-1", 2), tmp_path / "objects", Bucket()
+    bucket.objects = {str(file.relative_to(objects)): file.read_bytes() for file in objects.rglob("0*")}
+
+    async def full(operation: str, key: str, moment: str) -> None:
+        if operation == "create" and key.startswith(full_at):
+            raise StoreUnavailable("No space left on device")
+
+    async def typed(gate: Gate | None) -> None:
+        async with asyncio.timeout(3_600):
+            await Import(config, SimObjectStore(bucket, gate=gate), SimClock()).run()
+
+    with pytest.raises(StoreUnavailable, match=r"No space left.* whole in the object store.* type the same again"):
+        run_sim(typed(full))
+    run_sim(typed(None))
+    assert (tmp_path / "metasrv-1" / "raft" / "snapshot").exists()

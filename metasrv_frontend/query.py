@@ -21,7 +21,7 @@ from metasrv_frontend.core.information_schema import Known
 from metasrv_frontend.core.postgres import binary_copying, copying
 from metasrv_frontend.core.postgres.settings import session_words
 from metasrv_frontend.core.results import Code, NoSuchTable, QueryFailed, arrow_stream, as_file
-from metasrv_frontend.core.rows import Piece, check_cells, partitions_of_batch, rows_at_once, split
+from metasrv_frontend.core.rows import Piece, check_cells, check_tags, partitions_of_batch, rows_at_once, split
 from metasrv_frontend.core.session import Session, TableName, zone_of
 from metasrv_frontend.core.sql.errors import BadValue, NoColumn, Unsupported
 from metasrv_frontend.core.sql.inserts import (
@@ -302,7 +302,7 @@ class Queries(Selects):
         found = await self.table(keys_query(table, delete.where), asker._replace(strong=True, user=reader))
         if found.num_rows:
             rows = functools.partial(keys_to_batch, found)
-            pieces = await self.beside(found.nbytes, functools.partial(_pieces, table, rows, "UTC", 0))
+            pieces = await self.beside(found.nbytes, functools.partial(_pieces, table, rows, "UTC", 0, deletes=True))
             gone = {region: [piece._replace(deletes=True) for piece in queue] for region, queue in pieces.items()}
             await self._ingest.write_pieces(gone, dict.fromkeys(gone, table.name), asker.until_ms)
         return found.num_rows
@@ -324,7 +324,9 @@ def _copied(copy: CopyIn, table: Table) -> list[Column]:
     return found
 
 
-def _pieces(table: Table, batch: Batch, zone: str, now_ns: int) -> dict[int, list[Piece]]:
+def _pieces(table: Table, batch: Batch, zone: str, now_ns: int, deletes: bool = False) -> dict[int, list[Piece]]:
     rows = batch(table.schema, zone, now_ns)
+    if not deletes:  # an earlier release took longer ones, and their rows can be deleted
+        check_tags(table, rows)
     check_times(rows, table.schema)  # a datanode would refuse them, but others might have taken their part by then
     return split(table, rows, partitions_of_batch(table, rows))

@@ -19,6 +19,7 @@ from groundwork.core.entry import ENTRY_BYTES_MAX
 from groundwork.core.errors import BadInput
 from groundwork.core.large_writes import LARGE_BYTES
 from groundwork.core.table import TIME_UNITS_NS, Column, ColumnRole, Table
+from metasrv_frontend.core.line_values import STRING_BYTES_MAX
 from metasrv_frontend.core.refusals import TooCostly
 from metasrv_frontend.core.table_rows import TableRows, Texts
 
@@ -72,6 +73,19 @@ def check_cells(table: Table, rows: int) -> None:
     columns = len(table.schema.columns)
     if rows * columns > CELLS_MAX:
         raise TooCostly(f"{rows} rows for table {table.name!r} with {columns} columns, more than {CELLS_MAX} values")
+
+
+def check_tags(table: Table, batch: pa.RecordBatch) -> None:
+    """Raise BadInput for a tag that is longer than line protocol takes one: each row of its series repeats it."""
+    for tag in table.schema.tags:
+        values: Any = batch.column(tag.name)
+        if values.nbytes > STRING_BYTES_MAX and values.type in (pa.string(), pa.binary()):
+            size = pc.max(pc.binary_length(values)).as_py() or 0
+            if size > STRING_BYTES_MAX:
+                raise BadInput(
+                    f"table {table.name!r}",
+                    f"tag {tag.name!r} has {size} bytes, of at most {STRING_BYTES_MAX}: shorten it, or use a field",
+                )
 
 
 def _tag_values(rows: TableRows, tag: str) -> Sequence[str]:

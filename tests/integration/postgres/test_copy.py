@@ -9,6 +9,7 @@ import psycopg
 import pytest
 
 from metasrv_frontend.core import rows as core_rows
+from metasrv_frontend.core.line_values import STRING_BYTES_MAX
 from metasrv_frontend.core.postgres import copying
 from tests.clients.works import REQUESTS, works
 from tests.integration.postgres.harness import Connection, connected, rows
@@ -139,3 +140,23 @@ async def test_what_is_written_of_a_broken_copy(tmp_path: Path, monkeypatch: pyt
                 await send(client, sql, "x\n")
         monkeypatch.setattr(core_rows, "CELLS_MAX", 60)  # ten rows of this table
         assert await send(client, into, *good) == 100
+
+
+@pytest.mark.long
+async def test_a_tag_is_as_long_as_in_line_protocol_at_most(tmp_path: Path) -> None:
+    """In bytes, however its row comes. Nothing of such a statement is written, and a field may be longer."""
+    most, more = "é" * (STRING_BYTES_MAX // 2), "é" * (STRING_BYTES_MAX // 2) + "x"
+    refused = pytest.raises(psycopg.Error, match=f"tag 'k' has {STRING_BYTES_MAX + 1} bytes")
+    async with connected(tmp_path) as (_, client, _):
+        await client.execute("CREATE TABLE t (k STRING PRIMARY KEY, ts TIMESTAMP TIME INDEX, v STRING)")
+        await client.execute("INSERT INTO t VALUES (%s, 1, %s), (NULL, 1, NULL)", [most, more])
+        with refused:
+            await client.execute("INSERT INTO t VALUES ('a', 2, NULL), (%s, 2, NULL)", [more])
+        with refused:
+            await client.execute("INSERT INTO t (k, ts) SELECT v, ts FROM t")
+        with refused:
+            await client.execute("CREATE TABLE u (PRIMARY KEY (k), TIME INDEX (ts)) AS SELECT v AS k, ts FROM t")
+        with refused:
+            async with client.cursor().copy("COPY t (k, ts) FROM STDIN") as copy:
+                await copy.write_row((more, 3))
+        assert await rows(client, "SELECT count(*) FROM t") == [(2,)]

@@ -36,44 +36,31 @@ from metasrv_frontend.core.postgres.parameter_types import parameter_types
 from metasrv_frontend.core.postgres.parameters import BOOL, DATE, FLOAT4, FLOAT8, INT2, INT4, bound, parameters
 from metasrv_frontend.core.postgres.rows import INT8, TIMESTAMP
 from metasrv_frontend.core.postgres.system_tables import column_types
-from metasrv_frontend.core.results import Code, messages, sent_schema
+from metasrv_frontend.core.results import QueryFailed, messages, sent_schema
 from metasrv_frontend.core.session import Session, zone_of
 from metasrv_frontend.core.sql.errors import Unsupported
-from metasrv_frontend.core.sql.text import PLANNED, READS
-from metasrv_frontend.core.users import ANYBODY, NotAllowed, NotLetIn
+from metasrv_frontend.core.sql.text import PLANNED, READS, Statement
+from metasrv_frontend.core.users import ANYBODY, NotLetIn
 from metasrv_frontend.flow import Flow
 from metasrv_frontend.ingest import Ingest
 from metasrv_frontend.metrics import Metrics
+from metasrv_frontend.protocols.flight_errors import TooManyCalls, status_of
 from metasrv_frontend.protocols.guard import credentials
-from metasrv_frontend.protocols.sql_http import code_of
 from metasrv_frontend.query import Queries
 from metasrv_frontend.selects import Affected, Asker, as_arrow
-from metasrv_frontend.users import TooManyTries, Users
+from metasrv_frontend.users import Users
 
 T = TypeVar("T")
 Context = grpc.aio.ServicerContext[Any, Any]
 GRACE_S = 2.0
+SETTINGS = ("USE", "SET")
 CONNECTIONS_MAX = 10_000
 OPTIONS = {"grpc.max_connection_idle_ms": 300_000, "grpc.server_handshake_timeout_ms": 10_000}
-STATUSES = {
-    Code.UNSUPPORTED: grpc.StatusCode.UNIMPLEMENTED,
-    Code.INTERNAL: grpc.StatusCode.INTERNAL,
-    Code.TABLE_ALREADY_EXISTS: grpc.StatusCode.ALREADY_EXISTS,
-    Code.DATABASE_ALREADY_EXISTS: grpc.StatusCode.ALREADY_EXISTS,
-    Code.TABLE_NOT_FOUND: grpc.StatusCode.NOT_FOUND,
-    Code.DATABASE_NOT_FOUND: grpc.StatusCode.NOT_FOUND,
-    Code.STORAGE_UNAVAILABLE: grpc.StatusCode.UNAVAILABLE,
-    Code.RESOURCES_EXHAUSTED: grpc.StatusCode.RESOURCE_EXHAUSTED,
-}
 PARAMETERS: dict[int, pa.DataType] = {
     BOOL: pa.bool_(), INT2: pa.int16(), INT4: pa.int32(), INT8: pa.int64(), FLOAT4: pa.float32(), FLOAT8: pa.float64(),
     TIMESTAMP: pa.timestamp("us"), DATE: pa.date32(),
 }  # fmt: skip
 AFFECTED = pa.schema([("affectedrows", pa.int64())])
-
-
-class TooManyCalls(MetasrvError):
-    """As many calls are under way as may be."""
 
 
 class FlightServer(FlightServiceServicer):
@@ -141,6 +128,9 @@ class FlightServer(FlightServiceServicer):
         async with self._asked(context) as asker:
             request = await self._only(requests, asker)
             command, ticket = flight_sql.unpacked(request.cmd), request.cmd
+            if query := await self._behind_changes(command, asker):
+                command = sql.CommandStatementQuery(query=query)
+                ticket = flight_sql.packed(command)
             schema = await self._schema(command, asker)
             if schema is None:
                 changed = str(await self._change(statement_of(command), asker)).encode()
@@ -236,7 +226,7 @@ class FlightServer(FlightServiceServicer):
         try:
             yield await self._asker(context, start_ms)
         except MetasrvError as error:
-            status = _status(error)
+            status = status_of(error)
             await context.abort(status, str(error))
         finally:
             self._calls -= 1
@@ -272,6 +262,20 @@ class FlightServer(FlightServiceServicer):
             headers = Headers({"authorization": f"Basic {value}"})
         return credentials(headers, "")
 
+    async def _behind_changes(self, command: Message, asker: Asker) -> str:
+        """Where changes stand before a query in one text, make them. What is then left to ask; else ""."""
+        if isinstance(command, flight_sql.LISTINGS):
+            return ""
+        statement = statement_of(command)
+        *before, last = await self._queries.read(next(statement.texts()))
+        if last.verb not in READS or not _change_something(before):
+            return ""
+        _check_one_row(statement)
+        for one in before:
+            await self._queries.execute(one, asker)
+        settings = {one.verb: one for one in before if one.verb in SETTINGS}  # the last of each kind
+        return ";\n".join(one.text for one in (*settings.values(), last))
+
     async def _schema(self, command: Message, asker: Asker) -> pa.Schema | None:
         """The columns of what a command gives; None where it changes something."""
         if isinstance(command, flight_sql.LISTINGS):
@@ -283,7 +287,7 @@ class FlightServer(FlightServiceServicer):
         *before, statement = await self._queries.read(text)
         if statement.verb not in READS:
             return None
-        for setting in (one for one in before if one.verb in ("USE", "SET")):  # its columns depend on these
+        for setting in (one for one in before if one.verb in SETTINGS):  # its columns depend on these
             await self._queries.execute(setting, asker)
         if statement.verb in PLANNED:
             return sent_schema(await self._queries.columns(statement, asker))
@@ -296,8 +300,7 @@ class FlightServer(FlightServiceServicer):
         if isinstance(command, sql.TicketStatementQuery):
             return as_arrow(Affected(int(command.statement_handle)))
         statement = statement_of(command)
-        if len(statement.rows) > 1:
-            raise BadInput("rows", f"{len(statement.rows)} rows of values for one query: send one")
+        _check_one_row(statement)
         (text,) = statement.texts()
         *before, last = await self._queries.read(text)
         for read in before:
@@ -335,8 +338,14 @@ class FlightServer(FlightServiceServicer):
         handle = flight_values.handle_of(flight_values.prepared(request.query))
         text = flight_values.kept(handle).sql
         count = parameters(text)
-        columns = await self._columns(bound(text, ["NULL"] * count), asker)
-        tables = [t for s in await self._queries.read(text) for t in await self._queries.tables_of(s, asker.session)]
+        statements = await self._queries.read(text)
+        try:
+            columns = await self._columns(bound(text, ["NULL"] * count), asker)
+        except QueryFailed:
+            if not _change_something(statements[:-1]):
+                raise
+            columns = None  # they may depend on these changes: when it is run, it tells them, or what is wrong
+        tables = [t for s in statements for t in await self._queries.tables_of(s, asker.session)]
         types = parameter_types(text, count, column_types(tables))
         fields = [(f"${n}", PARAMETERS.get(kind, pa.string())) for n, kind in enumerate(types, 1)]
         return sql.ActionCreatePreparedStatementResult(
@@ -346,24 +355,19 @@ class FlightServer(FlightServiceServicer):
         )
 
 
+def _change_something(statements: list[Statement]) -> bool:
+    return any(one.verb not in READS for one in statements)
+
+
+def _check_one_row(query: Prepared) -> None:
+    if len(query.rows) > 1:
+        raise BadInput("rows", f"{len(query.rows)} rows of values for one query: send one")
+
+
 def _headers(context: Context) -> Headers:
     """The metadata of a call, those parts that are text."""
     found = {name: value for name, value in context.invocation_metadata() or () if isinstance(value, str)}
     return Headers(found)
-
-
-def _status(error: MetasrvError) -> grpc.StatusCode:
-    match error:
-        case NotLetIn():
-            return grpc.StatusCode.UNAUTHENTICATED
-        case NotAllowed():
-            return grpc.StatusCode.PERMISSION_DENIED
-        case TooSlow():
-            return grpc.StatusCode.DEADLINE_EXCEEDED
-        case TooManyTries() | TooManyCalls():
-            return grpc.StatusCode.RESOURCE_EXHAUSTED
-        case _:
-            return STATUSES.get(code_of(error), grpc.StatusCode.INVALID_ARGUMENT)
 
 
 def _influx_query(ticket: bytes, asker: Asker) -> Message | None:

@@ -168,3 +168,29 @@ async def test_connections_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
         for writer in writers:
             writer.close()
         assert greeted == [True, True, False]
+
+
+def change_and_ask(port: int) -> None:
+    """By a statement that is prepared first, as ADBC's cursor has it."""
+    with dbapi.connect(f"grpc://127.0.0.1:{port}", autocommit=True) as db, db.cursor() as cursor:
+        make = "CREATE DATABASE x; USE x; CREATE TABLE t (ts TIMESTAMP TIME INDEX, v STRING)"
+        cursor.execute(f"{make}; INSERT INTO t VALUES (1, 'a'); SELECT v FROM t WHERE v = ?", ("a",))
+        assert cursor.fetchall() == [("a",)]
+        with pytest.raises(adbc_driver_manager.ProgrammingError, match="nowhere"):
+            cursor.execute("CREATE DATABASE y; SELECT * FROM nowhere")
+
+
+@pytest.mark.long
+async def test_changes_before_a_query_are_made_once(tmp_path: Path) -> None:
+    """When its columns are asked for, which may depend on them, and not each time that its rows are fetched."""
+    port = free_ports(1)[0]
+    async with cluster(tmp_path, flight_listen=f"127.0.0.1:{port}") as c:
+        await asyncio.to_thread(change_and_ask, port)
+        text = "USE x; INSERT INTO t (ts) SELECT max(ts) + INTERVAL '1 second' FROM t; SELECT count(*) FROM t"
+        async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel:
+            stub = flight_pb2_grpc.FlightServiceStub(channel)
+            asked = flight_pb2.FlightDescriptor(cmd=packed(CommandStatementQuery(query=text)))
+            info = await stub.GetFlightInfo(iter([asked]))
+            for _ in range(2):
+                assert await c.world.rows("SELECT count(*) FROM x.t") == [[2]]
+                assert [data async for data in stub.DoGet(iter([info.endpoint[0].ticket]))]

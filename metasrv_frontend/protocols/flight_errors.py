@@ -1,0 +1,40 @@
+"""Refusals as the statuses of gRPC, for clients of Flight SQL."""
+
+import grpc
+
+from groundwork.core.errors import MetasrvError
+from metasrv_frontend.bodies import TooSlow
+from metasrv_frontend.core.results import Code
+from metasrv_frontend.core.users import NotAllowed, NotLetIn
+from metasrv_frontend.protocols.sql_http import code_of
+from metasrv_frontend.users import TooManyTries
+
+STATUSES = {
+    Code.UNSUPPORTED: grpc.StatusCode.UNIMPLEMENTED,
+    Code.INTERNAL: grpc.StatusCode.INTERNAL,
+    Code.TABLE_ALREADY_EXISTS: grpc.StatusCode.ALREADY_EXISTS,
+    Code.DATABASE_ALREADY_EXISTS: grpc.StatusCode.ALREADY_EXISTS,
+    Code.TABLE_NOT_FOUND: grpc.StatusCode.NOT_FOUND,
+    Code.DATABASE_NOT_FOUND: grpc.StatusCode.NOT_FOUND,
+    Code.STORAGE_UNAVAILABLE: grpc.StatusCode.UNAVAILABLE,
+    Code.RESOURCES_EXHAUSTED: grpc.StatusCode.RESOURCE_EXHAUSTED,
+}
+
+
+class TooManyCalls(MetasrvError):
+    """As many calls are under way as may be."""
+
+
+def status_of(error: MetasrvError) -> grpc.StatusCode:
+    """The one that a call ends with."""
+    match error:
+        case NotLetIn():
+            return grpc.StatusCode.UNAUTHENTICATED
+        case NotAllowed():
+            return grpc.StatusCode.PERMISSION_DENIED
+        case TooSlow():
+            return grpc.StatusCode.DEADLINE_EXCEEDED
+        case TooManyTries() | TooManyCalls():
+            return grpc.StatusCode.RESOURCE_EXHAUSTED
+        case _:
+            return STATUSES.get(code_of(error), grpc.StatusCode.INVALID_ARGUMENT)

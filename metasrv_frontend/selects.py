@@ -28,7 +28,7 @@ from metasrv_frontend.core.sql.decimal_bounds import with_exact_numbers
 from metasrv_frontend.core.sql.finer_bounds import with_exact_bounds
 from metasrv_frontend.core.sql.spellings import with_engine_names
 from metasrv_frontend.core.sql.text import Statement, statements
-from metasrv_frontend.core.sql.whole_times import times_of, with_whole_times
+from metasrv_frontend.core.sql.whole_times import times_of, with_days, with_whole_times
 from metasrv_frontend.core.users import ANYBODY, User
 from metasrv_frontend.flow import Flow
 from metasrv_frontend.ingest import Ingest
@@ -287,7 +287,9 @@ class Selects:
                 if refused.code is Code.INVALID_SYNTAX and statement.names() >= {"range", "align"}:
                     text = await self._in_steps(statement, asker)
                 elif refused.code in (Code.PLAN_QUERY, Code.ENGINE_EXECUTE_QUERY):
-                    text = with_whole_times(statement, times_of(query.tables))
+                    text = with_days(statement, query.tables, str(refused))
+                    if text == statement.text:
+                        text = with_whole_times(statement, times_of(query.tables))
                     if text == statement.text:
                         raise
                 else:

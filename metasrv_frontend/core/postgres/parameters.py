@@ -11,7 +11,7 @@ from groundwork.core.errors import BadInput
 from metasrv_frontend.core.postgres.rows import INT8, INTERVAL, NUMERIC, TEXT, TIMESTAMP, TIMESTAMPTZ
 from metasrv_frontend.core.sql.errors import SqlSyntax
 from metasrv_frontend.core.sql.text import SQL_BYTES_MAX
-from metasrv_frontend.core.sql.values import ZONE_OF_DAY
+from metasrv_frontend.core.sql.values import DAY_WITH_ZONE, ZONE_OF_DAY
 
 VALUES_MAX = 65_535  # the protocol counts them in two bytes
 ZERO_GROUPS_MAX = 100  # of four digits, between a number and its point: more than any DOUBLE has
@@ -109,7 +109,8 @@ def _text_literal(text: str, kind: int) -> str:
             raise ValueError("not true or false")
         return "TRUE" if text.lower() in ("t", "true", "1", "on", "yes") else "FALSE"
     if kind in (TIMESTAMP, TIMESTAMPTZ, DATE):
-        return _time(datetime.datetime.fromisoformat(re.sub(ZONE_OF_DAY, "", text) if kind == DATE else text))
+        text = re.sub(ZONE_OF_DAY, "", text) if kind == DATE else re.sub(DAY_WITH_ZONE, r"\1 00:00:00\2", text)
+        return _time(datetime.datetime.fromisoformat(text))
     if kind == INTERVAL:
         return f"INTERVAL {_quoted(text)}"
     if kind == BYTEA:

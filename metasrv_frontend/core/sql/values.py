@@ -32,6 +32,7 @@ _NULLS = frozenset(map("".join, itertools.product("nN", "uU", "lL", "lL")))  # q
 _CLOCKS = ("NOW", "CURRENT_TIMESTAMP", "LOCALTIMESTAMP")
 _ZONED = r"(?::\d\d|T\d\d)(?:\.\d+)?(?:Z|[+-]\d\d(?::?\d\d)?)$"
 ZONE_OF_DAY = r" [+-]\d\d(:\d\d){0,2}$"  # JDBC sends it behind a day, and PostgreSQL passes over it
+DAY_WITH_ZONE = r"^(\d{4}-\d\d-\d\d) ([+-]\d\d(?::\d\d)?)$"  # as a time, it is midnight there
 _BOOLS = {"t": "true", "f": "false", "yes": "true", "no": "false", "on": "true", "off": "false"}
 _WORDS, _TRUTHS = pa.array(_BOOLS.keys()), pa.array(_BOOLS.values())
 
@@ -163,6 +164,7 @@ def _times(values: list[str], kind: ColumnType, zone: str, now_ns: int) -> "pa.A
 def times_of_text(texts: "pa.Array[Any]", kind: ColumnType, zone: str) -> "pa.Array[Any]":
     """Dates, with or without a time of day and a zone. Raises ArrowInvalid."""
     digits = {"timestamp_s": 0, "timestamp_ms": 3, "timestamp_us": 6, "timestamp_ns": 9}[kind]
+    texts = pc.replace_substring_regex(texts, DAY_WITH_ZONE, r"\1 00:00:00\2")
     texts = pc.replace_substring_regex(texts, r"(?i)\s*(?:utc|z)$", "Z")
     texts = pc.replace_substring_regex(texts, r"\s+([+-]\d\d(?::?\d\d)?)$", r"\1")
     # What is finer than the column keeps is cut off.

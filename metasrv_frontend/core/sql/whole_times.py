@@ -1,7 +1,8 @@
 """Times as people write them and the engine does not read them.
 
 A whole number that a time is compared with, as in `ts >= 1700000000000`, is in the column's unit. A text may end with
-its minutes: `ts >= '2024-01-01 10:00'`. Only where the engine refuses one is the query written again.
+its minutes: `ts >= '2024-01-01 10:00'`. JDBC sends a day with a zone: `day = '2024-01-01 +01'`. Only where the engine
+refuses one is the query written again.
 """
 
 import re
@@ -11,6 +12,7 @@ from sqlglot import Token, TokenType
 
 from groundwork.core.table import TIME_UNITS_NS, ColumnType, Table
 from metasrv_frontend.core.sql.text import Statement
+from metasrv_frontend.core.sql.values import DAY_WITH_ZONE
 
 TIME_FUNCTIONS: dict[ColumnType, str] = {
     "timestamp_s": "to_timestamp_seconds",
@@ -51,6 +53,27 @@ def with_whole_times(statement: Statement, times: Mapping[str, ColumnType]) -> s
             put = f"'{found[1]}:00{found[2] or ''}'" if found else None
         if put is not None:
             parts += [sql[at : word.start], put]
+            at = word.end + 1
+    return "".join([*parts, sql[at : words[-1].end + 1]])
+
+
+def with_days(statement: Statement, tables: Sequence[Table], refusal: str) -> str:
+    """The same text, without the zone of each day that the refusal names.
+
+    Beside a column of times it is midnight in that zone. Beside a column of text it stays what it is.
+    """
+    times = times_of(tables)
+    texts = {c.name: c.type for table in tables for c in table.schema.columns if c.type == "string"}
+    sql, words = statement.sql, statement.words
+    parts, at = [], words[0].start
+    for place, word in enumerate(words):
+        found = re.fullmatch(DAY_WITH_ZONE, word.text) if word.token_type is TokenType.STRING else None
+        if found is None or word.text not in refusal:
+            continue
+        is_cast = _is_cast(words, place) or (place + 1 < len(words) and words[place + 1].token_type is TokenType.DCOLON)
+        if is_cast or not _compared_with(words, place, texts):
+            midnight = f" 00:00:00{found[2]}" if not is_cast and _compared_with(words, place, times) else ""
+            parts += [sql[at : word.start], f"'{found[1]}{midnight}'"]
             at = word.end + 1
     return "".join([*parts, sql[at : words[-1].end + 1]])
 

@@ -252,3 +252,17 @@ async def test_statements_that_a_client_never_closes(tmp_path: Path, monkeypatch
         await client.execute("DISCARD ALL")
         with pytest.raises(psycopg.Error, match="of 1000 bytes"):  # values count, too
             await rows(client, "SELECT %s", "x" * 1_000)
+
+
+@pytest.mark.long
+async def test_a_day_as_jdbc_sends_it(tmp_path: Path) -> None:
+    """Its setDate gives a text without a type, with a zone. Beside a time that is midnight there; a text stays one."""
+    day = "2024-01-02 +05:30"
+    async with connected(tmp_path) as (_, client, _):
+        await client.execute("CREATE TABLE d (ts TIMESTAMP TIME INDEX, day DATE, s STRING)")
+        await client.execute("INSERT INTO d VALUES (%s, %s, %s)", [day] * 3)
+        assert await rows(client, "SELECT ts FROM d") == [(datetime.datetime.fromisoformat("2024-01-01 18:30"),)]
+        for condition in ("day = %s", "day IN (%s)", "ts = %s", "day = %s::date", "s = %s AND day >= %s AND ts = %s"):
+            found = await rows(client, "SELECT s FROM d WHERE " + condition, *[day] * condition.count("%s"))
+            assert found == [(day,)], condition
+        assert await rows(client, "SELECT lower(%s) FROM d WHERE ts > 1", day) == [(day,)]

@@ -295,17 +295,21 @@ class Queries(Selects):
         await self._ingest.write_pieces(pieces, dict.fromkeys(pieces, table.name), asker.until_ms)
 
     async def _delete(self, delete: Delete, asker: Asker) -> int:
-        """Delete the rows that a condition fits, as they are when it is looked at; how many they were."""
+        """Delete the rows that a condition fits, as they are when it is looked at; how many of them had not expired."""
         table = await self._catalog.present(delete.table, asker.session, asker.until_ms)
         reader = asker.user if delete.where else ANYBODY  # who deletes all rows learns nothing of any
+        query = keys_query(table, delete.where)
+        # Expired rows would be back if the time to live were raised. But they would change what a subquery finds.
+        expired = not any(statement.has_subquery for statement in await self.read(query))
+        alive_from = table.expires_below(self._clock.wall_ms())
         # Strong: rows that another owner has acknowledged are there to be deleted, too.
-        found = await self.table(keys_query(table, delete.where), asker._replace(strong=True, user=reader))
+        found = await self.table(query, asker._replace(strong=True, user=reader, expired=expired))
         if found.num_rows:
             rows = functools.partial(keys_to_batch, found)
             pieces = await self.beside(found.nbytes, functools.partial(_pieces, table, rows, "UTC", 0, deletes=True))
             gone = {region: [piece._replace(deletes=True) for piece in queue] for region, queue in pieces.items()}
             await self._ingest.write_pieces(gone, dict.fromkeys(gone, table.name), asker.until_ms)
-        return found.num_rows
+        return int((found[table.schema.time.name].cast(pa.int64()).to_numpy() >= alive_from).sum())
 
     async def _worked_out(self, insert: Insert, asker: Asker) -> Insert:
         """With plain values alone."""

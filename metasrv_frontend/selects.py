@@ -53,6 +53,7 @@ class Asker(NamedTuple):
     until_ms: float
     gone: asyncio.Future[None]
     user: User = ANYBODY
+    expired: bool = False  # it also finds rows that are past the time to live and still stored
 
 
 class Result(NamedTuple):
@@ -342,7 +343,7 @@ class Selects:
     async def _read(self, read: Read, asker: Asker, budget: Share, question: int, disk: Disk | None) -> list[Sent]:
         if read.need.from_ns >= read.need.to_ns:
             return []
-        return await self._scanner.read(read, asker.strong, asker.until_ms, budget, question, disk)
+        return await self._scanner.read(read, asker.strong, asker.until_ms, budget, question, disk, asker.expired)
 
 
 def _with_exact_bounds(query: Query) -> Query:

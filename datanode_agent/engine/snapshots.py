@@ -102,7 +102,7 @@ def plan_scan(request: pb.ScanRequest, table: Table, now_ms: int) -> ScanPlan | 
     if others:
         return f"{others[0]!r} is no tag that is text"
     tags = {told.column: sorted(told.values) for told in request.tags}
-    return ScanPlan(schema, columns, max(start, table.expires_below(now_ms)), end, tags)
+    return ScanPlan(schema, columns, start if request.expired else max(start, table.expires_below(now_ms)), end, tags)
 
 
 def _groups(snapshot: Snapshot, plan: ScanPlan) -> list[Group]:

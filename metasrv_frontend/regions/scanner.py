@@ -39,11 +39,13 @@ class RegionReader:
         self._metrics = metrics
 
     async def read(
-        self, read: Read, strong: bool, until_ms: float, budget: Share, question: int = 0, disk: Disk | None = None
-    ) -> list[Sent]:
+        self, read: Read, strong: bool, until_ms: float, budget: Share, question: int = 0, disk: Disk | None = None,
+        expired: bool = False,
+    ) -> list[Sent]:  # fmt: skip
         """What each region sends, on `disk` where the budget has no room for it.
 
-        Datanodes let scans of one `question` take turns with those of others.
+        Datanodes let scans of one `question` take turns with those of others. With `expired` they also send the rows
+        that are past the time to live and still stored.
         Raises RegionUnreachable, NotComputed, TooMuchData, Overloaded.
         """
         table, need = read.table, read.need
@@ -69,6 +71,7 @@ class RegionReader:
                     fragment=read.fragment,
                     tags=tags,
                     question=question,
+                    expired=expired,
                 )
                 found = await self._collect(stub.Scan(request, timeout=left_ms / 1000), route, Stream(budget, disk))
             if read.fragment and isinstance(found, FailedAttempt) and found.code == "BAD_REQUEST":

@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from tests.integration.frontend.harness import cluster
 from tests.integration.metasrv.world import eventually
 
@@ -35,3 +37,33 @@ async def test_a_database_has_a_time_to_live(tmp_path: Path) -> None:
         assert "ttl = 'forever'" in (await w.rows("SHOW CREATE TABLE logs.b"))[0][1]
         assert (await w.sql("ALTER TABLE logs.b UNSET 'ttl'")).status_code == 200
         await eventually(as_the_database_says)
+
+
+@pytest.mark.long
+async def test_what_was_deleted_is_not_back_when_rows_are_kept_for_longer(tmp_path: Path) -> None:
+    """Also what had expired by then. Such rows do not count, and no subquery sees them."""
+    async with cluster(tmp_path) as c:
+        w = c.world
+        now_ns = c.world.replica.proposer.clock.wall_ms() * 10**6
+
+        async def affected(sql: str) -> int:
+            answer = await w.sql(sql, db="logs")
+            assert answer.status_code == 200, answer.text
+            return int(answer.json()["output"][-1].get("affectedrows", 0))
+
+        await affected("CREATE DATABASE logs")
+        for hours in (3, 4, 1):
+            lines = "\n".join(f"{table} v={hours} {now_ns - hours * HOUR_NS}" for table in "abc")
+            assert (await w.write(lines, params={"db": "logs"})).status_code == 204
+        every = "SELECT v FROM a UNION ALL SELECT v + 10 FROM b UNION ALL SELECT v + 20 FROM c ORDER BY 1"
+
+        async def has(*values: int) -> bool:
+            return await w.rows(every, db="logs") == [[value] for value in values]
+
+        await affected("ALTER DATABASE logs SET 'ttl' = '2h'")
+        await eventually(lambda: has(1, 11, 21))
+        assert await affected("TRUNCATE a") == 1
+        assert await affected("DELETE FROM b WHERE v < 4") == 1
+        assert await affected("DELETE FROM c WHERE v < (SELECT max(v) FROM c)") == 0
+        await affected("ALTER DATABASE logs UNSET 'ttl'")
+        await eventually(lambda: has(14, 21, 23, 24))

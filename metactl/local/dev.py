@@ -26,7 +26,7 @@ from metactl.local.layout import Layout, LocalTiming, StoreKind, how_to_talk, pl
 from metactl.local.members import start_asked
 from metactl.local.moving import SETTINGS
 from metactl.local.ports import PortHolder
-from metactl.local.shared import cluster_in, needs_its_cluster
+from metactl.local.shared import check_log, cluster_in, needs_its_cluster
 
 DEFAULT = Path(".metasrv-dev")
 STATE_FILE = "cluster.json"
@@ -115,6 +115,7 @@ def _layout(
         kafka, etcd = kafka or before.kafka, etcd or before.etcd
     elif objects is not None:
         cluster_id = cluster_in(objects)  # of a standalone, which becomes this cluster
+        check_log(objects, kafka is not None)
     elif standalone is not None:
         cluster_id = settings_of(standalone).cluster_id
     layout = plan_layout(

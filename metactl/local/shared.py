@@ -11,8 +11,12 @@ from typing import TypeVar
 import uvloop
 
 from groundwork.core.errors import AlreadyExists, BadInput, StoreUnavailable
+from groundwork.core.ids import Lane, region_id
 from groundwork.core.ports import ObjectStore
+from groundwork.lanes.format import ObjectKind, decode_object
+from groundwork.lanes.places import LaneStore
 from groundwork.objects import open_object_store
+from groundwork.objects.manifests import newest_manifest
 from groundwork.owned import cluster_of, is_elsewhere
 from groundwork.owned.log import FIRST, MOVING
 from groundwork.runtime.config import ObjectStoreConfig
@@ -20,6 +24,7 @@ from groundwork.runtime.workers import ThreadWorkers
 
 T = TypeVar("T")
 USERS = "metadata/users/"
+REGIONS_ASKED = 16  # for where their log is: that is the same for all
 
 
 def cluster_in(objects: ObjectStoreConfig, new: str = "") -> str:
@@ -55,6 +60,32 @@ def check_lived_in(objects: ObjectStoreConfig) -> None:
             f"{objects.directory or 'it'} has no {FIRST}, and this standalone had one there: mount its store, or put "
             "it back. To begin anew, or to restore a backup, name an empty folder by --data",
         )
+
+
+def check_log(objects: ObjectStoreConfig, in_kafka: bool) -> None:
+    """Before a first start in a store. Raises BadInput where its regions need a log that is in the other place."""
+
+    async def ask(store: ObjectStore) -> bool | None:
+        lanes = await _lanes_needed(store)
+        firsts = zip(lanes, await store.get_many([LaneStore.key(lane, 0) for lane in lanes]), strict=True)
+        opened = (body and decode_object(body, lane, 0).kind is ObjectKind.OPEN for lane, body in firsts)
+        return not any(opened) if lanes else None
+
+    if _ask(objects, ask) in (None, in_kafka):
+        return
+    where, do = ("beside its objects", "leave out --log") if in_kafka else ("in Kafka", "give --log and --log-brokers")
+    raise BadInput("--log", f"the log of what lives in this store is {where}, so no region would open: {do}")
+
+
+async def _lanes_needed(store: ObjectStore) -> list[Lane]:
+    """By some of its regions."""
+    folders = sorted({tuple(key.split("/")[1:3]) for key in await store.list("regions/")})
+    lanes = set[Lane]()
+    for table, partition in folders[-REGIONS_ASKED:]:
+        manifest = await newest_manifest(store, region_id(int(table), int(partition)))
+        if manifest is not None and not manifest.tombstone:
+            lanes.update(stay.lane for stay in manifest.stays if not stay.done)
+    return list(lanes)
 
 
 def needs_its_cluster(objects: ObjectStoreConfig) -> bool:

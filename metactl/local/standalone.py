@@ -30,7 +30,7 @@ from metactl.context import SavedContext, write_context
 from metactl.local.layout import Toml, how_to_talk, section_of, to_toml
 from metactl.local.moving import SETTINGS, move
 from metactl.local.ports import OF_A_STANDALONE, is_free
-from metactl.local.shared import check_here, check_lived_in, cluster_in, users_in
+from metactl.local.shared import check_here, check_lived_in, check_log, cluster_in, users_in
 from metasrv.main import Replica
 from metasrv_frontend.config import FrontendConfig, check_config
 from metasrv_frontend.core.users import read_users
@@ -101,6 +101,8 @@ def _run(
     files = [folder / name for name in SETTINGS]
     missing = [file.name for file in files if not file.exists()]
     if len(missing) == len(files):
+        if objects is not None:
+            check_log(objects, kafka is not None)
         _check_free(port or PORT)
         write_settings(folder.resolve(), port or PORT, objects, kafka)
     elif missing:  # new ones would be of another cluster than the data

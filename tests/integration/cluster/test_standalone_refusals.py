@@ -8,6 +8,11 @@ import pytest
 from msgspec.structs import replace
 
 from groundwork.core.errors import BadInput
+from groundwork.core.ids import Lane
+from groundwork.core.manifest import Manifest, Stay, encode_manifest, manifest_key
+from groundwork.core.table import Column, ColumnRole, Schema, Table
+from groundwork.lanes.format import NONCE_BYTES, ObjectKind, encode_object
+from groundwork.lanes.places import LaneStore
 from groundwork.owned.log import MOVING
 from groundwork.runtime.config import KafkaConfig, ObjectStoreConfig
 from metactl.local.growing import grow, settings_of
@@ -101,3 +106,31 @@ async def test_it_grows_only_where_its_own_site_has_room(tmp_path: Path) -> None
             await asyncio.to_thread(grow, tmp_path / "data", site, print, lambda: pytest.fail("it has begun"))
     finally:
         await stores.stop()
+
+
+@pytest.mark.parametrize(
+    ("first", "options", "said"),
+    [
+        (None, [], "--log: the log of what lives in this store is in Kafka"),
+        (ObjectKind.SEAL, [], "--log: the log of what lives in this store is in Kafka"),
+        (ObjectKind.OPEN, ["--log=kafka"], "--log: the log of what lives in this store is beside its objects"),
+    ],
+)
+def test_nobody_goes_on_in_a_store_without_its_log(
+    tmp_path: Path, first: ObjectKind | None, options: list[str], said: str
+) -> None:
+    """Who runs there would be put out, and no region would open. A seal is of one who looked in the wrong place."""
+    store, lane = tmp_path / "shared", Lane("dn-1", 7, 0)
+    prepared(tmp_path / "data", ObjectStoreConfig(directory=str(store)))
+    table = Table(1, "t", Schema(1, (Column("ts", "timestamp_ms", ColumnRole.TIME),)), (), 1)
+    region, stays = table.region_ids[0], (Stay(lane, 8, 1, None, 1),)
+    manifest = Manifest(region=region, version=1, epoch=8, owner="dn-1", nonce="n", table=table, stays=stays)
+    objects = {manifest_key(region, 1): encode_manifest(manifest)}
+    if first is not None:
+        objects[LaneStore.key(lane, 0)] = encode_object(first, lane, 0, bytes(NONCE_BYTES), [])
+    for key, body in objects.items():
+        (store / key).parent.mkdir(parents=True)
+        (store / key).write_bytes(body)
+    for command in (("dev", "up", "--dir", "here"), ("standalone", "--data", "other")):
+        assert said in in_process(tmp_path, *command, "--store", str(store), *options).stderr
+    assert not [*tmp_path.glob("here/*"), *tmp_path.glob("other/*")], "the folder would keep the wrong log"

@@ -24,7 +24,7 @@ from groundwork.objects.batches import ALONE_MAX, BODY_BYTES_MAX, Batches
 from groundwork.objects.keys import check_key, check_prefix
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import ObjectsStub
-from groundwork.runtime.calls import plain_calls
+from groundwork.runtime.calls import over_grpc, plain_calls
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.rpc_errors import typed
 from groundwork.runtime.uploads import upload
@@ -50,6 +50,7 @@ class _Site:
         self.address = address
         self.channel = plain_calls(address, tls)
         self.stub = ObjectsStub(self.channel)
+        self._pings = ObjectsStub(over_grpc(self.channel))  # else they would wait behind a large answer
         self._again_s, self._pause_s = float("-inf"), CUT_OFF_S
         self._trial: asyncio.Task[bool] | None = None
         self.waiting: dict[asyncio.Timeout, None] = {}  # the calls that are under way
@@ -59,7 +60,7 @@ class _Site:
     async def answers(self, request: pb.GetRequest) -> bool:
         """Whether it answers a request for nothing. Unless that is a ping, it does only while it reaches the leader."""
         try:
-            await self.stub.Get(request, timeout=TIMEOUT_S)
+            await (self._pings if request.ping else self.stub).Get(request, timeout=TIMEOUT_S)
         except grpc.aio.AioRpcError as error:
             self.failed(error)
             return False
@@ -355,11 +356,14 @@ async def _put(site: _Site, key: str, body: bytes | memoryview, cluster_id: str)
 
 async def _read(site: _Site, request: pb.ReadRequest, size: int) -> bytes:
     timeout_s = TIMEOUT_S + size / BYTES_A_SECOND_MIN
-    pieces = []
-    async for piece in site.stub.Read(request, timeout=timeout_s):
-        if piece.lacks:
-            raise _lost(request.key)
-        pieces.append(piece.body)
+    pieces, call = [], site.stub.Read(request, timeout=timeout_s)
+    try:
+        async for piece in call:
+            if piece.lacks:
+                raise _lost(request.key)
+            pieces.append(piece.body)
+    finally:
+        call.cancel()  # one that is not read to its end keeps its connection
     return b"".join(pieces)
 
 

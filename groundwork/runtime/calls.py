@@ -30,6 +30,11 @@ def plain_calls(address: str, tls: TlsConfig | None, server_name: str | None = N
     return _Channel(address, tls, server_name)  # type: ignore[return-value]  # it has what stubs ask for
 
 
+def over_grpc(channel: grpc.aio.Channel) -> grpc.aio.Channel:
+    """The connection of such a channel that get_state() tells of. It carries none of the channel's calls."""
+    return channel._grpc if isinstance(channel, _Channel) else channel
+
+
 class _Channel:
     def __init__(self, address: str, tls: TlsConfig | None, server_name: str | None) -> None:
         self._whom = (address, tls, server_name)

@@ -1,7 +1,7 @@
 """Calls that break off, meet another object than they began with, or reach a store of another cluster."""
 
 import asyncio
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing, suppress
 from pathlib import Path
 
 import grpc
@@ -9,7 +9,7 @@ import grpc.aio
 import pytest
 from structlog.testing import capture_logs
 
-from groundwork.core.errors import StoreUnavailable
+from groundwork.core.errors import Lost, StoreUnavailable
 from groundwork.objects.sites import PING_S, SILENT_S, SitesStore
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import ObjectsStub, OperatorsStub, SitesStub
@@ -18,6 +18,7 @@ from groundwork.runtime.rpc import aio_channel
 from groundwork.runtime.uploads import upload
 from sitestore.copies import PUTS_AT_ONCE
 from sitestore.neighbours import Neighbours
+from tests.integration.raft.cluster import until
 from tests.stores import Stores
 
 MIB = 1 << 20
@@ -103,4 +104,57 @@ async def test_a_call_that_takes_long_is_not_given_up_while_its_store_lives(tmp_
         assert not done
     await put
     assert await store.get("large") == bytes(MIB)
+    await asyncio.gather(store.close(), stores.stop())
+
+
+@pytest.mark.long
+async def test_a_large_answer_on_a_slow_link_is_not_taken_for_a_store_that_hangs(tmp_path: Path) -> None:
+    """The answer to the ping must not wait behind it: the call would be given up, and begun again at the next site."""
+    stores, keys, body = Stores(tmp_path), [f"k/{number}" for number in range(10)], bytes(200_000)
+    await stores.start()
+    near = stores.client()
+    for key in keys:
+        await near.create(key, body)
+    carried: list[int] = []
+
+    async def carry(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer), suppress(ConnectionError):  # either end hangs up when it likes
+            while piece := await reader.read(64 << 10):
+                await asyncio.sleep(len(piece) / (len(keys) * len(body)) * 2 * (SILENT_S + PING_S))
+                writer.write(piece)
+                await writer.drain()
+                carried.append(len(piece))
+
+    async def slowly(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        far_reader, far_writer = await asyncio.open_connection(*stores.configs["store-1"].listen.split(":"))
+        await asyncio.gather(carry(reader, far_writer), carry(far_reader, writer))
+
+    async with await asyncio.start_server(slowly, "127.0.0.1", 0) as link:
+        store = SitesStore([f"127.0.0.1:{link.sockets[0].getsockname()[1]}", stores.configs["store-2"].listen], None)
+        await store.list("")
+        await until(lambda: all(site.is_there for site in store._sites), "both stores are connected")
+        assert await store.get_many(keys) == [body] * len(keys)
+        assert sum(carried) > len(keys) * len(body), "the other site answered"
+        await asyncio.gather(store.close(), stores.hang_up(), stores.stop())
+
+
+@pytest.mark.long
+async def test_a_read_of_a_lost_object_leaves_no_connection_open(tmp_path: Path) -> None:
+    """Each query of a region that misses a file reads one. A store without descriptors would refuse everybody."""
+    stores = Stores(tmp_path)
+    await stores.start()
+    store, service = stores.client(), stores.running["store-1"]
+    await store.create("k", bytes(MIB))
+    await until(lambda: all(one._bodies.files() for one in stores.running.values()), "each site has it")
+    (file,) = service._bodies.files()
+    for name in stores.running:
+        (tmp_path / name / "bodies" / "large" / file).unlink()
+    with pytest.raises((StoreUnavailable, Lost)):  # from now on the stores look for it
+        await store.get_part("k", 0, 1)
+    await until(lambda: service.status().lost == 1, "it counts as lost")
+    before, reads = len(service._server._streams), 50
+    for _ in range(reads):
+        with pytest.raises(Lost):
+            await store.get_part("k", 0, 1)
+    assert len(service._server._streams) < before + reads / 2
     await asyncio.gather(store.close(), stores.stop())

@@ -17,11 +17,12 @@ from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import ExportM
 from opentelemetry.proto.common.v1.common_pb2 import AnyValue, KeyValue
 from opentelemetry.proto.metrics.v1 import metrics_pb2 as wire
 
-from metasrv_frontend.core.refusals import Refusals
+from metasrv_frontend.core.refusals import Refusals, TooCostly
 from metasrv_frontend.core.samples import STALE, Samples
 from metasrv_frontend.core.table_rows import TableRows
 
 Series = tuple[str, dict[str, str], float]  # what its name ends in, the labels of its own, its value
+BUCKETS_MAX = 100_000  # of one data point: they are all in memory at once
 _WORDS = re.compile(r"[^a-zA-Z0-9:]+")
 _NOT_IN_LABELS = re.compile(r"[^a-zA-Z0-9_]")
 _UNITS = {
@@ -41,18 +42,33 @@ def rows_of(request: ExportMetricsServiceRequest, refusals: Refusals) -> dict[st
     for resource in request.resource_metrics:
         of_resource = _resource_labels(resource.resource.attributes)
         for scope in resource.scope_metrics:
-            of_scope = of_resource | _scope_labels(scope)
+            of_scope = _scope_labels(scope)
             for metric in scope.metrics:
                 name = metric_name(metric)
                 for point, series in _points(metric):
                     number += 1
-                    labels = of_scope | _labels(point.attributes)
-                    if not series:
-                        refusals.add(number, "it has no value")
+                    if wrong := _wrong(point, series):
+                        found.refuse(number, wrong)
+                        continue
+                    labels = of_resource | of_scope | _labels(point.attributes)
                     for end, own, value in series:
                         if not found.add(number, name + end, labels | own, (point.time_unix_nano,), (value,)):
                             break
     return found.tables
+
+
+def _wrong(point: wire.NumberDataPoint | wire.HistogramDataPoint, series: Sequence[Series]) -> str:
+    """Why a data point cannot be stored as it was meant; "" where it can."""
+    if not series:
+        return "it has no value"
+    if not point.time_unix_nano:
+        return "it has no time"  # it would replace the one before it, at the beginning of 1970
+    if isinstance(point, wire.HistogramDataPoint) and len(point.bucket_counts) not in (
+        0,
+        len(point.explicit_bounds) + 1,
+    ):
+        return "it must have one bucket more than it has bounds"
+    return ""
 
 
 def metric_name(metric: wire.Metric) -> str:
@@ -98,14 +114,13 @@ def _scope_labels(metrics: wire.ScopeMetrics) -> dict[str, str]:
 
 
 def _labels(attributes: Iterable[KeyValue]) -> dict[str, str]:
-    labels: dict[str, str] = {}
+    values: dict[str, list[str]] = {}
     for attribute in attributes:
         name = _NOT_IN_LABELS.sub("_", attribute.key)
         if name[:1].isdigit() or (name.startswith("_") and not name.startswith("__")):
             name = f"key_{name.lstrip('_')}"
-        value = _text(attribute.value)
-        labels[name] = f"{labels[name]};{value}" if name in labels else value  # `a.b` and `a_b` are one label
-    return labels
+        values.setdefault(name, []).append(_text(attribute.value))
+    return {name: ";".join(texts) for name, texts in values.items()}  # `a.b` and `a_b` are one label
 
 
 def _text(value: AnyValue) -> str:
@@ -158,12 +173,14 @@ def _number(point: wire.NumberDataPoint) -> Iterator[Series]:
 
 
 def _histogram(point: wire.HistogramDataPoint) -> Iterator[Series]:
+    _check_buckets(len(point.explicit_bounds))
     bounds = [*point.explicit_bounds, float("inf")] if point.bucket_counts else []
     yield from _distribution(point, zip(bounds, point.bucket_counts, strict=False))
 
 
 def _exponential(point: wire.ExponentialHistogramDataPoint) -> Iterator[Series]:
     """Bucket i ends at 2 to the power of (i + 1) / 2**scale: the classic buckets with the same ends."""
+    _check_buckets(len(point.negative.bucket_counts) + len(point.positive.bucket_counts))
     below = _buckets(point.scale, point.negative.offset, point.negative.bucket_counts)
     above = _buckets(point.scale, point.positive.offset + 1, point.positive.bucket_counts)
     middle = (point.zero_threshold, point.zero_count)
@@ -189,10 +206,16 @@ def _distribution(
 
 
 def _summary(point: wire.SummaryDataPoint) -> Iterator[Series]:
+    _check_buckets(len(point.quantile_values))
     for quantile in point.quantile_values:
         yield "", {"quantile": _decimal(quantile.quantile)}, quantile.value
     yield "_count", {}, float(point.count)
     yield "_sum", {}, point.sum
+
+
+def _check_buckets(count: int) -> None:
+    if count > BUCKETS_MAX:
+        raise TooCostly(f"a data point with more than {BUCKETS_MAX} buckets or quantiles")
 
 
 def _decimal(number: float) -> str:

@@ -32,8 +32,10 @@ def rows_of(request: wire.WriteRequest, refusals: Refusals) -> dict[str, TableRo
     for number, series in enumerate(request.timeseries, 1):
         labels = {label.name: label.value for label in series.labels}
         if series.histograms:
-            refusals.add(number, f"native histograms of {labels.get(NAME)!r} are not stored; send classic ones")
-        if series.samples:
+            found.refuse(number, f"native histograms of {labels.get(NAME)!r} are not stored; send classic ones")
+        if len(labels) < len(series.labels):
+            found.refuse(number, "it has two labels of one name, and only one of them could be stored")
+        elif series.samples:
             found.add(
                 number,
                 labels.pop(NAME, ""),

@@ -12,6 +12,8 @@ STALE = struct.unpack("<d", struct.pack("<Q", 0x7FF0000000000002))[0]  # Prometh
 TABLES_MAX = 10_000  # a scrape of a big program has some thousand metrics, each with few samples
 NULLS_MAX = 10_000_000
 LABEL_CHARACTERS_MAX = 1 << 27  # of all rows: a request has a value once, and each of its samples gets it
+SAMPLES_MAX = 2_000_000  # a bucket of a histogram takes one byte of a body, and becomes a row
+LABELS_MAX = 10_000_000  # of all series: a request has those of a resource once, and each of its series gets them
 
 
 class Samples:
@@ -20,12 +22,13 @@ class Samples:
     def __init__(self, refusals: Refusals) -> None:
         self.tables: dict[str, TableRows] = {}
         self._refusals = refusals
-        self._nulls = self._characters = 0
+        self._nulls = self._characters = self._samples = self._labels = 0
 
     def add(
         self, number: int, metric: str, labels: Mapping[str, str], times_ns: Sequence[int], values: Sequence[float]
     ) -> bool:
         """Samples of one series; whether they are taken. A label without a value is none. Raises TooCostly."""
+        self._count(len(times_ns), len(labels))
         try:
             name = checked_name(metric.encode(), number, "metric")
             tags = {
@@ -35,6 +38,7 @@ class Samples:
             }
             _check_times(number, times_ns)
         except BadLine as bad:
+            self._count_characters(len(metric) + sum(map(len, labels)) + sum(map(len, labels.values())))
             self._refusals.add(bad.line, bad.reason)
             return False
         table = self.tables.get(name)
@@ -46,14 +50,31 @@ class Samples:
         self._nulls += table.add_series(tags)
         if self._nulls > NULLS_MAX:
             raise TooCostly(f"series with so different labels that they make more than {NULLS_MAX} nulls")
-        self._characters += len(times_ns) * sum(map(len, tags.values()))
-        if self._characters > LABEL_CHARACTERS_MAX:
-            raise TooCostly(f"samples whose labels have more than {LABEL_CHARACTERS_MAX} characters in all")
+        self._count_characters(len(times_ns) * sum(map(len, tags.values())))
         table.row_series.extend([table.series - 1] * len(times_ns))
         table.times_ns.extend(times_ns)
         table.lines.extend([number] * len(times_ns))
         table.fields[VALUE].values.extend(values)
         return True
+
+    def refuse(self, number: int, reason: str) -> None:
+        """A series that is wrong by the rules of its protocol. Raises TooCostly."""
+        self._count(1, 0)
+        self._refusals.add(number, reason)
+
+    def _count(self, samples: int, labels: int) -> None:
+        """What is refused, and a label without a value, count as well: it takes time to look at them."""
+        self._samples += samples
+        self._labels += labels
+        if self._samples > SAMPLES_MAX:
+            raise TooCostly(f"more than {SAMPLES_MAX} samples")
+        if self._labels > LABELS_MAX:
+            raise TooCostly(f"series with more than {LABELS_MAX} labels in all")
+
+    def _count_characters(self, characters: int) -> None:
+        self._characters += characters
+        if self._characters > LABEL_CHARACTERS_MAX:
+            raise TooCostly(f"samples whose labels have more than {LABEL_CHARACTERS_MAX} characters in all")
 
 
 def _check_times(number: int, times_ns: Sequence[int]) -> None:

@@ -8,6 +8,7 @@ import asyncio
 import gc
 import inspect
 import os
+import random
 import resource
 import signal
 import zlib
@@ -38,10 +39,27 @@ structlog.configure(
 )
 
 
+def pytest_sessionstart() -> None:
+    """The collector of garbage rests while the test modules are loaded: nearly all that they make stays."""
+    gc.disable()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(
+    collector: pytest.Collector,
+) -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+    """Each worker loads the files in an order of its own, so in a fresh clone it finds most of them compiled."""
+    report = yield
+    if isinstance(collector, pytest.Directory) and (worker := os.environ.get("PYTEST_XDIST_WORKER")):
+        random.Random(worker + collector.nodeid).shuffle(report.result)
+    return report
+
+
 def pytest_collection_finish() -> None:
     """The collector passes over the test modules and what they loaded, as it does in the programs."""
     gc.collect()
     gc.freeze()
+    gc.enable()
 
 
 def pytest_unconfigure() -> None:

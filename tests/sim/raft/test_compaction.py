@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 from groundwork.core.consensus import Applied
-from groundwork.raft import library
 from tests.sim.raft.trio import A, B, C, Trio
 
 
@@ -19,7 +18,6 @@ def told(tmp_path: Path) -> Iterator[list[Trio]]:
     for trio in made:
         for name in list(trio.replicas):
             trio.crash(name)
-    library.use_clock()
 
 
 def test_a_snapshot_takes_many_short_turns(told: list[Trio], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

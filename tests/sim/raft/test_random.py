@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 import structlog
 
-from groundwork.raft import library
 from tests.effort import SEEDS
 from tests.sim.raft.hardened import Hardened, Slow
 from tests.sim.raft.stock import Stock
@@ -24,12 +23,11 @@ MOVING = Faults(full=0.001, wipe=0.0002, hand_over=0.015)
 
 @pytest.fixture(autouse=True)
 def quiet() -> Iterator[None]:
-    """Hundreds of crashes would be thousands of log lines; the library gets its real clock back afterwards."""
+    """Hundreds of crashes would be thousands of log lines."""
     before = structlog.get_config()
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
     yield
     structlog.configure(**before)
-    library.use_clock()
 
 
 def run(seed: int, folder: Path, build: Build, faults: Faults, steps: int = STEPS, *, apart: float = 0.0) -> World:

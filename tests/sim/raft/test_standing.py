@@ -7,7 +7,6 @@ import pytest
 
 from groundwork.core.consensus import Applied
 from groundwork.protos.raft.v1 import raft_pb2 as pb
-from groundwork.raft import library
 from groundwork.raft.confirm import APART_S
 from groundwork.raft.journal import Membership
 from tests.sim.raft.trio import NAMES, A, B, C, Trio, kinds, trio
@@ -208,7 +207,6 @@ def test_a_single_replica_leads_by_itself(tmp_path: Path) -> None:
         assert confirmed == [True]
     finally:
         alone.crash(A)
-        library.use_clock()
 
 
 @pytest.mark.long

@@ -125,7 +125,6 @@ def trio(tmp_path: Path) -> Iterator[Trio]:
     yield made
     for name in list(made.replicas):
         made.crash(name)
-    library.use_clock()
 
 
 def kinds(messages: list[pb.Message]) -> list[str]:

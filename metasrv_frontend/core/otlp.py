@@ -63,11 +63,10 @@ def _wrong(point: wire.NumberDataPoint | wire.HistogramDataPoint, series: Sequen
         return "it has no value"
     if not point.time_unix_nano:
         return "it has no time"  # it would replace the one before it, at the beginning of 1970
-    if isinstance(point, wire.HistogramDataPoint) and len(point.bucket_counts) not in (
-        0,
-        len(point.explicit_bounds) + 1,
-    ):
-        return "it must have one bucket more than it has bounds"
+    if isinstance(point, wire.HistogramDataPoint):
+        buckets, bounds = len(point.bucket_counts), len(point.explicit_bounds)
+        if buckets not in (0, bounds + 1):
+            return "it must have one bucket more than it has bounds"
     return ""
 
 

@@ -1,6 +1,5 @@
 """SQL text cut into statements, and each of them read."""
 
-import itertools
 from collections.abc import Sequence
 from itertools import pairwise
 from typing import NamedTuple, cast
@@ -60,7 +59,7 @@ class Statement(NamedTuple):
     def has_subquery(self) -> bool:
         """Whether a parenthesis in it may begin a query."""
         begins = (QUERIES | {"FROM"}) - {"("}
-        pairs = itertools.pairwise(self.words)
+        pairs = pairwise(self.words)
         return any(
             one.text == "(" and w.token_type is not TokenType.STRING and w.text.upper() in begins for one, w in pairs
         )

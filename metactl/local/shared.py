@@ -78,7 +78,7 @@ def check_log(objects: ObjectStoreConfig, in_kafka: bool) -> None:
 
 
 async def _lanes_needed(store: ObjectStore) -> list[Lane]:
-    """By some of its regions."""
+    """The lanes that a sample of the regions in this store would have to replay."""
     folders = sorted({tuple(key.split("/")[1:3]) for key in await store.list("regions/")})
     lanes = set[Lane]()
     for table, partition in folders[-REGIONS_ASKED:]:

@@ -11,6 +11,8 @@ from groundwork.core.errors import MetasrvError
 from metactl.drill.ledger import Row
 
 DEADLINE_S = 60.0
+READ_BACK_S = 100.0  # thousands of regions take a small machine longer than a frontend allows by itself
+ANSWER_S = 5.0  # behind a deadline, in which the frontend can say why it gave up
 _NO_TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # else each call reads the authorities of the machine: 80 ms
 
 
@@ -18,10 +20,12 @@ class SqlFailed(MetasrvError):
     """The frontend answered a statement with an error."""
 
 
-def run_sql(frontend: str, statement: str, deadline_s: float = DEADLINE_S) -> list[list[Any]]:
+def run_sql(frontend: str, statement: str, deadline_s: float | None = None) -> list[list[Any]]:
     """The rows of a query, or none for a statement that has no rows. Raises SqlFailed, which quotes the answer."""
+    headers = {"x-deadline-ms": f"{deadline_s * 1000:.0f}"} if deadline_s else {}
+    url, timeout_s = f"http://{frontend}/v1/sql", deadline_s + ANSWER_S if deadline_s else DEADLINE_S
     try:
-        answer = httpx.post(f"http://{frontend}/v1/sql", data={"sql": statement}, timeout=deadline_s, verify=_NO_TLS)
+        answer = httpx.post(url, data={"sql": statement}, headers=headers, timeout=timeout_s, verify=_NO_TLS)
     except httpx.HTTPError as error:
         raise SqlFailed(f"{statement[:80]!r}: {type(error).__name__} {error}") from error
     if answer.status_code != 200:
@@ -33,5 +37,5 @@ def run_sql(frontend: str, statement: str, deadline_s: float = DEADLINE_S) -> li
 def read_back(frontend: str, table: str) -> Iterator[Row]:
     """Every row of the drill's table."""
     statement = f"SELECT path, suffix, greptime_timestamp, size, cpu_ms FROM {table}"  # noqa: S608 - our own name
-    for path, suffix, time_ns, size, cpu_ms in run_sql(frontend, statement):
+    for path, suffix, time_ns, size, cpu_ms in run_sql(frontend, statement, READ_BACK_S):
         yield Row(path, suffix or "", time_ns, size, cpu_ms)

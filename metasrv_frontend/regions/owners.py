@@ -17,6 +17,7 @@ from metasrv_frontend.regions.route_waits import RouteWaits
 
 log = structlog.get_logger()
 REGIONS_AT_ONCE_MAX = 32
+LATE_SHARE = 0.25  # a region that gets no more of the time than this is not to blame for a missed deadline
 T = TypeVar("T")
 Attempt = Callable[[Route, float], Awaitable[T | FailedAttempt]]  # asks one owner, with what is left of the time
 
@@ -37,14 +38,29 @@ class Owners:
     async def ask(self, regions: Iterable[int], until_ms: float, attempt: Attempt[T]) -> list[T]:
         """What each owner gives, in the order of the regions. Raises RegionUnreachable, and what an attempt raises."""
         gate = asyncio.Semaphore(REGIONS_AT_ONCE_MAX)
+        late_ms = until_ms - LATE_SHARE * (until_ms - self.clock.now_ms())
+        asked_ms: dict[int, float] = {}  # of those that have not answered
+        answered = 0
 
         async def one(region_id: int) -> T:
+            nonlocal answered
             async with gate:
-                return await self._ask(region_id, until_ms, attempt)
+                asked_ms[region_id] = self.clock.now_ms()
+                answer = await self._ask(region_id, until_ms, attempt)
+            del asked_ms[region_id]
+            answered += 1
+            return answer
 
         tasks = [asyncio.create_task(one(region_id)) for region_id in regions]
         try:
             return list(await asyncio.gather(*tasks))
+        except RegionUnreachable as error:
+            if not answered or self.clock.now_ms() < until_ms or min(asked_ms.values()) < late_ms:
+                raise
+            raise RegionUnreachable(
+                f"{answered:,} of {len(tasks):,} regions had answered at the deadline, and the turn of the others came"
+                " too late: allow more time (x-deadline-ms, statement_timeout), or ask for fewer regions"
+            ) from error
         finally:
             for task in tasks:
                 task.cancel()

@@ -3,7 +3,7 @@
 import struct
 from collections.abc import Mapping, Sequence
 
-from metasrv_frontend.core.line_values import TIME_NS_MAX, checked_name, decoded
+from metasrv_frontend.core.line_values import STRING_BYTES_MAX, TIME_NS_MAX, checked_name, decoded
 from metasrv_frontend.core.refusals import BadLine, Refusals, TooCostly
 from metasrv_frontend.core.table_rows import I64_MIN, FieldColumn, TableRows
 
@@ -14,6 +14,7 @@ NULLS_MAX = 10_000_000
 LABEL_CHARACTERS_MAX = 1 << 27  # of all rows: a request has a value once, and each of its samples gets it
 SAMPLES_MAX = 2_000_000  # a bucket of a histogram takes one byte of a body, and becomes a row
 LABELS_MAX = 10_000_000  # of all series: a request has those of a resource once, and each of its series gets them
+SHORT_CHARACTERS = STRING_BYTES_MAX // 4  # no value of so many is too long: a character has at most four bytes
 
 
 class Samples:
@@ -30,27 +31,30 @@ class Samples:
         """Samples of one series; whether they are taken. A label without a value is none. Raises TooCostly."""
         self._count(len(times_ns), len(labels))
         try:
-            name = checked_name(metric.encode(), number, "metric")
-            tags = {
-                checked_name(label.encode(), number, "label"): decoded(value.encode(), number, f"label {label!r}")
-                for label, value in labels.items()
-                if value
-            }
+            table = self.tables.get(metric)
+            if table is None:
+                checked_name(metric.encode(), number, "metric")
+            tags = {label: value for label, value in labels.items() if value}
+            characters = sum(map(len, tags.values()))
+            # As a rule the names have been checked for a series before, and all values together are short.
+            if table is None or not tags.keys() <= table.tags.keys() or characters > SHORT_CHARACTERS:
+                for label, value in tags.items():
+                    checked_name(label.encode(), number, "label")
+                    decoded(value.encode(), number, f"label {label!r}")
             _check_times(number, times_ns)
         except BadLine as bad:
             self._count_characters(len(metric) + sum(map(len, labels)) + sum(map(len, labels.values())))
             self._refusals.add(bad.line, bad.reason)
             return False
-        table = self.tables.get(name)
         if table is None:
             if len(self.tables) >= TABLES_MAX:
                 raise TooCostly(f"more than {TABLES_MAX} metrics")
-            table = self.tables[name] = TableRows(name)
+            table = self.tables[metric] = TableRows(metric)
             table.fields[VALUE] = FieldColumn(VALUE, "float64", 0)
         self._nulls += table.add_series(tags)
         if self._nulls > NULLS_MAX:
             raise TooCostly(f"series with so different labels that they make more than {NULLS_MAX} nulls")
-        self._count_characters(len(times_ns) * sum(map(len, tags.values())))
+        self._count_characters(len(times_ns) * characters)
         table.row_series.extend([table.series - 1] * len(times_ns))
         table.times_ns.extend(times_ns)
         table.lines.extend([number] * len(times_ns))

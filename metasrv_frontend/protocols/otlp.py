@@ -14,6 +14,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from groundwork.core.errors import BadInput
+from metasrv_frontend.core.density import check_json, check_protobuf
 from metasrv_frontend.core.otlp import rows_of
 from metasrv_frontend.core.refusals import Refusals
 from metasrv_frontend.core.table_rows import TableRows
@@ -51,8 +52,10 @@ def _rows(body: bytes, kind: str, refusals: Refusals) -> dict[str, TableRows]:
     request = ExportMetricsServiceRequest()
     try:
         if kind == JSON:
+            check_json(body)
             json_format.Parse(body, request, ignore_unknown_fields=True)
         else:
+            check_protobuf(body, request.DESCRIPTOR)
             request.ParseFromString(body)
     except (DecodeError, json_format.ParseError, UnicodeDecodeError, RecursionError) as error:
         raise BadInput("body", f"it is no ExportMetricsServiceRequest in {kind}: {error}") from error

@@ -17,6 +17,7 @@ from groundwork.core.ports import Clock
 from groundwork.protos.prometheus.v1 import remote_pb2 as wire
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.budget import TooMuchData
+from metasrv_frontend.core.density import check_protobuf
 from metasrv_frontend.core.prometheus import Metric, metrics_of, rows_of, series_of, sql_of
 from metasrv_frontend.core.refusals import Refusals
 from metasrv_frontend.core.session import Session
@@ -108,6 +109,7 @@ class PrometheusApi:
 
 def _decoded(message: M, body: bytes) -> M:
     try:
+        check_protobuf(body, message.DESCRIPTOR)
         message.ParseFromString(body)
     except DecodeError as error:
         raise BadInput("body", f"it is no {message.DESCRIPTOR.name} of Prometheus: {error}") from error

@@ -48,7 +48,15 @@ def fitting(rows: TableRows, columns: Sequence[Column], refusals: Refusals) -> T
     """The rows that a table of these columns can hold, once it is widened by what is new. The others are refused."""
     known = {c.name: c for c in columns}
     room = COLUMNS_MAX - len(columns)
-    unfit: dict[int, str] = {}
+    # These go first: else a row that is refused would make a tag of what the others have as a field.
+    unfit = {
+        row: f"{name!r} is a tag, not a field"
+        for name in rows.tags
+        if name in rows.fields and name not in known
+        for row, value in enumerate(rows.fields[name].values)
+        if value is not None and rows.tags[name][rows.row_series[row]]
+    }
+    rows, unfit = _without(rows, unfit, refusals), {}
     for tag, values in rows.tags.items():
         new = Column(tag, "string", ColumnRole.TAG)
         column = known.setdefault(tag, new)
@@ -62,6 +70,10 @@ def fitting(rows: TableRows, columns: Sequence[Column], refusals: Refusals) -> T
     for field in rows.fields.values():
         room -= field.name not in known
         unfit.update(_unfit_rows(known.get(field.name), field, room))
+    return _without(rows, unfit, refusals)
+
+
+def _without(rows: TableRows, unfit: dict[int, str], refusals: Refusals) -> TableRows:
     for row in sorted(unfit):
         refusals.add(rows.lines[row], f"table {rows.name!r}: {unfit[row]}")
     return rows.without(unfit) if unfit else rows

@@ -112,3 +112,9 @@ def test_a_value_that_its_column_would_spoil_is_refused(kind: str, good: str, ba
     """As INSERT refuses it: a float does not become infinite, and a column of JSON has nothing else."""
     found, refused = written(f"m x={good} 1\nm x={bad} 2", Column("x", kind, ColumnRole.FIELD))
     assert (len(found), [line for line, _ in refused]) == (1, [2])
+
+
+def test_a_line_with_a_tag_and_a_field_of_one_name_leaves_that_name_to_the_others() -> None:
+    """So does a series of Prometheus with the label `greptime_value`, which is the name of every series' field."""
+    found, refused = written("m v=1 1\nm,v=a v=2 2\nm v=3 3")
+    assert (found, refused) == ([(1.0,), (3.0,)], [(2, "table 'm': 'v' is a tag, not a field")])

@@ -14,6 +14,8 @@ from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import (
 
 from groundwork.protos.prometheus.v1 import remote_pb2 as wire
 from metasrv_frontend.core.samples import STALE
+from metasrv_frontend.core.users import verifier_of
+from tests.core.frontend.test_odd_metrics import POINT, request_of
 from tests.integration.frontend.harness import World, cluster
 
 SNAPPY = {"content-encoding": "snappy", "content-type": "application/x-protobuf"}
@@ -167,3 +169,33 @@ async def test_bodies_that_are_none(tmp_path: Path) -> None:
                 answer = await post("/v1/metrics", content=body, headers={"content-type": kind})
                 assert answer.status_code == 400, (kind, body[:9])
         assert await c.world.rows("SHOW TABLES") == []
+
+
+@pytest.mark.long
+async def test_only_who_may_write_writes_metrics(tmp_path: Path) -> None:
+    """Nobody else makes a database or a table by them, whatever the method and however the path is spelled."""
+    secret = verifier_of("secret", b"0123456789abcdef")
+    (tmp_path / "users").write_text(f"reader:ro={secret}\nwriter:wo={secret}\n")
+    samples = packed(wire.WriteRequest(timeseries=[series({"__name__": "up"}, [(1, 1.0)])]))
+    points = request_of("gauge", [POINT]).SerializeToString()
+    doors = [
+        ("/v1/prometheus/write", samples, SNAPPY),
+        ("/v1/metrics", points, {}),
+        ("/v1/otlp/v1/metrics", points, {}),
+    ]
+    async with cluster(tmp_path, users_file=str(tmp_path / "users")) as c:
+        w = c.world
+
+        async def statuses(method: str, auth: Any, end: str = "") -> list[int]:
+            sent = (w.http.request(method, f"{p}{end}?db=new", content=b, headers=h, auth=auth) for p, b, h in doors)
+            return [(await one).status_code for one in sent]
+
+        w.http.auth = ("reader", "secret")
+        for end in ("", "/", "%0A"):
+            assert await statuses("POST", None, end) == [401] * 3
+            assert await statuses("POST", ("reader", "secret"), end) == [403] * 3
+        assert await statuses("POST", ("writer", "wrong")) == [401] * 3
+        assert await statuses("GET", ("reader", "secret")) == [405] * 3
+        assert ["new"] not in await w.rows("SHOW DATABASES")
+        assert await statuses("POST", ("writer", "secret")) == [204, 200, 200]
+        assert await w.rows("SHOW TABLES", db="new") == [["m"], ["up"]]

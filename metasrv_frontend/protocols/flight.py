@@ -222,20 +222,23 @@ class FlightServer(FlightServiceServicer):
     async def _asked(self, context: Context) -> AsyncIterator[Asker]:
         """Who asks, until when, and of which database; refusals become those of gRPC."""
         start_ms, status = self._clock.now_ms(), grpc.StatusCode.OK
-        self._calls += 1
         try:
-            yield await self._asker(context, start_ms)
+            asker = await self._asker(context, start_ms)
+            self._calls += 1  # only now: a stranger takes no user's place
+            try:
+                if self._calls > self._config.flight_calls_max:
+                    raise TooManyCalls(self._config.flight_calls_max)
+                yield asker
+            finally:
+                self._calls -= 1
         except MetasrvError as error:
             status = status_of(error)
             await context.abort(status, str(error))
         finally:
-            self._calls -= 1
             self._metrics.requests.labels("flight", status.name).inc()
             self._metrics.query_seconds.observe((self._clock.now_ms() - start_ms) / 1000)
 
     async def _asker(self, context: Context, start_ms: float) -> Asker:
-        if self._calls > self._config.flight_calls_max:
-            raise TooManyCalls(f"{self._config.flight_calls_max} calls are under way (flight_calls_max); ask again")
         user = ANYBODY
         if self._users.needed:
             found = self._credentials(context)
@@ -366,8 +369,7 @@ def _check_one_row(query: Prepared) -> None:
 
 def _headers(context: Context) -> Headers:
     """The metadata of a call, those parts that are text."""
-    found = {name: value for name, value in context.invocation_metadata() or () if isinstance(value, str)}
-    return Headers(found)
+    return Headers({name: value for name, value in context.invocation_metadata() or () if isinstance(value, str)})
 
 
 def _influx_query(ticket: bytes, asker: Asker) -> Message | None:

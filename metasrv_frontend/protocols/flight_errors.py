@@ -24,6 +24,9 @@ STATUSES = {
 class TooManyCalls(MetasrvError):
     """As many calls are under way as may be."""
 
+    def __init__(self, calls: int) -> None:
+        super().__init__(f"{calls} calls are under way (flight_calls_max); ask again")
+
 
 def status_of(error: MetasrvError) -> grpc.StatusCode:
     """The one that a call ends with."""

@@ -199,3 +199,18 @@ async def test_a_stranger_is_refused_before_what_he_sends_is_taken(tmp_path: Pat
                 f"/arrow.flight.protocol.FlightService/{method.name}"
             )(timeout=30)
             assert await call.code() == grpc.StatusCode.UNAUTHENTICATED
+
+
+async def test_strangers_take_no_place_among_the_calls_of_flight(tmp_path: Path, address: str) -> None:
+    """Also not while their passwords are looked at: a user who comes behind them is served."""
+    (tmp_path / "users").write_text(f"ann={verifier_of('secret', b'0123456789abcdef')}\n")
+    async with (
+        world(flight_listen=address, users_file=str(tmp_path / "users"), flight_calls_max=1),
+        grpc.aio.insecure_channel(address) as channel,
+    ):
+        handshake = channel.stream_stream("/arrow.flight.protocol.FlightService/Handshake")
+        calls: list[grpc.aio.StreamStreamCall[bytes, bytes]] = [
+            handshake(metadata=(("authorization", f"Token ann:{password}"),)) for password in [*"wrong", "secret"]
+        ]
+        assert await calls[-1].read() == b""
+        assert [(await call.code()).name for call in calls] == ["UNAUTHENTICATED"] * 5 + ["OK"]

@@ -298,12 +298,11 @@ class Queries(Selects):
         """Delete the rows that a condition fits, as they are when it is looked at; how many of them had not expired."""
         table = await self._catalog.present(delete.table, asker.session, asker.until_ms)
         reader = asker.user if delete.where else ANYBODY  # who deletes all rows learns nothing of any
-        query = keys_query(table, delete.where)
-        # Expired rows would be back if the time to live were raised. But they would change what a subquery finds.
-        expired = not any(statement.has_subquery for statement in await self.read(query))
-        alive_from = table.expires_below(self._clock.wall_ms())
+        query, now_ms = keys_query(table, delete.where), self._clock.wall_ms()
+        alive_from = table.expires_below(now_ms)
         # Strong: rows that another owner has acknowledged are there to be deleted, too.
-        found = await self.table(query, asker._replace(strong=True, user=reader, expired=expired))
+        # So are expired ones, which would be back if the time to live were raised. No subquery sees these.
+        found = await self.table(query, asker._replace(strong=True, user=reader, expired_at_ms=now_ms))
         if found.num_rows:
             rows = functools.partial(keys_to_batch, found)
             pieces = await self.beside(found.nbytes, functools.partial(_pieces, table, rows, "UTC", 0, deletes=True))

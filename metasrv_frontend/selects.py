@@ -53,7 +53,7 @@ class Asker(NamedTuple):
     until_ms: float
     gone: asyncio.Future[None]
     user: User = ANYBODY
-    expired: bool = False  # it also finds rows that are past the time to live and still stored
+    expired_at_ms: int = 0  # where given, the catalog STORED also has the rows that have expired by this wall time
 
 
 class Result(NamedTuple):
@@ -275,7 +275,7 @@ class Selects:
         """The query and its plan. A table not yet heard of is asked for."""
         await self._catalog.heard(asker.until_ms)
         statement = await self._in_engine_words(statement, asker)
-        asked = Query(statement.text, (), asker.session, analyzes=statement.analyzes)
+        asked = Query(statement.text, (), asker.session, analyzes=statement.analyzes, expired_at_ms=asker.expired_at_ms)
         # Also within a change: its refusal or its count tells of tables, views and their rows.
         query = await self._with_named(asked, statement) if "r" in asker.user.mode else asked
         for _ in range(TABLES_OF_QUERY_MAX):
@@ -343,7 +343,8 @@ class Selects:
     async def _read(self, read: Read, asker: Asker, budget: Share, question: int, disk: Disk | None) -> list[Sent]:
         if read.need.from_ns >= read.need.to_ns:
             return []
-        return await self._scanner.read(read, asker.strong, asker.until_ms, budget, question, disk, asker.expired)
+        expired = bool(asker.expired_at_ms)
+        return await self._scanner.read(read, asker.strong, asker.until_ms, budget, question, disk, expired)
 
 
 def _with_exact_bounds(query: Query) -> Query:

@@ -11,6 +11,7 @@ from groundwork.core.errors import BadInput
 from groundwork.core.table import DATABASE
 
 CATALOG = "greptime"  # the first of three parts of a table's name
+STORED = "stored"  # the catalog in which the query of a DELETE finds tables with their expired rows
 UTC = "UTC"
 _DISTANCE = re.compile(r"([+-])(\d{1,2}):?(\d{2})?")
 

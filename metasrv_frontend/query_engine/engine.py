@@ -13,13 +13,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain
 
 import pyarrow as pa
-from datafusion import DataFrame, RuntimeEnvBuilder, SessionConfig, SessionContext, SQLOptions
-from datafusion.catalog import Schema
+from datafusion import DataFrame, RuntimeEnvBuilder, SessionConfig, SessionContext, SQLOptions, col, lit
+from datafusion.catalog import Catalog, Schema
 from msgspec.structs import replace
 
 from groundwork.core.arrow import arrow_schema, in_zone
-from groundwork.core.table import DATABASE
-from metasrv_frontend.core.pushdown import Planned, Split, needs_of_plan
+from groundwork.core.table import DATABASE, Table
+from metasrv_frontend.core.pushdown import TIME_MIN, Planned, Split, needs_of_plan
 from metasrv_frontend.core.results import (
     Code,
     NoSuchTable,
@@ -31,13 +31,13 @@ from metasrv_frontend.core.results import (
     sent_schema,
 )  # fmt: skip
 from metasrv_frontend.core.rows import padded
-from metasrv_frontend.core.session import CATALOG, UTC, Session, TableName
+from metasrv_frontend.core.session import CATALOG, STORED, UTC, Session, TableName
 from metasrv_frontend.core.sql.quoting import quoted
 from metasrv_frontend.query_engine.answering import BESIDE_BYTES, begin, data_bytes
 from metasrv_frontend.query_engine.splitting import frame_of, register, split
 from metasrv_frontend.query_engine.wire import Answer, Query, Question, Wire
 
-_NO_TABLE = re.compile(r"table '(?:greptime\.)?(.+?)\.(.+)' not found")
+_NO_TABLE = re.compile(r"table '(?:greptime\.|stored\.)?(.+?)\.(.+)' not found")
 _NO_COLUMN = re.compile(r"No field named")
 # A sort goes to the disk by batches, and needs memory for several: a batch has a row for so many bytes of the pool.
 BYTES_A_ROW, BATCH_ROWS_MIN, BATCH_ROWS_MAX = 128 << 10, 1_024, 8_192
@@ -176,10 +176,27 @@ class QueryEngine:
             session.catalog(CATALOG).register_schema(schema_name, Schema.memory_schema(session))
         for (schema_name, name), partitions in found.items():
             session.register_record_batches(f"{quoted(schema_name)}.{quoted(name)}", partitions)
+        if query.expired_at_ms:
+            _keep_expired_apart(session, query.tables, query.expired_at_ms)
         for view in query.views:
             frame = session.sql_with_options(view.sql, self._options)
             session.register_view(f"{quoted(view.database)}.{quoted(view.name)}", frame)
         return session
+
+
+def _keep_expired_apart(session: SessionContext, tables: Sequence[Table], now_ms: int) -> None:
+    """Each table is in STORED with all its rows, and under its usual name without those that have expired."""
+    session.register_catalog_provider(STORED, Catalog.memory_catalog(session))
+    for database in {table.database for table in tables}:
+        session.catalog(STORED).register_schema(database, Schema.memory_schema(session))
+    for table in tables:
+        name, time = f"{quoted(table.database)}.{quoted(table.name)}", table.schema.time.name
+        rows = session.table(name)
+        session.register_view(f"{STORED}.{name}", rows)
+        if table.ttl_ms:
+            first = pa.scalar(max(table.expires_below(now_ms), TIME_MIN), rows.schema().field(time).type)
+            session.deregister_table(name)
+            session.register_view(name, rows.filter(col(quoted(time)) >= lit(first)))
 
 
 def _split(name: str) -> tuple[str, str]:

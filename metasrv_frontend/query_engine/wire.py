@@ -33,6 +33,7 @@ class Query(msgspec.Struct, frozen=True):
     system: dict[str, bytes] = {}  # tables that the frontend has itself, as Arrow streams, by `schema.name`
     views: tuple[ViewText, ...] = ()  # each behind those that it reads
     analyzes: bool = False  # an EXPLAIN that runs the query, too
+    expired_at_ms: int = 0  # where regions send expired rows too: the wall time by which only STORED has them
 
 
 class Question(msgspec.Struct, frozen=True):

@@ -55,15 +55,6 @@ class Statement(NamedTuple):
         """Whether an EXPLAIN runs the query, too."""
         return any(word.text.upper() == "ANALYZE" for word in self.words[1:3])
 
-    @property
-    def has_subquery(self) -> bool:
-        """Whether a parenthesis in it may begin a query."""
-        begins = (QUERIES | {"FROM"}) - {"("}
-        pairs = pairwise(self.words)
-        return any(
-            one.text == "(" and w.token_type is not TokenType.STRING and w.text.upper() in begins for one, w in pairs
-        )
-
     def names(self) -> set[str]:
         """What may be a table's name in it: lower case unless quoted."""
         return {

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 
 from groundwork.core.database import Database, View
 from groundwork.core.table import Column, ColumnRole, Table
-from metasrv_frontend.core.session import TableName
+from metasrv_frontend.core.session import STORED, TableName
 from metasrv_frontend.core.sql.quoting import literal, quoted
 from metasrv_frontend.core.sql.ranges import range_texts
 from metasrv_frontend.core.sql.types import type_text
@@ -59,10 +59,11 @@ def select_of(table: TableName, columns: Sequence[str]) -> str:
 
 
 def keys_query(table: Table, where: str) -> str:
-    """The key and time of each row that a condition fits, or of all."""
+    """The key and time of each stored row that a condition fits, or of all."""
     keys = ", ".join(quoted(column.name) for column in (*table.schema.tags, table.schema.time))
     condition = f" WHERE {where}" if where else ""
-    return f"SELECT {keys} FROM {quoted(table.database)}.{quoted(table.name)}{condition}"  # noqa: S608  # it only reads
+    name = f"{STORED}.{quoted(table.database)}.{quoted(table.name)}"
+    return f"SELECT {keys} FROM {name}{condition}"  # noqa: S608  # it only reads
 
 
 def _column(column: Column) -> str:

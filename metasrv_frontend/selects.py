@@ -26,6 +26,7 @@ from metasrv_frontend.core.session import Session, TableName
 from metasrv_frontend.core.sql.aligned import Aligned
 from metasrv_frontend.core.sql.decimal_bounds import with_exact_numbers
 from metasrv_frontend.core.sql.finer_bounds import with_exact_bounds
+from metasrv_frontend.core.sql.meanings import with_unique_names, with_usual_meanings
 from metasrv_frontend.core.sql.spellings import with_engine_names
 from metasrv_frontend.core.sql.text import Statement, statements
 from metasrv_frontend.core.sql.whole_times import times_of, with_days, with_whole_times
@@ -287,13 +288,15 @@ class Selects:
             except QueryFailed as refused:
                 if refused.code is Code.INVALID_SYNTAX and statement.names() >= {"range", "align"}:
                     text = await self._in_steps(statement, asker)
+                elif "require unique expression names" in str(refused):
+                    text = await self.beside(statement.size, functools.partial(with_unique_names, statement.text))
                 elif refused.code in (Code.PLAN_QUERY, Code.ENGINE_EXECUTE_QUERY):
                     text = with_days(statement, query.tables, str(refused))
                     if text == statement.text:
                         text = with_whole_times(statement, times_of(query.tables))
-                    if text == statement.text:
-                        raise
                 else:
+                    raise
+                if text == statement.text:
                     raise
                 (statement,) = await self.read(text)
                 query = replace(query, sql=text)
@@ -349,6 +352,7 @@ class Selects:
 
 def _with_exact_bounds(query: Query) -> Query:
     def exact(sql: str) -> str:
+        sql = with_usual_meanings(sql, query.tables)
         return with_exact_numbers(with_exact_bounds(sql, query.tables), query.tables)
 
     return replace(query, sql=exact(query.sql), views=tuple(view._replace(sql=exact(view.sql)) for view in query.views))

@@ -35,6 +35,7 @@ TOLD_MAX = 100_000
 _OPERATOR = re.compile(r" (?:AND|OR|[-+*/%&|]+) ")
 SCHEMAS_KEPT = 256
 _COMPARED = re.compile(r'[<>=] Timestamp\w+\(-?\d+, Some\("[^"]*"\)\)')  # a time to which the zone does not matter
+_ZONE = re.compile(r'Timestamp\w*\([-\w]+, (?:Some\()?"([^"]*)"')  # of a type or a time, as AT TIME ZONE makes them
 
 
 def split(session: SessionContext, plan: LogicalPlan, query: Query, here: SessionContext, explains: bool) -> Split:
@@ -43,8 +44,9 @@ def split(session: SessionContext, plan: LogicalPlan, query: Query, here: Sessio
     What the regions do is also told in words where somebody `explains` the plan.
     """
     told, zone = plan.display_indent(), query.session.zone
-    if zone != UTC and zone in _COMPARED.sub("", told):
-        return Split(why=f"plans lose the zone of a time that is made ({zone}) as they travel")
+    made = _COMPARED.sub("", told)
+    if lost := {one for one in (zone, *_ZONE.findall(made)) if one != UTC and one in made}:
+        return Split(why=f"plans lose the zone of a time that is made ({min(lost)[:WHY_MAX]}) as they travel")
     forgotten = _FORGOTTEN.search(told)
     if forgotten:
         return Split(why=f"plans lose this as they travel: {forgotten[0][-WHY_MAX:]}")

@@ -30,6 +30,7 @@ from metasrv_frontend.core.prometheus import metrics_of, sql_of
 from metasrv_frontend.core.refusals import Refusals
 from metasrv_frontend.core.sql import text as sql
 from metasrv_frontend.core.sql.aligned import Aligned
+from metasrv_frontend.core.sql.meanings import with_unique_names, with_usual_meanings
 from metasrv_frontend.core.sql.spellings import with_engine_names
 from metasrv_frontend.core.sql.statements import CopyForm
 from metasrv_frontend.core.sql.whole_times import with_whole_times
@@ -184,6 +185,7 @@ def _statements(body: bytes) -> None:
         if statement.verb in sql.QUERIES:
             with_whole_times(statement, {"ts": "timestamp_ms"})
             with_engine_names(statement)
+            with_unique_names(with_usual_meanings(statement.text, [CPU]))
             if statement.names() >= {"range", "align"}:
                 Aligned(statement).sql(CPU.schema, "UTC")
         else:

@@ -37,18 +37,26 @@ _FORMS: dict[type[exp.Expr], str] = {
     exp.NullSafeEQ: "({since} AND {until}) IS TRUE", exp.NullSafeNEQ: "({since} AND {until}) IS NOT TRUE",
 }  # fmt: skip
 _FLIPPED: dict[type[exp.Expr], type[exp.Expr]] = {exp.GTE: exp.LTE, exp.LTE: exp.GTE, exp.LT: exp.GT, exp.GT: exp.LT}
+Change = tuple[int, int, str]  # from a place of the text up to another: what stands there instead
 
 
 class _Placing(BoundedParser):
-    """Notes where in the text each side of a comparison is."""
+    """Notes where in the text each side of a comparison is, and where each column of a result ends."""
 
     FUNCTIONS: ClassVar = {}  # the engine knows what they take
+    LAMBDA_ARG_TERMINATORS: ClassVar = frozenset()  # an argument of one word is read as any other, and gets its place
 
     def _parse_bitwise(self) -> Any:
         start = self._curr.start if self._curr else 0
         found = super()._parse_bitwise()
         if found is not None:
             found.meta["place"] = (start, self._prev.end + 1)
+        return found
+
+    def _parse_expression(self) -> Any:
+        found = super()._parse_expression()
+        if found is not None:
+            found.meta["end of column"] = self._prev.end + 1
         return found
 
     def _parse_between(self, this: exp.Expr | None) -> Any:
@@ -73,23 +81,32 @@ def with_exact_bounds(sql: str, tables: Iterable[Table]) -> str:
     return with_comparisons(sql, partial(_exact, sql=sql, unit_ns=unit_ns))
 
 
-def with_comparisons(sql: str, anew: Callable[[exp.Expr], tuple[int, int, str] | None]) -> str:
+def with_comparisons(sql: str, anew: Callable[[exp.Expr], Change | None]) -> str:
     """The query with what `anew` says of each comparison: from where to where it is, and what stands there instead."""
+    changes, size, tree = [], 0, tree_of(sql)
+    for start, stop, put in filter(None, map(anew, tree.find_all(*_FORMS, exp.Between, exp.In) if tree else ())):
+        changes.append((start, stop, f"({put})"))
+        _check_size(size := size + len(put))
+    return changed(sql, changes)
+
+
+def tree_of(sql: str) -> exp.Expr | None:
+    """Of a query, with the places of its parts; None where it cannot be read here."""
     words = list(statements(sql)[0].words)
     begin = next((place for place, word in enumerate(words) if word.token_type in QUERY_WORDS), 0)  # behind EXPLAIN
     try:
         (tree,) = _Placing(dialect=People).parse(words[begin:], sql)
     except (ParseError, SqlSyntax, ValueError, RecursionError):
-        return sql
-    assert tree is not None
-    changes, size = [], 0
-    for change in filter(None, map(anew, tree.find_all(*_FORMS, exp.Between, exp.In))):
-        changes.append(change)
-        _check_size(size := size + len(change[2]))
+        return None
+    return tree
+
+
+def changed(sql: str, changes: Iterable[Change]) -> str:
+    """The text with these changes, but for those within another one."""
     parts, at = [], 0
     for start, stop, put in sorted(changes):
         if start >= at:
-            parts += [sql[at:start], f"({put})"]
+            parts += [sql[at:start], put]
             at = stop
     return "".join([*parts, sql[at:]])
 
@@ -102,7 +119,7 @@ def _check_size(size: int) -> None:
         )
 
 
-def _exact(compared: exp.Expr, sql: str, unit_ns: int) -> tuple[int, int, str] | None:
+def _exact(compared: exp.Expr, sql: str, unit_ns: int) -> Change | None:
     """From where to where a comparison is, and what stands there instead; None where it stays."""
     kind, value = type(compared), compared.this
     kinds: list[type[exp.Expr]]

@@ -5,6 +5,9 @@ from collections.abc import Callable, Sequence
 
 from sqlglot import Token, TokenType
 
+from metasrv_frontend.core.sql.errors import Unsupported
+from metasrv_frontend.core.sql.finer_bounds import Change
+from metasrv_frontend.core.sql.meanings import check_words
 from metasrv_frontend.core.sql.quoting import literal, quoted
 from metasrv_frontend.core.sql.text import Statement
 
@@ -18,10 +21,11 @@ _ELEMENT = re.compile(r'"((?:[^"\\]|\\.)*+)"|([^",{}\\]++)', re.DOTALL)
 _PARTS = {
     "YYYY": "%Y", "MONTH": "%B", "HH24": "%H", "HH12": "%I", "IYYY": "%G", "DDD": "%j", "MON": "%b", "DAY": "%A",
     "YY": "%y", "MM": "%m", "DD": "%d", "DY": "%a", "HH": "%I", "MI": "%M", "SS": "%S", "MS": "%3f", "US": "%6f",
-    "AM": "%p", "PM": "%p", "IW": "%V", "TZ": "%Z",
+    "AM": "%p", "PM": "%p", "IW": "%V", "TZ": "%Z", "Q": "%q", "FMDD": "%-d", "FMMM": "%-m", "FMMONTH": "%B",
+    "FMDAY": "%A",
 }  # fmt: skip
-_PART = re.compile("|".join(_PARTS), re.IGNORECASE)
-Change = tuple[int, int, str]  # from a place of the text up to another: what stands there instead
+# Text in quotes, one of those parts, or one that the engine lacks.
+_PART = re.compile(rf'"([^"]*)"|(?!SSSS)({"|".join(_PARTS)})|SSSS|FM|FF\d|TH(?!H)|WW|ID|CC|RM|OF|[DJWY]', re.IGNORECASE)
 
 
 class _Bracket:
@@ -33,13 +37,16 @@ class _Bracket:
 
 
 def with_engine_names(statement: Statement) -> str:
-    """The same query in the words of the engine."""
+    """The same query in the words of the engine. Raises Unsupported."""
+    check_words(statement)
     words = statement.words
     brackets = _brackets(words)
     changes: list[Change] = []
     for place, word in enumerate(words[:-1]):
         if word.token_type is TokenType.SELECT and words[place + 1].token_type is TokenType.FROM:
             changes.append((word.end + 1, word.end + 1, " 1"))
+        if word.text.lower() == "at" and _is_now_in_zone(words, place):  # else it is taken for that zone's time of day
+            changes.append((word.start, word.start, " AT TIME ZONE 'UTC' "))
         inside = brackets.get(place + 1)
         change = _CHANGES.get(word.text.lower()) if word.token_type not in _NAMES else None
         if change is not None and inside is not None and inside.end > 0:
@@ -49,6 +56,12 @@ def with_engine_names(statement: Statement) -> str:
         parts += [sql[at:start], put]
         at = stop
     return "".join([*parts, sql[at : words[-1].end + 1]])
+
+
+def _is_now_in_zone(words: Sequence[Token], at: int) -> bool:
+    """Whether this is the AT of `now() AT TIME ZONE`."""
+    around = " ".join(word.text.lower() for word in words[max(0, at - 3) : at + 3])
+    return around.endswith(("now ( ) at time zone", "current_timestamp at time zone"))
 
 
 def _brackets(words: Sequence[Token]) -> dict[int, _Bracket]:
@@ -113,8 +126,13 @@ def _to_char(words: Sequence[Token], place: int, inside: _Bracket) -> list[Chang
     form = words[inside.end - 1]
     if form.token_type is not TokenType.STRING or "%" in form.text or inside.commas[-1:] != [inside.end - 2]:
         return []
-    put = _PART.sub(lambda found: _PARTS[found[0].upper()], form.text)
-    return [(form.start, form.end + 1, literal(put))]
+    return [(form.start, form.end + 1, literal(_PART.sub(_part, form.text)))]
+
+
+def _part(found: re.Match[str]) -> str:
+    if found.lastindex is None:
+        raise Unsupported(f'{found[0]} in the pattern of to_char is not supported: write extract(), or text in "..."')
+    return _PARTS[found[2].upper()] if found[2] else found[1]
 
 
 def _any(words: Sequence[Token], place: int, inside: _Bracket) -> list[Change]:

@@ -26,6 +26,7 @@ SECONDS = "RANGE BETWEEN INTERVAL '5 seconds' PRECEDING AND CURRENT ROW"
         "SELECT host, dc, sum(n) FROM cpu GROUP BY GROUPING SETS ((host, dc))",
         f"SELECT ts, sum(n) OVER (ORDER BY ts {SECONDS}) FROM cpu",
         "SELECT ts, sum(n) OVER (ORDER BY n RANGE BETWEEN CURRENT ROW AND 3 FOLLOWING) FROM cpu",
+        "SELECT extract(hour FROM ts AT TIME ZONE 'UTC' AT TIME ZONE 'Asia/Tokyo') FROM cpu",
     ],
 )
 def test_nothing_is_lost_on_the_way(sql: str) -> None:

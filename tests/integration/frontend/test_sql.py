@@ -241,3 +241,6 @@ async def test_words_of_other_databases(tmp_path: Path) -> None:
         assert (region[0], *region[2:]) == ("t", "dn-1", "Yes")
         again = "CREATE TABLE u LIKE t; INSERT INTO u SELECT * FROM t; SELECT count(*) FROM u"
         assert await w.rows(again) == [[3]]
+        twice = "INSERT INTO u (host, ts, v) SELECT host, 1, 1 FROM t WHERE v = 3; SELECT v, v FROM u WHERE ts < 2"
+        assert await w.rows(twice) == [[1, 1]]
+        assert await w.rows("SELECT max(ts) - min(ts) > INTERVAL '1 day' FROM t") == [[True]]

@@ -1,0 +1,189 @@
+"""Queries that the engine would answer otherwise than PostgreSQL, without a word: they are written anew, or refused.
+
+A query is parsed for that only where its text has the words of such a case. One that cannot be parsed stays as it is.
+"""
+
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
+from itertools import pairwise, takewhile
+
+from sqlglot import Token, TokenType, exp
+
+from groundwork.core.table import Table
+from metasrv_frontend.core.sql.errors import Unsupported
+from metasrv_frontend.core.sql.finer_bounds import Change, changed, tree_of, with_comparisons
+from metasrv_frontend.core.sql.nodes import name_of
+from metasrv_frontend.core.sql.quoting import quoted
+from metasrv_frontend.core.sql.text import Statement, statements
+
+# By a word, or by two that follow each other.
+_MISREAD: dict[tuple[TokenType, ...], str] = {
+    (TokenType.CARET,): "^ is not supported: write power(a, b)",
+    (TokenType.SIMILAR_TO,): "SIMILAR TO is not supported: write LIKE, or ~ with a regular expression",
+    (TokenType.TABLE_SAMPLE,): "TABLESAMPLE is not supported: write WHERE random() < 0.1",
+    (TokenType.INTERSECT, TokenType.ALL): "INTERSECT ALL is not supported: leave out ALL, or compare counts",
+    (TokenType.EXCEPT, TokenType.ALL): "EXCEPT ALL is not supported: leave out ALL, or compare counts",
+}
+_OUTER_JOIN = re.compile(r"\b(?:left|right|full)\s+(?:outer\s+)?join\b", re.IGNORECASE)
+_BY_NAMES = re.compile(r"\b(?:using|natural)\b", re.IGNORECASE)
+_SPAN = r"(?:interval\b(?:\s*+'[^']*+')?\s*+\w*+|'[^']*+'\s*+(?:::|as)\s*+interval)"
+_COMPARED_SPAN = re.compile(rf"(?:[<>=]|between|\bin)[\s(-]*+(?:cast\s*+\()?{_SPAN}|{_SPAN}[\s)]*+[<>=]", re.IGNORECASE)
+_EPOCH = re.compile(r"epoch", re.IGNORECASE)
+_DIFFERENCE = re.compile(r"-(?!\s*+(?:\d|interval\b))", re.IGNORECASE)
+_PART_OF_DAY = re.compile(r"hour|min|sec|\d\s*+(?:h|hrs?|m|[mun]?s)\b|\.", re.IGNORECASE)
+_SPAN_WORDS = 8  # behind a day: two intervals, as in `- INTERVAL '1' DAY + INTERVAL '8' HOUR`
+
+
+def check_words(statement: Statement) -> None:
+    """Raises Unsupported for a word that the engine takes for something else, or passes over."""
+    kinds = [word.token_type for word in statement.words]
+    present = {*zip(kinds), *pairwise(kinds)}
+    for misread, said in _MISREAD.items():
+        if misread in present:
+            raise Unsupported(said)
+
+
+def with_usual_meanings(sql: str, tables: Iterable[Table]) -> str:
+    """The same query over these tables, as the engine gets it right. Raises Unsupported."""
+    if _BY_NAMES.search(sql) and _OUTER_JOIN.search(sql) and (tree := tree_of(sql)):
+        sql = changed(sql, [change for select in tree.find_all(exp.Select) for change in _joined(select)])
+    if _EPOCH.search(sql) and _DIFFERENCE.search(sql) and (tree := tree_of(sql)):
+        sql = changed(sql, [change for call in tree.find_all(exp.Extract, exp.Anonymous) for change in _epoch(call)])
+    if _COMPARED_SPAN.search(sql):
+        sql = with_comparisons(sql, partial(_spans, sql))
+    return _with_times_of_days(sql, tables)
+
+
+def with_unique_names(sql: str) -> str:
+    """The same query, in which a column of a result has a name of its own where it had that of one before it."""
+    changes, tree = [], tree_of(sql)
+    for select in tree.find_all(exp.Select) if tree else ():
+        seen = set()
+        for number, column in enumerate(select.expressions, 1):
+            if column.alias or column.is_star:
+                continue
+            if (name := _engine_name(column)) in seen:
+                end = column.meta["end of column"]
+                changes.append((end, end, f" AS {quoted(f'{column.output_name or name}:{number}')} "))
+            seen.add(name)
+    return changed(sql, changes)
+
+
+def _engine_name(column: exp.Expr) -> str:
+    """Casts and brackets are no part of it."""
+    whole = exp.Tuple(expressions=[column.copy()])
+    for part in list(whole.find_all(exp.Cast, exp.Paren, exp.AtTimeZone)):
+        part.replace(part.this)
+    return whole.sql()[1:-1].replace('"', "").lower()
+
+
+def _joined(select: exp.Select) -> Iterator[Change]:
+    """Of the two columns that an outer join has by one name, the engine may show the one that is null."""
+    joins = select.args.get("joins") or []
+    by_names = [join for join in joins if join.args.get("using") or join.method == "NATURAL"]
+    if not (select.args.get("from_") and any(join.side for join in by_names)):
+        return
+    to_right = [join for join in by_names if join.side in ("RIGHT", "FULL")]
+    _check_shared(select, to_right)
+    stars = [column for column in select.expressions if isinstance(column, exp.Star)]
+    if not stars:
+        return
+    sources = [_name_of(source) for source in (select.args["from_"].this, *(join.this for join in joins))]
+    plain = len(stars) == 1 and not any(stars[0].args.values())
+    if to_right or any(join.method for join in by_names) or not (plain and all(sources)):
+        raise _ambiguous("*")
+    twice = ["", *(", ".join(map(quoted, _shared(join))) for join in joins)]
+    put = [f"{one}.* EXCLUDE ({names})" if names else f"{one}.*" for one, names in zip(sources, twice, strict=True)]
+    end = stars[0].meta["end of column"]
+    yield end - 1, end, f" {', '.join(put)} "
+
+
+def _shared(join: exp.Join) -> list[str]:
+    return [name_of(name) for name in join.args.get("using") or ()]
+
+
+def _check_shared(select: exp.Select, joins: Sequence[exp.Join]) -> None:
+    """A shared name without a table's is the left column to the engine. In ORDER BY it may be one of the result."""
+    shared, natural = {name for join in joins for name in _shared(join)}, any(join.method for join in joins)
+    results = set(select.named_selects)
+    for column in select.find_all(exp.Column):
+        if column.table or not (natural or name_of(column.this) in shared) or column.parent_select is not select:
+            continue
+        sorts = isinstance(column.parent, exp.Ordered) and column.parent.parent is select.args.get("order")
+        if not (sorts and column.name in results):
+            raise _ambiguous(column.name)
+
+
+def _name_of(source: exp.Expr) -> str:
+    """By which a query knows a table or a subquery; "" where it has none."""
+    alias = source.args.get("alias")
+    parts = [alias.this] if alias else source.parts if isinstance(source, exp.Table) else []
+    return ".".join(quoted(name_of(part)) for part in parts if isinstance(part, exp.Identifier))
+
+
+def _ambiguous(column: str) -> Unsupported:
+    return Unsupported(
+        f"{column} without a table's name is not supported behind this outer join with USING or NATURAL: "
+        "say of which table it is, as in coalesce(a.host, b.host)"
+    )
+
+
+def _epoch(call: exp.Expr) -> Iterator[Change]:
+    """The engine cuts the difference of two times to whole seconds, but not an interval."""
+    part, *given = [call.this, call.expression] if isinstance(call, exp.Extract) else call.expressions or [call]
+    named = isinstance(call, exp.Extract) or call.name.lower() == "date_part"
+    if named and part.name.lower() == "epoch" and given and "place" in given[0].meta and not given[0].is_string:
+        start, stop = given[0].meta["place"]
+        yield from ((start, start, " ("), (stop, stop, ") + INTERVAL '0 seconds'"))
+
+
+def _spans(sql: str, compared: exp.Expr) -> Change | None:
+    """To the engine an interval of one day is longer than any number of hours, and than any difference of times."""
+    sides = list(compared.iter_expressions())
+    if not any(map(_is_span, sides)) or not all("place" in side.meta for side in sides):
+        return None
+    places = sorted(side.meta["place"] for side in sides)
+    start, stop = places[0][0], compared.meta.get("stop", places[-1][1])
+    seconds = [(a - start, b - start, f" date_part('epoch', CAST({sql[a:b]} AS INTERVAL)) ") for a, b in places]
+    return start, stop, changed(sql[start:stop], seconds)
+
+
+def _is_span(side: exp.Expr) -> bool:
+    side = side.unnest()
+    if isinstance(side, exp.Add | exp.Sub | exp.Neg):
+        return all(map(_is_span, side.iter_expressions()))
+    return isinstance(side, exp.Interval) or (isinstance(side, exp.Cast) and side.to.is_type("interval"))
+
+
+def _with_times_of_days(sql: str, tables: Iterable[Table]) -> str:
+    """To the engine a day and some hours are a day: so the day is made a time first."""
+    columns = [column for table in tables for column in table.schema.columns]
+    days = {one.name for one in columns if one.type == "date"} - {one.name for one in columns if one.type != "date"}
+    lower = sql.lower()
+    if "interval" not in lower or not (days or "date" in lower):
+        return sql
+    words = statements(sql)[0].words
+    ends = [
+        words[place - 1].end + 1
+        for place in range(2, len(words))
+        if _is_day(words[place - 2], words[place - 1], days) and _adds_hours(words[place : place + _SPAN_WORDS])
+    ]
+    return changed(sql, [(end, end, "::TIMESTAMP(6)") for end in ends])
+
+
+def _is_day(before: Token, word: Token, days: set[str]) -> bool:
+    """Whether `current_date`, `DATE '...'`, `::date`, `CAST(... AS DATE)` or a column of days ends with this word."""
+    if word.token_type in (TokenType.STRING, TokenType.R_PAREN):
+        return before.token_type is TokenType.DATE
+    name = word.text if word.token_type is TokenType.IDENTIFIER else word.text.lower()
+    return name in days or word.token_type is TokenType.CURRENT_DATE or (before.text, name) == ("::", "date")
+
+
+def _adds_hours(words: Sequence[Token]) -> bool:
+    """Whether these begin with intervals that are added or taken away, and that are not all whole days."""
+    if words[0].token_type not in (TokenType.PLUS, TokenType.DASH):
+        return False
+    kinds = (TokenType.PLUS, TokenType.DASH, TokenType.INTERVAL, TokenType.STRING, TokenType.DCOLON, TokenType.VAR)
+    spans = " ".join(word.text for word in takewhile(lambda word: word.token_type in kinds, words))
+    return "interval" in spans.lower() and _PART_OF_DAY.search(spans) is not None

@@ -1,0 +1,76 @@
+"""Queries that the engine by itself answers otherwise than PostgreSQL. What is expected here, PostgreSQL 15 answers."""
+
+from typing import Any
+
+import pytest
+
+from groundwork.core.table import Column, ColumnRole, Schema, Table
+from metasrv_frontend.core.sql.errors import Unsupported
+from metasrv_frontend.core.sql.meanings import with_unique_names, with_usual_meanings
+from metasrv_frontend.core.sql.spellings import with_engine_names
+from metasrv_frontend.core.sql.text import statements
+from metasrv_frontend.query_engine.engine import QueryEngine
+from tests.core.frontend.test_query_engine import ask, query
+
+DAYS = Table(
+    1, "t", Schema(1, (Column("ts", "timestamp_ns", ColumnRole.TIME), Column("d", "date", ColumnRole.FIELD))), (), 1
+)
+GAP = "(SELECT TIMESTAMP '2024-01-03 00:00:00.5' - TIMESTAMP '2024-01-01' AS gap) AS t"
+Z, A = "(SELECT 1 AS k, 2 AS x) AS z", "(SELECT 3 AS k, 4 AS y) AS a"
+SORTED = "(SELECT * FROM (VALUES (1), (3), (2)) AS v (n) ORDER BY n DESC) AS t"
+
+
+def first_row(sql: str) -> list[Any]:
+    """Of a query as the frontend gives it to the engine."""
+    text = with_usual_meanings(with_engine_names(statements(sql)[0]), [DAYS])
+    return [column[0].as_py() for column in QueryEngine(1 << 26).run(query(text), {}).columns]
+
+
+@pytest.mark.parametrize(
+    ("sql", "expected"),
+    [
+        (f"SELECT gap > INTERVAL '1 day', '3 days'::interval <= gap FROM {GAP}", [True, False]),
+        (f"SELECT gap NOT BETWEEN INTERVAL '1' DAY AND INTERVAL '1 month' FROM {GAP}", [False]),
+        ("SELECT INTERVAL '1 day' = INTERVAL '24 hours'", [True]),
+        (f"SELECT extract(epoch FROM gap) AS a, date_part('epoch', gap) AS b FROM {GAP}", [172_800.5] * 2),
+        ("SELECT extract(hour FROM current_date - INTERVAL '1 day' + INTERVAL '8 hours')", [8]),
+        ("SELECT extract(minute FROM d + INTERVAL '5' MINUTE) FROM (SELECT DATE '2024-01-01' AS d) AS t", [5]),
+        ("SELECT extract(hour FROM '2024-01-01'::date - '1h'::interval)", [23]),
+        ("SELECT extract(epoch FROM now() AT TIME ZONE 'Asia/Tokyo') = extract(epoch FROM now())", [True]),
+        (f"SELECT * FROM {Z} LEFT JOIN {A} USING (k)", [1, 2, None]),
+        (f"SELECT coalesce(z.k, a.k) AS k FROM {Z} FULL JOIN {A} USING (k) ORDER BY k DESC", [3]),
+        (f"SELECT n FROM {SORTED} LIMIT 1", [3]),
+        (f"SELECT n FROM {SORTED} WHERE n < 3", [2]),
+        ("""SELECT to_char(DATE '2024-05-01', 'YYYY-"Q"Q "day" FMDD')""", ["2024-Q2 day 1"]),
+    ],
+)
+def test_the_answer_is_that_of_postgresql(sql: str, expected: list[Any]) -> None:
+    """Lengths of time, days with hours, the present in a zone, outer joins by names, and the order of a subquery."""
+    assert first_row(sql) == expected
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT 2 ^ 3",
+        "SELECT 'abc' NOT SIMILAR TO 'a%'",
+        "SELECT count(*) FROM cpu TABLESAMPLE BERNOULLI (1)",
+        "SELECT n FROM cpu EXCEPT ALL SELECT 1",
+        "SELECT n FROM cpu INTERSECT ALL SELECT 1",
+        f"SELECT k FROM {Z} FULL JOIN {A} USING (k)",
+        f"SELECT y FROM {Z} RIGHT JOIN {A} USING (k) ORDER BY k",
+        f"SELECT * FROM {Z} RIGHT JOIN {A} USING (k)",
+        f"SELECT * FROM {Z} NATURAL LEFT JOIN {A}",
+        "SELECT to_char(now(), 'WW')",
+    ],
+)
+def test_what_would_be_answered_wrongly_is_refused(sql: str) -> None:
+    """With what to write instead."""
+    with pytest.raises(Unsupported, match=r"is not supported.*: (write|leave|say)"):
+        first_row(sql)
+
+
+def test_columns_of_one_name_get_names_of_their_own() -> None:
+    """The first keeps its name, by which the rest of the query knows it."""
+    found = ask(with_unique_names("SELECT n, 1, 1, CAST(n AS TEXT), (n) FROM (SELECT 7 AS n, 0, 0) AS t ORDER BY n"))
+    assert found.to_pylist() == [{"n": 7, "Int64(1)": 1, "1:3": 1, "n:4": "7", "n:5": 7}]

@@ -55,10 +55,13 @@ class _Cutter:
     def rest(self, relation: Json) -> Json:
         """The relation, in which cuts are replaced by reads of what they send."""
         [(kind, body)] = relation.items()
-        if kind == "aggregate" and self._is_local(body["input"]) and (parts := self._parts(body)):
-            return self._cut({kind: parts[0]}, *parts[1:])
-        if kind == "aggregate" and self._is_local(body["input"]) and self._repeats_nothing(body):
-            return {kind: {**body, "input": self._cut(_without_repetition(body["input"]))}}
+        if kind == "aggregate" and self._is_local(rows := _unsorted(body["input"])):
+            if parts := self._parts({**body, "input": rows}):
+                return self._cut({kind: parts[0]}, *parts[1:])
+            if self._repeats_nothing({**body, "input": rows}):
+                return {kind: {**body, "input": self._cut(_without_repetition(rows))}}
+        if kind == "fetch" and (sort := body["input"].get("sort")):
+            sort["input"] = _unsorted(sort["input"])
         if kind == "fetch" and self._takes_first(body):
             # The first of all are among the first of each. Only sorted ones have to be sorted again.
             below = self._cut({kind: _from_start(body)})
@@ -190,6 +193,14 @@ class _Cutter:
             [like, *_] = (told["extensionFunction"] for told in self.plan["extensions"] if "extensionFunction" in told)
             self.plan["extensions"].append({"extensionFunction": {**like, "functionAnchor": number, "name": name}})
         return {**measure, "measure": {**measure["measure"], "functionReference": number}}
+
+
+def _unsorted(relation: Json) -> Json:
+    """The same rows in any order, for what does not depend on that of a subquery or a view."""
+    [(kind, body)] = relation.items()
+    if kind == "sort":
+        return _unsorted(body["input"])
+    return {kind: {**body, "input": _unsorted(body["input"])}} if kind in ("filter", "project") else relation
 
 
 def _from_start(fetch: Json) -> Json:

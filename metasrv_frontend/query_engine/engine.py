@@ -38,6 +38,7 @@ from metasrv_frontend.query_engine.splitting import frame_of, register, split
 from metasrv_frontend.query_engine.wire import Answer, Query, Question, Wire
 
 _NO_TABLE = re.compile(r"table '(?:greptime\.|stored\.)?(.+?)\.(.+)' not found")
+_IN_STORED = re.compile(rf"(?<=[ ']){STORED}\.(?=[^ ]+\.[^ ]+\.)")  # before a column's name: people do not write it
 _NO_COLUMN = re.compile(r"No field named")
 # A sort goes to the disk by batches, and needs memory for several: a batch has a row for so many bytes of the pool.
 BYTES_A_ROW, BATCH_ROWS_MIN, BATCH_ROWS_MAX = 128 << 10, 1_024, 8_192
@@ -231,7 +232,7 @@ def _typed(error: BaseException, session: Session) -> QueryFailed:
     if not isinstance(error, Exception):
         text = f"the engine has a defect with this query ({text}): where an ORDER BY has a column twice, name it once"
     elif _NO_COLUMN.search(text):
-        code = Code.TABLE_COLUMN_NOT_FOUND
+        code, text = Code.TABLE_COLUMN_NOT_FOUND, _IN_STORED.sub("", text)
     elif "ParserError" in text:
         code = Code.INVALID_SYNTAX
     elif "Resources exhausted" in text:

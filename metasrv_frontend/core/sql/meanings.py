@@ -10,7 +10,7 @@ from itertools import pairwise, takewhile
 
 from sqlglot import Token, TokenType, exp
 
-from groundwork.core.table import Table
+from groundwork.core.table import Column, Table
 from metasrv_frontend.core.sql.errors import Unsupported
 from metasrv_frontend.core.sql.finer_bounds import Change, changed, tree_of, with_comparisons
 from metasrv_frontend.core.sql.nodes import name_of
@@ -46,13 +46,16 @@ def check_words(statement: Statement) -> None:
 
 def with_usual_meanings(sql: str, tables: Iterable[Table]) -> str:
     """The same query over these tables, as the engine gets it right. Raises Unsupported."""
+    columns = [column for table in tables for column in table.schema.columns]
     if _BY_NAMES.search(sql) and _OUTER_JOIN.search(sql) and (tree := tree_of(sql)):
         sql = changed(sql, [change for select in tree.find_all(exp.Select) for change in _joined(select)])
     if _EPOCH.search(sql) and _DIFFERENCE.search(sql) and (tree := tree_of(sql)):
-        sql = changed(sql, [change for call in tree.find_all(exp.Extract, exp.Anonymous) for change in _epoch(call)])
+        stored = {one.name for one in columns} - {one.alias for one in tree.find_all(exp.Alias) if one.find(exp.Sub)}
+        calls = tree.find_all(exp.Extract, exp.Anonymous)
+        sql = changed(sql, [change for call in calls for change in _epoch(call, stored)])
     if _COMPARED_SPAN.search(sql):
         sql = with_comparisons(sql, partial(_spans, sql))
-    return _with_times_of_days(sql, tables)
+    return _with_times_of_days(sql, columns)
 
 
 def with_unique_names(sql: str) -> str:
@@ -129,8 +132,13 @@ def _ambiguous(column: str) -> Unsupported:
     )
 
 
-def _epoch(call: exp.Expr) -> Iterator[Change]:
-    """The engine cuts the difference of two times to whole seconds, but not an interval."""
+def _epoch(call: exp.Expr, stored: set[str]) -> Iterator[Change]:
+    """The engine cuts the difference of two times to whole seconds, but not an interval.
+
+    A `stored` column is no difference, and stays as it is: dashboards ask for its epoch in millions of rows.
+    """
+    if not call.find(exp.Sub) and all(name_of(column.this) in stored for column in call.find_all(exp.Column)):
+        return
     part, *given = [call.this, call.expression] if isinstance(call, exp.Extract) else call.expressions or [call]
     named = isinstance(call, exp.Extract) or call.name.lower() == "date_part"
     if named and part.name.lower() == "epoch" and given and "place" in given[0].meta and not given[0].is_string:
@@ -156,9 +164,8 @@ def _is_span(side: exp.Expr) -> bool:
     return isinstance(side, exp.Interval) or (isinstance(side, exp.Cast) and side.to.is_type("interval"))
 
 
-def _with_times_of_days(sql: str, tables: Iterable[Table]) -> str:
+def _with_times_of_days(sql: str, columns: Sequence[Column]) -> str:
     """To the engine a day and some hours are a day: so the day is made a time first."""
-    columns = [column for table in tables for column in table.schema.columns]
     days = {one.name for one in columns if one.type == "date"} - {one.name for one in columns if one.type != "date"}
     lower = sql.lower()
     if "interval" not in lower or not (days or "date" in lower):

@@ -33,6 +33,7 @@ def first_row(sql: str) -> list[Any]:
         (f"SELECT gap NOT BETWEEN INTERVAL '1' DAY AND INTERVAL '1 month' FROM {GAP}", [False]),
         ("SELECT INTERVAL '1 day' = INTERVAL '24 hours'", [True]),
         (f"SELECT extract(epoch FROM gap) AS a, date_part('epoch', gap) AS b FROM {GAP}", [172_800.5] * 2),
+        (f"SELECT extract(epoch FROM ts) FROM {GAP.replace('gap', 'ts')}", [172_800.5]),
         ("SELECT extract(hour FROM current_date - INTERVAL '1 day' + INTERVAL '8 hours')", [8]),
         ("SELECT extract(minute FROM d + INTERVAL '5' MINUTE) FROM (SELECT DATE '2024-01-01' AS d) AS t", [5]),
         ("SELECT extract(hour FROM '2024-01-01'::date - '1h'::interval)", [23]),
@@ -47,6 +48,12 @@ def first_row(sql: str) -> list[Any]:
 def test_the_answer_is_that_of_postgresql(sql: str, expected: list[Any]) -> None:
     """Lengths of time, days with hours, the present in a zone, outer joins by names, and the order of a subquery."""
     assert first_row(sql) == expected
+
+
+def test_the_epoch_of_a_stored_time_costs_no_more() -> None:
+    """So Grafana asks. A dash in a text is no difference."""
+    sql = "SELECT floor(extract(epoch FROM ts) / 60) * 60 AS ts, count(*) FROM t WHERE 'web-a' > '' GROUP BY 1"
+    assert with_usual_meanings(sql, [DAYS]) == sql
 
 
 @pytest.mark.parametrize(

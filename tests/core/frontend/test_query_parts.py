@@ -52,6 +52,24 @@ def test_rows_behind_an_offset() -> None:
         assert not order or found == ask(sql)
 
 
+@pytest.mark.parametrize(
+    ("sql", "computed_there"),
+    [
+        ("SELECT dc, max(v), count(*) FROM {} WHERE ok GROUP BY dc ORDER BY dc", "aggregate"),
+        ("SELECT count(DISTINCT host), count(DISTINCT dc) FROM {}", "aggregate"),
+        ("SELECT n, ts FROM {} ORDER BY n, ts LIMIT 5", "fetch"),
+        ("SELECT n, ts FROM {} LIMIT 5", "fetch"),
+        ("SELECT max(n) FROM (SELECT * FROM {} LIMIT 5) AS first", "fetch"),
+        ("SELECT n, ts FROM {} WHERE ok", "filter"),
+    ],
+)
+def test_regions_do_their_part_of_a_sorted_subquery(sql: str, computed_there: str) -> None:
+    """Its order is given up where the answer does not depend on it, and only there."""
+    sql = sql.format("(SELECT * FROM cpu ORDER BY ts DESC) AS newest")
+    assert f'"{computed_there}"' in Serde.deserialize_bytes(_parts(sql)[0].plan).to_json()
+    same(sql, ordered=True)
+
+
 @pytest.mark.parametrize("function", ["stddev", "stddev_pop", "var_samp", "var_pop"])
 def test_spreads_are_computed_in_parts(function: str) -> None:
     """Also of values that lie close to each other and far from 0, of which sums of squares keep nothing."""

@@ -71,6 +71,7 @@ async def test_what_was_deleted_is_not_back_when_rows_are_kept_for_longer(tmp_pa
         await eventually(lambda: has(21))
         assert await affected("DELETE FROM c WHERE EXISTS (SELECT 1 FROM of_c o WHERE o.v > c.v)") == 0
         assert await affected("DELETE FROM c WHERE v IN (SELECT v FROM b)") == 0
+        assert "fields are logs.c." in (await w.sql("DELETE FROM logs.c WHERE no_such_column = 1")).text
         assert await affected("DELETE FROM logs.c WHERE logs.c.v IN (SELECT v + 2 FROM logs.c)") == 0
         await affected("ALTER DATABASE logs UNSET 'ttl'")
         await eventually(lambda: has(14, 21, 24))

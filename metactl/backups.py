@@ -151,7 +151,7 @@ class World:
                 store = open_object_store(config, self.workers)
         except BadInput as error:  # it speaks of a configuration file
             raise BadInput("PLACE", str(error).removeprefix(f"{error.field}: ")) from error
-        shelf = Shelf(PatientStore(store, self.clock, self._waits), text)
+        shelf = Shelf(PatientStore(store, self.clock, self._waits), text, on_a_disk=bool(config.directory))
         if await shelf.store.list(PREFIX):
             raise BadInput("PLACE", f"{text} is the object store of a cluster, not one for backups: name another place")
         if new and _share_a_disk(config.directory, self._own.directory):

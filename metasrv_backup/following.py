@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Mapping
 
-from groundwork.core.errors import BadInput, MetasrvError
+from groundwork.core.errors import BadInput, MetasrvError, StoreUnavailable
 from groundwork.core.ports import Clock
 from metasrv_backup.archive import Archive
 from metasrv_backup.core.documents import Record
@@ -42,12 +42,15 @@ class Following:
         first, thin_ms = True, self._clock.now_ms()
         while True:
             began_ms, owners, versions = self._clock.now_ms(), self._cluster.owners(), self._cluster.versions()
+            taking = self._begin(first)
             try:
-                record = await self._begin(first).run()
+                record = await taking.run()
                 self._archive.go_on_from(record)
                 self._tell(record)
                 first = False
             except MetasrvError as error:
+                if first and taking.in_its_place and isinstance(error, StoreUnavailable):
+                    await self._thin(rule)  # else each start would end at the same full disk
                 if first or isinstance(error, BadInput):
                     raise
                 self._told(f"this backup failed, and the next one comes: {error}")
@@ -60,7 +63,8 @@ class Following:
         try:
             records, now_ms = await self._shelf.records(), self._clock.wall_ms()
             numbers = staying(records, rule, now_ms)
-            await prune(self._shelf, [record for record in records if record.number not in numbers], now_ms)
+            if records:
+                await prune(self._shelf, [record for record in records if record.number not in numbers], now_ms)
         except MetasrvError as error:
             self._told(f"old backups are still there, and go later: {error}")
 

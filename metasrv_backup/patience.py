@@ -3,7 +3,7 @@
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
-from groundwork.core.errors import AlreadyExists, Refused, StoreRefused
+from groundwork.core.errors import AlreadyExists, Refused, StoreRefused, StoreUnavailable
 from groundwork.core.ports import Clock, ObjectStore, Workers
 from groundwork.objects.copying import copy_object
 from groundwork.runtime.retry import while_unavailable
@@ -44,6 +44,19 @@ class PatientStore:
         """For a name that is only ever given to these very bytes: whoever put them there, they are there."""
 
         await self._put(lambda: self._store.create(key, body))
+
+    async def put_in_place_of(self, spare: Sequence[str], key: str, body: bytes) -> None:
+        """The same, and each time that it fails one of these is deleted. It tries at once: others wait for room too."""
+
+        async def create() -> None:
+            for one in spare:
+                try:
+                    return await self._store.create(key, body)
+                except StoreUnavailable:
+                    await self._store.delete([one])
+            return await self._store.create(key, body)
+
+        await self._put(create)
 
     async def copy(self, key: str, source: "PatientStore", source_key: str, crc: int, workers: Workers) -> None:
         """The same with what another store has. Raises NotFound, Damaged where it has another CRC-32."""

@@ -14,6 +14,7 @@ from metasrv_backup.core.documents import (
     MOVES,
     PROOFS,
     RECORDS,
+    SPARE,
     STAYING,
     Contents,
     Losses,
@@ -29,6 +30,8 @@ from metasrv_backup.core.pages import page
 from metasrv_backup.patience import PatientStore
 
 AT_ONCE = 100
+# Several, since another writer may take the room of one before a list does.
+SPARES, SPARE_BYTES = tuple(f"{SPARE}{n}" for n in range(4)), 256 << 10
 _OURS = re.compile(
     rf"{FILES}.+\.\d{{10}}\.[0-9a-f]{{64}}|{RECORDS}\d{{10}}|({CONTENTS}|{STAYING}|{MOVES})\d+-[0-9a-f]+"
     rf"|{LOG}[^/]+/[0-9a-f]+/\d+/\d+-\d+-\d+-\d+"
@@ -38,9 +41,10 @@ _OURS = re.compile(
 class Shelf:
     """See the module docstring. Raises as PatientStore does."""
 
-    def __init__(self, store: PatientStore, name: str) -> None:
+    def __init__(self, store: PatientStore, name: str, on_a_disk: bool = False) -> None:
         """`name` is for people."""
         self.store, self.name = store, name
+        self._spares = SPARES if on_a_disk else ()
         self._last = self._base = ("", Contents((), (), ()))  # contents that were read or written last, by name
 
     async def keys(self, prefix: str) -> list[str]:
@@ -140,13 +144,23 @@ class Shelf:
                 f"another process finished backup {record.number} in {self.name} meanwhile, and that one counts",
             )
 
+    async def keep_room(self) -> None:
+        """Set some aside for give_up(), which has to write before anything is deleted."""
+        there = await self.store.list(SPARE) if self._spares else ()
+        for key in self._spares:
+            if key not in there:
+                await self.store.put(key, secrets.token_bytes(SPARE_BYTES))  # a disk may compress zeros
+
     async def give_up(self, numbers: Collection[int]) -> list[str]:
         """These backups count no more, whatever becomes of their records. The older lists, which are of no use now."""
+        if not numbers:
+            return []  # a list that frees nothing would use up the room of one that does
         older = await self.keys(STAYING)
         records = await self.records()
         until = records[-1].number
         staying = Staying(until, tuple(record.number for record in records if record.number not in numbers))
-        await self.store.put(f"{STAYING}{until:010d}-{secrets.token_hex(8)}", encode(staying))
+        key = f"{STAYING}{until:010d}-{secrets.token_hex(8)}"
+        await self.store.put_in_place_of(self._spares, key, encode(staying))
         return older
 
     async def _staying(self) -> list[Staying]:

@@ -62,6 +62,7 @@ class Taking:
         self._shelf, self._traffic, self._clock, self._workers, self._told = shelf, traffic, clock, workers, told
         self._sums, self._every = sums, every
         self._asking = sums  # owners, for checksums that are not known yet
+        self.in_its_place = False  # whether it has seen that the backups there are of no other cluster
         self._number = 1
         self._newest: Record | None = None
         self._base: Contents | None = None
@@ -105,6 +106,8 @@ class Taking:
                 f"{self._shelf.name} has backups of cluster {newest.cluster_id}, and this is {self._cluster_id}:"
                 " name another folder or prefix for this one",
             )
+        self.in_its_place = True
+        await self._shelf.keep_room()
         base = self._base = await self._to_build_on(newest) if newest is not None and newest.number == last else None
         self._newest, self._number = newest if base is not None else None, last + 1
         self._before = {region.manifest.region: region for region in base.regions} if base is not None else {}

@@ -160,7 +160,12 @@ class DirectoryStore:
     def _sweep(self) -> None:
         """Drop what dead processes left. Age is by the file system's own clock: that of a probe against theirs."""
         probe = Path(f"{self._name}probe")
-        probe.touch()
+        try:
+            probe.touch()
+        except OSError as error:
+            if error.errno in (errno.ENOSPC, errno.EDQUOT):
+                return  # who comes to make room must get in; the next one sweeps
+            raise
         now_s = probe.stat().st_mtime
         for path in Path(self._temporary).iterdir():
             try:

@@ -5,6 +5,7 @@
     files/regions/....0000000009.e3b0  a file under the name that it has in the cluster, with the backup that was the
                                        first to need it, and the SHA-256 of what is in it
     staying/0000000011-81d3...         which backups up to 11 were not given up
+    spare/3                            on a disk: bytes without a meaning, which make room for such a list
     log/dn-1/...                       what came behind the files of the last backups: see behind.py
     moves/1766178943000-6f1a...        regions that got another owner by that moment, and where their log goes on
     proofs/0000000012-17660...         backup 12 was opened and read at that moment, and what was found
@@ -31,7 +32,7 @@ from groundwork.core.table import Table
 
 FORMAT_VERSION = 1
 RECORDS, CONTENTS, FILES, STAYING, PROOFS = "backups/", "contents/", "files/", "staying/", "proofs/"
-MOVES = "moves/"
+MOVES, SPARE = "moves/", "spare/"
 Digest = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$")]
 T = TypeVar("T")
 

@@ -11,15 +11,16 @@ from tests.integration.cluster.metactl_runner import in_process
 from tests.sim.clock import run_sim
 
 
-def backup_in(folder: Path) -> None:
-    """One of two tables, of two regions each."""
+def backup_in(folder: Path, backups: int = 1) -> None:
+    """So many of two tables, of two regions each."""
 
     async def main() -> dict[str, bytes]:
         world = World(1)
         for region in world.regions.values():
             await region.move()
             region.write()
-        await world.take()
+        for _ in range(backups):
+            await world.take()
         return world.backups.objects
 
     for key, body in run_sim(main()).items():

@@ -4,6 +4,7 @@ import asyncio
 import os
 import subprocess
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -11,6 +12,8 @@ import pytest
 from groundwork.objects.directory import DirectoryStore
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.workers import ThreadWorkers
+from metactl.backups import World
+from metasrv_backup import patience
 from metasrv_backup.patience import PatientStore
 from tests.integration.cluster.metactl_runner import in_process
 from tests.integration.test_damaged_backups import backup_in
@@ -22,7 +25,7 @@ MIB = 1 << 20
 def disk(tmp_path: Path) -> Iterator[Path]:
     """A disk of 4 MiB."""
     made = os.geteuid() == 0 and subprocess.run(
-        ["mount", "-t", "tmpfs", "-o", "size=4m", "tmpfs", tmp_path], check=False
+        ["mount", "-t", "tmpfs", "-o", "size=4m,nr_inodes=100", "tmpfs", tmp_path], check=False
     )
     if not made or made.returncode:
         pytest.skip("nobody lets this process mount a disk")
@@ -49,6 +52,27 @@ async def test_it_goes_on_when_there_is_room(disk: Path) -> None:
     await putting
     assert await store.get("files/a") == body
     workers.close()
+
+
+def test_old_backups_go_from_a_disk_that_is_full(disk: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """To the last byte, and it takes no empty file either, as XFS does not then."""
+
+    async def keep_room() -> None:
+        world = World()
+        await (await world.shelf(str(disk / "kept"), "", new=True)).keep_room()
+        world.workers.close()
+
+    monkeypatch.setattr(patience, "PATIENCE_MS", 0)
+    backup_in(disk / "kept", backups=2)
+    asyncio.run(keep_room())
+    for number in range(100):
+        with suppress(OSError):
+            (disk / f"others-{number}").write_bytes(bytes(4 * MIB))
+    assert (os.statvfs(disk).f_bfree, os.statvfs(disk).f_ffree) == (0, 0)
+    done = in_process(disk, "backup", "prune", "kept", "--last=1", "--yes")
+    assert done.returncode == 0, done.stderr
+    assert [path.name for path in (disk / "kept/backups").iterdir()] == ["0000000002"]
+    assert "2 is whole" in in_process(disk, "backup", "verify", "kept").stdout
 
 
 def test_a_full_disk_is_told_before_a_proof(disk: Path) -> None:

@@ -11,7 +11,7 @@ from metasrv_backup.archive import Archive
 from metasrv_backup.core.documents import CONTENTS, FILES, MOVES, RECORDS, Record, Sum
 from metasrv_backup.core.keeping import Rule
 from metasrv_backup.following import Following
-from metasrv_backup.patience import PatientStore
+from metasrv_backup.patience import PATIENCE_MS, PatientStore
 from metasrv_backup.pruning import prune
 from metasrv_backup.traffic import Traffic
 from tests.core.backup.world import World
@@ -52,9 +52,11 @@ def test_a_round_costs_what_changed() -> None:
     run_sim(main())
 
 
-def _follow(world: World, told: list[Record | str], gate: Gate | None = None) -> "asyncio.Task[None]":
+def _follow(
+    world: World, told: list[Record | str], gate: Gate | None = None, on_a_disk: bool = False
+) -> "asyncio.Task[None]":
     """One follower, until it is cancelled."""
-    shelf = world.shelf(gate=gate)
+    shelf = world.shelf(gate=gate, on_a_disk=on_a_disk)
     source, logs = PatientStore(world.store, world.clock, print), ObjectsLog(world.store, world.clock, InlineWorkers())
     archive = Archive(world, source, logs, shelf, Traffic(world.clock), world.clock)
     following = Following(lambda first: world.taking(shelf, not first), shelf, archive, world, world.clock, told.append)
@@ -115,6 +117,79 @@ def test_old_backups_go_where_there_is_no_room_for_a_new_one() -> None:
         work.cancel()
         failed = [n for n, line in enumerate(told) if isinstance(line, str) and "No space left on device" in line]
         assert failed and isinstance(told[-1], Record), told
+
+    run_sim(main())
+
+
+def _full(world: World, stolen: int = 0) -> Gate:
+    """A disk that has no more room than is used now. So many times another writer is first when some becomes free."""
+    size = sum(map(len, world.backups.objects.values()))
+
+    async def gate(operation: str, key: str, when: str) -> None:
+        nonlocal size, stolen
+        if (operation, when) == ("create", "before"):
+            used = sum(map(len, world.backups.objects.values()))
+            if stolen and used < size:
+                size, stolen = used, stolen - 1
+            if used >= size:
+                raise StoreUnavailable("No space left on device")
+
+    return gate
+
+
+async def _two_old_ones(world: World) -> None:
+    """And a new one, on a disk."""
+    for region in world.regions.values():
+        await region.move()
+    for _ in range(3):
+        await asyncio.sleep(2 * 24 * 3600)
+        await world.take(world.shelf(on_a_disk=True))
+
+
+@pytest.mark.parametrize("stolen", [0, 3])
+def test_old_backups_go_where_no_byte_is_free(stolen: int) -> None:
+    """Also where another writer takes the room that was made, and however often nothing was to go before."""
+
+    async def main() -> None:
+        world = World(6)
+        await _two_old_ones(world)
+        shelf = world.shelf(gate=_full(world, stolen), on_a_disk=True)
+        for _ in range(5):
+            await prune(shelf, (), world.clock.wall_ms())
+        await prune(shelf, (await shelf.records())[:2], world.clock.wall_ms())
+        assert await world.check() == 1
+
+    run_sim(main())
+
+
+def test_a_follower_that_starts_on_a_full_disk_makes_room() -> None:
+    """It ends, since its first backup fails. The next one that is started must not find the same."""
+
+    async def main() -> None:
+        world = World(7)
+        await _two_old_ones(world)
+        with pytest.raises(StoreUnavailable, match="No space left"):
+            await _follow(world, [], _full(world), on_a_disk=True)
+        assert await world.check() == 1
+
+    run_sim(main())
+
+
+def test_a_follower_gives_up_nothing_in_a_place_that_it_could_not_read() -> None:
+    """The backups there may be those of another cluster."""
+
+    async def main() -> None:
+        world = World(8)
+        await _two_old_ones(world)
+
+        async def away(operation: str, key: str, when: str) -> None:
+            if key == f"{RECORDS}0000000003" and world.clock.now_ms() < back_ms:
+                raise StoreUnavailable("no answer")
+
+        back_ms = world.clock.now_ms() + PATIENCE_MS + 60_000
+        with pytest.raises(StoreUnavailable, match="no answer"):
+            await _follow(world, [], away)
+        assert await world.check() == 3
 
     run_sim(main())
 

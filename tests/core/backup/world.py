@@ -298,11 +298,11 @@ class World:
 
     # ---------------------------------------------------------------- backups
 
-    def shelf(self, faults: Faults | None = None, gate: Gate | None = None) -> Shelf:
+    def shelf(self, faults: Faults | None = None, gate: Gate | None = None, on_a_disk: bool = False) -> Shelf:
         """As one process has it."""
         quiet = Faults(latency_ms=(0.0, 20.0))
         store = SimObjectStore(self.backups, faults or quiet, self.random.randrange(1 << 30), gate)
-        return Shelf(PatientStore(store, self.clock, lambda _: None), "backups")
+        return Shelf(PatientStore(store, self.clock, lambda _: None), "backups", on_a_disk)
 
     def taking(self, shelf: Shelf, again: bool = False) -> Taking:
         """As `backup create` does it, or each time but the first of `backup follow`."""

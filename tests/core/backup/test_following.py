@@ -153,9 +153,9 @@ def test_old_backups_go_where_no_byte_is_free(stolen: int) -> None:
     async def main() -> None:
         world = World(6)
         await _two_old_ones(world)
-        shelf = world.shelf(gate=_full(world, stolen), on_a_disk=True)
         for _ in range(5):
-            await prune(shelf, (), world.clock.wall_ms())
+            await prune(world.shelf(gate=_full(world), on_a_disk=True), (), world.clock.wall_ms())
+        shelf = world.shelf(gate=_full(world, stolen), on_a_disk=True)
         await prune(shelf, (await shelf.records())[:2], world.clock.wall_ms())
         assert await world.check() == 1
 

@@ -6,12 +6,13 @@ import socket
 from collections.abc import Callable, Coroutine
 from typing import Any
 
+import msgspec
 import pytest
 from aiokafka.structs import BrokerMetadata
 
 from groundwork.core.errors import Sealed, StoreUnavailable
 from groundwork.lanes.kafka import partition
-from groundwork.lanes.kafka.brokers import Brokers, Shared, begin
+from groundwork.lanes.kafka.brokers import REQUEST_MS, Brokers, Shared, begin
 from groundwork.lanes.kafka.log import KafkaLog
 from groundwork.lanes.places import LaneLimits
 from groundwork.runtime.clock import SystemClock
@@ -80,6 +81,47 @@ async def test_p3_a_broker_that_is_silent_keeps_nobody_from_the_others(
             assert await reader.end() > end
             assert not connecting.done()
             connecting.cancel()
+
+
+async def test_p3_a_broker_that_kafka_has_missed_is_not_waited_for(kafka: KafkaConfig) -> None:
+    """P3: a writer and a sealer take it for the leader, and go on by the new one before their time is over."""
+    log = KafkaLog(kafka, secrets.token_hex(16), SystemClock(), LaneLimits(append_ms=REQUEST_MS * 0.9))
+    writer, topic = await log.open_writer(LANE, lambda position, entries: None), log._topics.name(LANE)
+    writer.admit()
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        known = writer._producer.client.cluster
+        for cluster in (known, log._brokers._asks._client.cluster):
+            cluster._brokers[NOBODY] = BrokerMetadata(NOBODY, *silent.getsockname(), None)
+        known._partitions[topic][0] = known._partitions[topic][0]._replace(leader=NOBODY)
+        position = await writer.append(b"entry")
+        log._brokers._leaders[topic] = NOBODY
+        assert await log.seal(LANE) > position
+    await writer.close()
+
+
+async def test_p3_a_lane_is_opened_while_brokers_that_are_named_are_silent(kafka: KafkaConfig) -> None:
+    """P3: to wait for one of them takes all the time that there is for it."""
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        named = (*[f"127.0.0.1:{silent.getsockname()[1]}"] * 2, *kafka.bootstrap_servers)
+        log = KafkaLog(msgspec.structs.replace(kafka, bootstrap_servers=named), secrets.token_hex(16), SystemClock())
+        async with asyncio.timeout(REQUEST_MS * 0.9 / 1000):
+            writer = await log.open_writer(LANE, lambda position, entries: None)
+        await writer.close()
+
+
+async def test_p3_a_silent_broker_is_not_waited_for_to_say_goodbye(kafka: KafkaConfig) -> None:
+    """P3: TLS waits half a minute for that, and a datanode opens new lanes only when its old ones are closed."""
+    log = KafkaLog(kafka, secrets.token_hex(16), SystemClock())
+    writer = await log.open_writer(LANE, lambda position, entries: None)
+    sockets = list(asyncio.get_running_loop()._transports.values())
+    for one in sockets:
+        one.pause_reading()
+    try:
+        async with asyncio.timeout(REQUEST_MS / 1000):
+            await writer.close()
+    finally:
+        for one in sockets:
+            one.abort()
 
 
 async def test_a_writer_that_is_closed_leaves_nothing_behind(kafka: KafkaConfig) -> None:

@@ -1,6 +1,7 @@
 """The servers that a cluster is built on fail, also in the middle of a failover. `make test-services` runs it."""
 
 import asyncio
+import signal
 import time
 from collections import Counter
 from collections.abc import Callable
@@ -8,9 +9,11 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from aiokafka.protocol.metadata import MetadataRequest
 
 from groundwork.core.errors import BadInput
 from groundwork.lanes.kafka.brokers import Brokers
+from groundwork.lanes.kafka.client import connect
 from groundwork.lanes.kafka.log import KafkaLog
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import EtcdConfig, KafkaConfig
@@ -70,6 +73,33 @@ def test_p1_kafka_over_three_sites_loses_one_in_a_failover(tmp_path: Path) -> No
         brokers[leader].kill()
         running.takes_writes()
         assert running.owners() == {"dn-2"}
+
+
+async def brokers_named_by(address: str) -> int:
+    """How many that broker has not missed."""
+    broker = await connect(address, {})
+    try:
+        return len((await broker.send(MetadataRequest([]))).brokers)
+    finally:
+        await broker.close()
+
+
+@needs("kafka")
+def test_p3_a_broker_of_kafka_falls_silent_in_a_failover(tmp_path: Path) -> None:
+    """P3: it is the one that leads the lanes of the datanode that is lost. With -s it says whose the time was."""
+    with kafka_brokers(tmp_path) as brokers, loaded(tmp_path, kafka=KafkaConfig(tuple(brokers))) as running:
+        ((leader, _),) = asyncio.run(leaders_of(Brokers(KafkaConfig(tuple(brokers))), "dn-1")).most_common(1)
+        other, began_s = min(brokers.keys() - {leader}), time.monotonic()
+        brokers[leader].send_signal(signal.SIGSTOP)
+        try:
+            running.cluster.kill(["dn-1"])
+            until("Kafka misses it", lambda: asyncio.run(brokers_named_by(other)) == 2, deadline_s=90)
+            missed_s = time.monotonic() - began_s
+            running.takes_writes()
+            print(f"Kafka missed it after {missed_s:.1f} s; all took writes after {time.monotonic() - began_s:.1f} s")
+            assert running.owners() == {"dn-2"}
+        finally:
+            brokers[leader].kill()
 
 
 @needs("etcd")

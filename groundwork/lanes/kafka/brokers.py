@@ -10,7 +10,6 @@ from typing import Any
 import aiokafka.client
 from aiokafka import AIOKafkaProducer
 from aiokafka.admin import AIOKafkaAdminClient
-from aiokafka.conn import create_conn
 from aiokafka.errors import (
     AuthenticationFailedError,
     ClusterAuthorizationFailedError,
@@ -28,18 +27,17 @@ from aiokafka.protocol.metadata import MetadataRequest
 
 from groundwork.core.entry import ENTRY_BYTES_MAX
 from groundwork.core.errors import BadInput, StoreRefused, StoreUnavailable
-from groundwork.lanes.kafka.client import Client
+from groundwork.lanes.kafka.client import Client, connect
 from groundwork.lanes.kafka.partition import TRANSACTION_MS, Partition
 from groundwork.runtime.config import KafkaConfig
 
 # The largest record: one entry, with what lies around it.
 RECORD_BYTES_MAX = ENTRY_BYTES_MAX + (64 << 10)
-# A broker that is silent for so long is asked no more, and the next leader is looked for.
+# A broker that is silent for so long is asked no more, though Kafka has not missed it.
 REQUEST_MS = 10_000
 RETRY_MS = 20
 FETCH_OF_4 = 4  # the oldest form of a read that Kafka 4.0 answers; those before it answer older ones, too
 _FILES = ("cafile", "certfile", "keyfile")
-_NOT_OF_CONNECTIONS = ("bootstrap_servers", "retry_backoff_ms")
 _REFUSALS = (
     AuthenticationFailedError, SaslAuthenticationFailed, UnsupportedSaslMechanismError,
     ClusterAuthorizationFailedError, TopicAuthorizationFailedError, TransactionalIdAuthorizationFailed,
@@ -143,6 +141,7 @@ class Brokers:
         async with self._asks.client() as client:
             admin = AIOKafkaAdminClient(**self._options)
             admin._client = client  # connected already
+            admin._send_request_to_node = client.send  # its own goes on calling a broker that Kafka has missed
             yield admin
 
     @contextlib.asynccontextmanager
@@ -162,13 +161,11 @@ class Brokers:
 
         Raises StoreRefused, StoreUnavailable.
         """
-        options = {name: value for name, value in self._options.items() if name not in _NOT_OF_CONNECTIONS}
         reasons = []
         for address in self.config.bootstrap_servers:
-            host, _, port = address.rpartition(":")
             try:
                 async with told_as_a_store():
-                    broker = await create_conn(host.strip("[]"), int(port), **options)
+                    broker = await connect(address, self._options)
             except StoreRefused as error:
                 raise StoreRefused(f"{address}: {error}") from error
             except StoreUnavailable as error:
@@ -191,6 +188,8 @@ class Brokers:
             **self._options, transactional_id=transactional_id, transaction_timeout_ms=TRANSACTION_MS,
             max_request_size=RECORD_BYTES_MAX,
         )  # fmt: skip
+        producer.client = producer._sender.client = Client(**self._options)
+        producer.client.cluster = producer._metadata
         try:
             async with told_as_a_store(), asyncio.timeout(REQUEST_MS / 1000):
                 await producer.start()

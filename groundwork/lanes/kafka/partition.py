@@ -18,7 +18,6 @@ from aiokafka.errors import (
     InvalidTxnState,
     KafkaError,
     LeaderNotAvailableError,
-    NodeNotReadyError,
     NoError,
     ProducerFenced,
     for_code,
@@ -167,7 +166,7 @@ class Partition:
     async def _find_leader(self) -> int:
         if self.topic not in self._leaders:
             # Without the last argument a broker may make a topic that it does not know, as it likes.
-            ((_, _, _, partitions),) = (await self._ask_any(MetadataRequest([self.topic], False))).topics
+            ((_, _, _, partitions),) = (await self._client.ask_any(MetadataRequest([self.topic], False))).topics
             leader = next((leader for _, _, leader, *_ in partitions if leader >= 0), None)
             if leader is None:
                 raise LeaderNotAvailableError(self.topic)
@@ -176,21 +175,8 @@ class Partition:
 
     async def _find_coordinator(self) -> int:
         if self._coordinator is None:
-            told = await self._ask_any(FindCoordinatorRequest(self.topic, CoordinationType.TRANSACTION))
+            told = await self._client.ask_any(FindCoordinatorRequest(self.topic, CoordinationType.TRANSACTION))
             if told.error_code:
                 raise for_code(told.error_code)
             self._coordinator = told.coordinator_id
         return self._coordinator
-
-    async def _ask_any(self, request: Any) -> Any:
-        """The first answer of any broker: it takes long to notice that one is gone."""
-        asked = [asyncio.create_task(self._client.send(one.nodeId, request)) for one in self._client.cluster.brokers()]
-        try:
-            for answer in asyncio.as_completed(asked):
-                with contextlib.suppress(KafkaError):
-                    return await answer
-            raise NodeNotReadyError("no broker answers")
-        finally:
-            for task in asked:
-                task.cancel()
-            await asyncio.gather(*asked, return_exceptions=True)

@@ -5,6 +5,7 @@ All reads are linearizable, as is etcd's default: a quorum of its members has a 
 
 import asyncio
 import contextlib
+import traceback
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, NoReturn
@@ -38,14 +39,23 @@ _REFUSED = (*_TOKEN_REFUSED, grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.
 
 @contextlib.contextmanager
 def _told_as_a_store(address: str) -> Iterator[None]:
-    """Raises StoreUnavailable, or StoreRefused, for what gRPC raises."""
+    """Raises StoreUnavailable, or StoreRefused, for what gRPC raises.
+
+    A call keeps its connection open for as long as anything knows of it, and an error may lie about for long. So the
+    frames that an error has come through must not know the call any more.
+    """
     try:
         yield
     except grpc.aio.AioRpcError as error:
+        traceback.clear_frames(error.__traceback__)
         kind = StoreRefused if error.code() in _REFUSED else StoreUnavailable
         raise kind(f"etcd at {address}: {error.code().name}: {error.details()}") from error
     except TimeoutError as error:
+        traceback.clear_frames(getattr(error.__cause__, "__traceback__", None))
         raise StoreUnavailable(f"etcd at {address} does not answer") from error
+    except asyncio.CancelledError as error:
+        traceback.clear_frames(error.__traceback__)
+        raise
 
 
 def get(key: str, end: str = "", revision: int = 0) -> pb.RequestOp:
@@ -166,6 +176,7 @@ class Client:
                 yield told.events
         finally:
             call.cancel()
+            del call  # see _told_as_a_store
 
     async def grant(self, ttl_s: int) -> tuple[int, int]:
         """A lease: its id, and for how many seconds it runs."""
@@ -187,6 +198,7 @@ class Client:
                 await asyncio.sleep(ttl_s / 3)
         finally:
             call.cancel()
+            del call  # see _told_as_a_store
 
     async def revoke(self, lease: int) -> None:
         """End a lease, and with it what was written under it. One that has run out is no error."""

@@ -13,7 +13,7 @@ from typing import NamedTuple
 import msgspec
 
 from groundwork.core.database import Database
-from groundwork.core.errors import Damaged, Refused
+from groundwork.core.errors import Damaged, Refused, StoreUnavailable
 from groundwork.core.ids import partition_of, region_ids
 from groundwork.core.manifest import Manifest, encode_manifest, manifest_key, sst_folder
 from groundwork.core.ports import Workers
@@ -112,7 +112,13 @@ class Restoring:
                 self._progress = self._progress._replace(tables=self._progress.tables + 1)
                 self._told(self._progress)
 
-        await together(work() for _ in range(TABLES_AT_ONCE))
+        try:
+            await together(work() for _ in range(TABLES_AT_ONCE))
+        except StoreUnavailable as error:
+            raise StoreUnavailable(
+                f"the restore of backup {self._record.number} is not finished: {error}. The tables that are back are"
+                " whole, and the others are not there yet. Mend that, and type the same again: it goes on"
+            ) from error
         for database in databases:
             for view in database.views:
                 await self._cluster.add_view(database.name, view)

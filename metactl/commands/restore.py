@@ -102,8 +102,11 @@ def restore(ctx: click.Context, place: str, number: int | None, to_ms: int | Non
             behind = ", and the log behind them" if log else ""
             said = f"{_described(wanted)}{behind}, {_as_of(record, as_of_ms, to_ms)}, into cluster {there.cluster_id}"
             click.echo(f"plan: {said}", err=settings(ctx).output == "json")
-            takes = render.duration_text(await _copying_ms(world, shelf, there, wanted, bytes_a_second))
-            click.echo(f"copying its files takes {takes}", err=settings(ctx).output == "json")
+            if goes_on:  # a trial would copy what is there already once more, and room may be what it ran out of
+                click.echo("it goes on where it was interrupted", err=settings(ctx).output == "json")
+            else:
+                takes = render.duration_text(await _copying_ms(world, shelf, there, wanted, bytes_a_second))
+                click.echo(f"copying its files takes {takes}", err=settings(ctx).output == "json")
             say_incomplete(incomplete(wanted), err=settings(ctx).output == "json")
             _say_expired(expired(wanted, record.began_ms, world.clock.wall_ms()), err=settings(ctx).output == "json")
             if dry_run:

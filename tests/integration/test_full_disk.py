@@ -13,9 +13,11 @@ from groundwork.objects.directory import DirectoryStore
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.workers import ThreadWorkers
 from metactl.backups import World
-from metasrv_backup import patience
+from metasrv_backup import patience, trial
 from metasrv_backup.patience import PatientStore
 from tests.integration.cluster.metactl_runner import in_process
+from tests.integration.cluster.test_backup import database, rows
+from tests.integration.cluster.test_dev_cluster import http
 from tests.integration.test_damaged_backups import backup_in
 
 MIB = 1 << 20
@@ -73,6 +75,35 @@ def test_old_backups_go_from_a_disk_that_is_full(disk: Path, monkeypatch: pytest
     assert done.returncode == 0, done.stderr
     assert [path.name for path in (disk / "kept/backups").iterdir()] == ["0000000002"]
     assert "2 is whole" in in_process(disk, "backup", "verify", "kept").stdout
+
+
+@pytest.mark.long
+def test_a_restore_goes_on_with_room_for_the_rest(
+    disk: Path, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """One of two tables is back when the store fails. It says what to do, and a trial takes no room then."""
+    folder = tmp_path_factory.mktemp("standalones")
+    monkeypatch.setattr(patience, "PATIENCE_MS", 5_000)
+    monkeypatch.setattr(trial, "LONG_ENOUGH_MS", 60_000)
+    with database(folder, "first") as address:
+        for table in ("one", "two"):
+            lines = (f'{table} s="{os.urandom(1_000).hex()}" {n}000000' for n in range(1_400))
+            http(address, "/v1/influxdb/write?db=public", "\n".join(lines))
+        assert in_process(folder, "backup", "create", "kept").returncode == 0
+    (folder / "second").mkdir()
+    (folder / "second/objects").symlink_to(disk)
+    with database(folder, "second") as address:
+        in_the_way = disk / "regions/2"
+        in_the_way.parent.mkdir(exist_ok=True)
+        in_the_way.touch()
+        failed = in_process(folder, "restore", "kept", "--yes")
+        assert (failed.returncode, "type the same again: it goes on" in failed.stderr) == (1, True), failed
+        ((back,),) = rows(address, "SHOW TABLES")
+        assert rows(address, f"SELECT count(*) FROM {back}") == [[1_400]]
+        in_the_way.unlink()
+        done = in_process(folder, "restore", "kept", "--yes")
+        assert done.returncode == 0, done.stderr
+        assert [rows(address, f"SELECT count(*) FROM {table}") for table in ("one", "two")] == [[[1_400]]] * 2
 
 
 def test_a_full_disk_is_told_before_a_proof(disk: Path) -> None:

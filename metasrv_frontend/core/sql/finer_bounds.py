@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any, ClassVar
 
 from sqlglot import TokenType, exp
-from sqlglot.errors import ParseError
+from sqlglot.errors import SqlglotError
 
 from groundwork.core.table import TIME_UNITS_NS, Table
 from metasrv_frontend.core.sql.dialect import QUERY_WORDS, People
@@ -96,7 +96,7 @@ def tree_of(sql: str) -> exp.Expr | None:
     begin = next((place for place, word in enumerate(words) if word.token_type in QUERY_WORDS), 0)  # behind EXPLAIN
     try:
         (tree,) = _Placing(dialect=People).parse(words[begin:], sql)
-    except (ParseError, SqlSyntax, ValueError, RecursionError):
+    except (SqlglotError, SqlSyntax, ValueError, RecursionError):
         return None
     return tree
 

@@ -5,7 +5,7 @@ from itertools import pairwise
 from typing import NamedTuple, cast
 
 from sqlglot import Token, TokenType
-from sqlglot.errors import ParseError, TokenError
+from sqlglot.errors import SqlglotError, TokenError
 
 from metasrv_frontend.core.sql.dialect import People, StatementParser
 from metasrv_frontend.core.sql.errors import SqlSyntax, Unsupported
@@ -103,7 +103,7 @@ def parse(statement: Statement) -> Parsed:
             raise SqlSyntax(f"there is nothing before a comma in line {word.line}")
     try:
         (parsed,) = _DIALECT.parser().parse(list(statement.words), statement.sql)
-    except (ParseError, ValueError) as error:  # the library raises the second for an empty name
+    except (SqlglotError, ValueError) as error:  # the library raises the second for an empty name
         raise (Unsupported if str(error).endswith(NOT_SUPPORTED) else SqlSyntax)(str(error)) from error
     except RecursionError as error:
         raise SqlSyntax("the statement is too deep: put fewer brackets into each other") from error

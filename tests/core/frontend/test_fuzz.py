@@ -15,7 +15,7 @@ INPUTS, BODIES = 1_000, 60
 FOUND = {
     "Arrow rows": [115_744, 860_435],
     "InfluxQL": [1_505_296],
-    "SQL": [1_574_648],
+    "SQL": [85_730, 1_574_648],
 }  # seeds beyond those that once found something
 
 

@@ -21,7 +21,7 @@ DISASTERS = $(shell $(ALONE) sh -c 'ip link set lo up && test -w /dev/net/tun' 2
 	$(PYTEST) tests/disasters
 
 .DEFAULT_GOAL := help
-.PHONY: help setup install demo test services test-services test-clients test-long guide mutants soak check types house format docs release protos lock clean
+.PHONY: help setup install demo test test-slow services test-services test-clients test-long guide mutants soak check types house format docs release protos lock clean
 
 help: ## list the commands
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -51,8 +51,11 @@ install: $(VENV)/bin/uv ## put the programs alone, as locked, where services run
 demo: $(STAMP) ## lose a site on this machine and watch nothing get lost (ARGS='--fault=site --json')
 	@$(BIN)/metactl demo $(ARGS)
 
-test: $(STAMP) ## run the tests, but for those of `make check`
-	@$(PYTEST) -n $(WORKERS) --ignore=tests/house $(ARGS)
+test: $(STAMP) ## run the tests, but for the slow ones and those of `make check`
+	@$(PYTEST) -n $(WORKERS) --ignore=tests/house -m 'not slow' $(ARGS)
+
+test-slow: $(STAMP) ## the tests that take several seconds each: wide searches, long waits, and bounds on memory and requests
+	@$(PYTEST) -n $(WORKERS) --ignore=tests/house -m slow $(ARGS)
 
 services: ## get the servers that some tests run against: S3, a proxy that delays, Kafka, etcd (needs Go, Java and Maven)
 	@$(PYTHON) -m tests.services.provision

@@ -1,6 +1,7 @@
 """How much is tried: `make test` tries a little, and more where METASRV_SEEDS is set, as by `make test-long`.
 
-A test marked `long` runs only there. One marked `more` runs everywhere, and tries more there.
+A test marked `long` runs only there. One marked `more` runs everywhere, and tries more there. One marked `slow` runs
+in `make test-slow` instead of `make test`.
 """
 
 import os

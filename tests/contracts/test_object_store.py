@@ -78,6 +78,7 @@ def test_a_part_is_read_without_the_rest(run: Run) -> None:
 
 
 @pytest.mark.parametrize("size", [PART_BYTES + 5, 2 * PART_BYTES])
+@pytest.mark.slow
 def test_a_large_body_is_made_and_fetched_in_pieces(run: Run, size: int) -> None:
     """It is in a file here and not in memory, and is created like any other: once."""
     workers, body = InlineWorkers(), os.urandom(size)

@@ -35,6 +35,7 @@ def test_quick_imports_leave_nothing_behind(monkeypatch: pytest.MonkeyPatch) -> 
     ("program", "not_yet"),
     [("metasrv.main", ["numpy", "obstore", "pyarrow"]), ("datanode_agent.service", ["datafusion", "obstore"])],
 )
+@pytest.mark.slow
 def test_a_program_loads_what_it_needs_when_it_needs_it(program: str, not_yet: list[str]) -> None:
     """A query engine takes as much memory as all that an idle datanode does besides."""
     script = f"import {program}, sys; print(sorted(sys.modules.keys() & {not_yet}))"

@@ -238,6 +238,7 @@ class SlowLink(BaseHTTPRequestHandler):
 LARGE = 2 * s3.LARGE_BYTES
 
 
+@pytest.mark.slow
 async def test_a_large_file_gets_over_a_slow_link(monkeypatch: pytest.MonkeyPatch) -> None:
     """In both directions. Else no merged file would ever reach such a store, and no flush could follow."""
     monkeypatch.setattr(s3, "REQUEST_TIMEOUT_MS", 6_500)  # a piece takes less, however busy this machine is

@@ -40,6 +40,7 @@ def _search(rules: Rules, bounds: Bounds, live: bool = False) -> Found:
 @pytest.mark.parametrize(
     "name", [pytest.param(name, marks=pytest.mark.long if n > 1 else ()) for n, name in enumerate(HOLDS)]
 )
+@pytest.mark.slow
 def test_the_rules_together_hold_and_nothing_gets_stuck(name: str) -> None:
     """P1, P2: no acknowledged write is lost, no two owners acknowledge, and every region can be served again."""
     found = _search(Rules(), HOLDS[name], live=True)

@@ -9,6 +9,7 @@ from tests.model.search import report, search
 @pytest.mark.parametrize(
     ("seqs", "start"), [(3, Lane()), pytest.param(4, Lane(segment=NO_SEGMENT), marks=pytest.mark.long)]
 )
+@pytest.mark.slow
 def test_the_rules_together_hold_and_nothing_gets_stuck(seqs: int, start: Lane) -> None:
     """P2: no interleaving acknowledges at or above an end, loses an entry below one, or leaves a lane unsealed.
 

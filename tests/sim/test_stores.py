@@ -60,6 +60,7 @@ def _tell(story: Callable[[Told], Awaitable[None]], layout: str = "sites") -> No
 
 
 @pytest.mark.parametrize("layout", ["sites", "pair"])
+@pytest.mark.slow
 def test_what_was_copied_outlasts_a_power_cut(layout: str) -> None:
     """P1: a store that says it has everything has it on its disk, and not in the memory of its machine."""
 
@@ -145,6 +146,7 @@ def test_a_store_that_is_alone_waits_in_peace() -> None:
     _tell(story)
 
 
+@pytest.mark.slow
 def test_the_next_leader_is_where_clients_write() -> None:
     """What they write waits for one way to another site then, and not for two: a failover writes as well."""
 

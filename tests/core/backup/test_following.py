@@ -93,6 +93,7 @@ def test_a_new_owner_is_not_waited_for() -> None:
     run_sim(main())
 
 
+@pytest.mark.slow
 def test_old_backups_go_where_there_is_no_room_for_a_new_one() -> None:
     """So backups go on by themselves when some of them are old enough, and nobody has to wake up."""
 
@@ -194,6 +195,7 @@ def test_a_follower_gives_up_nothing_in_a_place_that_it_could_not_read() -> None
     run_sim(main())
 
 
+@pytest.mark.slow
 def test_nothing_piles_up() -> None:
     """Two followers in one place for three hours: every backup that stays is whole, and the others leave nothing."""
 

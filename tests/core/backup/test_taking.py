@@ -18,6 +18,7 @@ from tests.sim.objects import Bucket, SimObjectStore
 
 
 @pytest.mark.parametrize("seed", range(20))
+@pytest.mark.slow
 def test_a_backup_is_a_prefix_of_what_was_acknowledged(seed: int) -> None:
     """P1: each has everything that was acknowledged before it began, and no hole, whatever happens meanwhile.
 

@@ -20,6 +20,7 @@ FOUND = {
 
 
 @pytest.mark.parametrize("name", DECODERS)
+@pytest.mark.slow
 def test_broken_input(name: str) -> None:
     """What cannot be read is refused with a reason; a seed that fails is the same one each time."""
     bodies, decode = DECODERS[name]

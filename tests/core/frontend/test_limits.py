@@ -41,6 +41,7 @@ def test_a_dashboard_of_short_steps_over_a_long_time(monkeypatch: pytest.MonkeyP
         answer(0, 10)
 
 
+@pytest.mark.slow
 def test_a_long_text_of_influxql() -> None:
     """Its words are read one after the other, and each once."""
     start_s = time.process_time()

@@ -55,6 +55,7 @@ ODD = [
 @example(["m,t=a f=1 5", "", "n,t=a g=1i 5"])
 @example(["m,t=a f=1 5", "n,t=a g=1i 5", " m,t=a f=3 5"])  # a line that does not begin with its measurement
 @given(st.lists(st.one_of(*[st.sampled_from(PLAIN)] * 3, st.sampled_from(ODD)), max_size=9))
+@pytest.mark.slow
 def test_lines_of_one_shape_between_others(lines: list[str]) -> None:
     """What is read by columns changes nothing of the lines around it, nor of what is said of the bad ones."""
     body = "\n".join(lines).encode()

@@ -316,6 +316,7 @@ PREDICATES = st.recursive(
 @pytest.mark.more
 @settings(max_examples=examples(120), derandomize=True)
 @given(PREDICATES)
+@pytest.mark.slow
 def test_any_predicate(predicate: str) -> None:
     """Whatever the predicate, what is pushed down never loses a row."""
     first = re.findall(r"('[^']+') (?:<|<=|>|>=|=) ts", predicate)

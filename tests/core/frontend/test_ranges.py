@@ -4,6 +4,7 @@ import operator
 from itertools import product
 from typing import Any
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -41,6 +42,7 @@ def tables(draw: st.DrawFn) -> Table:
 
 
 @given(tables())
+@pytest.mark.slow
 def test_the_statement_that_is_shown_makes_the_same_partitions(table: Table) -> None:
     """Also over the wire."""
     assert table_from_wire(table_to_wire(table)) == table
@@ -56,6 +58,7 @@ CONDITIONS = st.one_of(
 
 
 @given(tables(), st.lists(CONDITIONS, max_size=4))
+@pytest.mark.slow
 def test_a_query_reads_every_partition_that_may_have_its_rows(table: Table, conditions: list[Any]) -> None:
     """An absent value fits no condition, as in SQL."""
     assert table.ranges is not None

@@ -78,6 +78,7 @@ COSTLY = {
 
 
 @pytest.mark.parametrize("sql", COSTLY.values(), ids=COSTLY)
+@pytest.mark.slow
 def test_text_that_costs_much(sql: str) -> None:
     """What is deep, long or ambiguous is refused soon, and takes no process with it."""
     began_ms = SystemClock().now_ms()

@@ -40,6 +40,7 @@ def counted_by_regions(sql: str) -> bool:
         pytest.param(f"host ~ '^(?s:{HOSTS})$'", "host >= 'h2'", id="the same from Prometheus"),
     ],
 )
+@pytest.mark.slow
 def test_patterns(condition: str, for_duckdb: str) -> None:
     """Regions match them. Null neither matches nor fails to."""
     for form in ("SELECT count(*) FROM cpu WHERE {}", "SELECT {} AS k, count(*) FROM cpu GROUP BY k"):

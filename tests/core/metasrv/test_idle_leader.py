@@ -114,6 +114,7 @@ def test_p3_a_leader_rests_no_longer_than_until_a_datanode_is_late() -> None:
 
 @pytest.mark.more
 @pytest.mark.parametrize("seed", range(3 if LONG else 1))
+@pytest.mark.slow
 def test_what_was_not_looked_at_again_has_not_changed(seed: int) -> None:
     """T2, T16, T17, T18: whatever happens to nodes and leaders, each view is what a look at all nodes would give."""
     chance = random.Random(seed)

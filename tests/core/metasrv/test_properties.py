@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 
 import msgspec
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -236,6 +237,7 @@ def _gist(orders: dict[int, Order]) -> dict[int, tuple[object, ...]]:
 
 @settings(max_examples=150)
 @given(st.lists(st.tuples(st.integers(0, len(MAKERS) - 1), st.lists(SMALL, min_size=12, max_size=12)), max_size=40))
+@pytest.mark.slow
 def test_every_sequence_of_commands(steps: list[tuple[int, list[int]]]) -> None:
     """P2: tokens grow, replicas agree, one owner, no ended lane takes a region, none leaves one without an end."""
     checked = Checked()

@@ -144,6 +144,7 @@ class History:
             assert not (named and self.world.machine.state.is_finished(lane)), "its topic in Kafka would be deleted"
 
 
+@pytest.mark.slow
 def test_p1_no_lane_is_trimmed_beyond_what_the_newest_manifests_need() -> None:
     """P1: several regions on several lanes, moves, failovers, late and repeated reports of any owner there ever was."""
     ends = 0
@@ -290,6 +291,7 @@ def test_every_busy_lane_has_its_turn_to_be_trimmed() -> None:
     assert all(record.trim >= 200 for record in state.lanes.values())
 
 
+@pytest.mark.slow
 def test_lanes_with_many_regions_are_looked_at_in_several_goes() -> None:
     """No look stalls the leader, and all are trimmed as soon as they would be together."""
     world = World()

@@ -108,6 +108,7 @@ async def test_a_sealer_stopped_anywhere_never_seals_below_an_acknowledged_entry
 
 
 @pytest.mark.parametrize("seed", range(80))
+@pytest.mark.slow
 async def test_random_interleavings_of_all_faults(seed: int) -> None:
     """P1, P2: a writer, three sealers and a trimmer under latency, 503 and lost replies, in many orders."""
     dice = random.Random(seed)

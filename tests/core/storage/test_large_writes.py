@@ -31,6 +31,7 @@ def test_it_has_all_fields_of_the_messages() -> None:
 
 @settings(max_examples=examples(50))
 @given(REQUESTS, BATCHES)
+@pytest.mark.slow
 def test_both_read_what_both_make(request: pb.WriteRequest, batch: bytes) -> None:
     """So frontends and datanodes of the last release work with these."""
     raw = encode_large(request, batch)

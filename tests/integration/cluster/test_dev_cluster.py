@@ -75,6 +75,7 @@ def ask_json(folder: Path, *arguments: str) -> Any:
     return json.loads(done.stdout)
 
 
+@pytest.mark.slow
 def test_an_operators_round(cluster: tuple[Path, SavedContext]) -> None:
     """Write, read, look at everything, move a region (plan first), drain and undo, pause and resume, explain."""
     folder, context = cluster
@@ -340,6 +341,7 @@ def test_a_site_is_lost_and_comes_back(cluster: tuple[Path, SavedContext]) -> No
     assert (started.returncode, started.stdout) == (0, "metasrv-3 is ready\n"), started.stderr
 
 
+@pytest.mark.slow
 def test_a_backup_without_datanodes(cluster: tuple[Path, SavedContext]) -> None:
     """P1: all datanodes are killed, and a backup that is taken then has every acknowledged row."""
     folder, _ = cluster

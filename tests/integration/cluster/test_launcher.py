@@ -80,6 +80,7 @@ def test_a_process_that_ends_is_reported_with_its_last_words(tmp_path: Path) -> 
     ports.close()
 
 
+@pytest.mark.slow
 def test_ctrl_c_ends_everything(tmp_path: Path) -> None:
     """SIGINT in the middle of a drill: one line, exit 130, no process left."""
     folder = tmp_path / "drill"

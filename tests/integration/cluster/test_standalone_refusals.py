@@ -24,6 +24,8 @@ from tests.integration.cluster.standalones import prepared
 from tests.ports import free_ports
 from tests.stores import Stores
 
+pytestmark = pytest.mark.slow
+
 
 def test_p1_not_on_a_store_that_is_not_mounted(tmp_path: Path) -> None:
     """It would begin without any table, and what it took there would be hidden by the next mount."""

@@ -5,6 +5,7 @@ import gc
 from collections import Counter
 
 import msgspec
+import pytest
 
 from datanode_agent.engine.config import OPENS_IN_A_BUCKET
 from datanode_agent.engine.departed import KNOWN_MAX, Departed
@@ -38,6 +39,7 @@ class Crowd:
             await asyncio.sleep(0.05)  # so much slower than what comes before it that they would pile up
 
 
+@pytest.mark.slow
 async def test_the_store_is_asked_for_few_things_at_once(bucket: Bucket) -> None:
     """Sixty regions are opened, flushed and scanned together: the calls under way stay within what is configured."""
     gate, config = Crowd(), msgspec.structs.replace(QUIET, opens_parallel_max=10)

@@ -95,6 +95,7 @@ def _at_every_step(run: Callable[[Bucket, int], Awaitable[bool]]) -> int:
 
 
 @pytest.mark.more
+@pytest.mark.slow
 def test_p1_a_crash_at_every_step_of_an_owner() -> None:
     """P1: wherever the owner dies, the next one has every acknowledged row and serves."""
 

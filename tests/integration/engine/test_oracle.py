@@ -167,6 +167,7 @@ class World:
 @pytest.mark.parametrize("mode", ["last_row", "last_non_null"])
 @given(operations=st.lists(operation, max_size=14))
 @settings(max_examples=examples(60), derandomize=True, database=None)
+@pytest.mark.slow
 def test_scans_agree_with_a_dictionary(mode: MergeMode, operations: list[tuple[str, Any]]) -> None:
     """After any operations, in any order, a scan finds exactly the last write of each key and time."""
 

@@ -4,6 +4,7 @@ import asyncio
 from typing import Any
 
 import msgspec
+import pytest
 
 from datanode_agent.config import DatanodeConfig
 from datanode_agent.engine.engine import Engine
@@ -92,6 +93,7 @@ def test_puts_are_kept_apart_in_a_bucket_only() -> None:
     assert (put_ms({"s3_bucket": "metrics"}, lane_put_ms=0), put_ms({"directory": "/x"}, lane_put_ms=50)) == (0, 50)
 
 
+@pytest.mark.slow
 async def test_p4_a_region_is_away_no_longer_where_lanes_put_now_and_then() -> None:
     """P3, P4: what a move waits for is put at once, and so is the first write to the next owner."""
     for after_ms in (0, 20, 60):  # the move begins anywhere between two puts

@@ -210,6 +210,7 @@ async def check(world: World, node: Node) -> None:
 
 @pytest.mark.more
 @pytest.mark.parametrize("seed", range(examples(16)))
+@pytest.mark.slow
 def test_p1_random_lives_lose_nothing(seed: int) -> None:
     """P1: after any history the last owner has every acknowledged write, and no node counts memory it gave back."""
     simulate(lambda bucket: life(bucket, seed))

@@ -266,6 +266,7 @@ async def life(bucket: Bucket, seed: int) -> int:
 
 @pytest.mark.more
 @pytest.mark.parametrize("seed", range(examples(12)))
+@pytest.mark.slow
 def test_p1_p2_random_lives_under_the_real_machine(seed: int) -> None:
     """P1, P2: whatever comes late or twice, no acknowledged write is lost, and in the end every region serves."""
     simulate(lambda bucket: life(bucket, seed))

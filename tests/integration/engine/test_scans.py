@@ -6,6 +6,7 @@ from typing import Any
 import msgspec
 import numpy as np
 import pyarrow as pa
+import pytest
 
 from datanode_agent.engine.sst import GROUP_BYTES
 from groundwork.core.arrow import arrow_schema
@@ -88,6 +89,7 @@ async def test_a_scan_holds_some_row_groups_and_not_the_region(bucket: Bucket) -
     await a.kill()
 
 
+@pytest.mark.slow
 async def test_scans_wait_for_room_and_one_that_can_have_none_is_refused_by_name(bucket: Bucket) -> None:
     """All together stay within scan_budget_bytes: the next begins when one has ended."""
     a = await Node(bucket, "a", 1, msgspec.structs.replace(QUIET, scan_budget_bytes=40 << 20)).start()

@@ -3,6 +3,7 @@
 import asyncio
 from collections import Counter
 
+import pytest
 from msgspec.structs import replace
 
 from datanode_agent.engine.config import EngineConfig
@@ -27,6 +28,7 @@ async def test_an_engine_that_starts_late_has_no_old_probe(bucket: Bucket) -> No
     await node.kill()
 
 
+@pytest.mark.slow
 async def test_an_idle_datanode_makes_few_requests(bucket: Bucket) -> None:
     """A bucket in the cloud is paid by the request: each idle region committed every ten minutes how far it had come.
 

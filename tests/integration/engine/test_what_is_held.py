@@ -22,6 +22,7 @@ from tests.integration.engine.test_fragments import asked
 from tests.integration.engine.test_scans import ROWS, WIDE, put
 from tests.sim.objects import Bucket
 
+pytestmark = pytest.mark.slow
 HOUR_NS = 3_600 * 10**9
 MIB = 1 << 20
 

@@ -13,6 +13,7 @@ from metactl.commands import export
 from tests.integration.frontend.harness import cluster
 
 
+@pytest.mark.slow
 async def test_a_table_as_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rows that were written twice are there once; no file has more rows than it may, wherever in time they are."""
     monkeypatch.setattr(export, "ROWS_A_FILE", 30)

@@ -70,6 +70,7 @@ async def test_a_query_that_ends_the_engine_ends_nothing_else() -> None:
         assert await w.rows("SELECT 1") == [[1]]
 
 
+@pytest.mark.slow
 async def test_engines_that_were_killed_while_they_waited() -> None:
     """The kernel does so where memory is short: nobody's query failed for it."""
     async with world() as w:

@@ -177,6 +177,7 @@ async def test_schema_conflicts(own: World) -> None:
     ]  # fmt: skip
 
 
+@pytest.mark.slow
 async def test_many_first_writes_at_once(own: World) -> None:
     """Concurrent first writes of one table, with different fields, make one table that has them all."""
     lines = [f"cpu,host=a f{i % 5}=1 {i}" for i in range(30)]
@@ -323,6 +324,7 @@ async def test_wrong_sql_requests_are_named(w: World) -> None:
     assert (answer.status_code, "content-type" in answer.json()["error"]) == (400, True)
 
 
+@pytest.mark.slow
 async def test_a_region_that_cannot_be_read(own: World) -> None:
     """After the deadline: 503, the region and why."""
     await own.sql(CREATE)

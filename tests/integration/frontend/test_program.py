@@ -70,6 +70,7 @@ def test_another_clusters_metasrv(tmp_path: Path) -> None:
     assert (status, said.startswith("error: cluster_id: this is cluster")) == (2, True), said
 
 
+@pytest.mark.slow
 def test_a_port_in_use(tmp_path: Path) -> None:
     """Two of them on one port: the second says so."""
     path = _config(tmp_path)
@@ -83,6 +84,7 @@ def test_a_port_in_use(tmp_path: Path) -> None:
         assert first.returncode == 0
 
 
+@pytest.mark.slow
 def test_metasrv_away(tmp_path: Path) -> None:
     """It starts, lives and says that it is not ready; a write is answered within its deadline, and SIGTERM ends it."""
     path = _config(tmp_path)

@@ -244,6 +244,7 @@ def few_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.usefixtures("few_bytes")
 @pytest.mark.more
 @pytest.mark.parametrize("first", range(0, max(1, SEEDS // 5), 5))
+@pytest.mark.slow
 async def test_random_questions_while_everything_changes(tmp_path: Path, first: int) -> None:
     """Each answer is DuckDB's over all rows: merged by field or not, deleted, of changed columns, in moving regions."""
     async with cluster(tmp_path, ("dn-1", "dn-2"), ENGINE) as c:

@@ -200,6 +200,7 @@ async def test_p4_the_former_owner_sends_a_write_on(tmp_path: Path) -> None:
         assert [r.writes[0].epoch for r in wire.writes[before:]] == [route.epoch, route.epoch + 1]
 
 
+@pytest.mark.slow
 async def test_what_the_deadline_cuts_tells_the_refusal_before_it(tmp_path: Path) -> None:
     """Refused once, then no answer until the deadline, whichever clock says so: the client is told what is known."""
     async with cluster(tmp_path) as c:
@@ -307,6 +308,7 @@ async def test_past_the_memory_budget(tmp_path: Path) -> None:
         assert done == 40
 
 
+@pytest.mark.slow
 async def test_metasrv_away_and_back(tmp_path: Path) -> None:
     """P7 as a client sees it: without metasrv the lease runs out and a write waits; with it back, the write is done."""
     async with cluster(tmp_path, lease_ms=1_000) as c:

@@ -129,6 +129,7 @@ async def _until_ready(address: str, process: "subprocess.Popen[str]") -> None:
     raise AssertionError(f"it ended with {process.returncode}")
 
 
+@pytest.mark.slow
 def test_a_damaged_journal_says_what_to_do(tmp_path: Path) -> None:
     """Damage in the middle of the journal: the process does not start, and its one line names the way out."""
     path = _toml(tmp_path)

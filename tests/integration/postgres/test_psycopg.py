@@ -190,6 +190,7 @@ async def test_blocks_settings_and_cancelling(tmp_path: Path) -> None:
         await until(lambda: found.world.frontend.running_queries == 0, SystemClock(), "it is given up")
 
 
+@pytest.mark.slow
 async def test_connections_that_say_nothing_keep_nobody_out(tmp_path: Path) -> None:
     """Where too many have not logged in the first of them gives way; the others are ended when their time is up."""
     limits = {"postgres_logins_max": 2, "postgres_login_ms_max": 6_000}

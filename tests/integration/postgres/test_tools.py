@@ -71,6 +71,7 @@ def see_through_sqlalchemy(address: str) -> None:
     works("sqlalchemy", "finds tables with their columns and keys, reads them with expressions")
 
 
+@pytest.mark.slow
 async def test_tools(tmp_path: Path) -> None:
     """Each finds the table, its columns and its rows."""
     async with connected(tmp_path) as (_, client, address):

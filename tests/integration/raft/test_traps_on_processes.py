@@ -35,6 +35,7 @@ def test_t11_kill_before_the_fsync_of_a_vote_told_nobody(tmp_path: Path) -> None
     assert _ask_vote(tmp_path / "a", "c", 6, "never") == (0, "to c: response_vote"), "it can vote in the next term"
 
 
+@pytest.mark.slow
 def test_t11_kill_after_the_fsync_of_a_vote_keeps_it(tmp_path: Path) -> None:
     """T11: killed right after, nothing has left either, and the vote is the candidate's: no other one gets it."""
     assert _ask_vote(tmp_path / "a", "b", 5, "after") == (-signal.SIGKILL, "")

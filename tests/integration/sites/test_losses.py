@@ -152,6 +152,7 @@ def test_a_site_that_was_away_beyond_the_log_catches_up(tmp_path: Path) -> None:
     _run(tmp_path, story)
 
 
+@pytest.mark.slow
 def test_a_pair_with_a_witness_bears_either_loss(tmp_path: Path) -> None:
     """P1: the witness has bodies only while one of the two lacks them, so both may be lost, one after the other."""
 
@@ -300,6 +301,7 @@ def test_damage_is_read_from_another_site_and_healed(tmp_path: Path) -> None:
     _run(tmp_path, story)
 
 
+@pytest.mark.slow
 def test_one_of_three_neither_writes_nor_reads(tmp_path: Path) -> None:
     """P2: who is cut off cannot know what the others have: it says so, and goes on when one is back."""
 

@@ -57,6 +57,7 @@ def test_power_loss_and_partitions(first: int, tmp_path: Path) -> None:
 
 @pytest.mark.more
 @pytest.mark.parametrize("first", range(1000, 1000 + SEEDS // 2, CHUNK))
+@pytest.mark.slow
 def test_full_and_lost_disks(first: int, tmp_path: Path) -> None:
     """P1, T10: with disks that fill up and, one at a time, are replaced by empty ones as well."""
     worlds = [run(seed, tmp_path, Hardened, HARSH) for seed in range(first, first + CHUNK)]
@@ -80,6 +81,7 @@ def test_leaders_that_hand_over_and_go(first: int, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("seed", [3110, 3144])
+@pytest.mark.slow
 def test_histories_that_once_failed(seed: int, tmp_path: Path) -> None:
     """A follower in need of a snapshot while the leader cuts its journal beyond it: it must catch up all the same."""
     assert run(seed, tmp_path, Hardened, Faults(), 6000).failures == []

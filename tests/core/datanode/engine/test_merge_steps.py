@@ -36,6 +36,7 @@ row = st.tuples(st.integers(0, 5), st.integers(-3, 3), st.sampled_from([None, ""
 @pytest.mark.parametrize("kind", TAGS)
 @given(st.lists(st.lists(row, min_size=1, max_size=20), min_size=1, max_size=5), st.data())
 @settings(max_examples=examples(20), derandomize=True, database=None)
+@pytest.mark.slow
 def test_steps_of_any_size_give_what_one_merge_gives(
     kind: str, files: list[list[tuple[int, int, str | None]]], data: st.DataObject
 ) -> None:

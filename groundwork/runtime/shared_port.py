@@ -6,6 +6,7 @@ up several times a second.
 """
 
 import asyncio
+import contextlib
 import resource
 import secrets
 import socket
@@ -120,7 +121,10 @@ class SharedServer(grpc.aio.Server):
         """Stop listening; calls under way get a moment to end."""
         self._stopped = True
         if self._listening is not None:
-            self._listening.close()
+            # asyncio makes a connection one turn after it has accepted it, and leaves it open where the server was
+            # closed in between. Who wakes from a timer, however short, comes behind all that were accepted before.
+            with contextlib.closing(self._listening):
+                await asyncio.sleep(1e-9)
         elif self._bound is not None:
             self._bound.close()
         if self._grpc is not None:

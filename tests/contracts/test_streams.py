@@ -2,8 +2,9 @@
 
 import asyncio
 import random
+import socket
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -170,3 +171,16 @@ def test_nobody_is_there(home: str, tmp_path: Path) -> None:
             await connect("127.0.0.1:1", None, "there", "test", lambda _: None)
 
     tell(home, tmp_path, story)
+
+
+@pytest.mark.parametrize("turns", range(1, 6))
+async def test_who_connects_while_a_server_stops_is_hung_up_on(turns: int) -> None:
+    """In whichever turn of the loop that is. A connection that stayed open failed some later test, with a warning."""
+    server = shared_server((), None)
+    port = listen(server, "127.0.0.1:0", None)
+    await server.start()
+    with socket.create_connection(("127.0.0.1", port), timeout=30) as client, suppress(ConnectionResetError):
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        await server.stop(None)
+        assert await asyncio.to_thread(client.recv, 1) == b""

@@ -42,6 +42,7 @@ from tests.services.s3 import s3_bucket
 PATH_BYTES, ROW_BYTES = 400, 430
 BATCH_ROWS = 200  # of each region, while it is filled
 LIVE_WRITES_A_SECOND = 100  # to all regions together
+READ_BACK_S = 100.0  # thousands of regions take a small machine longer than a frontend allows by itself
 console = Console(highlight=False)
 
 
@@ -139,7 +140,7 @@ def measure(given: argparse.Namespace, objects: ObjectStoreConfig | None, kafka:
         load.stop(grace_s=20.0)
         load.check()
         follower.stop()
-        verdict = check(load.ledger, read_back(bench.frontends[0], TABLE))
+        verdict = check(load.ledger, read_back(bench.frontends[0], TABLE, READ_BACK_S))
         rto = list(rto_by_region(load.acks, fault).values())
         console.print(f"regions {len(rto)}, unflushed {held / 1e6:,.0f} MB, "
                       f"entries replayed {replayed_entries(follower.happenings, fault):,}")  # fmt: skip

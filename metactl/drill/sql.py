@@ -11,7 +11,6 @@ from groundwork.core.errors import MetasrvError
 from metactl.drill.ledger import Row
 
 DEADLINE_S = 60.0
-READ_BACK_S = 100.0  # thousands of regions take a small machine longer than a frontend allows by itself
 ANSWER_S = 5.0  # behind a deadline, in which the frontend can say why it gave up
 _NO_TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # else each call reads the authorities of the machine: 80 ms
 
@@ -34,8 +33,8 @@ def run_sql(frontend: str, statement: str, deadline_s: float | None = None) -> l
     return [row for part in output for row in part.get("records", {}).get("rows", [])]
 
 
-def read_back(frontend: str, table: str) -> Iterator[Row]:
-    """Every row of the drill's table."""
+def read_back(frontend: str, table: str, deadline_s: float | None = None) -> Iterator[Row]:
+    """Every row of the drill's table. Without a deadline it is the frontend's own."""
     statement = f"SELECT path, suffix, greptime_timestamp, size, cpu_ms FROM {table}"  # noqa: S608 - our own name
-    for path, suffix, time_ns, size, cpu_ms in run_sql(frontend, statement, READ_BACK_S):
+    for path, suffix, time_ns, size, cpu_ms in run_sql(frontend, statement, deadline_s):
         yield Row(path, suffix or "", time_ns, size, cpu_ms)

@@ -1,7 +1,8 @@
 """Whether a body of protobuf, or of its JSON, can be read within a small multiple of its size.
 
-An empty message has two bytes in a body, and a place for each of its fields once it is read. So each message has a
-weight, about the bytes of the shortest one that says something. All together may weigh little more than their body has.
+An empty message takes two bytes in a body, but memory for each of its fields once it is parsed. So each message gets a
+weight: about the size that it has when it is filled. A body is refused where the weights add up to far more than its
+size.
 """
 
 import functools
@@ -12,7 +13,8 @@ from google.protobuf.message import DecodeError
 
 from metasrv_frontend.core.refusals import TooCostly
 
-# Some real messages are nearly empty. So a body may weigh twice its size, as far as that is between these beyond it.
+# Some real messages are nearly empty, so a body may weigh more than its size. The allowance is its size once more,
+# within these limits.
 SPARE_MIN, SPARE_MAX = 64 << 10, 8 << 20
 DEPTH_MAX = 100  # as the library has it
 ELEMENT = 8  # the least weight of a message or a text in a list

@@ -39,6 +39,14 @@ def shared_server(interceptors: Sequence[grpc.aio.ServerInterceptor], tls: TlsCo
     return SharedServer(interceptors, tls) if transport is None else transport.server(interceptors)
 
 
+async def stop_listening(server: asyncio.Server) -> None:
+    """Close it. The protocol of a connection that it has accepted may hear of that later, and must hang up then."""
+    # asyncio makes a connection one turn after it has accepted it, and leaves it open where the server was closed in
+    # between. Who wakes from a timer, however short, comes behind all that were accepted before.
+    with contextlib.closing(server):
+        await asyncio.sleep(1e-9)
+
+
 class SharedServer(grpc.aio.Server):
     """Listens when it is bound, and answers from start() to stop()."""
 
@@ -121,10 +129,7 @@ class SharedServer(grpc.aio.Server):
         """Stop listening; calls under way get a moment to end."""
         self._stopped = True
         if self._listening is not None:
-            # asyncio makes a connection one turn after it has accepted it, and leaves it open where the server was
-            # closed in between. Who wakes from a timer, however short, comes behind all that were accepted before.
-            with contextlib.closing(self._listening):
-                await asyncio.sleep(1e-9)
+            await stop_listening(self._listening)
         elif self._bound is not None:
             self._bound.close()
         if self._grpc is not None:

@@ -15,6 +15,7 @@ from groundwork.core.errors import BadInput, MetasrvError
 from groundwork.core.ports import Clock
 from groundwork.core.table import DATABASE
 from groundwork.runtime.rpc import is_loopback
+from groundwork.runtime.shared_port import stop_listening
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.postgres import messages
 from metasrv_frontend.core.postgres.messages import BadMessage, Cancel, Password, Startup, read_first
@@ -46,6 +47,7 @@ class PostgresServer:
         self._users = users
         self._tls = tls
         self._server: asyncio.Server | None = None
+        self._stopped = False
         self._connections: dict[asyncio.Task[None], Stream] = {}
         self._sessions: dict[int, Session] = {}  # by the number that a client names to cancel
         self._last = 0
@@ -69,13 +71,17 @@ class PostgresServer:
 
     async def stop(self) -> None:
         """Stop listening and end all connections."""
+        self._stopped = True
         if self._server is not None:
-            self._server.close()
+            await stop_listening(self._server)
         for task in self._connections:
             task.cancel()
         await asyncio.gather(*self._connections, return_exceptions=True)
 
     def _accept(self, stream: Stream) -> None:
+        if self._stopped:
+            stream.close()
+            return
         task = asyncio.get_running_loop().create_task(self._serve(stream), name="postgres")
         self._connections[task] = stream
         task.add_done_callback(self._ended)

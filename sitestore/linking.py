@@ -52,14 +52,15 @@ class Linking:
         Raises AlreadyExists, NotFound where there is no such file, StoreUnavailable, and BadInput where this account
         may not do it.
         """
-        status = await self._status()
+        status = await self.status()
         file = file_name(status.revision, secrets.token_hex(8))  # a sweep spares what was begun just now
         body = await self._workers.run(lambda: self._take_in(source, file))
         command = Name(key, body.file, body.size, body.sums)
         if await self._commit(status.leader_id, command) is Outcome.EXISTED:
             raise AlreadyExists(f"{key} exists")
 
-    async def _status(self) -> pb.StatusReply:
+    async def status(self) -> pb.StatusReply:
+        """What the store says of itself. Raises StoreUnavailable, also where it hears no leader."""
         own = pb_grpc.OperatorsStub(self._channels[self._config.node_id])
         try:
             status = await own.Status(pb.StatusRequest(), timeout=ANSWER_S)

@@ -10,8 +10,9 @@ import asyncio
 import contextlib
 import os
 import time
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Awaitable, Callable, Collection, Iterator
 from pathlib import Path
+from typing import TypeVar
 
 import uvloop
 
@@ -43,6 +44,7 @@ from sitestore.config import load as load_store
 from sitestore.core.body import LOGGED_BYTES
 from sitestore.linking import Linking
 
+T = TypeVar("T")
 OPENING_MS = 1_000  # as promised for the loss of a leader with a datanode: P5 in docs/ARCHITECTURE.md
 
 
@@ -64,7 +66,9 @@ def grow(
     _check(replica, owner, site, say)
     others = [address for name, address in site.peers.items() if name != site.node_id]
     objects = ObjectStoreConfig(sites=(site.peers[site.node_id], *others), tls=(here or site).tls)
-    whole("--config", _move(replica, owner, site, objects, say, may_start, _kept_out(here)))
+    with _as(owner):
+        its_datanode = Path(load_datanode(files[1]).data_dir)
+    whole("--config", _move(replica, its_datanode, owner, site, objects, say, may_start, _kept_out(here)))
     name_store(files, objects)
     say(
         f"delete {replica.object_store.directory} now: what the cluster deletes keeps its room as long as that is there"
@@ -205,34 +209,51 @@ class Growth(Move):
     )
 
     def __init__(
-        self, replica: MetasrvConfig, owner: Owner, workers: Workers, target: SitesStore, linking: Linking, say: Say,
-        may_start: Callable[[], None], kept_out: Collection[str],
+        self, replica: MetasrvConfig, datanode: Path, owner: Owner, workers: Workers, target: SitesStore,
+        linking: Linking, say: Say, may_start: Callable[[], None], kept_out: Collection[str],
     ) -> None:  # fmt: skip
         with _as(owner):
             source = open_object_store(replica.object_store, OwnersWorkers(workers, owner))
-        super().__init__(replica, source, target, workers, say)
+        super().__init__(replica, datanode, source, target, workers, say)
         self._owner, self._timing, self._kept_out = owner, replica.timing, frozenset(kept_out)
         self._files, self._linking, self._may_start = Path(replica.object_store.directory), linking, may_start
+        self._process = ""  # of the store of this site
 
     def _in_folder(self) -> contextlib.AbstractContextManager[None]:
         return _as(self._owner)
 
     async def put(self, key: str) -> None:
         """A large file stays where it is."""
-        file = self._files / key
-        with self._in_folder():
-            try:
-                size = file.stat().st_size
-            except FileNotFoundError:  # deleted meanwhile
-                return
-        if size <= LOGGED_BYTES:
+        if not self._is_large(key):
             await super().put(key)
             return
-        until_ms = self.clock.now_ms() + PATIENCE_MS
         with contextlib.suppress(NotFound, AlreadyExists):  # deleted meanwhile; done before, and nobody answered
-            await while_unavailable(
-                self.clock, PAUSE_MS, PAUSE_MS_MAX, lambda: self._linking.create(key, file), self.waits_for, until_ms
-            )
+            await self._patiently(lambda: self._linking.create(key, self._files / key))
+
+    def _is_large(self, key: str) -> bool:
+        with self._in_folder():
+            try:
+                return (self._files / key).stat().st_size > LOGGED_BYTES
+            except FileNotFoundError:  # deleted meanwhile
+                return False
+
+    def _stands_alone(self, key: str) -> bool:
+        """A large file is lost by itself."""
+        return super()._stands_alone(key) or self._is_large(key)
+
+    async def _mirror(self) -> int:
+        """The store of this site alone may have a large file. Where it has started anew, its folder may be empty."""
+        self._process = self._process or (await self._patiently(self._linking.status)).process
+        while True:
+            count = await super()._mirror()
+            process = (await self._patiently(self._linking.status)).process
+            if process == self._process:
+                return count
+            self._process, self._in_doubt = process, True
+
+    async def _patiently(self, call: Callable[[], Awaitable[T]]) -> T:
+        until_ms = self.clock.now_ms() + PATIENCE_MS
+        return await while_unavailable(self.clock, PAUSE_MS, PAUSE_MS_MAX, call, self.waits_for, until_ms)
 
     async def ready(self) -> str:
         """When all replicas of metasrv wait."""
@@ -246,13 +267,13 @@ class Growth(Move):
 
 
 async def _move(
-    replica: MetasrvConfig, owner: Owner, site: SitestoreConfig, objects: ObjectStoreConfig, say: Say,
+    replica: MetasrvConfig, datanode: Path, owner: Owner, site: SitestoreConfig, objects: ObjectStoreConfig, say: Say,
     may_start: Callable[[], None], kept_out: Collection[str],
 ) -> None:  # fmt: skip
     with contextlib.closing(ThreadWorkers("object-store", 2 * AT_ONCE)) as workers:
         target, linking = SitesStore(objects.sites, site.tls), Linking(site, workers, owner)
         try:
-            await Growth(replica, owner, workers, target, linking, say, may_start, kept_out).run()
+            await Growth(replica, datanode, owner, workers, target, linking, say, may_start, kept_out).run()
         finally:
             await linking.close()
             await target.close()

@@ -12,17 +12,21 @@ import functools
 import os
 import re
 import time
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
+from collections import defaultdict
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Sequence
 from pathlib import Path
+from typing import TypeVar
 
 import uvloop
 
-from groundwork.core.errors import BadInput, NotFound, StoreUnavailable
+from datanode_agent.config import load as load_datanode
+from groundwork.core.errors import BadInput, Lost, NotFound, StoreUnavailable
+from groundwork.core.manifest import COPIES_FOLDER
 from groundwork.core.ports import ObjectStore, Workers
 from groundwork.objects import open_object_store
 from groundwork.objects.copying import fetch
 from groundwork.owned import OwnedLog, cluster_of
-from groundwork.owned.log import COME, FIRST, MOVER, MOVING
+from groundwork.owned.log import COME, FIRST, LOG, MOVER, MOVING
 from groundwork.runtime.accounts import Owner
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import ObjectStoreConfig
@@ -33,10 +37,13 @@ from metasrv.config import MetasrvConfig
 from metasrv.core.machine import Machine
 from metasrv_backup.patience import PatientStore
 
+T = TypeVar("T")
 SETTINGS = ("metasrv.toml", "datanode.toml", "frontend.toml")  # of a standalone
 AT_ONCE = 8
 LOOK_S = 0.2
 REST = 10  # while it waits, it copies for one part of its time in so many
+# So much of an object is compared. What the database writes says in its name or near its beginning who has written it.
+COMPARED_BYTES = 1 << 20
 LAST = ("cluster/", FIRST)  # without them nobody starts on a half of it
 OWN = (MOVING, COME, "probes/")  # of the new store: the mark, and what the programs that wait for it put there
 _SECTION = re.compile(r"\[object_store\]\n(?:[^\[\n][^\n]*\n)*")
@@ -52,7 +59,7 @@ def move(files: Sequence[Path], replica: MetasrvConfig, objects: ObjectStoreConf
     async def work() -> None:
         with contextlib.closing(ThreadWorkers("object-store", 2 * AT_ONCE)) as workers:
             source, target = open_object_store(replica.object_store, workers), open_object_store(objects, workers)
-            await Move(replica, source, target, workers, say).run()
+            await Move(replica, Path(load_datanode(files[1]).data_dir), source, target, workers, say).run()
 
     whole("--store", work())
     name_store(files, objects)
@@ -101,6 +108,11 @@ def _check_ended(log: OwnedLog) -> None:
         raise BadInput("--data", "a cluster went on with it: move that one, or restore a backup")
 
 
+async def _each(work: Callable[[T], Awaitable[None]], items: Sequence[T]) -> None:
+    for start in range(0, len(items), AT_ONCE):
+        await asyncio.gather(*map(work, items[start : start + AT_ONCE]))
+
+
 @contextlib.contextmanager
 def _alone(folder: Path, descriptor: int) -> Iterator[None]:
     """A second move would outlast the first, and delete what was written into the new store since. Raises BadInput."""
@@ -115,14 +127,16 @@ def _alone(folder: Path, descriptor: int) -> Iterator[None]:
 
 
 class Move:
-    """One standalone's."""
+    """One standalone's. `datanode` is the data_dir of its datanode."""
 
     NOT_EMPTY = ("--store", "it is not empty: name a folder or a prefix of its own")
 
     def __init__(
-        self, replica: MetasrvConfig, source: ObjectStore, target: ObjectStore, workers: Workers, say: Say
-    ) -> None:
-        self._cluster_id, self._folder = replica.cluster_id, Path(replica.data_dir)
+        self, replica: MetasrvConfig, datanode: Path, source: ObjectStore, target: ObjectStore, workers: Workers,
+        say: Say,
+    ) -> None:  # fmt: skip
+        self._cluster_id, self._folder, self._datanode = replica.cluster_id, Path(replica.data_dir), datanode
+        self._in_doubt = True  # whether the target may have a name without what the source has under it
         self.clock, self.say, self._waits = SystemClock(), say, ""
         self._from, self._to, self._workers = source, target, workers
         self.source = PatientStore(source, self.clock, self.waits_for)
@@ -181,18 +195,44 @@ class Move:
             return False
         _check_ended(log)
         if await cluster_of(self._to, "") != self._cluster_id:
-            raise BadInput("--store", "it was moved into another one: name that")
+            end = (await self.source.list(LOG))[-1]
+            raise BadInput(
+                str(self._folder.parent),
+                "it was moved into another store than this one: name that. If that store was emptied or is lost, stop "
+                f"all that ran on it, and delete {end} among the old objects. The standalone then starts with what "
+                "it had before the move",
+            )
         return True
 
     async def _mirror(self) -> int:
         """Delete what is gone, and copy what is missing, but for the last; how many objects are there then."""
+        if self._in_doubt:
+            await self._delete_wrong()
         there, held = set(await self.target.list("")), await self.source.list("")
         await self.target.delete(sorted(key for key in there.difference(held) if not key.startswith(OWN)))
         wanted = [key for key in held if not key.startswith(LAST)]
-        missing = [key for key in wanted if key not in there]
-        for start in range(0, len(missing), AT_ONCE):
-            await asyncio.gather(*map(self.put, missing[start : start + AT_ONCE]))
+        await _each(self.put, [key for key in wanted if key not in there])
         return len(wanted)
+
+    async def _delete_wrong(self) -> None:
+        """Copies that are lost, or of other bytes: a standalone that was set back gives the same names again."""
+        series = defaultdict[str, list[str]](list)
+        for key in sorted(set(await self.target.list("")).intersection(await self.source.list(""))):
+            series[key if self._stands_alone(key) else key.rpartition("/")[0]].append(key)
+        await _each(self._delete_back_to_same, list(series.values()))
+        self._in_doubt = False
+
+    def _stands_alone(self, key: str) -> bool:
+        """Whether a later object of its folder says nothing of it. The database gives names in order, or only once."""
+        return key.startswith(COPIES_FOLDER)
+
+    async def _delete_back_to_same(self, keys: list[str]) -> None:
+        for key in reversed(keys):
+            with contextlib.suppress(Lost, NotFound):
+                copy = await self.target.get_part(key, 0, COMPARED_BYTES)
+                if copy == await self.source.get_part(key, 0, COMPARED_BYTES):
+                    return
+            await self.target.delete([key])
 
     async def _rehearse(self) -> float:
         """How long the rest will take, once nobody writes."""
@@ -213,11 +253,11 @@ class Move:
     @contextlib.asynccontextmanager
     async def _stopped(self, ask: str) -> AsyncIterator[None]:
         """While nobody else runs on the folder. Until then little stays to be copied."""
-        disk, lock, again_s = Disk(), -1, 0.0
+        lock, again_s = -1, 0.0
         while lock < 0:
             try:
                 with self._in_folder():
-                    lock = disk.lock(self._folder / "lock")
+                    lock = self._lock()
             except BlockingIOError:
                 if not again_s:
                     self.say(ask)
@@ -229,4 +269,18 @@ class Move:
         try:
             yield
         finally:
-            disk.close(lock)
+            os.close(lock)
+
+    def _lock(self) -> int:
+        """That of the metadata, once the datanode has ended, too. Raises BlockingIOError.
+
+        A datanode acknowledges for as long as its lease lasts. One that starts later gets none.
+        """
+        lock = Disk().lock(self._folder / "lock")
+        try:
+            with contextlib.suppress(FileNotFoundError):  # it has never run
+                os.close(Disk().lock(self._datanode / "lock"))
+        except OSError:
+            os.close(lock)
+            raise
+        return lock

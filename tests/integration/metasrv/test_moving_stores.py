@@ -1,6 +1,8 @@
 """A standalone's data moves into another store, and whoever moves it is killed at every call that he makes."""
 
 import asyncio
+import os
+import re
 from contextlib import suppress
 from pathlib import Path
 
@@ -13,6 +15,7 @@ from groundwork.owned import OwnedLog
 from groundwork.owned.log import FIRST, LOG, MOVING
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import ObjectStoreConfig
+from groundwork.runtime.disk import Disk
 from metactl.local.moving import Move, Say, whole
 from metasrv.config import MetasrvConfig
 from metasrv.core import commands as c
@@ -61,7 +64,7 @@ def moving(folder: Path, source: Bucket, target: Bucket, gate: Gate | None = Non
         {"metasrv-1": "127.0.0.1:1"}, ObjectStoreConfig(directory="/old"), "store",
     )  # fmt: skip
     stores = [SimObjectStore(bucket, gate=gate) for bucket in (source, target)]
-    asyncio.run(Move(config, stores[0], stores[1], InlineWorkers(), say).run())
+    asyncio.run(Move(config, folder / "datanode", stores[0], stores[1], InlineWorkers(), say).run())
 
 
 def test_killed_anywhere_the_standalone_or_the_move_goes_on(tmp_path: Path) -> None:
@@ -182,3 +185,44 @@ def test_a_move_gives_room_back_before_it_takes_more(tmp_path: Path) -> None:
     target.on_put = has_room
     moving(tmp_path, source, target)
     assert standalone.rows.items() <= target.objects.items()
+
+
+def test_p1_what_an_earlier_attempt_left_is_not_believed_by_its_name(tmp_path: Path) -> None:
+    """The standalone was set back since, and has given the same names to other rows and files. And a copy was lost."""
+    source, target, standalone = Bucket(), Bucket(), Standalone()
+    for _ in range(4):
+        asyncio.run(standalone.live(source))
+    source.objects |= {"copies/a": b"a", "copies/b": b"b"}
+    before = {"lanes/2": b"", "lanes/3": b"other rows", "lanes/4": b"other rows", "copies/a": b"another file"}
+    target.objects = {**source.objects, f"{MOVING}{CLUSTER}": b"", **before}
+    target.lost.add("lanes/2")
+    moving(tmp_path, source, target)
+    assert target.objects.items() <= source.objects.items()
+    assert standalone.rows.items() <= target.objects.items()
+
+
+def test_p1_a_move_waits_for_the_datanode_too(tmp_path: Path) -> None:
+    """Where the programs run each by itself, it acknowledges rows for a lease after the metadata service has ended."""
+    source, target, standalone = Bucket(), Bucket(), Standalone()
+    asyncio.run(standalone.live(source))
+    (tmp_path / "datanode").mkdir()
+    running = [Disk().lock(tmp_path / "datanode" / "lock")]
+
+    def say(text: str) -> None:
+        if text.startswith("stop the standalone"):
+            source.objects["lanes/last"] = b"row"
+            os.close(running.pop())
+
+    moving(tmp_path, source, target, say=say)
+    assert "lanes/last" in target.objects
+
+
+def test_who_has_emptied_the_new_store_too_late_is_told_the_way_back(tmp_path: Path) -> None:
+    """The old log has ended, so the standalone does not start and the move does not go on. All is still there."""
+    source, standalone = Bucket(), Standalone()
+    asyncio.run(standalone.live(source))
+    moving(tmp_path, source, Bucket())
+    with pytest.raises(BadInput, match="If that store was emptied") as refused:
+        moving(tmp_path, source, Bucket())
+    del source.objects[re.findall(r"delete (\S+)", str(refused.value))[0]]
+    asyncio.run(standalone.live(source))

@@ -18,6 +18,7 @@ from groundwork.core.errors import BadInput, ForeignCluster, NotLeader, StoreUna
 from groundwork.core.ports import Clock, ObjectStore
 from groundwork.objects import generations
 from groundwork.owned import OwnedLog
+from groundwork.owned.log import MOVING
 from groundwork.protos.metasrv.v1 import replica_pb2
 from groundwork.protos.metasrv.v1.replica_pb2_grpc import ReplicasStub
 from groundwork.runtime.certificates import check_says_role
@@ -338,6 +339,11 @@ class Service:
                 "generation: there is no state yet: copy what `metasrv begin-again` made, or run `metactl meta import`"
             )
         try:
+            if await self._store.list(MOVING):  # who moves it would delete the rows that this cluster takes
+                raise ForeignCluster(
+                    "data_dir: a standalone is on its way into the object store, and these replicas would begin without"
+                    ' it. Stop all of them, empty the data_dir of each, and start them with `state = "replicas"`'
+                )
             # Else a cluster that has its state elsewhere would begin once more in an empty etcd, without its tables.
             by = "etcd" if self.config.state == "etcd" else ""
             await generations.begin(self._store, self.config.cluster_id, 1, by)

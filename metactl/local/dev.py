@@ -21,7 +21,7 @@ from groundwork.core.errors import BadInput
 from groundwork.runtime.config import EtcdConfig, KafkaConfig, ObjectStoreConfig
 from metactl.context import SavedContext, called, forget_context, write_context
 from metactl.local.cluster import Cluster, ClusterFailed, is_ready
-from metactl.local.growing import check_same_log, may_grow, settings_of, start_from
+from metactl.local.growing import check_same_log, check_same_state, may_grow, settings_of, start_from
 from metactl.local.layout import Layout, LocalTiming, StoreKind, how_to_talk, plan_layout, ports_needed
 from metactl.local.members import start_asked
 from metactl.local.moving import SETTINGS
@@ -105,6 +105,7 @@ def _layout(
         raise BadInput("--meta", f"the state of {folder} is on disks: leave it out, or name another --dir")
     if standalone is not None:
         _check_from(standalone, folder, before, kafka)
+        check_same_state(standalone, 1, etcd is not None)
     stores = before.stores if before is not None else stores or "shared"
     needed = ports_needed(stores=stores)
     known = before is not None and len(before.ports) == needed and ports.hold(before.ports)

@@ -27,18 +27,19 @@ from groundwork.owned import still_to_come
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.runtime.accounts import Owner, OwnersWorkers
 from groundwork.runtime.clock import SystemClock
-from groundwork.runtime.config import KafkaConfig, ObjectStoreConfig
+from groundwork.runtime.config import KafkaConfig, ObjectStoreConfig, load_config
 from groundwork.runtime.retry import while_unavailable
 from groundwork.runtime.workers import ThreadWorkers
 from metactl.local.cluster import Cluster
 from metactl.local.moving import AT_ONCE, LOOK_S, SETTINGS, Move, Say, name_store, whole
 from metactl.local.ports import is_free
-from metactl.local.shared import check_here, check_lived_in
+from metactl.local.shared import check_here, check_lived_in, generation_in, users_in
 from metactl.render import bytes_text
 from metactl.stores import statuses
 from metasrv.config import MetasrvConfig
 from metasrv.config import load as load_metasrv
 from metasrv_backup.patience import PATIENCE_MS, PAUSE_MS, PAUSE_MS_MAX
+from metasrv_frontend.config import FrontendConfig
 from sitestore.config import SitestoreConfig
 from sitestore.config import load as load_store
 from sitestore.core.body import LOGGED_BYTES
@@ -59,10 +60,13 @@ def grow(
     """
     files, owner = [folder / name for name in SETTINGS], Owner(folder)
     replica = may_grow(folder)
+    if here is not None:
+        check_same_state(folder, here.generation, here.state == "etcd")
     if datanode is not None:
         check_same_log(folder, datanode.kafka, "log_store")
     if datanode is not None and datanode.kafka is not None:
         uvloop.run(open_kafka(datanode, datanode.kafka, SystemClock()))
+    _tell_of_users(folder, replica, say)
     _check(replica, owner, site, say)
     others = [address for name, address in site.peers.items() if name != site.node_id]
     objects = ObjectStoreConfig(sites=(site.peers[site.node_id], *others), tls=(here or site).tls)
@@ -128,9 +132,11 @@ def may_grow(folder: Path) -> MetasrvConfig:
     replica = settings_of(folder)
     with _as(Owner(folder)):
         check_here(folder.resolve(), Path(replica.data_dir))
+        if replica.state != "store":
+            raise BadInput("FOLDER", f"{folder} has the settings of a cluster: name the --data of the standalone")
         if replica.object_store.sites:
             raise BadInput("FOLDER", "its data are in the stores of three sites already: start the cluster")
-        if replica.state != "store" or not replica.object_store.directory:
+        if not replica.object_store.directory:
             raise BadInput("FOLDER", "its data are not on this disk: start the cluster on the store where they are")
         check_lived_in(replica.object_store)
     return replica
@@ -143,6 +149,31 @@ def check_same_log(folder: Path, kafka: KafkaConfig | None, option: str) -> None
     if (own is None) != (kafka is None):
         where = "beside its objects" if own is None else f"in Kafka, at {','.join(own.bootstrap_servers)}"
         raise BadInput(option, f"the standalone has its log {where}: give the cluster the same")
+
+
+def check_same_state(folder: Path, generation: int, in_etcd: bool) -> None:
+    """Raises BadInput where the replicas would not go on with the standalone's metadata, once it has ended for good."""
+    if in_etcd:
+        raise BadInput("state", "a standalone grows into replicas that use their own disks: move into etcd afterwards")
+    replica = settings_of(folder)
+    with _as(Owner(folder)):
+        own = generation_in(replica.object_store, replica.cluster_id)
+    if own != generation:
+        raise BadInput(
+            "generation",
+            f"the standalone is of {own}, and the cluster of {generation}: write `generation = {own}` into every "
+            "metasrv.toml of the cluster, and type `metactl grow`",
+        )
+
+
+def _tell_of_users(folder: Path, replica: MetasrvConfig, say: Say) -> None:
+    with _as(Owner(folder)):
+        file = load_config(folder / SETTINGS[2], FrontendConfig).users_file
+        if file or users_in(replica.object_store):
+            say(
+                "users do not come along, and a frontend without a users_file lets everybody in who reaches it: give "
+                f"each a copy of {file or folder / 'users'} before it starts"
+            )
 
 
 def _check(replica: MetasrvConfig, owner: Owner, site: SitestoreConfig, say: Say) -> None:
@@ -259,7 +290,7 @@ class Growth(Move):
         """When all replicas of metasrv wait."""
         self._may_start()
         while (missing := await still_to_come(self._to, self.clock)) is None or missing - self._kept_out:
-            self.waits_for(", ".join(sorted(missing or {"metasrv"})))
+            self.waits_for(f"{', '.join(sorted(missing or {'metasrv'}))} to be started with an empty data_dir")
             await asyncio.sleep(LOOK_S)
         more_s = (self._timing.election_ms_max + self._timing.lease_ms + OPENING_MS) / 1000
         start = f"the start of {', '.join(missing)}, and " if missing else ""

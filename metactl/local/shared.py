@@ -15,7 +15,7 @@ from groundwork.core.ids import Lane, region_id
 from groundwork.core.ports import ObjectStore
 from groundwork.lanes.format import ObjectKind, decode_object
 from groundwork.lanes.places import LaneStore
-from groundwork.objects import open_object_store
+from groundwork.objects import generations, open_object_store
 from groundwork.objects.manifests import newest_manifest
 from groundwork.owned import cluster_of, is_elsewhere
 from groundwork.owned.log import FIRST, MOVING
@@ -86,6 +86,11 @@ async def _lanes_needed(store: ObjectStore) -> list[Lane]:
         if manifest is not None and not manifest.tombstone:
             lanes.update(stay.lane for stay in manifest.stays if not stay.done)
     return list(lanes)
+
+
+def generation_in(objects: ObjectStoreConfig, cluster_id: str) -> int:
+    """That of the standalone which lives there. Raises BadInput, ForeignCluster."""
+    return _ask(objects, lambda store: generations.newest(store, cluster_id)) or 1
 
 
 def needs_its_cluster(objects: ObjectStoreConfig) -> bool:

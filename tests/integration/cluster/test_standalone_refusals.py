@@ -4,6 +4,7 @@ import asyncio
 import shutil
 from pathlib import Path
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -13,10 +14,12 @@ from groundwork.core.manifest import Manifest, Stay, encode_manifest, manifest_k
 from groundwork.core.table import Column, ColumnRole, Schema, Table
 from groundwork.lanes.format import NONCE_BYTES, ObjectKind, encode_object
 from groundwork.lanes.places import LaneStore
+from groundwork.objects import generations
 from groundwork.owned.log import MOVING
 from groundwork.runtime.config import KafkaConfig, ObjectStoreConfig
 from metactl.local.growing import grow, settings_of
 from metactl.local.layout import LocalTiming, plan_layout, ports_needed
+from metactl.local.shared import users_in
 from sitestore.config import SitestoreConfig
 from sitestore.core.body import LOGGED_BYTES
 from tests.integration.cluster.metactl_runner import in_process, metactl
@@ -91,6 +94,35 @@ def test_it_grows_only_where_the_cluster_finds_its_log(tmp_path: Path) -> None:
         layout.write()
         layout.config_path("dn-1").rename(tmp_path / "etc" / "datanode.toml")
         assert said in in_process(tmp_path, "grow", "data", "--config", "etc/store-1.toml").stderr
+
+
+def test_it_grows_only_where_the_replicas_go_on_with_its_metadata(tmp_path: Path) -> None:
+    """Else the standalone is ended for good, and no replica starts. The files of the cluster are no standalone."""
+    prepared(tmp_path / "data")
+    cluster_id, here = settings_of(tmp_path / "data").cluster_id, ("dev", "up", "--layout=sites", "--from", "data")
+    assert "move into etcd afterwards" in in_process(tmp_path, *here, "--meta=etcd").stderr
+    marker = tmp_path / "data/objects" / generations.key_of(2)
+    marker.parent.mkdir(parents=True)
+    marker.write_bytes(msgspec.json.encode(generations.Marker(generations.FORMAT, generations.VERSION, cluster_id, 2)))
+    ports = free_ports(ports_needed(stores="sites"))
+    layout = plan_layout(tmp_path / "etc", ports, LocalTiming(), cluster_id, stores="sites")
+    layout.write()
+    layout.config_path("metasrv-1").rename(tmp_path / "etc" / "metasrv.toml")
+    for command in (here, ("grow", "data", "--config", "etc/store-1.toml")):
+        assert "write `generation = 2` into every metasrv.toml" in in_process(tmp_path, *command).stderr
+    assert "name the --data of the" in in_process(tmp_path, "grow", "etc", "--config", "etc/store-1.toml").stderr
+
+
+def test_who_has_users_is_told_that_they_stay_behind(tmp_path: Path) -> None:
+    """The frontends of the cluster would let everybody in."""
+    prepared(tmp_path / "data")
+    site = SitestoreConfig(cluster_id="c" * 32, node_id="store-1", data_dir="", listen="", http_listen="", peers={})
+    for users in ("", "ann=secret"):
+        said = list[str]()
+        users_in(settings_of(tmp_path / "data").object_store, users)
+        with pytest.raises(BadInput, match="cluster_id"):
+            grow(tmp_path / "data", site, said.append, print)
+        assert (f"give each a copy of {tmp_path}/data/users" in "".join(said)) == bool(users)
 
 
 @pytest.mark.long

@@ -12,11 +12,12 @@ from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
 from groundwork.core.consensus import StateMachine
-from groundwork.core.errors import BadInput, StoreUnavailable
+from groundwork.core.errors import BadInput, ForeignCluster, StoreUnavailable
 from groundwork.core.ids import TEXT_CHARS_MAX, first_token
 from groundwork.core.ports import ObjectStore
 from groundwork.objects import generations, open_object_store
 from groundwork.owned import OwnedLog, StoreConsensus
+from groundwork.owned.log import MOVING
 from groundwork.protos.metasrv.v1.admin_pb2 import OperateRequest
 from groundwork.protos.metasrv.v1.admin_pb2_grpc import AdminStub
 from groundwork.protos.metasrv.v1.types_pb2 import Sender
@@ -161,6 +162,16 @@ def test_a_replica_that_was_started_too_early_is_in_nobodys_way(tmp_path: Path) 
     open_storage(raft_config(config, rejoin=False), Disk()).close()
     move_in(config)
     assert (tmp_path / "metasrv-1" / "raft" / "snapshot").exists()
+
+
+async def test_p1_no_empty_cluster_begins_where_a_standalone_is_moving_in(tmp_path: Path) -> None:
+    """P1: its replicas were started too early, and so do not wait. The move would delete the rows that it takes."""
+    (tmp_path / "objects" / MOVING).mkdir(parents=True)
+    (tmp_path / "objects" / MOVING / CLUSTER).touch()
+    async with replica(configs(tmp_path, 1)[0]) as service, asyncio.timeout(20):
+        with pytest.raises(ForeignCluster, match="a standalone is on its way"):
+            await service.failed()
+    assert not (tmp_path / "objects" / generations.PREFIX).exists()
 
 
 def test_an_import_that_finds_no_room_can_be_repeated(tmp_path: Path) -> None:

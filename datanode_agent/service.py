@@ -300,7 +300,7 @@ class Agent:
         if incarnation is None:
             why = self._link.calls.trouble or self._failure or "no metasrv replica has taken its registration yet"
         elif not incarnation.started:
-            why = self._failure or "its lanes are not open yet"
+            why = incarnation.failure or self._failure or "its lanes are not open yet"
         elif not incarnation.admitted:
             why = "no grant names its lanes yet"
         elif left_ms <= 0:

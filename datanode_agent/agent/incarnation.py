@@ -18,14 +18,17 @@ from datanode_agent.core.lease import Registration
 from datanode_agent.core.links import StallWatch
 from datanode_agent.engine.engine import Engine
 from datanode_agent.metrics import Metrics
-from groundwork.core.errors import BadInput, ForeignCluster, LaneError, MetasrvError, StoreUnavailable
+from groundwork.core.errors import BadInput, ForeignCluster, LaneError, MetasrvError
 from groundwork.core.heartbeat import Heartbeat, LaneHealth
 from groundwork.core.orders import Orders
 from groundwork.core.ports import Clock
 from groundwork.protos.metasrv.v1 import nodes_pb2
+from groundwork.runtime.retry import while_unavailable
 
 log = structlog.get_logger()
 RELEASE_MS = 2_000.0
+RETRY_MS_FIRST = 100.0
+RETRY_MS_MAX = 2_000.0
 
 
 class CurrentLease:
@@ -127,24 +130,34 @@ class Incarnation:
 
     async def _open_and_follow(self) -> None:
         try:
-            await self._check_store()
-            await self._engine.start(self.token, self._lanes)
+            await self._patiently(self._check_store)
+            await self._engine.start(self.token, self._lanes, self._patiently)
         except (BadInput, ForeignCluster) as error:
             self._why_over = error
             with contextlib.suppress(MetasrvError):  # else its lease runs out
                 await self._link.release(self.token, f"itself: its configuration is wrong: {error}", RELEASE_MS)
             self._over.set()
             return
-        except (StoreUnavailable, LaneError) as error:
-            log.warning("lanes_not_opened", incarnation=self.token, why=str(error))
-            self.failure = f"its lanes were not opened: {error}"
+        except LaneError as error:
+            self._not_opened(str(error))
             self._over.set()
             return
-        self.started = True
+        self.started, self.failure = True, ""
         log.info("lanes_open", incarnation=self.token, lanes=self._lanes)
         self._heartbeats.nudge()
         self._admit(self.lease.keeper.admitted)
         await self._orders.run()
+
+    async def _patiently(self, attempt: Callable[[], Awaitable[None]]) -> None:
+        """A store is waited for under this registration (T6).
+
+        Each new one would get the regions back, which puts off their failover and gives them one more lane to seal.
+        """
+        await while_unavailable(self._clock, RETRY_MS_FIRST, RETRY_MS_MAX, attempt, self._not_opened)
+
+    def _not_opened(self, why: str) -> None:
+        log.warning("lanes_not_opened", incarnation=self.token, why=why)
+        self.failure = f"its lanes were not opened: {why}"
 
     def _apply(self, told: Orders) -> None:
         """Take what a replica ordered, unless that replica is behind what is applied already."""

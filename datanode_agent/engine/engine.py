@@ -4,7 +4,8 @@ Everything runs on one event loop; heavy work goes through the Workers port. See
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Sequence
+import operator
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 
 import structlog
 from prometheus_client import CollectorRegistry
@@ -77,8 +78,14 @@ class Engine:
 
     # ---------------------------------------------------------------- life
 
-    async def start(self, incarnation: int, lanes: int) -> None:
-        """Open this incarnation's lane writers (their OPEN marks) and begin. Raises Sealed, StoreUnavailable."""
+    async def start(
+        self, incarnation: int, lanes: int,
+        trying: Callable[[Callable[[], Awaitable[None]]], Awaitable[None]] = operator.call,
+    ) -> None:  # fmt: skip
+        """Open this incarnation's lane writers (their OPEN marks) and begin. Raises LaneError, StoreUnavailable.
+
+        `trying` is given the attempt to open each lane, and may repeat it.
+        """
         require(not self._running, "the engine is started already")
         context = self._context
         context.incarnation = incarnation
@@ -87,7 +94,7 @@ class Engine:
             lane = Lane(context.node_id, incarnation, index)
             own = OwnLane(lane, context.logs, context.clock, context.metrics, self._orders.lane_sealed)
             context.lanes[index] = own
-        await asyncio.gather(*(own.open() for own in context.lanes.values()))
+        await asyncio.gather(*(trying(own.open) for own in context.lanes.values()))
         self._running = True
         self._upkeep.start()
         self._upkeep.keep(self._orders.dropped.run(), "dropped")

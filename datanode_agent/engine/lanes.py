@@ -52,7 +52,9 @@ class OwnLane:
         self._canary_running = False
 
     async def open(self) -> None:
-        """Put the OPEN mark. Raises Sealed, StoreUnavailable."""
+        """Put the OPEN mark. Raises LaneError, StoreUnavailable (then it may be called again)."""
+        if self.sealed:
+            raise Sealed(f"lane {self.lane} was given up before it was open")
         writer = await self._logs.open_writer(self.lane, self.sink)
         if self.sealed:  # the start came to nothing while this mark was put
             await writer.close()

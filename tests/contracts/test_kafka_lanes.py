@@ -16,7 +16,7 @@ import pytest
 from aiokafka.admin import NewTopic
 from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 
-from groundwork.core.errors import BadInput, LaneError, StoreRefused, StoreUnavailable, Trimmed
+from groundwork.core.errors import BadInput, Damaged, LaneError, StoreRefused, StoreUnavailable, Trimmed
 from groundwork.core.ids import Lane, first_token
 from groundwork.lanes.format import ObjectKind, encode_object
 from groundwork.lanes.kafka import writer as writing
@@ -182,7 +182,7 @@ def test_p1_a_topic_that_is_there_already_is_looked_at(kafka: KafkaConfig) -> No
         log, topics = log_of(kafka, cluster_id := secrets.token_hex(16)), Topics(Brokers(kafka), cluster_id)
         async with Brokers(kafka).admin() as admin:
             await admin.create_topics([NewTopic(topics.name(LANE), 1, 1)])
-        with pytest.raises(StoreRefused, match=r"retention\.ms=604800000 in place of -1.*[Dd]elete"):
+        with pytest.raises(Damaged, match=r"retention\.ms=604800000 in place of -1.*[Dd]elete"):
             await log.open_writer(LANE, lambda position, entries: None)
         assert await log.seal(LANE) == 0  # whoever only seals and reads takes it as it is
 

@@ -13,7 +13,7 @@ from aiokafka.errors import (
     for_code,
 )
 
-from groundwork.core.errors import BadInput, StoreRefused, StoreUnavailable
+from groundwork.core.errors import BadInput, Damaged, StoreRefused, StoreUnavailable
 from groundwork.core.ids import Lane
 from groundwork.lanes.kafka.brokers import RECORD_BYTES_MAX, Brokers, told_as_a_store
 from groundwork.lanes.kafka.partition import TRANSACTION_MS
@@ -82,7 +82,7 @@ class Topics:
             )  # fmt: skip
 
     async def ensure(self, lane: Lane, *, to_write: bool = False) -> str:
-        """The name of the lane's topic, which exists. Raises BadInput, StoreRefused, StoreUnavailable.
+        """The name of the lane's topic, which exists. Raises BadInput, Damaged, StoreRefused, StoreUnavailable.
 
         One that was there already is refused to a writer if it could lose what is written. Others take it as it is:
         what a lost datanode has left must be read.
@@ -110,7 +110,7 @@ class Topics:
             if found.get(name) != value
         ]
         if wrong:
-            raise StoreRefused(
+            raise Damaged(
                 f"Kafka has a topic {topic} already, which was made by somebody else and could lose what is written "
                 f"there: it has {', '.join(wrong)}. Delete it, and let nobody but datanodes make topics of that name"
             )

@@ -12,7 +12,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from groundwork.core.errors import ConsensusError, StoreUnavailable
+from groundwork.core.errors import ConsensusError, MetasrvError, StoreUnavailable
 from groundwork.core.manifest import StayKey
 from groundwork.core.routes import Phase
 from groundwork.lanes.places import LaneLimits
@@ -51,6 +51,7 @@ class StagedDatanode(DatanodeHost):
     """A datanode that may reach a part of the object store only."""
 
     away: tuple[str, ...] = ()  # prefixes of keys that are unreachable from here: LANES, NO_LANES
+    refusal: type[MetasrvError] = StoreUnavailable  # what it gets there
 
     def store(self, process: SimProcess) -> SimObjectStore:
         """See Host."""
@@ -61,7 +62,7 @@ class StagedDatanode(DatanodeHost):
         async def parted(operation: str, key: str, when: str) -> None:
             await gate(operation, key, when)
             if key.startswith(self.away):
-                raise StoreUnavailable(f"{operation} {key}: this part of the store is unreachable from here")
+                raise self.refusal(f"{operation} {key}: this part of the store is unreachable from here")
 
         store.gate = parted
         return store

@@ -1,14 +1,18 @@
 """How long a datanode waits for others, and how often it asks: neither for ever nor without rest."""
 
 import pytest
+from msgspec.structs import replace
 
+from groundwork.core.errors import Damaged
 from groundwork.lanes.places import LaneLimits
-from tests.sim.traps.stage import DRIFT, HAND_OFF_S, LEASE_S, Stage
+from metasrv.core.commands import SetConfig
+from tests.sim.traps.stage import BEAT_S, DRIFT, HAND_OFF_S, LANES, LEASE_S, NO_LANES, Stage
 from tests.sim.traps.told import told
 
 ASKS_S = 5.0  # that it may move its regions away, and later that it is released
 REPORTS_S = 3.0
 PAUSE_S = 5.0  # the longest between two registrations
+RETRY_S = 2.0  # the longest between two tries to open a lane
 
 
 @pytest.mark.long
@@ -32,16 +36,48 @@ async def test_p7_a_datanode_that_is_told_to_stop_ends_though_nobody_answers(sta
 
 @pytest.mark.long
 @told(datanodes=3, keys=1, regions=1)
-async def test_t06_a_datanode_whose_store_is_away_registers_now_and_then(stage: Stage) -> None:
-    """T6: each registration is a commit, and lanes that nobody uses; when the store is back, so is the datanode."""
+async def test_t06_a_datanode_whose_lanes_are_all_taken_registers_now_and_then(stage: Stage) -> None:
+    """T6: each registration is a commit, and lanes that nobody uses; once a lane is its own, the datanode is back."""
     victim = stage.an_owner()
-    stage.sizes.lanes = LaneLimits(settle_ms=500)
-    stage.befalls("store_unreachable", victim, silent_s=60.0)
-    victim.faults.unreachable = True
+    stage.befalls("lanes_taken", victim, silent_s=60.0)
+    victim.away, victim.refusal = LANES, Damaged
     stage.kill(victim, again=True)
     await stage.passes(28)
     assert 5 < len(stage.said("registered", by=victim)) < 20
-    stage.store_heals(victim)
+    victim.away = ()
     back = len(stage.said("lanes_admitted", by=victim)) + 1
     within_s = DRIFT * PAUSE_S + LEASE_S + HAND_OFF_S
     await stage.until(lambda: len(stage.said("lanes_admitted", by=victim)) == back, within_s, "it is back")
+
+
+@pytest.mark.slow
+@told(datanodes=1, keys=1, regions=1, lanes=2)
+async def test_t06_a_datanode_waits_for_its_store_under_one_registration(stage: Stage) -> None:
+    """T6: each further one would give its regions one more lane, which has to be sealed before they serve again."""
+    victim = stage.an_owner()
+    stage.sizes.lanes = LaneLimits(settle_ms=500)
+    stage.befalls("store_unreachable", victim, silent_s=60.0)
+    victim.away = LANES + NO_LANES
+    stage.kill(victim, again=True)
+    await stage.passes(5)
+    victim.away = LANES
+    await stage.passes(20)
+    victim.away = ()
+    await stage.writes_go_on(DRIFT * RETRY_S + HAND_OFF_S)
+    assert len(stage.said("registered", by=victim)) == 1
+
+
+@pytest.mark.slow
+@told(datanodes=3, keys=1, regions=1)
+async def test_t06_a_datanode_that_starts_without_its_store_loses_its_regions(stage: Stage) -> None:
+    """T6: however long the lease is. One that registered again and again would get them back each time."""
+    victim, config = stage.an_owner(), replace(stage.state.config, lease_ms=10_000)
+    assert await stage.proposes(stage.leader, SetConfig(config=config, who="an operator"))
+    stage.befalls("store_unreachable", victim, silent_s=60.0)
+    victim.faults.unreachable = True
+    stage.power_off(victim)
+    victim.start()
+    await stage.hears("registered", 5.0)
+    await stage.writes_go_on(config.unwell_ms / 1000 + BEAT_S + HAND_OFF_S)
+    assert not stage.regions_on(victim)
+    stage.store_heals(victim)

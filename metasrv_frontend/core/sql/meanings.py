@@ -32,6 +32,7 @@ _COMPARED_SPAN = re.compile(rf"(?:[<>=]|between|\bin)[\s(-]*+(?:cast\s*+\()?{_SP
 _EPOCH = re.compile(r"epoch", re.IGNORECASE)
 _DIFFERENCE = re.compile(r"-(?!\s*+(?:\d|interval\b))", re.IGNORECASE)
 _PART_OF_DAY = re.compile(r"hour|min|sec|\d\s*+(?:h|hrs?|m|[mun]?s)\b|\.", re.IGNORECASE)
+_BACKSLASH = re.compile(r"\\[\\xuU]")  # in a regular expression: itself, or perhaps its number
 _SPAN_WORDS = 8  # behind a day: two intervals, as in `- INTERVAL '1' DAY + INTERVAL '8' HOUR`
 
 
@@ -55,6 +56,8 @@ def with_usual_meanings(sql: str, tables: Iterable[Table]) -> str:
         sql = changed(sql, [change for call in calls for change in _epoch(call, stored)])
     if _COMPARED_SPAN.search(sql):
         sql = with_comparisons(sql, partial(_spans, sql))
+    if "~" in sql or "regexp_like" in sql.lower():
+        sql = changed(sql, _kept_patterns(statements(sql)[0].words))
     return _with_times_of_days(sql, columns)
 
 
@@ -162,6 +165,32 @@ def _is_span(side: exp.Expr) -> bool:
     if isinstance(side, exp.Add | exp.Sub | exp.Neg):
         return all(map(_is_span, side.iter_expressions()))
     return isinstance(side, exp.Interval) or (isinstance(side, exp.Cast) and side.to.is_type("interval"))
+
+
+def _kept_patterns(words: Sequence[Token]) -> Iterator[Change]:
+    """The engine makes LIKE of a simple regular expression, and takes a backslash for an escape then.
+
+    It leaves one alone that begins with an empty group. Each gets that, unless it is a text and plainly has no
+    backslash: those stay fast. `.*` gets it too, since it would be false of null.
+    """
+    before_pattern: list[bool] = []  # of each open bracket: whether its next comma is
+    for place, word in enumerate(words[:-1]):
+        kind = word.token_type
+        follows = kind in (TokenType.TILDE, TokenType.IRLIKE)
+        if kind in (TokenType.L_PAREN, TokenType.L_BRACKET):
+            before_pattern.append(words[place - 1].text.lower() == "regexp_like")
+        elif kind in (TokenType.R_PAREN, TokenType.R_BRACKET):
+            del before_pattern[-1:]
+        elif kind is TokenType.COMMA and before_pattern:
+            follows, before_pattern[-1] = before_pattern[-1], False
+        if follows and not _is_safe(*words[place + 1 : place + 3]):
+            yield word.end + 1, word.end + 1, " '()' || "
+
+
+def _is_safe(first: Token, second: Token | None = None) -> bool:
+    """Of the pattern that begins with these words."""
+    goes_on = second is not None and second.token_type in (TokenType.DPIPE, TokenType.DCOLON)
+    return first.token_type is TokenType.STRING and not (goes_on or first.text == ".*" or _BACKSLASH.search(first.text))
 
 
 def _with_times_of_days(sql: str, columns: Sequence[Column]) -> str:

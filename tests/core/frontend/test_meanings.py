@@ -5,6 +5,8 @@ from typing import Any
 import pytest
 
 from groundwork.core.table import Column, ColumnRole, Schema, Table
+from metasrv_frontend.core.postgres.parameters import bound, literal
+from metasrv_frontend.core.postgres.rows import TEXT
 from metasrv_frontend.core.sql.errors import Unsupported
 from metasrv_frontend.core.sql.meanings import with_unique_names, with_usual_meanings
 from metasrv_frontend.core.sql.spellings import with_engine_names
@@ -81,3 +83,24 @@ def test_columns_of_one_name_get_names_of_their_own() -> None:
     """The first keeps its name, by which the rest of the query knows it."""
     found = ask(with_unique_names("SELECT n, 1, 1, CAST(n AS TEXT), (n) FROM (SELECT 7 AS n, 0, 0) AS t ORDER BY n"))
     assert found.to_pylist() == [{"n": 7, "Int64(1)": 1, "1:3": 1, "n:4": "7", "n:5": 7}]
+
+
+@pytest.mark.parametrize(
+    "condition",
+    [
+        r"p ~ '\\d$'", r"p~'^C:\\'", r"NOT p !~ '\x5cd'", r"p ~* '^c:[\\]D$'", r"NOT (p !~* 'x|\u005cD')",
+        r"p ~ '\' || '\d'", r"p ~ '\'::text || '\d'", r"p ~ E'\\\\d'", "p ~ repeat(chr(92), 2)",
+        r"REGEXP_LIKE(coalesce(p, [p, p][1]), '\\D', 'i')", "(p ~ '.*') = (p IS DISTINCT FROM 'c-d')",
+        bound("p ~ $1", [literal(rb"\\d", TEXT, binary=False)]),
+    ],
+)  # fmt: skip
+def test_a_backslash_in_a_regular_expression(condition: str) -> None:
+    """However it is written. Null neither matches nor fails to."""
+    values = r"(VALUES ('C:\d'), ('c-d'), (NULL)) AS v (p)"
+    assert first_row(f"SELECT array_agg({condition}) FROM {values}") == [[True, False, None]]
+
+
+def test_other_regular_expressions_cost_no_more() -> None:
+    """The engine makes `=` of the values of a variable of Grafana, and regions are chosen by that."""
+    sql = r"SELECT '~', 1 FROM t WHERE host ~ '^(web\-1|a\.b)$' AND regexp_like(host, '\d', 'i')"
+    assert with_usual_meanings(sql, [DAYS]) == sql

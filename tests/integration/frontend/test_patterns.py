@@ -7,6 +7,8 @@ import pytest
 from datanode_agent.engine import computing
 from groundwork.core import fragments
 from tests.integration.frontend.harness import cluster
+from tests.integration.frontend.test_influx_query import ask
+from tests.integration.frontend.test_metrics import EQ, RE, read
 
 LINES = "\n".join(f"m{f',host=h{n}' if n else ''} v=1 {n}" for n in range(30))
 
@@ -31,3 +33,17 @@ async def test_a_datanode_that_knows_no_patterns_sends_rows(tmp_path: Path, monk
         assert await c.world.rows("SELECT count(*) FROM m WHERE host ~ '^h1.$'") == [[10]]
         scans = c.nodes["dn-1"].wire.scans
         assert scans[0].fragment and not scans[-1].fragment
+
+
+async def test_a_backslash_in_a_pattern_is_one(tmp_path: Path) -> None:
+    """In a view, in InfluxQL, for Prometheus, and where rows are deleted."""
+    async with cluster(tmp_path) as c:
+        w = c.world
+        assert (await w.write("m,p=C:\\d v=1 1\nm,p=c-d v=2 2")).status_code == 204
+        await w.sql(r"CREATE VIEW drives AS SELECT v FROM m WHERE p ~ '^C:\\'")
+        assert await w.rows("SELECT v FROM drives") == [[1]]
+        assert (await ask(w, r"SELECT v FROM m WHERE p =~ /\\d$/", epoch="ns"))[0]["values"] == [[1, 1]]
+        found = await read(w, (EQ, "__name__", "m_v"), (RE, "p", r"(?i)c:\\d|.*\\"))
+        assert [labels["p"] for labels, _ in found] == ["C:\\d"]
+        await w.sql(r"DELETE FROM m WHERE p ~* '\\d$'")
+        assert await w.rows("SELECT p FROM m") == [["c-d"]]

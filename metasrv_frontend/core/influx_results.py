@@ -76,7 +76,7 @@ def _fill(before: Any, after: Any, part: float, fill: str, nothing: Any) -> Any:
         case "previous":
             return before
         case "linear":
-            numbers = isinstance(before, int | float) and isinstance(after, int | float)
+            numbers = {type(before), type(after)} <= {int, float}  # not bool
             return before + (after - before) * part if numbers else None
         case _:
             return nothing

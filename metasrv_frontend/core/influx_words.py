@@ -18,7 +18,8 @@ _TOKEN = re.compile(
     re.VERBOSE,
 )
 _PATTERN = re.compile(r"\s*/((?:[^/\\]|\\.)*)/")
-_KIND = re.compile(r"::\w+")  # "host"::tag, as Grafana writes it: no name is both a tag and a field here
+# "host"::tag, as Grafana writes it: no name is both a tag and a field here. `::integer` would change a value.
+_KIND = re.compile(r"::(?:tag|field|float|string|boolean)\b", re.IGNORECASE)
 DIGITS_MAX = 19
 _QUOTED = ("text", "name")
 
@@ -128,11 +129,15 @@ def tokens_of(text: str) -> list[Token]:
             if match is None or match.lastgroup is None:
                 raise BadInput("q", f"{text[at : at + 20]!r} is not understood")
             word = match[match.lastgroup]
-            found.append(Token(match.lastgroup, re.sub(r"\\(.)", r"\1", word) if match.lastgroup in _QUOTED else word))
+            found.append(Token(match.lastgroup, _unescaped(word) if match.lastgroup in _QUOTED else word))
         at = match.end()
         if found[-1].kind in ("name", "word") and (kind := _KIND.match(text, at)):
             at = kind.end()
     return found
+
+
+def _unescaped(word: str) -> str:
+    return re.sub(r"\\(.)", lambda escape: "\n" if escape[1] == "n" else escape[1], word)
 
 
 def span_ns(text: str) -> int:

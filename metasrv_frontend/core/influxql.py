@@ -8,20 +8,24 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from groundwork.core.errors import BadInput
-from groundwork.core.table import TIME_UNITS_NS, ColumnRole, Table
-from metasrv_frontend.core.influx_words import UNITS_NS, Token, Words, span_ns, tokens_of
-from metasrv_frontend.core.sql.quoting import literal, quoted
+from groundwork.core.table import TIME_UNITS_NS, Table
+from metasrv_frontend.core.influx_conditions import condition_of
+from metasrv_frontend.core.influx_words import UNITS_NS, Token, Words, tokens_of
+from metasrv_frontend.core.sql.quoting import quoted
 
 _AGGREGATES = {
     "mean": "avg({0})", "sum": "sum({0})", "count": "count({0})", "min": "min({0})", "max": "max({0})",
     "median": "median({0})", "stddev": "stddev({0})", "spread": "(max({0}) - min({0}))",
-    "first": "first_value({0} ORDER BY {time}) FILTER (WHERE {0} IS NOT NULL)",
-    "last": "last_value({0} ORDER BY {time}) FILTER (WHERE {0} IS NOT NULL)",
+    "first": "first_value({0} ORDER BY {time}, {0} DESC) FILTER (WHERE {0} IS NOT NULL)",
+    "last": "last_value({0} ORDER BY {time}, {0}) FILTER (WHERE {0} IS NOT NULL)",
     "percentile": "array_element(array_sort(array_agg({0}) FILTER (WHERE {0} IS NOT NULL)), "
     "CAST(floor(count({0}) * {1} / 100.0 + 0.5) AS BIGINT))",  # the value of the nearest rank
 }  # fmt: skip
 # Those that pick one point, and by which order it is the first. Where one is alone, all else is of that point, too.
-_SELECTORS = {"first": "{time}", "last": "{time} DESC", "min": "{0}, {time}", "max": "{0} DESC, {time}"}
+# Of several points at one time, `first` and `last` both pick the greatest value.
+_SELECTORS = {
+    "first": "{time}, {0} DESC", "last": "{time} DESC, {0} DESC", "min": "{0}, {time}", "max": "{0} DESC, {time}",
+}  # fmt: skip
 # Those that look at earlier values, too: by how much one is more, how much that is in a unit of time, and of several.
 _CHANGES = {
     "difference": "{more}", "non_negative_difference": "CASE WHEN {more} >= 0 THEN {more} END",
@@ -114,7 +118,7 @@ class Selection:
         self._order = f"{partition}ORDER BY _time"
         self._unit_ns = step_ns or UNITS_NS["s"]
         columns = self._columns(table, tags, fill)
-        grouped = any(function in _AGGREGATES for function, _ in self._calls)
+        grouped = self._is_grouped(step_ns)
         shown = _time(table, step_ns, offset_ns)
         if grouped and not step_ns:
             shown = self._point(table).format(shown) or since or EPOCH
@@ -123,13 +127,16 @@ class Selection:
         fields = [_column(field, table) for _, field in self._calls] or [sql for _, sql in columns]
         there = " OR ".join(f"{sql} IS NOT NULL" for sql in fields if sql not in of_tags) or "FALSE"
         condition = f"({condition}) AND ({there})" if condition else there
+        if step_ns and not until:  # steps end now, whatever is stored of the future
+            condition = f"({condition}) AND {quoted(schema.time.name)} <= now()"
         named = [f"{sql} AS {quoted(name)}" for name, sql in columns]
         first = [f"{sql} AS {name}" for sql, name in self._first.items()] or named
-        of_series = [f"{quoted(tag)} AS {key}" for tag, key in zip(tags, keys, strict=True)]
+        by = [quoted(tag) if quoted(tag) in of_tags else "''" for tag in tags]  # no row has it: it is empty in all
+        of_series = [f"{sql} AS {key}" for sql, key in zip(by, keys, strict=True)]
         what = ", ".join([*of_series, f"{shown} AS _time", *first])
         sql = f"SELECT {what} FROM {quoted(table.database)}.{quoted(table.name)} WHERE {condition}"  # noqa: S608 - all is quoted
         if grouped and (tags or step_ns):
-            sql += f" GROUP BY {', '.join([*map(quoted, tags), *([shown] if step_ns else [])])}"
+            sql += f" GROUP BY {', '.join([*by, *([shown] if step_ns else [])])}"
         elif grouped:
             sql += " HAVING count(*) > 0"  # of nothing there is no row, not even of nulls
         if self._changes:
@@ -149,9 +156,17 @@ class Selection:
             sql += ("" if rows.stop is None else f" LIMIT {rows.stop - rows.start}") + f" OFFSET {rows.start}"
             rows = slice(None)
         names = tuple(name for name, _ in columns)
-        step_ns = step_ns if grouped else 0
         frame_sql = self._frame(table, tags, fill, since, until) if step_ns and fill != "none" else ""
         return Select(table, sql, tuple(tags), names, step_ns, fill, down, rows, frame_sql)
+
+    def _is_grouped(self, step_ns: int) -> bool:
+        """Whether a function makes one value of many rows. Raises BadInput where that and the steps do not fit."""
+        grouped = any(function in _AGGREGATES for function, _ in self._calls)
+        if step_ns and not grouped:
+            raise BadInput("q", "GROUP BY time() needs a function that makes one value of a step, such as mean()")
+        if grouped and self._changes and not step_ns:
+            raise BadInput("q", f"{self._changes[0]}() of a function compares steps: add GROUP BY time()")
+        return grouped
 
     def _looks_back(self) -> bool:
         """Whether each function needs the step before the first: InfluxDB reads it for those, and for no others."""
@@ -185,9 +200,7 @@ class Selection:
                 if step_ns <= 0:
                     raise BadInput("q", "time() takes a length of time such as 10s")
             else:
-                name = words.name()
-                if any(tag.name == name for tag in table.schema.tags):
-                    tags.append(name)
+                tags.append(words.name())
             if not words.took(","):
                 return tags, step_ns, offset_ns
 
@@ -215,7 +228,8 @@ class Selection:
             while words.next.text and not words.took("AS"):
                 token = words.take()
                 if token.kind == "word" and words.took("("):
-                    function = token.text.lower()
+                    token = token._replace(text=token.text.lower())
+                    function = token.text
                     call = self._call(function, words, table)
                     if function == "count" and fill != "null" and not self._changes:
                         call = f"nullif({call}, 0)"
@@ -234,6 +248,8 @@ class Selection:
                 name = f"{name}_{token.text}" if name else token.text
             if words.next.text:
                 name = words.name()
+            if words.next.text:
+                raise BadInput("q", f"a comma or FROM is expected where {words.next.text!r} is")
             if name.lower() == "time" and not calls:
                 continue
             taken = {other for other, _ in found}
@@ -252,7 +268,10 @@ class Selection:
             known = ", ".join([*_AGGREGATES, *_CHANGES])
             raise BadInput("q", f"{function}() is not known here ({known} are): ask in SQL")
         name = words.name()
-        argument = words.number() if words.took(",") else "0"
+        argument = ""
+        if function == "percentile":
+            words.expect(",")
+            argument = words.number()
         words.expect(")")
         time = quoted(table.schema.time.name)
         return self._worked_out(_AGGREGATES[function].format(_column(name, table), argument, time=time))
@@ -279,78 +298,6 @@ class Selection:
         rate = f"{more} * {float(unit_ns)} / {passed}"
         sql = _CHANGES[function].format(more=more, rate=rate, value=value, order=self._order, few=few, count=count)
         return f"({sql})"
-
-
-_COMPARISONS = {"=": "=", "!=": "<>", "<>": "<>", "<": "<", ">": ">", "<=": "<=", ">=": ">=", "=~": "~", "!~": "!~"}
-
-
-class Condition(NamedTuple):
-    """What stands behind WHERE, and the first and the last time that it allows; "" where it names none."""
-
-    sql: str
-    since: str
-    until: str
-
-
-def condition_of(words: Words, table: Table, earlier_ns: int = 0) -> Condition:
-    """As SQL, in which time begins so much earlier. Raises BadInput."""
-    pieces, since, until = [], [], []
-    while words.next.text:
-        token = words.take()
-        if token.is_word("AND", "OR", "(", ")"):
-            pieces.append(token.text.upper())
-            continue
-        sign = words.take()
-        if token.kind not in ("name", "word") or not sign.is_word(*_COMPARISONS):
-            raise BadInput("q", f"a comparison such as \"host\" = 'a' is expected where {token.text!r} is")
-        if token.text.lower() == "time":
-            moment = _moment(words)
-            if earlier_ns and sign.is_word(">", ">="):
-                moment += f" - INTERVAL '{earlier_ns} nanoseconds'"
-            pieces.append(f"{quoted(table.schema.time.name)} {_COMPARISONS[sign.text]} {moment}")
-            if sign.is_word(">", ">=", "="):
-                since.append(f"{moment} + INTERVAL '1 nanosecond'" if sign.text == ">" else moment)
-            if sign.is_word("<", "<=", "="):
-                until.append(f"{moment} - INTERVAL '1 nanosecond'" if sign.text == "<" else moment)
-        else:
-            known = table.schema.column(token.text)
-            absent = "''" if words.next.kind in ("text", "pattern") else "NULL"
-            column = absent if known is None else quoted(token.text)
-            if known is not None and known.role is ColumnRole.TAG and not (sign.is_word("=") and words.next.text):
-                column = f"coalesce({column}, '')"  # an absent tag is an empty one
-            pieces.append(f"{column} {_COMPARISONS[sign.text]} {_value(words)}")
-    first, last = f"greatest({', '.join(since)})" if since else "", f"least({', '.join(until)})" if until else ""
-    return Condition(" ".join(pieces), first, last)
-
-
-def _value(words: Words) -> str:
-    minus = "-" if words.took("-") else ""
-    token = words.take()
-    match token.kind:
-        case "text" | "pattern":
-            return literal(token.text)
-        case "number":
-            return minus + token.text
-        case _ if token.is_word("TRUE", "FALSE"):
-            return token.text
-    raise BadInput("q", f"a value is expected where {token.text} is; text has single quotes, as in 'a'")
-
-
-def _moment(words: Words) -> str:
-    """A time: `now() - 1h`, a string, or a number of nanoseconds or of another unit."""
-    if words.took("NOW", "(", ")"):
-        base = "now()"
-    elif words.next.kind == "text":
-        base = f"to_timestamp_nanos({literal(words.take().text)})"
-    else:
-        token = words.take()
-        if token.kind not in ("number", "span"):
-            raise BadInput("q", f"a time is expected where {token.text!r} is")
-        whole_ns = span_ns(token.text) if token.kind == "span" else token.text.partition(".")[0]
-        base = f"to_timestamp_nanos({whole_ns})"
-    while words.next.is_word("+", "-"):
-        base += f" {words.take().text} INTERVAL '{words.span_ns()} nanoseconds'"
-    return base
 
 
 def _calls_in(tokens: Sequence[Token]) -> list[tuple[str, str]]:

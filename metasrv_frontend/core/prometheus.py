@@ -15,6 +15,7 @@ import pyarrow.compute as pc
 from groundwork.core.errors import BadInput
 from groundwork.core.table import TIME_UNITS_NS, Column, ColumnRole, Table
 from groundwork.protos.prometheus.v1 import remote_pb2 as wire
+from metasrv_frontend.core.go_patterns import for_engine
 from metasrv_frontend.core.line_values import TIME_NS_MAX
 from metasrv_frontend.core.refusals import Refusals
 from metasrv_frontend.core.samples import VALUE, Samples
@@ -129,7 +130,7 @@ def _condition(tag: str, matcher: wire.LabelMatcher) -> str:
     if matcher.type in (wire.LabelMatcher.EQ, wire.LabelMatcher.NEQ):
         operator, value = "=" if matcher.type == wire.LabelMatcher.EQ else "<>", matcher.value
     else:
-        operator, value = "~" if matcher.type == wire.LabelMatcher.RE else "!~", _whole(matcher.value)
+        operator, value = "~" if matcher.type == wire.LabelMatcher.RE else "!~", _whole(for_engine(matcher.value))
     return f"coalesce({tag}, '') {operator} {literal(value)}"
 
 

@@ -18,9 +18,10 @@ from groundwork.core.errors import BadInput, MetasrvError
 from groundwork.core.ports import Clock
 from groundwork.core.table import ColumnRole, Table
 from metasrv_frontend.config import FrontendConfig
+from metasrv_frontend.core.influx_conditions import condition_of
 from metasrv_frontend.core.influx_results import EPOCHS_NS, series_of
 from metasrv_frontend.core.influx_words import Words
-from metasrv_frontend.core.influxql import Selection, Statement, condition_of, statements
+from metasrv_frontend.core.influxql import Selection, Statement, statements
 from metasrv_frontend.core.session import Session
 from metasrv_frontend.core.sql.quoting import quoted
 from metasrv_frontend.ingest import IN_PLACE_BYTES_MAX, Ingest
@@ -234,6 +235,8 @@ def _field_keys(table: Table, shown: slice) -> dict[str, Any]:
 
 def _named(words: Words, tables: list[Table]) -> list[Table]:
     sign, pattern = words.take(), words.take()
+    if not sign.is_word("=", "=~", "!~"):
+        raise BadInput("q", f"=, =~ or !~ is expected where {sign.text!r} is")
     if pattern.kind != "pattern":
         return [table for table in tables if table.name == pattern.text]
     names = pa.array([table.name for table in tables], pa.string())

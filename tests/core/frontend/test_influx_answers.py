@@ -3,7 +3,9 @@
 from typing import Any
 
 import pyarrow as pa
+import pytest
 
+from groundwork.core.errors import BadInput
 from groundwork.core.table import Column, ColumnRole, Schema, Table
 from metasrv_frontend.core.influx_results import series_of
 from metasrv_frontend.core.influxql import Selection, statements
@@ -22,15 +24,29 @@ ROWS = pa.record_batch({
     "used": [1, 2, None, 8],
     "used_percent": [1.0, 2.0, 10.0, 100.0],
 })  # fmt: skip
+TAGGED_COLUMNS = (Column("host", "string", ColumnRole.TAG), Column("up", "bool", ColumnRole.FIELD))
+TAGGED = Table(1, "m", Schema(1, (*COLUMNS[:2], *TAGGED_COLUMNS)), (), 1)
+TAGGED_ROWS = pa.record_batch({
+    "ts": pa.array([second * 10**9 for second in (1, 1, 1, 5, 5, 5, 9 * 10**9)], pa.timestamp("ns")),
+    "used": [1, 4, 2, 8, 32, 16, 64],
+    "host": ["a", "b", "é", "a", "b", "x\ny", "<"],
+    "up": [True] * 7,
+})  # fmt: skip
 
 
-def ask(q: str) -> dict[str, list[Any]]:
-    """The columns of the one series, with times in seconds."""
-    select = Selection(statements(q)[0].rest).select(TABLE)
+def one_series(q: str, table: Table, rows: pa.RecordBatch) -> dict[str, Any]:
+    """With times in seconds."""
+    select = Selection(statements(q)[0].rest).select(table)
     engine = QueryEngine(1 << 26)
-    found = engine.run(Query(select.sql, (TABLE,), Session()), {1: [[ROWS]]})
+    found = engine.run(Query(select.sql, (table,), Session()), {1: [[rows]]})
     frame = engine.run(Query(select.frame_sql, (), Session()), {}) if select.frame_sql else None
     (series,) = series_of(select, found, frame, 10**9)
+    return series
+
+
+def ask(q: str, table: Table = TABLE, rows: pa.RecordBatch = ROWS) -> dict[str, list[Any]]:
+    """The columns of the one series."""
+    series = one_series(q, table, rows)
     return dict(zip(series["columns"], map(list, zip(*series["values"], strict=True)), strict=True))
 
 
@@ -91,3 +107,62 @@ def test_regions_work_out_the_steps_of_a_panel() -> None:
     select = Selection(statements("SELECT mean(used) FROM m WHERE time > now() - 1h GROUP BY time(1m)")[0].rest)
     _, split, _ = QueryEngine(1 << 26).plan(Query(select.select(TABLE).sql, (TABLE,), Session()))
     assert [bool(part.merge) for part in split.parts] == [True], split.why
+
+
+@pytest.mark.parametrize(
+    ("condition", "expected"),
+    [
+        ("host = 'a' OR host = 'b' AND time > 2s", 40),
+        ("time > 2s AND host = 'a' OR host = 'b'", 40),
+        ("""("host"::tag = 'a' OR "host"::tag = 'b') AND time >= 2000ms and time <= 6000ms""", 40),
+        ("(time < 2s OR host = 'a') AND (time > 0) OR used::float = 2 AND host != 'a'", 3),
+        (r"host = 'x\ny'", 16), ("_name = 'm' AND host = 'a'", 9),
+        (r"host =~ /^[\w.]$/", 45), (r"host !~ /\b/", 66), (r"host =~ /\<|\S\s/", 80),
+    ],
+)  # fmt: skip
+def test_conditions(condition: str, expected: int) -> None:
+    """A bound of time holds on both sides of an OR. The letters of a pattern are those of ASCII."""
+    assert ask(f"SELECT sum(used) FROM m WHERE {condition}", TAGGED, TAGGED_ROWS)["sum"] == [expected]
+
+
+def test_of_points_at_one_time_the_greatest_is_first_and_last() -> None:
+    """What stands beside it is of that point. A column has the name of its function in lower case."""
+    for function, value in ("first", 4), ("last", 32):
+        found = ask(f"SELECT {function.upper()}(used), host FROM m WHERE time < 9s", TAGGED, TAGGED_ROWS)
+        assert (found[function], found["host"]) == ([value], ["b"])
+
+
+def test_a_tag_that_no_row_has_is_empty() -> None:
+    """A dashboard names its series by it."""
+    assert one_series("SELECT sum(used) FROM m GROUP BY rack", TABLE, ROWS)["tags"] == {"rack": ""}
+
+
+def test_steps_end_now() -> None:
+    """One point of a wrong clock would make more steps than an answer may have."""
+    found = ask("SELECT sum(used) FROM m WHERE time > 0 GROUP BY time(10s) fill(none)", TAGGED, TAGGED_ROWS)
+    assert found["sum"] == [63]
+
+
+def test_nothing_lies_between_two_truths() -> None:
+    """They are no numbers to fill(linear)."""
+    found = ask("SELECT last(up) FROM m WHERE time < 6s GROUP BY time(2s) fill(linear)", TAGGED, TAGGED_ROWS)
+    assert found["last"] == [True, None, True]
+
+
+@pytest.mark.parametrize(
+    ("q", "said"),
+    [
+        ("SELECT used FROM m GROUP BY time(2s)", "needs a function"),
+        ("SELECT derivative(mean(used)) FROM m", "add GROUP BY time"),
+        ("SELECT used_percent::integer FROM m", "::integer"),
+        ("SELECT used AS a + 1 FROM m", "a comma or FROM"),
+        ("SELECT percentile(used) FROM m", ", is expected"),
+        ("SELECT used FROM m WHERE time != 1s", "time cannot be compared"),
+        ("SELECT used FROM m WHERE used = 1) OR (used = 2", "AND or OR"),
+        pytest.param("SELECT used FROM m WHERE " + "(" * 5_000, "too deep", id="many brackets"),
+    ],
+)
+def test_what_would_be_answered_wrongly_is_refused(q: str, said: str) -> None:
+    """With what to do about it."""
+    with pytest.raises(BadInput, match=said):
+        ask(q)

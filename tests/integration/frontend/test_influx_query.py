@@ -51,6 +51,7 @@ async def test_what_clients_send_at_start(tmp_path: Path) -> None:
             ("SHOW TAG VALUES FROM cpu WITH KEY IN (host, dc) WHERE dc = 'x'", [["host", "a"], ["dc", "x"]]),
         ]:
             assert [found["values"] for found in await ask(w, q, **db)] == [values], q
+        assert "=~ or !~ is expected" in await ask(w, "SHOW MEASUREMENTS WITH MEASUREMENT != cpu", **db)
         assert (await ask(w, "SHOW RETENTION POLICIES ON telegraf"))[0]["values"][0][:2] == ["autogen", "0s"]
         await w.http.post("/query", data={"q": "CREATE DATABASE short WITH DURATION 3d REPLICATION 1"})
         assert (await ask(w, "SHOW RETENTION POLICIES ON short"))[0]["values"][0][1] == "72h0m0s"

@@ -45,5 +45,7 @@ async def test_a_backslash_in_a_pattern_is_one(tmp_path: Path) -> None:
         assert (await ask(w, r"SELECT v FROM m WHERE p =~ /\\d$/", epoch="ns"))[0]["values"] == [[1, 1]]
         found = await read(w, (EQ, "__name__", "m_v"), (RE, "p", r"(?i)c:\\d|.*\\"))
         assert [labels["p"] for labels, _ in found] == ["C:\\d"]
+        await w.write("n,p=é v=1 1\nn,p=e v=1 1")  # to Prometheus, letters are those of ASCII
+        assert [labels["p"] for labels, _ in await read(w, (EQ, "__name__", "n_v"), (RE, "p", r"\w"))] == ["e"]
         await w.sql(r"DELETE FROM m WHERE p ~* '\\d$'")
         assert await w.rows("SELECT p FROM m") == [["c-d"]]

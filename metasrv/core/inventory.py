@@ -35,7 +35,7 @@ class NodeView(Struct, frozen=True):
 
     known: bool  # some replica has heard this incarnation
     well: bool
-    settled: bool  # well, and heard, for settle_ms without a break: work may be moved back to it
+    settled: bool  # well, heard and with open lanes for settle_ms without a break: work may be moved back to it
     open_lanes: tuple[int, ...]
     why_unwell: str = ""
     hung_lanes: tuple[int, ...] = ()  # open, and their appends hang while others of the node work
@@ -103,16 +103,16 @@ def view_of(state: ClusterState, node: NodeRecord, memory: Memory, silent_ms: fl
     doubtful = bool(_unwell(memory.beat, config.unwell_ms / 2)) or memory.in_vain_since_ms is not None
     beat = memory.beat if memory.beat and memory.beat.incarnation == node.incarnation else None
     up = node.status is NodeStatus.UP and silent_ms < config.lease_ms_max
-    if not up or why:
+    lanes = [lane.index for lane in state.open_lanes(node.node_id)]
+    opened = beat.open_lanes if beat else frozenset()
+    # Where no beat came here yet, regions in its lanes say that they are open.
+    opening = up and not opened.issuperset(lanes) and (beat is not None or not state.node_region_count(node.node_id))
+    if not up or why or opening:
         memory.well_since_ms = None
     elif memory.well_since_ms is None:
         memory.well_since_ms = now_ms
     since = memory.well_since_ms
     settled = since is not None and now_ms - since >= config.settle_ms
-    lanes = [lane.index for lane in state.open_lanes(node.node_id)]
-    opened = beat.open_lanes if beat else frozenset()
-    # Where no beat came here yet, regions in its lanes say that they are open.
-    opening = up and not opened.issuperset(lanes) and (beat is not None or not state.node_region_count(node.node_id))
     if beat and beat.lanes:
         good = {h.index for h in beat.lanes if h.open and h.append_age_ms < config.unwell_ms}
         lanes = [i for i in lanes if i in good]

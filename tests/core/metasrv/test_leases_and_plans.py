@@ -102,6 +102,23 @@ def test_a_node_is_opening_until_its_lanes_are() -> None:
     assert not opening()
 
 
+def test_a_node_settles_from_when_its_lanes_are_open() -> None:
+    """T16: the time in which it waited for its store says nothing good of it."""
+    world = World(config=Config(settle_ms=2_000))
+    world.add("dn-1", "site-1/zone-a", lanes=1, capacity=4)
+    world.run(600)
+    agent = world.agents["dn-1"]
+    agent.register()
+
+    def settled(after_ms: float, lane_open: bool) -> bool:
+        now_ms = world.now_ms + after_ms
+        world.book.heard(Heartbeat("dn-1", agent.incarnation, (LaneHealth(0, lane_open, 0),)), now_ms)
+        return world.book.inventory(world.machine.state, now_ms)["dn-1"].settled
+
+    found = [settled(1_000 * second, lane_open=second >= 3) for second in range(6)]
+    assert found == [False] * 5 + [True]
+
+
 def test_explain_tells_what_a_loss_would_cost_now() -> None:
     """P6: how long a replay would take, as the datanode measured it, beside the objective by which it flushes."""
     world = _world()

@@ -9,6 +9,7 @@ SETTINGS = "/etc/metasrv/backup.env"
 ACCOUNT = "metasrv"  # that of a standalone, which owns its object store
 STANDALONE = "/var/lib/metasrv-standalone/context.json"  # where a standalone on this host says which one it is
 PROOF = "metasrv-proof.service"
+KEPT = "--last 7 --days 14 --weeks 8 --months 12 --recent"
 
 _SERVICE = f"""[Unit]
 Description=metasrv {{what}}
@@ -71,7 +72,7 @@ Persistent=true
 [Install]
 WantedBy=timers.target
 """
-_PRUNE = "{program} backup prune ${{BACKUP_PLACE}} --last 7 --days 14 --weeks 8 --months 12 --recent --yes"
+_PRUNE = "{program} backup prune ${{BACKUP_PLACE}} " + f"{KEPT} --yes"
 _BACKUP = f"""Type=oneshot
 # Where the last one found no room, old ones have not gone yet. The first time there are none.
 ExecStartPre=-{_PRUNE}

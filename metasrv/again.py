@@ -13,6 +13,7 @@ from groundwork.core.table import Table
 from groundwork.objects import generations
 from groundwork.objects.manifests import newest_manifest
 from groundwork.raft.again import NextGeneration
+from groundwork.runtime.accounts import who
 from groundwork.runtime.clock import SystemClock
 from metasrv.api.propose import Proposer
 from metasrv.config import MetasrvConfig
@@ -72,11 +73,15 @@ async def take_generation(store: generations.Store, config: MetasrvConfig, gener
 
 
 def first_command(config: MetasrvConfig, generation: int) -> bytes:
-    """That of the new generation.
+    """That of the new generation. It stays in the record of what operators did.
 
     What the two others did last is unknown: no datanode goes on before it has registered again.
     """
-    begin = commands.Bootstrap(cluster_id=config.cluster_id, generation=generation, wall_ms=SystemClock().wall_ms())
+    plan = f"The cluster begins again from {config.node_id}, without the two other replicas. {LOST}"
+    begin = commands.Bootstrap(
+        cluster_id=config.cluster_id, generation=generation, wall_ms=SystemClock().wall_ms(), who=who(),
+        asked=commands.Asked("begin-again", f'{{"generation":{generation}}}', plan),
+    )  # fmt: skip
     return commands.encode(begin)
 
 

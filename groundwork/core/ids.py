@@ -13,12 +13,12 @@ from groundwork.core.errors import BadInput
 
 TOKEN_COUNTER_BITS = 40
 REGION_PARTITION_BITS = 32
-TEXT_CHARS_MAX = 2_000
+NAME_CHARS_MAX, TEXT_CHARS_MAX = 255, 2_000
 # What the replicated log and the manifests take: a record with anything else in it is refused when it is read.
 Count = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 Token = Count
 RegionId = Count
-Name = Annotated[str, msgspec.Meta(max_length=255)]
+Name = Annotated[str, msgspec.Meta(max_length=NAME_CHARS_MAX)]
 Text = Annotated[str, msgspec.Meta(max_length=TEXT_CHARS_MAX)]
 _NODE_ID = re.compile(r"[a-z0-9][a-z0-9-]{0,62}")
 

@@ -4,6 +4,7 @@ A service that was taken over can put a link to any file into its folder, and na
 """
 
 import ctypes
+import getpass
 import os
 import pwd
 from collections.abc import Callable, Iterator
@@ -12,10 +13,19 @@ from pathlib import Path
 from typing import TypeVar
 
 from groundwork.core.check import require
+from groundwork.core.ids import NAME_CHARS_MAX
 from groundwork.core.ports import Workers
 
 T = TypeVar("T")
 _libc = ctypes.CDLL(None)
+
+
+def who() -> str:
+    """What the account is called that runs this."""
+    try:
+        return getpass.getuser()[:NAME_CHARS_MAX]
+    except (KeyError, OSError):
+        return "unknown"
 
 
 class Owner:

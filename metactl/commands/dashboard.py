@@ -7,7 +7,7 @@ import click
 
 from groundwork.client.replica_calls import ReplicaCalls
 from groundwork.core.errors import BadInput
-from metactl.commands.operate import who
+from groundwork.runtime.accounts import who
 from metactl.context import settings
 
 

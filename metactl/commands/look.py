@@ -14,11 +14,11 @@ from rich.live import Live
 from groundwork.core.documents import document
 from groundwork.core.errors import BadInput, MetasrvError, Refused
 from groundwork.protos.metasrv.v1 import admin_pb2, types_pb2
+from groundwork.runtime.accounts import who
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.confirming import confirm
 from metactl import render, stores, views
 from metactl.asking import Metasrv
-from metactl.commands.operate import who
 from metactl.context import connected, console, settings
 from metactl.regions import named, title
 from metasrv.core.commands import cut
@@ -215,6 +215,8 @@ def audit(ctx: click.Context, since: int, follow: bool) -> None:
                 "revision": act.revision, "at": at, "who": said["who"], "what": act.kind,
                 "arguments": _arguments(said["arguments"]), "plan": act.sentence, "outcome": said["outcome"],
             }  # fmt: skip
+            if act.kind in ("migrate", "drain", "rebalance") and "token" in said:  # `procedures --all` has its end
+                told["procedure"] = f"{int(said['token']):#x}"
             click.echo(json.dumps(told, ensure_ascii=False))
 
 

@@ -1,6 +1,5 @@
 """Commands that change the cluster, made from metasrv's own requests: each shows its plan and asks first."""
 
-import getpass
 import re
 import sys
 from collections.abc import Callable, Mapping, Sequence
@@ -11,6 +10,7 @@ from msgspec import inspect
 
 from groundwork.core.errors import BadInput
 from groundwork.protos.metasrv.v1 import admin_pb2
+from groundwork.runtime.accounts import who
 from metactl import render
 from metactl.context import called, connected, console, settings
 from metactl.following import LEFT, follow
@@ -174,14 +174,6 @@ def _show_plan(output: str, plan: admin_pb2.PlanReply) -> None:
         render.emit(console(), output, plan, *shown, render.grid("", ["region", "from", "to", "why"], rows))
     else:
         render.emit(console(), output, plan, *shown)
-
-
-def who() -> str:
-    """What the account is called that runs this."""
-    try:
-        return getpass.getuser()
-    except (KeyError, OSError):
-        return "unknown"
 
 
 # `metactl meta` has its own.

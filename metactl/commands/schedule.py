@@ -15,8 +15,9 @@ import click
 from msgspec import Struct
 
 from groundwork.core.errors import BadInput, MetasrvError
+from groundwork.runtime.confirming import confirm
 from metactl import render
-from metactl.backup_units import ACCOUNT, PROOF, SETTINGS, STANDALONE, units
+from metactl.backup_units import ACCOUNT, KEPT, PROOF, SETTINGS, STANDALONE, units
 from metactl.commands.backup import as_json, backup, endpoint, rate, speed
 from metactl.context import Settings, called, console, settings
 
@@ -31,6 +32,7 @@ BACKUPS = {
 }
 PROOFS = {"nightly": ("metasrv-proof.timer",), "off": ()}
 printed = click.option("--print", "printed", is_flag=True, help="Show the script that does it, and stop.")
+unasked = click.option("-y", "--yes", is_flag=True, help="Do not ask.")
 
 
 class Scheduled(Struct, frozen=True):
@@ -48,8 +50,11 @@ class Scheduled(Struct, frozen=True):
 @endpoint
 @rate
 @printed
+@unasked
 @click.pass_context
-def schedule(ctx: click.Context, when: str | None, place: str, endpoint: str, rate: str, printed: bool) -> None:
+def schedule(
+    ctx: click.Context, when: str | None, place: str, endpoint: str, rate: str, printed: bool, yes: bool
+) -> None:
     """Have systemd take backups on this machine, the first one now. Without arguments, say how that stands.
 
     nightly: one at half past two, and old ones go. always: another one every ten seconds, too, with the log behind it.
@@ -57,19 +62,20 @@ def schedule(ctx: click.Context, when: str | None, place: str, endpoint: str, ra
     """
     speed(rate)
     written = _written(settings(ctx), place, {"AWS_ENDPOINT_URL": endpoint, "BACKUP_RATE": rate}) if place else ""
-    _schedule(ctx, "backup", BACKUPS, when, written, printed)
+    _schedule(ctx, "backup", when, written, printed, yes)
 
 
 @click.command("schedule")
 @click.argument("when", type=click.Choice(list(PROOFS)), required=False)
 @printed
+@unasked
 @click.pass_context
-def schedule_proofs(ctx: click.Context, when: str | None, printed: bool) -> None:
+def schedule_proofs(ctx: click.Context, when: str | None, printed: bool, yes: bool) -> None:
     """Have systemd prove the backups of this machine each night, the first time now. Without WHEN, say how that stands.
 
     It opens the last backup, and reads the live cluster as it would be after the loss of each site.
     """
-    _schedule(ctx, "proof", PROOFS, when, "", printed)
+    _schedule(ctx, "proof", when, "", printed, yes)
 
 
 def _written(mine: Settings, place: str, more: Mapping[str, str]) -> str:
@@ -85,10 +91,8 @@ def _written(mine: Settings, place: str, more: Mapping[str, str]) -> str:
     return "".join(f"{name}={shlex.quote(value)}\n" for name, value in found.items() if value)
 
 
-def _schedule(
-    ctx: click.Context, kind: str, choices: Mapping[str, Sequence[str]], when: str | None, written: str, printed: bool
-) -> None:
-    program = Path(sys.executable).with_name("metactl")
+def _schedule(ctx: click.Context, kind: str, when: str | None, written: str, printed: bool, yes: bool) -> None:
+    program, choices = Path(sys.executable).with_name("metactl"), BACKUPS if kind == "backup" else PROOFS
     if when is not None and printed:
         click.echo(_script(kind, choices[when], written, program), nl=False)
         return
@@ -97,8 +101,22 @@ def _schedule(
                        " `metactl backup create PLACE` and `metactl proof PLACE --all` every night")  # fmt: skip
     if when is not None:
         _check(when, written, program)
+        confirm(yes, _plan(kind, when, _place(written)))
         _carry_out(kind, _script(kind, choices[when], written, program))
     _say(ctx, {unit for units_on in choices.values() for unit in units_on})
+
+
+def _plan(kind: str, when: str, place: str) -> str:
+    """What would be done. The first run begins at once, and that of backups deletes old ones."""
+    if when == "off":
+        return f"end the {kind}s that this machine has scheduled"
+    if kind == "proof":
+        return f"prove the last backup in {place}, now and every night"
+    often = "every night" if when == "nightly" else "all the time"
+    return (
+        f"take backups into {place}, now and {often}. Now and every night it would also delete those that are there, "
+        f"except what `backup prune {KEPT}` keeps"
+    )
 
 
 def _check(when: str, written: str, program: Path) -> None:

@@ -9,12 +9,12 @@ from typing import Any
 from google.protobuf.descriptor import Descriptor
 
 from groundwork.core.errors import BadInput, ForeignCluster, MetasrvError, NotLeader, PermissionDenied, Unknown
+from groundwork.core.ids import NAME_CHARS_MAX
 from groundwork.runtime.config import Access
 from groundwork.runtime.rpc_checks import CheckedCalls, certificate_names, holder_of
 from metasrv.api.roles import OPERATE, check_role
 
 FORWARDED = "x-forwarded"
-WHO_CHARS_MAX = 255  # a command holds no more
 # Heartbeats come over plain streams, and are checked as this. A foreign agent is answered, so that it can say why it
 # gets no lease.
 HEARTBEATS = "/metasrv.v1.Heartbeat/Beat"
@@ -116,6 +116,6 @@ def who_asks(said: str, context: Any, replicas: Container[str]) -> str:
     """Whom the certificate names, before what he calls himself. Another replica has looked at that already."""
     names = None if context is None else certificate_names(context.auth_context())
     if names is None or any(name in replicas for name in names):
-        return said[:WHO_CHARS_MAX]
+        return said[:NAME_CHARS_MAX]
     holder = holder_of(context.auth_context())
-    return (holder if said in ("", holder) else f"{holder} ({said[:100]})")[:WHO_CHARS_MAX]
+    return (holder if said in ("", holder) else f"{holder} ({said[:100]})")[:NAME_CHARS_MAX]

@@ -37,7 +37,7 @@ class Moving:
     def bring_in(self, name: str) -> str:
         """`metactl meta import` on the host of a replica: what it refuses, or ""."""
         file = self._cluster.layout.config_path(name)
-        return in_process(self._cluster.layout.folder, "meta", "import", "--config", str(file)).stderr
+        return in_process(self._cluster.layout.folder, "meta", "import", "--config", str(file), "--yes").stderr
 
     def move(self, home: Mapping[str, Any]) -> None:
         """As docs/etcd.md says; then every region takes writes again."""

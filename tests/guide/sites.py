@@ -57,7 +57,7 @@ def back_up(walk: Walk) -> None:
         said = walk.on("s1")
     except CommandFailed:  # on a busy machine not all replicas answer in time, which the proof takes for a finding
         said = s1.shell.until(
-            "/opt/metasrv/bin/metactl proof schedule nightly && /opt/metasrv/bin/metactl backup schedule"
+            "/opt/metasrv/bin/metactl proof schedule nightly --yes && /opt/metasrv/bin/metactl backup schedule"
         )
     assert "metasrv-backup-follow.service" in said and "failed" not in said, said
     told = walk.yours.shell.until("metactl status", "\nlog ")

@@ -1,10 +1,12 @@
 """`metactl backup schedule` and `metactl proof schedule`. `make guide` has a real systemd do what they say."""
 
+import io
 import subprocess
 from pathlib import Path
 
 import pytest
 
+from metactl.commands import schedule
 from metactl.commands.schedule import RUNNING
 from tests.integration.cluster.metactl_runner import in_process
 
@@ -29,3 +31,27 @@ def test_where_systemd_does_not_run(tmp_path: Path, command: str) -> None:
     done = in_process(tmp_path, *command.split())
     assert (done.returncode, done.stderr.count("\n"), done.stdout) == (2, 1, "")
     assert "systemd: it does not run here: have cron" in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("command", "plan"),
+    [
+        ("backup schedule nightly kept", "delete those that are there, except what `backup prune --last 7 --days 14"),
+        ("backup schedule off", "end the backups"),
+        ("proof schedule off", "end the proofs"),
+    ],
+)
+def test_no_schedule_changes_unasked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: str, plan: str) -> None:
+    """The first run begins at once, and deletes old backups. Here it is as if root typed it where systemd runs."""
+    units = tmp_path / "units"
+    units.mkdir()
+    as_if = {"RUNNING": str(units), "FOLDER": str(units), "SETTINGS": f"{units}/env", "ACCOUNT": "root", "HIDDEN": ()}
+    for name, value in as_if.items():
+        monkeypatch.setattr(schedule, name, value)
+    monkeypatch.setattr("os.geteuid", lambda: 0)
+    monkeypatch.setattr("sys.stdin", io.StringIO())
+    monkeypatch.setenv("PATH", "")  # so the services of this machine are out of reach, whatever goes wrong
+    done = in_process(tmp_path, "--metasrv", "127.0.0.1:1", *command.split())
+    assert (done.returncode, done.stderr.count("\n")) == (2, 1), done
+    assert "--yes: there is nobody to ask" in done.stderr and plan in done.stderr
+    assert not list(units.iterdir())

@@ -156,6 +156,9 @@ def test_what_was_backed_up_comes_back(tmp_path: Path) -> None:
         assert [(one["kind"], one["number"]) for one in done] == [("backup", 2), ("proof", 2)]
         refused = in_process(tmp_path, "restore", "kept", "--yes")
         assert (refused.returncode, "the cluster has tables already" in refused.stderr) == (2, True)
+        unasked = in_process(tmp_path, "restore", "kept", "1", "--table", "cpu", "--as", "before")
+        assert (unasked.returncode, "--yes: there is nobody to ask" in unasked.stderr) == (2, True)
+        assert ["before"] not in rows(address, "SHOW TABLES")
         ask("restore", "kept", "1", "--table", "cpu", "--as", "before", "--yes")
         assert rows(address, "SELECT count(*) FROM before") == [[1_000]]
         assert rows(address, "SELECT count(*) FROM cpu") == [[written[0]]]

@@ -2,6 +2,8 @@
 
 import asyncio
 import json
+import os
+import subprocess
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -21,7 +23,8 @@ from metasrv.config import MetasrvConfig
 from metasrv.core.acts import A_WEEK_MAX, WEEK_MS, has_room
 from metasrv.service import Service
 from tests.authority import Authority
-from tests.integration.metasrv.world import CLUSTER, configs, eventually, replica
+from tests.integration.cluster.metactl_runner import METACTL, environment
+from tests.integration.metasrv.world import CLUSTER, Datanode, configs, eventually, replica
 from tests.integration.raft.cluster import until
 from tests.sim.admin import AdminClient
 from tests.stores import Stores
@@ -70,6 +73,36 @@ async def test_each_act_is_told_with_whom_the_certificate_names(tmp_path: Path) 
         why = {act["who"]: act["outcome"] for act in refused}
         assert why["on-call (root)"] == "refused: cluster is not paused"
         assert why["looks (root)"].startswith("refused: the certificate of")
+
+
+def _answered(folder: Path, answer: bytes, *typed: str) -> "subprocess.CompletedProcess[str]":
+    """metactl at a terminal, on which somebody types that."""
+    keyboard, terminal = os.openpty()
+    with os.fdopen(keyboard, "wb", buffering=0) as keys, os.fdopen(terminal, "rb") as stdin:
+        keys.write(answer)
+        return subprocess.run(
+            [METACTL, *typed], env=environment(folder), stdin=stdin, capture_output=True, text=True, check=False
+        )
+
+
+@pytest.mark.slow
+async def test_at_a_terminal_only_a_yes_makes_an_act(tmp_path: Path) -> None:
+    """The plan comes before the question. The act names its procedure, by which one finds out how that ended."""
+    async with alone(tmp_path) as (config, service):
+        state, nodes = service.machine.state, [Datanode(config.listen, name) for name in ("dn-1", "dn-2")]
+        for node in nodes:
+            await node.register()
+            await node.channel.close()
+        cluster = (f"--metasrv={config.listen}", f"--cluster-id={CLUSTER}")
+        for answer in (b"n\n", b"\n"):
+            done = await asyncio.to_thread(_answered, tmp_path, answer, *cluster, "drain", "dn-1")
+            assert (done.returncode, "nothing was changed" in done.stderr) == (1, True), done
+            assert done.stdout.index("plan: ") < done.stdout.index("do it?")
+            assert not state.acts and not state.drains
+        done = await asyncio.to_thread(_answered, tmp_path, b"y\n", *cluster, "drain", "dn-1")
+        assert done.returncode == 0, done
+        act = json.loads((await asyncio.to_thread(CliRunner().invoke, cli, [*cluster, "audit"])).output)
+        assert (act["what"], act["procedure"]) == ("drain", f"{state.drains['dn-1'].procedure_id:#x}")
 
 
 async def test_who_drops_a_database_is_told_and_pushes_out_no_act(tmp_path: Path) -> None:

@@ -1,6 +1,7 @@
 """Metadata that were exported begin on the disks of replicas: once each, and with higher tokens (docs/etcd.md)."""
 
 import asyncio
+import io
 import resource
 import shutil
 from contextlib import closing
@@ -34,6 +35,7 @@ from metasrv.core.machine import Machine
 from metasrv.growth import GrownRaft
 from metasrv.main import Replica, raft_config
 from metasrv.moving_in import Import, move_in
+from tests.integration.cluster.metactl_runner import in_process
 from tests.integration.metasrv.world import configs, eventually, replica
 from tests.sim.clock import SimClock, run_sim
 from tests.sim.objects import Bucket, Gate, SimObjectStore
@@ -84,6 +86,30 @@ def test_each_replica_begins_once(tmp_path: Path) -> None:
     shutil.rmtree(tmp_path / "metasrv-1")
     with pytest.raises(BadInput, match="and lost them"):
         move_in(configured(tmp_path, "metasrv-1", 2))
+
+
+def test_no_import_begins_unasked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It closes the way to a standalone for good."""
+    monkeypatch.setattr("sys.stdin", io.StringIO())
+    export(tmp_path)
+    objects, file = tmp_path / "objects", tmp_path / "metasrv.toml"
+    file.write_text(f"""
+        cluster_id = "{CLUSTER}"
+        node_id = "metasrv-1"
+        locality = "site-1/zone-a"
+        data_dir = "{tmp_path}/metasrv-1"
+        listen = "127.0.0.1:1"
+        http_listen = "127.0.0.1:2"
+        generation = 2
+        peers.metasrv-1 = "127.0.0.1:1"
+        object_store.directory = "{objects}"
+    """)
+    before = sorted(objects.rglob("*"))
+    done = in_process(tmp_path, "meta", "import", "--config", str(file))
+    assert (done.returncode, "nobody to ask. This would begin generation 2" in done.stderr) == (2, True), done
+    assert sorted(objects.rglob("*")) == before and not (tmp_path / "metasrv-1").exists()
+    assert in_process(tmp_path, "meta", "import", "--config", str(file), "--yes").returncode == 0
+    assert (tmp_path / "metasrv-1" / "raft" / "snapshot").exists()
 
 
 def test_p2_who_was_killed_when_he_had_begun_does_not_begin_again(tmp_path: Path) -> None:

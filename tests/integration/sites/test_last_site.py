@@ -4,6 +4,7 @@
 """
 
 import asyncio
+import getpass
 import io
 import os
 import resource
@@ -124,6 +125,9 @@ def test_both_begin_again_together(tmp_path: Path, number: int) -> None:
     machine.apply(10, behind[-1])
     assert (machine.state.cluster_id, machine.state.generation) == (CLUSTER, number)
     assert machine.state.next_token == first_token(number)
+    (act,) = machine.state.acts
+    assert (act.kind, "from metasrv-3" in act.sentence) == ("begin-again", True)
+    assert act.fields == {"who": getpass.getuser(), "arguments": f'{{"generation":{number}}}', "outcome": "committed"}
 
 
 @pytest.mark.parametrize(

@@ -25,6 +25,7 @@ from groundwork.protos.metasrv.v1 import (
     types_pb2,
 )
 from groundwork.runtime.config import TlsConfig
+from metactl.access_token import VARIABLE, is_of_a_token
 
 R = TypeVar("R")
 DEADLINE_S = 10.0
@@ -131,7 +132,7 @@ class Metasrv:
         if self._tls is None:
             closed = any(word in said for word in ("Socket closed", "handshake", "SSL"))
             named = "--tls-certificate, --tls-key and --tls-authority"
-            return f". Is it under TLS? Name {named} of its cluster" if closed else ""
+            return f". Is it under TLS? Name {named} of its cluster, or set {VARIABLE}" if closed else ""
         if "certificate has expired" in said:
             return (
                 ". The certificate of that replica has ended: `metactl pki renew`, and copy it to where the old one is"
@@ -139,6 +140,8 @@ class Metasrv:
         from metactl.pki import ended_on  # its library takes a while to load
 
         day = ended_on(Path(self._tls.certificate))
+        if day and is_of_a_token(self._tls):
+            return ". The access token has ended meanwhile: make another by `metactl pki token`"
         return f". The certificate {self._tls.certificate} ended on {day}: `metactl pki renew`" if day else ""
 
 

@@ -4,6 +4,7 @@ Exit codes: 0 done, 1 the drill found a loss or the operator said no, 2 bad inpu
 """
 
 import errno
+import os
 import sys
 from typing import Any
 
@@ -12,6 +13,7 @@ import click
 from groundwork.core.errors import BadInput, ForeignCluster, MetasrvError, Refused
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.extras import brought_by
+from metactl import access_token
 from metactl.asking import DEADLINE_S, Unreachable
 
 with brought_by("metactl"):
@@ -97,12 +99,19 @@ def cli(ctx: click.Context, metasrv: str, cluster_id: str, output: str, deadline
         tls_key: str, tls_authority: str) -> None:  # fmt: skip
     """Operate a metasrv cluster: look at it, move its regions, explain it, and drill it.
 
+    An access token in METASRV_ACCESS_TOKEN takes the place of the three files of TLS.
+
     Shell completion: eval "$(_METACTL_COMPLETE=bash_source metactl)"
     """
     given = (tls_certificate, tls_key, tls_authority)
     if any(given) and not all(given):
         raise BadInput("--tls-certificate", "certificate, key and authority go together")
     tls = TlsConfig(*given) if all(given) else None
+    token = os.environ.get(access_token.VARIABLE)  # never an option: all accounts of a host can read those
+    if token and ctx.invoked_subcommand != "pki":  # which makes the next one when this one has ended
+        if tls is not None:
+            raise BadInput(access_token.VARIABLE, "a certificate is named too: unset this, or METASRV_TLS_*")
+        tls = ctx.with_resource(access_token.opened(token))
     ctx.obj = Settings(metasrv, cluster_id, output, deadline_s, tls)
 
 

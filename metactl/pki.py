@@ -1,10 +1,12 @@
 """The authority of a cluster, and the certificates that it signs: PEM files in one folder, for its owner's eyes only.
 
-Each certificate is good for serving and for calling. It says who its holder is, in which role, and how others reach it.
+Each certificate says who its holder is, in which role, and how others reach it. It is good for serving and for calling,
+but that of an access token only for calling.
 """
 
 import datetime
 import ipaddress
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
@@ -16,10 +18,13 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from groundwork.core.errors import BadInput
 from groundwork.runtime.config import NodeId, Role, TlsConfig, role_name
+from groundwork.runtime.token_names import ENDS, HOLDER
+from metactl.access_token import packed
 
 AUTHORITY = "authority"
 AUTHORITY_DAYS = 3_650
 EARLY = datetime.timedelta(hours=1)  # it counts from then on, also on a host whose clock is behind
+_TOKEN_NAME = re.compile("[a-z0-9-]{1,50}")  # a common name has at most 64 letters
 _USES = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH])
 
 
@@ -119,16 +124,33 @@ class Authority:
         """Whose certificates are in the folder."""
         return sorted(path.stem for path in self._folder.glob("*.pem") if path.stem != AUTHORITY)
 
+    def token(self, name: str, role: Role, good_for: datetime.timedelta) -> tuple[str, datetime.datetime]:
+        """An access token, and when it ends. Nothing of it is kept here. Raises BadInput."""
+        if not _TOKEN_NAME.fullmatch(name):
+            raise BadInput("NAME", f"{name!r} is not 1 to 50 of a-z, 0-9 and '-'")
+        until = self._until(good_for)
+        said = map(x509.UniformResourceIdentifier, (role_name(role), f"{ENDS}{int(until.timestamp())}"))
+        calls = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH])
+        key, certificate = self._signed(HOLDER + name, until, x509.SubjectAlternativeName(said), calls)
+        return packed(*_pems(key, certificate), (self._folder / f"{AUTHORITY}.pem").read_bytes()), until
+
     def _issue(self, name: str, said: x509.SubjectAlternativeName, days: int) -> TlsConfig:
-        key = ec.generate_private_key(ec.SECP256R1())
-        until = min(_now() + datetime.timedelta(days=days), self._certificate.not_valid_after_utc)
-        unsigned = _unsigned(_common_name(name), self._certificate.subject, key.public_key(), until, is_authority=False)
-        mine = x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
-        for extension in (said, _USES, mine):
-            unsigned = unsigned.add_extension(extension, critical=False)
-        _write(self._folder, name, key, unsigned.sign(self._key, hashes.SHA256()))
+        _write(self._folder, name, *self._signed(name, self._until(datetime.timedelta(days=days)), said, _USES))
         paths = (self._folder / file for file in (f"{name}.pem", f"{name}.key", f"{AUTHORITY}.pem"))
         return TlsConfig(*map(str, paths))
+
+    def _until(self, good_for: datetime.timedelta) -> datetime.datetime:
+        return min(_now() + good_for, self._certificate.not_valid_after_utc)
+
+    def _signed(
+        self, name: str, until: datetime.datetime, *extensions: x509.ExtensionType
+    ) -> tuple[ec.EllipticCurvePrivateKey, x509.Certificate]:
+        """A new key, and its certificate."""
+        key = ec.generate_private_key(ec.SECP256R1())
+        unsigned = _unsigned(_common_name(name), self._certificate.subject, key.public_key(), until, is_authority=False)
+        for extension in (*extensions, x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())):
+            unsigned = unsigned.add_extension(extension, critical=False)
+        return key, unsigned.sign(self._key, hashes.SHA256())
 
 
 def ended_on(certificate: Path) -> str:
@@ -191,12 +213,16 @@ def _check_free(folder: Path, names: Iterable[str]) -> None:
             raise BadInput("NAME", f"{path} exists, and is not overwritten: `metactl pki renew` renews a certificate")
 
 
-def _write(folder: Path, name: str, key: ec.EllipticCurvePrivateKey, certificate: x509.Certificate) -> None:
-    """Both are written whole before either is in its place."""
+def _pems(key: ec.EllipticCurvePrivateKey, certificate: x509.Certificate) -> tuple[bytes, bytes]:
     secret = key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
-    bodies = {f"{name}.key": secret, f"{name}.pem": certificate.public_bytes(serialization.Encoding.PEM)}
+    return secret, certificate.public_bytes(serialization.Encoding.PEM)
+
+
+def _write(folder: Path, name: str, key: ec.EllipticCurvePrivateKey, certificate: x509.Certificate) -> None:
+    """Both are written whole before either is in its place."""
+    bodies = dict(zip((f"{name}.key", f"{name}.pem"), _pems(key, certificate), strict=True))
     for file, body in bodies.items():
         made = folder / f"{file}.new"
         made.touch(0o600)

@@ -1,15 +1,20 @@
 """A certificate authority of a test's own."""
 
 import subprocess
+from datetime import timedelta
 from pathlib import Path
 
 from groundwork.runtime.config import Role, TlsConfig
 from metactl import pki
 
 
-def without_role(folder: Path, name: str) -> TlsConfig:
-    """As this guide made them once, and other authorities do: signed by that of the folder, with a name alone."""
-    signing = f"-CA {folder}/authority.pem -CAkey {folder}/authority.key -days 1 -addext subjectAltName=DNS:{name}"
+def without_role(folder: Path, name: str, more: str = "") -> TlsConfig:
+    """As this guide made them once, and other authorities do: signed by that of the folder, with a name alone.
+
+    `more` are further names, each behind a comma, as openssl writes them.
+    """
+    names = f"subjectAltName=DNS:{name}{more}"
+    signing = f"-CA {folder}/authority.pem -CAkey {folder}/authority.key -days 1 -addext {names}"
     files = f"-keyout {folder}/{name}.key -out {folder}/{name}.pem"
     typed = f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -subj /CN={name} {signing} {files}"
     subprocess.run(typed.split(), check=True, capture_output=True)
@@ -28,6 +33,10 @@ class Authority:
         if name not in self._issued:
             (self._issued[name],) = self._signing.issue({name: role}, ["127.0.0.1"], days=1)
         return self._issued[name]
+
+    def token(self, name: str, role: Role, for_s: float = 3_600) -> str:
+        """An access token."""
+        return self._signing.token(name, role, timedelta(seconds=for_s))[0]
 
     def of_member(self, name: str) -> TlsConfig:
         """That of a process of a local cluster, whose frontends are called fe-1 and fe-2."""

@@ -11,6 +11,7 @@ import structlog
 
 from groundwork.core.errors import MetasrvError
 from groundwork.runtime.rpc_errors import describe, trailing
+from groundwork.runtime.token_names import check_not_ended
 
 log = structlog.get_logger()
 Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"
@@ -99,11 +100,16 @@ def _encoding(serializer: Callable[[Any], bytes] | None) -> Callable[[Any], byte
 
 
 def certificate_names(auth_context: Mapping[str, Any]) -> set[str] | None:
-    """The names on the other side's certificate; None where the connection is plain text."""
+    """The names on the other side's certificate; None where the connection is plain text.
+
+    Raises PermissionDenied where they are those of an access token that has ended.
+    """
     if b"".join(auth_context.get("transport_security_type", [])) != b"ssl":
         return None
     found = [*auth_context.get("x509_subject_alternative_name", []), *auth_context.get("x509_common_name", [])]
-    return {name.decode(errors="replace") for name in found}
+    names = {name.decode(errors="replace") for name in found}
+    check_not_ended(names)
+    return names
 
 
 def holder_of(auth_context: Mapping[str, Any]) -> str:

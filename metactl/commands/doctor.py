@@ -4,7 +4,6 @@ import asyncio
 import json
 import sys
 import time
-from collections.abc import Mapping
 from pathlib import Path
 
 import click
@@ -12,6 +11,7 @@ import msgspec
 from rich.text import Text
 
 from groundwork.runtime.certificates import end_s, shown_ends_s
+from metactl.access_token import is_of_a_token
 from metactl.context import connected, console, settings
 from metactl.render import harmless
 from metactl.stores import statuses
@@ -27,13 +27,14 @@ def doctor(ctx: click.Context) -> None:
     with connected(ctx) as client:
         status = client.status()
     stores = at_risk(statuses(list(status.stores), mine.tls) if status.stores else {})
-    ends_s: Mapping[str, float] = {}
+    ends_s: dict[str, float] = {}
     if mine.tls is not None:
         addresses = {replica.node_id: replica.address for replica in status.replicas}
         addresses |= {node.node_id: node.address for node in status.nodes}
         addresses |= {f"the store {at}": at for at in status.stores}
-        mine_end_s = {f"metactl ({mine.tls.certificate})": end_s(Path(mine.tls.certificate))}
-        ends_s = {**asyncio.run(shown_ends_s(addresses, mine.tls)), **mine_end_s}
+        ends_s = asyncio.run(shown_ends_s(addresses, mine.tls))
+        if not is_of_a_token(mine.tls):  # that one is meant to end soon
+            ends_s[f"metactl ({mine.tls.certificate})"] = end_s(Path(mine.tls.certificate))
     found = findings(status, stores, ends_s, time.time())
     if mine.output == "json":
         click.echo(json.dumps(msgspec.to_builtins(found), indent=2))

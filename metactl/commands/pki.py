@@ -1,5 +1,6 @@
 """`metactl pki`: the authority of a cluster, and the certificates of its processes and people. It asks no cluster."""
 
+from datetime import timedelta
 from pathlib import Path
 from typing import get_args
 
@@ -8,8 +9,11 @@ import click
 from groundwork.core.errors import BadInput
 from groundwork.runtime.config import Role, TlsConfig
 from groundwork.runtime.confirming import confirm
+from metactl.access_token import VARIABLE
+from metactl.commands.operate import DURATION
 
 DAYS = 825
+TOKEN_DAYS_MAX = 90  # nobody can take one back
 HOSTS_FOLDER = "/etc/metasrv/tls"
 folder_option = click.option(
     "--folder", type=click.Path(file_okay=False, path_type=Path), default="tls", show_default=True,
@@ -76,6 +80,27 @@ def person(name: str, role: Role, folder: Path, days: int) -> None:
     click.echo(f"{_files([made])}: for {name} alone, whose shell names them to metactl:")
     for option, path in (("CERTIFICATE", made.certificate), ("KEY", made.key), ("AUTHORITY", made.authority)):
         click.echo(f"export METASRV_TLS_{option}={Path(path).resolve()}")
+
+
+@pki.command()
+@click.argument("name")
+@click.argument("role", type=click.Choice([role for role in get_args(Role) if role != "node"]))
+@folder_option
+@click.option("--for", "for_ms", type=DURATION, default="1d", show_default=True, help="How long it is good.")
+def token(name: str, role: Role, folder: Path, for_ms: int) -> None:
+    """Print an access token: one line that lets a script or a guest in, in the place of three files.
+
+    metactl reads it from METASRV_ACCESS_TOKEN.
+    """
+    from metactl.pki import Authority
+
+    if not 1_000 <= for_ms <= TOKEN_DAYS_MAX * 86_400_000:
+        raise BadInput(
+            "--for", f"an access token is good for 1s to {TOKEN_DAYS_MAX}d: `metactl pki person` signs for longer"
+        )
+    made, until = Authority(folder).token(name, role, timedelta(milliseconds=for_ms))
+    click.echo(made)
+    click.echo(f"whoever has this in {VARIABLE} has the role {role} until {until:%Y-%m-%d %H:%M:%S} UTC", err=True)
 
 
 @pki.command()

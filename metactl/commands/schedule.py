@@ -17,6 +17,7 @@ from msgspec import Struct
 from groundwork.core.errors import BadInput, MetasrvError
 from groundwork.runtime.confirming import confirm
 from metactl import render
+from metactl.access_token import VARIABLE, is_of_a_token
 from metactl.backup_units import ACCOUNT, KEPT, PROOF, SETTINGS, STANDALONE, units
 from metactl.commands.backup import as_json, backup, endpoint, rate, speed
 from metactl.context import Settings, called, console, settings
@@ -85,6 +86,8 @@ def _written(mine: Settings, place: str, more: Mapping[str, str]) -> str:
         "METASRV_ADDR": mine.metasrv, "METASRV_CLUSTER_ID": mine.cluster_id,
         "AWS_REGION": os.environ.get("AWS_REGION", ""), **more,
     }  # fmt: skip
+    if is_of_a_token(mine.tls):
+        raise BadInput(VARIABLE, "an access token ends, and backups would end with it: name a certificate instead")
     if mine.tls is not None:
         for name in ("certificate", "key", "authority"):
             found[f"METASRV_TLS_{name.upper()}"] = str(Path(getattr(mine.tls, name)).absolute())

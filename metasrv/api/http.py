@@ -13,6 +13,7 @@ from groundwork.core.documents import document
 from groundwork.core.errors import BadInput, MetasrvError, Refused
 from groundwork.core.ids import region_text, token_text
 from groundwork.protos.metasrv.v1 import admin_pb2, routes_pb2, types_pb2
+from groundwork.runtime.token_names import check_not_ended
 from metasrv.api import http_docs as docs
 from metasrv.api.dashboard import FILES, HEADERS, TYPES, Summary, page
 from metasrv.api.gauges import refresh_gauges
@@ -61,6 +62,7 @@ class HttpApi:
         async def answer(request: Request) -> Response:
             names, config = request.scope.get("state", {}).get("names"), self._parts.config
             if names is not None:
+                check_not_ended(names)
                 check_page(request.url.path, names, config.peers, config.access)
             return await handler(request)
 

@@ -83,7 +83,8 @@ class Guard(CheckedCalls):
         anonymous = not cluster_id and not node_id and method in _READS
         if cluster_id != self._cluster_id and not anonymous and method != HEARTBEATS:
             self._refused("foreign_cluster")
-            raise ForeignCluster(f"this is cluster {self._cluster_id}, the request names {cluster_id or 'none'}")
+            named = cluster_id or "none. A change has to name its cluster: set METASRV_CLUSTER_ID, or give --cluster-id"
+            raise ForeignCluster(f"this is cluster {self._cluster_id}, the request names {named}")
         self._check_certificate(method, node_id, request, context)
         if "sender" in _names(request.DESCRIPTOR) and request.sender.revision > self._revision():
             raise Unknown(

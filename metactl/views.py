@@ -9,6 +9,7 @@ from rich.console import Group
 from groundwork.core.words import counted
 from groundwork.protos.metasrv.v1 import admin_pb2, catalog_pb2, routes_pb2, types_pb2
 from groundwork.protos.sitestore.v1 import sitestore_pb2
+from metactl import regions
 from metactl.render import bytes_text, grid, show_region, styled
 from metasrv.core.findings import CLUSTER_GIVEN_UP
 from metasrv.core.stores import told
@@ -75,14 +76,14 @@ def _silent(node: admin_pb2.Node) -> str:
 
 
 def tables(reply: catalog_pb2.ListTablesReply) -> Group:
-    """Their columns take as many lines as they need."""
-    rows = [
-        (t.table_id, t.database, t.name, t.partitions, ", ".join(t.partition_columns) or "all tags", t.schema_version,
-         ", ".join(f"{c.name} {c.type} {types_pb2.ColumnRole.Name(c.role).lower()}" for c in t.columns))
-        for t in reply.tables
-    ]  # fmt: skip
-    columns = ["id", "database", "table", "regions", "hash of", "version", "columns"]
-    return grid("tables", columns, rows, ["id", "regions", "version"])
+    """Each name has a line to itself. Its columns are below it, and take as many lines as they need."""
+    rows = [(t.table_id, t.partitions, t.schema_version, _described(t)) for t in reply.tables]
+    return grid("tables", ["id", "regions", "version", "table"], rows, ["id", "regions", "version"])
+
+
+def _described(table: types_pb2.Table) -> str:
+    columns = ", ".join(f"{c.name} {c.type} {types_pb2.ColumnRole.Name(c.role).lower()}" for c in table.columns)
+    return f"{regions.title(table)}\nhash of: {', '.join(table.partition_columns) or 'all tags'}\ncolumns: {columns}"
 
 
 def routes(reply: routes_pb2.RoutesReply) -> Group:

@@ -228,8 +228,8 @@ def list_(ctx: click.Context, place: str, endpoint: str) -> None:
     """Those that are there."""
 
     async def work(world: "World") -> None:
+        from metactl.backup_views import listing
         from metactl.views import age
-        from metasrv_backup.core.returning import moment
 
         records = await (await world.shelf(place, endpoint)).records()
         if not records:
@@ -237,12 +237,7 @@ def list_(ctx: click.Context, place: str, endpoint: str) -> None:
         if settings(ctx).output == "json":
             click.echo(as_json(records))
             return
-        columns = ["backup", "taken (UTC)", "took", "tables", "regions", "incomplete", "rows", "size", "copied"]
-        rows = [
-            (r.number, moment(r.began_ms), _took(r), r.tables, r.regions, r.incomplete, f"{r.rows:,}",
-             render.bytes_text(r.bytes), render.bytes_text(r.copied_bytes)) for r in records
-        ]  # fmt: skip
-        console().print(render.grid("", columns, rows, [c for c in columns if c != "taken (UTC)"]))
+        console().print(listing(records))
         console().print(f"the last one is {age((world.clock.wall_ms() - records[-1].ended_ms) / 1000)} old")
 
     run(work)
@@ -257,7 +252,8 @@ def show(ctx: click.Context, place: str, number: int | None, endpoint: str) -> N
     """What is in a backup: in that one, or in the last."""
 
     async def work(world: "World") -> None:
-        from metasrv_backup.core.returning import incomplete, moment, returns, title
+        from metactl.backup_views import tables_in
+        from metasrv_backup.core.returning import incomplete, moment, returns
 
         shelf = await world.shelf(place, endpoint)
         record = await shelf.record(number)
@@ -265,13 +261,9 @@ def show(ctx: click.Context, place: str, number: int | None, endpoint: str) -> N
         if settings(ctx).output == "json":
             click.echo(as_json(contents))
             return
-        rows = [
-            (title(one.table), one.table.partitions, f"{sum(s.rows for r in one.regions for s in r.manifest.ssts):,}",
-             render.bytes_text(one.bytes)) for one in returns(contents)
-        ]  # fmt: skip
         console().print(
             f"backup {record.number} of {moment(record.began_ms)} UTC, of cluster {record.cluster_id}: {_has(record)}",
-            render.grid("", ["table", "regions", "rows", "size"], rows, ["regions", "rows", "size"]),
+            tables_in(returns(contents)),
         )
         say_incomplete(incomplete(returns(contents)))
 

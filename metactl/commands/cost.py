@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 import msgspec
+from rich.console import Group
 
 from groundwork.core.errors import BadInput
 from groundwork.objects.counted import KINDS
@@ -49,12 +50,17 @@ def cost(ctx: click.Context, addresses: Sequence[str], changed: Sequence[tuple[s
     if settings(ctx).output == "json":
         click.echo(json.dumps(msgspec.to_builtins(found), indent=2))
         return
+    console().print(shown(found, len(pages)))
+
+
+def shown(found: Sequence[Cost], programs: int) -> Group:
+    """A line for each kind of request, and their sum."""
     rows: list[tuple[Any, ...]] = [
         (c.kind, f"{c.an_hour:,.0f}", f"${c.price_of_1000:g}", f"${c.a_month:,.2f}") for c in found
     ]
     rows.append(("all", f"{sum(c.an_hour for c in found):,.0f}", "", f"${sum(c.a_month for c in found):,.2f}"))
     columns = ["request", "an hour", "price of 1,000", "a month"]
-    console().print(render.grid(f"object store, as {len(pages)} programs ask it", columns, rows, columns[1:]))
+    return render.grid(f"object store, as {programs} programs ask it", columns, rows, columns[1:])
 
 
 def _asked(addresses: Sequence[str]) -> list[str]:

@@ -1,12 +1,19 @@
 """What an operator looks at fits a terminal of 80 columns: one line each, and no word is folded."""
 
+import msgspec
 import pytest
 from rich.console import Console, Group
 
-from groundwork.protos.metasrv.v1 import admin_pb2, types_pb2
+from groundwork.core.table import Column, ColumnRole, Schema, Table
+from groundwork.core.wire import table_to_wire
+from groundwork.protos.metasrv.v1 import admin_pb2, catalog_pb2, types_pb2
 from groundwork.protos.metasrv.v1.routes_pb2 import RoutesReply
 from groundwork.protos.sitestore.v1 import sitestore_pb2
-from metactl import render, views
+from metactl import backup_views, render, views
+from metactl.commands import cost
+from metactl.commands.operate import _show_plan
+from metasrv_backup.core.documents import Record
+from metasrv_backup.core.returning import Return
 
 TOKEN, NOW_MS = 1 << 40 | 7, 1_797_000_000_000
 STATUS = admin_pb2.StatusReply(
@@ -34,13 +41,21 @@ STORES = {
                                                         bytes=38 << 20, free_bytes=41 << 30)
     for n in (1, 2, 3)
 }  # fmt: skip
+COLUMNS = (Column("instance", "string", ColumnRole.TAG), Column("ts", "timestamp_ns", ColumnRole.TIME))
+TABLE = Table(1_234, "http_request_duration_seconds_bucket", Schema(12, COLUMNS), partitions=128, database="metrics")
+BACKUP = Record(number=123_456, cluster_id="c", contents="c", began_ms=NOW_MS, ended_ms=NOW_MS + 234_500, tables=120,
+                regions=1_000, rows=4_320_000_000, files=9_000, bytes=379 << 30, copied_files=90,
+                copied_bytes=1_023 << 20, incomplete=12)  # fmt: skip
+COSTS = cost.costs({"put": 12_345_678, "get": 123_456_789, "list": 1_234, "delete": 1_234_567}, cost.PRICES)
 
 
 @pytest.mark.parametrize(
     "shown",
     [*views.status(STATUS, NOW_MS / 1000), views.nodes(STATUS), views.routes(ROUTES), views.procedures(MOVES),
-     views.of_stores(STORES)],
-    ids=["replicas", "datanodes", "backups", "pauses", "nodes", "routes", "procedures", "stores"],
+     views.of_stores(STORES), views.tables(catalog_pb2.ListTablesReply(tables=[table_to_wire(TABLE)])),
+     backup_views.listing([BACKUP]), backup_views.tables_in([Return(TABLE, ())]), cost.shown(COSTS, 9)],
+    ids=["replicas", "datanodes", "backups", "pauses", "nodes", "routes", "procedures", "stores", "tables",
+         "backup list", "backup show", "cost"],
 )  # fmt: skip
 def test_a_table_fits(shown: Group) -> None:
     """As wide as it is with all the room there is: nothing had to give way."""
@@ -52,6 +67,33 @@ def test_a_table_fits(shown: Group) -> None:
     lines = [[line.rstrip() for line in found.get().splitlines()] for found in (here, there)]
     assert lines[0] == lines[1]
     assert len(lines[0]) > 1
+
+
+def test_many_columns_wrap_between_words() -> None:
+    """The name of their table stays whole, and so does each of theirs."""
+    fields = [Column(f"usage_guest_nice_{n}", "float64", ColumnRole.FIELD) for n in range(20)]
+    table = msgspec.structs.replace(TABLE, schema=Schema(12, (*COLUMNS, *fields)))
+    console = Console(width=80)
+    with console.capture() as shown:
+        console.print(views.tables(catalog_pb2.ListTablesReply(tables=[table_to_wire(table)])))
+    assert {f"metrics/{table.name}", *(field.name for field in fields)} <= set(shown.get().replace(",", " ").split())
+
+
+def test_a_plan_fits(capsys: pytest.CaptureFixture[str]) -> None:
+    """Also in a pipe, which has more room, a step takes one line of at most 80 columns."""
+    step = admin_pb2.PlanStep(region_id=1_234 << 32 | 127, from_node="dn-site1-12", to_node="dn-site2-12",
+                              why="asked for by on-call@ops.example.net")  # fmt: skip
+    _show_plan("table", admin_pb2.PlanReply(summary="1 region to move", steps=[step]))
+    _, head, line = capsys.readouterr().out.splitlines()
+    assert max(len(head), len(line)) <= 80 and step.why in line
+
+
+def test_an_incomplete_backup_is_listed_as_such() -> None:
+    """A whole one has no word of it."""
+    console = Console(width=80)
+    with console.capture() as shown:
+        console.print(backup_views.listing([msgspec.structs.replace(BACKUP, incomplete=0), BACKUP]))
+    assert [line.strip() for line in shown.get().splitlines()[3:]] == ["incomplete: 12 regions"]
 
 
 def test_a_title_is_not_folded_to_the_width_of_its_table() -> None:

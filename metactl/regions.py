@@ -3,13 +3,12 @@
 from collections.abc import Callable, Collection
 
 from groundwork.core.errors import BadInput
-from groundwork.core.ids import region_id, region_ids
+from groundwork.core.ids import parse_region, region_id, region_ids
 from groundwork.core.table import DATABASE
 from groundwork.protos.metasrv.v1.types_pb2 import Table
 from metasrv.core.replicated.audit import listed
 
 Tables = Callable[[], Collection[Table]]
-DIGITS_MAX = 18  # fewer than an id has room for
 
 
 def title(table: Table) -> str:
@@ -19,21 +18,19 @@ def title(table: Table) -> str:
 
 def named(text: str, tables: Tables) -> list[int]:
     """The regions of that name. `tables` is asked only where there is a table's name in it. Raises BadInput."""
-    head, dot, part = text.rpartition(".")
-    if _is_number(part) and (_is_number(head) or not dot):
-        table_id = int(head or 0)
-        if table_id < 1 << 31 and (not dot or int(part) < 1 << 32):
-            return [region_id(table_id, int(part)) if dot else int(part)]
+    found = parse_region(text)
+    if isinstance(found, int):
+        return [found]
     known = {title(table): table for table in tables()}
     if text in known:
         return list(region_ids(known[text].table_id, known[text].partitions))
-    if head not in known or not _is_number(part):
+    if found is None or found.table not in known:
         there = listed(sorted(known)) or "none"
         raise BadInput("region", f"{text!r} is neither TABLE.PARTITION, such as 1.0 or cpu.0, nor a table ({there})")
-    table = known[head]
-    if int(part) >= table.partitions:
-        raise BadInput("region", f"there is no {text}: the last region of {head} is {head}.{table.partitions - 1}")
-    return [region_id(table.table_id, int(part))]
+    table = known[found.table]
+    if why := found.why_not(table.partitions):
+        raise BadInput("region", why)
+    return [region_id(table.table_id, found.partition)]
 
 
 def one(text: str, tables: Tables) -> int:
@@ -42,7 +39,3 @@ def one(text: str, tables: Tables) -> int:
     if len(found) > 1:
         raise BadInput("region", f"{text} has {len(found)} regions: name one of them, such as {text}.0")
     return found[0]
-
-
-def _is_number(text: str) -> bool:
-    return text.isdecimal() and len(text) <= DIGITS_MAX

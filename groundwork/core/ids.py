@@ -20,6 +20,7 @@ Token = Count
 RegionId = Count
 Name = Annotated[str, msgspec.Meta(max_length=NAME_CHARS_MAX)]
 Text = Annotated[str, msgspec.Meta(max_length=TEXT_CHARS_MAX)]
+DIGITS_MAX = 18  # fewer than an id has room for
 _NODE_ID = re.compile(r"[a-z0-9][a-z0-9-]{0,62}")
 
 
@@ -53,6 +54,34 @@ def partition_of(region: int) -> int:
 def region_text(region: int) -> str:
     """A region as people read and type it: TABLE_ID.PARTITION."""
     return f"{table_of(region)}.{partition_of(region)}"
+
+
+class RegionName(NamedTuple):
+    """A region by the name of its table, as in cpu.0. How that name tells its database is up to who reads it."""
+
+    table: str
+    partition: int
+
+    def why_not(self, partitions: int) -> str:
+        """Why a table with so many regions does not have this one, or "" where it does."""
+        last = f"the last region of {self.table} is {self.table}.{partitions - 1}"
+        return f"there is no {self.table}.{self.partition}: {last}" if self.partition >= partitions else ""
+
+
+def parse_region(text: str) -> int | RegionName | None:
+    """The id for 4294967296 and for 1.0, the name for cpu.0, and None for what is neither."""
+    head, dot, part = text.rpartition(".")
+    if not _is_number(part) or (dot and not head):
+        return None
+    if not dot:
+        return int(part)
+    if _is_number(head) and int(head) < 1 << 31 and int(part) < 1 << REGION_PARTITION_BITS:
+        return region_id(int(head), int(part))
+    return RegionName(head, int(part))
+
+
+def _is_number(text: str) -> bool:
+    return text.isdecimal() and len(text) <= DIGITS_MAX
 
 
 def token_text(token: int) -> str:

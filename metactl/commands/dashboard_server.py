@@ -15,8 +15,9 @@ from starlette.routing import Route
 from groundwork.client.replica_calls import DEADLINE_MS, ReplicaCalls
 from groundwork.core.documents import document
 from groundwork.core.errors import BadInput, PermissionDenied
-from groundwork.protos.metasrv.v1 import admin_pb2
+from groundwork.protos.metasrv.v1 import admin_pb2, routes_pb2
 from groundwork.protos.metasrv.v1.admin_pb2_grpc import AdminStub
+from groundwork.protos.metasrv.v1.routes_pb2_grpc import RoutesStub
 from metactl.commands.operate import arguments
 from metasrv.api.http import Handler, as_json, dashboard_page, explain_request, typed
 
@@ -65,8 +66,12 @@ class Dashboard:
         return Response(reply.document, media_type="application/json", headers=headers)
 
     async def _explain(self, request: Request) -> Response:
-        asked = explain_request(request, self._calls.sender)
+        asked = await explain_request(request, self._calls.sender, self._find)
         return as_json(document(await self._calls.call(lambda c: AdminStub(c).Explain, asked, LOOK_MS)))
+
+    async def _find(self, wanted: routes_pb2.RoutesRequest) -> routes_pb2.RoutesReply:
+        reply: routes_pb2.RoutesReply = await self._calls.call(lambda c: RoutesStub(c).Get, wanted, LOOK_MS)
+        return reply
 
     async def _operate(self, request: Request) -> Response:
         """The plan, and without `dry_run` the change. Its request id makes it happen once, however often it is sent."""

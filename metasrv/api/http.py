@@ -11,7 +11,7 @@ from starlette.routing import Route
 
 from groundwork.core.documents import document
 from groundwork.core.errors import BadInput, MetasrvError, Refused
-from groundwork.core.ids import region_text, token_text
+from groundwork.core.ids import RegionName, parse_region, region_ids, region_text, token_text
 from groundwork.protos.metasrv.v1 import admin_pb2, routes_pb2, types_pb2
 from groundwork.runtime.token_names import check_not_ended
 from metasrv.api import http_docs as docs
@@ -24,6 +24,7 @@ from metasrv.api.routes import Routes
 from metasrv.api.status import StatusFace
 
 Handler = Callable[[Request], Awaitable[Response]]
+Find = Callable[[routes_pb2.RoutesRequest], Awaitable[routes_pb2.RoutesReply]]
 
 
 class HttpApi:
@@ -101,7 +102,7 @@ class HttpApi:
         return _stale(query.get("epoch"), reply) or as_json(document(reply))
 
     async def _region_route(self, request: Request) -> Response:
-        region_id = _number("region_id", request.path_params["region_id"])
+        region_id = await _region(request.path_params["region_id"], request, self._sender(), self._find)
         reply = await self._routes.find(routes_pb2.RoutesRequest(region_ids=[region_id]), None)
         if not reply.routes:
             raise Refused("not_found", f"there is no region {region_text(region_id)}")
@@ -128,22 +129,40 @@ class HttpApi:
         return StreamingResponse(lines(), media_type="text/event-stream", headers={"cache-control": "no-store"})
 
     async def _explain(self, request: Request) -> Response:
-        return as_json(document(await self._admin.Explain(explain_request(request, self._sender()), None)))
+        asked = await explain_request(request, self._sender(), self._find)
+        return as_json(document(await self._admin.Explain(asked, None)))
 
     async def _overview(self, request: Request) -> Response:
         made, age_ms = await self._summary.latest()
         headers = {"cache-control": "no-store", "age-ms": str(age_ms)}
         return Response(made, media_type="application/json", headers=headers)
 
+    async def _find(self, wanted: routes_pb2.RoutesRequest) -> routes_pb2.RoutesReply:
+        return await self._routes.find(wanted, None)
+
     def _sender(self) -> types_pb2.Sender:
         return types_pb2.Sender(cluster_id=self._machine.state.cluster_id)
 
 
-def explain_request(request: Request, sender: types_pb2.Sender) -> admin_pb2.ExplainRequest:
-    """What the query of /v1/explain asks for. Raises BadInput."""
+async def explain_request(request: Request, sender: types_pb2.Sender, find: Find) -> admin_pb2.ExplainRequest:
+    """What the query of /v1/explain asks for. Raises BadInput, Refused."""
     query = request.query_params
-    region_id = _number("region_id", query.get("region_id", "0"))
+    region_id = await _region(query.get("region_id", "0"), request, sender, find)
     return admin_pb2.ExplainRequest(sender=sender, node_id=query.get("node_id", ""), region_id=region_id)
+
+
+async def _region(text: str, request: Request, sender: types_pb2.Sender, find: Find) -> int:
+    """The id for a number, for 1.0, or for cpu.0 in the database that the query names. Raises BadInput, Refused."""
+    found = parse_region(text)
+    if found is None:
+        return _number("region_id", text, "a region, such as 1.0 or cpu.0, nor its number")
+    if not isinstance(found, RegionName):
+        return found
+    database = request.query_params.get("database", "")
+    table = (await find(routes_pb2.RoutesRequest(sender=sender, table=found.table, database=database))).table
+    if why := found.why_not(table.partitions):
+        raise Refused("not_found", why)
+    return region_ids(table.table_id, table.partitions)[found.partition]
 
 
 async def dashboard_page(request: Request) -> Response:
@@ -181,13 +200,13 @@ def as_json(document: Any, status: int = 200) -> Response:
     return Response(msgspec.json.encode(document), status, media_type="application/json")
 
 
-def _number(field: str, text: str) -> int:
+def _number(field: str, text: str, what: str = "a number") -> int:
     try:
         value = int(text, 0)
     except ValueError:
         value = -1
     if not 0 <= value < 2**63:
-        raise BadInput(field, f"{text!r} is not a number (decimal, or hexadecimal as 0x...)")
+        raise BadInput(field, f"{text!r} is not {what} (decimal, or hexadecimal as 0x...)")
     return value
 
 

@@ -46,13 +46,15 @@ def _parameter(name: str, where: str, what: str, required: bool = False, kind: s
 _EPOCH = _parameter(
     "epoch", "query", "the epoch that the caller holds; 409 where it is not the current one", kind="integer"
 )
+_REGION = "a region: 1.0, cpu.0 by the name of its table, or its number, decimal or 0x hexadecimal"
+_DATABASE = _parameter("database", "query", "where the table of that name is; without it: public")
 _PATHS: dict[str, tuple[str, type[Struct | Message] | None, list[dict[str, Any]], tuple[int, ...]]] = {
     "/v1/routes": (
         "A table and where its regions are; with all partition tags as tag.NAME=VALUE, the one region of that key",
         RoutesReply,
         [
             _parameter("table", "query", "the table's name", required=True),
-            _parameter("database", "query", "where the table is; without it: public"),
+            _DATABASE,
             _EPOCH,
         ],
         (400, 404, 409, 503),
@@ -60,7 +62,7 @@ _PATHS: dict[str, tuple[str, type[Struct | Message] | None, list[dict[str, Any]]
     "/v1/routes/regions/{region_id}": (
         "Where one region is",
         RoutesReply,
-        [_parameter("region_id", "path", "decimal or 0x hexadecimal", required=True), _EPOCH],
+        [_parameter("region_id", "path", _REGION, required=True), _DATABASE, _EPOCH],
         (400, 404, 409, 503),
     ),
     "/v1/cluster": ("Replicas, datanodes and counts", StatusReply, [], (503,)),
@@ -79,7 +81,8 @@ _PATHS: dict[str, tuple[str, type[Struct | Message] | None, list[dict[str, Any]]
         ExplainReply,
         [
             _parameter("node_id", "query", "a datanode; either this or region_id"),
-            _parameter("region_id", "query", "a region, decimal or 0x hexadecimal"),
+            _parameter("region_id", "query", _REGION),
+            _DATABASE,
         ],
         (400, 404, 503),
     ),

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Sequence
 from typing import Literal, NamedTuple
 
+from groundwork.core.ids import RegionName
 from groundwork.core.ranges import Ranges
 from groundwork.core.table import Column, ColumnType, MergeMode
 from metasrv_frontend.core.session import TableName
@@ -209,14 +210,14 @@ class Flush(NamedTuple):
     """ADMIN flush_table, compact_table, flush_region and compact_region."""
 
     table: TableName | None
-    region_id: int
+    region: int | RegionName
     merge: bool
 
 
 class MigrateRegion(NamedTuple):
     """ADMIN migrate_region."""
 
-    region_id: int
+    region: int | RegionName
     source: str
     target: str
 

@@ -50,3 +50,27 @@ async def test_a_region_moves(tmp_path: Path) -> None:
         assert procedure is None and f"is on {source} already" in plan
         ((procedure, plan),) = await w.rows(f"ADMIN migrate_region({region}, '{source}', '{target}')")
         assert procedure.startswith("0x") and target in plan
+
+
+async def test_a_region_is_named_by_its_table(tmp_path: Path) -> None:
+    """The table is that of the session's database, unless another one is named."""
+    async with cluster(tmp_path, ("dn-1", "dn-2")) as c:
+        w = c.world
+        made = """CREATE TABLE cpu (ts TIMESTAMP TIME INDEX); CREATE DATABASE lab;
+                CREATE TABLE lab.cpu (host STRING PRIMARY KEY, ts TIMESTAMP TIME INDEX)
+                PARTITION BY HASH (host) PARTITIONS 2"""
+        assert (await w.sql(made)).status_code == 200
+        assert await w.rows("ADMIN flush_region('cpu.0')") == [[1]]
+        assert await w.rows("ADMIN compact_region('lab.cpu.1')") == [[1]]
+        assert await w.rows("USE lab; ADMIN flush_region('cpu.1')") == [[1]]
+        for order, why in (
+            ("flush_region('cpu.1')", "there is no cpu.1: the last region of cpu is cpu.0"),
+            ("flush_region('nothing.0')", "nothing"),
+            ("migrate_region('lab.cpu.1', 'dn-9', 'dn-1')", "region 2.1 is on dn-"),
+        ):
+            answer = await w.sql(f"ADMIN {order}")
+            assert answer.status_code == 400 and why in answer.json()["error"], answer.text
+        ((source,),) = await w.rows(f"SELECT node_id FROM information_schema.region_peers WHERE region_id = {1 << 32}")
+        target = "dn-2" if source == "dn-1" else "dn-1"
+        ((procedure, plan),) = await w.rows(f"ADMIN migrate_region('cpu.0', '{source}', '{target}')")
+        assert procedure.startswith("0x") and f"1 region to move to {target}" in plan

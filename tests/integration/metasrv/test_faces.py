@@ -10,6 +10,7 @@ import pytest
 
 from groundwork.client.routes import RouteClient
 from groundwork.core.errors import BadInput, ForeignCluster, Refused
+from groundwork.core.ids import region_text
 from groundwork.objects import generations
 from groundwork.objects.directory import DirectoryStore
 from groundwork.protos.metasrv.v1 import admin_pb2, heartbeat_pb2, nodes_pb2, replica_pb2, types_pb2
@@ -68,6 +69,35 @@ async def test_routes_over_http(tmp_path: Path) -> None:
         ]:
             reply = await http.get(url)
             assert (reply.status_code, reply.json()["error"]["kind"]) == (code, kind), url
+
+
+@pytest.mark.parametrize("path", ["/v1/routes/regions/{}?", "/v1/explain?region_id={}&"])
+async def test_a_region_is_named_as_people_do(tmp_path: Path, path: str) -> None:
+    """1.0 and cpu.0 are answered as the number is, and a name that leads nowhere is told why."""
+    async with (
+        solo(tmp_path) as (service, routes),
+        datanode(service.config.listen, "dn-1"),
+        _http(service.config) as http,
+    ):
+        await routes.create_table("cpu", CPU, partitions=2)
+        await routes.create_database("lab")
+        await routes.create_table("cpu", CPU, database="lab")
+        for name, more, region in (("1.1", "", "1.1"), ("cpu.1", "", "1.1"), ("cpu.0", "database=lab", "2.0")):
+            reply = await http.get(path.format(name) + more)
+            assert reply.status_code == 200, reply.text
+            found = reply.json()
+            assert region in (
+                found["sentences"][0] if "explain" in path else region_text(found["routes"][0]["region_id"])
+            )
+        for name, code, why in (
+            ("mem.0", 404, "there is no table 'mem' in public"),
+            ("cpu.2", 404, "the last region of cpu is cpu.1"),
+            ("1.2", 404, "there is no region 1.2"),
+            ("cpu", 400, "such as 1.0 or cpu.0"),
+            (".0", 400, "such as 1.0 or cpu.0"),
+        ):
+            reply = await http.get(path.format(name))
+            assert reply.status_code == code and why in reply.json()["error"]["message"], reply.text
 
 
 async def test_documents_match_the_openapi(tmp_path: Path) -> None:

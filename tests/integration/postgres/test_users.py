@@ -56,6 +56,9 @@ async def http_story(http: httpx.AsyncClient) -> None:
         ("agent", "CREATE TABLE own (ts TIMESTAMP TIME INDEX); INSERT INTO own VALUES (now()); TRUNCATE own", 200),
         ("ann", "ADMIN flush_table('cpu')", 403),
         ("root", "ADMIN flush_table('cpu')", 200),
+        ("ann", "ADMIN flush_region('cpu.0')", 403),
+        ("ann", "ADMIN migrate_region('nothing.0', 'dn-1', 'dn-2')", 403),
+        ("root", "ADMIN flush_region('cpu.0')", 200),
     ):
         answer = await http.post("/v1/sql", data={"sql": sql}, auth=(name, "secret"))
         assert answer.status_code == status, answer.text

@@ -15,7 +15,9 @@ from tests.upgrade.sources import last_release
 
 pytestmark = [
     pytest.mark.skipif(
-        "network" not in ASKED_FOR, reason="it needs a network and mounts to itself, as `make test-services` gives them"
+        "network" not in ASKED_FOR,
+        reason="the disasters on processes are left out: they need a network and mounts to themselves. `make"
+        " test-services` gives them these only where `unshare` and `ip` work for this user, who may write /dev/net/tun",
     ),
     pytest.mark.timeout(1800),
 ]

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.http import HttpServer
 from metactl.commands.dashboard_server import Dashboard
 from metactl.drill.sql import run_sql
@@ -113,6 +114,46 @@ async def test_a_failover_that_left_regions_behind_does_not_say_that_all_serve(t
             assert page.run(script) == ["11 regions served again", "all served again"]
 
     async with solo(tmp_path) as (service, _):
+        await asyncio.to_thread(look, service.config.http_listen)
+
+
+async def test_a_lease_counts_down_between_two_answers(tmp_path: Path) -> None:
+    """The bar and the seconds of a silent datanode go down though the page hears nothing new."""
+    bar = "document.querySelector('progress.late')"
+    seconds = f"Number(/^([0-9.]+) s left$/.exec({bar}?.nextElementSibling.innerText)?.[1] ?? 0)"
+
+    def look(address: str) -> None:
+        with browser(tmp_path) as page:
+            page.open(f"http://{address}/")
+            page.wait(f"{seconds} > 0")
+            # The network hangs from now on. The page asks one question at a time, so behind this one no answer comes.
+            page.run("window.fetch = () => new Promise(() => { window.hangs = true; })")
+            page.wait("window.hangs")
+            left_s, left_ms = page.run(f"[{seconds}, {bar}.value]")
+            assert left_s == pytest.approx(left_ms / 1000, abs=0.1)
+            page.wait(f"0 < {seconds} && {seconds} < {left_s} && {bar}.value < {left_ms}")
+
+    async with solo(tmp_path, lease_ms=600_000) as (service, _), datanode(service.config.listen, "dn-1"):
+        await asyncio.to_thread(look, service.config.http_listen)
+
+
+async def test_the_age_of_the_last_proof_is_shown(tmp_path: Path) -> None:
+    """It has its own age, beside that of the last backup. What was never proven says so."""
+
+    def look(address: str) -> None:
+        with browser(tmp_path) as page:
+            page.open(f"http://{address}/")
+            page.wait("document.querySelector('.facts')?.innerText.includes('number 7')")
+            said = " ".join(page.text().split())
+            assert "last backup 2 h ago number 8" in said
+            assert "last proof of one 5 h ago number 7" in said
+            assert "last proof that each site may be lost never" in said
+
+    async with solo(tmp_path) as (service, routes):
+        for kind, number, hours in (("backup", 8, 2), ("proof", 7, 5)):
+            ended_ms = SystemClock().wall_ms() - hours * 3_600_000
+            body = {"kind": kind, "number": number, "ended_ms": ended_ms, "took_ms": 1_000}
+            await routes.calls.operate("note-backup", body, "test", 20_000)
         await asyncio.to_thread(look, service.config.http_listen)
 
 

@@ -1,6 +1,5 @@
 """What backups need of the world: the store that they are in, that of the cluster, and the cluster itself."""
 
-import getpass
 import os
 import shutil
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
@@ -23,6 +22,7 @@ from groundwork.objects import open_object_store
 from groundwork.objects.directory import DirectoryStore
 from groundwork.objects.generations import PREFIX, check_begun
 from groundwork.objects.sites import SitesStore
+from groundwork.runtime.accounts import who
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import ClusterId, ObjectStoreConfig, TlsConfig, load_config
 from groundwork.runtime.extras import brought_by
@@ -186,7 +186,7 @@ class World:
         store = open_object_store(found.object_store, self.workers, found.tls)
         routes = RouteClient(addresses, found.cluster_id, settings.tls, self.clock)
         patient = PatientStore(store, self.clock, self._waits)
-        cluster = RunningCluster(routes, settings.tls, self.clock, getpass.getuser(), _say)
+        cluster = RunningCluster(routes, settings.tls, self.clock, who(), _say)
         await routes.start()
         try:
             await routes.ready(1000 * settings.deadline_s)

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple, Protocol
 
 DISK_FULL = "its disk is full, or its quota is used up; it goes on when there is room in its data_dir"
+REJOINS = "its disk was lost or is an older copy, so it has no vote: both others must be up and reach each other"
 
 
 class Applied(NamedTuple):

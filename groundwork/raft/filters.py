@@ -6,28 +6,32 @@ checked, corrected or dropped before the core acts on them. docs/consensus.md li
 
 from collections.abc import Callable
 
+import structlog
+
 from groundwork.core.check import require
 from groundwork.protos.raft.v1 import raft_pb2 as pb
 from groundwork.raft import codec
 from groundwork.raft.ballot import Ballot, may_vote
 from groundwork.raft.config import RaftConfig
 from groundwork.raft.core import Core
+from groundwork.raft.held import HeldByAll
 from groundwork.raft.journal import Journal, Membership
 from groundwork.raft.library import Peer, Transport, named, now_s
 
-Handler = Callable[[str, pb.Message], None]
+log = structlog.get_logger()
 _EARLY = frozenset({"append_entries", "confirm_request"})  # they promise nothing that is not durable yet
 
 
 class Filters(Transport):  # type: ignore[misc]
     """The core's transport. `extra` handles the messages that are not the core's (replica.py)."""
 
-    def __init__(self, config: RaftConfig, journal: Journal, ballot: Ballot) -> None:
+    def __init__(self, config: RaftConfig, journal: Journal, ballot: Ballot, held: HeldByAll) -> None:
         super().__init__(None, None, [])
         self._config = config
         self._answer_s = 1.5 * config.heartbeat_ms / 1000
         self._journal = journal
         self._ballot = ballot
+        self.held = held
         self.core: Core
         self.out: list[tuple[str, pb.Message]] = []
         self.linked: set[str] = set()
@@ -117,6 +121,7 @@ class Filters(Transport):  # type: ignore[misc]
         kind = message["type"]
         if kind == "append_entries":
             message = {**message, "sequence": self.next_sequence()}
+            self.held.learn(min(self.core.raftCommitIndex, *map(self.core.match_index, self._config.others)))
         elif kind == "next_node_idx":
             message = self._outgoing_next_index(message)
             if self._is_known(node.id, message):
@@ -127,6 +132,8 @@ class Filters(Transport):  # type: ignore[misc]
         self.out.append((node.id, encoded))
         if kind == "next_node_idx":
             self._answers[node.id] = [encoded]
+        if kind in ("append_entries", "request_vote"):
+            encoded.held_by_all = self.held.index
         if kind == "append_entries":
             self._throttle(node.id, encoded.ByteSize())
         return True
@@ -211,6 +218,7 @@ class Filters(Transport):  # type: ignore[misc]
         """Handle one message for the core. Raises BadInput for one that no replica of ours sends."""
         decoded = codec.decode(message)
         kind, term = decoded["type"], decoded["term"]
+        self._hear_held(peer, message.held_by_all)
         if kind == "append_entries":
             self._append_entries(peer, decoded)
         elif kind == "request_vote":
@@ -225,6 +233,19 @@ class Filters(Transport):  # type: ignore[misc]
             self._vote(peer, decoded)
         elif self._journal.standing is Membership.JOINED:
             self.deliver(peer, decoded)  # timeout_now; the core checks that its leader sent it
+
+    def _hear_held(self, peer: str, index: int) -> None:
+        """A replica that lacks what it once held has forgotten its promises, as one that lost its disk has."""
+        last = self._journal.last_index
+        if index <= last:
+            self.held.learn(index)
+        elif self._journal.standing is Membership.JOINED:
+            log.warning(
+                "disk_was_set_back", path=str(self._config.data_dir), ends_at=last, held=index, told_by=peer,
+                means="this folder is an older copy: it counts again once both other replicas have filled it",
+            )  # fmt: skip
+            self._journal.set_standing(Membership.REJOINING)
+            self.core.step_down()
 
     def deliver(self, peer: str, message: codec.Message) -> None:
         """Hand a message to the core. Only a conflict inside this very message truncates the log (E2)."""
@@ -247,6 +268,14 @@ class Filters(Transport):  # type: ignore[misc]
             # There is a history and this disk is empty: whatever it promised before may be lost with it.
             self._journal.set_standing(Membership.REJOINING)
         return True
+
+    def on_confirm(self, peer: str, request: pb.ConfirmRequest) -> None:
+        """Tell a leader that it still is this replica's."""
+        if request.term < self.core.term:
+            self.post(peer, pb.Message(term_ahead=pb.TermAhead(term=self.core.term)))
+        elif request.term == self.core.term and not self.core.leads and self._journal.standing is Membership.JOINED:
+            self._ballot.heard_leader(peer)  # before the answer: a later leader bounds by it what this one granted
+            self.post(peer, pb.Message(confirm_reply=pb.ConfirmReply(term=request.term, round=request.round)))
 
     def alive(self, peer: str) -> None:
         """A follower that receives a snapshot answered: a leader with such followers has a quorum, too."""
@@ -291,6 +320,8 @@ class Filters(Transport):  # type: ignore[misc]
 
     def _vote(self, peer: str, message: codec.Message) -> None:
         vote = (message["term"], peer)
+        if self._journal.standing is Membership.REJOINING:
+            return  # it stood before it heard that its disk was set back
         if vote in self._voters:
             return  # the core counts votes, not voters
         self._voters = {other for other in self._voters if other[0] == vote[0]} | {vote}

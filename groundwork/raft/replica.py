@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 import structlog
 
 from groundwork.core.check import require
-from groundwork.core.consensus import DISK_FULL, Leadership, StateMachine
+from groundwork.core.consensus import DISK_FULL, REJOINS, Leadership, StateMachine
 from groundwork.core.errors import BadInput, NotLeader
 from groundwork.protos.raft.v1 import raft_pb2 as pb
 from groundwork.raft.ballot import Ballot
@@ -20,6 +20,7 @@ from groundwork.raft.config import RaftConfig
 from groundwork.raft.confirm import Questions
 from groundwork.raft.core import Core
 from groundwork.raft.filters import Filters
+from groundwork.raft.held import HeldByAll
 from groundwork.raft.journal import DiskFull, Membership
 from groundwork.raft.library import now_s
 from groundwork.raft.metrics import RaftMetrics
@@ -55,7 +56,8 @@ class Replica:
         if snapshot is not None:
             machine.restore(slices(self._storage.snapshot_path))
         self._ballot = Ballot(config, self.journal)
-        self._filters = Filters(config, self.journal, self._ballot)
+        held = HeldByAll(config.data_dir, self.journal.last_index, disk)
+        self._filters = Filters(config, self.journal, self._ballot, held)
         self.core = Core(config, self.journal, self._filters, self._apply, snapshot.index if snapshot else 1)
         self._filters.core, self._filters.backlog = self.core, backlog
         self._filters.after_next_index = self._after_next_index
@@ -128,7 +130,8 @@ class Replica:
     def leadership(self) -> Leadership:
         """Who leads, as known here."""
         leads = self.core.leads_and_applied and not self._full and not self._hangs
-        return Leadership(self.core.term, self._leader_id, leads, DISK_FULL if self._full else "")
+        why_none = DISK_FULL if self._full else REJOINS if self.journal.standing is Membership.REJOINING else ""
+        return Leadership(self.core.term, self._leader_id, leads, why_none)
 
     @property
     def _leader_id(self) -> str | None:
@@ -206,6 +209,7 @@ class Replica:
         began = now_s()
         try:
             self.journal.sync()
+            self._filters.held.keep()
         except DiskFull as error:
             self._no_space = error
         self._metrics.sync_s.observe(now_s() - began)
@@ -277,7 +281,7 @@ class Replica:
             if message.term_ahead.term > self.core.term:
                 self._filters.adopt(peer, message.term_ahead.term)
         elif kind == "confirm_request":
-            self._on_confirm(peer, message.confirm_request)
+            self._filters.on_confirm(peer, message.confirm_request)
         elif kind == "confirm_reply":
             if message.confirm_reply.term == self.core.term and self.core.leads:
                 self.questions.answered(peer, message.confirm_reply.round)
@@ -294,13 +298,6 @@ class Replica:
                 self._filters.rejoin_point = (message.rejoin_point.term, message.rejoin_point.index)
         elif kind != "hello":
             self._filters.receive(peer, message)
-
-    def _on_confirm(self, peer: str, request: pb.ConfirmRequest) -> None:
-        if request.term < self.core.term:
-            self._filters.post(peer, pb.Message(term_ahead=pb.TermAhead(term=self.core.term)))
-        elif request.term == self.core.term and not self.core.leads and self.journal.standing is Membership.JOINED:
-            self._ballot.heard_leader(peer)  # before the answer: a later leader bounds by it what this one granted
-            self._filters.post(peer, pb.Message(confirm_reply=pb.ConfirmReply(term=request.term, round=request.round)))
 
     def _on_rejoin(self, peer: str, request: pb.RejoinRequest) -> None:
         rounds = self.questions.rejoins.get(peer)

@@ -98,7 +98,7 @@ class Signs:
                 term=core.term, commit_index=core.raftCommitIndex, sequence=self._filters.next_sequence(),
                 prev_log_index=last, prev_log_term=self._journal.term_of(last) or 0,
             )  # fmt: skip
-            words = [pb.Message(append_entries=told)]
+            words = [pb.Message(append_entries=told, held_by_all=self._filters.held.index)]
             self._said = words, (self._filters.sequence, self._all())
         for peer in followers:
             self._send(peer, words)

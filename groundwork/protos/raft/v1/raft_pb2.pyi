@@ -77,6 +77,9 @@ class Message(_message.Message):
     SNAPSHOT_ACK_FIELD_NUMBER: _builtins.int
     REJOIN_REQUEST_FIELD_NUMBER: _builtins.int
     REJOIN_POINT_FIELD_NUMBER: _builtins.int
+    HELD_BY_ALL_FIELD_NUMBER: _builtins.int
+    held_by_all: _builtins.int
+    """with entries and requests for votes: every replica has held the log up to there"""
     @_builtins.property
     def hello(self) -> Global___Hello: ...
     @_builtins.property
@@ -125,10 +128,11 @@ class Message(_message.Message):
         snapshot_ack: Global___SnapshotAck | None = ...,
         rejoin_request: Global___RejoinRequest | None = ...,
         rejoin_point: Global___RejoinPoint | None = ...,
+        held_by_all: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["append_entries", b"append_entries", "confirm_reply", b"confirm_reply", "confirm_request", b"confirm_request", "hello", b"hello", "kind", b"kind", "next_index", b"next_index", "pre_vote", b"pre_vote", "pre_vote_reply", b"pre_vote_reply", "rejoin_point", b"rejoin_point", "rejoin_request", b"rejoin_request", "request_vote", b"request_vote", "response_vote", b"response_vote", "snapshot_ack", b"snapshot_ack", "snapshot_chunk", b"snapshot_chunk", "term_ahead", b"term_ahead", "timeout_now", b"timeout_now"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["append_entries", b"append_entries", "confirm_reply", b"confirm_reply", "confirm_request", b"confirm_request", "hello", b"hello", "kind", b"kind", "next_index", b"next_index", "pre_vote", b"pre_vote", "pre_vote_reply", b"pre_vote_reply", "rejoin_point", b"rejoin_point", "rejoin_request", b"rejoin_request", "request_vote", b"request_vote", "response_vote", b"response_vote", "snapshot_ack", b"snapshot_ack", "snapshot_chunk", b"snapshot_chunk", "term_ahead", b"term_ahead", "timeout_now", b"timeout_now"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["append_entries", b"append_entries", "confirm_reply", b"confirm_reply", "confirm_request", b"confirm_request", "held_by_all", b"held_by_all", "hello", b"hello", "kind", b"kind", "next_index", b"next_index", "pre_vote", b"pre_vote", "pre_vote_reply", b"pre_vote_reply", "rejoin_point", b"rejoin_point", "rejoin_request", b"rejoin_request", "request_vote", b"request_vote", "response_vote", b"response_vote", "snapshot_ack", b"snapshot_ack", "snapshot_chunk", b"snapshot_chunk", "term_ahead", b"term_ahead", "timeout_now", b"timeout_now"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_kind: _TypeAlias = _typing.Literal["hello", "append_entries", "next_index", "request_vote", "response_vote", "pre_vote", "pre_vote_reply", "timeout_now", "term_ahead", "confirm_request", "confirm_reply", "snapshot_chunk", "snapshot_ack", "rejoin_request", "rejoin_point"]  # noqa: Y015
     _WhichOneofArgType_kind: _TypeAlias = _typing.Literal["kind", b"kind"]  # noqa: Y015

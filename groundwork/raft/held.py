@@ -1,0 +1,50 @@
+"""Up to where all replicas have held the log. Each remembers it, so that it can tell one whose disk was set back.
+
+A replica never gives up a committed entry that it has acknowledged. So where its log ends before that place, its folder
+is an older copy: a volume was restored, or a disk was mounted again after the replica had gone on without it.
+A place that is too low does no harm. So it is written seldom, and a damaged file counts as none.
+"""
+
+import math
+from pathlib import Path
+
+from groundwork.raft import frames
+from groundwork.raft.library import now_s
+from groundwork.runtime.disk import FULL, Disk
+
+KEEP_S = 5.0
+
+
+class HeldByAll:
+    """`last_index` is where the log in `folder` ends."""
+
+    def __init__(self, folder: Path, last_index: int, disk: Disk) -> None:
+        self._path, self._disk = folder / "held-by-all", disk
+        found = frames.frame_at(self._path.read_bytes(), 0) if self._path.exists() else None
+        self._kept, self._kept_s = int.from_bytes(found[1], "little") if found else 0, -math.inf
+        self.index = self._kept if self._kept <= last_index else 0  # else it is of a log that was deleted
+
+    def learn(self, index: int) -> None:
+        """All have held the log up to there."""
+        self.index = max(self.index, index)
+
+    def keep(self) -> None:
+        """Make it durable, now and then. For the thread that has just synced the log."""
+        index = self.index
+        if index == self._kept or now_s() < self._kept_s + KEEP_S:
+            return
+        self._kept_s, is_new = now_s(), not self._path.exists()
+        try:
+            descriptor = self._disk.open(self._path, create=is_new)
+            try:
+                self._disk.write(descriptor, frames.frame(index.to_bytes(8, "little"), 0), 0)
+                self._disk.sync(descriptor)
+            finally:
+                self._disk.close(descriptor)
+        except OSError as error:
+            if error.errno not in FULL:
+                raise
+            return  # the log says that the disk is full, when it meets that
+        if is_new:
+            self._disk.sync_folder(self._path.parent)
+        self._kept = index

@@ -3,7 +3,7 @@
 import heapq
 import itertools
 from asyncio import Event, Future, get_running_loop
-from collections import defaultdict, deque
+from collections import OrderedDict, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 
 from groundwork.core.consensus import StateMachine
@@ -31,7 +31,7 @@ class Machine(StateMachine):
         self.lost_bytes = 0
         self.has_unseen = Event()
         self.is_witness = is_witness
-        self.for_a_time: deque[tuple[int, str, Body]] = deque()
+        self.for_a_time = OrderedDict[str, tuple[int, Body]]()  # the oldest first
         self._bodies = bodies
         self._waiting: list[tuple[int, int, Future[None]]] = []
         self._count = itertools.count()
@@ -42,13 +42,14 @@ class Machine(StateMachine):
             key, body = change.added
             in_place = not change.written or self._bodies.write(body, change.written)
             if self.is_witness and not body.is_inline:
-                self.for_a_time.append((revision, key, body))
+                self.for_a_time[key] = revision, body
             if not in_place or (body.file and not self.is_witness):
                 self.look_for({key: body})
         if change.gone:
             for key, _ in change.gone:
                 self._seen(key)
                 self._not_lost(key)
+                self.for_a_time.pop(key, None)
             self._bodies.give_back([body for _, body in change.gone])
         self._wake()
         return change.outcome
@@ -80,7 +81,7 @@ class Machine(StateMachine):
         self.unseen_bytes = self.lost_bytes = 0
         kept = {key: body for key, body in self.names.bodies() if not body.is_inline}
         if self.is_witness:
-            self.for_a_time = deque((self.names.revision, key, body) for key, body in kept.items())
+            self.for_a_time = OrderedDict((key, (self.names.revision, body)) for key, body in kept.items())
         else:
             self.look_for(kept)
         for body in kept.values():
@@ -130,8 +131,9 @@ class Machine(StateMachine):
     def both_have(self, revision: int) -> None:
         """The two other sites have all bodies that were named up to there: a witness needs them no more."""
         gone = []
-        while self.for_a_time and self.for_a_time[0][0] <= revision:
-            gone.append(self.for_a_time.popleft()[1:])
+        while self.for_a_time and next(iter(self.for_a_time.values()))[0] <= revision:
+            key, (_, body) = self.for_a_time.popitem(last=False)
+            gone.append((key, body))
         if gone:
             self.found(gone)  # as far as it is concerned: it may have had no room for them
             self._bodies.give_back([body for _, body in gone])

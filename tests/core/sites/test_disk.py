@@ -263,3 +263,18 @@ def test_foreign_files_in_the_folder_are_left_alone(tmp_path: Path) -> None:
     list(Machine(bodies).snapshot())
     bodies.close()
     assert (tmp_path / ".nfs0001").exists()
+
+
+def test_a_witness_forgets_what_is_deleted_while_a_site_is_away(tmp_path: Path) -> None:
+    """Lanes come and go all day, and the machine of a witness is small. A name that comes again is kept anew."""
+    bodies = Bodies(tmp_path, Disk(), ThreadPoolExecutor(1))
+    machine = Machine(bodies, is_witness=True)
+    for revision, command in enumerate([Create("again", BODY), Create("gone", BODY), Create("stays", BODY)], 2):
+        machine.apply(revision, encode(command))
+    machine.apply(5, encode(Delete(["again", "gone"])))
+    machine.apply(6, encode(Create("again", BODY)))
+    assert list(machine.for_a_time) == ["stays", "again"]
+    machine.both_have(5)
+    bodies.sync().result()
+    assert {key: bodies.read(body) for key, body in machine.names.bodies()} == {"stays": None, "again": BODY}
+    bodies.close()

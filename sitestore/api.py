@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Mapping, Sized
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import grpc
 
@@ -18,7 +18,10 @@ from sitestore.core import commands
 from sitestore.core.body import BODY_BYTES_MAX, INLINE_BYTES, LOGGED_BYTES, PIECE_BYTES, Body, check_file
 from sitestore.core.commands import Create, Delete, Name, Outcome
 from sitestore.machine import Machine
-from sitestore.neighbours import Neighbours
+from sitestore.neighbours import LOOK_S, Neighbours
+
+if TYPE_CHECKING:
+    from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import OperatorsAsyncStub
 
 GET_BYTES_MAX = 8 << 20
 FETCHED_AT_ONCE = 64  # for one request, of the bodies that this site lacks: each takes a way to another site and back
@@ -195,11 +198,20 @@ class Sites(SitesServicer):
 class Operators(OperatorsServicer):
     """For `metactl stores`, and for the other sites."""
 
-    def __init__(self, status: Callable[[], pb.StatusReply], consensus: Consensus) -> None:
-        self._status, self._consensus = status, consensus
+    def __init__(
+        self, status: Callable[[], pb.StatusReply], consensus: Consensus, others: "Mapping[str, OperatorsAsyncStub]"
+    ) -> None:
+        self._status, self._consensus, self._others = status, consensus, others
 
     async def Status(self, request: pb.StatusRequest, context: Any) -> pb.StatusReply:
-        return self._status()
+        if not request.of:
+            return self._status()
+        if request.of not in self._others:
+            raise BadInput("of", f"it is none of the other stores: {', '.join(self._others)}")
+        try:
+            return await self._others[request.of].Status(pb.StatusRequest(), timeout=LOOK_S)
+        except grpc.aio.AioRpcError as error:
+            raise StoreUnavailable(f"{request.of} does not answer: {error.details()}") from error
 
     async def Lead(self, request: pb.LeadRequest, context: Any) -> pb.LeadReply:
         await self._consensus.transfer(request.to)

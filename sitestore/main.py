@@ -3,6 +3,8 @@
 Bad input is one line on stderr and exit code 2.
 """
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import click
@@ -29,10 +31,10 @@ CONFIG = click.option("--config", "path", type=click.Path(path_type=Path), help=
 def cli(context: click.Context, path: Path | None, rejoin: bool) -> None:
     """The object store of one site, of three that share nothing."""
     if context.invoked_subcommand is None:
-        config = _opened(path)
-        begin(config.node_id, config.log_level)
-        check_free(config.listen)
-        uvloop.run(run(lambda: Serving(Service(config, rejoin, of_this_machine(tls=config.tls)))))
+        with _opened(path) as config:
+            begin(config.node_id, config.log_level)
+            check_free(config.listen)
+            uvloop.run(run(lambda: Serving(Service(config, rejoin, of_this_machine(tls=config.tls)))))
 
 
 @cli.command("begin-again")
@@ -41,19 +43,30 @@ def cli(context: click.Context, path: Path | None, rejoin: bool) -> None:
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
 def begin_again_command(path: Path | None, generation: int, yes: bool) -> None:
     """Two of three sites are lost for good: begin a new store from what this one has."""
-    config = _opened(path)
-    check_may_begin(config)
-    print(begin_again(config, generation, take=lambda: confirm(yes, f"give up the two other sites for good. {LOST}")))
+    plan = f"give up the two other sites for good. {LOST}"
+    with _opened(path) as config:
+        check_may_begin(config)
+        print(begin_again(config, generation, take=lambda: confirm(yes, plan)))
     print(LOST)
 
 
-def _opened(path: Path | None) -> SitestoreConfig:
-    """The configuration; its data folder is locked until this process ends. Raises BadInput."""
+@contextmanager
+def _opened(path: Path | None) -> Iterator[SitestoreConfig]:
+    """The configuration; its data folder is locked until this process ends. Raises BadInput.
+
+    A new folder stays nobody's where the configuration is refused before there is a log: the right one may have it.
+    """
     if path is None:
         raise BadInput("--config", "name the sitestore.toml of this site")
     config = load(path)
-    data_folder(config).open()
-    return config
+    folder = data_folder(config)
+    folder.open()
+    try:
+        yield config
+    except BadInput:
+        if not (folder.path / "raft" / "journal").exists():
+            folder.forget()
+        raise
 
 
 def main() -> None:

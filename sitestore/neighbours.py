@@ -126,7 +126,13 @@ class Neighbours:
         self._is_full[name] = site.free_bytes < (site.reserve_bytes or self._reserve_bytes)
 
     def complete(self) -> int:
-        """The place in the log up to which both others have every body on their disks, and keep it."""
+        """The place in the log up to which both others have every body on their disks, and keep it.
+
+        None of it while their files name another witness than this one's: one of the files is wrong.
+        """
+        mine = self._status().witness_id
+        if any(site and site.HasField("witness_id") and site.witness_id != mine for site in self.heard.values()):
+            return 0
         return min(0 if site is None or site.lacking or site.witness else site.revision for site in self.heard.values())
 
     async def _ask(self, name: str, site: "pb_grpc.OperatorsAsyncStub") -> None:

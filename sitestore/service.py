@@ -70,7 +70,7 @@ class Service:
         self._neighbours = Neighbours(
             self.status, operators, config.reserve_bytes, self._machine.both_have, agreement.caught_up
         )
-        self._own_name = OwnName(config, self._process)
+        self._own_name = OwnName(config, self._process, operators.values())
         check_says_role(config.tls, config.access)
         callers = Callers(config.cluster_id, self._group_id, config.peers, config.access)
         self._server = shared_server([callers], config.tls)
@@ -78,7 +78,7 @@ class Service:
         objects = Objects(self._machine, agreement, self._copies, self._neighbours, config.peers, config.cluster_id)
         pb_grpc.add_ObjectsServicer_to_server(objects, self._server)
         pb_grpc.add_SitesServicer_to_server(Sites(agreement, self._copies), self._server)
-        pb_grpc.add_OperatorsServicer_to_server(Operators(self.status, self._raft), self._server)
+        pb_grpc.add_OperatorsServicer_to_server(Operators(self.status, self._raft, operators), self._server)
         self._http = around.http(pages(self._readiness, self._metrics.registry, self._refresh), config.http_listen)
         self._tasks: list[asyncio.Task[None]] = []
 
@@ -119,7 +119,7 @@ class Service:
             lost=len(machine.lost), lost_bytes=machine.lost_bytes,
             free_bytes=self._disk.free_bytes(self._folder), waits_for=self.waits_for(),
             witness=machine.is_witness, cluster_id=self._group_id, reserve_bytes=self.config.reserve_bytes,
-            process=self._process,
+            process=self._process, witness_id=self.config.witness or "",
         )  # fmt: skip
         return self._neighbours.tell(told, self.config.peers)
 

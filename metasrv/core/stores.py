@@ -23,6 +23,10 @@ def told(found: Found) -> str:
     if len({reply.cluster_id for reply in answered}) > 1:
         whose = ", ".join(f"{reply.node_id} is of {reply.cluster_id}" for reply in answered)
         return f"the stores are not of one cluster and generation: {whose}; correct the stranger's sitestore.toml"
+    named = {reply.node_id: reply.witness_id or "none" for reply in answered if reply.HasField("witness_id")}
+    if len(set(named.values())) > 1:
+        whose = ", ".join(f"{name} has {witness}" for name, witness in named.items())
+        return f"correct `witness`, the same in all three sitestore.toml: {'; '.join([whose, *away])}"
     pair = bool(witnesses)
     both = "both sites that are not the witness" if pair else "all three"
     full = [f"{reply.node_id} has no room for new objects" for reply in answered if _is_full(reply)]

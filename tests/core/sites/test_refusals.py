@@ -55,7 +55,7 @@ def test_a_wrong_configuration(tmp_path: Path, changes: dict[str, object], comma
         cli(arguments, standalone_mode=False)
     assert said in str(refused.value)
     assert "\n" not in str(refused.value)
-    assert [path for path in sorted(tmp_path.rglob("*/*")) if path.parent.name != "new"] == before
+    assert [path for path in sorted(tmp_path.rglob("*/*")) if path != tmp_path / "new" / "lock"] == before
 
 
 async def catch_up() -> None:
@@ -97,6 +97,32 @@ def test_two_files_that_name_different_witnesses() -> None:
     assert (
         told(found) == "correct `witness`, the same in all three sitestore.toml: store-2, store-3 say that they are it"
     )
+
+
+def test_one_file_that_names_a_witness() -> None:
+    """A mistake in one file must not make a site give up all its objects, while the operator counts on three copies."""
+    found = {name: StatusReply(node_id=name, revision=9, witness_id="") for name in PEERS}
+    found["store-1"].witness, found["store-1"].witness_id = True, "store-1"
+    neighbours = Neighbours(lambda: found["store-1"], {}, 0, lambda revision: None, catch_up)
+    neighbours.heard = {name: found[name] for name in ("store-2", "store-3")}
+    found["store-2"].witness_id = "store-1"
+    assert neighbours.complete() == 0
+    assert told(found).endswith("sitestore.toml: store-1 has store-1, store-2 has store-1, store-3 has none")
+    found["store-3"].ClearField("witness_id")  # as an older release
+    assert neighbours.complete() == 9
+    assert told(found).startswith("any one site may be lost")
+
+
+@pytest.mark.parametrize(
+    ("store_1", "up_to"),
+    [(StatusReply(revision=8), 8), (StatusReply(revision=9, lacking=1), 0), (None, 0)],
+    ids=["behind", "copies", "away"],
+)
+def test_a_witness_keeps_what_one_site_may_lack(store_1: StatusReply | None, up_to: int) -> None:
+    """P1: its copy is the second one until both others have theirs."""
+    neighbours = Neighbours(lambda: StatusReply(witness=True), {}, 0, lambda revision: None, catch_up)
+    neighbours.heard = {"store-1": store_1, "store-2": StatusReply(revision=9)}
+    assert neighbours.complete() == up_to
 
 
 async def test_a_store_says_for_how_long_another_is_away_and_what_has_one_copy() -> None:

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from groundwork.core.errors import BadInput
-from sitestore import own_name
+from sitestore import api, own_name
 from sitestore.environment import of_this_machine
 from sitestore.service import Service
 from tests.ports import free_ports
@@ -42,3 +42,24 @@ async def test_a_clone_of_a_store_ends_and_says_why(tmp_path: Path, monkeypatch:
     await stores.client("store-1").create("k", b"x")
     assert not any(store.waits_for() for store in stores.running.values())
     await stores.stop()
+
+
+@pytest.mark.slow
+async def test_a_clone_with_its_own_address_in_peers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """P1: the other sites know where the store of that name is. It ends before it has touched its log."""
+    monkeypatch.setattr(own_name, "ANSWER_S", 30.0)  # this machine may be busy
+    monkeypatch.setattr(api, "LOOK_S", 30.0)
+    stores = Stores(tmp_path)
+    await stores.start()
+    config = stores.configs["store-1"]
+    listen, http_listen = (f"127.0.0.1:{port}" for port in free_ports(2))
+    peers = {**config.peers, "store-1": listen}
+    cloned = replace(config, data_dir=str(tmp_path / "clone"), listen=listen, http_listen=http_listen, peers=peers)
+    clone = Service(cloned, False, of_this_machine())
+    try:
+        with pytest.raises(BadInput, match=r"^node_id: another process answers as store-1 where the other sites look"):
+            await clone.start()
+        assert not (tmp_path / "clone" / "raft").exists()
+    finally:
+        await clone.stop()
+        await stores.stop()

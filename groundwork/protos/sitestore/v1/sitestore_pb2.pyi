@@ -523,12 +523,17 @@ Global___CopyRequest: _TypeAlias = CopyRequest  # noqa: Y015
 class StatusRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    OF_FIELD_NUMBER: _builtins.int
+    of: _builtins.str
+    """the node_id of another store: ask whoever is at the address that `peers` has for it here"""
     def __init__(
         self,
+        *,
+        of: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["of", b"of"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -557,6 +562,7 @@ class StatusReply(_message.Message):
     ONE_COPY_MS_FIELD_NUMBER: _builtins.int
     AWAY_FIELD_NUMBER: _builtins.int
     PROCESS_FIELD_NUMBER: _builtins.int
+    WITNESS_ID_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     leader_id: _builtins.str
     """empty where it hears none"""
@@ -586,6 +592,8 @@ class StatusReply(_message.Message):
     """for how long there have been any"""
     process: _builtins.str
     """another one each time that this store starts"""
+    witness_id: _builtins.str
+    """`witness` as its file has it, perhaps empty; an older release does not tell"""
     @_builtins.property
     def away(self) -> _containers.RepeatedCompositeFieldContainer[Global___Away]:
         """the stores that do not answer this one"""
@@ -612,12 +620,15 @@ class StatusReply(_message.Message):
         one_copy_ms: _builtins.int = ...,
         away: _abc.Iterable[Global___Away] | None = ...,
         process: _builtins.str = ...,
+        witness_id: _builtins.str | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_witness_id", b"_witness_id", "witness_id", b"witness_id"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["away", b"away", "bytes", b"bytes", "cluster_id", b"cluster_id", "free_bytes", b"free_bytes", "lacking", b"lacking", "lacking_bytes", b"lacking_bytes", "leader_id", b"leader_id", "lost", b"lost", "lost_bytes", b"lost_bytes", "node_id", b"node_id", "objects", b"objects", "one_copy", b"one_copy", "one_copy_bytes", b"one_copy_bytes", "one_copy_ms", b"one_copy_ms", "process", b"process", "reserve_bytes", b"reserve_bytes", "revision", b"revision", "waits_for", b"waits_for", "witness", b"witness"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_witness_id", b"_witness_id", "away", b"away", "bytes", b"bytes", "cluster_id", b"cluster_id", "free_bytes", b"free_bytes", "lacking", b"lacking", "lacking_bytes", b"lacking_bytes", "leader_id", b"leader_id", "lost", b"lost", "lost_bytes", b"lost_bytes", "node_id", b"node_id", "objects", b"objects", "one_copy", b"one_copy", "one_copy_bytes", b"one_copy_bytes", "one_copy_ms", b"one_copy_ms", "process", b"process", "reserve_bytes", b"reserve_bytes", "revision", b"revision", "waits_for", b"waits_for", "witness", b"witness", "witness_id", b"witness_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__witness_id: _TypeAlias = _typing.Literal["witness_id"]  # noqa: Y015
+    _WhichOneofArgType__witness_id: _TypeAlias = _typing.Literal["_witness_id", b"_witness_id"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__witness_id) -> _WhichOneofReturnType__witness_id | None: ...
 
 Global___StatusReply: _TypeAlias = StatusReply  # noqa: Y015
 

@@ -86,6 +86,7 @@ class StatementParser(PartsParser):
         TokenType.SHOW: lambda self: self.show(),
         TokenType.USE: lambda self: self.use(),
     }
+    RANGE_PARSERS: ClassVar = {**PartsParser.RANGE_PARSERS, TokenType.TILDE: PartsParser.RANGE_PARSERS[TokenType.RLIKE]}
 
     def _parse_statement(self) -> Any:
         """One of ours, in place of a tree."""

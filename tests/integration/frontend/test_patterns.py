@@ -49,3 +49,6 @@ async def test_a_backslash_in_a_pattern_is_one(tmp_path: Path) -> None:
         assert [labels["p"] for labels, _ in await read(w, (EQ, "__name__", "n_v"), (RE, "p", r"\w"))] == ["e"]
         await w.sql(r"DELETE FROM m WHERE p ~* '\\d$'")
         assert await w.rows("SELECT p FROM m") == [["c-d"]]
+        await w.write("m,p=C-e v=3 3\nm,p=f v=4 4")
+        await w.sql("DELETE FROM m WHERE p ~ '^c' OR p !~ '-'")
+        assert await w.rows("SELECT p FROM m") == [["C-e"]]

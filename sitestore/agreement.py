@@ -13,7 +13,7 @@ from typing import TypeVar
 import grpc.aio
 import structlog
 
-from groundwork.core.consensus import Consensus, Leadership
+from groundwork.core.consensus import DISK_HANGS, Consensus, Leadership
 from groundwork.core.errors import NotLeader, StoreUnavailable, Unknown
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1 import sitestore_pb2_grpc as pb_grpc
@@ -54,6 +54,11 @@ class Agreement:
         """Whether clients of this site write: to them a leader elsewhere is twice as far."""
         now_s = asyncio.get_running_loop().time()
         return len(self._asked_s) == MUCH and now_s - self._asked_s[0] < MUCH_S
+
+    def check_disk(self) -> None:
+        """Raise StoreUnavailable while the log of this site waits for a disk that hangs."""
+        if self._consensus.leadership().why_none == DISK_HANGS:
+            raise StoreUnavailable(f"this site takes nothing: {DISK_HANGS}")
 
     async def commit(self, command: Command) -> Outcome:
         """Have it applied. Raises StoreUnavailable: its outcome is not known."""

@@ -68,6 +68,7 @@ class Objects(ObjectsServicer):
     async def Put(self, requests: AsyncIterator[pb.PutRequest], context: Any) -> AsyncIterator[pb.CreateReply]:
         first = await anext(aiter(requests))
         check_key(first.key)
+        self._agreement.check_disk()
         self._neighbours.check_room()
 
         async def pieces() -> AsyncIterator[bytes]:
@@ -85,6 +86,7 @@ class Objects(ObjectsServicer):
 
     async def Get(self, request: pb.GetRequest, context: Any) -> pb.GetReply:
         if request.ping:
+            self._agreement.check_disk()
             return pb.GetReply()
         _check_count("keys", request.keys)
         without = self._store_at(request.without)

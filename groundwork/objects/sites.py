@@ -3,7 +3,8 @@
 Calls go to the store of the own site, or to the next one while that is away or cut off. A link that is cut looks whole
 for some seconds: so when one store fails, the others are asked whether they work before anything is sent to them.
 A store that hangs returns no error until its connection times out, which takes longer than a lease. So a silent store
-is pinged, and its calls are given up if it does not answer while another store works.
+is pinged, and its calls are given up if it does not answer, or says that its disk hangs, while another store works.
+Calls go back to a store that failed once it has passed a trial, or when there is no better one.
 
 The first listing tells which cluster the stores belong to, and each later request names that cluster. So the store of
 another cluster, at a mistyped address, refuses writes that nobody would read. Datanodes and metasrv begin with a
@@ -53,6 +54,7 @@ class _Site:
         self._pings = ObjectsStub(over_grpc(self.channel))  # else they would wait behind a large answer
         self._again_s, self._pause_s = float("-inf"), CUT_OFF_S
         self._trial: asyncio.Task[bool] | None = None
+        self.is_in_doubt = False  # it failed, and has not shown since that it works
         self.waiting: dict[asyncio.Timeout, None] = {}  # the calls that are under way
         self.heard_s = 0.0  # when it last answered, or the first of them began
         self.watch: asyncio.Task[None] | None = None
@@ -64,6 +66,7 @@ class _Site:
         except grpc.aio.AioRpcError as error:
             self.failed(error)
             return False
+        self.is_in_doubt &= request.ping
         return True
 
     @property
@@ -95,10 +98,11 @@ class _Site:
     def answered(self) -> None:
         """It did what it was asked for."""
         self._pause_s, self.heard_s = CUT_OFF_S, asyncio.get_running_loop().time()
+        self.is_in_doubt = False
 
     def failed(self, error: grpc.aio.AioRpcError | None = None) -> bool:
         """It did not: it may be cut off from the others, and each call would find that out. Whether that is news."""
-        now_s = asyncio.get_running_loop().time()
+        now_s, self.is_in_doubt = asyncio.get_running_loop().time(), True
         if now_s <= self._again_s:
             return False
         if error is not None and isinstance(typed(error), ForeignCluster):
@@ -302,11 +306,13 @@ class SitesStore:
             site.heard_s = now_s()
 
     async def _hangs(self, site: _Site) -> bool:
-        """Whether it has answered no ping when another store is known to work. A large body may just take long."""
+        """Whether it has passed no ping when another store is known to work. A large body may just take long."""
         asked = [ping := asyncio.create_task(site.answers(pb.GetRequest(ping=True)))]
         try:
             await asyncio.wait(asked, timeout=PING_S)
-            others = [other for other in self._sites if other is not site and other.is_there and not ping.done()]
+            if ping.done() and ping.result():
+                return False
+            others = [other for other in self._sites if other is not site and other.is_there]
             request = pb.GetRequest(cluster_id=self._cluster_id)
             asked += (asyncio.create_task(other.answers(request)) for other in others)
             for answer in asyncio.as_completed(asked):
@@ -333,6 +339,9 @@ class SitesStore:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(LOOK_AGAIN_S):  # one that failed may be asked again meanwhile
                     await self._tried.wait()
+        if there.is_in_doubt and (well := [site for site in self._sites if site.is_there and not site.is_in_doubt]):
+            there.try_out(self._cluster_id, self._tried.set)
+            return well[0]
         return there
 
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 import structlog
 
 from groundwork.core.check import require
-from groundwork.core.consensus import DISK_FULL, REJOINS, Leadership, StateMachine
+from groundwork.core.consensus import DISK_FULL, DISK_HANGS, REJOINS, Leadership, StateMachine
 from groundwork.core.errors import BadInput, NotLeader
 from groundwork.protos.raft.v1 import raft_pb2 as pb
 from groundwork.raft.ballot import Ballot
@@ -129,9 +129,10 @@ class Replica:
 
     def leadership(self) -> Leadership:
         """Who leads, as known here."""
-        leads = self.core.leads_and_applied and not self._full and not self._hangs
-        why_none = DISK_FULL if self._full else REJOINS if self.journal.standing is Membership.REJOINING else ""
-        return Leadership(self.core.term, self._leader_id, leads, why_none)
+        why_none = DISK_FULL if self._full else DISK_HANGS if self._hangs else ""
+        if not why_none and self.journal.standing is Membership.REJOINING:
+            why_none = REJOINS
+        return Leadership(self.core.term, self._leader_id, self.core.leads_and_applied and not why_none, why_none)
 
     @property
     def _leader_id(self) -> str | None:

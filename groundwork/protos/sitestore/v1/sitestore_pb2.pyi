@@ -119,7 +119,7 @@ class GetRequest(_message.Message):
     """the address of a store that is not asked for what this one lacks: as if it were lost"""
     cluster_id: _builtins.str
     ping: _builtins.bool
-    """only whether this process answers: the leader is not asked, and nothing is read"""
+    """only whether this process answers and its disk does not hang: the leader is not asked"""
     @_builtins.property
     def keys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(

@@ -1,0 +1,57 @@
+"""A store whose disk hangs still runs, and answers whatever needs no disk."""
+
+import asyncio
+import threading
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+import pytest
+
+from groundwork.core.errors import StoreUnavailable
+from groundwork.objects.sites import TIMEOUT_S, SitesStore
+from metasrv.core.stores import told
+from tests.integration.raft.cluster import until
+from tests.stores import NAMES, Stores
+
+LARGE = bytes(600_000)
+
+
+@pytest.mark.slow
+async def test_a_client_leaves_a_store_whose_disk_hangs_until_it_works(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Two stores are well: no put waits for its deadline, and only one fails. The operator is told of the disk."""
+    monkeypatch.setattr("groundwork.objects.sites.CUT_OFF_S", 0.1)
+    stores, go_on = Stores(tmp_path), threading.Event()
+    await stores.start()
+    leader = stores.running["store-1"].status().leader_id
+    name = next(name for name in NAMES if name != leader)
+    store, alone, disk = (
+        stores.client(name),
+        SitesStore([stores.configs[name].listen], None),
+        stores.running[name]._disk,
+    )
+    async with AsyncExitStack() as stack:
+        for end in (stores.stop, stores.hang_up, alone.close):
+            stack.push_async_callback(end)
+        stack.callback(go_on.set)
+        await store.list("")
+        await until(lambda: all(site.is_there for site in store._sites), "all stores are connected")
+        own, sync = store._sites[0], disk.sync
+        monkeypatch.setattr(disk, "sync", lambda descriptor: go_on.wait() and sync(descriptor))
+
+        await stores.client(leader).create("mark", b"x")  # now its log waits for the disk
+        with pytest.raises(StoreUnavailable, match="hangs"):
+            await store.create("under-way", LARGE)
+        said = told({name: service.status() for name, service in stores.running.items()})
+        assert f"{name}: it hears no leader: its disk hangs" in said
+        with pytest.raises(StoreUnavailable, match="its disk hangs"):
+            await alone.create("refused", LARGE)
+
+        await until(lambda: own.is_there, "it is no longer passed over for its failure")
+        await store.create("elsewhere", LARGE)
+        go_on.set()
+        async with asyncio.timeout(TIMEOUT_S):
+            while await store._choose() is not own:
+                await store.list("")
+        await store.create("here-again", LARGE)

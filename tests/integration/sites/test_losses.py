@@ -14,7 +14,6 @@ from msgspec.structs import replace
 
 from groundwork.core.errors import AlreadyExists, BadInput, Lost, StoreRefused, StoreUnavailable
 from groundwork.core.ports import ObjectStore
-from groundwork.objects.sites import SitesStore
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import ObjectsStub, SitesStub
 from groundwork.raft import RaftLimits
@@ -278,25 +277,6 @@ def test_a_new_disk_gets_first_what_regions_cannot_be_opened_without(
         logged = [body for _, body in store._machine.names.bodies() if not body.file]
         await until(lambda: all(map(store._bodies.has, logged)), "it has what came through the log")
         assert len(store._bodies.files()) < len(store._machine.names.files) / 2
-
-    _run(tmp_path, story)
-
-
-def test_damage_is_read_from_another_site_and_healed(tmp_path: Path) -> None:
-    """Bytes that fail their checksum are never answered; the site that has them copies the body anew."""
-
-    async def story(stores: Stores, ledger: Ledger) -> None:
-        await ledger.write(stores.client(), "x", 10)
-        await _has_everything(stores, "store-1")
-        for path in (tmp_path / "store-1" / "bodies").rglob("0*"):
-            with path.open("r+b") as file:
-                file.seek(10_000)
-                file.write(b"damage")
-        # One that knows the others, too, may ask whom it is connected to first.
-        await ledger.check(SitesStore([stores.configs["store-1"].listen], None))
-        await _has_everything(stores, "store-1")
-        await stores.stop("store-2")
-        await ledger.check(stores.client("store-3"))
 
     _run(tmp_path, story)
 

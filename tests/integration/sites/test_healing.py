@@ -1,0 +1,68 @@
+"""Bytes on a disk go bad, or go away and come back: each store mends its own copy."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+
+from groundwork.objects.sites import SitesStore
+from sitestore.service import Service
+from tests.integration.raft.cluster import until
+from tests.stores import Stores
+
+BODIES = {"logged": b"a" * 20_000, "large": b"b" * 1_200_000}
+PATIENCE_S = 20.0  # only there to end a broken run
+
+
+def is_whole(store: Service) -> bool:
+    """Whether its own disk has every byte that its names stand for."""
+    bodies = [body for _, body in store._machine.names.bodies()]
+    return all(store._bodies.read(body, number) for body in bodies for number in range(body.pieces))
+
+
+@asynccontextmanager
+async def filled(folder: Path) -> AsyncIterator[Stores]:
+    """Three stores, of which each has all of BODIES."""
+    stores = Stores(folder)
+    await stores.start()
+    try:
+        for key, body in BODIES.items():
+            await stores.client().create(key, body)
+        sites = stores.running.values()
+        await until(lambda: all(s.status().objects == len(BODIES) and not s.status().lacking for s in sites), "copies")
+        async with asyncio.timeout(PATIENCE_S):
+            yield stores
+    finally:
+        await stores.hang_up()
+        await stores.stop()
+
+
+def damage(stores: Stores, name: str) -> None:
+    """Spoil the end of each body on one disk. Sizes stay as they are."""
+    for path in (stores.folder / name / "bodies").rglob("0*"):
+        with path.open("r+b") as file:
+            file.seek(max(map(len, BODIES.values())) - 9 if path.parent.name == "large" else 10_000)
+            file.write(b"damage")
+    assert not is_whole(stores.running[name])
+
+
+async def test_damage_is_read_from_another_site_and_healed(tmp_path: Path) -> None:
+    """Bytes that fail their checksum are never answered; the site that has them copies the body anew."""
+    async with filled(tmp_path) as stores:
+        damage(stores, "store-1")
+        # One that knows the others, too, may ask whom it is connected to first.
+        store = SitesStore([stores.configs["store-1"].listen], None)
+        assert await store.get_many(list(BODIES)) == list(BODIES.values())
+        await store.close()
+        await until(lambda: not stores.running["store-1"].status().lacking, "it lacks nothing")
+        assert is_whole(stores.running["store-1"])
+
+
+async def test_damage_that_nobody_reads_is_healed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """P1: else the copies of an old file would go bad one after the other, and nobody would know."""
+    monkeypatch.setattr("sitestore.copies.VERIFY_S", 0.05)
+    async with filled(tmp_path) as stores:
+        damage(stores, "store-1")
+        await until(lambda: is_whole(stores.running["store-1"]), "it is healed")

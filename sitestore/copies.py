@@ -351,6 +351,12 @@ class Copies:
         log.info("body_copied", key=key, size=body.size)
         return True
 
+    async def look_for_lost(self) -> None:
+        """A disk may be back that has them. This does not wait for verify(), whose round may take days. For ever."""
+        while True:
+            await asyncio.sleep(VERIFY_S)
+            self._machine.look_for(dict(self._machine.lost))
+
     async def verify(self) -> None:
         """Read everything that is on this disk, slowly: what is damaged is copied anew. For ever."""
         while True:
@@ -360,7 +366,6 @@ class Copies:
 
     async def verify_once(self) -> None:
         """One round."""
-        self._machine.look_for(dict(self._machine.lost))  # a disk may be back that has them
         for key, body in list(self._machine.names.bodies()):
             for number in range(0 if body.is_inline else body.pieces):
                 await self._verifying.spend(min(PIECE_BYTES, body.size))

@@ -91,7 +91,7 @@ class Service:
         await self._http.start()
         endless = (
             self._copies.fill(), self._copies.sweep(), self._copies.verify(), self._neighbours.watch(),
-            self._own_name.watch(),
+            self._own_name.watch(), self._copies.look_for_lost(),
         )  # fmt: skip
         self._tasks = [asyncio.create_task(work) for work in endless]
         log.info("started", listen=self.config.listen, http=self.config.http_listen, names=len(self._machine.names))

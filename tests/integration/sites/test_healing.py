@@ -7,10 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from groundwork.core.errors import Lost, StoreUnavailable
 from groundwork.objects.sites import SitesStore
 from sitestore.service import Service
 from tests.integration.raft.cluster import until
-from tests.stores import Stores
+from tests.stores import NAMES, Stores
 
 BODIES = {"logged": b"a" * 20_000, "large": b"b" * 1_200_000}
 PATIENCE_S = 20.0  # only there to end a broken run
@@ -66,3 +67,23 @@ async def test_damage_that_nobody_reads_is_healed(tmp_path: Path, monkeypatch: p
     async with filled(tmp_path) as stores:
         damage(stores, "store-1")
         await until(lambda: is_whole(stores.running["store-1"]), "it is healed")
+
+
+async def test_what_is_lost_is_looked_for_while_all_else_is_read(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Reading a large disk takes days. A file that is put back must not count as lost for so long."""
+    monkeypatch.setattr("sitestore.copies.VERIFY_S", 0.05)
+    monkeypatch.setattr("sitestore.copies.VERIFIED_BYTES_A_SECOND", 1)
+    async with filled(tmp_path) as stores:
+        store = stores.running["store-1"]
+        await until(lambda: store._copies._verifying._free_at, "it has begun to read its disk")
+        (file,) = store._bodies.files()
+        for name in NAMES:
+            (tmp_path / name / "bodies" / "large" / file).rename(tmp_path / name / "aside")
+        with pytest.raises((StoreUnavailable, Lost)):  # from now on the stores look for it
+            await stores.client().get("large")
+        await until(lambda: store.status().lost, "it counts as lost")
+        (tmp_path / "store-1" / "aside").rename(tmp_path / "store-1" / "bodies" / "large" / file)
+        await until(lambda: not store.status().lost and not store.status().lacking, "it is found")
+        assert is_whole(store)

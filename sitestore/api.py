@@ -190,7 +190,7 @@ class Sites(SitesServicer):
             async for request in requests:
                 yield request.piece
 
-        await self._copies.keep(check_file(first.file), _whole(pieces(), first.size))
+        await self._copies.keep_if_room(check_file(first.file), _whole(pieces(), first.size), first.size)
         yield pb.KeepReply()
 
     async def Copy(self, request: pb.CopyRequest, context: Any) -> pb.Piece:

@@ -18,6 +18,8 @@ from threading import Lock
 
 import structlog
 
+from groundwork.core.errors import Refused
+from groundwork.objects.sites import NO_ROOM
 from groundwork.runtime.disk import FULL, Disk, make_folder
 from sitestore.core.body import BLOCK_BYTES, PIECE_BYTES, SEGMENT_BYTES, Body, checksum, is_file_name
 
@@ -31,9 +33,10 @@ _SEGMENT = re.compile("[0-9a-f]{8}")
 class Bodies:
     """write() and sync() are called on the loop, and do not wait; reads are for a worker."""
 
-    def __init__(self, folder: Path, disk: Disk, writer: Executor) -> None:
+    def __init__(self, folder: Path, disk: Disk, writer: Executor, reserve_bytes: int = 0) -> None:
         self._folder, self._large = folder, folder / "large"
-        self._disk = disk
+        self._disk, self._reserve_bytes = disk, reserve_bytes
+        self._coming_bytes = 0  # of the large bodies that are on their way to the disk
         make_folder(self._large, disk.sync_folder)
         for part in self._large.glob(f"*{_PART}"):
             part.unlink()
@@ -226,6 +229,25 @@ class Bodies:
         return piece if body.piece_is_whole(number, piece) else None
 
     # ---------------------------------------------------------------- large bodies
+
+    def has_room(self, size: int = 0) -> bool:
+        """Whether another one may come. The reserve is for the log: without that, nothing could be deleted here.
+
+        The last one may take half of it, so that a site which takes no more is one that is seen to be full.
+        """
+        left = self._disk.free_bytes(self._folder) - self._coming_bytes
+        return left >= self._reserve_bytes and left - size >= self._reserve_bytes // 2
+
+    @contextmanager
+    def room_for(self, size: int) -> Iterator[None]:
+        """While one is written, others count it as if it were there. Raises Refused where none may come."""
+        if not self.has_room(size):
+            raise Refused(NO_ROOM, "this site has no room for it beyond its reserve_bytes")
+        self._coming_bytes += size
+        try:
+            yield
+        finally:
+            self._coming_bytes -= size
 
     def files(self) -> list[str]:
         """Those of large bodies that are here."""

@@ -42,6 +42,7 @@ class SitestoreConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     generation: Generation = 1  # what `sitestore begin-again` says, once two of three sites were lost for good
     advertise: Address = ""  # where others reach it, as host:port and as in `peers`; left out: at `listen`
     # While fewer than two sites have so much room left, new objects are refused: deleting needs some, too.
+    # A site that has less takes no more large files: they go to the two others.
     reserve_bytes: int = 1 << 30
     log_level: LogLevel = "info"  # the least severe events that are logged
     tls: TlsConfig | None = None

@@ -1,10 +1,12 @@
-"""Large bodies are in two sites before they get a name. Whatever a site lacks it copies, and what has no name goes."""
+"""Large bodies are in two sites before they get a name. Whatever a site lacks it copies, and what has no name goes.
+
+A site without room beyond its reserve takes no large body, and puts off copying those that it lacks. It still heals.
+"""
 
 import asyncio
 import contextlib
 import itertools
 import secrets
-from collections import deque
 from collections.abc import AsyncIterator, Mapping, Sequence, Set
 
 import grpc.aio
@@ -12,13 +14,14 @@ import msgspec
 import structlog
 
 from groundwork.core.consensus import DISK_FULL, Consensus
-from groundwork.core.errors import NotFound, StoreUnavailable
+from groundwork.core.errors import NotFound, Refused, StoreUnavailable
 from groundwork.core.ports import Workers
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1 import sitestore_pb2_grpc as pb_grpc
 from groundwork.runtime.disk import FULL
 from groundwork.runtime.uploads import upload
 from sitestore.agreement import Agreement
+from sitestore.arriving import Arriving
 from sitestore.bodies import Bodies
 from sitestore.core.body import PIECE_BYTES, Body, file_name
 from sitestore.core.commands import RaiseFloor
@@ -32,7 +35,6 @@ RETRY_S = 1.0
 STALLED_S = 0.5  # the witness stands in for a site that has taken no piece for so long
 PATIENCE_S = 0.25  # a reader waits so long for one site, before the other one is asked, too
 PUTS_AT_ONCE = 32  # large bodies from this site's clients; each has some MiB in memory
-PIECES_HELD = 4  # of each, until another site has them, too
 COPIES_AT_ONCE = 8
 SYNCED_AT_ONCE = 256
 COPIED_BYTES_A_SECOND = 32 << 20  # in the background, so that writers hardly feel it
@@ -57,42 +59,6 @@ class Pace:
         now = asyncio.get_running_loop().time()
         self._free_at = max(now, self._free_at) + size / self._bytes_a_second
         await asyncio.sleep(self._free_at - now)
-
-
-class _Arriving:
-    """A large body that comes to this site. The others get it meanwhile: one that is slow reads back what it missed."""
-
-    def __init__(self, size: int) -> None:
-        self.size, self.pieces = size, -(-size // PIECE_BYTES)
-        self.body: Body | None = None  # when it is durable here
-        self.news = asyncio.Event()
-        self.taken = 0  # how often another site has asked for a piece
-        self._came = 0
-        self._held = deque[bytes](maxlen=PIECES_HELD)  # the last ones of those
-
-    async def passed_on(self, pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-        """The same pieces, for this site's disk."""
-        async for piece in pieces:
-            self._came += 1
-            self._held.append(piece)
-            self.news.set()
-            yield piece
-
-    async def piece(self, number: int) -> bytes | None:
-        """One of them as soon as it is there; None where it is on the disk only."""
-        self.taken += 1
-        while True:
-            self.news.clear()
-            ago = self._came - number
-            if 0 < ago <= len(self._held):
-                return self._held[-ago]
-            if self.body is not None:
-                return None
-            await self.news.wait()
-
-    def let_go(self) -> None:
-        """Nobody waits for the others any more."""
-        self._held.clear()
 
 
 async def _any_done(waiting: "set[asyncio.Task[None]]", failed: list[str]) -> bool:
@@ -128,21 +94,26 @@ class Copies:
         self._stalled = False  # the other site of a pair was, and has taken no body since
         self._last_round = 0
         self._damaged: set[Body] = set()
+        self._put_off: set[Body] = set()  # those that this site lacks, and had no room for
         self._sources = Sources(sites)
         self._copying, self._verifying = Pace(COPIED_BYTES_A_SECOND), Pace(VERIFIED_BYTES_A_SECOND)
 
     # ---------------------------------------------------------------- putting aside
 
     async def put_aside(self, pieces: AsyncIterator[bytes], size: int) -> Body:
-        """Take in a large body that has no name yet; two sites hold it when this returns. Raises StoreUnavailable."""
+        """Take in a large body that has no name yet; two sites hold it when this returns.
+
+        Raises StoreUnavailable, and Refused where this site has no room: then nothing was begun.
+        """
         async with self._puts:
-            arriving = _Arriving(size)
+            arriving = Arriving(size)
             try:
-                return await self._put_aside(pieces, arriving)
+                with self._bodies.room_for(size):
+                    return await self._put_aside(pieces, arriving)
             finally:
                 arriving.let_go()
 
-    async def _put_aside(self, pieces: AsyncIterator[bytes], arriving: "_Arriving") -> Body:
+    async def _put_aside(self, pieces: AsyncIterator[bytes], arriving: Arriving) -> Body:
         # Its place in the log is read before its first byte is written: a sweep spares all that was begun later.
         file, witness = file_name(self._machine.names.revision, secrets.token_hex(8)), {self._witness}
         sending = self._begin_to_send(self._sites.keys() - witness, file, arriving)
@@ -168,7 +139,7 @@ class Copies:
             return body
         raise StoreUnavailable(f"no other site took a copy of the body, and two must have it: {'; '.join(failed)}")
 
-    def _begin_to_send(self, sites: Set[str], file: str, arriving: "_Arriving") -> "set[asyncio.Task[None]]":
+    def _begin_to_send(self, sites: Set[str], file: str, arriving: Arriving) -> "set[asyncio.Task[None]]":
         sending = {asyncio.create_task(self._send(site, file, arriving)) for site in sites}
         self._sending |= sending
         for task in sending:
@@ -179,6 +150,11 @@ class Copies:
         self._sending.discard(task)
         if not task.cancelled() and task.exception() is not None:
             log.info("copy_not_taken", reason=str(task.exception()), means="that site copies it when it can")
+
+    async def keep_if_room(self, file: str, pieces: AsyncIterator[bytes], size: int) -> None:
+        """As keep(). Raises Refused where this site has no room."""
+        with self._bodies.room_for(size):
+            await self.keep(file, pieces)
 
     async def keep(self, file: str, pieces: AsyncIterator[bytes]) -> Body:
         """Write a large body to this site's disk; durable when this returns."""
@@ -195,7 +171,7 @@ class Copies:
         finally:
             self._arriving.discard(file)
 
-    async def _send(self, site: str, file: str, arriving: "_Arriving") -> None:
+    async def _send(self, site: str, file: str, arriving: Arriving) -> None:
         async def requests() -> AsyncIterator[pb.KeepRequest]:
             for number in range(arriving.pieces):
                 piece = await arriving.piece(number)
@@ -242,6 +218,7 @@ class Copies:
             return reply.body
         if without and reply is not None and await self._lacks(key, body, number):
             raise NotFound(f"{key} is nowhere but at {without}")
+        self._put_off.discard(body)  # it may be lost: that is found out without room, too
         raise StoreUnavailable("no site that answers has the body")
 
     async def own_piece(self, key: str, raw: bytes, number: int) -> pb.Piece:
@@ -290,8 +267,11 @@ class Copies:
                 continue
             self._machine.has_unseen.clear()
             self._sources.spare(self._consensus.leadership().leader_id)
+            self._put_off.intersection_update(self._machine.unseen.values())
+            left_out = () if self._bodies.has_room() else self._put_off
+            unseen = [one for one in self._machine.unseen.items() if one[1] not in left_out]
             # Manifests and logs first: should the other sites be lost now, no region could be opened without its own.
-            unseen = sorted(self._machine.unseen.items(), key=lambda one: bool(one[1].file))
+            unseen.sort(key=lambda one: bool(one[1].file))
             for at in range(0, len(unseen), SYNCED_AT_ONCE):
                 await self._find_all(unseen[at : at + SYNCED_AT_ONCE])
             if self._machine.unseen:
@@ -324,10 +304,20 @@ class Copies:
             return await self._copy(key, body)
         except StoreUnavailable as error:
             log.debug("body_not_copied", key=key, reason=str(error))
-            return False
+        except Refused:
+            if body not in self._put_off:
+                await self._copying.spend(min(PIECE_BYTES, body.size))  # who has it answers with a piece
+                await self._give_up_if_lost(key, body, 0)
+                self._put_off.add(body)
+        return False
+
+    async def _give_up_if_lost(self, key: str, body: Body, number: int) -> None:
+        if await self._is_lost(key, body, number):
+            log.warning("body_lost", key=key, size=body.size, means="every site says that it lacks it")
+            self._machine.give_up(key, body)
 
     async def _copy(self, key: str, body: Body) -> bool:
-        """Whether it is here now: the disk may be full. Raises StoreUnavailable."""
+        """Whether it is here now: the disk may be full. Raises StoreUnavailable; Refused where a file must wait."""
 
         async def pieces() -> AsyncIterator[bytes]:
             for number in range(body.pieces):
@@ -335,14 +325,14 @@ class Copies:
                 try:
                     piece = await self.piece(key, body, number, patience_s=None)  # a slow link carries it once
                 except StoreUnavailable:
-                    if await self._is_lost(key, body, number):
-                        log.warning("body_lost", key=key, size=body.size, means="every site says that it lacks it")
-                        self._machine.give_up(key, body)
+                    await self._give_up_if_lost(key, body, number)
                     raise
                 yield piece
 
-        if body.file:
-            await self.keep(body.file, pieces())
+        if body.file and body in self._damaged:
+            await self.keep(body.file, pieces())  # it takes the place of the damaged one
+        elif body.file:
+            await self.keep_if_room(body.file, pieces(), body.size)
         else:
             content = b"".join([piece async for piece in pieces()])
             # Nobody can delete it between this look and the write.

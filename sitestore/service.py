@@ -42,7 +42,7 @@ class Service:
         self._process = secrets.token_hex(8)
         self._folder, self._disk, self._metrics = Path(config.data_dir), around.disk, Metrics()
         CertificateMetrics(self._metrics.registry, config.tls)
-        self._bodies = Bodies(self._folder / "bodies", around.disk, around.writer)
+        self._bodies = Bodies(self._folder / "bodies", around.disk, around.writer, config.reserve_bytes)
         self._workers = around.readers
         self._machine = Machine(self._bodies, config.witness == config.node_id)
         told = RaftConfig(

@@ -39,6 +39,7 @@ BYTES_A_SECOND_MIN = 1 << 20
 CUT_OFF_S, CUT_OFF_S_MAX = 2.0, 32.0  # a store that failed is not asked for so long; twice that the next time
 LOOK_AGAIN_S = 0.1
 SILENT_S, PING_S = 0.75, 0.5  # calls wait and none is answered: then it is pinged, and has so long to answer that
+NO_ROOM = "no_room"  # the kind of refusal by which a store that works sends a large body on to the next one
 _REFUSALS = frozenset({grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.INVALID_ARGUMENT})
 _NO_END = (1 << 64) - 1
 T = TypeVar("T")
@@ -259,9 +260,9 @@ class SitesStore:
                     raise
         return await self._ask(what, call)
 
-    async def _ask(self, what: str, call: Callable[[_Site], Any]) -> Any:
-        """Once, at one site. Raises StoreUnavailable: the outcome of a change is not known then."""
-        site = await self._choose()
+    async def _ask(self, what: str, call: Callable[[_Site], Any], full: Sequence[_Site] = ()) -> Any:
+        """Once, at one site that has room. Raises StoreUnavailable: the outcome of a change is not known then."""
+        site = await self._choose(full)
         try:
             answer = await self._watched(site, call)
         except TimeoutError:
@@ -269,6 +270,8 @@ class SitesStore:
         except grpc.aio.AioRpcError as error:
             if error.code() is grpc.StatusCode.NOT_FOUND:
                 raise NotFound(error.details()) from error
+            if getattr(typed(error), "kind", "") == NO_ROOM and len(full) + 1 < len(self._sites):
+                return await self._ask(what, call, (*full, site))  # nothing was begun there
             message = f"{what} at {site.address}: {error.details()}"
             if error.code() in _REFUSALS:
                 raise StoreRefused(message) from error
@@ -328,18 +331,19 @@ class SitesStore:
             for other in (other for other in self._sites if other.is_there):
                 other.try_out(self._cluster_id, self._tried.set)
 
-    async def _choose(self) -> _Site:
-        """The first that is there. While none is, one that can say what is wrong, or else the first."""
+    async def _choose(self, full: Sequence[_Site] = ()) -> _Site:
+        """The first that is there, and not `full`. While none is, one that can say what is wrong, or else the first."""
         if not self._sites:  # a channel belongs to the loop that it is made on
             self._sites = [_Site(address, self._tls) for address in self._addresses]
-        while (there := next((site for site in self._sites if site.is_there), None)) is None:
-            if not any(site.is_on_trial for site in self._sites):
-                return next((site for site in self._sites if site.is_connected), self._sites[0])
+        sites = [site for site in self._sites if site not in full] if full else self._sites
+        while (there := next((site for site in sites if site.is_there), None)) is None:
+            if not any(site.is_on_trial for site in sites):
+                return next((site for site in sites if site.is_connected), sites[0])
             self._tried.clear()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(LOOK_AGAIN_S):  # one that failed may be asked again meanwhile
                     await self._tried.wait()
-        if there.is_in_doubt and (well := [site for site in self._sites if site.is_there and not site.is_in_doubt]):
+        if there.is_in_doubt and (well := [site for site in sites if site.is_there and not site.is_in_doubt]):
             there.try_out(self._cluster_id, self._tried.set)
             return well[0]
         return there

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from groundwork.core.errors import Refused
 from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import SitesStub, add_SitesServicer_to_server
 from groundwork.runtime.calls import plain_calls
 from groundwork.runtime.disk import Disk
@@ -17,8 +18,9 @@ from groundwork.runtime.shared_port import shared_server
 from groundwork.runtime.workers import ThreadWorkers
 from sitestore import copies as of_copies
 from sitestore.api import Sites
+from sitestore.arriving import PIECES_HELD
 from sitestore.bodies import Bodies
-from sitestore.copies import PIECES_HELD, Copies
+from sitestore.copies import Copies
 from sitestore.core.body import PIECE_BYTES
 from sitestore.machine import Machine
 from tests.integration.raft.cluster import until
@@ -105,3 +107,14 @@ async def test_the_witness_stands_in_for_a_site_that_hangs(tmp_path: Path, monke
         assert await holders(3_600) == ["store-1", "store-2"]
         await servers["store-2"].stop(None)  # P1: a copy that failed is none
         assert await holders(3_600) == ["store-1", "store-3"]
+
+
+def test_files_that_are_on_their_way_count_as_written(tmp_path: Path) -> None:
+    """Dozens come at once: if each saw the same room, they would take the whole reserve. So would a huge one."""
+    disk = Disk()
+    disk.free_bytes = lambda folder: 1_500  # type: ignore[method-assign]
+    bodies = Bodies(tmp_path, disk, ThreadPoolExecutor(1), reserve_bytes=1_000)
+    with bodies.room_for(500), bodies.room_for(1), pytest.raises(Refused), bodies.room_for(1):
+        pass
+    assert bodies.has_room(1_000) and not bodies.has_room(1_001)
+    bodies.close()

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.disasters import DISASTERS, SLOW_S
+from tests.disasters import DISASTERS, OF_A_PAIR, SLOW_S
 from tests.disasters.network import Network, Way, address_of
 from tests.disasters.processes import Processes
 from tests.services import ASKED_FOR
@@ -23,15 +23,6 @@ pytestmark = [
 ]
 GONE_S = 1.0  # a packet that has not come by then never does
 PACKETS = 1_000  # a lossy link loses one of so many, but for a chance of two in a billion
-# Two sites and a witness, which is in the third: what docs/sites.md promises of each order, or refuses.
-OF_A_PAIR = {
-    "site 1 burns, then site 2": "burn 1, writes, start 1, well, burn 2, writes, start 2",
-    "site 2 burns, then site 1": "burn 2, writes, start 2, well, burn 1, writes, start 1",
-    "the witness burns, then site 1": "burn 3, writes, start 3, well, burn 1, writes, start 1",
-    "the witness burns, then site 2": "burn 3, writes, start 3, well, burn 2, writes, start 2",
-    "site 1 and the witness are away": "kill 1, kill 3, refused, start 3, writes, start 1",
-    "site 2 and the witness are away": "kill 2, kill 3, refused, start 3, writes, start 2",
-}
 OLD = "sites of the last release"
 CASES = [
     *(pytest.param(OLD if "upgrade" in steps else "sites", steps, id=name) for name, steps in DISASTERS.items()),

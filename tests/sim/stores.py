@@ -6,7 +6,8 @@ the checkers of the cluster at the moment when it takes effect, as a bucket does
 
 import asyncio
 import random
-from collections import deque
+import shutil
+from collections import Counter, deque
 from collections.abc import Callable, Coroutine, Sequence
 from concurrent.futures import Executor, Future
 from pathlib import Path
@@ -213,6 +214,12 @@ class Stored:
     def __init__(self, world: "World") -> None:
         self._world = world
         self._did: dict[int, tuple[bytes, Outcome]] = {}
+        self._burnt = Counter[str]()  # by file, how many of its copies were lost with their disks
+
+    def loses_its_disk(self, store: StoreHost) -> None:
+        """Its folder is gone. A file that was there has been in that site, also if it gets its name only now."""
+        self._burnt.update(path.name for path in store.bodies.glob("large/*"))
+        shutil.rmtree(self._world.folder / store.name)
 
     def watch(self, name: str, machine: Machine) -> None:
         """Hold each apply of this store against what the others applied."""
@@ -239,7 +246,7 @@ class Stored:
             return
         paths = [store.bodies / "large" / command.file for store in self._world.stores]
         found = [body for path in paths if path.exists() and len(body := path.read_bytes()) == command.size]
-        if len(found) < 2 and not self._world.trace.faults["store_burns"]:
+        if len(found) + self._burnt[command.file] < 2 and not self._world.trace.faults["store_burns"]:
             self._world.fail(f"P1: {command.key} gets its name, and {len(found)} sites hold it")
         if found:
             put(command.key, found[0])

@@ -1,19 +1,17 @@
 """Disasters of a whole cluster over three sites, in virtual time; tests/disasters/ has the same on processes."""
 
 import asyncio
-import functools
-import re
 import shutil
 from collections.abc import Callable
+from functools import partial
 
-import pytest
-
-from tests.disasters import DISASTERS, LOST, SLOW_S, play, ways
+from metasrv.core.stores import told
+from tests.disasters import DISASTERS, LOST, OF_A_PAIR, SLOW_S, play, ways
 from tests.sim.clients import DEADLINE_MS
 from tests.sim.history import HEALED, STORES_S
 from tests.sim.hosts import DatanodeHost, Host, ReplicaHost
-from tests.sim.traps.stage import Stage, Story
-from tests.sim.traps.told import told
+from tests.sim.traps.stage import Stage
+from tests.sim.traps.told import add_long_test
 
 # A user in a site that is cut off waits for his deadline before he goes to another frontend.
 WRITES_S = HEALED.seconds + STORES_S + DEADLINE_MS / 1000
@@ -59,8 +57,8 @@ class Simulated:
 
     async def burn(self, site: str) -> None:
         self._stage.power_off(*self._site(site))
-        for host in self._replicas(site):
-            shutil.rmtree(self._stage.folder / host.name)
+        shutil.rmtree(self._stage.folder / f"metasrv-{site}")
+        self._stage.stored.loses_its_disk(self._stage.stores[int(site) - 1])
 
     async def upgrade(self, site: str) -> None:
         stage = self._stage
@@ -134,23 +132,34 @@ class Simulated:
     async def writes(self) -> None:
         await self._stage.writes_go_on(WRITES_S, since="the last step")
 
+    async def refused(self) -> None:
+        stage, history = self._stage, self._stage.clients.history
+        before = {key: set(numbers) for key, numbers in history.attempted.items()}
+        await stage.passes(2 * DEADLINE_MS / 1000)
+        stage.befalls("away", *(host for host in stage.datanodes if not host.up))  # nobody could fail them over yet
+        for key in stage.clients.keys:
+            begun = history.attempted[key] - before[key]
+            assert begun, f"nobody has tried to write {key}"
+            assert not begun & history.acked[key], "one site alone acknowledges"
+        said = told({store.name: store.status() for store in stage.stores})
+        assert said.startswith("nothing can be written or read until two sites answer"), said
+
     async def well(self) -> None:
         stage = self._stage
-        await stage.until(lambda: stage.checks.all_well() and stage.stored.bear_a_loss(), WELL_S, "all is well")
+
+        def is_well() -> bool:
+            ready = stage.checks.all_well() and not any(host.service.waits_for() for host in stage.metasrvs)
+            return ready and stage.stored.bear_a_loss()
+
+        await stage.until(is_well, WELL_S, "all is well")
 
 
 async def _befalls(stage: Stage, steps: str) -> None:
+    """P1, P2: whatever befalls one site, or the links; and a refusal where two of three are away."""
     await play(Simulated(stage), steps)
 
 
-def _story(name: str, steps: str) -> Story:
-    story = functools.partial(_befalls, steps=steps)
-    functools.update_wrapper(story, _befalls)
-    story.__name__ = "test_" + re.sub(r"\W+", "_", name)  # type: ignore[attr-defined]
-    story.__doc__ = f"P1, P2: {name}: {steps}."
-    return story
-
-
 for _name, _steps in DISASTERS.items():
-    _test = pytest.mark.long(told(datanodes=(1, 1, 2, 2), layout="sites")(_story(_name, _steps)))
-    globals()[_test.__name__] = _test
+    add_long_test(_name, partial(_befalls, steps=_steps), datanodes=(1, 1, 2, 2), layout="sites")
+for _name, _steps in OF_A_PAIR.items():
+    add_long_test(f"pair: {_name}", partial(_befalls, steps=_steps), datanodes=(1, 1, 2, 2), layout="pair")

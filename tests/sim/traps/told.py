@@ -4,15 +4,18 @@ In the child, sets of strings have one order (PYTHONHASHSEED=0), so that a story
 `python -m tests.sim.traps.told tests/sim/traps/test_x.py test_name` tells one again and prints its trace.
 """
 
+import functools
 import importlib
 import os
+import re
 import subprocess
 import sys
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, Protocol, cast
 
 import msgspec
+import pytest
 
 from tests.sim.traps.stage import Stage, Story
 
@@ -58,6 +61,13 @@ def told(**setting: Any) -> Callable[[Story], Test]:
         return found
 
     return decorated
+
+
+def add_long_test(name: str, story: "functools.partial[Awaitable[None]]", **setting: Any) -> None:
+    """Where one story is told in many ways: each becomes a test in the module of that story."""
+    named = functools.update_wrapper(story, story.func)
+    named.__name__ = "test_" + re.sub(r"\W+", "_", name)
+    setattr(sys.modules[named.__module__], named.__name__, pytest.mark.long(told(**setting)(named)))
 
 
 def tell(file: str, name: str) -> Stage:

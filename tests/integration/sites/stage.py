@@ -7,6 +7,7 @@ import shutil
 import signal
 import time
 from collections.abc import Awaitable, Callable
+from functools import partial
 
 from groundwork.core.errors import AlreadyExists, StoreUnavailable
 from groundwork.objects.sites import SitesStore
@@ -86,6 +87,18 @@ class Writer:
             else:
                 self.refusals = 0
                 return
+
+    async def is_refused(self, key: str) -> bool:
+        """Whether each way of reading says that only a site that is away has it. Fails where one gives an answer."""
+        store, said = self.store, []
+        for read in (store.get, lambda key: store.get_many([key]), lambda key: store.get_part(key, 0, 1)):
+            try:
+                await read(key)
+            except StoreUnavailable as error:
+                said.append(str(error))
+            else:
+                raise AssertionError(f"a read of {key} is answered")
+        return all(f"{key}: no site that answers has the body" in words for words in said)
 
     async def _create(self, key: str) -> None:
         try:
@@ -223,6 +236,26 @@ class Stage:
             return reply is not None and not reply.waits_for
 
         await self._until(f"store {site} copies files", done)
+
+    async def filled(self, site: str) -> None:
+        """It has all files on its disk."""
+        await self._until(f"store {site} has the files", lambda: self._has_files(site, len(FILES)))
+
+    async def given_up(self, site: str) -> None:
+        """The witness has none of them."""
+        await self._until(f"store {site} gives the files up", lambda: self._has_files(site, 0))
+
+    async def _has_files(self, site: str, count: int) -> bool:
+        large = self._layout.folder / f"store-{site}" / "bodies" / "large"
+        try:
+            return count == sum(path.stat().st_size == FILE_BYTES and not path.suffix for path in large.iterdir())
+        except FileNotFoundError:  # one was deleted meanwhile
+            return False
+
+    async def unread(self) -> None:
+        """No site gives anything of the file that is copied last, and each says why."""
+        for writer in self._writers:
+            await self._until("a read is refused in words", partial(writer.is_refused, FILES[-1]))
 
     async def unheard(self) -> None:
         """`metactl stores` says that one store does not reach another."""

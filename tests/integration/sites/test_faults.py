@@ -46,6 +46,12 @@ OF_WHO_COPIES = {
     "its link to the leader is cut": "cut 1-3, writes, mend",
     "its link to the leader comes and goes": "flap 1-3, writes",
 }
+# The leader is asked last, so store 2 gives the files. Without it they have to come from store 1.
+OF_WHO_GIVES = {
+    "their source is killed": "kill 2, writes, filled 3, start 2",
+    "their source is stopped": "stop 2, writes, filled 3, wake 2",
+    "the link to their source is cut": "cut 2-3, writes, filled 3, mend",
+}
 # What docs/sites.md promises of two sites and a witness, which is store 3.
 PAIR_DRILLS = {
     "site 1 is lost, then site 2": "lose 1, writes, start 1, well, lose 2, writes, start 2",
@@ -61,11 +67,20 @@ PAIR_DRILLS = {
     "the witness hangs while site 2 copies": "files, lose 2, writes, start 2, copies 2, stop 3, writes, wake 3",
     "the pair is cut apart while site 2 copies": "files, lose 2, writes, start 2, copies 2, cut 1-2, writes, mend",
     "site 1 restarts while site 2 copies": "files, lose 2, writes, start 2, copies 2, kill 1, start 1, writes",
+    "site 1 goes while site 2 copies": (
+        "files, given_up 3, lose 2, writes, start 2, copies 2, kill 1, unread, start 1, writes"
+    ),
 }
 CASES = [
     *(pytest.param("", steps, id=name) for name, steps in DRILLS.items()),
     *(pytest.param("", f"{COPYING}, {DRILLS[name]}", id=f"while files are copied: {name}") for name in WHILE_COPYING),
-    *(pytest.param("", f"{COPYING}, {steps}", id=f"while files are copied: {n}") for n, steps in OF_WHO_COPIES.items()),
+    *(
+        pytest.param("", f"{COPYING}, {steps}", id=f"while files are copied: {name}")
+        for name, steps in (OF_WHO_COPIES | OF_WHO_GIVES).items()
+    ),
+    pytest.param(
+        "", f"copy 2, well, {COPYING}, restore 2, writes", id="while files are copied: their source goes back"
+    ),
     *(pytest.param("store-3", steps, id=f"pair: {name}") for name, steps in PAIR_DRILLS.items()),
 ]
 

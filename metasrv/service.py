@@ -137,7 +137,7 @@ class Service:
         if self.machine.state.closed:
             return "the metadata were given up: keep this replica until `metactl meta export` ends without an error"
         if not self.consensus.counts():
-            return "its disk was lost or set back, and it copies the log: until then the cluster bears no other loss"
+            return "its disk was lost or set back, and it copies everything: until then the cluster bears no other loss"
         return ""
 
     async def failed(self) -> None:

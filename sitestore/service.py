@@ -104,7 +104,7 @@ class Service:
             needs = "two of three sites must be up and reach each other, and all where it is new"
             return f"it hears no leader: {self._raft.leadership().why_none or needs}"
         if not self._raft.counts():
-            return "its disk was lost or set back, and it copies the log: until then the store bears no other loss"
+            return "its disk was lost or set back, and it copies everything: until then the store bears no other loss"
         missed = self._neighbours.missed(self._machine.names.revision)
         if missed is None:
             return "it asks the other sites what it missed"

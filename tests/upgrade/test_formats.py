@@ -35,7 +35,8 @@ def test_messages_only_grow() -> None:
     """Programs of two releases talk while a cluster is upgraded: what one sends, the other reads as it was meant."""
 
     def parts(records: list[str]) -> set[str]:
+        """Each message by itself, and each of its fields."""
         named = (record.split(": ") for record in records)
-        return {f"{name}: {part}" for name, held in named for part in held.split(", ")}
+        return {f"{name}: {part}" for name, held in named for part in ("", *held.split(", "))}
 
     assert parts(released()[MESSAGES][1]) - parts(written()[MESSAGES][1]) == set()

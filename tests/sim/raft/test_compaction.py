@@ -71,6 +71,10 @@ def test_p1_what_takes_the_place_of_an_older_file_outlasts_a_power_loss(told: li
     trio = Trio(tmp_path, journal_entries_max=20, journal_tail_entries=0)
     told.append(trio)
     trio.elect(A)
+    trio.pump()
+    trio.propose(A, b"before")
+    trio.pump()
+    assert all((tmp_path / name / "held-by-all").exists() for name in (A, B, C)), "made later, it would sync the folder"
     trio.crash(C)
     trio.propose(A, *(b"%d" % number for number in range(50)))
     trio.pump(A, B, seconds=2)
@@ -87,7 +91,7 @@ def test_p1_what_takes_the_place_of_an_older_file_outlasts_a_power_loss(told: li
     trio.elect(C)
     trio.pump(seconds=0.5)
     assert {tuple(machine.commands) for machine in trio.machines.values()} == {
-        (*(b"%d" % number for number in range(50)), b"after")
+        (b"before", *(b"%d" % number for number in range(50)), b"after")
     }
 
 

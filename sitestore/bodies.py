@@ -293,14 +293,16 @@ class LargeFile:
         self.size = 0
         self.sums = b""
 
-    def add(self, piece: bytes) -> None:
-        """The next piece."""
+    def add(self, piece: bytes, gently: bool = False) -> None:
+        """The next piece. `gently` syncs it at once: that is slower, but no sync of the log waits for a whole file."""
         with self._lock:
             if self._closed:
                 return
             if self._descriptor < 0:
                 self._descriptor = self._disk.open(self._part, create=True)
             self._disk.write(self._descriptor, piece, self.size)
+            if gently:
+                self._disk.sync(self._descriptor)
             self.size += len(piece)
             self.sums += checksum(piece)
 

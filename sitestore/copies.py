@@ -19,7 +19,7 @@ from groundwork.core.ports import Workers
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1 import sitestore_pb2_grpc as pb_grpc
 from groundwork.runtime.disk import FULL
-from groundwork.runtime.uploads import upload
+from groundwork.runtime.uploads import WithPiece, upload
 from sitestore.agreement import Agreement
 from sitestore.arriving import Arriving
 from sitestore.bodies import Bodies
@@ -151,18 +151,18 @@ class Copies:
         if not task.cancelled() and task.exception() is not None:
             log.info("copy_not_taken", reason=str(task.exception()), means="that site copies it when it can")
 
-    async def keep_if_room(self, file: str, pieces: AsyncIterator[bytes], size: int) -> None:
+    async def keep_if_room(self, file: str, pieces: AsyncIterator[bytes], size: int, gently: bool = False) -> None:
         """As keep(). Raises Refused where this site has no room."""
         with self._bodies.room_for(size):
-            await self.keep(file, pieces)
+            await self.keep(file, pieces, gently)
 
-    async def keep(self, file: str, pieces: AsyncIterator[bytes]) -> Body:
-        """Write a large body to this site's disk; durable when this returns."""
+    async def keep(self, file: str, pieces: AsyncIterator[bytes], gently: bool = False) -> Body:
+        """Write a large body to this site's disk; durable when this returns. For `gently`, see LargeFile.add()."""
         self._arriving.add(file)
         try:
             with self._bodies.taken_in(file) as large:
                 async for piece in pieces:
-                    await self._workers.run(lambda piece=piece: large.add(piece))  # type: ignore[misc]
+                    await self._workers.run(lambda piece=piece: large.add(piece, gently))  # type: ignore[misc]
                 await self._workers.run(large.finish)
                 return Body(large.size, large.sums, file=file)
         except OSError as error:
@@ -172,7 +172,7 @@ class Copies:
             self._arriving.discard(file)
 
     async def _send(self, site: str, file: str, arriving: Arriving) -> None:
-        async def requests() -> AsyncIterator[pb.KeepRequest]:
+        async def requests() -> AsyncIterator[WithPiece]:
             for number in range(arriving.pieces):
                 piece = await arriving.piece(number)
                 if piece is None and (body := arriving.body) is not None:
@@ -180,7 +180,7 @@ class Copies:
                 if piece is None:
                     raise StoreUnavailable("it could not be read back")
                 told = "" if number else file
-                yield pb.KeepRequest(file=told, size=arriving.size, piece=piece, cluster_id=self._cluster_id)
+                yield WithPiece(pb.KeepRequest(file=told, size=arriving.size, cluster_id=self._cluster_id), piece)
 
         try:
             await upload(self._sites[site].Keep, requests(), deadline_s(arriving.size))
@@ -330,9 +330,9 @@ class Copies:
                 yield piece
 
         if body.file and body in self._damaged:
-            await self.keep(body.file, pieces())  # it takes the place of the damaged one
+            await self.keep(body.file, pieces(), gently=True)  # it takes the place of the damaged one
         elif body.file:
-            await self.keep_if_room(body.file, pieces(), body.size)
+            await self.keep_if_room(body.file, pieces(), body.size, gently=True)
         else:
             content = b"".join([piece async for piece in pieces()])
             # Nobody can delete it between this look and the write.

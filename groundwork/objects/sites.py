@@ -28,7 +28,7 @@ from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import ObjectsStub
 from groundwork.runtime.calls import over_grpc, plain_calls
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.rpc_errors import typed
-from groundwork.runtime.uploads import upload
+from groundwork.runtime.uploads import WithPiece, upload
 
 log = structlog.get_logger()
 MESSAGE_BODY_MAX = 256 << 10  # what is larger goes in pieces, and does not pass through the log of the stores
@@ -358,10 +358,10 @@ def _parts(keys: Sequence[str]) -> Iterator[Sequence[str]]:
 
 
 async def _put(site: _Site, key: str, body: bytes | memoryview, cluster_id: str) -> pb.CreateReply:
-    async def requests() -> AsyncIterator[pb.PutRequest]:
+    async def requests() -> AsyncIterator[WithPiece]:
         for start in range(0, len(body), PIECE_BYTES):
-            piece = bytes(body[start : start + PIECE_BYTES])
-            yield pb.PutRequest(key="" if start else key, size=len(body), piece=piece, cluster_id=cluster_id)
+            request = pb.PutRequest(key="" if start else key, size=len(body), cluster_id=cluster_id)
+            yield WithPiece(request, memoryview(body)[start : start + PIECE_BYTES])
 
     reply: pb.CreateReply = await upload(site.stub.Put, requests(), TIMEOUT_S + len(body) / BYTES_A_SECOND_MIN)
     return reply

@@ -244,7 +244,7 @@ class _Uploads:
     async def _taken(self, requests: "asyncio.Queue[bytes]") -> AsyncIterator[Any]:
         while (message := await requests.get()) != LAST:
             self._took(len(message) - len(MORE))
-            yield self._handler.request_deserializer(message[len(MORE) :])
+            yield self._handler.request_deserializer(memoryview(message)[len(MORE) :])
 
     async def _answer(self, context: CallContext, requests: "asyncio.Queue[bytes]") -> None:
         handler, deadline = self._handler, asyncio.timeout(context.time_remaining())

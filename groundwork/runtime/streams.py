@@ -45,7 +45,7 @@ class Stream(Protocol):
         """What was sent and has not left this process."""
         ...
 
-    def send(self, *parts: bytes) -> None:
+    def send(self, *parts: bytes | memoryview) -> None:
         """Queue a message, which must not be empty. It may come in parts: who has a large one need not copy it."""
         ...
 
@@ -151,7 +151,7 @@ class TcpStream(asyncio.Protocol):
     def waiting_bytes(self) -> int:
         return self._transport.get_write_buffer_size()
 
-    def send(self, *parts: bytes) -> None:
+    def send(self, *parts: bytes | memoryview) -> None:
         self._spoke = True
         if self._transport.is_closing():
             return

@@ -5,7 +5,7 @@ The other side says what it has taken, and gets little more than that. It is in 
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
-from typing import Any
+from typing import Any, NamedTuple
 
 import grpc
 import grpc.aio
@@ -15,6 +15,31 @@ from groundwork.runtime.served_calls import HEAD, LAST, MORE, TAKEN, TOOK, UPLOA
 from groundwork.runtime.streams import Stream
 
 UNUSED_S = 10.0  # a stream that waits for the next upload is given up then
+_BYTES_FIELD = 2  # the wire type of protobuf for a field that has its length before it
+
+
+class WithPiece(NamedTuple):
+    """A request, and beside it the value of its field `piece`. Put into the request, that would be copied three times.
+
+    Protobuf takes the fields of a message in any order, so the other side reads it like any other request.
+    """
+
+    request: Any
+    piece: bytes | memoryview
+
+    def whole(self) -> Any:
+        """The request with the piece in it."""
+        self.request.piece = bytes(self.piece)
+        return self.request
+
+    def parts(self) -> tuple[bytes, bytes | memoryview]:
+        """The bytes of that request: all that comes before the piece, and the piece where it lies."""
+        field = self.request.DESCRIPTOR.fields_by_name["piece"].number << 3 | _BYTES_FIELD
+        return self.request.SerializeToString() + _varint(field) + _varint(len(self.piece)), self.piece
+
+
+def _varint(number: int) -> bytes:
+    return bytes([number]) if number < 0x80 else bytes([number & 0x7F | 0x80]) + _varint(number >> 7)
 
 
 async def upload(method: Any, requests: AsyncIterator[Any], timeout_s: float | None = None) -> Any:
@@ -29,7 +54,7 @@ async def upload(method: Any, requests: AsyncIterator[Any], timeout_s: float | N
     try:
         async for request in requests:
             try:
-                await call.write(request)
+                await call.write(request.whole() if isinstance(request, WithPiece) else request)
             except asyncio.InvalidStateError:
                 break  # the other side has ended the call: read() says why
         else:
@@ -151,11 +176,11 @@ class Uploads:
             if await line.answer(lambda: line.is_known) and not line.is_known:
                 return b""
             async for request in requests:
-                message = self._serialize(request)
+                parts = request.parts() if isinstance(request, WithPiece) else (self._serialize(request),)
                 if await line.answer(lambda: line.untaken_bytes < UPLOADED_BYTES_MAX):
                     break
-                line.untaken_bytes += len(message)
-                line.stream.send(MORE, message)
+                line.untaken_bytes += sum(map(len, parts))
+                line.stream.send(MORE, *parts)
             else:
                 line.stream.send(LAST)
                 all_sent = True

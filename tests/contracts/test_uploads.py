@@ -12,11 +12,12 @@ import grpc
 import grpc.aio
 import pytest
 
+from groundwork.protos.sitestore.v1.sitestore_pb2 import PutRequest
 from groundwork.runtime import uploads
 from groundwork.runtime.called_server import CalledServer, head_of, read
 from groundwork.runtime.calls import plain_calls
 from groundwork.runtime.rpc_errors import leader_hint
-from groundwork.runtime.uploads import upload
+from groundwork.runtime.uploads import WithPiece, upload
 from tests.contracts.answering import LARGE, Served
 from tests.integration.raft.cluster import until
 
@@ -27,6 +28,17 @@ async def each(*requests: bytes, then: Exception | None = None) -> AsyncIterator
         yield request
     if then is not None:
         raise then
+
+
+@pytest.mark.parametrize("size", [0, 1, 127, 128, 16_383, 16_384, 1 << 20, 1 << 21])
+def test_a_piece_beside_its_request_arrives_in_it(size: int) -> None:
+    """At each size at which its length takes another byte. The piece itself is not copied."""
+    piece = memoryview(b"\xff" * size)
+    beside = WithPiece(PutRequest(key="k", size=size, cluster_id="c"), piece)
+    before, behind = beside.parts()
+    wanted = PutRequest(key="k", size=size, cluster_id="c", piece=bytes(piece))
+    assert PutRequest.FromString(before + behind) == beside.whole() == wanted
+    assert behind is piece
 
 
 async def test_many_requests_have_one_answer() -> None:

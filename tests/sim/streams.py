@@ -43,7 +43,7 @@ class SimStream:
         """Whom it is for."""
         self._receive = accept(self)
 
-    def send(self, *parts: bytes) -> None:
+    def send(self, *parts: bytes | memoryview) -> None:
         """See Stream."""
         message = b"".join(parts)
         assert message

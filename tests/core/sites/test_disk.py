@@ -19,7 +19,7 @@ from groundwork.runtime.workers import ThreadWorkers
 from sitestore.api import Sites
 from sitestore.bodies import Bodies
 from sitestore.copies import SWEEP_S, Copies, deadline_s
-from sitestore.core.body import Body, checksum, file_name
+from sitestore.core.body import PIECE_BYTES, Body, checksum, file_name
 from sitestore.core.commands import Create, Delete, Name, encode
 from sitestore.machine import Machine
 from tests.ports import free_ports
@@ -199,6 +199,52 @@ async def test_who_cannot_be_asked_has_lost_nothing(tmp_path: Path, answers: boo
     workers.close()
     here.close()
     third.close()
+
+
+class CountingDisk(Disk):
+    """Knows how much each sync had to write."""
+
+    def __init__(self) -> None:
+        self.synced_bytes: list[int] = []
+        self._unsynced_bytes = 0
+
+    def write(self, descriptor: int, data: bytes, offset: int) -> None:
+        """Count it."""
+        self._unsynced_bytes += len(data)
+        super().write(descriptor, data, offset)
+
+    def sync(self, descriptor: int) -> None:
+        """Note what was counted."""
+        self.synced_bytes.append(self._unsynced_bytes)
+        self._unsynced_bytes = 0
+        super().sync(descriptor)
+
+
+async def test_a_copy_in_the_background_gives_the_disk_one_piece_at_a_time(tmp_path: Path) -> None:
+    """Appends wait for a sync of the log, and that waits for whatever the disk is writing. A put takes one sync."""
+    workers, disks = ThreadWorkers("disk", 1), (CountingDisk(), CountingDisk())
+    here, there = (Bodies(tmp_path / str(n), disk, ThreadPoolExecutor(1)) for n, disk in enumerate(disks))
+    other = Copies(Machine(there), there, workers, {}, None, None, "")  # type: ignore[arg-type]
+
+    async def pieces():  # type: ignore[no-untyped-def]
+        for _ in range(3):
+            yield bytes(PIECE_BYTES)
+
+    body = await other.keep(file_name(1, "0" * 16), pieces())
+    server = aio.server()
+    add_SitesServicer_to_server(Sites(None, other), server)  # type: ignore[arg-type]
+    port = server.add_insecure_port("127.0.0.1:0")
+    await server.start()
+    machine = Machine(here)
+    machine.look_for({"k": body})
+    async with aio_channel(f"127.0.0.1:{port}", None) as channel:
+        await Copies(machine, here, workers, {"store-2": SitesStub(channel)}, None, None, "")._find_all([("k", body)])  # type: ignore[arg-type]
+    assert here.has(body)
+    assert [max(disk.synced_bytes) for disk in disks] == [PIECE_BYTES, body.size]
+    await server.stop(0)
+    workers.close()
+    here.close()
+    there.close()
 
 
 class HeldDisk(Disk):

@@ -126,6 +126,17 @@ groups:
             df -h /var/lib/metasrv /var/lib/sitestore
             journalctl --vacuum-size=500M         # often there is room in the logs of the system
           runbook_url: http://localhost:8000/docs/alerts.html#metasrvdiskfull
+      - alert: ReplicaHasNoVote
+        expr: metasrv_raft_no_vote == 1 and metasrv_raft_disk_full == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          means: This replica, or store, runs and is no part of a majority. No other site may be lost now.
+          look: Its disk hangs, or it is new or an older copy. Such a disk counts again when both other sites have filled it.
+          do: |-
+            metactl doctor                        # which of these it is, and who is away
+            dmesg --level=err,warn | tail         # on its host, where the disk hangs
+          runbook_url: http://localhost:8000/docs/alerts.html#replicahasnovote
       - alert: PauseForgotten
         expr: max(metasrv_pauses) > 0
         for: 1d

@@ -106,9 +106,10 @@ def _left(stores: Stores, without: str) -> list[bool]:
 
 def too_few_left(status: admin_pb2.StatusReply, stores: Stores, site: str, without: str) -> Iterator[str]:
     """Whether too few would be left of those that decide by majority: then all data is there, and nobody serves it."""
-    replicas = [r.reachable and Locality.parse(r.locality).site != site for r in status.replicas]
-    if not all(r.reachable for r in status.replicas) and 2 * sum(replicas) <= len(replicas):
-        yield f"{sum(replicas)} of {len(replicas)} replicas of metasrv would be left: start those that do not answer"
+    ready = [replica for replica in status.replicas if replica.reachable and not replica.waits_for]
+    others = sum(Locality.parse(replica.locality).site != site for replica in ready)
+    if len(ready) < len(status.replicas) and 2 * others <= len(status.replicas):
+        yield f"{others} of {len(status.replicas)} replicas of metasrv would be left: `metactl doctor` says why"
     left = _left(stores, without)
     if left and 2 * sum(left) <= len(left):
         yield f"{sum(left)} of {len(left)} stores would be left: `metactl stores` says why"

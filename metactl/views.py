@@ -1,25 +1,25 @@
 """Answers of metasrv as tables that fit 80 columns: on a laptop in the night there is no more."""
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Sequence
 from datetime import UTC, datetime
 
 from rich.console import Group
 
 from groundwork.core.words import counted
 from groundwork.protos.metasrv.v1 import admin_pb2, catalog_pb2, routes_pb2, types_pb2
-from groundwork.protos.sitestore.v1 import sitestore_pb2
 from metactl import regions
 from metactl.render import bytes_text, grid, show_region, styled
 from metasrv.core.findings import CLUSTER_GIVEN_UP
-from metasrv.core.stores import told
+from metasrv.core.stores import Found, told
 
 
 def status(reply: admin_pb2.StatusReply, now_s: float) -> list[Group | str]:
     """The cluster at a glance, with where to go."""
     replicas = [
-        (r.node_id, r.locality, r.address, "leader" if r.leader else "", f"{r.answer_ms} ms" if r.reachable else "no",
-         r.applied_revision, r.feature_level or "") for r in reply.replicas
+        (r.node_id, r.locality, r.address, "leader" if r.leader else "not ready" if r.waits_for else "",
+         f"{r.answer_ms} ms" if r.reachable else "no", r.applied_revision, r.feature_level or "")
+        for r in reply.replicas
     ]  # fmt: skip
     phases = ", ".join(f"{count} {phase}" for phase, count in sorted(reply.regions_by_phase.items()))
     title = (
@@ -113,7 +113,7 @@ def _what(p: admin_pb2.Procedure) -> str:
     return f"{' '.join(filter(None, (p.kind, region, way, ended)))}\n{p.why}".rstrip()
 
 
-def of_stores(found: Mapping[str, sitestore_pb2.StatusReply | None]) -> Group:
+def of_stores(found: Found, replicas: Sequence[admin_pb2.Replica] = ()) -> Group:
     """What each store of the sites has, by its address."""
     names = {site.address: site.node_id for r in found.values() if r is not None for site in r.away}
     rows = [
@@ -124,8 +124,8 @@ def of_stores(found: Mapping[str, sitestore_pb2.StatusReply | None]) -> Group:
     ]  # fmt: skip
     columns = ["store", "address", "role", "objects", "size", "lacks", "room"]
     kept = bytes_text(max((reply.reserve_bytes for reply in found.values() if reply is not None), default=0))
-    title = f"{told(found)}\nroom is for new objects; beside it each store keeps {kept} free, to be able to delete"
-    return grid(title, columns, rows, ["objects", "size", "room"])
+    room = f"room is for new objects; beside it each store keeps {kept} free, to be able to delete"
+    return grid(f"{told(found, replicas)}\n{room}", columns, rows, ["objects", "size", "room"])
 
 
 def age(seconds: float) -> str:

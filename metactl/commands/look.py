@@ -60,15 +60,15 @@ def status(ctx: click.Context, watch: bool) -> None:
         reply = client.status()
         shown = views.status(reply, time.time())
         if reply.stores:
-            shown.append(f"stores: {_told_of_stores(list(reply.stores), settings(ctx).tls)}")
+            shown.append(f"stores: {_told_of_stores(reply, settings(ctx).tls)}")
         return reply, shown
 
     _look(ctx, ask, watch)
 
 
-def _told_of_stores(addresses: list[str], tls: TlsConfig | None) -> str:
+def _told_of_stores(status: admin_pb2.StatusReply, tls: TlsConfig | None) -> str:
     try:
-        return summary(stores.statuses(addresses, tls))
+        return summary(stores.statuses(status.stores, tls), status.replicas)
     except BadInput:  # a reader's certificate
         return "what each has is for operators"
 
@@ -238,7 +238,8 @@ def stores_(ctx: click.Context, leader: str, yes: bool) -> None:
         confirm(yes, f"have {leader} lead the stores of the three sites")
     tls = settings(ctx).tls
     with connected(ctx) as client:
-        addresses = list(client.status().stores)
+        cluster = client.status()
+        addresses = list(cluster.stores)
         if not addresses:
             raise BadInput("stores", "this cluster keeps its objects in a shared store, and not in its sites")
         if leader:
@@ -246,9 +247,9 @@ def stores_(ctx: click.Context, leader: str, yes: bool) -> None:
     found = stores.statuses(addresses, tls)
     if settings(ctx).output == "json":
         answers = {address: document(reply) if reply is not None else None for address, reply in found.items()}
-        click.echo(json.dumps({"summary": told(found), "stores": answers}, indent=2))
+        click.echo(json.dumps({"summary": told(found, cluster.replicas), "stores": answers}, indent=2))
         return
-    console().print(views.of_stores(found))
+    console().print(views.of_stores(found, cluster.replicas))
 
 
 def _lead(client: Metasrv, addresses: list[str], tls: TlsConfig | None, leader: str) -> None:

@@ -31,7 +31,7 @@ class Services:
 
     def __init__(self, parts: Parts, waits_for: Callable[[], str]) -> None:
         self._feeds = parts.feeds
-        judge, status = Leases(parts), StatusFace(parts)
+        judge, status = Leases(parts), StatusFace(parts, waits_for)
         self._beats = Heartbeats(parts, judge, Relay(parts))
         self.replicas = Replicas(parts, judge)
         self._nodes, self._routes, self._catalog = Nodes(parts), Routes(parts), Catalog(parts)

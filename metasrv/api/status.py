@@ -2,6 +2,7 @@
 
 import asyncio
 import shutil
+from collections.abc import Callable
 from typing import Any
 
 import grpc
@@ -27,12 +28,12 @@ STUCK_MAX = 100
 
 
 class StatusFace:
-    """Builds StatusReply."""
+    """Builds StatusReply. `waits_for` says what keeps this replica from being ready."""
 
-    def __init__(self, parts: Parts) -> None:
+    def __init__(self, parts: Parts, waits_for: Callable[[], str] = lambda: "") -> None:
         self._config, self._clock, self._machine, self._book = parts.config, parts.clock, parts.machine, parts.book
         self._consensus, self._peers, self._forwarder = parts.consensus, parts.peers, parts.forwarder
-        self._frontends = parts.frontends
+        self._frontends, self._waits_for = parts.frontends, waits_for
         self._configured = {
             name: float(value)
             for name, value in msgspec.to_builtins(replicated(parts.config)).items()
@@ -120,6 +121,7 @@ class StatusFace:
             release=release(),
             frontends=self._frontends.odd(wall_ms / 1000),
             certificate_end_s=int(first_end_s(self._config.tls)),
+            waits_for=self._waits_for(),
         )
 
     def _node(self, node: NodeRecord, view: NodeView | None, silent_ms: float) -> admin_pb2.Node:

@@ -179,6 +179,9 @@ def _replicas(status: admin_pb2.StatusReply) -> Iterator[Finding]:
             "lose another one, and nothing is failed over",
             _start(away) if _is_here(status) else "`systemctl status metasrv` on that host",
         )
+    for replica in (r for r in status.replicas if r.waits_for and status.leader_id):
+        cure = "wait while it copies; where that does not end, `journalctl -u metasrv` on that host"
+        yield Finding(f"{replica.node_id} is not ready, so no other one may be lost: {replica.waits_for}", cure)
     sites = Counter(site_of(r.locality) for r in status.replicas if r.locality)
     if len(status.replicas) > 1 and sites and sites.most_common(1)[0][1] > len(status.replicas) // 2:
         site, count = sites.most_common(1)[0]

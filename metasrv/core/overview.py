@@ -25,6 +25,7 @@ from metasrv.core.verdicts import is_about
 
 SITES_MAX, NODES_MAX, TABLES_MAX, FINDINGS_MAX, WORK_MAX, EVENTS_MAX = 20, 60, 40, 12, 20, 50
 FAILOVERS_MAX = 4
+FOR_OPERATORS = "what each store has is for operators"
 SENTENCE_CHARS_MAX = 600  # of an event, which may name a thousand columns
 FAILOVERS_MS = 15 * 60_000  # for how long one is shown among what happens now; and until who was lost is back
 DECISIVE = frozenset({"not_failed_over", "failover", "release", "suspect"})
@@ -188,7 +189,7 @@ def overview(
             SeenReplica(r.node_id, r.address, site_of(r.locality), r.leader, r.reachable) for r in status.replicas
         ],
         sites=_sites(status, state, decided),
-        stores_told=told(stores) if stores else "what each store has is for operators" if status.stores else "",
+        stores_told=told(stores, status.replicas) if stores else FOR_OPERATORS if status.stores else "",
         stores=[_store(address, reply) for address, reply in stores.items()],
         backups=[SeenBackup(b.kind, b.number, b.ended_wall_ms, b.took_ms, b.incomplete) for b in status.backups],
         phases=dict(status.regions_by_phase),

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 
+from groundwork.protos.metasrv.v1.admin_pb2 import Replica
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 
 STORES = 3
@@ -11,11 +12,13 @@ UNHEARD_MS = 3_000  # a store that has not answered another one for less may be 
 Found = Mapping[str, pb.StatusReply | None]  # by address; None for a store that does not answer
 
 
-def told(found: Found) -> str:
-    """What another loss would cost."""
+def told(found: Found, replicas: Sequence[Replica] = ()) -> str:
+    """What another loss would cost. A site takes its replica of metasrv with it, so `replicas` count, too."""
     answered = [reply for reply in found.values() if reply is not None]
     away = _away(found, answered)
-    copying = [f"{reply.node_id} copies {reply.lacking:,} bodies" for reply in answered if reply.lacking]
+    copying = [
+        f"{r.node_id} {'lacks' if _is_full(r) else 'copies'} {r.lacking:,} bodies" for r in answered if r.lacking
+    ]
     waiting = [f"{reply.node_id}: {reply.waits_for}" for reply in answered if reply.waits_for]
     witnesses = [reply.node_id for reply in answered if reply.witness]
     if len(witnesses) > 1:
@@ -42,6 +45,8 @@ def told(found: Found) -> str:
     # While one of a pair copies, what the witness has given up is in one site.
     if away or unheard or full or waiting or len(copying) > (0 if pair else 1):
         return f"no other site may be lost now: {'; '.join([*reasons, *_one_copy(answered), *_lost(answered)])}"
+    if unready := _unready(replicas):
+        return f"no other site may be lost now: {'; '.join(filter(None, (*unready, why)))}"
     if len(found) < STORES:
         few = f"`object_store.sites` of metasrv names only {len(found)} of the three stores"
         return f"whether a site may be lost is not known: {'; '.join(filter(None, (few, why)))}"
@@ -54,9 +59,9 @@ def at_risk(found: Found) -> str:
     return "; ".join([*([] if said.startswith(ANY_ONE) else [said]), *_full(found)])
 
 
-def summary(found: Found) -> str:
+def summary(found: Found, replicas: Sequence[Replica] = ()) -> str:
     """As told(), and whose disk is nearly full."""
-    return "; ".join([told(found), *_full(found)])
+    return "; ".join([told(found, replicas), *_full(found)])
 
 
 def explained(name: str, found: Found) -> list[str]:
@@ -85,7 +90,8 @@ def _present(reply: pb.StatusReply) -> list[str]:
         said.append(f"It is not ready: {reply.waits_for}.")
     if reply.lacking:
         lacking = f"{reply.lacking:,} of them ({_size(reply.lacking_bytes)})"
-        said.append(f"It lacks {lacking}, and copies them from the other sites.")
+        when = ", the large ones when it has room again" if _is_full(reply) else ""
+        said.append(f"It lacks {lacking}, and copies them from the other sites{when}.")
     return said
 
 
@@ -114,6 +120,15 @@ def _away(found: Found, answered: Sequence[pb.StatusReply]) -> list[str]:
         lately = f"{address} does not answer"
         said.append(lately if site is None else f"{site.node_id} ({address}) has been away for {lasting(site.ms)}")
     return said
+
+
+def _unready(replicas: Sequence[Replica]) -> list[str]:
+    """The replicas of metasrv that would be no part of a majority now."""
+    return [
+        f"{replica.node_id}: {replica.waits_for}" if replica.reachable else f"{replica.node_id} does not answer"
+        for replica in replicas
+        if replica.waits_for or not replica.reachable
+    ]
 
 
 def _unheard(answered: Sequence[pb.StatusReply]) -> list[str]:

@@ -27,6 +27,7 @@ WRONG = {
     "ObjectStoreAway": ({"datanode_store_probe_age_seconds": 6}, 1),
     "MemoryNearlyFull": ({"datanode_memory_bytes": 95, "datanode_memory_budget_bytes": 100}, 2),
     "MetasrvDiskFull": ({"metasrv_raft_disk_full": 1}, 1),
+    "ReplicaHasNoVote": ({"metasrv_raft_no_vote": 1, "metasrv_raft_disk_full": 0}, 6),
     "PauseForgotten": ({"metasrv_pauses": 1}, DAY + 1),
     "SettingForgotten": ({"metasrv_settings_by_hand": 1}, 3 * DAY + 1),
     "CertificateEndsSoon": ({"metasrv_certificate_end_timestamp_seconds": 10 * 86_400}, 1),

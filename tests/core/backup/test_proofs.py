@@ -53,6 +53,13 @@ def test_all_data_is_there_and_nobody_serves_it() -> None:
     assert not list(too_few_left(status, {}, "site-3", ""))
 
 
+def test_a_replica_without_a_vote_is_not_left() -> None:
+    """It answers, but its disk is new: without site 1, the one in site 2 would be alone."""
+    status = StatusReply(replicas=[Replica(locality=f"site-{n}/a", reachable=True) for n in (1, 2, 3)])
+    status.replicas[2].waits_for = "its disk was lost"
+    assert [bool(list(too_few_left(status, {}, f"site-{n}", ""))) for n in (1, 2, 3)] == [True, True, False]
+
+
 async def test_who_is_busy_is_asked_again() -> None:
     """Each answer comes too late now and then: whoever gave one is there, and no site counts as lost for another."""
     sites, asked = (1, 2, 3), 0

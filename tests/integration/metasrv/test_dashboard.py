@@ -9,6 +9,7 @@ from typing import Any
 import httpx
 import msgspec
 
+from groundwork.core.consensus import StateMachine
 from groundwork.protos.metasrv.v1 import nodes_pb2, types_pb2
 from groundwork.protos.metasrv.v1.nodes_pb2_grpc import NodesStub
 from groundwork.runtime.clock import SystemClock
@@ -167,6 +168,25 @@ async def test_a_follower_whose_leader_is_away_tells_what_it_knows(tmp_path: Pat
     seen = json.loads(made)
     assert (seen["as_leader"], seen["findings"][0]["what"][:33]) == (False, "no replica of metasrv leads, so n")
     assert [replica["answers"] for replica in seen["replicas"]] == [True, False, False]
+
+
+async def test_it_names_a_replica_that_answers_and_is_not_ready(tmp_path: Path) -> None:
+    """That one is no part of a majority: nobody must read that there is nothing to mend."""
+    first, second = configs(tmp_path, 2)
+
+    def without_a_leader(machine: StateMachine, *_: object) -> SoloConsensus:
+        consensus = SoloConsensus(machine, second.node_id)
+        consensus.set_leader(True)  # it has had a term, so it does not take one at its start
+        consensus.set_leader(False)
+        return consensus
+
+    async def findings() -> list[str]:
+        seen = (await http.get("/v1/overview")).json()
+        return [one["what"] for one in seen["findings"] if "metasrv-2 is not ready" in one["what"]]
+
+    async with replica(first), replica(second, without_a_leader), _http(first.http_listen) as http:
+        [said] = await eventually(findings)
+    assert said.startswith("metasrv-2 is not ready, so no other one may be lost: it hears no leader")
 
 
 async def test_it_says_whose_certificate_ends_soon(tmp_path: Path) -> None:

@@ -6,6 +6,8 @@ from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, 
 from pathlib import Path
 from typing import Any
 
+from prometheus_client import CollectorRegistry
+
 from groundwork.core.consensus import Applied, Consensus, Leadership
 from groundwork.core.errors import NotLeader, Unknown
 from groundwork.raft import EmbeddedRaft, RaftConfig, RaftLimits
@@ -67,6 +69,7 @@ class Cluster:
         self.servers: dict[str, SharedServer] = {}
         self.nodes: dict[str, EmbeddedRaft] = {}
         self.machines: dict[str, Ledger] = {}
+        self.registries: dict[str, CollectorRegistry] = {}
         self.fatal: list[str] = []
         self.repeated: set[bytes] = set()
 
@@ -89,7 +92,8 @@ class Cluster:
             **{"election_ms_min": 300, "election_ms_max": 600, "append_period_ms": 50, **more},
         )
         self.machines[name] = Ledger(self.repeated)
-        node = EmbeddedRaft(config, self.machines[name], disk=disk, fatal=self.fatal.append)
+        self.registries[name] = registry = CollectorRegistry()
+        node = EmbeddedRaft(config, self.machines[name], registry=registry, disk=disk, fatal=self.fatal.append)
         node.register(self.servers[name])
         await self.servers[name].start()
         await node.start()

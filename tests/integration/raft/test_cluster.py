@@ -112,13 +112,19 @@ def test_a_lost_disk_and_a_damaged_one_rejoin(tmp_path: Path) -> None:
         cluster.listen(["metasrv-3"])
         await cluster.start("metasrv-3", rejoin=True)
         assert not cluster.nodes["metasrv-3"].counts()
+        await until(lambda: _no_vote(cluster, "metasrv-3") == 1, "Prometheus would see that it has no vote")
         for name in ("metasrv-1", "metasrv-2"):
             await cluster.start(name)
         await until(lambda: _standing(cluster, "metasrv-3") is Membership.JOINED, "metasrv-3 joined")
         assert cluster.nodes["metasrv-3"].counts()
+        await until(lambda: _no_vote(cluster, "metasrv-3") == 0, "Prometheus would see that it has a vote")
         assert len(await cluster.same_everywhere()) == 21
 
     run(tmp_path, story)
+
+
+def _no_vote(cluster: Cluster, name: str) -> float | None:
+    return cluster.registries[name].get_sample_value("metasrv_raft_no_vote")
 
 
 def _standing(cluster: Cluster, name: str) -> Membership | None:

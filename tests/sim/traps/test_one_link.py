@@ -27,8 +27,11 @@ async def test_a_datanode_whose_store_hears_no_leader_goes_to_the_third_site(sta
 @told(seed=2, datanodes=(1, 2, 3), keys=6, regions=6, layout="sites", unwell_ms=Config().unwell_ms)
 async def test_a_datanode_whose_store_hangs_goes_on_with_another_one(stage: Stage) -> None:
     """It does not wait until the silence has ended its connection, which takes longer than a failover."""
-    hangs = next(host for host in stage.stores if (s := host.status()) and s.leader_id != host.name)
+    # A datanode that registered after the table was made has no regions, and nobody would wait for its store.
+    used = (store for store, datanode in zip(stage.stores, stage.datanodes, strict=True) if stage.keys_on(datanode))
+    hangs = next(host for host in used if (s := host.status()) and s.leader_id != host.name)
     stage.pause(hangs)
     await stage.writes_go_on(SILENT_S + PING_S + HAND_OFF_S)
     assert stage.events("failover") == []
+    assert [line for line in stage.said("lane_put_retried") if "that store hangs" in line]
     stage.resume(hangs)

@@ -42,7 +42,8 @@ class Bodies:
             part.unlink()
         disk.sync_folder(self._large)  # who gave one of them its name may have been killed before that was durable
         self._unsynced: dict[int, int] = {}  # segment -> descriptor: only one that was open hears of a failed write
-        self._unsynced_bytes = 0
+        self._unsynced_bytes = 0  # in whole blocks, as the disk writes them
+        self._has_new_names = True  # who made a segment may have been killed before its name was durable
         self._syncing: Future[None] | None = None  # the last one that nobody asked for
         self._no_room: dict[int, bytes] = {}  # by place: what the disk was too full for
         self._writer = writer
@@ -67,7 +68,9 @@ class Bodies:
         try:
             if number not in self._unsynced:
                 path = self._segment(number)
-                self._unsynced[number] = self._disk.open(path, create=not path.exists())
+                is_new = not path.exists()
+                self._has_new_names |= is_new
+                self._unsynced[number] = self._disk.open(path, create=is_new)
             self._disk.write(self._unsynced[number], content, body.at % SEGMENT_BYTES)
         except OSError as error:
             if error.errno not in FULL:
@@ -75,7 +78,7 @@ class Bodies:
             self._no_room[body.at] = content
             return False
         self._no_room.pop(body.at, None)
-        self._unsynced_bytes += body.size
+        self._unsynced_bytes += _in_blocks(body.size)
         if self._unsynced_bytes > SYNC_BYTES and (self._syncing is None or self._syncing.done()):
             self._syncing = self.sync()
         return True
@@ -93,13 +96,15 @@ class Bodies:
         for number in {body.at // SEGMENT_BYTES for body in found if not body.file} - self._unsynced.keys():
             self._unsynced[number] = self._disk.open(self._segment(number))
         written, self._unsynced, self._unsynced_bytes = list(self._unsynced.values()), {}, 0
+        names = self._has_new_names and bool(written)
+        self._has_new_names &= not names
 
         def wait() -> None:
             try:
                 for descriptor in written:
                     self._disk.sync(descriptor)
                     self._disk.close(descriptor)
-                if written:
+                if names:
                     self._disk.sync_folder(self._folder)
             except OSError as error:
                 log.exception("bodies_not_synced", means="this process ends before it cuts its log")
@@ -144,7 +149,7 @@ class Bodies:
                 at, stop = 0, min(SEGMENT_BYTES, end - number * SEGMENT_BYTES)
                 for offset, size in [*living.get(number, ()), (stop, 0)]:
                     self._punch(number, at, offset - at)
-                    at = -(-(offset + size) // BLOCK_BYTES) * BLOCK_BYTES
+                    at = _in_blocks(offset + size)
 
         self._later(free)
 
@@ -166,7 +171,7 @@ class Bodies:
             return
         descriptor = self._disk.open(path)
         try:
-            self._disk.punch(descriptor, start, -(-size // BLOCK_BYTES) * BLOCK_BYTES)
+            self._disk.punch(descriptor, start, _in_blocks(size))
         finally:
             self._disk.close(descriptor)
 
@@ -268,6 +273,10 @@ class Bodies:
             yield large
         finally:
             self._later(large.close)
+
+
+def _in_blocks(size: int) -> int:
+    return -(-size // BLOCK_BYTES) * BLOCK_BYTES
 
 
 def _part(path: Path, offset: int, size: int) -> bytes:

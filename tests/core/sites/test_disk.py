@@ -17,9 +17,9 @@ from groundwork.runtime.disk import Disk
 from groundwork.runtime.rpc import aio_channel
 from groundwork.runtime.workers import ThreadWorkers
 from sitestore.api import Sites
-from sitestore.bodies import Bodies
+from sitestore.bodies import SYNC_BYTES, Bodies
 from sitestore.copies import SWEEP_S, Copies, deadline_s
-from sitestore.core.body import PIECE_BYTES, Body, checksum, file_name
+from sitestore.core.body import BLOCK_BYTES, PIECE_BYTES, SEGMENT_BYTES, Body, checksum, file_name
 from sitestore.core.commands import Create, Delete, Name, encode
 from sitestore.machine import Machine
 from tests.ports import free_ports
@@ -206,7 +206,13 @@ class CountingDisk(Disk):
 
     def __init__(self) -> None:
         self.synced_bytes: list[int] = []
+        self.synced_folders: list[Path] = []
         self._unsynced_bytes = 0
+
+    def sync_folder(self, folder: Path) -> None:
+        """Note it."""
+        self.synced_folders.append(folder)
+        super().sync_folder(folder)
 
     def write(self, descriptor: int, data: bytes, offset: int) -> None:
         """Count it."""
@@ -218,6 +224,32 @@ class CountingDisk(Disk):
         self.synced_bytes.append(self._unsynced_bytes)
         self._unsynced_bytes = 0
         super().sync(descriptor)
+
+
+def test_the_folder_is_synced_for_each_name_that_may_be_new_and_for_no_other(tmp_path: Path) -> None:
+    """P1: a segment whose name is not durable goes in a power cut. The process before may have left such a one."""
+    disk, synced = CountingDisk(), []
+    (tmp_path / "00000000").touch()
+    bodies = Bodies(tmp_path, disk, ThreadPoolExecutor(1))
+    bodies.sync().result()
+    for at in (0, BLOCK_BYTES, SEGMENT_BYTES, SEGMENT_BYTES + BLOCK_BYTES):
+        disk.synced_folders.clear()
+        assert bodies.write(Body(1_000, checksum(BODY[:1_000]), at), BODY[:1_000])
+        bodies.sync().result()
+        synced.append(disk.synced_folders == [tmp_path])
+    assert synced == [True, False, True, False]
+    bodies.close()
+
+
+def test_small_bodies_are_synced_by_the_blocks_that_they_take(tmp_path: Path) -> None:
+    """The disk writes 4 KiB for each of them, and a sync of the log waits for all of that."""
+    disk, count = CountingDisk(), SYNC_BYTES // BLOCK_BYTES + 1
+    writer = ThreadPoolExecutor(1)
+    bodies = Bodies(tmp_path, disk, writer)
+    for number in range(count):
+        assert bodies.write(Body(1_000, checksum(BODY[:1_000]), number * BLOCK_BYTES), BODY[:1_000])
+    writer.shutdown()
+    assert disk.synced_bytes == [count * 1_000]
 
 
 async def test_a_copy_in_the_background_gives_the_disk_one_piece_at_a_time(tmp_path: Path) -> None:

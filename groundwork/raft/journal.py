@@ -28,7 +28,7 @@ from groundwork.raft import frames
 from groundwork.raft.library import LibraryJournal
 from groundwork.runtime.disk import FULL, Disk
 
-ROOM_BYTES = 256 << 10
+ROOM_BYTES = 256 << 10  # of zeros, behind a frame of less than a quarter of that
 MAGIC = b"msrvlog\n"
 VERSION = 1
 NO_OP = b"\x01"
@@ -290,7 +290,7 @@ class Journal(LibraryJournal):  # type: ignore[misc]
         body = b"".join(self._records)
         frame = frames.frame(body, self._size)
         end = self._size + len(frame)
-        zeros = bytes(ROOM_BYTES) if end > self._room and len(frame) < ROOM_BYTES // 16 else b""
+        zeros = bytes(ROOM_BYTES) if end > self._room and len(frame) < ROOM_BYTES // 4 else b""
         try:
             self._disk.write(self._descriptor, frame + zeros, self._size)
         except OSError as error:

@@ -71,7 +71,10 @@ class CheckedCalls(grpc.aio.ServerInterceptor):
         async def guarded(request: Any, context: Any) -> AsyncIterator[Any]:
             try:
                 self.check(method, request, context)
+                names = certificate_names(context.auth_context())
                 async for reply in handle(request, context):
+                    if names is not None:
+                        check_not_ended(names)
                     yield reply
             except MetasrvError as error:
                 await self._abort(method, error, context)

@@ -1,6 +1,6 @@
 """HTTP and JSON for people, dashboards and programs without gRPC. Reads only; errors are typed."""
 
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Set
 from typing import Any
 
 import msgspec
@@ -13,7 +13,7 @@ from groundwork.core.documents import document
 from groundwork.core.errors import BadInput, MetasrvError, Refused
 from groundwork.core.ids import RegionName, parse_region, region_ids, region_text, token_text
 from groundwork.protos.metasrv.v1 import admin_pb2, routes_pb2, types_pb2
-from groundwork.runtime.token_names import check_not_ended
+from groundwork.runtime.token_names import check_not_ended, has_ended
 from metasrv.api import http_docs as docs
 from metasrv.api.dashboard import FILES, HEADERS, TYPES, Summary, page
 from metasrv.api.gauges import refresh_gauges
@@ -61,7 +61,7 @@ class HttpApi:
 
     def _by_role(self, handler: Handler) -> Handler:
         async def answer(request: Request) -> Response:
-            names, config = request.scope.get("state", {}).get("names"), self._parts.config
+            names, config = _names(request), self._parts.config
             if names is not None:
                 check_not_ended(names)
                 check_page(request.url.path, names, config.peers, config.access)
@@ -120,6 +120,8 @@ class HttpApi:
         async def lines() -> AsyncIterator[bytes]:
             last = number = 0
             async for event in self._admin.events(revision - 1 if heard else revision, follow=True):
+                if has_ended(_names(request) or ()):
+                    return  # who asks again is told why
                 number = number + 1 if event.revision == last else 1
                 last = event.revision
                 if last > revision or number > heard:
@@ -198,6 +200,12 @@ async def _not_found(request: Request, error: Exception) -> Response:
 
 def as_json(document: Any, status: int = 200) -> Response:
     return Response(msgspec.json.encode(document), status, media_type="application/json")
+
+
+def _names(request: Request) -> Set[str] | None:
+    """Those on the certificate of who asks; None where the connection is plain text."""
+    names: Set[str] | None = request.scope.get("state", {}).get("names")
+    return names
 
 
 def _number(field: str, text: str, what: str = "a number") -> int:

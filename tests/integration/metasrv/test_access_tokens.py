@@ -4,6 +4,7 @@ import asyncio
 import base64
 import json
 import ssl
+import time
 from pathlib import Path
 
 import httpx
@@ -18,6 +19,7 @@ from groundwork.core.errors import PermissionDenied
 from groundwork.runtime.certificates import end_s
 from metactl.access_token import PREFIX, VARIABLE, opened
 from metactl.main import cli
+from metasrv.core.commands import Note, encode
 from tests.authority import Authority, without_role
 from tests.integration.cluster.metactl_runner import in_process
 from tests.integration.metasrv.world import CLUSTER, configs, replica
@@ -73,6 +75,31 @@ async def test_each_request_looks_at_its_end(tmp_path: Path, ends_s: str, has_en
         else:
             await AdminClient(calls).pause("cluster", 60_000, "")
         assert bool(service.machine.state.pauses) is not has_ended
+        await calls.close()
+
+
+async def test_a_stream_tells_nothing_after_its_end(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Else a guest for one night would hear of all that happens for as long as he keeps his connection."""
+    authority, (config,) = Authority(tmp_path), configs(tmp_path, 1)
+    port = config.http_listen.rpartition(":")[2]
+    config = msgspec.structs.replace(config, tls=authority.issue("metasrv-1"), http_listen=f"0.0.0.0:{port}")
+    mine = without_role(tmp_path, "guest", f",URI:metasrv:reader,URI:token-ends:{time.time() + 3_600:.0f}")
+    known = ssl.create_default_context(cafile=mine.authority)
+    known.load_cert_chain(mine.certificate, mine.key)
+    async with replica(config) as service, httpx.AsyncClient(verify=known, trust_env=False, timeout=20) as http:
+        await until(lambda: bool(service.machine.state.cluster_id), "the cluster has begun")
+        await service.consensus.propose(encode(Note(kind="test", sentence="before")))
+        calls = ReplicaCalls([config.listen], CLUSTER, mine)
+        async with http.stream("GET", f"https://127.0.0.1:{port}/v1/events") as page:
+            events, lines = calls.events(follow=True), page.aiter_lines()
+            await anext(event async for event in events if event.sentence == "before")
+            await anext(line async for line in lines if "before" in line)
+            time_ns = time.time_ns
+            monkeypatch.setattr(time, "time_ns", lambda: time_ns() + 7_200 * 10**9)
+            await service.consensus.propose(encode(Note(kind="test", sentence="secret")))
+            with pytest.raises(PermissionDenied, match="this access token has ended"):
+                await anext(event async for event in events if event.sentence == "secret")
+            assert await anext((line async for line in lines if "secret" in line), None) is None
         await calls.close()
 
 

@@ -114,6 +114,19 @@ def test_confirm_needs_a_round_begun_after_the_call(trio: Trio) -> None:
     assert second == [True]
 
 
+def test_who_confirms_a_leader_has_heard_it(trio: Trio) -> None:
+    """P2: the leader grants leases upon that answer, so its successor counts from there. No entries come with it."""
+    trio.elect(A)
+    trio.pump()
+    trio.now += 0.2
+    assert trio.replicas[B].led_ago_ms()[A] > 100
+    asked = pb.ConfirmRequest(term=trio.replicas[A].core.term, round=1_000)
+    trio.replicas[B].receive(A, [pb.Message(confirm_request=asked)])
+    trio.replicas[B].turn()
+    assert "confirm_reply" in kinds(list(trio.wires[B, A]))
+    assert trio.replicas[B].led_ago_ms()[A] == 0
+
+
 def test_confirm_waits_for_no_round_before_its_own(trio: Trio) -> None:
     """P2, P3: far replicas answer several rounds at once, each for those who had called before it began."""
     trio.elect(A)

@@ -3,6 +3,7 @@
 import pytest
 
 from groundwork.core.table import Table
+from groundwork.runtime.streams import ALIVE_S
 from tests.sim.clients import COLUMNS
 from tests.sim.hosts import MetasrvHost
 from tests.sim.traps.stage import BEAT_S, ELECTION_S, HAND_OFF_S, LEASE_S, TICK_S, Stage
@@ -51,6 +52,23 @@ async def test_t23_all_replicas_restart_at_once(stage: Stage) -> None:
     await stage.passes(LEASE_S)
     assert stage.events("suspect", "failover", "register") == []
     assert _incarnations(stage) == incarnations
+
+
+@pytest.mark.long
+@told(keys=2)
+async def test_t23_datanodes_do_not_wait_on_streams_to_replicas_that_lost_power(stage: Stage) -> None:
+    """T23: such a stream looks whole for up to six seconds, by when its last word came. So several times are tried."""
+    for quarter in range(4):
+        await stage.passes(ALIVE_S - stage.loop.time() % ALIVE_S + quarter * ALIVE_S / 4)
+        stage.power_off(*stage.metasrvs)
+        for host in stage.metasrvs:
+            host.start()
+        await stage.passes(LEASE_S)
+        await stage.until(
+            lambda: all(stage.lease_left_s(host) > 0 for host in stage.datanodes),
+            BEAT_S + BACK_OFF_S,
+            "each datanode has a lease again",
+        )
 
 
 @pytest.mark.long

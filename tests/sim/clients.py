@@ -55,6 +55,7 @@ class Clients:
         self.keys = [f"key-{n}" for n in range(self._chance.choice((2, 4)))]
         if len(world.datanodes) > 4:
             self.keys += [f"key-{n}" for n in (4, 5)]
+        self.begin_s = BEGIN_S if len(world.datanodes) > 4 else 0.0
         self._moving = self._chance.choice((0.1, 0.4))  # how often a user goes to another frontend without need
         self.merge_mode: MergeMode = "last_non_null" if world.seed % 2 else "last_row"
         self.table: Table | None = None
@@ -80,8 +81,7 @@ class Clients:
 
     async def _run(self) -> None:
         world = self._world
-        if len(world.datanodes) > 4:  # so that all of them get something to do
-            await world.holds_within(world.checks.all_registered, BEGIN_S)
+        await world.holds_within(world.checks.all_registered, self.begin_s)  # so that all get something to do
         while self.table is None:
             frontend = self._chance.choice(world.frontends)
             try:

@@ -95,6 +95,7 @@ class Stage(World):
         for datanode in self.datanodes:
             datanode.capacity_regions = capacity
         self.regions, self.lanes = regions, lanes
+        self.clients.begin_s = ALL_WELL_S  # else the first datanode gets the whole table, and the others have no part
         self.clients.keys = [f"key-{n}" for n in range(keys)]
         self.fabric.delay_s = (0.001, 0.003)
         if not self.stores:

@@ -27,7 +27,7 @@ async def test_a_datanode_whose_store_hears_no_leader_goes_to_the_third_site(sta
 @told(seed=2, datanodes=(1, 2, 3), keys=6, regions=6, layout="sites", unwell_ms=Config().unwell_ms)
 async def test_a_datanode_whose_store_hangs_goes_on_with_another_one(stage: Stage) -> None:
     """It does not wait until the silence has ended its connection, which takes longer than a failover."""
-    # A datanode that registered after the table was made has no regions, and nobody would wait for its store.
+    # Nobody would wait for the store of a datanode that has none of the keys.
     used = (store for store, datanode in zip(stage.stores, stage.datanodes, strict=True) if stage.keys_on(datanode))
     hangs = next(host for host in used if (s := host.status()) and s.leader_id != host.name)
     stage.pause(hangs)

@@ -4,6 +4,7 @@ import asyncio
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from datanode_agent.config import load
 from datanode_agent.environment import of_this_machine
@@ -41,6 +42,33 @@ async def test_it_says_what_it_waits_for(tmp_path: Path) -> None:
         faults.heal()
         await until(lambda: agent._readiness().ready or life.done(), CLOCK, "it is ready")
         assert agent._readiness().why == ""
+        agent.stop()
+        assert await life == 0
+        around.folder.close()
+    workers.close()
+
+
+async def test_it_says_why_the_registration_before_came_to_nothing(tmp_path: Path) -> None:
+    """Its first lane is in the way, so it registers again. Meanwhile it does not blame metasrv."""
+    workers, bucket, opened, go_on = ThreadWorkers("test", 2), Bucket(), list[str](), asyncio.Event()
+    await generations.begin(SimObjectStore(bucket), CLUSTER_ID, 1)
+
+    async def gate(operation: str, key: str, when: str) -> None:
+        if (operation, when) == ("create", "before") and key.startswith("lanes/"):
+            opened.append(key)
+            await (SimObjectStore(bucket).create(key, b"of somebody else") if len(opened) == 1 else go_on.wait())
+
+    store = SimObjectStore(bucket, gate=gate)
+    async with replica() as one:
+        config = replace(load(write_config(tmp_path, [one.address], stop="fast")), lanes=1)
+        around = of_this_machine(config)
+        around.folder.open()
+        agent = Agent(config, surroundings=around)
+        life = asyncio.create_task(agent.serve(store, ObjectsLog(store, CLOCK, workers), workers))
+        await until(lambda: len(opened) > 1, CLOCK, "it opens a lane of its second registration")
+        assert agent._readiness().why.startswith("its lanes were not opened: ")
+        go_on.set()
+        await until(lambda: agent._readiness().ready, CLOCK, "it is ready")
         agent.stop()
         assert await life == 0
         around.folder.close()

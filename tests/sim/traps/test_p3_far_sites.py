@@ -30,8 +30,8 @@ async def _a_site_is_lost(stage: Stage) -> None:
 async def test_p3_a_site_is_lost_with_its_store(stage: Stage) -> None:
     """P3: from the decision until all regions serve it takes 9 to 12 ways there and back, and no more than 15.
 
-    The decision is told, the log is sealed in six steps and read, regions are claimed in three, and reported. That holds
-    where the new owners had regions already. Datanodes that had none have taken up to 19 with other seeds.
+    The decision is told, the log is sealed in six steps and read, regions are claimed in three, and reported.
+    That holds where the regions were spread over all datanodes. Where they were not, some seeds took up to 19.
     """
     await _a_site_is_lost(stage)
 

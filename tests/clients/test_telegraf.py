@@ -51,6 +51,10 @@ async def test_p1_every_field_of_every_line_is_read_back(tmp_path: Path) -> None
 async def _all_arrive(world: World, database: str, table: Sent) -> None:
     """Telegraf sends what is missing with its next flush. Nothing would repeat the last one, when it ends."""
     deadline = time.monotonic() + 20
+    # An output picks its address by chance, and may have met the lost one each time so far.
+    while (answer := await world.sql(table.question(database))).status_code != 200:
+        assert "there is no " in answer.text and time.monotonic() < deadline, answer.text
+        await asyncio.sleep(0.5)
     while missing := list(table.missing(await world.rows(table.question(database)))):
         assert time.monotonic() < deadline, (database, missing)
         await asyncio.sleep(0.5)

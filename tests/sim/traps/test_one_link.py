@@ -17,7 +17,8 @@ async def test_a_datanode_whose_store_hears_no_leader_goes_to_the_third_site(sta
     It loses no time with the store behind the cut, though its link to that one looks whole.
     """
     (leading,) = (n for n, host in enumerate(stage.stores, 1) if (s := host.status()) and s.leader_id == host.name)
-    await Simulated(stage).cut(f"{leading}-{leading % 3 + 1}")
+    assert leading != 3, "each datanode asks its own store, then the others by number: this seed would prove nothing"
+    await Simulated(stage).cut("1-2")
     await stage.passes(3 * Config().unwell_ms / 1000)
     assert stage.events("failover") == []
     retried = stage.said("lane_put_retried")

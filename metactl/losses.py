@@ -126,8 +126,8 @@ async def everybody(
         last = status()
         replicas |= {r.node_id: r for r in last.replicas if r.reachable or r.node_id not in replicas}
         there |= {address: reply for address, reply in stores().items() if reply is not None or address not in there}
-        silent = None in there.values() or not all(replica.reachable for replica in replicas.values())
-        if not silent or clock.now_ms() >= give_up_ms:
+        all_ready = all(replica.reachable and not replica.waits_for for replica in replicas.values())
+        if (all_ready and None not in there.values()) or clock.now_ms() >= give_up_ms:
             break
         await clock.sleep(AGAIN_MS)
     del last.replicas[:]

@@ -23,7 +23,7 @@ from metactl.context import connected, console, settings
 from metactl.regions import named, title
 from metasrv.core.commands import cut
 from metasrv.core.replicated.audit import regions_said
-from metasrv.core.stores import explained, summary, told
+from metasrv.core.stores import FOR_OPERATORS, explained, summary, told
 
 WATCH_S = 1.0
 Answer = tuple[Any, list[Group | str]]
@@ -70,7 +70,7 @@ def _told_of_stores(status: admin_pb2.StatusReply, tls: TlsConfig | None) -> str
     try:
         return summary(stores.statuses(status.stores, tls), status.replicas)
     except BadInput:  # a reader's certificate
-        return "what each has is for operators"
+        return FOR_OPERATORS
 
 
 @click.command()

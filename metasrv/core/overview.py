@@ -20,12 +20,11 @@ from metasrv.core.replicated.audit import AuditEvent, regions_said
 from metasrv.core.replicated.state import ClusterState
 from metasrv.core.sites import AWAY, lost_sites, site_of
 from metasrv.core.spread import TableSpread
-from metasrv.core.stores import at_risk, told
+from metasrv.core.stores import FOR_OPERATORS, at_risk, told
 from metasrv.core.verdicts import is_about
 
 SITES_MAX, NODES_MAX, TABLES_MAX, FINDINGS_MAX, WORK_MAX, EVENTS_MAX = 20, 60, 40, 12, 20, 50
 FAILOVERS_MAX = 4
-FOR_OPERATORS = "what each store has is for operators"
 SENTENCE_CHARS_MAX = 600  # of an event, which may name a thousand columns
 FAILOVERS_MS = 15 * 60_000  # for how long one is shown among what happens now; and until who was lost is back
 DECISIVE = frozenset({"not_failed_over", "failover", "release", "suspect"})

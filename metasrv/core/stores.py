@@ -7,6 +7,7 @@ from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 
 STORES = 3
 ANY_ONE = "any one site may be lost"
+FOR_OPERATORS = "what each store has is for operators"
 ROOM_BYTES_MIN = 4 << 30  # below it a store soon takes no more objects; the alert has the same
 UNHEARD_MS = 3_000  # a store that has not answered another one for less may be busy, or have just begun
 Found = Mapping[str, pb.StatusReply | None]  # by address; None for a store that does not answer

@@ -60,6 +60,13 @@ def test_a_replica_without_a_vote_is_not_left() -> None:
     assert [bool(list(too_few_left(status, {}, f"site-{n}", ""))) for n in (1, 2, 3)] == [True, True, False]
 
 
+async def test_a_replica_that_is_not_ready_for_a_moment_is_asked_again() -> None:
+    """A follower hears of a new leader a moment late. No proof fails for that."""
+    answers = (StatusReply(replicas=[Replica(reachable=True, waits_for=why)]) for why in ("it hears no leader", ""))
+    found, _ = await everybody(lambda: next(answers), dict, SystemClock())
+    assert [replica.waits_for for replica in found.replicas] == [""]
+
+
 async def test_who_is_busy_is_asked_again() -> None:
     """Each answer comes too late now and then: whoever gave one is there, and no site counts as lost for another."""
     sites, asked = (1, 2, 3), 0

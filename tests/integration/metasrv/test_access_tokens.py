@@ -17,8 +17,10 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 from groundwork.client.replica_calls import ReplicaCalls
 from groundwork.core.errors import PermissionDenied
 from groundwork.runtime.certificates import end_s
+from groundwork.runtime.config import TlsConfig
 from metactl.access_token import PREFIX, VARIABLE, opened
 from metactl.main import cli
+from metasrv.config import MetasrvConfig
 from metasrv.core.commands import Note, encode
 from tests.authority import Authority, without_role
 from tests.integration.cluster.metactl_runner import in_process
@@ -56,15 +58,21 @@ async def test_a_token_has_its_role_and_its_name(tmp_path: Path) -> None:
         assert "the certificate of metasrv-1 ends" in advice and "the certificate of metactl" not in advice
 
 
-@pytest.mark.parametrize(("ends_s", "has_ended"), [("4102444800", False), ("1", True), ("soon", True)])
-async def test_each_request_looks_at_its_end(tmp_path: Path, ends_s: str, has_ended: bool) -> None:
-    """TLS lets this certificate in for a day. So it is like a token whose connection was made before its end."""
+def _with_a_token(tmp_path: Path, role: str, ends_s: str) -> tuple[MetasrvConfig, str, TlsConfig, ssl.SSLContext]:
+    """A replica under TLS and its HTTP port; a certificate that names such an end, for gRPC and for HTTP."""
     authority, (config,) = Authority(tmp_path), configs(tmp_path, 1)
     port = config.http_listen.rpartition(":")[2]
     config = msgspec.structs.replace(config, tls=authority.issue("metasrv-1"), http_listen=f"0.0.0.0:{port}")
-    mine = without_role(tmp_path, "job", f",URI:metasrv:operator,URI:token-ends:{ends_s}")
+    mine = without_role(tmp_path, "job", f",URI:metasrv:{role},URI:token-ends:{ends_s}")
     known = ssl.create_default_context(cafile=mine.authority)
     known.load_cert_chain(mine.certificate, mine.key)
+    return config, port, mine, known
+
+
+@pytest.mark.parametrize(("ends_s", "has_ended"), [("4102444800", False), ("1", True), ("soon", True)])
+async def test_each_request_looks_at_its_end(tmp_path: Path, ends_s: str, has_ended: bool) -> None:
+    """TLS lets this certificate in for a day. So it is like a token whose connection was made before its end."""
+    config, port, mine, known = _with_a_token(tmp_path, "operator", ends_s)
     async with replica(config) as service, httpx.AsyncClient(verify=known, trust_env=False) as http:
         await until(lambda: bool(service.machine.state.cluster_id), "the cluster has begun")
         assert (await http.get(f"https://127.0.0.1:{port}/v1/cluster")).status_code == (403 if has_ended else 200)
@@ -80,12 +88,7 @@ async def test_each_request_looks_at_its_end(tmp_path: Path, ends_s: str, has_en
 
 async def test_a_stream_tells_nothing_after_its_end(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Else a guest for one night would hear of all that happens for as long as he keeps his connection."""
-    authority, (config,) = Authority(tmp_path), configs(tmp_path, 1)
-    port = config.http_listen.rpartition(":")[2]
-    config = msgspec.structs.replace(config, tls=authority.issue("metasrv-1"), http_listen=f"0.0.0.0:{port}")
-    mine = without_role(tmp_path, "guest", f",URI:metasrv:reader,URI:token-ends:{time.time() + 3_600:.0f}")
-    known = ssl.create_default_context(cafile=mine.authority)
-    known.load_cert_chain(mine.certificate, mine.key)
+    config, port, mine, known = _with_a_token(tmp_path, "reader", f"{time.time() + 3_600:.0f}")
     async with replica(config) as service, httpx.AsyncClient(verify=known, trust_env=False, timeout=20) as http:
         await until(lambda: bool(service.machine.state.cluster_id), "the cluster has begun")
         await service.consensus.propose(encode(Note(kind="test", sentence="before")))

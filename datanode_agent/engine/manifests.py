@@ -6,6 +6,10 @@ where a name had been freed there is a higher one. A predecessor would prove les
 had been freed, put there by another late owner.
 """
 
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import TypeVar
+
 import structlog
 
 from datanode_agent.engine.context import Context
@@ -22,6 +26,7 @@ from groundwork.objects.manifests import newest_manifest
 from groundwork.runtime.retry import while_unavailable
 
 log = structlog.get_logger()
+T = TypeVar("T")
 MANIFESTS_KEPT_MIN = 2
 
 
@@ -40,52 +45,41 @@ class Manifests:
 
         `at_least` is a version known to exist: the listing then begins behind it. Raises Damaged, NewerFormat.
         """
-        context, config = self._context, self._context.config
-
-        def note(why: str) -> None:
-            log.warning("manifest_read_waits", region_id=region_id, why=why)
-
-        async def look() -> Manifest | None:
-            return await newest_manifest(context.store, region_id, at_least)
-
-        return await while_unavailable(context.clock, config.retry_ms, config.retry_ms_max, look, note)
+        look = partial(newest_manifest, self._context.store, region_id, at_least)
+        return await self._patiently(look, "manifest_read_waits", region_id, at_least)
 
     async def put(self, manifest: Manifest) -> Manifest | None:
         """Create this version; what stands there with our nonce (perhaps of an earlier attempt), or None: another's.
 
         Waits for as long as the store is unavailable.
         """
-        context, config = self._context, self._context.config
-        key, body = manifest_key(manifest.region, manifest.version), encode_manifest(manifest)
+        create = partial(self._create, manifest, encode_manifest(manifest))
+        return await self._patiently(create, "manifest_put_waits", manifest.region, manifest.version)
 
-        async def create() -> Manifest | None:
+    async def _create(self, manifest: Manifest, body: bytes) -> Manifest | None:
+        store, key = self._context.store, manifest_key(manifest.region, manifest.version)
+        try:
+            await store.create(key, body)
+        except AlreadyExists:
             try:
-                await context.store.create(key, body)
-            except AlreadyExists:
-                try:
-                    found = decode_manifest(await context.store.get(key), manifest.region, manifest.version)
-                except NotFound:
-                    return None  # it was there and is cleaned up already: far behind
-                return found if found.nonce == manifest.nonce else None
-            return manifest
-
-        def note(why: str) -> None:
-            log.warning("manifest_put_waits", region_id=manifest.region, version=manifest.version, why=why)
-
-        return await while_unavailable(context.clock, config.retry_ms, config.retry_ms_max, create, note)
+                found = decode_manifest(await store.get(key), manifest.region, manifest.version)
+            except NotFound:
+                return None  # it was there and is cleaned up already: far behind
+            return found if found.nonce == manifest.nonce else None
+        return manifest
 
     async def counts(self, manifest: Manifest) -> bool:
         """Whether a version that was just created counts. Waits for as long as the store is unavailable."""
-        context, config = self._context, self._context.config
-        key = manifest_key(manifest.region, manifest.version)
+        region_id, version = manifest.region, manifest.version
+        above = partial(self._context.store.list, manifest_folder(region_id), manifest_key(region_id, version))
+        return not await self._patiently(above, "manifest_check_waits", region_id, version)
 
-        async def look() -> bool:
-            return not await context.store.list(manifest_folder(manifest.region), key)
-
+    def _patiently(self, attempt: Callable[[], Awaitable[T]], event: str, region_id: int, version: int) -> Awaitable[T]:
         def note(why: str) -> None:
-            log.warning("manifest_check_waits", region_id=manifest.region, version=manifest.version, why=why)
+            log.warning(event, region_id=region_id, version=version, why=why)
 
-        return await while_unavailable(context.clock, config.retry_ms, config.retry_ms_max, look, note)
+        config = self._context.config
+        return while_unavailable(self._context.clock, config.retry_ms, config.retry_ms_max, attempt, note)
 
     async def commit(self, manifest: Manifest) -> Manifest:
         """The owner's next version (flush, compaction). Raises Fenced; never looks for another number to use."""

@@ -7,8 +7,7 @@ below its own. It never seals a lane that metasrv has not ended. In a long repla
 """
 
 import asyncio
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections import OrderedDict
 from dataclasses import dataclass
 
 import structlog
@@ -69,6 +68,9 @@ class Opener:
         # Apart, so that no region holds a slot while it waits for a pass that waits for another's manifest.
         self._reads = asyncio.Semaphore(context.config.opens_parallel_max or OPENS_IN_BATCHES)
         self._claims = asyncio.Semaphore(context.config.opens_parallel_max or OPENS_IN_BATCHES)
+        # By the task that opens it: a region in its replay, and when it is to take writes. The earliest comes first.
+        self._replaying: OrderedDict[asyncio.Task[None] | None, tuple[Region, float]] = OrderedDict()
+        self._watch: asyncio.Task[None] | None = None
 
     def announce(self, region_id: int, order: Order) -> None:
         """This order is about to be carried out: one pass of each lane that it names will serve all such regions."""
@@ -95,8 +97,7 @@ class Opener:
         lane.receivers[region.region_id] = region
         claimed_ms = self._context.clock.now_ms()
         self._context.metrics.claim_s.observe((claimed_ms - began_ms) / 1000)
-        with self._writes_taken_soon(region):
-            found = await self._replay(region, manifest, warm)
+        found = await self._replay(region, manifest, warm)
         rows, damage, told = found.rows, found.damage, found.digest
         self._check_schemas(region, told.schema_version)
         if order.accept_loss:
@@ -207,31 +208,34 @@ class Opener:
 
     # ---------------------------------------------------------------- replay
 
-    @contextmanager
-    def _writes_taken_soon(self, region: Region) -> Iterator[None]:
-        """Let the region take writes once its replay has gone on for long. One that never waits needs no task."""
-
-        async def wait() -> None:
-            await self._context.clock.sleep(LONG_REPLAY_MS)
-            region.step(Trigger.CLAIMED)
-
-        loop = asyncio.get_running_loop()
-        waiting: list[asyncio.Task[None]] = []
-        next_turn = loop.call_soon(lambda: waiting.append(loop.create_task(wait())))
-        try:
-            yield
-        finally:
-            next_turn.cancel()
-            for task in waiting:
-                task.cancel()
-
     async def _replay(self, region: Region, manifest: Manifest, warm: dict[StayKey, Warm]) -> Found:
-        """What its former owners wrote, and no file has."""
-        found = Found()
-        for stay in manifest.stays:
-            if stay.end is not None:
-                found += await self._entries(region, stay, warm)
+        """What its former owners wrote, and no file has. Once that has taken long, the region takes writes."""
+        found, opening = Found(), region.task
+        self._replaying[opening] = region, self._context.clock.now_ms() + LONG_REPLAY_MS
+        if self._watch is None or self._watch.done():
+            self._watch = asyncio.create_task(self._watch_replays(), name="long replays")
+        try:
+            for stay in manifest.stays:
+                if stay.end is not None:
+                    found += await self._entries(region, stay, warm)
+        finally:
+            self._replaying.pop(opening, None)
         return found
+
+    async def _watch_replays(self) -> None:
+        clock = self._context.clock
+        while self._replaying:
+            opening, (region, due_ms) = next(iter(self._replaying.items()))
+            if (left_ms := due_ms - clock.now_ms()) > 0:
+                await clock.sleep(left_ms)
+            # A newer order may just have cancelled this opening. Nothing is claimed under its epoch yet.
+            if self._replaying.pop(opening, None) and region.task is opening:
+                region.step(Trigger.CLAIMED)
+
+    def close(self) -> None:
+        """Stop watching the replays."""
+        if self._watch is not None:
+            self._watch.cancel()
 
     async def _entries(self, region: Region, stay: Stay, warm: dict[StayKey, Warm]) -> Found:
         assert stay.end is not None

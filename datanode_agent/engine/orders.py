@@ -361,6 +361,7 @@ class OrderExecutor:
         for task in tasks:
             task.cancel()
         self.ahead.close()
+        self._opener.close()
         self._replays.close()
         self._tails.close()
         await asyncio.gather(*tasks, return_exceptions=True)

@@ -148,7 +148,7 @@ class LaneReplay:
         async def read() -> Demux:
             demux = first.again()
             began_ms = self._context.clock.now_ms()
-            start, until = demux.start, end
+            start, until = demux.start, self.end if end is None else end
             if until is None:
                 start = await self._feed(demux, start, None)
                 until = await self.seal()

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from datanode_agent.engine.opening import LONG_REPLAY_MS
 from groundwork.core.ids import Lane
 from groundwork.core.orders import OrderKind
 from groundwork.core.reports import RegionFailed
@@ -72,6 +73,40 @@ async def test_p1_the_next_owner_has_what_was_written_during_a_replay_that_never
     await c.open(30, over=[Lane("a", 1, 0), b.lane])
     assert await c.rows(30) == [*OLD, NEW]
     await c.kill()
+
+
+@pytest.mark.parametrize("turns", range(3))
+async def test_p2_a_newer_order_takes_no_write_before_its_own_claim(bucket: Bucket, turns: int) -> None:
+    """P2: also where it comes in the very moment in which the replay under the older order has taken long."""
+    a = await Node(bucket, "a", 1).start()
+    await a.open(10)
+    for row in OLD:
+        await a.put(10, [row])
+    await a.kill()
+    log, claimed, steps = SlowLog(a.lane), asyncio.Event(), list[str]()
+
+    async def only_one_claim(operation: str, key: str, when: str) -> None:
+        await log(operation, key, when)
+        if "/manifest/" in key and claimed.is_set():
+            await log.open.wait()
+        elif "/manifest/" in key and when == "after":
+            steps.append(operation)
+            if steps[-2:] == ["create", "list"]:
+                claimed.set()
+
+    b = await Node(bucket, "b", 2, gate=only_one_claim).start()
+    b.tell(order(OrderKind.OPEN, 20, over=[a.lane]))
+    await claimed.wait()
+    await asyncio.sleep(LONG_REPLAY_MS / 1000)
+    for _ in range(turns):
+        await asyncio.sleep(0)
+    b.tell(order(OrderKind.OPEN, 30, over=[a.lane]))
+    await asyncio.sleep(1)
+    assert b.state() == "opening"
+    log.open.set()
+    await b.put(30, [NEW])
+    assert await b.rows(30) == [*OLD, NEW]
+    await b.kill()
 
 
 async def test_a_column_that_is_new_can_be_written_during_a_replay(bucket: Bucket) -> None:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from groundwork.core.table import Table
 from groundwork.core.wire import table_from_wire
-from groundwork.runtime.config import KafkaConfig, ObjectStoreConfig
+from groundwork.runtime.config import KafkaConfig, ObjectStoreConfig, TlsConfig
 from metactl.asking import Metasrv
 from metactl.drill.inputs import TABLE, create_table_sql
 from metactl.drill.routing import table_serves
@@ -21,6 +21,7 @@ from metactl.local.cluster import Cluster
 from metactl.local.layout import Layout, LocalTiming, StoreKind, plan_layout, plan_stores, ports_needed
 from metactl.local.ports import PortHolder
 from metactl.stores import lead
+from tests.authority import Authority
 from tests.links import Links
 
 
@@ -30,6 +31,7 @@ class Bench:
     metasrv: Metasrv
     frontends: list[str]
     table: Table
+    operator: TlsConfig | None
 
 
 def cpu_s(cluster: Cluster, name: str) -> float:
@@ -57,18 +59,20 @@ def sites_apart(layout: Layout, between_ms: float) -> Iterator[Layout]:
 
 
 @contextmanager
-def three_stores(folder: Path, between_ms: float) -> Iterator[tuple[Cluster, list[str]]]:
+def three_stores(
+    folder: Path, between_ms: float, authority: Authority | None = None
+) -> Iterator[tuple[Cluster, list[str]]]:
     """The stores of three sites and nothing else, with their addresses. The first one leads."""
     ports, cluster_id = PortHolder(), secrets.token_hex(16)
     free = (f"127.0.0.1:{port}" for port in ports.take(6))
-    members = tuple(plan_stores(folder, free, cluster_id, None, ""))
+    members = tuple(plan_stores(folder, free, cluster_id, authority.of_member if authority else None, ""))
     addresses = [member.listen for member in members]
     planned = Layout(folder, cluster_id, members, LocalTiming())
     try:
         with sites_apart(planned, between_ms) as layout, Cluster(layout) as cluster:
             cluster.start()
             cluster.wait_ready()
-            lead(addresses, None, "store-1")
+            lead(addresses, authority.issue("operator", "operator") if authority else None, "store-1")
             yield cluster, addresses
     finally:
         ports.close()
@@ -83,15 +87,18 @@ def running(
     stores: StoreKind = "shared",
     between_ms: float = 0,
     kafka: KafkaConfig | None = None,
+    tls: bool = False,
 ) -> Iterator[Bench]:
     folder = Path(tempfile.mkdtemp(prefix="metasrv-bench-"))
-    ports = PortHolder()
+    ports, authority = PortHolder(), Authority(folder / "pki") if tls else None
+    operator = authority.issue("operator", "operator") if authority else None
     taken = ports.take(ports_needed(datanode_sites, stores))
     planned = plan_layout(
-        folder, taken, timing, datanode_sites=datanode_sites, objects=objects, stores=stores, kafka=kafka
-    )
+        folder, taken, timing, datanode_sites=datanode_sites, objects=objects, stores=stores, kafka=kafka,
+        tls=authority.of_member if authority else None,
+    )  # fmt: skip
     # Those that survive a site first: a benchmark need not find out that the others are gone.
-    metasrv = Metasrv(planned.metasrv_addresses[::-1], planned.cluster_id)
+    metasrv = Metasrv(planned.metasrv_addresses[::-1], planned.cluster_id, operator)
     frontends = [m.http for m in reversed(planned.of("frontend"))]
     try:
         with sites_apart(planned, between_ms) as layout, Cluster(layout) as cluster:
@@ -99,7 +106,7 @@ def running(
             cluster.wait_ready()
             run_sql(frontends[0], create_table_sql(TABLE, regions))
             until("every region serves", lambda: table_serves(lambda: metasrv.routes(TABLE)))
-            yield Bench(cluster, metasrv, frontends, table_from_wire(metasrv.routes(TABLE).table))
+            yield Bench(cluster, metasrv, frontends, table_from_wire(metasrv.routes(TABLE).table), operator)
     finally:
         metasrv.close()
         ports.close()

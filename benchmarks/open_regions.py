@@ -2,6 +2,8 @@
 
     .venv/bin/python -m benchmarks.open_regions [--megabytes 100] [--rows-per-entry 100] [--regions 100 1000]
     ... --sites                 from the stores of three sites, as a datanode beside the one that leads
+    ... --sites 2               the same, as a datanode in another site
+    ... --fields 200            of a wide table: each manifest has its schema
     ... --latency-ms 20         from a real S3 server, with so much more for each request (make services)
     ... --ahead                 after reading ahead, as a datanode does while the lease of the lost one runs out
 
@@ -39,14 +41,6 @@ from groundwork.runtime.free_memory import keep_free_memory
 from groundwork.runtime.workers import ThreadWorkers, take_short_turns
 from tests.services.s3 import s3_bucket
 
-SCHEMA = Schema(
-    1,
-    (
-        Column("host", "string", ColumnRole.TAG),
-        Column("ts", "timestamp_ns", ColumnRole.TIME),
-        *(Column(f"f{n}", "float64", ColumnRole.FIELD) for n in range(4)),
-    ),
-)
 TABLE = 1
 LOST = Lane("a", 1, 0)
 AHEAD_MS = 2_000  # of a lease of 3 s: the first heartbeat has to be missed
@@ -59,19 +53,24 @@ class Always:
         return True
 
 
-def orders(regions: list[int], epoch: int, *over: Lane) -> Orders:
+def schema_with(fields: int) -> Schema:
+    key = Column("host", "string", ColumnRole.TAG), Column("ts", "timestamp_ns", ColumnRole.TIME)
+    return Schema(1, (*key, *(Column(f"f{n}", "float64", ColumnRole.FIELD) for n in range(fields))))
+
+
+def orders(schema: Schema, regions: list[int], epoch: int, *over: Lane) -> Orders:
     opening = tuple(Order(region, TABLE, OrderKind.OPEN, epoch, over=over) for region in regions)
-    return Orders(epoch, opening, tables=(Table(TABLE, "cpu", SCHEMA, partitions=len(regions)),))
+    return Orders(epoch, opening, tables=(Table(TABLE, "cpu", schema, partitions=len(regions)),))
 
 
-def batch(rows: int, seed: int) -> bytes:
+def batch(schema: Schema, rows: int, seed: int) -> bytes:
     rng = np.random.default_rng(seed)
     columns: list[pa.Array[Any]] = [
         pa.array([f"host-{n % 20}" for n in range(rows)]),
         pa.array(np.arange(rows, dtype=np.int64) + seed * rows, type=pa.timestamp("ns")),
-        *(pa.array(rng.random(rows)) for _ in range(4)),
+        *(pa.array(rng.random(rows)) for _ in schema.columns[2:]),
     ]
-    return pa.RecordBatch.from_arrays(columns, schema=arrow_schema(SCHEMA)).serialize().to_pybytes()
+    return pa.RecordBatch.from_arrays(columns, schema=arrow_schema(schema)).serialize().to_pybytes()
 
 
 class Bench:
@@ -102,14 +101,14 @@ class Bench:
             await self.clock.sleep(5)
 
 
-async def crash(bench: Bench, regions: list[int], size: int, rows: int) -> int:
+async def crash(bench: Bench, schema: Schema, regions: list[int], size: int, rows: int) -> int:
     """A datanode writes so many bytes and is gone; how many entries these were."""
     a = bench.engine("a")
     await a.start(1, 1)
     a.admit([0])
-    a.apply(orders(regions, 10))
+    a.apply(orders(schema, regions, 10))
     await bench.serving(len(regions))
-    bodies = [batch(rows, seed) for seed in range(16)]
+    bodies = [batch(schema, rows, seed) for seed in range(16)]
     writes = size // len(bodies[0])
     for first in range(0, writes, 256):
         group = [
@@ -133,9 +132,9 @@ async def plain_read(bench: Bench) -> tuple[int, float]:
 
 
 async def run(count: int, given: argparse.Namespace, place: ObjectStoreConfig) -> float:
-    bench = Bench(place)
+    bench, schema = Bench(place), schema_with(given.fields)
     regions = [region_id(TABLE, n) for n in range(count)]
-    writes = await crash(bench, regions, given.megabytes * 1_000_000, given.rows_per_entry)
+    writes = await crash(bench, schema, regions, given.megabytes * 1_000_000, given.rows_per_entry)
     read, read_ms = await plain_read(bench)
     b = bench.engine("b")
     await b.start(2, 1)
@@ -145,7 +144,7 @@ async def run(count: int, given: argparse.Namespace, place: ObjectStoreConfig) -
         await bench.clock.sleep(AHEAD_MS)
     bench.reports.clear()
     began, cpu_s = bench.clock.now_ms(), time.process_time()
-    b.apply(orders(regions, 20, LOST))
+    b.apply(orders(schema, regions, 20, LOST))
     await bench.serving(count)
     open_ms, cpu_ms = bench.clock.now_ms() - began, (time.process_time() - cpu_s) * 1000
     entries = sum(r.replayed_entries for r in bench.reports)
@@ -173,7 +172,8 @@ def main() -> None:
     parser.add_argument("--megabytes", type=int, default=100)
     parser.add_argument("--rows-per-entry", type=int, default=100)
     parser.add_argument("--latency-ms", type=int, default=0)
-    parser.add_argument("--sites", action="store_true")
+    parser.add_argument("--sites", type=int, nargs="?", const=1, choices=(1, 2))
+    parser.add_argument("--fields", type=int, default=4)
     parser.add_argument("--ahead", action="store_true")
     parser.add_argument("--regions", type=int, nargs="+", default=[100, 1000])
     args = parser.parse_args()
@@ -188,7 +188,8 @@ def main() -> None:
             if args.latency_ms:
                 place = ends.enter_context(s3_bucket(Path(folder), args.latency_ms))
             elif args.sites:
-                place = ObjectStoreConfig(sites=tuple(ends.enter_context(three_stores(Path(folder), 0))[1]))
+                _, addresses = ends.enter_context(three_stores(Path(folder), 0))
+                place = ObjectStoreConfig(sites=(addresses.pop(args.sites - 1), *addresses))
             took[count] = uvloop.run(run(count, args, place))
     least, most = min(took), max(took)
     if most > least:

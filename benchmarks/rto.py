@@ -7,6 +7,7 @@
     ... --fault=witnessed                                           a process beside it sees the death: goal 1 s
     ... --fault=witnessed --standby                                 and whoever gets its regions reads along in its log
     ... --fault=site --between-ms 20                                a site is lost with its store and all leaders
+    ... --tls                                                       with mutual TLS, as between real hosts
 
 Prints the phases, the total over the lease, and for how long the new owners waited for a processor that others had. The
 datanodes that are killed own all the regions measured. With --rate they decide by themselves what to flush and when;
@@ -91,6 +92,7 @@ def main() -> None:
     options.add_argument("--between-ms", type=float, default=0, help="between sites, there and back")
     options.add_argument("--rate", type=int, default=0)
     options.add_argument("--seconds", type=int, default=60)
+    options.add_argument("--tls", action="store_true")
     options.add_argument("--s3", action="store_true")
     options.add_argument("--kafka", action="store_true")
     options.add_argument("--latency-ms", type=int, default=0)
@@ -115,7 +117,7 @@ def measure(given: argparse.Namespace, objects: ObjectStoreConfig | None, kafka:
     site = given.fault == "site"
     stores: StoreKind = "sites" if site else "shared"
     sites, hit = (DATANODE_SITES, ("dn-1", "dn-2")) if site else ((1, 2), ("dn-1",))
-    with running(2 * given.regions, timing, sites, objects, stores, given.between_ms, kafka) as bench:
+    with running(2 * given.regions, timing, sites, objects, stores, given.between_ms, kafka, given.tls) as bench:
         before = bench.metasrv.routes(TABLE)
         regions = [r.region_id for r in before.routes if r.node_id in hit]
         assert regions, f"{', '.join(hit)} got no regions: there is nothing to lose"
@@ -130,7 +132,7 @@ def measure(given: argparse.Namespace, objects: ObjectStoreConfig | None, kafka:
             load.start_live(interval_s=len(bench.table.region_ids) / LIVE_WRITES_A_SECOND)
         until("live", lambda: len({a.region_id for a in load.acks[bulk:]}) == len(bench.table.region_ids), load.check)
         if site:
-            lead_where_it_hits(bench.cluster, bench.metasrv)
+            lead_where_it_hits(bench.cluster, bench.metasrv, bench.operator)
         held, since = unflushed(bench, hit), len(load.acks)
         at_first = used(bench, hit)
         fault = strike(bench.cluster, given.fault, before)

@@ -22,7 +22,7 @@ import pyarrow.parquet as pq
 import structlog
 import uvloop
 
-from benchmarks.open_regions import SCHEMA, TABLE, Bench, orders
+from benchmarks.open_regions import TABLE, Bench, orders, schema_with
 from groundwork.core.arrow import arrow_schema
 from groundwork.core.ids import Lane, region_id
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
@@ -31,6 +31,7 @@ from groundwork.runtime.config import ObjectStoreConfig
 REGION = region_id(TABLE, 0)
 WRITE_ROWS = 50_000
 HOSTS = 200
+SCHEMA = schema_with(fields=4)
 TOLD = arrow_schema(SCHEMA)
 
 
@@ -48,7 +49,7 @@ async def fill(root: Path, rows: int, files: int, together: bool) -> None:
     a = bench.engine("a")
     await a.start(1, 1)
     a.admit([0])
-    a.apply(orders([REGION], 10))
+    a.apply(orders(SCHEMA, [REGION], 10))
     await bench.serving(1)
     each = rows // files
     for file in range(files):
@@ -82,7 +83,7 @@ async def scan(root: Path, turn: int, columns: list[str]) -> None:
     b = bench.engine("a")
     await b.start(turn, 1)
     b.admit([0])
-    b.apply(orders([REGION], 10 * turn, Lane("a", turn - 1, 0)))
+    b.apply(orders(SCHEMA, [REGION], 10 * turn, Lane("a", turn - 1, 0)))
     await bench.serving(1)
     reset()
     before_mb, rows, schema = memory_mb("VmRSS"), 0, None

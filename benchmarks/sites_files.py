@@ -2,6 +2,7 @@
 
     .venv/bin/python -m benchmarks.sites_files                  at 0 ms between sites
     .venv/bin/python -m benchmarks.sites_files --between-ms 20  there and back
+    .venv/bin/python -m benchmarks.sites_files --only reads     parts of a file as queries read them, with mutual TLS
 
 A directory on the same disk takes turns with the stores. All sites are on one disk here, and share its speed. For the
 second part, site 3 loses its disk and is filled again while somebody appends 1 KB to a lane in each other site.
@@ -16,6 +17,7 @@ import tempfile
 import time
 from collections import defaultdict
 from collections.abc import Callable, Mapping
+from functools import partial
 from pathlib import Path
 
 import uvloop
@@ -25,12 +27,15 @@ from benchmarks.sites import console, lane_appends, percentiles, repeated, row
 from groundwork.core.ports import ObjectStore
 from groundwork.objects.directory import DirectoryStore
 from groundwork.objects.sites import SitesStore
+from groundwork.runtime.free_memory import keep_free_memory
 from groundwork.runtime.workers import ThreadWorkers
 from metactl.drill.waiting import until
 from metactl.local.cluster import Cluster
 from metactl.stores import statuses
+from tests.authority import Authority
 
 SIZES = ((1, 4), (8, 2), (32, 2))  # MiB, and how many at once
+PARTS = ((64, 1), (64, 8), (1_024, 8), (8_192, 2))  # KiB, and how many at once
 ROUNDS = 3
 FILE_MIB = 8
 WRITERS = (1, 32)
@@ -56,17 +61,19 @@ class Written:
         await store.delete([f"{folder}/{number}" for number in range(len(laps))])
 
 
+def used_by(cluster: Cluster) -> float:
+    """Seconds of processor time, in this process and in all stores."""
+    return time.process_time() + sum(cpu_s(cluster, member.name) for member in cluster.layout.members)
+
+
 async def large_bodies(stores: Mapping[str, ObjectStore], cluster: Cluster, given: argparse.Namespace) -> None:
     """MB/s of each, and the processor time of this process and of all stores. The first one is the base."""
-
-    def used_s() -> float:
-        return time.process_time() + sum(cpu_s(cluster, member.name) for member in cluster.layout.members)
 
     for mib, callers in SIZES:
         body, found = secrets.token_bytes(mib << 20), {what: Written() for what in stores}
         for _ in range(ROUNDS):
             for what, store in stores.items():
-                await found[what].add(store, body, callers, given.seconds / ROUNDS, used_s)
+                await found[what].add(store, body, callers, given.seconds / ROUNDS, partial(used_by, cluster))
         base = next(iter(found.values()))
         for what, one in found.items():
             rate = one.mb / one.took_s
@@ -135,15 +142,34 @@ async def measure(folder: Path, given: argparse.Namespace) -> None:
     workers.close()
 
 
+async def measure_reads(folder: Path, given: argparse.Namespace) -> None:
+    """With certificates, as real sites have them. The reader is in a site that does not lead."""
+    keep_free_memory()  # as a datanode does
+    workers, authority = ThreadWorkers("bench", 4), Authority(folder / "pki")
+    with three_stores(folder, given.between_ms, authority) as (cluster, addresses):
+        stores: dict[str, ObjectStore] = {
+            "a directory": DirectoryStore(folder / "directory", workers),
+            "the stores": SitesStore([addresses[1]], authority.issue("dn-1")),
+        }
+        for store in stores.values():
+            await store.create("file", secrets.token_bytes(FILE_MIB << 20))
+        for (kib, callers), (what, store) in itertools.product(PARTS, stores.items()):
+            before_s = used_by(cluster)
+            laps, took_s = await repeated(partial(store.get_part, "file", 0, kib << 10), callers, given.seconds)
+            cost = f"  {(used_by(cluster) - before_s) / len(laps) * 1_000:.2f} ms of processor time"
+            row(f"{kib:,} KiB, {callers} at once, {what}", laps, took_s, "" if given.between_ms else cost)
+    workers.close()
+
+
 def main() -> None:
     options = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    options.add_argument("--only", choices=("large", "refill"))
+    options.add_argument("--only", choices=("large", "refill", "reads"))
     options.add_argument("--between-ms", type=float, default=0)
     options.add_argument("--seconds", type=float, default=4)
     options.add_argument("--megabytes", type=int, default=800, help="that are copied")
     given = options.parse_args()
     with tempfile.TemporaryDirectory(prefix="metasrv-bench-") as path:
-        uvloop.run(measure(Path(path), given))
+        uvloop.run((measure_reads if given.only == "reads" else measure)(Path(path), given))
 
 
 if __name__ == "__main__":

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from groundwork.core.errors import BadInput
 from groundwork.protos.metasrv.v1 import routes_pb2
 from groundwork.runtime.clock import boottime_ms
+from groundwork.runtime.config import TlsConfig
 from metactl.asking import Metasrv, Unreachable
 from metactl.drill.timeline import Fault
 from metactl.drill.waiting import until
@@ -45,7 +46,7 @@ def aim_of(name: str) -> Aim:
     return AIMS[name]
 
 
-def lead_where_it_hits(cluster: Cluster, metasrv: Metasrv) -> str:
+def lead_where_it_hits(cluster: Cluster, metasrv: Metasrv, tls: TlsConfig | None = None) -> str:
     """Have a replica and a store of the site that will be lost lead the others; who they are."""
     to, *stores = (m.name for kind in ("metasrv", "store") for m in cluster.layout.of(kind) if m.site == LOST_SITE)
 
@@ -58,7 +59,7 @@ def lead_where_it_hits(cluster: Cluster, metasrv: Metasrv) -> str:
 
     until(f"{to} leads", leads, deadline_s=LEADER_DEADLINE_S)
     for store in stores:
-        lead([m.listen for m in cluster.layout.of("store")], None, store)
+        lead([m.listen for m in cluster.layout.of("store")], tls, store)
     return " and ".join([to, *stores])
 
 

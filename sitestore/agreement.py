@@ -7,7 +7,7 @@ import asyncio
 import contextlib
 import math
 from collections import deque
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TypeVar
 
 import grpc.aio
@@ -66,16 +66,30 @@ class Agreement:
         self._asked_s.append(asyncio.get_running_loop().time())
 
         async def ask(leader: "pb_grpc.SitesAsyncStub") -> Outcome | None:
-            try:
-                request = pb.ProposeRequest(command=raw, cluster_id=self._cluster_id)
-                reply = await self._while_it_leads(leader.Propose(request, timeout=ANSWER_S), HANDED_OVER_S)
-            except TimeoutError as error:
-                raise StoreUnavailable("the site that led did not answer, and is no longer followed") from error
-            except grpc.aio.AioRpcError as error:
-                raise StoreUnavailable(f"the site that led did not answer: {error.details()}") from error
-            return Outcome(reply.outcome) if reply.leads else None
+            return (await self._forward(leader, raw))[0]
 
         return await self._at_leader(lambda: self.propose(raw), ask)
+
+    async def commit_each(self, several: Sequence[Command]) -> list[Outcome]:
+        """As commit(), with one call to the leader. Those that it certainly has not committed go by themselves."""
+        leader = self._sites.get(self._consensus.leadership().leader_id or "")
+        told = [] if leader is None else await self._forward(leader, *map(commands.encode, several))
+        outcomes = {at: outcome for at, outcome in enumerate(told) if outcome is not None}
+        self._asked_s.extend([asyncio.get_running_loop().time()] * len(outcomes))
+        left = [at for at in range(len(several)) if at not in outcomes]
+        outcomes.update(zip(left, await asyncio.gather(*(self.commit(several[at]) for at in left)), strict=True))
+        return [outcomes[at] for at in range(len(several))]
+
+    async def _forward(self, leader: "pb_grpc.SitesAsyncStub", raw: bytes, *also: bytes) -> list[Outcome | None]:
+        """What propose() returned there, for each command that it has begun."""
+        try:
+            request = pb.ProposeRequest(command=raw, also=also, cluster_id=self._cluster_id)
+            reply = await self._while_it_leads(leader.Propose(request, timeout=ANSWER_S), HANDED_OVER_S)
+        except TimeoutError as error:
+            raise StoreUnavailable("the site that led did not answer, and is no longer followed") from error
+        except grpc.aio.AioRpcError as error:
+            raise StoreUnavailable(f"the site that led did not answer: {error.details()}") from error
+        return [Outcome(one.outcome) if one.leads else None for one in (reply, *reply.also)]
 
     async def propose(self, raw: bytes) -> Outcome | None:
         """Commit it here; None where this site does not lead, and it certainly was not committed."""

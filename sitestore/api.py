@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Mapping, Sized
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 import grpc
 
@@ -12,6 +12,7 @@ from groundwork.core.errors import BadInput, NotFound, StoreUnavailable
 from groundwork.objects.keys import check_key, check_prefix
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import ObjectsServicer, OperatorsServicer, SitesServicer
+from groundwork.runtime.uploads import field_head
 from sitestore.agreement import Agreement
 from sitestore.copies import Copies
 from sitestore.core import commands
@@ -27,8 +28,8 @@ GET_BYTES_MAX = 8 << 20
 FETCHED_AT_ONCE = 64  # for one request, of the bodies that this site lacks: each takes a way to another site and back
 KEYS_MAX = 1_000  # in one request
 LISTED_MAX = 5_000  # in one answer: each takes a way to the leader and back, and who seals a lane waits for them
-# Messages with several creates that are committed at once. Each create is a call to the leader, which hangs up on who
-# has too many under way; and an append waits for all that came before it.
+# Messages with several creates that are committed at once. The leader takes only so many commands and calls,
+# and an append waits for all that came before it.
 SHARED_CREATES_MAX = 4
 
 
@@ -53,7 +54,7 @@ class Objects(ObjectsServicer):
         if len(taken) == 1:
             return pb.CreateReply(existed=await self._agreement.commit(taken[0]) is Outcome.EXISTED)
         async with self._shared_creates:
-            first, *others = await asyncio.gather(*map(self._agreement.commit, taken))
+            first, *others = await self._agreement.commit_each(taken)
         also = [pb.CreateReply(existed=outcome is Outcome.EXISTED) for outcome in others]
         return pb.CreateReply(existed=first is Outcome.EXISTED, also=also)
 
@@ -131,7 +132,9 @@ class Objects(ObjectsServicer):
         end = min(request.end, body.size)
         for number in range(request.start // PIECE_BYTES, -(-end // PIECE_BYTES)):
             piece, at = await self._piece(request.key, body, number, without), number * PIECE_BYTES
-            yield pb.Piece(body=piece[max(0, request.start - at) : end - at])
+            part = memoryview(piece)[max(0, request.start - at) : end - at]
+            # It is encoded here, since protobuf would copy it three times.
+            yield cast(pb.Piece, field_head(pb.Piece.BODY_FIELD_NUMBER, len(part)) + part)
 
     def _store_at(self, address: str) -> str:
         if address not in self._names:
@@ -174,8 +177,18 @@ class Sites(SitesServicer):
         self._agreement, self._copies = agreement, copies
 
     async def Propose(self, request: pb.ProposeRequest, context: Any) -> pb.ProposeReply:
-        commands.check(request.command)
-        outcome = await self._agreement.propose(request.command)
+        _check_count("also", request.also)
+        raws = [request.command, *request.also]
+        for raw in raws:
+            commands.check(raw)
+        if len(raws) == 1:
+            return await self._propose(raws[0])
+        first, *also = await asyncio.gather(*map(self._propose, raws))
+        first.also.extend(also)
+        return first
+
+    async def _propose(self, raw: bytes) -> pb.ProposeReply:
+        outcome = await self._agreement.propose(raw)
         return pb.ProposeReply(leads=outcome is not None, outcome=outcome or 0)
 
     async def Latest(self, request: pb.LatestRequest, context: Any) -> pb.LatestReply:

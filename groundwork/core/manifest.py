@@ -13,6 +13,7 @@ Each version is created by put-if-absent under exactly the next number; the nonc
 """
 
 from collections.abc import Collection, Iterable, Mapping
+from functools import lru_cache
 from itertools import dropwhile
 from typing import NamedTuple
 
@@ -25,6 +26,7 @@ from groundwork.core.ids import Count, Lane, Token, partition_of, table_of
 from groundwork.core.table import Schema, Table
 
 FORMAT_VERSION = 1
+TABLES_KEPT = 32  # decoded, for the manifests of their other regions
 RowOrder = tuple[int, int]  # (epoch, sequence) of a row: the last write wins by it
 StayKey = tuple[Lane, int]  # a stay is named by its lane and the epoch of the claim that began it
 
@@ -287,9 +289,14 @@ class _Format(msgspec.Struct):
     format: int
 
 
+class _Stored(Manifest, frozen=True, kw_only=True):
+    table: msgspec.Raw  # type: ignore[assignment]  # it is most of the bytes, and the same in all its regions
+
+
 _file = msgspec.json.Decoder(_File)
 _format = msgspec.json.Decoder(_Format)
-_manifest = msgspec.json.Decoder(Manifest)
+_stored = msgspec.json.Decoder(_Stored)
+_table = lru_cache(TABLES_KEPT)(msgspec.json.Decoder(Table).decode)
 
 
 def encode_manifest(manifest: Manifest) -> bytes:
@@ -309,7 +316,8 @@ def decode_manifest(body: bytes, region: int, version: int) -> Manifest:
         file = _file.decode(body)
         if f"{crc32(file.manifest):08x}" != file.crc:
             raise Damaged(f"{name} fails its checksum")
-        manifest = _manifest.decode(file.manifest)
+        stored = _stored.decode(file.manifest)
+        manifest = Manifest(**msgspec.structs.asdict(stored) | {"table": _table(bytes(stored.table))})
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise Damaged(f"{name} is damaged: {error}") from error
     if (manifest.region, manifest.version) != (region, version):

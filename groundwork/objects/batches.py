@@ -17,7 +17,8 @@ _Answer = asyncio.Future[tuple[R] | None]  # None: the call was left out of its 
 ALONE_MAX = 8
 BATCH_MAX = 256  # callers go on with the results of one batch while the next one is done
 URGENT_FOLDERS = ("lanes/", "probes/")  # appends, seals and probes never wait for a batch, nor fail with one
-BODY_BYTES_MAX = 16 << 10  # a larger object is created by itself
+BODY_BYTES_MAX = 256 << 10  # a larger object is created by itself. The manifest of a wide table may have half of it
+BATCH_BYTES_MAX = 4 << 20
 LOOK_S = 0.02  # how often the progress of a batch is checked
 QUICK_ITEMS = 100  # fewer items between two checks, while the event loop is idle, mean that the disk is slow
 STARVED_ITEMS = 16  # fewer items, while the event loop is busy, mean that it keeps the thread from running
@@ -38,29 +39,34 @@ class Batches(Generic[A, R]):
         self._one, self._many, self._alone_max = one, many, alone_max
         self._under_way = 0
         self._next: list[tuple[A, _Answer[R]]] | None = None  # the batch that has not begun yet
+        self._next_bytes = 0
         self._tasks: set[asyncio.Task[None]] = set()
 
-    async def call(self, asked: A, key: str = "") -> R:
-        """Do one call for `key`. It joins no batch that has begun, so a read sees all that was acknowledged before."""
-        if key.startswith(URGENT_FOLDERS):
+    async def call(self, asked: A, key: str = "", size: int = 0) -> R:
+        """Do one call for `key`, with a body of that size.
+
+        It joins no batch that has begun, so a read sees all that was acknowledged before.
+        """
+        if key.startswith(URGENT_FOLDERS) or size > BODY_BYTES_MAX:
             return await self._one(asked)
         self._under_way += 1
         try:
-            answer = await self._join(asked) if self._under_way > self._alone_max else None
+            answer = await self._join(asked, size) if self._under_way > self._alone_max else None
             return await self._one(asked) if answer is None else answer[0]
         finally:
             self._under_way -= 1
 
-    def _join(self, asked: A) -> "_Answer[R]":
+    def _join(self, asked: A, size: int) -> "_Answer[R]":
         loop = asyncio.get_running_loop()
-        if self._next is None or len(self._next) == BATCH_MAX:
+        if self._next is None or len(self._next) == BATCH_MAX or self._next_bytes + size > BATCH_BYTES_MAX:
             batch: list[tuple[A, _Answer[R]]] = []
-            self._next = batch
+            self._next, self._next_bytes = batch, 0
             task = loop.create_task(self._do(batch), name="batch")
             self._tasks.add(task)
             task.add_done_callback(lambda _: self._ended(task, batch))
         answer: _Answer[R] = loop.create_future()
         self._next.append((asked, answer))
+        self._next_bytes += size
         return answer
 
     def _ended(self, task: "asyncio.Task[None]", batch: "list[tuple[A, _Answer[R]]]") -> None:

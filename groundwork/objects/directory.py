@@ -21,7 +21,7 @@ import structlog
 
 from groundwork.core.errors import AlreadyExists, BadInput, NotFound, StoreUnavailable
 from groundwork.core.ports import Workers
-from groundwork.objects.batches import BODY_BYTES_MAX, Batches, BatchWorkers
+from groundwork.objects.batches import Batches, BatchWorkers
 from groundwork.objects.keys import check_key, check_prefix
 from groundwork.runtime.disk import make_folder, sync_folder
 from groundwork.runtime.file_system import is_worth_a_whole_sync, sync_whole, watched
@@ -77,10 +77,7 @@ class DirectoryStore:
 
     async def create(self, key: str, body: bytes | memoryview) -> None:
         check_key(key)
-        if len(body) <= BODY_BYTES_MAX:
-            await self._creates.call((key, body), key)
-        else:
-            await self._workers.run(lambda: self._create(key, (body,)))
+        await self._creates.call((key, body), key, len(body))
 
     async def create_of(self, key: str, pieces: Iterable[memoryview]) -> None:
         """create() of a body that comes in pieces, on a worker. What they raise leaves nothing behind."""

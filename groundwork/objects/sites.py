@@ -21,7 +21,7 @@ import grpc.aio
 import structlog
 
 from groundwork.core.errors import AlreadyExists, ForeignCluster, Lost, NotFound, StoreRefused, StoreUnavailable
-from groundwork.objects.batches import ALONE_MAX, BODY_BYTES_MAX, Batches
+from groundwork.objects.batches import ALONE_MAX, Batches
 from groundwork.objects.keys import check_key, check_prefix
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import ObjectsStub
@@ -141,7 +141,7 @@ class SitesStore:
         check_key(key)
         if len(body) <= self._logged_bytes:
             request = pb.CreateRequest(key=key, body=bytes(body), cluster_id=self._cluster_id)
-            reply = await (self._creates.call(request, key) if len(body) <= BODY_BYTES_MAX else self._create(request))
+            reply = await self._creates.call(request, key, len(body))
         else:
             reply = await self._ask(f"create {key}", lambda site: _put(site, key, body, self._cluster_id))
         if reply.existed:
@@ -185,10 +185,16 @@ class SitesStore:
         return (await self._look([key]))[0]
 
     async def _look_at_many(self, keys: Sequence[str]) -> Sequence[pb.Found]:
+        """Small ones for which an answer had no room are asked for again: to read each would take a connection."""
+        found: dict[str, pb.Found] = {}
+        left = list(dict.fromkeys(keys))
         try:
-            return await self._look(keys)
+            while left:
+                found.update(zip(left, await self._look(left), strict=True))
+                left = [key for key in left[1:] if 0 < found[key].left_out_bytes <= MESSAGE_BODY_MAX]
         except StoreUnavailable:
             return []  # each is asked for by itself, so that one object that cannot be read fails no other
+        return [found[key] for key in keys]
 
     async def _look(self, keys: Sequence[str]) -> Sequence[pb.Found]:
         for key in keys:

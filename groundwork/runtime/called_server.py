@@ -48,11 +48,11 @@ def head_of(number: int, timeout_s: float | None, metadata: Metadata = ()) -> by
     return HEAD.pack(number, FOR_EVER_MS if timeout_s is None else max(1, int(timeout_s * 1_000)), len(told)) + told
 
 
-def read(answer: bytes, deserialize: Callable[[bytes], Any]) -> Any:
+def read(answer: bytes, deserialize: Callable[[Any], Any]) -> Any:
     """What a call was answered. Raises AioRpcError."""
     try:
         if HEAD.unpack_from(answer)[1] == ANSWER:
-            return deserialize(answer[HEAD.size :])
+            return deserialize(memoryview(answer)[HEAD.size :])
         failure = msgspec.msgpack.decode(answer[HEAD.size :], type=Failure)
     except (DecodeError, msgspec.DecodeError) as error:  # whoever asks lives on: it is no defect of his
         raise error_of(grpc.StatusCode.INTERNAL, f"the answer is not one of this release: {error}") from error

@@ -1,8 +1,8 @@
 """Calls over plain streams, for the stubs and servicers that gRPC has, at a fraction of its processor time.
 
 A call with one answer shares a stream with others of its method, so that a long answer holds up only its like. One with
-many answers has its own, and gets no more of them than it takes. Calls with many requests are in uploads.py. Errors are
-those of gRPC, too. groundwork/runtime/served_calls.py is the other side.
+many answers has a stream to itself until it ends, and gets no more of them than it takes. Calls with many requests are
+in uploads.py. Errors are those of gRPC, too. groundwork/runtime/served_calls.py is the other side.
 """
 
 import asyncio
@@ -16,11 +16,12 @@ import grpc.aio
 from groundwork.runtime.called_server import CalledServer, error_of, head_of, read
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.rpc import aio_channel, transport_in_use
-from groundwork.runtime.served_calls import ANSWER, END, HEAD, TAKEN, UNTAKEN_BYTES_MAX, Metadata
+from groundwork.runtime.served_calls import ANSWER, END, END_AND_FREE, HEAD, TAKEN, UNTAKEN_BYTES_MAX, Metadata
 from groundwork.runtime.streams import Stream
 from groundwork.runtime.uploads import Uploads
 
 UNUSED_S = 10.0  # a stream without calls is given up then
+FREE_MAX = 64  # streams of one method that wait for the next call with many answers
 
 
 def plain_calls(address: str, tls: TlsConfig | None, server_name: str | None = None) -> grpc.aio.Channel:
@@ -41,6 +42,7 @@ class _Channel:
         self._server = CalledServer(*self._whom)
         self._methods: dict[str, _Method] = {}
         self._open: set[_Answers] = set()
+        self._lines: dict[str, _Lines] = {}
         self._uploads: dict[str, Uploads] = {}
 
     @cached_property
@@ -57,10 +59,11 @@ class _Channel:
         self, method: str, request_serializer: Any, response_deserializer: Any, **_: Any
     ) -> "Callable[..., _Answers]":
         """What a stub asks for."""
+        lines = self._lines.setdefault(method, _Lines(self._server, method))
 
         def call(request: Any, *, timeout: float | None = None) -> _Answers:
             self._open = {answers for answers in self._open if not answers.is_over}
-            answers = _Answers(self._server, method, request_serializer(request), response_deserializer, timeout)
+            answers = _Answers(lines, request_serializer(request), response_deserializer, timeout)
             self._open.add(answers)
             return answers
 
@@ -84,6 +87,8 @@ class _Channel:
             method.close()
         for answers in self._open:
             answers.cancel()
+        for lines in self._lines.values():
+            lines.close()
         for uploads in self._uploads.values():
             uploads.close()
         if "_grpc" in self.__dict__:
@@ -176,63 +181,105 @@ class _Method:
             return self._connection
 
 
+class _Line:
+    """A stream for calls with many answers, one after the other."""
+
+    def __init__(self) -> None:
+        self.stream: Stream
+        self.came = asyncio.Queue[bytes | None]()
+        self._taken_bytes = 0
+
+    def took(self, answer: bytes) -> None:
+        """Tell the other side now and then that it may send more."""
+        self._taken_bytes += len(answer)
+        if self._taken_bytes > UNTAKEN_BYTES_MAX // 2:
+            self.stream.send(TAKEN.pack(self._taken_bytes))
+            self._taken_bytes = 0
+
+
+class _Lines:
+    """Those of one method. A handshake of TLS costs many times a small call, so a stream is kept for the next one."""
+
+    def __init__(self, server: CalledServer, method: str) -> None:
+        self.server, self._method = server, method
+        self._free: dict[_Line, asyncio.TimerHandle] = {}
+
+    async def take(self) -> _Line:
+        """The one that was used last, or else a new one. Raises ConnectionError."""
+        while self._free:
+            line, unused = self._free.popitem()
+            unused.cancel()
+            if line.came.empty():  # else its end has come
+                return line
+        line = _Line()
+        line.stream = await self.server.connect(self._method, line.came.put_nowait)
+        return line
+
+    def give_back(self, line: _Line) -> None:
+        """All answers of its call were taken."""
+        self._free[line] = asyncio.get_running_loop().call_later(UNUSED_S, self._give_up, line)
+        if len(self._free) > FREE_MAX:
+            self._give_up(next(iter(self._free)))
+
+    def _give_up(self, line: _Line) -> None:
+        self._free.pop(line).cancel()
+        line.stream.abort()
+
+    def close(self) -> None:
+        """Give up those that are free."""
+        for line in list(self._free):
+            self._give_up(line)
+
+
 class _Answers:
     """A call with many answers: as much of a grpc.aio.UnaryStreamCall as is used."""
 
     def __init__(
-        self,
-        server: CalledServer,
-        method: str,
-        request: bytes,
-        deserialize: Callable[[bytes], Any],
-        timeout_s: float | None,
+        self, lines: _Lines, request: bytes, deserialize: Callable[[bytes], Any], timeout_s: float | None
     ) -> None:
-        self._server, self._method, self._request, self._deserialize = server, method, request, deserialize
+        self._lines, self._request, self._deserialize = lines, request, deserialize
         self._until_s = None if timeout_s is None else asyncio.get_running_loop().time() + timeout_s
-        self._came = asyncio.Queue[bytes | None]()
-        self._stream: Stream | None = None
-        self._taken_bytes = 0
+        self._line: _Line | None = None
         self.is_over = False
 
     def cancel(self) -> bool:
         """Whoever waits for the next answer gets an error."""
         was_over, self.is_over = self.is_over, True
-        if self._stream is not None:
-            self._stream.abort()
-        self._came.put_nowait(None)
+        if self._line is not None:
+            self._line.stream.abort()
+            self._line.came.put_nowait(None)
         return not was_over
 
     async def read(self) -> Any:
         """The next answer, or EOF behind the last. Raises AioRpcError."""
         try:
-            answer = await self._next()
+            line, answer = await self._next()
         except BaseException:
             self.cancel()
             raise
         _, kind, _ = HEAD.unpack_from(answer)
-        if kind != ANSWER:
+        if answer == END_AND_FREE and not self.is_over:
+            self._line = None
+            self._lines.give_back(line)
+        if kind == ANSWER:
+            line.took(answer)
+        else:
             self.cancel()
-        if kind == END:
-            return grpc.aio.EOF
-        self._taken_bytes += len(answer)
-        if self._stream is not None and self._taken_bytes > UNTAKEN_BYTES_MAX // 2:
-            self._stream.send(TAKEN.pack(self._taken_bytes))
-            self._taken_bytes = 0
-        return read(answer, self._deserialize)
+        return grpc.aio.EOF if kind == END else read(answer, self._deserialize)
 
-    async def _next(self) -> bytes:
+    async def _next(self) -> tuple[_Line, bytes]:
         left_s = None if self._until_s is None else self._until_s - asyncio.get_running_loop().time()
         try:
             async with asyncio.timeout(left_s):
-                if self._stream is None and not self.is_over:
-                    self._stream = await self._server.connect(self._method, self._came.put_nowait)
-                    self._stream.send(head_of(0, left_s) + self._request)
-                answer = await self._came.get()
+                if self._line is None and not self.is_over:
+                    self._line = await self._lines.take()
+                    self._line.stream.send(head_of(0, left_s) + self._request)
+                line = None if self.is_over else self._line
+                if line is not None and (answer := await line.came.get()) is not None:
+                    return line, answer
         except (TimeoutError, ConnectionError) as error:
-            raise self._server.failed(error) from error
-        if answer is None:
-            raise error_of(grpc.StatusCode.UNAVAILABLE, "the connection broke")
-        return answer
+            raise self._lines.server.failed(error) from error
+        raise error_of(grpc.StatusCode.UNAVAILABLE, "the connection broke")
 
     async def __aiter__(self) -> AsyncIterator[Any]:
         while (answer := await self.read()) is not grpc.aio.EOF:

@@ -8,7 +8,7 @@ import binascii
 import ssl
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any, Protocol, Self, get_args
 
@@ -47,6 +47,20 @@ def context(tls: TlsConfig, is_server: bool) -> ssl.SSLContext:
     except OSError as error:  # ssl.SSLError too
         raise BadInput("tls", f"cannot use {', '.join(filter(None, _paths(tls)))}: {error}") from error
     return made
+
+
+def client_context(tls: TlsConfig) -> ssl.SSLContext:
+    """As context(), but made anew only when the files have changed: that takes as long as a handshake."""
+    try:
+        pems = tuple(Path(path).read_bytes() for path in _paths(tls) if path)
+    except OSError:
+        return context(tls, is_server=False)  # it says what is wrong
+    return _client_context(tls, pems)
+
+
+@lru_cache(maxsize=8)
+def _client_context(tls: TlsConfig, _pems: tuple[bytes, ...]) -> ssl.SSLContext:
+    return context(tls, is_server=False)
 
 
 def check_says_role(tls: TlsConfig | None, access: Access) -> None:

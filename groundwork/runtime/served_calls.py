@@ -24,6 +24,7 @@ LOOK_AGAIN_S = 0.01
 # In an answer the second is one of these four.
 HEAD = struct.Struct("<IIH")
 ANSWER, FAILURE, END, TOOK = range(4)
+END_AND_FREE = HEAD.pack(1, END, 0)  # the stream takes another call. Release 0.5.0 says 0, and takes none
 FOR_EVER_MS = 0xFFFFFFFF
 TAKEN = struct.Struct("<I")  # bytes of answers, or of requests behind TOOK, that were taken since it was last said
 UNTAKEN_BYTES_MAX = 1 << 20  # of many answers to one call: then the next one waits
@@ -164,7 +165,7 @@ class _OneEach:
 
 
 class _Many:
-    """One call, and its many answers."""
+    """Calls with many answers, one after the other."""
 
     def __init__(self, stream: Stream, handler: Any) -> None:
         self._stream, self._handler = stream, handler
@@ -174,14 +175,17 @@ class _Many:
         stream.message_bytes_max = MESSAGE_BYTES_MAX
 
     def receive(self, message: bytes | None) -> None:
-        """The call, then how much of the answers was taken, and the end."""
-        if self._task is None and message is not None:
-            self._task = asyncio.create_task(self._answer(*_opened(self._stream, message)))
-        elif message is not None:
+        """A call, how much of the answers was taken, or the end."""
+        if message is None:
+            if self._task is not None:
+                self._task.cancel()
+        elif len(message) == TAKEN.size:
             self._untaken_bytes -= TAKEN.unpack(message)[0]
             self._taken.set()
-        elif self._task is not None:
-            self._task.cancel()
+        elif self._task is None or self._task.done():
+            self._task = asyncio.create_task(self._answer(*_opened(self._stream, message)))
+        else:
+            self._stream.abort()
 
     async def _answer(self, context: CallContext, request: bytes) -> None:
         handler, deadline = self._handler, asyncio.timeout(context.time_remaining())
@@ -191,8 +195,8 @@ class _Many:
                 aclosing(handler.unary_stream(handler.request_deserializer(request), context)) as found,
             ):
                 async for one in found:
-                    await self._send(HEAD.pack(0, ANSWER, 0) + handler.response_serializer(one))
-            last = HEAD.pack(0, END, 0)
+                    await self._send(handler.response_serializer(one))
+            last = END_AND_FREE
         except _Aborted as aborted:
             last = aborted.told(0)
         except Exception as error:  # noqa: BLE001  _unknown() logs it
@@ -203,8 +207,8 @@ class _Many:
         while max(self._untaken_bytes, self._stream.waiting_bytes) > UNTAKEN_BYTES_MAX:
             self._taken.clear()
             await self._taken.wait()
-        self._untaken_bytes += len(answer)
-        self._stream.send(answer)
+        self._untaken_bytes += HEAD.size + len(answer)
+        self._stream.send(HEAD.pack(0, ANSWER, 0), answer)
 
 
 class _Uploads:

@@ -13,7 +13,7 @@ from typing import Any, Protocol, TypeAlias
 
 from groundwork.core.errors import PermissionDenied
 from groundwork.runtime import rpc
-from groundwork.runtime.certificates import context
+from groundwork.runtime.certificates import client_context
 from groundwork.runtime.clock import rest
 from groundwork.runtime.config import TlsConfig
 
@@ -24,6 +24,7 @@ SILENT_MAX = 2  # after so many times ALIVE_S without a word the other end is go
 STRANGER_BYTES_MAX = 4 << 10
 EARLY_BYTES_MAX = 512 << 10  # more than one look at the socket brings, behind the last word of a handshake
 COPIED_BYTES = 64 << 10  # to put a smaller message together costs less than to send its parts
+_PART_BYTES_MIN = 1 << 10  # less is not kept by itself: else who sends byte by byte would take 200 times the memory
 _LENGTH = struct.Struct("<I")
 
 # Called on the loop with each message that arrives, and with None once, in the end.
@@ -71,6 +72,8 @@ class TcpStream(asyncio.Protocol):
         self._transport: asyncio.Transport
         self._receive: Receive | None = None
         self._buffer = bytearray()
+        self._parts: list[bytearray | memoryview] = []  # of a large message, which is put together only once
+        self._lacks_bytes = 0  # of that message
         self._news = asyncio.Event()
         self.is_over = False
         self._silent = 0
@@ -112,6 +115,8 @@ class TcpStream(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         """Pass on the messages that are whole."""
         self._silent = 0
+        if self._receive is not None and self._lacks_bytes:
+            data = self._gather(data, self._receive)
         if self._receive is not None and not self._buffer and len(data) > _LENGTH.size:
             (size,) = _LENGTH.unpack_from(data)
             if size == len(data) - _LENGTH.size <= self.message_bytes_max and not self._transport.is_closing():
@@ -129,12 +134,31 @@ class TcpStream(asyncio.Protocol):
             end = at + _LENGTH.size + size
             if size > self.message_bytes_max:
                 self.abort()
+            elif end - len(self._buffer) >= COPIED_BYTES:
+                self._lacks_bytes = end - len(self._buffer)
+                self._parts, self._buffer = [memoryview(self._buffer)[at + _LENGTH.size :]], bytearray()
             elif len(self._buffer) < end:
                 break
             elif size:
                 self._receive(bytes(memoryview(self._buffer)[at + _LENGTH.size : end]))
             at = end
         del self._buffer[:at]
+
+    def _gather(self, data: bytes, receive: Receive) -> bytes:
+        """Take what belongs to the large message, and pass that on if it is whole; what came behind it."""
+        taken = min(len(data), self._lacks_bytes)
+        if taken >= _PART_BYTES_MIN:
+            self._parts.append(memoryview(data)[:taken])
+        elif isinstance(last := self._parts[-1], bytearray):
+            last += data[:taken]
+        else:
+            self._parts.append(bytearray(data[:taken]))
+        self._lacks_bytes -= taken
+        if not self._lacks_bytes:
+            message, self._parts = b"".join(self._parts), []
+            if not self._transport.is_closing():
+                receive(message)
+        return data[taken:]
 
     def connection_lost(self, error: Exception | None) -> None:
         """Tell it, once."""
@@ -201,9 +225,7 @@ async def connect(
             await stream.greeted(before_tls=tls is not None)
             if tls is not None:
                 # Not before the answer: the first bytes of TLS would be read together with the mark.
-                connection = await encrypted(
-                    connection, stream, context(tls, is_server=False), server_hostname=server_name
-                )
+                connection = await encrypted(connection, stream, client_context(tls), server_hostname=server_name)
         except ssl.SSLCertVerificationError as error:
             raise PermissionDenied(f"{address} is not {server_name}: {error.verify_message}") from error
         except BaseException:

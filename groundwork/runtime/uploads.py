@@ -34,8 +34,13 @@ class WithPiece(NamedTuple):
 
     def parts(self) -> tuple[bytes, bytes | memoryview]:
         """The bytes of that request: all that comes before the piece, and the piece where it lies."""
-        field = self.request.DESCRIPTOR.fields_by_name["piece"].number << 3 | _BYTES_FIELD
-        return self.request.SerializeToString() + _varint(field) + _varint(len(self.piece)), self.piece
+        field = self.request.DESCRIPTOR.fields_by_name["piece"].number
+        return self.request.SerializeToString() + field_head(field, len(self.piece)), self.piece
+
+
+def field_head(number: int, size: int) -> bytes:
+    """What protobuf puts before so many bytes in the field of that number."""
+    return _varint(number << 3 | _BYTES_FIELD) + _varint(size)
 
 
 def _varint(number: int) -> bytes:

@@ -21,6 +21,11 @@ from tests.contracts.answering import LARGE, MUCH, Served, homes
 from tests.integration.raft.cluster import until
 
 
+async def _all(call: Any) -> list[bytes]:
+    async with asyncio.timeout(30):
+        return [answer async for answer in call]
+
+
 @homes
 async def test_answers_and_refusals_arrive(home: Any) -> None:
     """Each call gets its own answer, in whatever order; a typed error arrives with all that it says."""
@@ -243,5 +248,64 @@ async def test_a_stream_without_calls_is_given_up(monkeypatch: pytest.MonkeyPatc
         ask = channel.unary_unary("/Test/Ask", bytes, bytes)
         for _ in range(2):
             assert await ask(b"?", timeout=30) == b"?"
+            assert await _all(channel.unary_stream("/Test/Many", bytes, bytes)(b"1")) == [b"0"]
             await until(lambda: not server._streams, "the end of the stream")
+        await channel.close()
+
+
+@pytest.mark.parametrize("is_older", [False, True])
+async def test_calls_with_many_answers_follow_each_other_on_one_stream(
+    is_older: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each part of a file is such a call. A server of an older release takes only one on a stream."""
+    if is_older:
+        monkeypatch.setattr(served_calls, "END_AND_FREE", served_calls.HEAD.pack(0, served_calls.END, 0))
+    async with Served().serve() as (address, server):
+        channel, used = plain_calls(address, None), set()
+        for _ in range(4):
+            call = channel.unary_stream("/Test/Many", bytes, bytes)(b"3 large")
+            assert await call.read() == bytes(LARGE)
+            used |= server._streams
+            assert await _all(call) == [bytes(LARGE)] * 2
+            call.cancel()
+        assert len(used) == (4 if is_older else 1)
+        await channel.close()
+        await until(lambda: not server._streams, "the end of the stream")
+
+
+async def test_small_answers_of_many_calls_do_not_fill_their_stream() -> None:
+    """Both sides count what was taken from call to call."""
+    async with Served().serve() as (address, _):
+        channel, body = plain_calls(address, None), b"x" * (served_calls.UNTAKEN_BYTES_MAX // 4)
+        for _ in range(12):
+            assert await _all(channel.unary_stream("/Test/Many", bytes, bytes)(b"0 " + body)) == [body]
+        await channel.close()
+
+
+@homes
+async def test_p1_no_call_gets_the_answers_that_another_left(home: Any) -> None:
+    """P1: a reader would take the pieces of one file for those of another."""
+    async with Served().serve() as (address, _):
+        channel = home(address, None)
+        many = channel.unary_stream("/Test/Many", bytes, bytes)
+        left = many(b"3")
+        assert await left.read() == b"0"
+        assert await _all(many(b"0 mine")) == [b"mine"]
+        left.cancel()
+        assert await asyncio.gather(_all(many(b"0 one")), _all(many(b"0 other"))) == [[b"one"], [b"other"]]
+        await channel.close()
+
+
+async def test_few_free_streams_are_kept_and_none_that_has_ended(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The first read from a store that was restarted does not fail."""
+    monkeypatch.setattr(calls, "FREE_MAX", 2)
+    async with Served().serve() as (address, server):
+        channel: Any = plain_calls(address, None)
+        many = channel.unary_stream("/Test/Many", bytes, bytes)
+        await asyncio.gather(*(_all(many(b"1")) for _ in range(5)))
+        await until(lambda: len(server._streams) == 2, "two streams are left")
+        free = list(channel._lines["/Test/Many"]._free)
+    await until(lambda: all(line.stream.is_over for line in free), "their end has come")
+    async with Served().serve(address):
+        assert await _all(many(b"1")) == [b"0"]
         await channel.close()

@@ -17,7 +17,7 @@ from groundwork.runtime.rpc import aio_channel
 from sitestore.agreement import Agreement
 from sitestore.api import Sites
 from sitestore.bodies import Bodies
-from sitestore.core.commands import Create
+from sitestore.core.commands import Create, Outcome
 from sitestore.machine import Machine
 from tests.sim.solo import SoloConsensus
 
@@ -80,7 +80,8 @@ class LosesReplies(Sites):
         return await context.abort(grpc.StatusCode.UNAVAILABLE, "the connection broke")
 
 
-async def test_a_create_whose_outcome_is_unknown_is_not_sent_again(tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_alone", [True, False])
+async def test_a_create_whose_outcome_is_unknown_is_not_sent_again(tmp_path: Path, is_alone: bool) -> None:
     """P1: the second attempt would find the first one, and tell a writer that somebody else has this name."""
     bodies = Bodies(tmp_path, Disk(), ThreadPoolExecutor(1))
     machine, follower = Machine(bodies), Machine(bodies)
@@ -94,10 +95,45 @@ async def test_a_create_whose_outcome_is_unknown_is_not_sent_again(tmp_path: Pat
     await leads.start()
     follows.set_leader(False, "store-1")
     with pytest.raises(StoreUnavailable, match="the site that led did not answer"):
-        await asker.commit(Create("k", b"x"))
+        await (asker.commit(Create("k", b"x")) if is_alone else asker.commit_each([Create("j", b""), Create("k", b"")]))
     assert machine.names.find("k") is not None, "it was committed"
     await channel.close()
     await server.stop(0)
+    bodies.close()
+
+
+class Leader:
+    """The site that leads, as its neighbours have it. It notes how many commands each call brings."""
+
+    def __init__(self, machine: Machine, story: str) -> None:
+        self.consensus, self.calls, self._story = SoloConsensus(machine, "store-1"), list[int](), story
+        self._sites = Sites(Agreement(self.consensus, machine, {}, ""), None)  # type: ignore[arg-type]
+
+    async def Propose(self, request: pb.ProposeRequest, timeout: float) -> pb.ProposeReply:
+        """See Sites."""
+        self.calls.append(1 + len(request.also))
+        if self._story == "is older":
+            request.ClearField("also")
+        self.consensus.set_leader(self._story != "does not lead yet" or len(self.calls) > 1)
+        return await self._sites.Propose(request, None)
+
+
+@pytest.mark.parametrize(
+    ("story", "calls"), [("leads", [3]), ("is older", [3, 1, 1]), ("does not lead yet", [3, 1, 1, 1])]
+)
+async def test_p1_several_creates_go_to_the_leader_in_one_call(tmp_path: Path, story: str, calls: list[int]) -> None:
+    """P1: each has its own outcome, and is committed once. Those that the leader has not begun are sent again."""
+    bodies = Bodies(tmp_path, Disk(), ThreadPoolExecutor(1))
+    machine, follower = Machine(bodies), Machine(bodies)
+    leader: Any = Leader(machine, story)
+    follows = SoloConsensus(follower, "store-2")
+    asker = Agreement(follows, follower, {"store-1": leader}, "")
+    await leader.consensus.start()
+    follows.set_leader(False, "store-1")
+    outcomes = await asker.commit_each([Create(key, b"") for key in "aab"])
+    assert outcomes == [Outcome.DONE, Outcome.EXISTED, Outcome.DONE]
+    assert machine.names.under("", "", 10) == ["a", "b"]
+    assert leader.calls == calls
     bodies.close()
 
 

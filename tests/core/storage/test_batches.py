@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from groundwork.core.errors import NotFound, StoreUnavailable
-from groundwork.objects.batches import ALONE_MAX, BATCH_MAX, Batches, BatchWorkers
+from groundwork.objects.batches import ALONE_MAX, BATCH_BYTES_MAX, BATCH_MAX, BODY_BYTES_MAX, Batches, BatchWorkers
 from groundwork.objects.directory import DirectoryStore
 from groundwork.runtime.workers import ThreadWorkers
 
@@ -60,6 +60,15 @@ async def test_few_go_alone_and_the_others_in_batches_of_a_bounded_size() -> Non
     assert [len(batch) for batch in doubler.together] == [BATCH_MAX, 5]
     await doubler.batches.call(7)
     assert doubler.alone == [*range(ALONE_MAX), 7]
+
+
+async def test_a_batch_has_a_bounded_number_of_bytes() -> None:
+    """A large body goes alone."""
+    doubler, fit = Doubler(), BATCH_BYTES_MAX // BODY_BYTES_MAX
+    sizes = [BODY_BYTES_MAX] * (ALONE_MAX + fit + 3) + [BODY_BYTES_MAX + 1]
+    await asyncio.gather(*(doubler.batches.call(size, size=size) for size in sizes))
+    assert [len(batch) for batch in doubler.together] == [fit, 3]
+    assert doubler.alone[ALONE_MAX:] == [BODY_BYTES_MAX + 1]
 
 
 async def test_p1_nobody_joins_a_batch_that_has_begun() -> None:

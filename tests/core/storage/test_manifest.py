@@ -200,6 +200,14 @@ def test_the_codec_is_strict() -> None:
         decode_manifest(b'{"format":2,"what":"ever"}', REGION, 2)
 
 
+def test_manifests_share_their_table_only_where_it_is_the_same() -> None:
+    """Else each of a thousand regions would keep all columns for itself."""
+    wider = msgspec.structs.replace(_owned(), table=msgspec.structs.replace(TABLE, schema=WIDER))
+    one, other, third = (decode_manifest(encode_manifest(m), REGION, 1) for m in (_owned(30), _owned(40), wider))
+    assert one.table is other.table
+    assert (one, third) == (_owned(30), wider)
+
+
 def test_a_manifest_is_plain_json() -> None:
     """Any tool can read what a region consists of."""
     found = msgspec.json.decode(encode_manifest(_owned()))

@@ -15,7 +15,7 @@ from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import (
 )
 from groundwork.runtime import served_calls
 from groundwork.runtime.rpc import aio_channel
-from sitestore.api import LISTED_MAX, SHARED_CREATES_MAX
+from sitestore.api import GET_BYTES_MAX, LISTED_MAX, SHARED_CREATES_MAX
 from tests.stores import Stores
 
 
@@ -67,6 +67,20 @@ async def test_listings_that_do_not_fit_into_one_answer_are_whole_all_the_same(t
     await stores.stop()
 
 
+async def test_objects_that_do_not_fit_into_one_answer_take_no_connections_of_their_own(tmp_path: Path) -> None:
+    """The manifests of a wide table are large, and with TLS hundreds of new connections take seconds."""
+    stores, more = Stores(tmp_path), 40
+    await stores.start()
+    store = SitesStore([stores.configs["store-1"].listen], None, alone_max=0)
+    bodies = {f"k/{n}": os.urandom(MESSAGE_BODY_MAX) for n in range(GET_BYTES_MAX // MESSAGE_BODY_MAX + more)}
+    await asyncio.gather(*map(store.create, bodies, bodies.values()))
+    before = len(streams := stores.running["store-1"]._server._streams)
+    assert await asyncio.gather(*map(store.get, bodies)) == list(bodies.values())
+    assert len(streams) < before + more / 2
+    await store.close()
+    await stores.stop()
+
+
 def _delete_files_of(size: int, folder: Path) -> None:
     for path in [path for path in folder.rglob("*") if path.is_file() and path.stat().st_size == size]:
         path.unlink()
@@ -94,10 +108,11 @@ async def test_p3_many_batches_at_once_do_not_break_the_connection_to_the_leader
     """P3: all datanodes of a site take over regions at the same moment, and their appends use that connection, too."""
     stores, size = Stores(tmp_path), 10
     await stores.start()
-    monkeypatch.setattr(served_calls, "CALLS_MAX", 2 * SHARED_CREATES_MAX * size)
+    monkeypatch.setattr(served_calls, "CALLS_MAX", 3 * SHARED_CREATES_MAX)
     for name, config in stores.configs.items():  # two of them do not lead
         clients = [SitesStore([config.listen], None, alone_max=0) for _ in range(8 * SHARED_CREATES_MAX)]
-        await asyncio.gather(*(client.create(f"first/{name}/{at}", b"") for at, client in enumerate(clients)))
+        for at, client in enumerate(clients):
+            await client.create(f"first/{name}/{at}", b"")
         await asyncio.gather(
             *(client.create(f"k/{name}/{at}/{n}", b"") for at, client in enumerate(clients) for n in range(size))
         )

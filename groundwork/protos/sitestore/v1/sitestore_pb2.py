@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1csitestore/v1/sitestore.proto\x12\x0csitestore.v1\"i\n\rCreateRequest\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x0c\n\x04\x62ody\x18\x02 \x01(\x0c\x12\x12\n\ncluster_id\x18\x03 \x01(\t\x12)\n\x04\x61lso\x18\x04 \x03(\x0b\x32\x1b.sitestore.v1.CreateRequest\"G\n\x0b\x43reateReply\x12\x0f\n\x07\x65xisted\x18\x01 \x01(\x08\x12\'\n\x04\x61lso\x18\x02 \x03(\x0b\x32\x19.sitestore.v1.CreateReply\"J\n\nPutRequest\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05piece\x18\x02 \x01(\x0c\x12\x0c\n\x04size\x18\x03 \x01(\x04\x12\x12\n\ncluster_id\x18\x04 \x01(\t\"M\n\nGetRequest\x12\x0c\n\x04keys\x18\x01 \x03(\t\x12\x0f\n\x07without\x18\x02 \x01(\t\x12\x12\n\ncluster_id\x18\x03 \x01(\t\x12\x0c\n\x04ping\x18\x04 \x01(\x08\".\n\x08GetReply\x12\"\n\x05\x66ound\x18\x01 \x03(\x0b\x32\x13.sitestore.v1.Found\"G\n\x05\x46ound\x12\x0e\n\x04\x62ody\x18\x01 \x01(\x0cH\x00\x12\x18\n\x0eleft_out_bytes\x18\x02 \x01(\x04H\x00\x12\x0c\n\x04lost\x18\x03 \x01(\x08\x42\x06\n\x04what\"[\n\x0bReadRequest\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05start\x18\x02 \x01(\x04\x12\x0b\n\x03\x65nd\x18\x03 \x01(\x04\x12\x0f\n\x07without\x18\x04 \x01(\t\x12\x12\n\ncluster_id\x18\x05 \x01(\t\"$\n\x05Piece\x12\x0c\n\x04\x62ody\x18\x01 \x01(\x0c\x12\r\n\x05lacks\x18\x02 \x01(\x08\"o\n\x0bListRequest\x12\x0e\n\x06prefix\x18\x01 \x01(\t\x12\x13\n\x0bstart_after\x18\x02 \x01(\t\x12\x12\n\ncluster_id\x18\x03 \x01(\t\x12\'\n\x04\x61lso\x18\x04 \x03(\x0b\x32\x19.sitestore.v1.ListRequest\"b\n\tListReply\x12\x0c\n\x04keys\x18\x01 \x03(\t\x12\x0c\n\x04more\x18\x02 \x01(\x08\x12\x12\n\ncluster_id\x18\x03 \x01(\t\x12%\n\x04\x61lso\x18\x04 \x03(\x0b\x32\x17.sitestore.v1.ListReply\"1\n\rDeleteRequest\x12\x0c\n\x04keys\x18\x01 \x03(\t\x12\x12\n\ncluster_id\x18\x02 \x01(\t\"\r\n\x0b\x44\x65leteReply\"5\n\x0eProposeRequest\x12\x0f\n\x07\x63ommand\x18\x01 \x01(\x0c\x12\x12\n\ncluster_id\x18\x02 \x01(\t\".\n\x0cProposeReply\x12\r\n\x05leads\x18\x01 \x01(\x08\x12\x0f\n\x07outcome\x18\x02 \x01(\r\"1\n\rLatestRequest\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x0c\n\x04term\x18\x02 \x01(\x04\".\n\x0bLatestReply\x12\r\n\x05leads\x18\x01 \x01(\x08\x12\x10\n\x08revision\x18\x02 \x01(\x04\"L\n\x0bKeepRequest\x12\x0c\n\x04\x66ile\x18\x01 \x01(\t\x12\r\n\x05piece\x18\x02 \x01(\x0c\x12\x0c\n\x04size\x18\x03 \x01(\x04\x12\x12\n\ncluster_id\x18\x04 \x01(\t\"\x0b\n\tKeepReply\"K\n\x0b\x43opyRequest\x12\x0c\n\x04\x62ody\x18\x01 \x01(\x0c\x12\r\n\x05piece\x18\x02 \x01(\r\x12\x12\n\ncluster_id\x18\x03 \x01(\t\x12\x0b\n\x03key\x18\x04 \x01(\t\"\x1b\n\rStatusRequest\x12\n\n\x02of\x18\x01 \x01(\t\"\xaa\x03\n\x0bStatusReply\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12\x11\n\tleader_id\x18\x02 \x01(\t\x12\x10\n\x08revision\x18\x03 \x01(\x04\x12\x0f\n\x07objects\x18\x04 \x01(\x04\x12\r\n\x05\x62ytes\x18\x05 \x01(\x04\x12\x0f\n\x07lacking\x18\x06 \x01(\x04\x12\x15\n\rlacking_bytes\x18\x07 \x01(\x04\x12\x12\n\nfree_bytes\x18\x08 \x01(\x04\x12\x11\n\twaits_for\x18\t \x01(\t\x12\x0f\n\x07witness\x18\n \x01(\x08\x12\x12\n\ncluster_id\x18\x0b \x01(\t\x12\x15\n\rreserve_bytes\x18\x0c \x01(\x04\x12\x0c\n\x04lost\x18\r \x01(\x04\x12\x12\n\nlost_bytes\x18\x0e \x01(\x04\x12\x10\n\x08one_copy\x18\x0f \x01(\x04\x12\x16\n\x0eone_copy_bytes\x18\x10 \x01(\x04\x12\x13\n\x0bone_copy_ms\x18\x11 \x01(\x04\x12 \n\x04\x61way\x18\x12 \x03(\x0b\x32\x12.sitestore.v1.Away\x12\x0f\n\x07process\x18\x13 \x01(\t\x12\x17\n\nwitness_id\x18\x14 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_witness_id\"4\n\x04\x41way\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\x12\n\n\x02ms\x18\x03 \x01(\x04\"\x19\n\x0bLeadRequest\x12\n\n\x02to\x18\x01 \x01(\t\"\x0b\n\tLeadReply2\xfc\x02\n\x07Objects\x12@\n\x06\x43reate\x12\x1b.sitestore.v1.CreateRequest\x1a\x19.sitestore.v1.CreateReply\x12>\n\x03Put\x12\x18.sitestore.v1.PutRequest\x1a\x19.sitestore.v1.CreateReply(\x01\x30\x01\x12\x37\n\x03Get\x12\x18.sitestore.v1.GetRequest\x1a\x16.sitestore.v1.GetReply\x12\x38\n\x04Read\x12\x19.sitestore.v1.ReadRequest\x1a\x13.sitestore.v1.Piece0\x01\x12:\n\x04List\x12\x19.sitestore.v1.ListRequest\x1a\x17.sitestore.v1.ListReply\x12@\n\x06\x44\x65lete\x12\x1b.sitestore.v1.DeleteRequest\x1a\x19.sitestore.v1.DeleteReply2\x86\x02\n\x05Sites\x12\x43\n\x07Propose\x12\x1c.sitestore.v1.ProposeRequest\x1a\x1a.sitestore.v1.ProposeReply\x12@\n\x06Latest\x12\x1b.sitestore.v1.LatestRequest\x1a\x19.sitestore.v1.LatestReply\x12>\n\x04Keep\x12\x19.sitestore.v1.KeepRequest\x1a\x17.sitestore.v1.KeepReply(\x01\x30\x01\x12\x36\n\x04\x43opy\x12\x19.sitestore.v1.CopyRequest\x1a\x13.sitestore.v1.Piece2\x89\x01\n\tOperators\x12@\n\x06Status\x12\x1b.sitestore.v1.StatusRequest\x1a\x19.sitestore.v1.StatusReply\x12:\n\x04Lead\x12\x19.sitestore.v1.LeadRequest\x1a\x17.sitestore.v1.LeadReplyb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1csitestore/v1/sitestore.proto\x12\x0csitestore.v1\"i\n\rCreateRequest\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x0c\n\x04\x62ody\x18\x02 \x01(\x0c\x12\x12\n\ncluster_id\x18\x03 \x01(\t\x12)\n\x04\x61lso\x18\x04 \x03(\x0b\x32\x1b.sitestore.v1.CreateRequest\"G\n\x0b\x43reateReply\x12\x0f\n\x07\x65xisted\x18\x01 \x01(\x08\x12\'\n\x04\x61lso\x18\x02 \x03(\x0b\x32\x19.sitestore.v1.CreateReply\"J\n\nPutRequest\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05piece\x18\x02 \x01(\x0c\x12\x0c\n\x04size\x18\x03 \x01(\x04\x12\x12\n\ncluster_id\x18\x04 \x01(\t\"M\n\nGetRequest\x12\x0c\n\x04keys\x18\x01 \x03(\t\x12\x0f\n\x07without\x18\x02 \x01(\t\x12\x12\n\ncluster_id\x18\x03 \x01(\t\x12\x0c\n\x04ping\x18\x04 \x01(\x08\".\n\x08GetReply\x12\"\n\x05\x66ound\x18\x01 \x03(\x0b\x32\x13.sitestore.v1.Found\"G\n\x05\x46ound\x12\x0e\n\x04\x62ody\x18\x01 \x01(\x0cH\x00\x12\x18\n\x0eleft_out_bytes\x18\x02 \x01(\x04H\x00\x12\x0c\n\x04lost\x18\x03 \x01(\x08\x42\x06\n\x04what\"[\n\x0bReadRequest\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05start\x18\x02 \x01(\x04\x12\x0b\n\x03\x65nd\x18\x03 \x01(\x04\x12\x0f\n\x07without\x18\x04 \x01(\t\x12\x12\n\ncluster_id\x18\x05 \x01(\t\"$\n\x05Piece\x12\x0c\n\x04\x62ody\x18\x01 \x01(\x0c\x12\r\n\x05lacks\x18\x02 \x01(\x08\"o\n\x0bListRequest\x12\x0e\n\x06prefix\x18\x01 \x01(\t\x12\x13\n\x0bstart_after\x18\x02 \x01(\t\x12\x12\n\ncluster_id\x18\x03 \x01(\t\x12\'\n\x04\x61lso\x18\x04 \x03(\x0b\x32\x19.sitestore.v1.ListRequest\"b\n\tListReply\x12\x0c\n\x04keys\x18\x01 \x03(\t\x12\x0c\n\x04more\x18\x02 \x01(\x08\x12\x12\n\ncluster_id\x18\x03 \x01(\t\x12%\n\x04\x61lso\x18\x04 \x03(\x0b\x32\x17.sitestore.v1.ListReply\"1\n\rDeleteRequest\x12\x0c\n\x04keys\x18\x01 \x03(\t\x12\x12\n\ncluster_id\x18\x02 \x01(\t\"\r\n\x0b\x44\x65leteReply\"C\n\x0eProposeRequest\x12\x0f\n\x07\x63ommand\x18\x01 \x01(\x0c\x12\x12\n\ncluster_id\x18\x02 \x01(\t\x12\x0c\n\x04\x61lso\x18\x03 \x03(\x0c\"X\n\x0cProposeReply\x12\r\n\x05leads\x18\x01 \x01(\x08\x12\x0f\n\x07outcome\x18\x02 \x01(\r\x12(\n\x04\x61lso\x18\x03 \x03(\x0b\x32\x1a.sitestore.v1.ProposeReply\"1\n\rLatestRequest\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x0c\n\x04term\x18\x02 \x01(\x04\".\n\x0bLatestReply\x12\r\n\x05leads\x18\x01 \x01(\x08\x12\x10\n\x08revision\x18\x02 \x01(\x04\"L\n\x0bKeepRequest\x12\x0c\n\x04\x66ile\x18\x01 \x01(\t\x12\r\n\x05piece\x18\x02 \x01(\x0c\x12\x0c\n\x04size\x18\x03 \x01(\x04\x12\x12\n\ncluster_id\x18\x04 \x01(\t\"\x0b\n\tKeepReply\"K\n\x0b\x43opyRequest\x12\x0c\n\x04\x62ody\x18\x01 \x01(\x0c\x12\r\n\x05piece\x18\x02 \x01(\r\x12\x12\n\ncluster_id\x18\x03 \x01(\t\x12\x0b\n\x03key\x18\x04 \x01(\t\"\x1b\n\rStatusRequest\x12\n\n\x02of\x18\x01 \x01(\t\"\xaa\x03\n\x0bStatusReply\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12\x11\n\tleader_id\x18\x02 \x01(\t\x12\x10\n\x08revision\x18\x03 \x01(\x04\x12\x0f\n\x07objects\x18\x04 \x01(\x04\x12\r\n\x05\x62ytes\x18\x05 \x01(\x04\x12\x0f\n\x07lacking\x18\x06 \x01(\x04\x12\x15\n\rlacking_bytes\x18\x07 \x01(\x04\x12\x12\n\nfree_bytes\x18\x08 \x01(\x04\x12\x11\n\twaits_for\x18\t \x01(\t\x12\x0f\n\x07witness\x18\n \x01(\x08\x12\x12\n\ncluster_id\x18\x0b \x01(\t\x12\x15\n\rreserve_bytes\x18\x0c \x01(\x04\x12\x0c\n\x04lost\x18\r \x01(\x04\x12\x12\n\nlost_bytes\x18\x0e \x01(\x04\x12\x10\n\x08one_copy\x18\x0f \x01(\x04\x12\x16\n\x0eone_copy_bytes\x18\x10 \x01(\x04\x12\x13\n\x0bone_copy_ms\x18\x11 \x01(\x04\x12 \n\x04\x61way\x18\x12 \x03(\x0b\x32\x12.sitestore.v1.Away\x12\x0f\n\x07process\x18\x13 \x01(\t\x12\x17\n\nwitness_id\x18\x14 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_witness_id\"4\n\x04\x41way\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\x12\n\n\x02ms\x18\x03 \x01(\x04\"\x19\n\x0bLeadRequest\x12\n\n\x02to\x18\x01 \x01(\t\"\x0b\n\tLeadReply2\xfc\x02\n\x07Objects\x12@\n\x06\x43reate\x12\x1b.sitestore.v1.CreateRequest\x1a\x19.sitestore.v1.CreateReply\x12>\n\x03Put\x12\x18.sitestore.v1.PutRequest\x1a\x19.sitestore.v1.CreateReply(\x01\x30\x01\x12\x37\n\x03Get\x12\x18.sitestore.v1.GetRequest\x1a\x16.sitestore.v1.GetReply\x12\x38\n\x04Read\x12\x19.sitestore.v1.ReadRequest\x1a\x13.sitestore.v1.Piece0\x01\x12:\n\x04List\x12\x19.sitestore.v1.ListRequest\x1a\x17.sitestore.v1.ListReply\x12@\n\x06\x44\x65lete\x12\x1b.sitestore.v1.DeleteRequest\x1a\x19.sitestore.v1.DeleteReply2\x86\x02\n\x05Sites\x12\x43\n\x07Propose\x12\x1c.sitestore.v1.ProposeRequest\x1a\x1a.sitestore.v1.ProposeReply\x12@\n\x06Latest\x12\x1b.sitestore.v1.LatestRequest\x1a\x19.sitestore.v1.LatestReply\x12>\n\x04Keep\x12\x19.sitestore.v1.KeepRequest\x1a\x17.sitestore.v1.KeepReply(\x01\x30\x01\x12\x36\n\x04\x43opy\x12\x19.sitestore.v1.CopyRequest\x1a\x13.sitestore.v1.Piece2\x89\x01\n\tOperators\x12@\n\x06Status\x12\x1b.sitestore.v1.StatusRequest\x1a\x19.sitestore.v1.StatusReply\x12:\n\x04Lead\x12\x19.sitestore.v1.LeadRequest\x1a\x17.sitestore.v1.LeadReplyb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -56,33 +56,33 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_DELETEREPLY']._serialized_start=897
   _globals['_DELETEREPLY']._serialized_end=910
   _globals['_PROPOSEREQUEST']._serialized_start=912
-  _globals['_PROPOSEREQUEST']._serialized_end=965
-  _globals['_PROPOSEREPLY']._serialized_start=967
-  _globals['_PROPOSEREPLY']._serialized_end=1013
-  _globals['_LATESTREQUEST']._serialized_start=1015
-  _globals['_LATESTREQUEST']._serialized_end=1064
-  _globals['_LATESTREPLY']._serialized_start=1066
-  _globals['_LATESTREPLY']._serialized_end=1112
-  _globals['_KEEPREQUEST']._serialized_start=1114
-  _globals['_KEEPREQUEST']._serialized_end=1190
-  _globals['_KEEPREPLY']._serialized_start=1192
-  _globals['_KEEPREPLY']._serialized_end=1203
-  _globals['_COPYREQUEST']._serialized_start=1205
-  _globals['_COPYREQUEST']._serialized_end=1280
-  _globals['_STATUSREQUEST']._serialized_start=1282
-  _globals['_STATUSREQUEST']._serialized_end=1309
-  _globals['_STATUSREPLY']._serialized_start=1312
-  _globals['_STATUSREPLY']._serialized_end=1738
-  _globals['_AWAY']._serialized_start=1740
-  _globals['_AWAY']._serialized_end=1792
-  _globals['_LEADREQUEST']._serialized_start=1794
-  _globals['_LEADREQUEST']._serialized_end=1819
-  _globals['_LEADREPLY']._serialized_start=1821
-  _globals['_LEADREPLY']._serialized_end=1832
-  _globals['_OBJECTS']._serialized_start=1835
-  _globals['_OBJECTS']._serialized_end=2215
-  _globals['_SITES']._serialized_start=2218
-  _globals['_SITES']._serialized_end=2480
-  _globals['_OPERATORS']._serialized_start=2483
-  _globals['_OPERATORS']._serialized_end=2620
+  _globals['_PROPOSEREQUEST']._serialized_end=979
+  _globals['_PROPOSEREPLY']._serialized_start=981
+  _globals['_PROPOSEREPLY']._serialized_end=1069
+  _globals['_LATESTREQUEST']._serialized_start=1071
+  _globals['_LATESTREQUEST']._serialized_end=1120
+  _globals['_LATESTREPLY']._serialized_start=1122
+  _globals['_LATESTREPLY']._serialized_end=1168
+  _globals['_KEEPREQUEST']._serialized_start=1170
+  _globals['_KEEPREQUEST']._serialized_end=1246
+  _globals['_KEEPREPLY']._serialized_start=1248
+  _globals['_KEEPREPLY']._serialized_end=1259
+  _globals['_COPYREQUEST']._serialized_start=1261
+  _globals['_COPYREQUEST']._serialized_end=1336
+  _globals['_STATUSREQUEST']._serialized_start=1338
+  _globals['_STATUSREQUEST']._serialized_end=1365
+  _globals['_STATUSREPLY']._serialized_start=1368
+  _globals['_STATUSREPLY']._serialized_end=1794
+  _globals['_AWAY']._serialized_start=1796
+  _globals['_AWAY']._serialized_end=1848
+  _globals['_LEADREQUEST']._serialized_start=1850
+  _globals['_LEADREQUEST']._serialized_end=1875
+  _globals['_LEADREPLY']._serialized_start=1877
+  _globals['_LEADREPLY']._serialized_end=1888
+  _globals['_OBJECTS']._serialized_start=1891
+  _globals['_OBJECTS']._serialized_end=2271
+  _globals['_SITES']._serialized_start=2274
+  _globals['_SITES']._serialized_end=2536
+  _globals['_OPERATORS']._serialized_start=2539
+  _globals['_OPERATORS']._serialized_end=2676
 # @@protoc_insertion_point(module_scope)

@@ -358,18 +358,24 @@ class ProposeRequest(_message.Message):
 
     COMMAND_FIELD_NUMBER: _builtins.int
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
+    ALSO_FIELD_NUMBER: _builtins.int
     command: _builtins.bytes
     cluster_id: _builtins.str
     """here and below: of who asks. Another cluster's store must not answer"""
+    @_builtins.property
+    def also(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
+        """more commands, each with an outcome of its own"""
+
     def __init__(
         self,
         *,
         command: _builtins.bytes = ...,
         cluster_id: _builtins.str = ...,
+        also: _abc.Iterable[_builtins.bytes] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "command", b"command"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "cluster_id", b"cluster_id", "command", b"command"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -381,18 +387,24 @@ class ProposeReply(_message.Message):
 
     LEADS_FIELD_NUMBER: _builtins.int
     OUTCOME_FIELD_NUMBER: _builtins.int
+    ALSO_FIELD_NUMBER: _builtins.int
     leads: _builtins.bool
     """false: certainly not committed through this site"""
     outcome: _builtins.int
+    @_builtins.property
+    def also(self) -> _containers.RepeatedCompositeFieldContainer[Global___ProposeReply]:
+        """empty from release 0.5.0, which has not begun them"""
+
     def __init__(
         self,
         *,
         leads: _builtins.bool = ...,
         outcome: _builtins.int = ...,
+        also: _abc.Iterable[Global___ProposeReply] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["leads", b"leads", "outcome", b"outcome"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "leads", b"leads", "outcome", b"outcome"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -26,7 +26,7 @@ from groundwork.core.ids import Count, Lane, Token, partition_of, table_of
 from groundwork.core.table import Schema, Table
 
 FORMAT_VERSION = 1
-TABLES_KEPT = 32  # decoded, for the manifests of their other regions
+TABLES_KEPT = 32  # so many decoded tables are cached
 RowOrder = tuple[int, int]  # (epoch, sequence) of a row: the last write wins by it
 StayKey = tuple[Lane, int]  # a stay is named by its lane and the epoch of the claim that began it
 
@@ -290,7 +290,9 @@ class _Format(msgspec.Struct):
 
 
 class _Stored(Manifest, frozen=True, kw_only=True):
-    table: msgspec.Raw  # type: ignore[assignment]  # it is most of the bytes, and the same in all its regions
+    """A manifest whose table is not decoded yet. The regions of a table share one decoded copy of it."""
+
+    table: msgspec.Raw  # type: ignore[assignment]  # no _Stored leaves decode_manifest()
 
 
 _file = msgspec.json.Decoder(_File)

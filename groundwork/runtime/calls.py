@@ -198,25 +198,25 @@ class _Line:
 
 
 class _Lines:
-    """Those of one method. A handshake of TLS costs many times a small call, so a stream is kept for the next one."""
+    """A pool of streams for one method. A TLS handshake costs much more than a small call, so streams are reused."""
 
     def __init__(self, server: CalledServer, method: str) -> None:
         self.server, self._method = server, method
         self._free: dict[_Line, asyncio.TimerHandle] = {}
 
     async def take(self) -> _Line:
-        """The one that was used last, or else a new one. Raises ConnectionError."""
+        """Return the free stream that was used last, or open a new one. Raises ConnectionError."""
         while self._free:
             line, unused = self._free.popitem()
             unused.cancel()
-            if line.came.empty():  # else its end has come
+            if line.came.empty():  # otherwise the connection has ended
                 return line
         line = _Line()
         line.stream = await self.server.connect(self._method, line.came.put_nowait)
         return line
 
     def give_back(self, line: _Line) -> None:
-        """All answers of its call were taken."""
+        """Keep a stream for the next call. All answers of its last call must have been taken."""
         self._free[line] = asyncio.get_running_loop().call_later(UNUSED_S, self._give_up, line)
         if len(self._free) > FREE_MAX:
             self._give_up(next(iter(self._free)))
@@ -226,7 +226,7 @@ class _Lines:
         line.stream.abort()
 
     def close(self) -> None:
-        """Give up those that are free."""
+        """Close the free streams."""
         for line in list(self._free):
             self._give_up(line)
 

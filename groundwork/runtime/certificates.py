@@ -50,7 +50,7 @@ def context(tls: TlsConfig, is_server: bool) -> ssl.SSLContext:
 
 
 def client_context(tls: TlsConfig) -> ssl.SSLContext:
-    """As context(), but made anew only when the files have changed: that takes as long as a handshake."""
+    """The context() of a client. It is cached until the files change, so that a connection need not parse them."""
     try:
         pems = tuple(Path(path).read_bytes() for path in _paths(tls) if path)
     except OSError:

@@ -24,7 +24,7 @@ SILENT_MAX = 2  # after so many times ALIVE_S without a word the other end is go
 STRANGER_BYTES_MAX = 4 << 10
 EARLY_BYTES_MAX = 512 << 10  # more than one look at the socket brings, behind the last word of a handshake
 COPIED_BYTES = 64 << 10  # to put a smaller message together costs less than to send its parts
-_PART_BYTES_MIN = 1 << 10  # less is not kept by itself: else who sends byte by byte would take 200 times the memory
+_PART_BYTES_MIN = 1 << 10  # smaller parts are joined at once, since each part that is kept has a cost in memory
 _LENGTH = struct.Struct("<I")
 
 # Called on the loop with each message that arrives, and with None once, in the end.
@@ -145,7 +145,7 @@ class TcpStream(asyncio.Protocol):
         del self._buffer[:at]
 
     def _gather(self, data: bytes, receive: Receive) -> bytes:
-        """Take what belongs to the large message, and pass that on if it is whole; what came behind it."""
+        """Add to the large message, and pass it on once it is whole. Return the bytes that follow it."""
         taken = min(len(data), self._lacks_bytes)
         if taken >= _PART_BYTES_MIN:
             self._parts.append(memoryview(data)[:taken])

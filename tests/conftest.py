@@ -13,6 +13,7 @@ import resource
 import signal
 import zlib
 from collections.abc import Callable, Coroutine, Generator, Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -71,6 +72,22 @@ class TimedOut(KeyboardInterrupt):
     """A test took too long. An event loop keeps all other exceptions of its tasks to itself, and turns on."""
 
 
+def _where_tasks_wait() -> list[str]:
+    """A line for each place. The stack of an event loop shows only that it is idle."""
+    try:
+        tasks = asyncio.all_tasks()
+    except RuntimeError:  # no event loop runs
+        return []
+    places = {" > ".join(_awaits(task.get_coro())) for task in tasks}
+    return [f"a task waits at {place}" for place in sorted(places) if place]
+
+
+def _awaits(work: object) -> Iterator[str]:
+    while inspect.iscoroutine(work) and work.cr_frame is not None:
+        yield f"{Path(work.cr_code.co_filename).name}:{work.cr_frame.f_lineno}"
+        work = work.cr_await
+
+
 def pytest_timeout_set_timer(item: pytest.Item, settings: Any) -> bool | None:
     """As the plugin does it, but with that exception; and again, should the test not end for it."""
     if settings.method != "signal":
@@ -78,7 +95,7 @@ def pytest_timeout_set_timer(item: pytest.Item, settings: Any) -> bool | None:
 
     def ring(_number: int, _frame: object) -> None:
         pytest_timeout.dump_stacks(item.config.get_terminal_writer())
-        raise TimedOut(f"{TIMED_OUT} {settings.timeout:g} s")
+        raise TimedOut("\n".join([f"{TIMED_OUT} {settings.timeout:g} s", *_where_tasks_wait()]))
 
     def cancel() -> None:
         signal.setitimer(signal.ITIMER_REAL, 0)

@@ -204,8 +204,10 @@ async def test_many_answers_come_in_order_and_end(home: Any) -> None:
             assert why.value.code() is grpc.StatusCode.DEADLINE_EXCEEDED
         await served.given_up.wait()
         served.given_up.clear()
+        served.asked.clear()
         left = many(b"1 hang")
         assert await left.read() == b"0"
+        await served.asked.wait()  # the first answer can be here before the work begins that is to be ended
         left.cancel()
         await served.given_up.wait()
         await channel.close()

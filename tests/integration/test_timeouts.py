@@ -1,5 +1,6 @@
 """A test that does not end is ended, and fails alone, whatever turns in its event loop."""
 
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -42,3 +43,4 @@ def test_a_simulated_test_that_turns_for_ever_is_ended(tmp_path: Path) -> None:
     )  # fmt: skip
     assert "1 failed, 1 passed" in ran.stdout, ran.stdout + ran.stderr
     assert "it took longer than 1 s" in ran.stdout
+    assert re.search(r"a task waits at .*test_it.py:15", ran.stdout), "it says where the story stands"

@@ -59,6 +59,7 @@ RELEASE_MS = 5_000.0
 REPORTS_MS = 3_000.0
 DRAIN_LOOK_MS = 50.0
 STORE_THREADS = 32
+_SERVER_ENDED = "the gRPC server ended by itself. The datanode ends too, so that others get its regions: start it again"
 _UNSAFE = (
     "two datanodes could own a region at once, and rows would be lost. Use one with conditional writes, as S3 has them"
 )
@@ -164,13 +165,16 @@ class Agent:
         servicer.add_to(server)
         listen(server, config.listen, config.tls)
         await http.start()
+        # It is cancelled only after the server's stop, which waits for the same future inside gRPC.
+        server_ended = asyncio.create_task(server.wait_for_termination(), name="server")
         try:
             await server.start()
             self._heartbeats.start()
-            return await self._live_until_stopped()
+            return await self._live_until_stopped(server_ended)
         finally:
             await workers.run(self._heartbeats.stop)
             await server.stop(0.5)
+            server_ended.cancel()
             await http.stop()
             await self._link.calls.close()
 
@@ -185,13 +189,15 @@ class Agent:
         if self._stops_asked > 1:
             self._hurry.set()
 
-    async def _live_until_stopped(self) -> int:
+    async def _live_until_stopped(self, server_ended: asyncio.Task[bool]) -> int:
         assert self._crash is not None
         watch = asyncio.create_task(self._watch_lease(), name="lease")
         life = asyncio.create_task(self._live(), name="life")
         stop = asyncio.create_task(self._stop.wait(), name="stop")
         try:
-            await asyncio.wait((life, stop, watch, self._crash), return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait((life, stop, watch, self._crash, server_ended), return_when=asyncio.FIRST_COMPLETED)
+            if server_ended.done():
+                raise RuntimeError(_SERVER_ENDED) from server_ended.exception()
             for ended in (self._crash, watch):
                 if ended.done():
                     ended.result()

@@ -253,6 +253,10 @@ class SimServer:
             call.abandon(grpc.StatusCode.UNAVAILABLE, "the server is shutting down")
         await asyncio.sleep(0)
 
+    async def wait_for_termination(self) -> None:
+        """Returns never: this server does not end by itself."""
+        await asyncio.Event().wait()
+
     async def handler(self, method: str, metadata: Metadata) -> Any:
         """The handler of a method behind all interceptors, or None."""
         if method not in self._guarded:

@@ -3,6 +3,7 @@
 import asyncio
 from pathlib import Path
 
+import grpc.aio
 import pytest
 from msgspec.structs import replace
 
@@ -71,6 +72,28 @@ async def test_it_says_why_the_registration_before_came_to_nothing(tmp_path: Pat
         await until(lambda: agent._readiness().ready, CLOCK, "it is ready")
         agent.stop()
         assert await life == 0
+        around.folder.close()
+    workers.close()
+
+
+async def test_p3_it_ends_with_its_server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """P3: it would stay ready and keep its lease, so regions that nobody can reach would never be failed over."""
+    workers, store, server = ThreadWorkers("test", 2), SimObjectStore(Bucket()), grpc.aio.server()
+    await generations.begin(store, CLUSTER_ID, 1)
+    async with replica() as one:
+        config = load(write_config(tmp_path, [one.address], stop="fast"))
+        around = of_this_machine(config)
+        around.folder.open()
+        agent = Agent(config, surroundings=around)
+        with monkeypatch.context() as library:
+            library.setattr(grpc.aio, "server", lambda **_: server)
+            life = asyncio.create_task(agent.serve(store, ObjectsLog(store, CLOCK, workers), workers))
+            await asyncio.sleep(0)
+        await until(lambda: agent._readiness().ready, CLOCK, "it is ready")
+        await server.stop(None)
+        await until(life.done, CLOCK, "it has ended")
+        with pytest.raises(RuntimeError, match="the gRPC server ended by itself"):
+            await life
         around.folder.close()
     workers.close()
 

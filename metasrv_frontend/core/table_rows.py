@@ -96,10 +96,21 @@ def _fits(value: Value, has: ColumnType, column_type: ColumnType) -> bool:
     return has == column_type or (has == "string" and column_type == "json" and _is_json(str(value)))
 
 
+def check_json(text: str) -> None:
+    """Raise ValueError unless it is JSON.
+
+    Only its syntax is read. To convert a few megabytes of numbers like 1e308 would stop all threads for seconds.
+    """
+    try:
+        msgspec.json.decode(text, type=msgspec.Raw)
+    except RecursionError as error:
+        raise ValueError("JSON is nested too deeply") from error
+
+
 def _is_json(text: str) -> bool:
     try:
-        msgspec.json.decode(text)
-    except (msgspec.DecodeError, RecursionError):
+        check_json(text)
+    except ValueError:
         return False
     return True
 

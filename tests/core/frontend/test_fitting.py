@@ -2,6 +2,7 @@
 
 from typing import Any
 
+import pyarrow as pa
 import pytest
 
 from groundwork.core.arrow import arrow_schema, check_batch
@@ -10,6 +11,7 @@ from metasrv_frontend.core.fitting import columns_for, fits, fitting, new_column
 from metasrv_frontend.core.line_protocol import parse_lines
 from metasrv_frontend.core.refusals import BadLine, Refusals
 from metasrv_frontend.core.rows import pieces_of_rows
+from metasrv_frontend.core.sql.values import of_text
 
 TIME = time_column("ts")
 V = Column("v", "float64", ColumnRole.FIELD)
@@ -112,6 +114,20 @@ def test_a_value_that_its_column_would_spoil_is_refused(kind: str, good: str, ba
     """As INSERT refuses it: a float does not become infinite, and a column of JSON has nothing else."""
     found, refused = written(f"m x={good} 1\nm x={bad} 2", Column("x", kind, ColumnRole.FIELD))
     assert (len(found), [line for line, _ in refused]) == (1, [2])
+
+
+def test_the_numbers_in_json_are_not_converted() -> None:
+    """That stopped the frontend for seconds, with large exponents. No float holds this one, and yet it is taken."""
+    assert written('m x="[1e999]" 1', Column("x", "json", ColumnRole.FIELD)) == ([("[1e999]",)], [])
+    assert of_text(pa.array(["[1e999]"]), "json").to_pylist() == ["[1e999]"]
+
+
+def test_json_that_is_nested_too_deeply_is_a_bad_value() -> None:
+    """In a line and in a statement alike."""
+    deep = "[" * 30_000 + "]" * 30_000
+    assert written(f'm x="{deep}" 1\nm x="1" 2', Column("x", "json", ColumnRole.FIELD))[0] == [("1",)]
+    with pytest.raises(ValueError, match="nested too deeply"):
+        of_text(pa.array([deep]), "json")
 
 
 def test_a_line_with_a_tag_and_a_field_of_one_name_leaves_that_name_to_the_others() -> None:

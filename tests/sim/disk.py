@@ -17,7 +17,7 @@ class SimDisk(CrashingDisk):
     def __init__(self, process: SimProcess, chance: random.Random) -> None:
         super().__init__(chance)
         self._process = process
-        self.fail_syncs = False
+        self._is_gone = self.fail_syncs = False
         self.hang_s = 0.0  # how long the next sync of the journal takes
         self.on_hang: Callable[[float], None] = lambda for_s: None
         self._hanging: tuple[Path, int] | None = None
@@ -64,12 +64,13 @@ class SimDisk(CrashingDisk):
         super().truncate(descriptor, size)
 
     def close(self, descriptor: int) -> None:
-        """The descriptors of a dead process are closed already."""
-        if self._process.alive:
+        """The descriptors of a dead process are closed already, also when it is woken after the run to clean up."""
+        if not self._is_gone or descriptor in self._paths:
             super().close(descriptor)
 
     def process_gone(self, power_lost: bool) -> None:
         """What the process wrote stays, unless the machine lost its power."""
+        self._is_gone = True
         for descriptor in self._locks:
             os.close(descriptor)
         self._locks.clear()

@@ -14,9 +14,7 @@ of its regions from the same store, in one order. Printed beside it: a plain rea
 import argparse
 import contextlib
 import gc
-import tempfile
 import time
-from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -24,6 +22,7 @@ import pyarrow as pa
 import structlog
 import uvloop
 
+from benchmarks.folders import fresh_folder
 from benchmarks.local_cluster import three_stores
 from datanode_agent.engine.engine import Engine, EngineConfig
 from groundwork.core.arrow import arrow_schema
@@ -183,12 +182,12 @@ def main() -> None:
     gc.freeze()
     took = {}
     for count in args.regions:
-        with tempfile.TemporaryDirectory(prefix="open-regions-") as folder, contextlib.ExitStack() as ends:
-            place = ObjectStoreConfig(directory=folder)
+        with fresh_folder() as folder, contextlib.ExitStack() as ends:
+            place = ObjectStoreConfig(directory=str(folder))
             if args.latency_ms:
-                place = ends.enter_context(s3_bucket(Path(folder), args.latency_ms))
+                place = ends.enter_context(s3_bucket(folder, args.latency_ms))
             elif args.sites:
-                _, addresses = ends.enter_context(three_stores(Path(folder), 0))
+                _, addresses = ends.enter_context(three_stores(folder, 0))
                 place = ObjectStoreConfig(sites=(addresses.pop(args.sites - 1), *addresses))
             took[count] = uvloop.run(run(count, args, place))
     least, most = min(took), max(took)

@@ -14,7 +14,6 @@ import asyncio
 import itertools
 import secrets
 import struct
-import tempfile
 import time
 import urllib.request
 from collections import defaultdict
@@ -28,6 +27,7 @@ import grpc.aio
 import uvloop
 from rich.console import Console
 
+from benchmarks.folders import fresh_folder
 from benchmarks.local_cluster import cpu_s, sites_apart, three_stores
 from benchmarks.two_syncs import two_syncs
 from groundwork.core.ids import Lane
@@ -41,6 +41,7 @@ from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.rpc import aio_channel, aio_server
 from groundwork.runtime.workers import ThreadWorkers
 from metactl.drill.demo import Drill, Options
+from tests.authority import Authority
 
 ENTRY, SMALL = bytes(1_000), bytes(300)
 CALLERS, ROUNDS = 32, 4
@@ -117,10 +118,12 @@ async def objects(
         row(f"{len(SMALL)} bytes, {what}, {callers} at once", laps, took_s, also)
 
 
-async def measure_appends(folder: Path, between_ms: float, seconds: float) -> None:
+async def measure_appends(folder: Path, between_ms: float, seconds: float, with_tls: bool) -> None:
     """On three stores, as a datanode in the leader's site has it, and as one in another site."""
     workers = ThreadWorkers("bench", 4)
-    with three_stores(folder, between_ms) as (cluster, addresses):
+    authority = Authority(folder / "pki") if with_tls else None
+    tls = authority.issue("dn-1") if authority else None
+    with three_stores(folder, between_ms, authority) as (cluster, addresses):
         members = cluster.layout.members
 
         def used_s() -> float:
@@ -134,8 +137,8 @@ async def measure_appends(folder: Path, between_ms: float, seconds: float) -> No
         console.print(f"\n[b]{between_ms:g} ms between sites[/b]")
         stores: dict[str, ObjectStore] = {
             "a directory": DirectoryStore(folder / "directory", workers),
-            "the site that leads": SitesStore([addresses[0]], None),
-            "another site": SitesStore([addresses[1]], None),
+            "the site that leads": SitesStore([addresses[0]], tls),
+            "another site": SitesStore([addresses[1]], tls),
         }
         async with two_syncs(folder) as least:  # a lane is written with create() alone
             also: dict[str, Any] = {"two processes that only sync": least}
@@ -266,12 +269,12 @@ def main() -> None:
     options.add_argument("--between-ms", type=float, nargs="+", default=[0, 5, 20])
     options.add_argument("--seconds", type=float, default=3)
     options.add_argument("--regions", type=int, default=100)
+    options.add_argument("--tls", action="store_true", help="appends with mutual TLS, as real sites have it")
     given = options.parse_args()
-    with tempfile.TemporaryDirectory(prefix="metasrv-bench-") as path:
-        folder = Path(path)
+    with fresh_folder() as folder:
         for number, between_ms in enumerate(given.between_ms if given.only != "calls" else ()):
             if given.only != "loss":
-                uvloop.run(measure_appends(folder / f"{number}", between_ms, given.seconds))
+                uvloop.run(measure_appends(folder / f"{number}", between_ms, given.seconds, given.tls))
             if given.only != "appends":
                 lose_a_site(between_ms, given.regions)
     if given.only == "calls":

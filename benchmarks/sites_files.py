@@ -13,7 +13,6 @@ import asyncio
 import itertools
 import secrets
 import shutil
-import tempfile
 import time
 from collections import defaultdict
 from collections.abc import Callable, Mapping
@@ -22,6 +21,7 @@ from pathlib import Path
 
 import uvloop
 
+from benchmarks.folders import fresh_folder
 from benchmarks.local_cluster import cpu_s, three_stores
 from benchmarks.sites import console, lane_appends, percentiles, repeated, row
 from groundwork.core.ports import ObjectStore
@@ -83,22 +83,29 @@ async def large_bodies(stores: Mapping[str, ObjectStore], cluster: Cluster, give
             console.print(f"{mib} MiB, {callers} at once, {what}: {rate:,.0f} MB/s{beside}{cost}", soft_wrap=True)
 
 
-async def refill(cluster: Cluster, addresses: list[str], workers: ThreadWorkers, given: argparse.Namespace) -> None:
+async def refill(
+    cluster: Cluster,
+    addresses: list[str],
+    authority: Authority | None,
+    workers: ThreadWorkers,
+    given: argparse.Namespace,
+) -> None:
     """Appends while all is well, while site 3 copies everything, and once more when it has it."""
-    here, body = SitesStore([addresses[0]], None), secrets.token_bytes(FILE_MIB << 20)
+    tls, operator = (authority.issue("dn-2"), authority.issue("operator", "operator")) if authority else (None, None)
+    here, body = SitesStore([addresses[0]], tls), secrets.token_bytes(FILE_MIB << 20)
     for number in range(given.megabytes // FILE_MIB):
         await here.create(f"files/{number}", body)
     await here.close()
 
     async def measure(found: Laps) -> None:
         for what, address in zip(("the site that leads", "another site"), addresses, strict=False):
-            store = SitesStore([address], None)  # a new one: this loop stands still while processes start
+            store = SitesStore([address], tls)  # a new one: this loop stands still while processes start
             for count in WRITERS:
                 found[what, count] += (await lane_appends(store, workers, count, given.seconds))[0]
             await store.close()
 
     def has_everything() -> bool:
-        reply = statuses(addresses, None)[addresses[2]]
+        reply = statuses(addresses, operator)[addresses[2]]
         return reply is not None and not reply.lacking
 
     async def filled() -> None:
@@ -129,16 +136,18 @@ async def refill(cluster: Cluster, addresses: list[str], workers: ThreadWorkers,
 
 async def measure(folder: Path, given: argparse.Namespace) -> None:
     workers = ThreadWorkers("bench", 4)
-    with three_stores(folder, given.between_ms) as (cluster, addresses):
+    authority = Authority(folder / "pki") if given.tls else None
+    tls = authority.issue("dn-1") if authority else None
+    with three_stores(folder, given.between_ms, authority) as (cluster, addresses):
         stores: dict[str, ObjectStore] = {
             "a directory": DirectoryStore(folder / "directory", workers),
-            "the site that leads": SitesStore([addresses[0]], None),
-            "another site": SitesStore([addresses[1]], None),
+            "the site that leads": SitesStore([addresses[0]], tls),
+            "another site": SitesStore([addresses[1]], tls),
         }
         if given.only != "refill":
             await large_bodies(stores, cluster, given)
         if given.only != "large":
-            await refill(cluster, addresses, workers, given)
+            await refill(cluster, addresses, authority, workers, given)
     workers.close()
 
 
@@ -167,9 +176,10 @@ def main() -> None:
     options.add_argument("--between-ms", type=float, default=0)
     options.add_argument("--seconds", type=float, default=4)
     options.add_argument("--megabytes", type=int, default=800, help="that are copied")
+    options.add_argument("--tls", action="store_true", help="mutual TLS for large bodies and the refill, too")
     given = options.parse_args()
-    with tempfile.TemporaryDirectory(prefix="metasrv-bench-") as path:
-        uvloop.run((measure_reads if given.only == "reads" else measure)(Path(path), given))
+    with fresh_folder() as folder:
+        uvloop.run((measure_reads if given.only == "reads" else measure)(folder, given))
 
 
 if __name__ == "__main__":

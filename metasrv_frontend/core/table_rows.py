@@ -96,7 +96,7 @@ def _fits(value: Value, has: ColumnType, column_type: ColumnType) -> bool:
     return has == column_type or (has == "string" and column_type == "json" and _is_json(str(value)))
 
 
-def check_json(text: str) -> None:
+def check_json_syntax(text: str) -> None:
     """Raise ValueError unless it is JSON.
 
     Only its syntax is read. To convert a few megabytes of numbers like 1e308 would stop all threads for seconds.
@@ -109,7 +109,7 @@ def check_json(text: str) -> None:
 
 def _is_json(text: str) -> bool:
     try:
-        check_json(text)
+        check_json_syntax(text)
     except ValueError:
         return False
     return True

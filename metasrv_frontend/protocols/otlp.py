@@ -1,6 +1,8 @@
 """HTTP: OpenTelemetry's metrics, as protobuf or as JSON."""
 
 import functools
+import json
+from typing import Any
 
 from google.protobuf import json_format
 from google.protobuf.message import DecodeError
@@ -53,13 +55,37 @@ def _rows(body: bytes, kind: str, refusals: Refusals) -> dict[str, TableRows]:
     try:
         if kind == JSON:
             check_json(body)
-            json_format.Parse(body, request, ignore_unknown_fields=True)
+            _parse_json(body, request)
         else:
             check_protobuf(body, request.DESCRIPTOR)
             request.ParseFromString(body)
-    except (DecodeError, json_format.ParseError, UnicodeDecodeError, RecursionError) as error:
+    except (DecodeError, json_format.ParseError, RecursionError) as error:
         raise BadInput("body", f"it is no ExportMetricsServiceRequest in {kind}: {error}") from error
     return rows_of(request, refusals)
+
+
+def _parse_json(body: bytes, request: ExportMetricsServiceRequest) -> None:
+    """As json_format.Parse(), which stops all threads for seconds on a long list of numbers. Raises ParseError.
+
+    Here each number and each object passes through a function in Python, where other threads get their turn.
+    """
+    try:
+        found = json.loads(
+            body.decode(),
+            parse_float=lambda text: float(text),
+            parse_int=lambda text: int(text),
+            object_pairs_hook=_object,
+        )
+        json_format.ParseDict(found, request, ignore_unknown_fields=True)
+    except Exception as error:  # the library raises errors of many types for a value in the wrong place
+        raise json_format.ParseError(str(error)) from error
+
+
+def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    found = dict(pairs)
+    if len(found) < len(pairs):
+        raise ValueError("an object has a key twice")
+    return found
 
 
 def _answer(kind: str, outcome: Outcome) -> Response:

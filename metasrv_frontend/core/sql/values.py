@@ -21,7 +21,7 @@ from metasrv_frontend.core.line_values import TIME_NS_MAX
 from metasrv_frontend.core.sql.errors import BadValue, Unsupported
 from metasrv_frontend.core.sql.nodes import Source
 from metasrv_frontend.core.sql.types import column_type
-from metasrv_frontend.core.table_rows import check_json
+from metasrv_frontend.core.table_rows import check_json_syntax
 
 TEXT = r"""'(?:[^']|'')*+'|"(?:[^"]|"")*+\""""
 PLAIN = rf"(?:{TEXT}|[+-]?+(?:\d++(?:\.\d*+)?+|\.\d++)(?:[eE][+-]?+\d++)?+|NULL|TRUE|FALSE)"
@@ -131,7 +131,7 @@ def of_text(texts: "pa.Array[Any]", kind: ColumnType, zone: str = "UTC") -> "pa.
     elif kind == "json":
         for text in texts.to_pylist():
             if text is not None:
-                check_json(text)
+                check_json_syntax(text)
     found = checked_cast(texts, arrow_type(kind))
     if "float" in kind:
         infinite = pc.and_(pc.is_inf(found), pc.invert(pc.match_substring(texts, "inf", ignore_case=True)))

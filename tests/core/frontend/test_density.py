@@ -1,5 +1,6 @@
 """Bodies of metrics that would take far more memory than their size are refused before they are read."""
 
+import cProfile
 from collections.abc import Callable
 from typing import Any
 
@@ -94,3 +95,18 @@ def test_a_later_series_of_a_metric_is_checked_too(name: str, value: str) -> Non
     refusals = Refusals()
     prometheus._rows(wire.WriteRequest(timeseries=series).SerializeToString(), refusals)
     assert [refusal.line for refusal in refusals.listed] == [2]
+
+
+@pytest.mark.parametrize("number", [b"1e308", b"9" * 100])
+def test_other_threads_run_while_numbers_are_read(number: bytes) -> None:
+    """They get their turn whenever a function in Python is called, and never within the parser itself."""
+    with cProfile.Profile(builtins=False) as profile:
+        assert as_json(b'{"unknown": [%s]}' % b",".join([number] * MANY), Refusals()) == {}
+    assert sum(function.callcount for function in profile.getstats()) >= MANY
+
+
+@pytest.mark.parametrize("body", [b"5", b"\xff", b'{"a long key": 1, "a long key": 2}', b'{"resourceMetrics": 5}'])
+def test_json_of_another_shape_is_bad_input(body: bytes) -> None:
+    """Whatever the library raises for it."""
+    with pytest.raises(BadInput, match="it is no ExportMetricsServiceRequest"):
+        as_json(body, Refusals())

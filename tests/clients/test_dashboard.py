@@ -1,8 +1,9 @@
 """The dashboard in a real browser, while a site is lost: what somebody reads there who has never seen it."""
 
 import asyncio
+import re
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
 import pytest
@@ -81,6 +82,29 @@ def test_somebody_watches_a_site_being_lost(cluster: Cluster, tmp_path: Path) ->
             "document.querySelector('.banner')?.innerText.includes('Open this page at another replica: metasrv-1')"
         )
         assert all("net::ERR_" in said for said in page.complaints)
+
+
+async def test_ten_thousand_regions_stay_readable(tmp_path: Path) -> None:
+    """They are counted by table and by owner, on a page of a few screens that also fits a phone."""
+
+    def look(address: str) -> None:
+        with browser(tmp_path) as page:
+            for width, height, screens in ((1180, 1000, 3), (390, 844, 8)):
+                page.open(f"http://{address}/", width, height)
+                page.wait("document.querySelector('.tables')?.innerText.match(/1,000 regions/g)?.length === 10")
+                owners = page.run("[...document.querySelectorAll('.node')].map((one) => one.innerText)")
+                counts = re.findall(r"(\d+) regions", " ".join(owners).replace(",", ""))
+                assert (len(owners), sum(map(int, counts))) == (4, 10_000), owners
+                assert _fits(page)
+                assert page.run("document.documentElement.scrollHeight") < screens * height
+            assert not page.complaints
+
+    async with solo(tmp_path, lease_ms=600_000) as (service, routes), AsyncExitStack() as stack:
+        joining = (datanode(service.config.listen, f"dn-{n}", site=f"site-{n % 2}", capacity=10_000) for n in range(4))
+        async with beating(*[await stack.enter_async_context(node) for node in joining]):
+            for number in range(10):
+                await routes.create_table(f"cpu{number}", CPU, partition_columns=["host"], partitions=1_000)
+            await asyncio.to_thread(look, service.config.http_listen)
 
 
 async def test_a_link_puts_no_words_into_a_command(tmp_path: Path) -> None:

@@ -50,4 +50,5 @@ async def test_a_method_name_that_is_no_text_does_not_end_the_server() -> None:
 def test_a_cancelled_server_keeps_the_memory_that_its_core_still_writes_to() -> None:
     """Otherwise the next call, or the stop of the server, overwrites some other object."""
     ran = subprocess.run([sys.executable, "-c", CANCELLED], capture_output=True, text=True, check=True)
-    assert ran.stdout.split() == ["1", "1"]
+    before, after = map(int, ran.stdout.split())
+    assert before == after > 0

@@ -17,10 +17,12 @@ from click.testing import CliRunner
 from docs.reference import HERE
 from groundwork.client.replica_calls import ReplicaCalls
 from groundwork.core.errors import Refused
+from groundwork.runtime.webhooks import Receiver
 from metactl.commands import webhook
 from metactl.main import cli
 from metasrv.config import VetoConfig
-from tests.integration.metasrv.world import CLUSTER, configs, datanode, eventually, replica, solo
+from tests.integration.agent.harness import hung_server
+from tests.integration.metasrv.world import CLUSTER, client, configs, datanode, eventually, replica, solo
 from tests.sim.admin import AdminClient
 
 DEPLOY = HERE.parent / "deploy"
@@ -178,3 +180,21 @@ async def test_a_change_may_be_refused(receiver: _Receiver, tmp_path: Path) -> N
             await admin.pause("cluster", 60_000, "")
         assert (await admin.resume("cluster")).committed, "failovers go on without asking anybody"
         await calls.close()
+
+
+async def test_a_veto_that_hangs_refuses_in_time(tmp_path: Path) -> None:
+    """It takes the connection, and never answers."""
+    with hung_server() as address:
+        veto = VetoConfig(f"http://{address}/", str(_secret(tmp_path)), within_ms=100)
+        config = msgspec.structs.replace(configs(tmp_path, 1)[0], veto=veto)
+        async with replica(config) as service, client([config.listen]) as routes:
+            await routes.ready()
+            with pytest.raises(Refused, match=r"no answer within 100 ms|timed out"):
+                await AdminClient(routes.calls, who="on-call").pause("cluster", 60_000, "")
+            assert not service.machine.state.pauses
+
+
+def test_an_event_for_a_receiver_that_hangs_is_not_taken(tmp_path: Path) -> None:
+    """The attempt ends without a status, so the event is sent again."""
+    with hung_server() as address:
+        assert Receiver(f"http://{address}/", _secret(tmp_path), 0.05).tell("1", 0, b"{}") == (0, "timed out")

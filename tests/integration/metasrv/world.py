@@ -135,7 +135,10 @@ async def client(addresses: list[str]) -> AsyncIterator[RouteClient]:
 class Datanode:
     """Speaks an agent's part of the protocol, one step at a time, as a test says."""
 
-    def __init__(self, address: str, node_id: str, folder_id: str = "folder", site: str = "site-1") -> None:
+    def __init__(
+        self, address: str, node_id: str, folder_id: str = "folder", site: str = "site-1", capacity: int = 100
+    ) -> None:
+        self._capacity = capacity
         self.channel = aio_channel(address, None)
         self.nodes = NodesStub(self.channel)
         self.sender = types_pb2.Sender(cluster_id=CLUSTER, node_id=node_id)
@@ -155,7 +158,7 @@ class Datanode:
                 address="127.0.0.1:9",
                 locality=self._locality,
                 lanes=2,
-                capacity_regions=100,
+                capacity_regions=self._capacity,
                 folder_id=self._folder_id,
                 takeover=takeover,
             ),

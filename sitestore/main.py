@@ -14,6 +14,7 @@ from groundwork.core.errors import BadInput, MetasrvError
 from groundwork.raft.again import begin_again
 from groundwork.runtime.config import exit_with
 from groundwork.runtime.confirming import confirm
+from groundwork.runtime.host_audit import audited
 from groundwork.runtime.process import Serving, begin, run
 from groundwork.runtime.rpc import check_free
 from sitestore.again import LOST, check_may_begin
@@ -46,7 +47,8 @@ def begin_again_command(path: Path | None, generation: int, yes: bool) -> None:
     plan = f"give up the two other sites for good. {LOST}"
     with _opened(path) as config:
         check_may_begin(config)
-        print(begin_again(config, generation, take=lambda: confirm(yes, plan)))
+        with audited(plan):
+            print(begin_again(config, generation, take=lambda: confirm(yes, plan)))
     print(LOST)
 
 

@@ -7,10 +7,12 @@ long that it starves the event loop that a whole cluster shares in one test proc
 import asyncio
 import gc
 import inspect
+import json
 import os
 import random
 import resource
 import signal
+import syslog
 import zlib
 from collections.abc import Callable, Coroutine, Generator, Iterator
 from pathlib import Path
@@ -119,6 +121,14 @@ def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.Tes
         return (yield)
     finally:
         gc.enable()
+
+
+@pytest.fixture
+def host_acts(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
+    """What commands in this process tell the system log."""
+    acts: list[Any] = []
+    monkeypatch.setattr(syslog, "syslog", lambda _, line: acts.append(json.loads(line)))
+    return acts
 
 
 @pytest.fixture

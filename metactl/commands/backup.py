@@ -16,6 +16,7 @@ import uvloop
 from groundwork.core.errors import BadInput, Damaged
 from groundwork.core.words import counted
 from groundwork.runtime.confirming import confirm
+from groundwork.runtime.host_audit import audited
 from metactl import render
 from metactl.commands.operate import DURATION
 from metactl.context import console, settings
@@ -341,11 +342,13 @@ def prune(ctx: click.Context, place: str, last: int, days: int, weeks: int, mont
                 click.echo(f"backup {record.number} cannot be read: it can go all the same", err=True)
         size = freed(gone, [await shelf.contents(record) for record in records if record.number in numbers])
         said = ", ".join(str(record.number) for record in going) or "none"
-        click.echo(f"plan: backups that go: {said}; {len(numbers)} stay; {render.bytes_text(size)} become free")
+        plan = f"backups that go: {said}; {len(numbers)} stay; {render.bytes_text(size)} become free"
+        click.echo(f"plan: {plan}")
         click.echo("also to go: files that no backup needs, and log copied over an hour before the last backup")
         if not dry_run:
             confirm(yes)
-            click.echo(f"done: deleted {counted(await prune(shelf, going, world.clock.wall_ms()), 'file')}")
+            with audited(plan):
+                click.echo(f"done: deleted {counted(await prune(shelf, going, world.clock.wall_ms()), 'file')}")
 
     run(work, "the next time it goes on")
 

@@ -13,6 +13,7 @@ from click.core import ParameterSource
 from groundwork.core.errors import BadInput
 from groundwork.runtime.config import EtcdConfig, KafkaConfig, ObjectStoreConfig
 from groundwork.runtime.confirming import confirm
+from groundwork.runtime.host_audit import audited
 from metactl.context import console, settings
 from metactl.drill.waiting import interrupt
 from metactl.local.layout import LocalTiming, StoreKind
@@ -283,7 +284,8 @@ def grow_command(folder: Path, path: Path) -> None:
     ask = "start metasrv, the datanodes and the frontends of the cluster now: they wait for what the standalone has"
     here = load_metasrv(beside) if beside.exists() else None
     datanode = load_datanode(its_datanode) if its_datanode.exists() else None
-    grow(folder, load(path), click.echo, lambda: click.echo(ask), here, datanode)
+    with audited(f"have the cluster go on with what the standalone in {folder} has"):
+        grow(folder, load(path), click.echo, lambda: click.echo(ask), here, datanode)
 
 
 COMMANDS = (demo, dev, standalone, grow_command)

@@ -5,6 +5,7 @@ from pathlib import Path
 import click
 
 from groundwork.runtime.confirming import confirm
+from groundwork.runtime.host_audit import audited
 from metactl.commands.operate import command_for
 
 
@@ -27,11 +28,13 @@ def import_command(path: Path, yes: bool) -> None:
 
     config = load(path)
     home = "in etcd" if config.state == "etcd" else f"in {config.data_dir}"
-    confirm(
-        yes, f"begin generation {config.generation} {home}, with the metadata that were exported. No standalone and no "
+    plan = (
+        f"begin generation {config.generation} {home}, with the metadata that were exported. No standalone and no "
         "replica of an older generation can go on with them then"
-    )  # fmt: skip
-    click.echo(move_in(config))
+    )
+    confirm(yes, plan)
+    with audited(plan):
+        click.echo(move_in(config))
 
 
 COMMANDS = (meta,)

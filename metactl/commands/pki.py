@@ -9,6 +9,7 @@ import click
 from groundwork.core.errors import BadInput
 from groundwork.runtime.config import Role, TlsConfig
 from groundwork.runtime.confirming import confirm
+from groundwork.runtime.host_audit import audited
 from metactl.access_token import VARIABLE
 from metactl.commands.operate import DURATION
 
@@ -35,7 +36,8 @@ def authority(folder: Path) -> None:
     """Make the authority that signs all others."""
     from metactl.pki import Authority  # its library takes a while to load
 
-    Authority.begin(folder)
+    with audited(f"make an authority in {folder}"):
+        Authority.begin(folder)
     click.echo(
         f"{folder}/authority.key signs whoever may join the cluster: keep it on a machine that is none of the hosts"
     )
@@ -60,7 +62,8 @@ def host(
     roles.update(dict.fromkeys(frontends, "frontend"))
     if not roles:
         raise BadInput("NODE_ID", f"name the processes on {host}")
-    made = Authority(folder).issue(roles, [host, *also], days)
+    with audited(f"sign certificates for {', '.join(roles)} on {host}"):
+        made = Authority(folder).issue(roles, [host, *also], days)
     click.echo(f"{_files(made)}: copy them to {HOSTS_FOLDER} on {host}. Only the account of its program may read a key")
 
 
@@ -76,7 +79,8 @@ def person(name: str, role: Role, folder: Path, days: int) -> None:
     """
     from metactl.pki import Authority
 
-    (made,) = Authority(folder).issue({name: role}, [], days)
+    with audited(f"sign a certificate for {name}, with the role {role}"):
+        (made,) = Authority(folder).issue({name: role}, [], days)
     click.echo(f"{_files([made])}: for {name} alone, whose shell names them to metactl:")
     for option, path in (("CERTIFICATE", made.certificate), ("KEY", made.key), ("AUTHORITY", made.authority)):
         click.echo(f"export METASRV_TLS_{option}={Path(path).resolve()}")
@@ -98,7 +102,8 @@ def token(name: str, role: Role, folder: Path, for_ms: int) -> None:
         raise BadInput(
             "--for", f"an access token is good for 1s to {TOKEN_DAYS_MAX}d: `metactl pki person` signs for longer"
         )
-    made, until = Authority(folder).token(name, role, timedelta(milliseconds=for_ms))
+    with audited(f"sign an access token for {name}, with the role {role}"):
+        made, until = Authority(folder).token(name, role, timedelta(milliseconds=for_ms))
     click.echo(made)
     click.echo(f"whoever has this in {VARIABLE} has the role {role} until {until:%Y-%m-%d %H:%M:%S} UTC", err=True)
 
@@ -117,8 +122,10 @@ def renew(names: tuple[str, ...], folder: Path, days: int, yes: bool) -> None:
     if not whose:
         raise BadInput("NAME", f"there is no certificate in {folder}")
     signing.check_renewable(whose)
-    confirm(yes, f"replace the key and the certificate of {', '.join(whose)} in {folder}")
-    click.echo(f"{_files(signing.renew(whose, days))}: copy each to where the old one is")
+    plan = f"replace the key and the certificate of {', '.join(whose)} in {folder}"
+    confirm(yes, plan)
+    with audited(plan):
+        click.echo(f"{_files(signing.renew(whose, days))}: copy each to where the old one is")
 
 
 def _files(made: list[TlsConfig]) -> str:

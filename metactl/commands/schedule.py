@@ -16,6 +16,7 @@ from msgspec import Struct
 
 from groundwork.core.errors import BadInput, MetasrvError
 from groundwork.runtime.confirming import confirm
+from groundwork.runtime.host_audit import audited
 from metactl import render
 from metactl.access_token import VARIABLE, is_of_a_token
 from metactl.backup_units import ACCOUNT, KEPT, PROOF, SETTINGS, STANDALONE, units
@@ -104,8 +105,10 @@ def _schedule(ctx: click.Context, kind: str, when: str | None, written: str, pri
                        " `metactl backup create PLACE` and `metactl proof PLACE --all` every night")  # fmt: skip
     if when is not None:
         _check(when, written, program)
-        confirm(yes, _plan(kind, when, _place(written)))
-        _carry_out(kind, _script(kind, choices[when], written, program))
+        plan = _plan(kind, when, _place(written))
+        confirm(yes, plan)
+        with audited(plan):
+            _carry_out(kind, _script(kind, choices[when], written, program))
     _say(ctx, {unit for units_on in choices.values() for unit in units_on})
 
 

@@ -60,6 +60,8 @@ def back_up(walk: Walk) -> None:
             "/opt/metasrv/bin/metactl proof schedule nightly --yes && /opt/metasrv/bin/metactl backup schedule"
         )
     assert "metasrv-backup-follow.service" in said and "failed" not in said, said
+    acts = s1.shell.type('journalctl -t metasrv-audit -o cat --no-pager | grep \'"outcome": "done"\'')
+    assert "metactl backup schedule" in acts and "take backups into" in acts, acts
     told = walk.yours.shell.until("metactl status", "\nlog ")
     assert "\nproof " in told and "\nsites " in told, told
 

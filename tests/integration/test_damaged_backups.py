@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -82,7 +83,7 @@ def test_pruning_frees_what_nobody_needs(tmp_path: Path) -> None:
     assert "1 is whole" in in_process(tmp_path, "backup", "verify", str(place)).stdout
 
 
-def test_pruning_asks_also_where_every_backup_stays(tmp_path: Path) -> None:
+def test_pruning_asks_also_where_every_backup_stays(tmp_path: Path, host_acts: list[Any]) -> None:
     """A file that no backup needs goes all the same: the plan says so, and it stays until somebody has said yes."""
     place = tmp_path / "kept"
     backup_in(place)
@@ -96,6 +97,8 @@ def test_pruning_asks_also_where_every_backup_stays(tmp_path: Path) -> None:
     assert all(path.exists() for path in before)
     assert "done: deleted 1 file" in in_process(tmp_path, "backup", "prune", str(place), "--yes").stdout
     assert not unneeded.exists()
+    assert [act["outcome"] for act in host_acts] == ["begun", "done"], "only what was done is in the audit"
+    assert host_acts[0]["plan"] in refused.stdout
 
 
 def test_what_others_put_there_is_left_alone(tmp_path: Path) -> None:

@@ -3,6 +3,7 @@
 import asyncio
 import shutil
 from pathlib import Path
+from typing import Any
 
 import msgspec
 import pytest
@@ -81,7 +82,7 @@ def test_p1_neither_a_copy_grows_nor_one_whose_objects_are_gone(tmp_path: Path) 
         grow(tmp_path / "data", site, print, print)
 
 
-def test_it_grows_only_where_the_cluster_finds_its_log(tmp_path: Path) -> None:
+def test_it_grows_only_where_the_cluster_finds_its_log(tmp_path: Path, host_acts: list[Any]) -> None:
     """Else the standalone is ended for good, and no region of the cluster opens."""
     kafka = KafkaConfig(("127.0.0.1:1",), replication_factor=1, min_insync_replicas=1)
     prepared(tmp_path / "data", kafka=kafka)
@@ -94,6 +95,7 @@ def test_it_grows_only_where_the_cluster_finds_its_log(tmp_path: Path) -> None:
         layout.write()
         layout.config_path("dn-1").rename(tmp_path / "etc" / "datanode.toml")
         assert said in in_process(tmp_path, "grow", "data", "--config", "etc/store-1.toml").stderr
+        assert said in host_acts[-1]["outcome"]
 
 
 def test_it_grows_only_where_the_replicas_go_on_with_its_metadata(tmp_path: Path) -> None:

@@ -6,6 +6,7 @@ import resource
 import shutil
 from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 import pytest
 from grpc.aio import AioRpcError
@@ -88,7 +89,7 @@ def test_each_replica_begins_once(tmp_path: Path) -> None:
         move_in(configured(tmp_path, "metasrv-1", 2))
 
 
-def test_no_import_begins_unasked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_import_begins_unasked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, host_acts: list[Any]) -> None:
     """It closes the way to a standalone for good."""
     monkeypatch.setattr("sys.stdin", io.StringIO())
     export(tmp_path)
@@ -110,6 +111,7 @@ def test_no_import_begins_unasked(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     assert sorted(objects.rglob("*")) == before and not (tmp_path / "metasrv-1").exists()
     assert in_process(tmp_path, "meta", "import", "--config", str(file), "--yes").returncode == 0
     assert (tmp_path / "metasrv-1" / "raft" / "snapshot").exists()
+    assert (host_acts[-1]["what"], host_acts[-1]["outcome"]) == ("metactl meta import", "done")
 
 
 def test_p2_who_was_killed_when_he_had_begun_does_not_begin_again(tmp_path: Path) -> None:

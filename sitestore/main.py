@@ -4,7 +4,7 @@ Bad input is one line on stderr and exit code 2.
 """
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import click
@@ -45,10 +45,14 @@ def cli(context: click.Context, path: Path | None, rejoin: bool) -> None:
 def begin_again_command(path: Path | None, generation: int, yes: bool) -> None:
     """Two of three sites are lost for good: begin a new store from what this one has."""
     plan = f"give up the two other sites for good. {LOST}"
-    with _opened(path) as config:
+    with _opened(path) as config, ExitStack() as act:
+
+        def take() -> None:
+            confirm(yes, plan)
+            act.enter_context(audited(plan))
+
         check_may_begin(config)
-        with audited(plan):
-            print(begin_again(config, generation, take=lambda: confirm(yes, plan)))
+        print(begin_again(config, generation, take=take))
     print(LOST)
 
 

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
+from typing import Any
 
 import click
 import grpc
@@ -248,7 +249,7 @@ def test_an_old_replica_and_an_accident(tmp_path: Path, markers: list[Create], o
 
 @pytest.mark.parametrize(("program", "file"), [(cli, "metasrv.toml"), (store_cli, "sitestore.toml")])
 def test_neither_begins_again_unasked(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, program: click.Group, file: str
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, program: click.Group, file: str, host_acts: list[Any]
 ) -> None:
     """With nobody at a terminal, the command of each program says what would be lost, and wants --yes."""
     left = Left(tmp_path)
@@ -257,6 +258,18 @@ def test_neither_begins_again_unasked(
     with pytest.raises(BadInput, match=r"--yes: there is nobody to ask.* Lost "):
         program(["begin-again", "--config", str(tmp_path / "files" / file), "--generation", "2"], standalone_mode=False)
     assert left.logs() == before
+    assert not host_acts
+
+
+def test_a_store_that_begins_again_records_it(tmp_path: Path, host_acts: list[Any]) -> None:
+    """No cluster is there to be told, so the system log has the plan and the outcome."""
+    Left(tmp_path)
+    config = f"{tmp_path}/files/sitestore.toml"
+    store_cli(["begin-again", "--config", config, "--generation", "2", "--yes"], standalone_mode=False)
+    assert [act["outcome"] for act in host_acts] == ["begun", "done"]
+    for act in host_acts:
+        assert act["what"].endswith(" begin-again") and act["plan"].startswith("give up the two other sites")
+        assert act["arguments"] == {"path": config, "generation": 2, "yes": True}
 
 
 def test_metasrv_names_the_generation_above_its_tokens(tmp_path: Path) -> None:

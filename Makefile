@@ -78,7 +78,6 @@ test-clients: $(STAMP) ## real clients; needs Go, Java, Maven, Debian's promethe
 
 test-long: $(STAMP) ## the proofs that take longer: each fault of the demo, the wheel in empty environments, more seeds
 	@METASRV_SEEDS=100 $(PYTEST) -n $(WORKERS) -m 'long or more' $(ARGS)
-	@METASRV_SEEDS=100 $(DISASTERS) -m long $(ARGS)
 
 guide: $(STAMP) ## follow the pages of deploy/ on three hosts with a systemd each (needs root and systemd-nspawn; ARGS=bucket for one)
 	@$(PYTHON) -m tests.services.provision versitygw toxiproxy

@@ -26,7 +26,7 @@ PACKETS = 1_000  # a lossy link loses one of so many, but for a chance of two in
 OLD = "sites of the last release"
 CASES = [
     *(pytest.param(OLD if "upgrade" in steps else "sites", steps, id=name) for name, steps in DISASTERS.items()),
-    *(pytest.param("pair", steps, id=f"pair: {name}", marks=pytest.mark.long) for name, steps in OF_A_PAIR.items()),
+    *(pytest.param("pair", steps, id=f"pair: {name}") for name, steps in OF_A_PAIR.items()),
 ]
 
 

@@ -11,7 +11,7 @@ import sys
 import time
 from pathlib import Path
 
-from benchmarks.state_memory import LANES, cluster, serve
+from benchmarks.state_memory import LANES, Timed, cluster, serve
 from groundwork.core.heartbeat import Heartbeat, LaneHealth
 from groundwork.protos.metasrv.v1 import routes_pb2
 from groundwork.runtime.clock import SystemClock
@@ -31,10 +31,19 @@ from tests.sim.solo import SoloConsensus
 TICK_MS = 50
 
 
-async def watch(machine: Machine) -> None:
-    """Every slice that a new watcher is sent, made and encoded."""
-    parts = Parts(configs(Path(), 1)[0], SystemClock(), machine, SoloConsensus(machine, "m"), Metrics())
-    stream = Routes(parts).Watch(routes_pb2.WatchRequest(), None)
+async def watchers(known: Timed) -> None:
+    """A new watcher, and one that was away while every region began to serve."""
+    machine, left_at = known.machine, known.machine.state.revision
+    routes = Routes(Parts(configs(Path(), 1)[0], SystemClock(), machine, SoloConsensus(machine, "m"), Metrics()))
+    serve(known)
+    gc.collect()
+    await watch(routes, 0, "a new watcher")
+    await watch(routes, left_at, "a watcher that returns")
+
+
+async def watch(routes: Routes, since: int, who: str) -> None:
+    """Every slice that a watcher is sent, made and encoded."""
+    stream = routes.Watch(routes_pb2.WatchRequest(from_revision=since), None)
     slices, size, longest_ms, total_ms, more = 0, 0, 0.0, 0.0, True
     while more:
         began = time.process_time()
@@ -42,7 +51,7 @@ async def watch(machine: Machine) -> None:
         took_ms = (time.process_time() - began) * 1000
         event, size = routes_pb2.RoutesEvent.FromString(encoded), size + len(encoded)
         slices, longest_ms, total_ms, more = slices + 1, max(longest_ms, took_ms), total_ms + took_ms, event.more
-    print(f"watch: {slices:,} slices, {size / 2**20:,.0f} MiB, {total_ms:,.0f} ms in all, longest {longest_ms:.1f} ms")
+    print(f"{who}: {slices:,} slices, {size / 2**20:,.0f} MiB, {total_ms:,.0f} ms in all, longest {longest_ms:.1f} ms")
 
 
 async def look(machine: Machine, what: str) -> None:
@@ -83,8 +92,7 @@ def main() -> None:
     idle(t.machine.state)
     asyncio.run(look(t.machine, "1,000 datanodes"))
     t = cluster(regions)
-    gc.collect()
-    asyncio.run(watch(t.machine))
+    asyncio.run(watchers(t))
     asyncio.run(look(t.machine, f"{regions:,} regions"))
 
 

@@ -26,6 +26,7 @@ from metasrv.core.verdicts import NO_LEADER
 
 log = structlog.get_logger()
 WAIT_MS = 1_000
+EVENTS_IN_SLICE = 50
 EXPORT_MS = 3_000
 NOT_EXPORTED = (
     "the cluster is given up, but its metadata are not in the object store yet, which may be full or away: keep all "
@@ -89,7 +90,9 @@ class Admin(AdminServicer):
         with self._feeds.audit.reader() as feed, self._metrics.watchers.labels("events").track_inprogress():
             while not self._feeds.closing:
                 feed.take()
-                for event in self._machine.events(from_revision + 1, acts):
+                for count, event in enumerate(self._machine.events(from_revision + 1, acts), 1):
+                    if count % EVENTS_IN_SLICE == 0:
+                        await self._feeds.slices.next()
                     from_revision = max(from_revision, event.revision)
                     yield event_to_wire(event)
                 if not follow:

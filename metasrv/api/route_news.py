@@ -5,12 +5,12 @@ everything. What it is told is read from the state as it is then, so it can only
 """
 
 import asyncio
+import heapq
 import itertools
 from collections import deque
 from collections.abc import AsyncIterator, Iterator, Sequence
 from typing import NamedTuple
 
-from groundwork.core.ids import table_of
 from groundwork.core.routes import Route
 from groundwork.core.wire import route_to_wire, table_to_wire
 from groundwork.protos.metasrv.v1 import routes_pb2
@@ -26,6 +26,8 @@ CHANGES_MAX = 4_096
 SHARED_MAX = 8
 TOLD_IN_A_TURN = 10  # watchers: what is encoded already takes some 40 µs for each
 WORK_IN_EVENT_MAX = 1_000  # routes and columns: some 5 ms
+WORK_IN_SNAPSHOT_MAX = 200  # in each of its events: it may take seconds, and a heartbeat needs several turns meanwhile
+SKIPPED_WORK = 0.125  # of a region that needs no word
 WORK_BYTES = 1_000  # of a table count as a column, too: an event that is too long for gRPC reaches nobody
 NEW_OWNERS_S = 0.25  # so long is left for deciding who gets regions that were lost, before anybody hears of them
 
@@ -173,21 +175,21 @@ class RouteNews:
             told = told_of(state, list(state.tables))
         else:
             tables = {table_id for outcome in missed for table_id in outcome.tables}
-            regions = {region_id for outcome in missed for region_id in outcome.regions}
-            told = told_of(state, sorted(tables), sorted(r for r in regions if table_of(r) not in tables))
+            told = told_of(state, sorted(tables), heapq.merge(*(outcome.regions for outcome in missed)))
         databases = databases_told(state) if missed is None or any(o.databases for o in missed) else []
-        event, work = routes_pb2.RoutesEvent(revision=revision, snapshot=is_all, databases=databases), 0
+        event, work = routes_pb2.RoutesEvent(revision=revision, snapshot=is_all, databases=databases), 0.0
+        work_max = WORK_IN_SNAPSHOT_MAX if is_all else WORK_IN_EVENT_MAX
         for one in told:
-            if work >= WORK_IN_EVENT_MAX:
+            if work >= work_max:
                 event.more = True
                 yield _encoded(event)
                 event, work = routes_pb2.RoutesEvent(revision=revision, snapshot=is_all), 0
-            work += 1
+            work += SKIPPED_WORK if one is None else 1
             if isinstance(one, Route):
                 event.routes.append(route_to_wire(one))
             elif isinstance(one, TableRecord):
                 event.tables.append(table_to_wire(one))
                 work += max(len(one.schema.columns), event.tables[-1].ByteSize() // WORK_BYTES)
-            else:
+            elif one is not None:
                 event.dropped_table_ids.append(one)
         yield _encoded(event)

@@ -9,7 +9,9 @@ from groundwork.core.table import DATABASE
 from groundwork.core.wire import route_to_wire, table_to_wire
 from groundwork.protos.metasrv.v1 import routes_pb2
 from groundwork.protos.metasrv.v1.routes_pb2_grpc import RoutesServicer, RoutesStub
+from metasrv.api.feeds import Slices
 from metasrv.api.parts import Parts
+from metasrv.api.route_news import TOLD_IN_A_TURN
 from metasrv.core.replicated.records import TableRecord
 from metasrv.core.replicated.routes import route_of_key, routes_of, table_routes
 
@@ -25,6 +27,7 @@ class Routes(RoutesServicer):
         self._machine, self._consensus, self._forwarder = parts.machine, parts.consensus, parts.forwarder
         self._feeds, self._news, self._metrics = parts.feeds, parts.feeds.routes, parts.metrics
         self._clock, self._frontends = parts.clock, parts.frontends
+        self._arrivals = Slices(TOLD_IN_A_TURN)  # all watchers of a replica that was lost come at once
 
     async def Get(self, request: routes_pb2.RoutesRequest, context: Any) -> routes_pb2.RoutesReply:
         """By table, by key, or by region."""
@@ -72,6 +75,7 @@ class Routes(RoutesServicer):
 
     async def Watch(self, request: routes_pb2.WatchRequest, context: Any) -> AsyncIterator[Any]:
         """A snapshot unless the changes since from_revision are still known here, then what changes. All encoded."""
+        await self._arrivals.next()
         in_progress = self._metrics.watchers.labels("routes").track_inprogress()
         with self._feeds.phase() as phase_s, self._frontends.listening(request), in_progress:
             self._require_state()

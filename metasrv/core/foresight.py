@@ -48,7 +48,7 @@ class Foresight:
         if quiet == self._quiet:
             return False
         self._quiet, self._holds_until_ms = quiet, inventory.now_ms + state.config.beat_ms
-        self._theirs = _expected(state, inventory, quiet, wall_ms) if quiet else {}
+        self._theirs = _expected(state, inventory, quiet, wall_ms, self._standbys) if quiet else {}
         return True
 
     def _look_at_next(self, state: ClusterState, inventory: Inventory, wall_ms: int) -> bool:
@@ -64,13 +64,15 @@ class Foresight:
         if node is None or node.status is not NodeStatus.UP:
             return False
         before = self._alone[node.node_id]
-        found = _expected(state, inventory, (Ended(node.node_id, node.incarnation),), wall_ms)
+        found = _expected(state, inventory, (Ended(node.node_id, node.incarnation),), wall_ms, self._standbys)
         self._alone[node.node_id] = found
         return found != before
 
 
-def _expected(state: ClusterState, inventory: Inventory, lost: tuple[Ended, ...], wall_ms: int) -> Expectation:
-    command = plan_failover(state, inventory, lost, wall_ms=wall_ms).command
+def _expected(
+    state: ClusterState, inventory: Inventory, lost: tuple[Ended, ...], wall_ms: int, standbys: bool
+) -> Expectation:
+    command = plan_failover(state, inventory, lost, wall_ms=wall_ms, standbys=standbys).command
     if not isinstance(command, Failover):
         return {}
     found: dict[str, tuple[Expected, ...]] = {}

@@ -17,6 +17,7 @@ from metasrv.core.replicated.state import ClusterState
 
 UNLIMITED = 10_000_000
 CROWDED = 2  # or all would end up with the last one that a rolling restart has not come to
+_Kind = tuple[int, bool, bool, bool, str | None]
 
 
 def silent_for_now(state: ClusterState, inventory: Inventory) -> list[str]:
@@ -57,13 +58,18 @@ class Capacity:
         without: Collection[Lane] = (),
         without_nodes: Collection[str] = (),
         planned: Mapping[Lane, int] = MappingProxyType({}),
+        standbys: bool = False,
     ) -> None:
-        """`without`: lanes and nodes that are about to be ended. `planned`: regions that lanes are about to get."""
+        """`without`: lanes and nodes that are about to be ended. `planned`: regions that lanes are about to get.
+
+        With `standbys`, regions go to another site than their owner's if they can, so that the standby is there.
+        """
+        self._sites = {n: Locality.parse(node.locality).site for n, node in state.nodes.items()} if standbys else {}
         self._free: dict[str, int] = {}
         self._capacity: dict[str, int] = {}
         self._views: dict[str, NodeView] = {}
         self._lanes: dict[str, dict[Lane, int]] = {}
-        self._alike: dict[tuple[int, bool, bool, bool], list[tuple[int, str]]] = {}  # see _emptiest()
+        self._alike: dict[_Kind, list[tuple[int, str]]] = {}  # see _emptiest()
         inbound: dict[str, int] = {}
         for migration in state.migrations.values():
             inbound[migration.target.node_id] = inbound.get(migration.target.node_id, 0) + 1
@@ -116,17 +122,18 @@ class Capacity:
         fitting = [n for n in names if self._free[n] >= count and (self._views[n].known or n == home or not home)]
         if not fitting:
             return None
-        return self.put(min(fitting, key=lambda n: self._rank(n, count)), count)
+        return self.put(min(fitting, key=lambda n: self._rank(n, count, home)), count)
 
-    def _rank(self, node_id: str, more: int) -> tuple[bool, bool, float, str]:
-        """The lowest takes `more` regions."""
+    def _rank(self, node_id: str, more: int, home: str) -> tuple[bool, bool, bool, float, str]:
+        """The lowest takes `more` regions of `home`."""
+        same_site = home in self._sites and self._sites[home] == self._sites[node_id]
         view, load = self._views[node_id], self.load(node_id, more)
-        return view.doubtful, not view.settled or load > self._crowded, load, node_id
+        return view.doubtful, same_site, not view.settled or load > self._crowded, load, node_id
 
-    def _kind(self, node_id: str) -> tuple[int, bool, bool, bool]:
+    def _kind(self, node_id: str) -> _Kind:
         """Among nodes of one kind the emptiest always has the lowest rank."""
         view = self._views[node_id]
-        return self._capacity[node_id], view.known, view.doubtful, view.settled
+        return self._capacity[node_id], view.known, view.doubtful, view.settled, self._sites.get(node_id)
 
     def _emptiest(self) -> list[str]:
         """Of each kind of node, so that a choice costs the same however many there are."""

@@ -38,6 +38,7 @@ class Supervisor:
         self._stuck: object = None  # what the last plan that changed nothing was made from
         self._config = Config()
         self._config_since_ms = float("inf")  # when this leader first saw it
+        self._standbys = standbys
         self._foresight = Foresight(standbys)
         self._shared_until_ms = float("-inf")  # what the unwell share was down, and its users may still show it
 
@@ -203,9 +204,10 @@ class Supervisor:
         if made_from == self._stuck:
             return out
         why = _why(state, inventory, ended, unwell, hung)
-        plan = plan_failover(state, inventory, [*ended, *unwell], hung, why, wall_ms)
+        plan = plan_failover(state, inventory, [*ended, *unwell], hung, why, wall_ms, self._standbys)
         if plan.unplaced and (unwell or hung):  # it lives: leave it what nobody else has room for
-            plan = plan_failover(state, inventory, ended, (), _why(state, inventory, ended, (), ()), wall_ms)
+            only = _why(state, inventory, ended, (), ())
+            plan = plan_failover(state, inventory, ended, (), only, wall_ms, self._standbys)
         if ended and not plan.steps and any(state.node_region_count(e.node_id) for e in ended):
             self._stuck = made_from
             said = f"{why}: it is not failed over; {plan.why_unplaced}"

@@ -112,12 +112,12 @@ class _Group(Struct):
 
 def plan_failover(
     state: ClusterState, inventory: Inventory, ended: Sequence[Ended] = (), lanes: Sequence[Lane] = (), why: str = "",
-    wall_ms: int = 0,
+    wall_ms: int = 0, standbys: bool = False,
 ) -> Plan:  # fmt: skip
     """One command for all regions of all lanes that are over, or that `ended` and `lanes` end with it."""
     ending = {lane for e in ended for lane in state.open_lanes(e.node_id)} | set(lanes)
     sources = sorted({*state.lost_lanes(), *(lane for lane in ending if state.owned(lane))})
-    pool = Capacity(state, inventory, ending, {e.node_id for e in ended})
+    pool = Capacity(state, inventory, ending, {e.node_id for e in ended}, standbys=standbys)
     moves: list[Move] = []
     reasons: dict[str, int] = {}
     budget, later = state.config.failover_regions_max, 0

@@ -33,7 +33,7 @@ class Outcome(Struct, frozen=True, gc=False):
     events: tuple[AuditEvent, ...] = ()
     orders: Mapping[str, tuple[int, ...]] = {}  # node id -> regions whose order on that node may have changed
     trims: tuple[str, ...] = ()  # node ids that have new trim orders
-    regions: tuple[int, ...] = ()  # routes that changed
+    regions: tuple[int, ...] = ()  # routes that changed, sorted
     nodes: tuple[str, ...] = ()  # node records that changed
     tables: tuple[int, ...] = ()  # tables new, changed or dropped
     rejected: tuple[tuple[int, str], ...] = ()  # of Reports: (index, reason)

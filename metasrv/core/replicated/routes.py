@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Iterator, Mapping
 
+from groundwork.core.ids import table_of
 from groundwork.core.routes import Phase, Route
 from metasrv.core.replicated.records import RegionRecord, TableRecord
 from metasrv.core.replicated.state import ClusterState
@@ -46,19 +47,22 @@ def live_tables(state: ClusterState) -> list[TableRecord]:
 
 def told_of(
     state: ClusterState, table_ids: Iterable[int], region_ids: Iterable[int] = ()
-) -> Iterator[TableRecord | Route | int]:
+) -> Iterator[TableRecord | Route | int | None]:
     """What there is to say of some tables and of single regions, as the state is when each is asked for.
 
     Each table comes before its routes; of one that is gone, or is being dropped, there is only its id.
+    `region_ids` are sorted, and may repeat. None stands for each that needs no word, so that no step takes long.
     """
+    told, last = set[int](), None
     for table_id in table_ids:
+        told.add(table_id)
         table = state.tables.get(table_id)
         if table is None or table.dropping:
             yield table_id
             continue
         yield table
         for region_id in table.region_ids:
-            route = route_of(state, region_id)
-            if route is not None:
-                yield route
-    yield from routes_of(state, region_ids)
+            yield route_of(state, region_id)
+    for region_id in region_ids:
+        yield None if region_id == last or table_of(region_id) in told else route_of(state, region_id)
+        last = region_id

@@ -70,7 +70,7 @@ def test_who_is_quiet_is_expected_to_get_nothing() -> None:
 
 
 def test_a_lost_site_is_read_ahead_elsewhere() -> None:
-    """P3: a standby may be in the same site. What it held is expected in another one at half a lease."""
+    """P3: several datanodes go together. At half a lease their regions are expected where they will go."""
     world = World(config=Config(settle_ms=0), standbys=True)
     for number in range(1, 5):
         world.add(f"dn-{number}", f"site-{(number + 1) // 2}/zone-a")
@@ -116,3 +116,21 @@ def test_with_standbys_somebody_else_expects_each_region_all_the_time() -> None:
     assert {r: state.regions[r].lane.node_id for r in lost} == {r: told[r] for r in lost}
     told = standbys()
     assert all(told[r] != region.lane.node_id for r, region in state.regions.items())
+
+
+def test_a_standby_is_in_another_site_while_there_is_one() -> None:
+    """It is there even where a neighbour has more room, and the failover goes there, too."""
+    world = World(config=Config(settle_ms=0, rebalance_moves_max=0), standbys=True)
+    world.add("dn-1", "site-1/zone-a")
+    world.add("dn-3", "site-2/zone-a")
+    world.run(600)
+    world.create_table("cpu", 8)
+    world.add("dn-2", "site-1/zone-b")
+    world.add("dn-4", "site-1/zone-b")
+    world.run(1_000)
+    state = world.machine.state
+    assert sum(map(len, _expected(world, "dn-3").values())) == state.node_region_count("dn-1") == 4
+    for lost, heirs in (("dn-1", ["dn-3"]), ("dn-3", ["dn-2", "dn-4"]), ("dn-2", ["dn-4"])):
+        world.agents[lost].running = False
+        world.run(4_200)
+        assert sum(map(state.node_region_count, heirs)) == 8

@@ -1,6 +1,7 @@
 """A new watcher of routes holds up nobody: what it is sent is made in slices, tables as well as routes."""
 
 import asyncio
+import cProfile
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -9,12 +10,15 @@ from msgspec.structs import replace
 from groundwork.core.route_cache import RouteCache
 from groundwork.core.wire import table_from_wire, table_to_wire
 from groundwork.protos.metasrv.v1 import nodes_pb2, routes_pb2, types_pb2
+from metasrv.api.dashboard import Summary
 from metasrv.api.feeds import Slices
 from metasrv.api.metrics import Metrics
 from metasrv.api.nodes import Nodes
+from metasrv.api.operations import EVENTS_IN_SLICE, Admin
 from metasrv.api.parts import Parts
-from metasrv.api.route_news import TOLD_IN_A_TURN, WORK_IN_EVENT_MAX, RouteNews, Told
+from metasrv.api.route_news import TOLD_IN_A_TURN, WORK_IN_EVENT_MAX, WORK_IN_SNAPSHOT_MAX, RouteNews, Told
 from metasrv.api.routes import Routes
+from metasrv.api.status import StatusFace
 from metasrv.core import commands as c
 from tests.core.metasrv.world import COLUMNS, Agent, World, lane_of
 from tests.integration.metasrv.world import configs
@@ -62,7 +66,7 @@ async def test_tables_and_routes_come_in_slices() -> None:
     async for event in _watch(world):
         slices += 1
         columns = sum(1 + len(t.columns) for t in event.tables)
-        assert len(event.routes) + columns <= WORK_IN_EVENT_MAX + len(COLUMNS)
+        assert len(event.routes) + columns <= WORK_IN_SNAPSHOT_MAX + len(COLUMNS)
         assert len(event.SerializeToString()) < 150 * WORK_IN_EVENT_MAX
         cache.apply_event(event)
         if not event.more:
@@ -112,6 +116,59 @@ async def test_who_comes_back_is_told_all_that_he_missed_before_it_is_whole() ->
             if not _event(body).more:
                 break
         assert heard == names
+
+
+async def test_a_watcher_that_missed_a_failover_is_told_in_even_slices() -> None:
+    """The first slice used to look up every route that had changed. Each is told once, however often it changed."""
+    world = _world()
+    for name in ("first", "second"):
+        world.create_table(name, 2 * WORK_IN_EVENT_MAX)
+    world.add("dn-2", "site-2/zone-a", capacity=100_000)
+    world.run(600)
+    news, state = RouteNews(world.machine, Slices()), world.machine.state
+    missed = news.told(state.revision)
+    world.agents["dn-1"].running = False
+    world.run(4_500)
+    calls, heard, more = [], [], True
+    while more:
+        with cProfile.Profile() as profile:
+            told = await anext(missed)
+        calls.append(sum(entry.callcount for entry in profile.getstats()))
+        heard += [(route.region_id, route.node_id) for route in _event(told.body).routes]
+        more = told.more
+    assert heard == sorted((region_id, "dn-2") for region_id, _ in state.regions.items())
+    assert max(calls) < 1.2 * min(calls[:-1])
+
+
+async def test_watchers_that_come_at_once_take_turns() -> None:
+    """All frontends of a lost replica come to the others. Heartbeats are answered in between."""
+    world = _world()
+    routes, request = Routes(_parts(world)), routes_pb2.WatchRequest(from_revision=world.machine.state.revision)
+    waiting = [asyncio.ensure_future(anext(routes.Watch(request, None))) for _ in range(4 * TOLD_IN_A_TURN)]
+    while waiting:
+        await asyncio.sleep(0)
+        assert len([task.result() for task in waiting if task.done()]) <= TOLD_IN_A_TURN
+        waiting = [task for task in waiting if not task.done()]
+
+
+async def test_a_new_watcher_of_events_gets_them_in_slices() -> None:
+    """The replicas keep thousands of them."""
+    world = _world()
+    for n in range(4 * EVENTS_IN_SLICE):
+        world.propose(c.Note(kind="credit", sentence=str(n)))
+    status = StatusFace(parts := _parts(world))
+    heard: list[str] = []
+
+    async def hear() -> None:
+        async for event in Admin(parts, status, Summary(parts, status)).events(0, follow=False):
+            heard.append(event.sentence)
+
+    hearing = asyncio.ensure_future(hear())
+    while not hearing.done():
+        before = len(heard)
+        await asyncio.sleep(0)
+        assert len(heard) - before <= EVENTS_IN_SLICE
+    assert heard == [event.sentence for event in world.machine.events()]
 
 
 async def test_a_thousand_watchers_hold_up_no_decision() -> None:
@@ -193,7 +250,7 @@ async def test_what_changes_between_two_slices_follows() -> None:
     world.run(100)
     assert not world.machine.state.tables
     for name in ("first", "second", "third"):
-        world.create_table(name, WORK_IN_EVENT_MAX)
+        world.create_table(name, WORK_IN_SNAPSHOT_MAX)
     await take(_watch(world), slices=2)  # and breaks
     watch = _watch(world)
     await take(watch, slices=2)

@@ -37,7 +37,7 @@ from metasrv_backup.patience import PATIENCE_MS, PatientStore
 from metasrv_backup.shelf import Shelf
 
 if TYPE_CHECKING:
-    from datanode_agent.core.replay import ReplayedEntry
+    from groundwork.core.entry import Entry
 
 THREADS = 8
 PROOF_BYTES = 1 << 20  # its record, and the page
@@ -84,7 +84,7 @@ class StoreLogs:
             found = found._replace(rows=self._counting(found.manifest, found.rows))
             yield Logged(*await self._workers.run(partial(as_flushed, found)))
 
-    def _counting(self, manifest: Manifest, rows: "list[ReplayedEntry]") -> "list[ReplayedEntry]":
+    def _counting(self, manifest: Manifest, rows: "list[Entry]") -> "list[Entry]":
         return rows
 
 
@@ -99,7 +99,7 @@ class KeptLogs(StoreLogs):
         """As the port has it."""
         return await self._kept.behind(record, manifests)
 
-    def _counting(self, manifest: Manifest, rows: "list[ReplayedEntry]") -> "list[ReplayedEntry]":
+    def _counting(self, manifest: Manifest, rows: "list[Entry]") -> "list[Entry]":
         """Up to the last epoch that is known: with a later one it may have been in another lane before."""
         return [row for row in rows if row.epoch <= manifest.epoch]
 

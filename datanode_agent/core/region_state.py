@@ -22,7 +22,8 @@ that it serves, so a higher epoch in one means a cancelled migration whose RESUM
 """
 
 import enum
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from groundwork.core.orders import Order, OrderKind
 
@@ -59,7 +60,7 @@ class Trigger(enum.StrEnum):
     DROPPED = "dropped"
 
 
-class RegionView(NamedTuple):
+class RegionView(Struct, frozen=True):
     """What decides about an order."""
 
     state: RegionState

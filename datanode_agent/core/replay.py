@@ -13,33 +13,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from datanode_agent.core.memory import ENTRY_OVERHEAD_BYTES
-from groundwork.core.entry import HAS_ROWS, BadEntry, Entry, EntryKind, iter_entries
+from groundwork.core.entry import HAS_ROWS, BadEntry, Entry, iter_entries
 from groundwork.core.ports import Chunk
-
-_DELETE = int(EntryKind.DELETE)  # to look it up there takes as long as to make the entry
-
-
-class ReplayedEntry(Struct, frozen=True, gc=False):
-    """One entry of one region that replay found. Its payload may be a view into its chunk.
-
-    There may be a million of them: the collector of garbage does not walk over them (gc=False).
-    """
-
-    position: int
-    epoch: int
-    sequence: int
-    rows: int
-    schema_version: int
-    payload: bytes | memoryview
-    deletes: bool = False
-
-
-def replayed(position: int, entry: Entry) -> ReplayedEntry:
-    """An entry with rows, as it was found at this position."""
-    return ReplayedEntry(
-        position, entry.epoch, entry.sequence, entry.rows, entry.schema_version, entry.payload,
-        entry.kind == _DELETE,
-    )  # fmt: skip
 
 
 class Damage(NamedTuple):
@@ -49,13 +24,13 @@ class Damage(NamedTuple):
     reason: str
 
 
-class Digest(NamedTuple):
+class Digest(Struct, frozen=True):
     """What opening must know of rows. Kept while they are collected: it has no time to look at each again."""
 
     schema_version: int = 0  # the newest
     payload_bytes: int = 0
 
-    def __add__(self, other: "Digest") -> "Digest":  # type: ignore[override]  # not of tuples
+    def __add__(self, other: "Digest") -> "Digest":
         """Of both."""
         newest = max(self.schema_version, other.schema_version)
         return Digest(newest, self.payload_bytes + other.payload_bytes)
@@ -64,7 +39,7 @@ class Digest(NamedTuple):
 NO_ROWS = Digest()
 
 
-def digest(rows: Sequence[ReplayedEntry]) -> Digest:
+def digest(rows: Sequence[Entry]) -> Digest:
     """Of these rows."""
     newest = max(map(attrgetter("schema_version"), rows), default=0)
     return Digest(newest, sum(map(len, map(attrgetter("payload"), rows))))
@@ -73,7 +48,7 @@ def digest(rows: Sequence[ReplayedEntry]) -> Digest:
 class Found(Struct, frozen=True):
     """What was found for one region, in the order of its lanes."""
 
-    rows: list[ReplayedEntry] = []  # each Struct gets a list of its own
+    rows: list[Entry] = []  # each Struct gets a list of its own
     damage: list[Damage] = []
     digest: Digest = NO_ROWS  # of the rows
 
@@ -96,7 +71,7 @@ class _Collected(Struct):
     """The rows of one region from `start` on, with the two figures of their digest."""
 
     start: int
-    rows: list[ReplayedEntry]
+    rows: list[Entry]
     schema_version: int = 0
     payload_bytes: int = 0
 
@@ -134,7 +109,7 @@ class Demux:
         if damage is not None and not body:
             self.damage.append(Damage(position, damage))
             return
-        for entry in iter_entries(body, regions, verify=damage is not None):
+        for entry in iter_entries(body, regions, verify=damage is not None, position=position):
             if isinstance(entry, BadEntry):
                 self.damage.append(Damage(position, entry.reason))
                 continue
@@ -145,7 +120,7 @@ class Demux:
             if self._copies:
                 entry = replace(entry, payload=bytes(entry.payload))
             size = len(entry.payload)
-            collected.rows.append(replayed(position, entry))
+            collected.rows.append(entry)
             collected.payload_bytes += size
             if entry.schema_version > collected.schema_version:
                 collected.schema_version = entry.schema_version
@@ -177,7 +152,7 @@ class Demux:
         return freed
 
 
-def unbroken(rows: Sequence[ReplayedEntry], position: int) -> bool:
+def unbroken(rows: Sequence[Entry], position: int) -> bool:
     """Whether a region's sequence runs on across a position: then none of its rows was there and is missing."""
     before = [row for row in rows if row.position < position][-1:]
     behind = next((n for n, row in enumerate(rows) if row.position > position), None)

@@ -25,7 +25,7 @@ log = structlog.get_logger()
 class Receiver(Protocol):
     """What the sink hands entries to."""
 
-    def receive(self, position: int, entry: Entry) -> None:
+    def receive(self, entry: Entry) -> None:
         """Take an entry that is durable at this position."""
         ...
 
@@ -128,13 +128,13 @@ class OwnLane:
         size = 0
         for body in entries:
             size += len(body)
-            for entry in iter_entries(body):
+            for entry in iter_entries(body, position=position):
                 if isinstance(entry, BadEntry):
                     log.error("own_entry_unreadable", lane=str(self.lane), position=position, why=entry.reason)
                     continue
                 receiver = self.receivers.get(entry.region)
                 if receiver is not None:
-                    receiver.receive(position, entry)
+                    receiver.receive(entry)
         self.end = max(self.end, position + 1)
         self.appended_bytes += size
         self._took_one()

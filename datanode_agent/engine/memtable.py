@@ -13,9 +13,10 @@ from typing import NamedTuple
 import numpy as np
 import pyarrow as pa
 
-from datanode_agent.core.replay import Damage, ReplayedEntry
+from datanode_agent.core.replay import Damage
 from datanode_agent.engine.merge import conform, stored_schema, with_order
 from groundwork.core.arrow import arrow_schema, decode_spliced
+from groundwork.core.entry import Entry, EntryKind
 from groundwork.core.errors import Damaged
 from groundwork.core.table import Schema
 
@@ -46,8 +47,8 @@ class Packed(NamedTuple):
 class Replayed:
     """Entries read back from a lane, decoded together at the first use (any thread may do it)."""
 
-    def __init__(self, rows: Sequence[ReplayedEntry]) -> None:
-        self._rows: Sequence[ReplayedEntry] | None = rows
+    def __init__(self, rows: Sequence[Entry]) -> None:
+        self._rows: Sequence[Entry] | None = rows
         self._table: pa.Table | None = None
 
     def table(self, schema: Schema) -> pa.Table:
@@ -67,9 +68,9 @@ class Replayed:
 Part = Live | Packed | Replayed
 
 
-def readable(rows: list[ReplayedEntry], schema: Schema) -> tuple[list[ReplayedEntry], list[Damage]]:
+def readable(rows: list[Entry], schema: Schema) -> tuple[list[Entry], list[Damage]]:
     """Those that can be decoded, and what is lost with the others: for a region whose loss is accepted."""
-    kept: list[ReplayedEntry] = []
+    kept: list[Entry] = []
     lost: list[Damage] = []
     for row in rows:
         try:
@@ -159,13 +160,13 @@ def _stack_live(parts: Sequence[Live]) -> pa.Table:
     )
 
 
-def _decode(rows: Sequence[ReplayedEntry], schema: Schema) -> pa.Table:
+def _decode(rows: Sequence[Entry], schema: Schema) -> pa.Table:
     table = decode_spliced([r.payload for r in rows], arrow_schema(schema.at(rows[0].schema_version))).combine_chunks()
     table = with_order(
         table,
         np.array([r.epoch for r in rows], dtype=np.int64),
         np.array([r.sequence for r in rows], dtype=np.int64),
         np.array([r.rows for r in rows], dtype=np.int64),
-        np.array([r.deletes for r in rows], dtype=np.bool_),
+        np.array([r.kind for r in rows]) == EntryKind.DELETE.value,
     )
     return conform(table, schema)

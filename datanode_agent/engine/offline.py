@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from datanode_agent.core.replay import Demux, ReplayedEntry
+from datanode_agent.core.replay import Demux
 from datanode_agent.engine.flushing import Target
 from datanode_agent.engine.memtable import Replayed, readable
 from datanode_agent.engine.reading import Footers, GetPart, RowGroups, Wanted
@@ -19,6 +19,7 @@ from datanode_agent.engine.region import Snapshot
 from datanode_agent.engine.snapshots import pieces, plan_scan
 from datanode_agent.engine.summing import Summed
 from groundwork.core.arrow import arrow_schema
+from groundwork.core.entry import Entry
 from groundwork.core.errors import Damaged, Trimmed
 from groundwork.core.ids import Lane
 from groundwork.core.manifest import Manifest, Sst, Stay, flushed, sst_key
@@ -33,7 +34,7 @@ class Offline(NamedTuple):
     """A region, as the store has it."""
 
     manifest: Manifest
-    rows: list[ReplayedEntry]  # behind its files, oldest first
+    rows: list[Entry]  # behind its files, oldest first
     until: int  # the log was read up to this position of its open stay
     lacks: str = ""  # why nothing behind these rows was read, though there may be more; its manifest may be too old
 
@@ -111,7 +112,7 @@ class _Group:
 
     def region(self, manifest: Manifest) -> Offline:
         """What was found of it: the beginning, without a hole."""
-        rows: list[ReplayedEntry] = []
+        rows: list[Entry] = []
         until = 0
         for stay in _unread(manifest):
             reached = max(self._reached[stay.lane], stay.covered)
@@ -153,7 +154,7 @@ def as_flushed(found: Offline) -> tuple[Manifest, dict[str, bytes], str]:
     return replace(following, version=manifest.version), bodies, lacks
 
 
-def _readable(found: Offline) -> tuple[list[ReplayedEntry], str]:
+def _readable(found: Offline) -> tuple[list[Entry], str]:
     """Its rows up to the first that cannot be read, and why there are no more."""
     rows, schema = found.rows, found.manifest.schema
     newer = next((n for n, row in enumerate(rows) if row.schema_version > schema.version), None)

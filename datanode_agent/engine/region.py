@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from datanode_agent.core.memory import ENTRY_OVERHEAD_BYTES
 from datanode_agent.core.region_state import RegionState, RegionView, Trigger, follow
-from datanode_agent.core.replay import ReplayedEntry, replayed
 from datanode_agent.engine.context import Context
 from datanode_agent.engine.lanes import OwnLane
 from datanode_agent.engine.memtable import Frozen, Live, Memtable, Part, Replayed
@@ -143,11 +142,11 @@ class Region:
         """Its outcome is not known: if it does become durable, it is decoded from the entry."""
         self._batches.pop((epoch, sequence), None)
 
-    def receive(self, position: int, entry: Entry) -> None:
+    def receive(self, entry: Entry) -> None:
         """An entry of this region became durable in its lane, acknowledged or not."""
-        if self._stay is None or self.state not in OWNS or position < self._stay.start:
+        if self._stay is None or self.state not in OWNS or entry.position < self._stay.start:
             return
-        self.last_position = max(self.last_position, position)
+        self.last_position = max(self.last_position, entry.position)
         if entry.kind not in HAS_ROWS:
             return
         batch = self._batches.pop((entry.epoch, entry.sequence), None)
@@ -156,12 +155,12 @@ class Region:
         if batch is not None:
             part = Live(batch, entry.epoch, entry.sequence, entry.schema_version, entry.kind == EntryKind.DELETE)
         else:
-            part = Replayed([replayed(position, entry)])
+            part = Replayed([entry])
         self.sequence = max(self.sequence, entry.sequence + entry.rows - 1)
         self.memtable.add(part, size, self.context.clock.now_ms())
         self.context.memory.take(size)
 
-    def replayed(self, rows: list[ReplayedEntry], payload_bytes: int) -> None:
+    def replayed(self, rows: list[Entry], payload_bytes: int) -> None:
         """Rows that its closed stays held: they are older than anything it has written itself."""
         if not rows:
             return

@@ -4,7 +4,8 @@ from bisect import bisect_left
 from dataclasses import dataclass, field
 
 from datanode_agent.core.memory import ENTRY_OVERHEAD_BYTES, MemoryBudget
-from datanode_agent.core.replay import NO_ROWS, Damage, Digest, Found, ReplayedEntry, digest
+from datanode_agent.core.replay import NO_ROWS, Damage, Digest, Found, digest
+from groundwork.core.entry import Entry
 from groundwork.core.manifest import StayKey
 
 
@@ -15,7 +16,7 @@ class Warm:
     start: int
     until: int
     memory: MemoryBudget  # what it holds counts
-    rows: list[ReplayedEntry] = field(default_factory=list)  # in lane order
+    rows: list[Entry] = field(default_factory=list)  # in lane order
     damage: list[Damage] = field(default_factory=list)
     digest: Digest = NO_ROWS
     size_bytes: int = 0

@@ -36,7 +36,7 @@ FORMAT_VERSION = 1
 ENTRY_BYTES_MAX = 16 << 20
 _MAGIC = int.from_bytes(b"MEN", "little")
 _MARK = _MAGIC | FORMAT_VERSION << 24
-_HEADER = struct.Struct("<IBBHIIQQQQII")
+_HEADER = struct.Struct("<IB3xII8xQQQII")  # without the lane, which a reader knows
 _CHECKED = struct.Struct("<IBBHIIQQQQI")
 HEADER_BYTES = _HEADER.size
 require(HEADER_BYTES == 56, "the header of an entry is 56 bytes, for ever")
@@ -61,6 +61,7 @@ class Entry(Struct, frozen=True, gc=False):
     """One region's rows in one append. Row i has the order (epoch, sequence + i): the last write wins by it.
 
     A large `payload` is a view into the chunk when read: keep it no longer than the chunk may live in memory.
+    A replay may hold a million entries: the collector of garbage does not walk over them (gc=False).
     """
 
     kind: int
@@ -70,8 +71,7 @@ class Entry(Struct, frozen=True, gc=False):
     rows: int
     schema_version: int
     payload: Bytes
-    incarnation: int = 0  # of the lane; filled in when read
-    lane_index: int = 0
+    position: int = 0  # of its chunk in the lane; filled in when read
 
 
 class BadEntry(NamedTuple):
@@ -104,7 +104,7 @@ def encode_parts(entry: Entry, lane: Lane) -> tuple[Bytes, ...]:
 
 
 def iter_entries(
-    body: Bytes, wanted: Container[int] | None = None, *, verify: bool = False
+    body: Bytes, wanted: Container[int] | None = None, *, verify: bool = False, position: int = 0
 ) -> Iterator[Entry | BadEntry]:
     """The entries of a chunk in order, those of the `wanted` regions only; large payloads are views, not copies.
 
@@ -118,9 +118,7 @@ def iter_entries(
         if at + header_bytes > total:
             yield BadEntry(at, f"{total - at} bytes are too few for an entry's header", False, None)
             return
-        found, kind, _, index, schema_version, rows, incarnation, region, epoch, sequence, length, crc = unpack(
-            view, at
-        )
+        found, kind, schema_version, rows, region, epoch, sequence, length, crc = unpack(view, at)
         start = at + header_bytes
         if found != mark or length > total - start:
             why = _why(found, length, total - start)
@@ -135,7 +133,7 @@ def iter_entries(
             if verify and crc32(payload, crc32(view[at : start - 4])) != crc:
                 yield BadEntry(at, "an entry fails its checksum", True, region)
             else:
-                yield Entry(kind, region, epoch, sequence, rows, schema_version, payload, incarnation, index)
+                yield Entry(kind, region, epoch, sequence, rows, schema_version, payload, position)
         at = start + length + (-length & 7)
 
 

@@ -100,7 +100,7 @@ class Stop(NamedTuple):
     stay: StayKey | None = None
 
 
-class Claim(NamedTuple):
+class Claim(msgspec.Struct, frozen=True):
     """What a claimant brings. `position` is its own lane's next position, read after the OPEN mark was durable."""
 
     epoch: int

@@ -13,7 +13,7 @@ import itertools
 import os
 import secrets
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -88,13 +88,15 @@ class DirectoryStore:
         """get() for create_of() of another directory: each piece takes the place of the one before it."""
         check_key(key)
         piece = memoryview(bytearray(PIECE_BYTES))
-        with _reading(key):
+        try:
             descriptor = os.open(f"{self._root}/{key}", os.O_RDONLY)
             try:
                 while size := os.readv(descriptor, [piece]):
                     yield piece[:size]
             finally:
                 os.close(descriptor)
+        except OSError as error:
+            raise _unread(key, error) from error
 
     async def get(self, key: str) -> bytes:
         check_key(key)
@@ -233,8 +235,10 @@ class DirectoryStore:
             raise
 
     def _get(self, key: str, start: int = 0, end: int | None = None) -> bytes:
-        with _reading(key):
+        try:
             return _read(f"{self._root}/{key}", start, end)
+        except OSError as error:
+            raise _unread(key, error) from error
 
     def _find(self, key: str) -> bytes | None:
         try:
@@ -309,14 +313,10 @@ def _write(path: str, pieces: Iterable[bytes | memoryview], sync: bool) -> None:
         os.close(descriptor)
 
 
-@contextmanager
-def _reading(key: str) -> Iterator[None]:
-    try:
-        yield
-    except (FileNotFoundError, NotADirectoryError, IsADirectoryError) as error:
-        raise NotFound(f"{key} does not exist") from error
-    except OSError as error:
-        raise _unavailable("get", key, error) from error
+def _unread(key: str, error: OSError) -> Exception:
+    if isinstance(error, FileNotFoundError | NotADirectoryError | IsADirectoryError):
+        return NotFound(f"{key} does not exist")
+    return _unavailable("get", key, error)
 
 
 def _read(path: str, start: int, end: int | None) -> bytes:

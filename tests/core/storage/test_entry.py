@@ -19,7 +19,7 @@ U64 = st.integers(0, (1 << 64) - 1)
 ENTRIES = st.builds(
     Entry,
     st.sampled_from([int(k) for k in EntryKind]), U64, U64, U64, U32, U32,
-    st.binary(max_size=200), st.just(LANE.incarnation), st.just(LANE.index),
+    st.binary(max_size=200),
 )  # fmt: skip
 
 

@@ -1,10 +1,11 @@
 """Whose a damaged entry was: a region is cleared only where its sequence runs on, within one epoch."""
 
-from datanode_agent.core.replay import ReplayedEntry, unbroken
+from datanode_agent.core.replay import unbroken
+from groundwork.core.entry import Entry, EntryKind
 
 
-def _row(position: int, epoch: int, sequence: int, rows: int = 1) -> ReplayedEntry:
-    return ReplayedEntry(position, epoch, sequence, rows, 1, b"")
+def _row(position: int, epoch: int, sequence: int, rows: int = 1) -> Entry:
+    return Entry(EntryKind.DATA, 1, epoch, sequence, rows, 1, b"", position)
 
 
 def test_a_sequence_that_goes_on_under_another_epoch_clears_nothing() -> None:

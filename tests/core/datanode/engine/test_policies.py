@@ -3,7 +3,7 @@
 from datanode_agent.core import compaction
 from datanode_agent.core.flush_policy import Flush, FlushLimits, LaneLoad, RegionLoad, choose
 from datanode_agent.core.memory import MUCH_BYTES, MemoryBudget
-from datanode_agent.core.replay import Damage, Demux, Digest, Found, ReplayedEntry, digest, unbroken
+from datanode_agent.core.replay import Damage, Demux, Digest, Found, digest, unbroken
 from datanode_agent.core.replay_pace import READS_FREE, ReplayPace
 from datanode_agent.engine.warm import Warm
 from groundwork.core.backlog import Work
@@ -189,7 +189,7 @@ def test_warm_rows_are_told_without_a_look_at_each() -> None:
     budget = MemoryBudget(1_000)
     warm = Warm(1, 9, budget)
     for positions in ((1, 2, 2), (5, 8)):
-        rows = [ReplayedEntry(p, 7, p * 10, 2, p, b"xyz") for p in positions]
+        rows = [Entry(EntryKind.DATA, 1, 7, p * 10, 2, p, b"xyz", p) for p in positions]
         warm.take(Found(rows, [], digest(rows)))
     assert warm.between(1, 9) == Found(warm.rows, [], Digest(8, 15))
     assert warm.between(1, 9).rows is not warm.rows
@@ -208,4 +208,4 @@ def test_damage_is_cleared_only_by_an_unbroken_sequence() -> None:
     assert len(demux.take(2, 0, 99).damage) == 1, "sequence 2 is missing"
     assert len(demux.take(3, 0, 99).damage) == 1, "nobody knows"
     assert demux.take(3, 0, 2).damage == [], "the damage lies behind its stay"
-    assert not unbroken([ReplayedEntry(1, 5, 1, 1, 1, b"")], 2)
+    assert not unbroken([Entry(EntryKind.DATA, 1, 5, 1, 1, 1, b"", 1)], 2)

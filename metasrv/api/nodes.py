@@ -15,8 +15,9 @@ from groundwork.core.table import Table
 from groundwork.core.wire import add_orders, orders_to_wire, table_to_wire
 from groundwork.protos.metasrv.v1 import nodes_pb2
 from groundwork.protos.metasrv.v1.nodes_pb2_grpc import NodesServicer, NodesStub
+from groundwork.runtime.slices import Slices
 from metasrv.api.batches import Batcher
-from metasrv.api.feeds import Feed, Slices
+from metasrv.api.feeds import Feed
 from metasrv.api.parts import Parts
 from metasrv.api.reports import REPORTS_MAX, reports_from_wire
 from metasrv.api.state_feeds import NODE, TRIM, Key
@@ -144,10 +145,12 @@ class Nodes(NodesServicer):
         items, refused = reports_from_wire(request)
         for answer in refused[:REFUSED_LOGGED_MAX]:
             log.warning("report_refused", node_id=request.sender.node_id, kind=answer.kind, why=answer.message)
-        for item in items:
-            if isinstance(item, Serving):
-                for phase, ms in (("seal", item.seal_ms), ("claim", item.claim_ms), ("replay", item.replay_ms)):
-                    self._metrics.failover_s.labels(phase).observe(ms / 1000)
+        if opened := [item for item in items if isinstance(item, Serving)]:
+            seal_s, claim_s, replay_s = map(self._metrics.failover_s.labels, ("seal", "claim", "replay"))
+            for item in opened:
+                seal_s.observe(item.seal_ms / 1000)
+                claim_s.observe(item.claim_ms / 1000)
+                replay_s.observe(item.replay_ms / 1000)
         revision = self._machine.state.revision
         prompt = [item for item in items if isinstance(item, (Stopped, Serving))]
         others = [item for item in items if not isinstance(item, (Stopped, Serving))]

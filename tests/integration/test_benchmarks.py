@@ -10,6 +10,7 @@ import pytest
 from tests.programs import running
 
 SMALL = {
+    "handshakes": "20",
     "leader": "10000",
     "migration": "--migrations 2",
     "open_regions": "--megabytes 1 --regions 10 20",

@@ -4,9 +4,11 @@ import asyncio
 import contextlib
 import os
 import resource
+import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
+from typing import cast
 
 import pytest
 
@@ -108,3 +110,40 @@ async def test_a_server_that_stops_closes_a_connection_that_has_just_begun(first
     await server.stop(None)
     writer.close()
     assert transport.is_closing()
+
+
+@asynccontextmanager
+async def crowd(folder: Path, count: int) -> AsyncIterator[list[asyncio.Transport]]:
+    """The server's ends of so many connections, which have all asked for a stream with TLS in this very turn."""
+    tls = Authority(folder).issue("there")
+    server = shared_port.SharedServer((), tls)
+    port = listen(server, "127.0.0.1:0", tls)
+    await server.start()
+    async with contextlib.AsyncExitStack() as ends:
+        ends.push_async_callback(server.stop, None)
+        for _ in range(count):
+            ends.enter_context(socket.create_connection(("127.0.0.1", port)))
+        await until(lambda: len(server.newcomers) == count, SystemClock(), "the server has the connections")
+        transports = list(server.newcomers)
+        for transport in transports:
+            cast(asyncio.Protocol, transport.get_protocol()).data_received(shared_port.MARK)
+        yield transports
+
+
+async def test_few_handshakes_begin_in_one_turn(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """All clients of a lost replica come at once. Their handshakes kept the leader silent for seconds."""
+    monkeypatch.setattr(shared_port, "QUEUED_S_MAX", 60)
+    async with crowd(tmp_path, 5 * shared_port.HANDSHAKES_IN_A_TURN) as waiting:
+        while before := len(waiting):
+            await asyncio.sleep(0)
+            waiting[:] = [transport for transport in waiting if not transport.is_reading()]
+            assert before - len(waiting) <= shared_port.HANDSHAKES_IN_A_TURN
+
+
+async def test_who_waits_too_long_gets_no_handshake(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """That client would give up before the end of it, and so would all behind it."""
+    monkeypatch.setattr(shared_port, "QUEUED_S_MAX", 0)
+    async with crowd(tmp_path, 5 * shared_port.HANDSHAKES_IN_A_TURN) as (*_, last):
+        while not last.is_closing():
+            assert not last.is_reading()
+            await asyncio.sleep(0)

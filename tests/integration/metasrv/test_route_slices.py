@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from groundwork.core.route_cache import RouteCache
 from groundwork.core.wire import table_from_wire, table_to_wire
 from groundwork.protos.metasrv.v1 import nodes_pb2, routes_pb2, types_pb2
+from groundwork.runtime.slices import Slices
 from metasrv.api.dashboard import Summary
-from metasrv.api.feeds import Slices
 from metasrv.api.metrics import Metrics
 from metasrv.api.nodes import Nodes
 from metasrv.api.operations import EVENTS_IN_SLICE, Admin

@@ -28,6 +28,7 @@ from groundwork.runtime.streams import MARK
 from tests.authority import Authority
 
 PATIENCE_S, TRIES_MAX = 30.0, 50
+ROUND_TRIP_S = 0.08  # the clients are far away, so their first messages arrive together
 
 
 class Client:
@@ -60,9 +61,12 @@ def _connect(port: int, clients: list[Client]) -> int:
         sockets = {c: ends.enter_context(socket.create_connection(("127.0.0.1", port), PATIENCE_S)) for c in clients}
         for connection in sockets.values():
             connection.sendall(MARK)
-        for client, connection in sockets.items():
+        for connection in sockets.values():
             with suppress(ConnectionError):
                 _receive(connection)
+        time.sleep(ROUND_TRIP_S)
+        for client, connection in sockets.items():
+            with suppress(ConnectionError):
                 connection.sendall(client.unsent.read())
         for client, connection in sockets.items():
             with suppress(ConnectionError):

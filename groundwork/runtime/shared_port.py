@@ -21,16 +21,14 @@ import structlog
 from groundwork.runtime import rpc
 from groundwork.runtime.certificates import Files, server_context
 from groundwork.runtime.config import TlsConfig
+from groundwork.runtime.handshakes import Handshakes
 from groundwork.runtime.served_calls import CallDetails, answers, not_known
-from groundwork.runtime.slices import Slices
-from groundwork.runtime.streams import CONNECT_S, MARK, Accept, Receive, Stream, TcpStream, encrypted
+from groundwork.runtime.streams import MARK, Accept, Receive, Stream, TcpStream, encrypted
 
 log = structlog.get_logger()
 FIRST_BYTE_S = 10.0
 UNACKNOWLEDGED_MS_MAX = 10_000  # what a host that vanished was sent is given up then
 BACKLOG = 1024
-HANDSHAKES_IN_A_TURN = 8  # so many begin. A thousand at once would keep a leader silent until another is elected
-QUEUED_S_MAX = CONNECT_S / 2
 
 
 def shared_server(interceptors: Sequence[grpc.aio.ServerInterceptor], tls: TlsConfig | None) -> Any:
@@ -58,7 +56,7 @@ class SharedServer(grpc.aio.Server):
         self._told: list[Callable[[grpc.aio.Server], object]] = []  # what that server is to know then
         self._behind = f"metasrv-{secrets.token_hex(16)}"
         self._tls = None if tls is None else server_context(Files(tls))
-        self._handshakes = Slices(HANDSHAKES_IN_A_TURN)
+        self._handshakes: Handshakes | None = None  # once it listens with TLS
         self._interceptors = interceptors
         self._calls: dict[str, Any] = {}
         self._accept: dict[bytes, Accept] = {}
@@ -116,6 +114,7 @@ class SharedServer(grpc.aio.Server):
             self.add_streams(method, answers(await self._guarded(method, handler)))
         if self._bound is not None:
             loop = asyncio.get_running_loop()
+            self._handshakes = None if self._tls is None else Handshakes()
             self._listening = await loop.create_server(lambda: _Newcomer(self), sock=self._bound, backlog=BACKLOG)
 
     async def _guarded(self, method: str, handler: "grpc.RpcMethodHandler[Any, Any]") -> Any:
@@ -145,6 +144,8 @@ class SharedServer(grpc.aio.Server):
             stream.abort()
         for transport in self._carried | self.newcomers:
             transport.abort()
+        if self._handshakes is not None:
+            self._handshakes.close()
         await asyncio.sleep(0)  # they are closed then
 
     async def wait_for_termination(self, timeout: float | None = None) -> bool:
@@ -187,10 +188,11 @@ class SharedServer(grpc.aio.Server):
         stream.connection_made(transport)
         transport.set_protocol(stream)
         transport.write(MARK)
-        if self._tls is not None:
-            await self._take_turn(transport)  # after the mark, so that the client's answer travels meanwhile
-        if transport.is_closing():
-            return
+        if self._handshakes is not None:
+            await self._handshakes.take_turn(transport)
+            if transport.is_closing():
+                log.debug("stream_refused", reason="the client was silent, or too many connect at once")
+                return
         transport.resume_reading()
         if self._tls is not None:
             try:
@@ -199,15 +201,6 @@ class SharedServer(grpc.aio.Server):
                 log.debug("stream_refused", reason=str(error))
                 return
         stream.begin(transport, self._first)
-
-    async def _take_turn(self, transport: asyncio.Transport) -> None:
-        """Hang up on a client that has waited too long. Otherwise a long queue would serve only those who gave up."""
-        try:
-            async with asyncio.timeout(QUEUED_S_MAX):
-                await self._handshakes.next()
-        except TimeoutError:
-            log.debug("stream_refused", reason="too many clients connect at once")
-            transport.abort()
 
     def _first(self, stream: Stream) -> Receive:
         """The first message says what a stream is for."""

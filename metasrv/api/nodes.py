@@ -15,9 +15,8 @@ from groundwork.core.table import Table
 from groundwork.core.wire import add_orders, orders_to_wire, table_to_wire
 from groundwork.protos.metasrv.v1 import nodes_pb2
 from groundwork.protos.metasrv.v1.nodes_pb2_grpc import NodesServicer, NodesStub
-from groundwork.runtime.slices import Slices
 from metasrv.api.batches import Batcher
-from metasrv.api.feeds import Feed
+from metasrv.api.feeds import Feed, Slices
 from metasrv.api.parts import Parts
 from metasrv.api.reports import REPORTS_MAX, reports_from_wire
 from metasrv.api.state_feeds import NODE, TRIM, Key

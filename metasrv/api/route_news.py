@@ -15,9 +15,8 @@ from groundwork.core.routes import Route
 from groundwork.core.wire import route_to_wire, table_to_wire
 from groundwork.protos.metasrv.v1 import routes_pb2
 from groundwork.runtime.clock import rest
-from groundwork.runtime.slices import Slices
 from metasrv.api.databases import databases_told
-from metasrv.api.feeds import QUIET_S, woken
+from metasrv.api.feeds import QUIET_S, Slices, woken
 from metasrv.core.machine import Machine
 from metasrv.core.replicated.audit import Outcome
 from metasrv.core.replicated.records import TableRecord

@@ -9,7 +9,7 @@ from groundwork.core.table import DATABASE
 from groundwork.core.wire import route_to_wire, table_to_wire
 from groundwork.protos.metasrv.v1 import routes_pb2
 from groundwork.protos.metasrv.v1.routes_pb2_grpc import RoutesServicer, RoutesStub
-from groundwork.runtime.slices import Slices
+from metasrv.api.feeds import Slices
 from metasrv.api.parts import Parts
 from metasrv.api.route_news import TOLD_IN_A_TURN
 from metasrv.core.replicated.records import TableRecord

@@ -4,8 +4,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Literal
 
-from groundwork.runtime.slices import Slices
-from metasrv.api.feeds import QUIET_S, Feed, Feeds
+from metasrv.api.feeds import QUIET_S, Feed, Feeds, Slices
 from metasrv.api.route_news import RouteNews
 from metasrv.core.machine import Machine
 from metasrv.core.replicated.audit import Outcome

@@ -1,5 +1,6 @@
 """The Catalog service: tables are made, widened and dropped by the leader; any replica lists them."""
 
+import asyncio
 from collections import Counter
 from typing import Any
 
@@ -45,6 +46,7 @@ from metasrv.core.replicated.routes import live_tables, table_routes
 log = structlog.get_logger()
 NAME_BYTES_MAX = 255
 PART_FULL_BYTES = 4 << 20  # of a list of tables: one more may have megabytes, and a connection takes 64 MB
+SLICE_BYTES = 32 << 10  # of that list: then the loop does other work
 
 
 class Catalog(CatalogServicer):
@@ -83,18 +85,23 @@ class Catalog(CatalogServicer):
     async def ListTables(self, request: catalog_pb2.ListTablesRequest, context: Any) -> catalog_pb2.ListTablesReply:
         """All tables, or a part of those that the caller lacks."""
         state, known = self._machine.state, dict(request.known)
-        tables, unchanged, size = list[types_pb2.Table](), list[int](), 0
-        for table in live_tables(state):
+        reply, databases = catalog_pb2.ListTablesReply(revision=state.revision), databases_told(state)
+        unchanged, size, rested_at = list[int](), 0, 0
+        for table in live_tables(state):  # these records do not change, so all are of that revision
             if known.get(table.table_id) == table.schema.version:
                 unchanged.append(table.table_id)
             elif request.in_parts and size >= PART_FULL_BYTES:
-                return catalog_pb2.ListTablesReply(revision=state.revision, tables=tables, more=True)
+                reply.more = True
+                return reply
             else:
-                tables.append(table_to_wire(table))
-                size += tables[-1].ByteSize()
-        return catalog_pb2.ListTablesReply(
-            revision=state.revision, tables=tables, databases=databases_told(state), unchanged=unchanged
-        )
+                reply.tables.append(table_to_wire(table))
+                size += reply.tables[-1].ByteSize()
+                if size - rested_at >= SLICE_BYTES:
+                    rested_at = size
+                    await asyncio.sleep(0)
+        reply.databases.extend(databases)
+        reply.unchanged.extend(unchanged)
+        return reply
 
     async def _create(self, request: catalog_pb2.CreateTableRequest) -> catalog_pb2.TableReply:
         state = self._machine.state

@@ -11,6 +11,7 @@ from metasrv.core.replicated.records import NodeStatus
 from metasrv.core.replicated.state import ClusterState
 
 PLANS_A_LOOK = 5  # a new leader has told of all within some seconds: so long what was read is kept
+NODES_A_LOOK = 800  # each plan looks at every datanode, so a large cluster gets fewer plans
 Expectation = dict[str, tuple[Expected, ...]]
 
 
@@ -33,7 +34,8 @@ class Foresight:
     def look(self, state: ClusterState, inventory: Inventory, wall_ms: int) -> Expectation:
         """The regions that each datanode may expect, by node id."""
         changed = inventory.now_ms >= self._holds_until_ms and self._look_at_quiet(state, inventory, wall_ms)
-        for _ in range(PLANS_A_LOOK if self._standbys else 0):
+        plans = min(PLANS_A_LOOK, 1 + NODES_A_LOOK // max(1, len(state.nodes)))
+        for _ in range(plans if self._standbys else 0):
             changed |= self._look_at_next(state, inventory, wall_ms)
         if changed:
             names = {end.node_id for end in self._quiet}

@@ -6,18 +6,21 @@ may be the next to be given up (T17); a datanode that has not been heard for a w
 """
 
 import itertools
+from bisect import bisect
 from collections.abc import Collection, Iterable, Mapping
+from functools import cached_property
+from hashlib import blake2s
 from heapq import heapify, heappop, heappush
 from types import MappingProxyType
 
 from groundwork.core.ids import Lane, Locality
 from metasrv.core.inventory import Inventory, NodeView
-from metasrv.core.replicated.records import NodeStatus, PauseRecord
+from metasrv.core.replicated.records import NodeRecord, NodeStatus, PauseRecord
 from metasrv.core.replicated.state import ClusterState
 
 UNLIMITED = 10_000_000
 CROWDED = 2  # or all would end up with the last one that a rolling restart has not come to
-_Kind = tuple[int, bool, bool, bool, str | None]
+STANDBY_CHOICES, STANDBY_LOOKS = 2, 64  # datanodes that a lane chooses from, and that are looked at to find them
 
 
 def silent_for_now(state: ClusterState, inventory: Inventory) -> list[str]:
@@ -58,18 +61,14 @@ class Capacity:
         without: Collection[Lane] = (),
         without_nodes: Collection[str] = (),
         planned: Mapping[Lane, int] = MappingProxyType({}),
-        standbys: bool = False,
     ) -> None:
-        """`without`: lanes and nodes that are about to be ended. `planned`: regions that lanes are about to get.
-
-        With `standbys`, regions go to another site than their owner's if they can, so that the standby is there.
-        """
-        self._sites = {n: Locality.parse(node.locality).site for n, node in state.nodes.items()} if standbys else {}
+        """`without`: lanes and nodes that are about to be ended. `planned`: regions that lanes are about to get."""
+        self._nodes = state.nodes
         self._free: dict[str, int] = {}
         self._capacity: dict[str, int] = {}
         self._views: dict[str, NodeView] = {}
         self._lanes: dict[str, dict[Lane, int]] = {}
-        self._alike: dict[_Kind, list[tuple[int, str]]] = {}  # see _emptiest()
+        self._alike: dict[tuple[int, bool, bool, bool], list[tuple[int, str]]] = {}  # see _emptiest()
         inbound: dict[str, int] = {}
         for migration in state.migrations.values():
             inbound[migration.target.node_id] = inbound.get(migration.target.node_id, 0) + 1
@@ -122,18 +121,35 @@ class Capacity:
         fitting = [n for n in names if self._free[n] >= count and (self._views[n].known or n == home or not home)]
         if not fitting:
             return None
-        return self.put(min(fitting, key=lambda n: self._rank(n, count, home)), count)
+        return self.put(min(fitting, key=lambda n: self._rank(n, count)), count)
 
-    def _rank(self, node_id: str, more: int, home: str) -> tuple[bool, bool, bool, float, str]:
-        """The lowest takes `more` regions of `home`."""
-        same_site = home in self._sites and self._sites[home] == self._sites[node_id]
+    def standbys(self, lane: Lane, count: int) -> list[str]:
+        """Datanodes of other sites that may follow a lane of `count` regions. There are none where its owner has room.
+
+        They are found by consistent hashing. The emptiest ones would be the same for all lanes of a cluster.
+        """
+        if lane.node_id not in self._nodes or self._free.get(lane.node_id, -1) >= count:
+            return []
+        site, views = _site(self._nodes[lane.node_id]), self._views
+        start = bisect(self._ring, _hash(f"{lane.node_id}/{lane.index}"), key=_hash)
+        near = (self._ring[start:] + self._ring[:start])[:STANDBY_LOOKS]
+        well = [n for n in near if _site(self._nodes[n]) != site and views[n].known and not views[n].doubtful]
+        roomy = [n for n in well if self._free[n] >= count and self.load(n) <= self._crowded]
+        return sorted(roomy, key=lambda n: not views[n].settled)[:STANDBY_CHOICES]
+
+    @cached_property
+    def _ring(self) -> list[str]:
+        return sorted(self._free, key=_hash)
+
+    def _rank(self, node_id: str, more: int) -> tuple[bool, bool, float, str]:
+        """The lowest takes `more` regions."""
         view, load = self._views[node_id], self.load(node_id, more)
-        return view.doubtful, same_site, not view.settled or load > self._crowded, load, node_id
+        return view.doubtful, not view.settled or load > self._crowded, load, node_id
 
-    def _kind(self, node_id: str) -> _Kind:
+    def _kind(self, node_id: str) -> tuple[int, bool, bool, bool]:
         """Among nodes of one kind the emptiest always has the lowest rank."""
         view = self._views[node_id]
-        return self._capacity[node_id], view.known, view.doubtful, view.settled, self._sites.get(node_id)
+        return self._capacity[node_id], view.known, view.doubtful, view.settled
 
     def _emptiest(self) -> list[str]:
         """Of each kind of node, so that a choice costs the same however many there are."""
@@ -163,6 +179,14 @@ class Capacity:
         fitting = [n for n in names if self._free.get(n) and views[n].known]
         best = min(fitting, key=lambda n: (views[n].doubtful, not views[n].settled, -self._free[n], n), default=None)
         return (best, self._free[best]) if best else None
+
+
+def _site(node: NodeRecord) -> str:
+    return node.locality.partition("/")[0]
+
+
+def _hash(name: str) -> bytes:
+    return blake2s(name.encode(), digest_size=8).digest()
 
 
 def unfit(state: ClusterState, lane: Lane) -> list[str]:

@@ -13,7 +13,7 @@ from groundwork.core.ids import Lane, Locality, table_of
 from groundwork.core.routes import Phase
 from metasrv.core.machine import Machine
 
-SLICE_REGIONS = 1_000
+SLICE_REGIONS, SLICE_CHANGES = 1_000, 20_000
 
 
 class TableSpread(Struct, frozen=True):
@@ -36,15 +36,18 @@ class Spread:
     def count(self, machine: Machine) -> Iterator[None]:
         """Count what changed. Where it yields, others may work, and change the state."""
         state, outcomes = machine.state, machine.changes_since(self._revision)
-        self._revision = state.revision
+        revision, looked = state.revision, 0
         if outcomes is None:
             self._due = {*state.tables, *self.tables}
         else:
             for outcome in outcomes:
                 self._due.update(outcome.tables, map(table_of, outcome.regions))
-        counted = 0
-        while self._due:
-            table_id = next(iter(self._due))  # due until it is counted, also where nobody waits for that any more
+                looked += len(outcome.regions)
+                if looked >= SLICE_CHANGES:
+                    looked = 0
+                    yield
+        self._revision, counted = revision, 0
+        for table_id in list(self._due):  # due until it is counted, also where nobody waits for that any more
             owners: Counter[tuple[Lane, Phase]] = Counter()
             firsts: dict[Phase, int] = {}
             table = machine.state.tables.get(table_id)

@@ -4,15 +4,16 @@ import asyncio
 import contextlib
 import os
 import resource
+import select
 import socket
+import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import cast
 
 import pytest
 
-from groundwork.runtime import rpc, shared_port
+from groundwork.runtime import handshakes, rpc, shared_port
 from groundwork.runtime.certificates import context
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.rpc import listen
@@ -112,38 +113,25 @@ async def test_a_server_that_stops_closes_a_connection_that_has_just_begun(first
     assert transport.is_closing()
 
 
-@asynccontextmanager
-async def crowd(folder: Path, count: int) -> AsyncIterator[list[asyncio.Transport]]:
-    """The server's ends of so many connections, which have all asked for a stream with TLS in this very turn."""
-    tls = Authority(folder).issue("there")
-    server = shared_port.SharedServer((), tls)
-    port = listen(server, "127.0.0.1:0", tls)
-    await server.start()
-    async with contextlib.AsyncExitStack() as ends:
-        ends.push_async_callback(server.stop, None)
-        for _ in range(count):
-            ends.enter_context(socket.create_connection(("127.0.0.1", port)))
-        await until(lambda: len(server.newcomers) == count, SystemClock(), "the server has the connections")
-        transports = list(server.newcomers)
-        for transport in transports:
-            cast(asyncio.Protocol, transport.get_protocol()).data_received(shared_port.MARK)
-        yield transports
-
-
-async def test_few_handshakes_begin_in_one_turn(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """All clients of a lost replica come at once. Their handshakes kept the leader silent for seconds."""
-    monkeypatch.setattr(shared_port, "QUEUED_S_MAX", 60)
-    async with crowd(tmp_path, 5 * shared_port.HANDSHAKES_IN_A_TURN) as waiting:
-        while before := len(waiting):
+async def test_few_handshakes_are_answered_in_one_turn(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """All clients of a lost replica come at once. Those that say nothing yet keep nobody waiting."""
+    monkeypatch.setattr(handshakes, "WAIT_S_MAX", 600)
+    unsent, loop = ssl.MemoryBIO(), asyncio.get_running_loop()
+    with pytest.raises(ssl.SSLWantReadError):
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_bio(ssl.MemoryBIO(), unsent, False, "there").do_handshake()
+    hello, count = unsent.read(), 5 * handshakes.IN_A_TURN
+    async with served(tmp_path) as port, contextlib.AsyncExitStack() as ends:
+        clients = [ends.enter_context(socket.create_connection(("127.0.0.1", port))) for _ in range(2 * count)]
+        for client in clients:
+            client.setblocking(False)
+            client.send(shared_port.MARK)
+            assert await loop.sock_recv(client, 1) == shared_port.MARK
+        answered, turns = select.poll(), 0
+        for client in clients[count:]:
+            client.send(hello)
+            answered.register(client, select.POLLIN)
+        while len(answered.poll(0)) < count:
             await asyncio.sleep(0)
-            waiting[:] = [transport for transport in waiting if not transport.is_reading()]
-            assert before - len(waiting) <= shared_port.HANDSHAKES_IN_A_TURN
-
-
-async def test_who_waits_too_long_gets_no_handshake(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """That client would give up before the end of it, and so would all behind it."""
-    monkeypatch.setattr(shared_port, "QUEUED_S_MAX", 0)
-    async with crowd(tmp_path, 5 * shared_port.HANDSHAKES_IN_A_TURN) as (*_, last):
-        while not last.is_closing():
-            assert not last.is_reading()
-            await asyncio.sleep(0)
+            turns += 1
+            assert len(answered.poll(0)) <= turns * handshakes.IN_A_TURN
+        assert {client.recv(2) for client in clients[count:]} == {TLS_BEGINS[:2]}

@@ -117,7 +117,7 @@ def plan_failover(
     """One command for all regions of all lanes that are over, or that `ended` and `lanes` end with it."""
     ending = {lane for e in ended for lane in state.open_lanes(e.node_id)} | set(lanes)
     sources = sorted({*state.lost_lanes(), *(lane for lane in ending if state.owned(lane))})
-    pool = Capacity(state, inventory, ending, {e.node_id for e in ended}, standbys=standbys)
+    pool = Capacity(state, inventory, ending, {e.node_id for e in ended})
     moves: list[Move] = []
     reasons: dict[str, int] = {}
     budget, later = state.config.failover_regions_max, 0
@@ -130,7 +130,7 @@ def plan_failover(
             chosen = (group.region_ids or _by_priority(state, group.source))[:budget]
             later += group.count - budget
             group = _Group(group.source, len(chosen), chosen, group.priority, group.paused)
-        placed = _place(state, pool, group, moves, reasons)
+        placed = _place(state, pool, group, moves, reasons, standbys)
         budget -= placed
     placed = sum(_count(state, m) for m in moves)
     unplaced = sum(reasons.values())
@@ -194,11 +194,14 @@ def _groups(state: ClusterState, sources: Sequence[Lane], wall_ms: int, short: b
     return groups
 
 
-def _place(state: ClusterState, pool: Capacity, group: _Group, moves: list[Move], reasons: dict[str, int]) -> int:
+def _place(
+    state: ClusterState, pool: Capacity, group: _Group, moves: list[Move], reasons: dict[str, int], standbys: bool
+) -> int:
     """Keep the group together if any node has room for it; else spread it, most important first. How many fit."""
     home = group.source.node_id
     only = [home] if group.paused else None  # a pause holds regions where they are: their own node may have them back
-    target = pool.take(group.count, home, only)
+    preferred = pool.standbys(group.source, group.count) if standbys else []
+    target = pool.take(group.count, home, only or preferred or None)
     if target:
         moves.append(Move(group.source, target, tuple(group.region_ids) if group.region_ids is not None else None))
         return group.count

@@ -134,3 +134,35 @@ def test_a_standby_is_in_another_site_while_there_is_one() -> None:
         world.agents[lost].running = False
         world.run(4_200)
         assert sum(map(state.node_region_count, heirs)) == 8
+
+
+def _sites(*sizes: int) -> World:
+    """Sites of so many datanodes, which have eight regions each, and standbys."""
+    world = World(config=Config(settle_ms=0, rebalance_moves_max=0), standbys=True)
+    for site, size in enumerate(sizes, 1):
+        for number in range(size):
+            world.add(f"dn-{site}-{number}", f"site-{site}/zone-a")
+    world.run(600)
+    world.create_table("cpu", 8 * sum(sizes))
+    world.run(2_000)
+    return world
+
+
+def test_standbys_are_spread_over_the_cluster() -> None:
+    """Each plan chose the emptiest datanodes, so a few had to follow all others, and had no memory for it."""
+    world = _sites(20, 20, 20)
+    followed = {node_id: _expected(world, node_id) for node_id in world.agents}
+    regions = [sum(map(len, lanes.values())) for lanes in followed.values()]
+    assert sum(regions) == 8 * 60 and max(regions) <= 8 * 6
+    assert all(lane.node_id[:4] != node_id[:4] for node_id, lanes in followed.items() for lane in lanes)
+
+
+def test_a_small_site_does_not_get_all_that_a_large_one_loses() -> None:
+    """Once it has more than twice its share, the neighbours of the lost datanodes take the rest."""
+    world = _sites(10, 1)
+    for number in range(4):
+        world.agents[f"dn-1-{number}"].running = False
+    world.run(4_200)
+    assert not world.machine.state.lost
+    share = 8 * 11 / 7  # of each datanode that is left
+    assert 2 * share < world.machine.state.node_region_count("dn-2-0") <= 2 * share + 8

@@ -5,6 +5,7 @@ from random import Random
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from groundwork.core.ids import Lane
 from groundwork.core.manifest import Claim, Manifest, NeedSeal, Stay, claim, flushed
@@ -81,7 +82,7 @@ class History:
         brought = Claim(region.epoch, "", "", region.lane, self.next[region.lane], ends, over, {})
         table = Table(1, "t", Schema(1, COLUMNS))
         while isinstance(got := claim(current, brought, region_id, table), NeedSeal):
-            brought = brought._replace(sealed={**brought.sealed, got.lane: self.next[got.lane]})
+            brought = replace(brought, sealed={**brought.sealed, got.lane: self.next[got.lane]})
         assert isinstance(got, Manifest), got
         for stay in got.stays:
             assert stay.end is None or stay.covered >= self.trimmed(stay.lane), "what it must replay is gone"

@@ -2,8 +2,7 @@
 
 from groundwork.core.table import COLUMNS_MAX, Column, ColumnRole
 from groundwork.protos.metasrv.v1 import nodes_pb2
-from groundwork.runtime.slices import Slices
-from metasrv.api.feeds import Feed
+from metasrv.api.feeds import Feed, Slices
 from metasrv.api.nodes import _OrdersWriter
 from metasrv.api.state_feeds import Key
 from metasrv.core import commands as c

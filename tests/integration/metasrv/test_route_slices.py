@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from groundwork.core.route_cache import RouteCache
 from groundwork.core.wire import table_from_wire, table_to_wire
-from groundwork.protos.metasrv.v1 import nodes_pb2, routes_pb2, types_pb2
-from groundwork.runtime.slices import Slices
+from groundwork.protos.metasrv.v1 import catalog_pb2, nodes_pb2, routes_pb2, types_pb2
 from metasrv.api.dashboard import Summary
+from metasrv.api.feeds import Slices
 from metasrv.api.metrics import Metrics
 from metasrv.api.nodes import Nodes
 from metasrv.api.operations import EVENTS_IN_SLICE, Admin
@@ -19,6 +19,7 @@ from metasrv.api.parts import Parts
 from metasrv.api.route_news import TOLD_IN_A_TURN, WORK_IN_EVENT_MAX, WORK_IN_SNAPSHOT_MAX, RouteNews, Told
 from metasrv.api.routes import Routes
 from metasrv.api.status import StatusFace
+from metasrv.api.tables import SLICE_BYTES, Catalog
 from metasrv.core import commands as c
 from tests.core.metasrv.world import COLUMNS, Agent, World, lane_of
 from tests.integration.metasrv.world import configs
@@ -287,3 +288,19 @@ async def test_datanodes_that_all_ask_for_their_orders_hold_up_nobody() -> None:
         in_turn.append(len(told) - before)
     await asyncio.gather(*asking)
     assert (sum(told), max(in_turn)) == (100, 1)
+
+
+async def test_a_long_list_of_tables_lets_others_work_and_is_of_one_revision() -> None:
+    """A backup goes by that list."""
+    world = _world()
+    columns = (replace(COLUMNS[0], comment="x" * SLICE_BYTES), *COLUMNS[1:])
+    for name in ("first", "second"):
+        world.propose(c.CreateTable(name=name, columns=columns, lanes=(lane_of(world, "dn-1"),), placement=(0,)))
+    revision = world.machine.state.revision
+    listing = asyncio.ensure_future(Catalog(_parts(world)).ListTables(catalog_pb2.ListTablesRequest(), None))
+    await asyncio.sleep(0)
+    assert not listing.done()
+    world.propose(c.DropTable(name="second"))
+    world.create_table("third", 1)
+    reply = await listing
+    assert (reply.revision, [table.name for table in reply.tables]) == (revision, ["cpu", "first", "second"])

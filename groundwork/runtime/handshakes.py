@@ -1,0 +1,50 @@
+"""Clients that want a handshake of TLS take turns, once their first message has arrived.
+
+A handshake costs some milliseconds of the event loop. When a replica is lost, all its clients come to the others at
+once. A leader that answered a thousand of them in one turn would be silent until another one is elected.
+"""
+
+import asyncio
+import select
+
+from groundwork.runtime.streams import CONNECT_S
+
+IN_A_TURN = 8
+WAIT_S_MAX = CONNECT_S - 0.5  # otherwise a long queue would serve only clients that are about to give up
+
+
+class Handshakes:
+    """The queue of one server. The kernel keeps it, since the event loop cannot watch a socket without reading it."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._waiting: dict[int, asyncio.Event] = {}  # by descriptor
+        self._poll = select.epoll()
+        self._loop.add_reader(self._poll.fileno(), self._admit)
+
+    async def take_turn(self, transport: asyncio.Transport) -> None:
+        """Wait until this paused connection may be read. It is aborted where that takes too long."""
+        if transport.is_closing():
+            return
+        descriptor = transport.get_extra_info("socket").fileno()
+        self._poll.register(descriptor, select.EPOLLIN | select.EPOLLONESHOT)  # until the socket is closed
+        turn = self._waiting[descriptor] = asyncio.Event()
+        try:
+            async with asyncio.timeout(WAIT_S_MAX):
+                await turn.wait()
+        except TimeoutError:
+            transport.abort()
+        finally:
+            if self._waiting.get(descriptor) is turn:  # a newer connection may have the number of one that broke
+                del self._waiting[descriptor]
+
+    def _admit(self) -> None:
+        for descriptor, _ in self._poll.poll(0, IN_A_TURN):
+            if turn := self._waiting.get(descriptor):
+                turn.set()
+
+    def close(self) -> None:
+        """Admit nobody any more."""
+        if not self._poll.closed:
+            self._loop.remove_reader(self._poll.fileno())
+            self._poll.close()

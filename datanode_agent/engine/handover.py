@@ -73,10 +73,14 @@ class Handover:
                 warm[stay.key].forget(stay.covered)
             else:
                 tail.join(region.region_id, self._begin(warm, stay.key, stay.covered, stay.covered), lag_ms)
+            own = warm[stay.key]
+            own.end_at_manifest = None
             while not tail.lost(region.region_id):
                 if not tail.caught_up(region.region_id):
                     await tail.progress.wait()
                     continue
+                if own.end_at_manifest is None:
+                    own.end_at_manifest = own.until
                 if not reported:
                     reported = True
                     caught_up(warm[stay.key])

@@ -89,12 +89,18 @@ class ReadAhead:
         self._readings[region_id] = _Reading(region, lane, task)
 
     def hand_over(self, region: Region) -> None:
-        """The region is to be opened here: it takes its manifest, and finds its rows among the warm ones."""
+        """The region is to be opened here: it takes its manifest, and finds its rows among the warm ones.
+
+        An owner that wrote on may have flushed, too. Then the manifest is read again while the lane is being sealed.
+        A claim would find that out as well, but only after the seal.
+        """
         reading = self._readings.pop(region.region_id, None)
         self._until_ms.pop(region.region_id, None)
         if reading is not None:
             reading.task.cancel()
             region.known_version, region.prepared = reading.region.known_version, reading.region.prepared
+            if any(warm.grew for warm in self._warm.of(region.region_id).values()):
+                region.prepared = None
 
     def drop(self, region_id: int) -> None:
         """Another order came, or none will: forget what was read."""

@@ -21,6 +21,12 @@ class Warm:
     digest: Digest = NO_ROWS
     size_bytes: int = 0
     dropped: bool = False
+    end_at_manifest: int | None = None  # where the lane was seen to end after the last look at the region's manifest
+
+    @property
+    def grew(self) -> bool:
+        """Whether the owner has written to the lane since that look."""
+        return self.end_at_manifest is not None and self.until > self.end_at_manifest
 
     def take(self, found: Found) -> None:
         """Add what was found behind what is here."""

@@ -110,6 +110,25 @@ async def test_a_manifest_that_was_read_too_early_is_read_again(bucket: Bucket) 
     await b.kill()
 
 
+async def test_a_standby_claims_once_where_its_owner_wrote_on_and_flushed(bucket: Bucket) -> None:
+    """P3: a claim from the old manifest would fail, and only after the seal."""
+    a = await loaded(bucket)
+    asked = Asked()
+    b = await Node(bucket, "b", 2, gate=asked.note).start()
+    b.engine.read_ahead([Expected(a.lane, tuple(REGIONS))])
+    await asyncio.sleep(0.5)
+    await a.engine.flush([])
+    held_bytes = b.memory_bytes
+    await write(a, 40)
+    await b.until(lambda: b.memory_bytes > held_bytes)
+    await a.kill()
+    b.tell(*(order(OrderKind.OPEN, 20, r, over=[a.lane]) for r in REGIONS))
+    await b.until(lambda: b.engine.serving() == COUNT)
+    assert asked.about("/manifest/").count("create") == COUNT
+    assert [len(await b.rows(20, region)) for region in REGIONS] == [41] * COUNT
+    await b.kill()
+
+
 async def test_what_was_read_by_then_counts(bucket: Bucket) -> None:
     """The owner is given up while its long lane is still being read: only the rest is read afterwards."""
     a = await Node(bucket, "a", 1).start()

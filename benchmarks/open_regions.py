@@ -6,6 +6,7 @@
     ... --fields 200            of a wide table: each manifest has its schema
     ... --latency-ms 20         from a real S3 server, with so much more for each request (make services)
     ... --ahead                 after reading ahead, as a datanode does while the lease of the lost one runs out
+    ... --busy 2                beside so many other processes that compute all the time
 
 For each number of regions: one datanode writes so many megabytes without a flush and is gone; a second one opens all
 of its regions from the same store, in one order. Printed beside it: a plain read of the lane's bytes.
@@ -14,6 +15,7 @@ of its regions from the same store, in one order. Printed beside it: a plain rea
 import argparse
 import contextlib
 import gc
+import sys
 import time
 from typing import Any
 
@@ -38,6 +40,7 @@ from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import ObjectStoreConfig
 from groundwork.runtime.free_memory import keep_free_memory
 from groundwork.runtime.workers import ThreadWorkers, take_short_turns
+from tests.programs import running
 from tests.services.s3 import s3_bucket
 
 TABLE = 1
@@ -174,6 +177,7 @@ def main() -> None:
     parser.add_argument("--sites", type=int, nargs="?", const=1, choices=(1, 2))
     parser.add_argument("--fields", type=int, default=4)
     parser.add_argument("--ahead", action="store_true")
+    parser.add_argument("--busy", type=int, default=0)
     parser.add_argument("--regions", type=int, nargs="+", default=[100, 1000])
     args = parser.parse_args()
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(40), cache_logger_on_first_use=True)
@@ -183,6 +187,8 @@ def main() -> None:
     took = {}
     for count in args.regions:
         with fresh_folder() as folder, contextlib.ExitStack() as ends:
+            for _ in range(args.busy):
+                ends.enter_context(running(sys.executable, "-c", "while True: pass"))
             place = ObjectStoreConfig(directory=str(folder))
             if args.latency_ms:
                 place = ends.enter_context(s3_bucket(folder, args.latency_ms))

@@ -13,7 +13,7 @@ SMALL = {
     "handshakes": "20",
     "leader": "10000",
     "migration": "--migrations 2",
-    "open_regions": "--megabytes 1 --regions 10 20",
+    "open_regions": "--megabytes 1 --regions 10 20 --busy 1",
     "replay": "--megabytes 1 --regions 4 --repeat 1",
     "rto": "--regions 4 --megabytes 1 --fault witnessed",
     "scan": "--rows 20000 --files 2",

@@ -126,12 +126,11 @@ async def test_few_handshakes_are_answered_in_one_turn(tmp_path: Path, monkeypat
             client.setblocking(False)
             client.send(shared_port.MARK)
             assert await loop.sock_recv(client, 1) == shared_port.MARK
-        answered, turns = select.poll(), 0
+        answered = select.poll()
         for client in clients[count:]:
             client.send(hello)
             answered.register(client, select.POLLIN)
-        while len(answered.poll(0)) < count:
+        while (before := len(answered.poll(0))) < count:
             await asyncio.sleep(0)
-            turns += 1
-            assert len(answered.poll(0)) <= turns * handshakes.IN_A_TURN
+            assert len(answered.poll(0)) - before <= handshakes.IN_A_TURN
         assert {client.recv(2) for client in clients[count:]} == {TLS_BEGINS[:2]}

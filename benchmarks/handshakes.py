@@ -3,7 +3,7 @@
     .venv/bin/python -m benchmarks.handshakes [CLIENTS]
 
 The clients are in a process of their own. They make their first message beforehand, since real ones have a host each.
-The server has only the port, which is the same in all programs. A replica that is silent for 400 ms loses its lead.
+The server only accepts connections, as metasrv, datanodes and stores do. A leader may be silent for 400 ms at most.
 """
 
 import asyncio
@@ -47,6 +47,11 @@ class Client:
             return True
         return False
 
+    def is_accepted(self, received: bytes) -> bool:
+        """Whether this is the first sign of life of a stream. The server sends it once it has checked the client."""
+        self._received.write(received)
+        return bool(self._session.read())
+
 
 def _receive(connection: socket.socket) -> bytes:
     if not (received := connection.recv(1 << 16)):
@@ -55,7 +60,7 @@ def _receive(connection: socket.socket) -> bytes:
 
 
 def _connect(port: int, clients: list[Client]) -> int:
-    """All try at once; how many got through."""
+    """Let all try at once, and count those that the server accepted. It hangs up on the others."""
     done = 0
     with ExitStack() as ends:
         sockets = {c: ends.enter_context(socket.create_connection(("127.0.0.1", port), PATIENCE_S)) for c in clients}
@@ -64,7 +69,7 @@ def _connect(port: int, clients: list[Client]) -> int:
         for connection in sockets.values():
             with suppress(ConnectionError):
                 _receive(connection)
-        time.sleep(ROUND_TRIP_S)
+        time.sleep(ROUND_TRIP_S)  # stands in for the network
         for client, connection in sockets.items():
             with suppress(ConnectionError):
                 connection.sendall(client.unsent.read())
@@ -73,7 +78,9 @@ def _connect(port: int, clients: list[Client]) -> int:
                 while not client.is_done(_receive(connection)):
                     pass
                 connection.sendall(client.unsent.read())
-                done += 1
+        for client, connection in sockets.items():
+            with suppress(ConnectionError):
+                done += client.is_accepted(_receive(connection))
     return done
 
 

@@ -14,7 +14,7 @@ WAIT_S_MAX = CONNECT_S - 0.5  # otherwise a long queue would serve only clients 
 
 
 class Handshakes:
-    """The queue of one server. The kernel keeps it, since the event loop cannot watch a socket without reading it."""
+    """The queue of one server. It has its own epoll, since the event loop does not watch a paused connection."""
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()

@@ -26,8 +26,8 @@ CHANGES_MAX = 4_096
 SHARED_MAX = 8
 TOLD_IN_A_TURN = 10  # watchers: what is encoded already takes some 40 µs for each
 WORK_IN_EVENT_MAX = 1_000  # routes and columns: some 5 ms
-WORK_IN_SNAPSHOT_MAX = 200  # in each of its events: it may take seconds, and a heartbeat needs several turns meanwhile
-SKIPPED_WORK = 0.125  # of a region that needs no word
+WORK_IN_SNAPSHOT_MAX = 200  # a snapshot may take seconds, so its events are smaller: heartbeats wait for each
+SKIPPED_WORK = 0.125  # to skip a region counts as this part of a route
 WORK_BYTES = 1_000  # of a table count as a column, too: an event that is too long for gRPC reaches nobody
 NEW_OWNERS_S = 0.25  # so long is left for deciding who gets regions that were lost, before anybody hears of them
 

@@ -182,7 +182,7 @@ class Capacity:
 
 
 def _site(node: NodeRecord) -> str:
-    return node.locality.partition("/")[0]
+    return node.locality.partition("/")[0]  # it was checked at registration, and Locality.parse() is slow
 
 
 def _hash(name: str) -> bytes:

@@ -53,6 +53,17 @@ async def test_who_does_not_go_on_is_cut_off(
         writer.close()
 
 
+async def test_who_stops_in_the_middle_of_a_handshake_is_cut_off(tmp_path: Path) -> None:
+    """That client has had its turn, so the limit of the queue no longer applies to it."""
+    async with served(tmp_path) as port, asyncio.timeout(30):
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        writer.write(shared_port.MARK)
+        assert await reader.read(1) == shared_port.MARK
+        writer.write(TLS_BEGINS)
+        with contextlib.closing(writer), contextlib.suppress(ConnectionResetError):
+            assert not await reader.read()
+
+
 async def test_strangers_leave_descriptors_for_the_disk(tmp_path: Path) -> None:
     """However many of them hold a connection, a log can open its next file."""
     before = resource.getrlimit(resource.RLIMIT_NOFILE)

@@ -51,7 +51,7 @@ def told_of(
     """What there is to say of some tables and of single regions, as the state is when each is asked for.
 
     Each table comes before its routes; of one that is gone, or is being dropped, there is only its id.
-    `region_ids` are sorted, and may repeat. None stands for each that needs no word, so that no step takes long.
+    `region_ids` are sorted, and may repeat. Each skipped region yields None, so that the caller can pause there.
     """
     told, last = set[int](), None
     for table_id in table_ids:

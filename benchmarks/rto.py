@@ -7,18 +7,21 @@
     ... --fault=witnessed                                           a process beside it sees the death: goal 1 s
     ... --fault=witnessed --standby                                 and whoever gets its regions reads along in its log
     ... --fault=site --between-ms 20                                a site is lost with its store and all leaders
+    ... --regions 1000 --bodies 4                                   4 clients wait, each with a row for every region
     ... --tls                                                       with mutual TLS, as between real hosts
 
 Prints the phases, the total over the lease, and for how long the new owners waited for a processor that others had. The
 datanodes that are killed own all the regions measured. With --rate they decide by themselves what to flush and when;
-without, they flush nothing, so that all is replayed.
+without, they flush nothing, so that all is replayed. Without --bodies, each lost region has a client of its own.
 """
 
 import argparse
 import contextlib
 import tempfile
 from collections.abc import Collection
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from rich.console import Console
@@ -27,11 +30,11 @@ from benchmarks.local_cluster import Bench, cpu_s, running, waited_s
 from groundwork.runtime.clock import boottime_ms
 from groundwork.runtime.config import KafkaConfig, ObjectStoreConfig
 from metactl.drill.faults import lead_where_it_hits, strike
-from metactl.drill.inputs import TABLE
+from metactl.drill.inputs import TABLE, Paths
 from metactl.drill.ledger import Row
 from metactl.drill.lines import LineProtocol
 from metactl.drill.sql import read_back
-from metactl.drill.timeline import percentile, phases_ms, replayed_entries, rto_by_region, writes_again
+from metactl.drill.timeline import Ack, percentile, phases_ms, replayed_entries, rto_by_region, writes_again
 from metactl.drill.verify import check
 from metactl.drill.waiting import go_on, until
 from metactl.drill.watching import Follower
@@ -72,6 +75,27 @@ def trickle(load: Workload, rate: int, seconds: int) -> None:
     console.print(f"{len(load.acks) - bulk:,} small writes acknowledged in {seconds} s")
 
 
+def body_for_all(load: Workload, regions: list[int], number: int) -> dict[int, Row]:
+    """A new row for each of these regions, as a collector of metrics sends them. They are noted as attempts."""
+    paths = Paths(f"body{number}", load.table.region_of)
+    body = {region_id: Row(paths.path(0, region_id), "", 1_000_000_000, number) for region_id in regions}
+    for region_id, row in body.items():
+        load.ledger.regions[region_id].attempt([row])
+    return body
+
+
+def send_body(load: Workload, database: LineProtocol, body: dict[int, Row]) -> float:
+    """Send it once, to a frontend that survives, and return when it was acknowledged."""
+    sent_ms = boottime_ms()
+    with contextlib.closing(database.connect(0)) as connection:
+        connection.write(list(body.values()))
+    at_ms = boottime_ms()
+    for region_id, row in body.items():
+        load.ledger.regions[region_id].acknowledge([row])
+        load.acks.append(Ack(sent_ms, at_ms, region_id, 1))
+    return at_ms
+
+
 def unflushed(bench: Bench, nodes: Collection[str]) -> int:
     return sum(n.unflushed_bytes for n in bench.metasrv.status().nodes if n.node_id in nodes)
 
@@ -90,6 +114,7 @@ def main() -> None:
     options.add_argument("--fault", choices=("node", "witnessed", "site"), default="node")
     options.add_argument("--standby", action="store_true")
     options.add_argument("--between-ms", type=float, default=0, help="between sites, there and back")
+    options.add_argument("--bodies", type=int, default=0)
     options.add_argument("--rate", type=int, default=0)
     options.add_argument("--seconds", type=int, default=60)
     options.add_argument("--tls", action="store_true")
@@ -121,7 +146,9 @@ def measure(given: argparse.Namespace, objects: ObjectStoreConfig | None, kafka:
         before = bench.metasrv.routes(TABLE)
         regions = [r.region_id for r in before.routes if r.node_id in hit]
         assert regions, f"{', '.join(hit)} got no regions: there is nothing to lose"
-        load = Workload(bench.table, LineProtocol(bench.frontends, bench.table.name), 8, seed=1)
+        database = LineProtocol(bench.frontends, bench.table.name)
+        load = Workload(bench.table, database, 8, seed=1)
+        bodies = [body_for_all(load, regions, number) for number in range(given.bodies)]
         follower = Follower(bench.metasrv)
         follower.start()
         fill(load, regions, given.megabytes * 1_000_000)
@@ -136,7 +163,9 @@ def measure(given: argparse.Namespace, objects: ObjectStoreConfig | None, kafka:
         held, since = unflushed(bench, hit), len(load.acks)
         at_first = used(bench, hit)
         fault = strike(bench.cluster, given.fault, before)
-        load.offer(regions)
+        load.offer(() if bodies else regions)
+        with ThreadPoolExecutor(len(bodies) or 1) as clients:
+            answered_ms = list(clients.map(partial(send_body, load, database), bodies))
         until("recovered", lambda: set(regions) <= writes_again(load.acks[since:], fault), load.check)
         had_s, idle_s = (after - before for before, after in zip(at_first, used(bench, hit), strict=True))
         load.stop(grace_s=20.0)
@@ -149,6 +178,10 @@ def measure(given: argparse.Namespace, objects: ObjectStoreConfig | None, kafka:
         for phase, at_ms in phases_ms(load.acks, follower.happenings, fault).items():
             console.print(f"  {phase:<10} {at_ms:9,.0f} ms after the kill")
         console.print(f"until then the new owners had a processor for {had_s:.1f} s, and waited for one {idle_s:.1f} s")
+        if others := [a.at_ms - a.sent_ms for a in load.acks[since:] if a.region_id not in fault.regions]:
+            console.print(f"writes to other regions: p50 {percentile(others, 0.5):,.0f} ms, max {max(others):,.0f} ms")
+        if bodies:
+            console.print(f"the last body was acknowledged {max(answered_ms) - fault.began_ms:,.0f} ms after the kill")
         worst = max(rto)
         console.print(
             f"RTO p50 {percentile(rto, 0.5):,.0f} ms, p99 {percentile(rto, 0.99):,.0f} ms, max {worst:,.0f} ms"

@@ -1,5 +1,6 @@
 """Real input for drills: the files of this machine, and its processes as they run. And their line protocol."""
 
+import itertools
 import os
 import threading
 import time
@@ -21,7 +22,6 @@ LOOK_EVERY_MS = 1_000
 class Process(NamedTuple):
     """One of this machine's, with its resident bytes and its processor time."""
 
-    pid: int
     name: str
     rss: int
     cpu_ms: int
@@ -85,32 +85,30 @@ def _processes() -> list[Process]:
             with process.oneshot():
                 cpu = process.cpu_times()
                 cpu_ms = int((cpu.user + cpu.system) * 1000)
-                sampled.append(Process(pid, process.name(), process.memory_info().rss, cpu_ms))
+                sampled.append(Process(process.name(), process.memory_info().rss, cpu_ms))
         except psutil.Error:
             continue  # gone, or not ours to look at
     return sampled
 
 
 class Paths:
-    """Tag values for one writer's processes: `/proc/PID/WRITER-N`, N chosen so that the row falls into a region."""
+    """Tag values of one writer: `/proc/PLACE/WRITER-N`, with N chosen so that the row falls into a certain region.
+
+    They do not depend on which processes run. Otherwise a fault would start a new search while its recovery is timed.
+    """
 
     def __init__(self, writer: str, region_of: Callable[[Mapping[str, str]], int]) -> None:
         self._writer = writer
         self._region_of = region_of
         self._known: dict[tuple[int, int], str] = {}
+        self._numbers = itertools.count()
 
-    def path(self, pid: int, region_id: int) -> str:
-        """The path of this process for this region."""
-        known = self._known.get((pid, region_id))
-        if known is None:
-            number = 0
-            while True:
-                known = f"/proc/{pid}/{self._writer}-{number}"
-                if self._region_of({"path": known}) == region_id:
-                    break
-                number += 1
-            self._known[pid, region_id] = known
-        return known
+    def path(self, place: int, region_id: int) -> str:
+        """The path of the row at this place in a batch for this region."""
+        while (place, region_id) not in self._known:
+            path = f"/proc/{place}/{self._writer}-{next(self._numbers)}"
+            self._known.setdefault((place, self._region_of({"path": path})), path)
+        return self._known[place, region_id]
 
 
 def sample(paths: Paths, region_ids: list[int], running: Sequence[Process]) -> dict[int, list[Row]]:
@@ -118,10 +116,10 @@ def sample(paths: Paths, region_ids: list[int], running: Sequence[Process]) -> d
     now_ns = time.time_ns() // 1_000 * 1_000  # some databases keep no more
     rows: dict[int, list[Row]] = {region_id: [] for region_id in region_ids}
     for index in range(max(len(running), len(region_ids))):
-        pid, name, rss, cpu_ms = running[index % len(running)]
+        name, rss, cpu_ms = running[index % len(running)]
         region_id = region_ids[index % len(region_ids)]
         suffix = "." + "".join(c for c in name if c.isalnum() and c.isascii())[:SUFFIX_BYTES_MAX]
-        rows[region_id].append(Row(paths.path(pid, region_id), suffix, now_ns, rss, cpu_ms))
+        rows[region_id].append(Row(paths.path(len(rows[region_id]), region_id), suffix, now_ns, rss, cpu_ms))
     return rows
 
 

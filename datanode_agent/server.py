@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable
+from itertools import groupby
 from typing import Any
 
 import grpc.aio
@@ -173,9 +174,8 @@ class DatanodeServicer(datanode_pb2_grpc.DatanodeServicer):
         self._metrics.requests_in_flight.labels(method).dec()
 
     def _count(self, method: str, outcomes: Iterable[datanode_pb2.RegionOutcome]) -> None:
-        for outcome in outcomes:
-            name = datanode_pb2.Outcome.Name(outcome.outcome)
-            self._metrics.region_outcomes.labels(method, name).inc()
+        for outcome, alike in groupby(each.outcome for each in outcomes):
+            self._metrics.region_outcomes.labels(method, datanode_pb2.Outcome.Name(outcome)).inc(len(list(alike)))
 
 
 def _left_ms(context: Context) -> float:

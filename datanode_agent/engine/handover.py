@@ -12,7 +12,6 @@ from datanode_agent.engine.opening import CLAIM_ATTEMPTS_MAX, OpenFailed
 from datanode_agent.engine.region import Region
 from datanode_agent.engine.replaying import Replays
 from datanode_agent.engine.tailing import Tails, no_room
-from datanode_agent.engine.waiting import within
 from datanode_agent.engine.warm import Warm
 from groundwork.core.entry import Entry, EntryKind
 from groundwork.core.errors import StoreUnavailable, Trimmed
@@ -85,7 +84,7 @@ class Handover:
                     reported = True
                     caught_up(warm[stay.key])
                 look_ms = min(LOOK_AGAIN_MS, config.flush_age_ms)
-                broke = await within(self._context.clock, tail.broke.future(), look_ms)
+                broke = await tail.broke.within(self._context.clock, look_ms)
                 if not broke and any(held.rows for held in warm.values()):  # also those of former owners
                     break
 

@@ -13,7 +13,7 @@ import structlog
 
 from datanode_agent.core.replay import Demux, Found
 from datanode_agent.engine.context import Context
-from datanode_agent.engine.waiting import Changed, outcome_seen, within
+from datanode_agent.engine.waiting import Changed, outcome_seen
 from groundwork.core.errors import Trimmed
 from groundwork.core.ids import Lane
 from groundwork.runtime.retry import while_unavailable
@@ -127,7 +127,7 @@ class LaneReplay:
         # As long as one after another speaks it is worth waiting: a pass for all costs as much as a pass for one.
         left = len(self._expected)
         while self._expected:
-            if await within(self._context.clock, self._all_spoke.future(), self._context.config.manifest_wait_ms):
+            if await self._all_spoke.within(self._context.clock, self._context.config.manifest_wait_ms):
                 break
             if len(self._expected) == left:
                 break

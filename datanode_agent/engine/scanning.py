@@ -19,8 +19,7 @@ from datanode_agent.engine.region import Region
 from datanode_agent.engine.snapshots import held_bytes, in_files, pieces, plan_scan
 from datanode_agent.engine.summing import Summed
 from datanode_agent.engine.turns import NoRoom, Room, Turn
-from datanode_agent.engine.waiting import within
-from datanode_agent.engine.writing import Writer
+from datanode_agent.engine.writing import Patience, Writer
 from groundwork.core.arrow import END_OF_STREAM, arrow_schema
 from groundwork.core.entry import Entry, EntryKind
 from groundwork.core.errors import BadInput, Damaged, LaneError, Lost, NotFound, StoreError, StoreUnavailable
@@ -160,7 +159,7 @@ class Scanner:
         if region is not None and region.epoch == request.epoch and region.state in READABLE and self._leased():
             return region
         handed_ms = min(until_ms, self._context.clock.now_ms() + self._context.config.handed_wait_ms)
-        found = await self._writer.ready(request.region_id, request.epoch, until_ms, handed_ms, reads=True)
+        found = await self._writer.ready(request.region_id, request.epoch, Patience(until_ms, handed_ms), reads=True)
         region = self._writer.region(request.region_id)
         if region is not None and region.epoch == request.epoch and region.state in READABLE and self._leased():
             return region
@@ -201,7 +200,7 @@ class Scanner:
     ) -> pb.RegionOutcome | None:
         while region.manifest is not None and region.schema.version < request.schema_version:
             left_ms = until_ms - self._context.clock.now_ms()
-            if not await within(self._context.clock, self._context.tables_changed.future(), left_ms):
+            if not await self._context.tables_changed.within(self._context.clock, left_ms):
                 return self._refuse(
                     request, pb.UNKNOWN_SCHEMA, f"schema version {request.schema_version} is not known here"
                 )

@@ -9,7 +9,7 @@ from datanode_agent.core.memory import MemoryBudget
 from datanode_agent.core.replay import Demux
 from datanode_agent.engine.context import Context
 from datanode_agent.engine.opening import OpenFailed
-from datanode_agent.engine.waiting import Changed, within
+from datanode_agent.engine.waiting import Changed
 from datanode_agent.engine.warm import Warm
 from groundwork.core.errors import StoreUnavailable, Trimmed
 from groundwork.core.ids import Lane
@@ -59,7 +59,7 @@ class LaneTail:
         left = 0
         while self._expected and len(self._expected) != left:
             left = len(self._expected)
-            await within(self._context.clock, self._nobody_expected.future(), self._context.config.manifest_wait_ms)
+            await self._nobody_expected.within(self._context.clock, self._context.config.manifest_wait_ms)
 
     def _came(self, region_id: int) -> None:
         self._expected.discard(region_id)
@@ -220,7 +220,8 @@ def _demux(into: Mapping[int, Warm]) -> Demux:
 def _deliver(into: Mapping[int, Warm], demux: Demux, position: int) -> None:
     """Each takes its entries below `position`."""
     for region_id, warm in into.items():
-        warm.take(demux.take(region_id, 0, 1 << 63))
+        if demux.damage or demux.held_by(region_id):  # of thousands of regions, few have news at each look
+            warm.take(demux.take(region_id, 0, 1 << 63))
         warm.until = max(warm.until, position)
 
 
@@ -234,7 +235,9 @@ class Tails:
 
     def of(self, lane: Lane) -> LaneTail:
         """The tail of a lane."""
-        return self._lanes.setdefault(lane, LaneTail(self._context, lane, self.give_way))
+        if lane not in self._lanes:
+            self._lanes[lane] = LaneTail(self._context, lane, self.give_way)
+        return self._lanes[lane]
 
     def leave(self, region_id: int) -> None:
         """The region prepares no more."""

@@ -15,7 +15,7 @@ from datanode_agent.engine.context import Context
 from datanode_agent.engine.flushing import Flusher, NotOwned, deletes
 from datanode_agent.engine.manifests import Fenced
 from datanode_agent.engine.region import TAKES_WRITES, Region
-from datanode_agent.engine.waiting import Changed, within
+from datanode_agent.engine.waiting import Changed
 from groundwork.core.errors import Damaged, LaneError, NotFound, StoreError, StoreUnavailable
 from groundwork.core.ids import Lane
 from groundwork.runtime.clock import rest
@@ -96,7 +96,7 @@ class Upkeep:
             self.rests = not self._is_lately(self._context.used_ms)
             if self.rests:
                 wait_ms = self._rest_ms(REST_TICKS * wait_ms)
-            await within(self._context.clock, self._nudged.future(), wait_ms)
+            await self._nudged.within(self._context.clock, wait_ms)
             began_ms = self._context.clock.now_ms()
             self.consider()
             # With very many regions, looking at all of them must not become the main work.

@@ -10,26 +10,41 @@ T = TypeVar("T")
 
 
 class Changed:
-    """Something changed: everybody who waits looks again."""
+    """Something changed: everybody who waits looks again.
+
+    Each has a future of its own. To stop waiting for a shared one takes a pass over all others who wait for it.
+    """
 
     def __init__(self) -> None:
-        self._future: asyncio.Future[None] | None = None
+        self._waiting: dict[asyncio.Future[None], None] = {}  # in the order of the calls
 
     def notify(self) -> None:
         """Wake all."""
-        if self._future is not None and not self._future.done():
-            self._future.set_result(None)
-        self._future = None
-
-    def future(self) -> "asyncio.Future[None]":
-        """Done at the next notify(). For within(); never await it: a task that is cancelled cancels what it awaits."""
-        if self._future is None or self._future.done():
-            self._future = asyncio.get_running_loop().create_future()
-        return self._future
+        for woken in self._waiting:
+            if not woken.done():
+                woken.set_result(None)
+        self._waiting.clear()
 
     async def wait(self) -> None:
         """Until the next notify(). Whoever is cancelled here leaves the others waiting."""
-        await asyncio.shield(self.future())
+        woken = self._join()
+        try:
+            await woken
+        finally:
+            self._waiting.pop(woken, None)
+
+    async def within(self, clock: Clock, ms: float) -> bool:
+        """The same for at most so long; whether there was a notify()."""
+        woken = self._join()
+        try:
+            return await within(clock, woken, ms)
+        finally:
+            self._waiting.pop(woken, None)
+
+    def _join(self) -> "asyncio.Future[None]":
+        woken: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._waiting[woken] = None
+        return woken
 
 
 def outcome_seen(task: "asyncio.Future[Any]") -> None:

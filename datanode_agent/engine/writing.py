@@ -6,6 +6,7 @@ check only keeps an owner that slept from acknowledging late.
 
 import asyncio
 from collections.abc import Callable, Collection, Mapping, Sequence
+from itertools import groupby
 
 import pyarrow as pa
 
@@ -16,7 +17,7 @@ from datanode_agent.engine.departed import Departed
 from datanode_agent.engine.flushing import Flusher, NotOwned
 from datanode_agent.engine.manifests import Fenced
 from datanode_agent.engine.region import TAKES_APPENDS, TAKES_WRITES, Region
-from datanode_agent.engine.waiting import Changed, within
+from datanode_agent.engine.waiting import Changed, outcome_seen, within
 from groundwork.core import probes as marks
 from groundwork.core.arrow import arrow_schema, check_batch, check_times
 from groundwork.core.entry import ENTRY_BYTES_MAX, Bytes, Entry, EntryKind
@@ -28,6 +29,15 @@ from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 
 WAITS = (RegionState.OPENING, RegionState.REPLAYING, RegionState.PREPARING)
 WAITING_PART = 4  # of the memory budget: the writes that wait for regions to open hold no more than one such part
+LATE_MS = 200  # for how long the outcome of a write is held back by other regions of its request that are opening
+
+
+class Patience:
+    """Until when a request waits: at all, for a region that is opening, and for one that is being handed over."""
+
+    def __init__(self, until_ms: float, handed_ms: float) -> None:
+        self.until_ms = self.opening_ms = until_ms
+        self.handed_ms = handed_ms
 
 
 def check_rows(write: Write, body: Bytes, schema: Schema) -> pa.RecordBatch:
@@ -36,9 +46,6 @@ def check_rows(write: Write, body: Bytes, schema: Schema) -> pa.RecordBatch:
         raise BadInput("batch", f"{len(body)} bytes; 1 to {ENTRY_BYTES_MAX}: split the write")
     told = arrow_schema(schema)
     batch = check_batch(body, told, write.rows)
-    message = pa.ipc.read_message(body)
-    if 8 + int.from_bytes(body[4:8], "little") + (message.body.size if message.body else 0) != len(body):
-        raise BadInput("batch", "bytes follow the record batch message")
     if batch.column(told.get_field_index(schema.time.name)).null_count:
         raise BadInput(f"column {schema.time.name}", "a time is null")
     check_times(batch, schema)
@@ -72,12 +79,34 @@ class Writer:
         until_ms = self._context.clock.now_ms() + deadline_ms
         if len(writes) == 1:
             handed_ms = self._context.clock.now_ms() + self._context.config.handed_wait_ms
-            outcomes = [await self._write(writes[0], until_ms, min(until_ms, handed_ms), counts)]
-        else:  # the others' answers must not wait until one of them is handed over
-            outcomes = list(await asyncio.gather(*(self._write(w, until_ms, 0, counts) for w in writes)))
-        for outcome in outcomes:
-            self._context.metrics.writes.labels(pb.Outcome.Name(outcome.outcome)).inc()
+            outcomes = [await self._write(writes[0], Patience(until_ms, min(until_ms, handed_ms)), counts)]
+        else:
+            outcomes = await self._write_several(writes, until_ms, counts)
+        for outcome, alike in groupby(each.outcome for each in outcomes):
+            self._context.metrics.writes.labels(pb.Outcome.Name(outcome)).inc(len(list(alike)))
         return outcomes
+
+    async def _write_several(
+        self, writes: Sequence[Write], until_ms: float, counts: Callable[[], bool]
+    ) -> list[pb.RegionOutcome]:
+        """They share one answer. So none waits for a hand-over, and none waits long once another has its outcome."""
+        patience = Patience(until_ms, 0)
+        tasks = [asyncio.create_task(self._write(write, patience, counts)) for write in writes]
+        outcomes = asyncio.gather(*tasks)
+        outcomes.add_done_callback(outcome_seen)
+        try:
+            if any(map(self._waits_for, writes)):
+                await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+                if not await within(self._context.clock, outcomes, LATE_MS):
+                    patience.opening_ms = 0
+                    for waited_for in filter(None, map(self._waits_for, writes)):
+                        waited_for.notify()
+            return await outcomes
+        finally:
+            outcomes.cancel()
+
+    def _waits_for(self, write: Write) -> Changed | None:
+        return self._look(write.region_id, self._regions.get(write.region_id), write.epoch, TAKES_WRITES)[1]
 
     # ---------------------------------------------------------------- who may be written to
 
@@ -86,12 +115,12 @@ class Writer:
         return self._regions.get(region_id)
 
     async def ready(
-        self, region_id: int, epoch: int, until_ms: float, handed_ms: float, size: int = 0, *, reads: bool = False
+        self, region_id: int, epoch: int, patience: Patience, size: int = 0, *, reads: bool = False
     ) -> Region | pb.RegionOutcome:  # fmt: skip
         """The region when it serves under this epoch and the lease runs; else a refusal. Waits within the deadline.
 
         A request with an epoch that this node does not know yet waits for it: routes may be faster than orders. One to
-        a region that is being handed over waits until `handed_ms` to be told who has it: that is sooner than the route.
+        a region that is being handed over waits to be told who has it: that is sooner than the route.
         `size` is what the request holds in memory meanwhile.
         """
         while True:
@@ -100,7 +129,8 @@ class Writer:
             if refusal is None and region is not None:
                 return region
             assert refusal is not None
-            left_ms = (handed_ms if refusal.outcome == pb.STOPPED else until_ms) - self._context.clock.now_ms()
+            until_ms = patience.handed_ms if refusal.outcome == pb.STOPPED else patience.opening_ms
+            left_ms = until_ms - self._context.clock.now_ms()
             if waits_for is None or left_ms <= 0:
                 return refusal
             if self._too_many(size):
@@ -110,7 +140,7 @@ class Writer:
                 return refusal
             self._wait(1, size)
             try:
-                await within(self._context.clock, waits_for.future(), left_ms)
+                await waits_for.within(self._context.clock, left_ms)
             finally:
                 self._wait(-1, -size)
 
@@ -163,19 +193,17 @@ class Writer:
 
     # ---------------------------------------------------------------- one write
 
-    async def _write(
-        self, write: Write, until_ms: float, handed_ms: float, counts: Callable[[], bool]
-    ) -> pb.RegionOutcome:
+    async def _write(self, write: Write, patience: Patience, counts: Callable[[], bool]) -> pb.RegionOutcome:
         body: Bytes = write.batch  # once: each look at that of a message is a copy
         size = len(body) + ENTRY_OVERHEAD_BYTES
-        if self._look(write.region_id, self._regions.get(write.region_id), write.epoch, TAKES_WRITES)[1] is not None:
+        if self._waits_for(write) is not None:
             body = b""  # it has to wait, and what waits is counted once
-        region = await self.ready(write.region_id, write.epoch, until_ms, handed_ms, size)
+        region = await self.ready(write.region_id, write.epoch, patience, size)
         if not isinstance(region, Region):
             return region
         body = body or write.batch
         outcome = pb.RegionOutcome(region_id=write.region_id, epoch=write.epoch)
-        schema = await self._schema(region, write.schema_version, until_ms)
+        schema = await self._schema(region, write.schema_version, patience.until_ms)
         if schema is None:
             outcome.outcome = pb.UNKNOWN_SCHEMA
             outcome.message = (
@@ -207,14 +235,17 @@ class Writer:
         assert region.manifest is not None
         while region.manifest is not None and region.schema.version < version:
             left_ms = until_ms - self._context.clock.now_ms()
-            if not await within(self._context.clock, self._context.tables_changed.future(), left_ms):
+            if not await self._context.tables_changed.within(self._context.clock, left_ms):
                 return None
         if region.manifest is not None and region.manifest.schema.version < version:
             try:
                 await self._flusher.widen(region)
             except (Fenced, NotOwned):
                 return None
-        return region.schema.at(version) if region.manifest is not None and version > 0 else None
+        if region.manifest is None or version <= 0:
+            return None
+        newest = region.schema
+        return newest if version == newest.version else newest.at(version)
 
     async def _append(
         self, region: Region, write: Write, body: Bytes, batch: pa.RecordBatch, outcome: pb.RegionOutcome

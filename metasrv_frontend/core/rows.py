@@ -122,12 +122,13 @@ def split(table: Table, batch: pa.RecordBatch, region_of_row: npt.NDArray[np.int
     """The pieces of each region, in order. `region_of_row` holds partition numbers; None: the table has one region."""
     if region_of_row is None or table.partitions == 1:
         return {table.region_ids[0]: _pieces(table, table.region_ids[0], batch)}
-    pieces = {}
-    touched = np.unique(region_of_row).tolist()
-    for partition in touched:
-        region_id = table.region_ids[partition]
-        mine = batch if len(touched) == 1 else batch.take(np.flatnonzero(region_of_row == partition))
-        pieces[region_id] = _pieces(table, region_id, mine)
+    touched, counts = (found.tolist() for found in np.unique(region_of_row, return_counts=True))
+    if len(touched) > 1:  # numpy sorts small numbers in one pass
+        batch = batch.take(np.argsort(region_of_row.astype(np.min_scalar_type(touched[-1])), kind="stable"))
+    pieces, region_ids, start = {}, table.region_ids, 0
+    for partition, count in zip(touched, counts, strict=True):
+        pieces[region_ids[partition]] = _pieces(table, region_ids[partition], batch.slice(start, count))
+        start += count
     return pieces
 
 

@@ -1,8 +1,9 @@
 """Channels to datanodes, and the writes to each: what waits for a node at the same moment travels in one request.
 
-A region that may make its node wait (it is opening, or was refused before) travels alone, so that it holds no other
-region's answer back. A large batch travels alone, too, so that its datanode can read it in place. Everything is
-bounded: requests under way for each node, bytes and regions of one request.
+A write that may have to wait there (its region is opening, or it was refused before) travels apart from the others, so
+that it does not hold their answers back. Many such writes share requests among themselves. A large batch travels alone,
+so that its datanode can read it in place. Everything is bounded: requests under way for each node, bytes and regions of
+one request.
 """
 
 import asyncio
@@ -10,7 +11,7 @@ import secrets
 from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 import grpc
 import grpc.aio
@@ -28,7 +29,9 @@ ATTEMPT_MS_MAX = 5_000
 REQUEST_BYTES_MAX = 16 << 20
 REQUEST_REGIONS_MAX = 1_000
 TOGETHER_MAX = 8  # requests under way to one node, those with many regions
-ALONE_MAX = 1_000  # those with one region
+WAITING_MAX = 1_000  # those that may have to wait there, of each kind
+APART_FEW = 8  # of the writes that travel apart, so many at one moment get a request each
+APART_REGIONS_MAX = 100  # more share requests, which are small enough to be answered while other regions still open
 Who = tuple[str, str, int]  # address, node id, incarnation
 
 
@@ -38,6 +41,31 @@ class _Item:
     epoch: int
     within_ms: float
     answer: "asyncio.Future[FailedAttempt | None]"
+
+
+@dataclass
+class _Queue:
+    """Writes of one kind that have not left yet, and the limits of their requests."""
+
+    running_max: int
+    regions_max: int
+    few: int = 0  # so many writes do not share a request
+    running: int = 0
+    items: deque[_Item] = field(default_factory=deque)
+
+    def take(self, regions_max: int) -> list[_Item]:
+        """The next request, in queue order."""
+        items: list[_Item] = []
+        size = 0
+        while self.items and len(items) < regions_max:
+            item = self.items[0]
+            if items and size + len(item.piece.batch) > REQUEST_BYTES_MAX:
+                break
+            self.items.popleft()
+            if not item.answer.done():
+                items.append(item)
+                size += len(item.piece.batch)
+        return items
 
 
 def unreachable(node_id: str, error: grpc.aio.AioRpcError) -> FailedAttempt:
@@ -68,10 +96,9 @@ class _Link:
         self.stub: datanode_pb2_grpc.DatanodeAsyncStub = datanode_pb2_grpc.DatanodeStub(channel)
         self._write = channel.unary_unary(WRITE, bytes, datanode_pb2.WriteReply.FromString)  # of what is encoded
         self.target = target
-        self._together: deque[_Item] = deque()
-        self._alone: deque[_Item] = deque()
-        self._running_together = 0
-        self._running_alone = 0
+        self.together = _Queue(TOGETHER_MAX, REQUEST_REGIONS_MAX)
+        self.apart = _Queue(WAITING_MAX, APART_REGIONS_MAX, APART_FEW)
+        self.alone = _Queue(WAITING_MAX, 1)
         self._tasks: set[asyncio.Task[None]] = set()
         self._pump_due = False
         self._sender, self._round = secrets.randbits(64), 0
@@ -81,11 +108,11 @@ class _Link:
     @property
     def idle(self) -> bool:
         """Whether nothing waits here or is under way."""
-        return not (self._tasks or self._together or self._alone or self.calls)
+        return not (self._tasks or self.together.items or self.apart.items or self.alone.items or self.calls)
 
-    def submit(self, item: _Item, alone: bool) -> None:
+    def submit(self, item: _Item, queue: _Queue) -> None:
         """Queue an item. It leaves after the callers that are ready now have queued theirs too."""
-        (self._alone if alone else self._together).append(item)
+        queue.items.append(item)
         if not self._pump_due:
             self._pump_due = True
             asyncio.get_running_loop().call_soon(self._pump)
@@ -98,45 +125,21 @@ class _Link:
 
     def _pump(self) -> None:
         self._pump_due = False
-        while self._alone and self._running_alone < ALONE_MAX:
-            item = self._alone.popleft()
-            if not item.answer.done():
-                self._running_alone += 1
-                self._start([item], alone=True)
-        while self._together and self._running_together < TOGETHER_MAX:
-            items = self._take()
-            if items:
-                self._running_together += 1
-                self._start(items, alone=False)
+        for queue in (self.alone, self.apart, self.together):
+            regions_max = queue.regions_max if len(queue.items) > queue.few else 1
+            while queue.items and queue.running < queue.running_max:
+                if items := queue.take(regions_max):
+                    queue.running += 1
+                    task = asyncio.create_task(self._send(items, queue))
+                    self._tasks.add(task)
+                    task.add_done_callback(self._tasks.discard)
 
-    def _take(self) -> list[_Item]:
-        """The next request, in queue order."""
-        items: list[_Item] = []
-        size = 0
-        while self._together and len(items) < REQUEST_REGIONS_MAX:
-            item = self._together[0]
-            if items and size + len(item.piece.batch) > REQUEST_BYTES_MAX:
-                break
-            self._together.popleft()
-            if not item.answer.done():
-                items.append(item)
-                size += len(item.piece.batch)
-        return items
-
-    def _start(self, items: list[_Item], alone: bool) -> None:
-        task = asyncio.create_task(self._send(items, alone))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-
-    async def _send(self, items: list[_Item], alone: bool) -> None:
+    async def _send(self, items: list[_Item], queue: _Queue) -> None:
         try:
             answers = await self._call(items)
         finally:
-            if alone:
-                self._running_alone -= 1
-            else:
-                self._running_together -= 1
-            if self._together or self._alone:
+            queue.running -= 1
+            if queue.items:
                 self._pump()
         for item, answer in zip(items, answers, strict=True):
             if not item.answer.done():
@@ -172,12 +175,18 @@ class Datanodes:
         self._closing: set[asyncio.Task[None]] = set()
 
     def write(
-        self, route: Route, piece: Piece, within_ms: float, retried: bool
+        self, route: Route, piece: Piece, within_ms: float, retried: bool, moves: bool = False
     ) -> "asyncio.Future[FailedAttempt | None]":
-        """Hand a piece to the route's owner. The answer is None when its rows are kept; cancel it to give up."""
+        """Hand a piece to the route's owner. The answer is None when its rows are kept; cancel it to give up.
+
+        A region that `moves` travels alone: only then does its old owner wait until it can name the new one.
+        """
         item = _Item(piece, route.epoch, within_ms, asyncio.get_running_loop().create_future())
-        alone = retried or route.phase is not Phase.SERVING or len(piece.batch) >= LARGE_BYTES
-        self._link(route).submit(item, alone)
+        link = self._link(route)
+        if moves or route.phase is Phase.STOPPING or len(piece.batch) >= LARGE_BYTES:
+            link.submit(item, link.alone)
+        else:
+            link.submit(item, link.apart if retried or route.phase is not Phase.SERVING else link.together)
         return item.answer
 
     @contextmanager

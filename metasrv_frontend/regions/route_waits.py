@@ -5,7 +5,7 @@ news, and one question to metasrv for all of them in case that the watch is cut 
 """
 
 import asyncio
-from dataclasses import dataclass, field
+from typing import Any, NamedTuple, TypeVar
 
 import structlog
 
@@ -18,13 +18,14 @@ log = structlog.get_logger()
 LOOK_MS = 100
 ASK_MS = 500
 ASK_REGIONS_MAX = 1_000
+T = TypeVar("T")
 
 
-@dataclass(eq=False)
-class _Wait:
+class _Wait(NamedTuple):
     region_id: int
     than_epoch: int
-    found: asyncio.Future[Route | None] = field(default_factory=lambda: asyncio.get_running_loop().create_future())
+    then: Any
+    timer: asyncio.TimerHandle
 
 
 class RouteWaits:
@@ -33,7 +34,7 @@ class RouteWaits:
     def __init__(self, routes: RouteClient, clock: Clock) -> None:
         self._routes = routes
         self._clock = clock
-        self._waits: dict[_Wait, None] = {}  # in the order of the calls
+        self._waits: dict[asyncio.Future[Any], _Wait] = {}  # in the order of the calls
         self._looking: asyncio.Task[None] | None = None
         self._asking: asyncio.Task[None] | None = None
 
@@ -45,17 +46,26 @@ class RouteWaits:
         route = self._newer_now(region_id, than_epoch)
         if route is not None or within_ms <= 0:
             return route
-        wait = _Wait(region_id, than_epoch)
-        self._waits[wait] = None
+        over: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self.end_at_newer(over, None, region_id, than_epoch, within_ms)
+        await over
+        return self._newer_now(region_id, than_epoch)
+
+    def end_at_newer(
+        self, future: "asyncio.Future[T]", then: T, region_id: int, than_epoch: int, within_ms: float
+    ) -> None:
+        """Give `future` the result `then` when newer() would return, unless it is done before. This takes no task."""
+        if future.done() or within_ms <= 0 or self._newer_now(region_id, than_epoch) is not None:
+            _end(future, then)
+            return
+        timer = future.get_loop().call_later(within_ms / 1000, _end, future, then)
+        self._waits[future] = _Wait(region_id, than_epoch, then, timer)
+        future.add_done_callback(self._forget)
         if self._looking is None or self._looking.done():
             self._looking = asyncio.create_task(self._look(), name="route-waits")
-        try:
-            async with asyncio.timeout(within_ms / 1000):
-                return await wait.found
-        except TimeoutError:
-            return None
-        finally:
-            self._waits.pop(wait, None)
+
+    def _forget(self, future: "asyncio.Future[Any]") -> None:
+        self._waits.pop(future).timer.cancel()
 
     async def stop(self) -> None:
         """End the background tasks."""
@@ -66,17 +76,16 @@ class RouteWaits:
 
     def _newer_now(self, region_id: int, than_epoch: int) -> Route | None:
         route = self._routes.route(region_id)
-        return route if route is not None and route.owned and route.epoch > than_epoch else None
+        return route if route is not None and route.epoch > than_epoch and route.owned else None
 
     async def _look(self) -> None:
         asked_ms = self._clock.now_ms()
         while self._waits:
-            for wait in list(self._waits):
+            for future, wait in self._waits.items():
                 route = self._newer_now(wait.region_id, wait.than_epoch)
                 is_over = self._routes.closed or self._routes.cache.is_dropped(wait.region_id)
-                if (route is not None or is_over) and not wait.found.done():
-                    wait.found.set_result(route)
-                    self._waits.pop(wait, None)
+                if route is not None or is_over:
+                    _end(future, wait.then)
             await self._routes.changed(LOOK_MS)
             now_ms = self._clock.now_ms()
             if now_ms - asked_ms >= ASK_MS and (self._asking is None or self._asking.done()):
@@ -84,7 +93,7 @@ class RouteWaits:
                 self._asking = asyncio.create_task(self._ask(), name="route-ask")
 
     async def _ask(self) -> None:
-        regions = sorted({wait.region_id for wait in self._waits})[:ASK_REGIONS_MAX]
+        regions = sorted({wait.region_id for wait in self._waits.values()})[:ASK_REGIONS_MAX]
         if not regions:
             return
         self._routes.calls.prefer_next()
@@ -92,3 +101,8 @@ class RouteWaits:
             await self._routes.refresh(region_ids=regions, deadline_ms=ASK_MS)
         except MetasrvError as error:
             log.info("routes_not_refreshed", regions=len(regions), reason=str(error))
+
+
+def _end(future: "asyncio.Future[T]", result: T) -> None:
+    if not future.done():
+        future.set_result(result)

@@ -5,8 +5,9 @@ a newer route is known. Attempts carry the same bytes, so a row that was kept tw
 """
 
 import asyncio
+from collections import Counter
 from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import structlog
 
@@ -14,7 +15,7 @@ from groundwork.client.routes import RouteClient
 from groundwork.core.ids import region_text
 from groundwork.core.ports import Clock
 from groundwork.core.routes import Route
-from metasrv_frontend.core.outcomes import GIVEN_UP, FailedAttempt, Then, pause_ms, telling
+from metasrv_frontend.core.outcomes import GIVEN_UP, PAUSE_MS_MIN, FailedAttempt, Then, crowded_ms, pause_ms, telling
 from metasrv_frontend.core.rows import Piece
 from metasrv_frontend.metrics import Metrics
 from metasrv_frontend.regions.datanodes import Datanodes
@@ -44,6 +45,7 @@ class RegionWriter:
         self._nodes = nodes
         self._clock = clock
         self._metrics = metrics
+        self._pausing = Counter[str]()  # by datanode: writes that will try it again, unless a newer route comes
 
     async def write(self, pieces: Mapping[int, Sequence[Piece]], until_ms: float) -> list[Undone]:
         """Write until every region has its rows or the deadline is over; the regions that have not."""
@@ -79,7 +81,7 @@ class RegionWriter:
                 if self._routes.route(region_id) is None:
                     return FailedAttempt("NO_ROUTE", Then.GIVE_UP, "no such region: its table was dropped")
                 continue
-            answer = await self._attempt(route, piece, left_ms, attempt > 0)
+            answer = await self._attempt(route, piece, left_ms, refusal if attempt else None)
             if answer is None:
                 return None
             refusal = telling(refusal, answer, attempt, until_ms - self._clock.now_ms())
@@ -95,41 +97,39 @@ class RegionWriter:
         if refusal.code == "STOPPED" and attempt == 0:
             return  # from now on it travels alone: then the node keeps it until it knows who has the region
         left_ms = until_ms - self._clock.now_ms()
-        rest_ms = min(left_ms, pause_ms(attempt, refusal.pause_ms))
-        if rest_ms <= 0:
+        if left_ms <= 0:
             return
-        if refusal.then is Then.NEWER_ROUTE:
-            await self._newer(route.region_id, route.epoch, rest_ms)
+        if refusal.code == "OPENING":  # the datanode does the waiting
+            await self._newer(route.region_id, route.epoch, min(left_ms, PAUSE_MS_MIN))
+        elif refusal.then is Then.NEWER_ROUTE:
+            rest_ms = max(pause_ms(attempt, refusal.pause_ms), crowded_ms(self._pausing[route.node_id]))
+            self._pausing[route.node_id] += 1
+            try:
+                await self._newer(route.region_id, route.epoch, min(left_ms, rest_ms))
+            finally:
+                self._pausing[route.node_id] -= 1
         else:
-            await self._clock.sleep(rest_ms)
+            await self._clock.sleep(min(left_ms, pause_ms(attempt, refusal.pause_ms)))
 
     async def _newer(self, region_id: int, epoch: int, within_ms: float) -> None:
         with step(f"wait for the next owner of region {region_text(region_id)}"):
             await self._waits.newer(region_id, epoch, within_ms)
 
-    async def _attempt(self, route: Route, piece: Piece, left_ms: float, retried: bool) -> FailedAttempt | None:
+    async def _attempt(
+        self, route: Route, piece: Piece, left_ms: float, before: FailedAttempt | None
+    ) -> FailedAttempt | None:
+        moves = before is not None and (before.code == "STOPPED" or before.moved_to is not None)
         with step(f"write region {region_text(route.region_id)} on {route.node_id}") as told:
-            answer = await self._answered(route, piece, left_ms, retried)
+            sent = self._nodes.write(route, piece, left_ms, before is not None, moves)
+            late = sent.get_loop().call_later(min(PATIENCE_MS, left_ms) / 1000, self._race, sent, route, left_ms)
+            try:
+                answer = await sent
+            finally:
+                late.cancel()
             told["outcome"] = answer.code if answer else "OK"
         return answer
 
-    async def _answered(self, route: Route, piece: Piece, left_ms: float, retried: bool) -> FailedAttempt | None:
-        answer = self._nodes.write(route, piece, left_ms, retried)
-        try:
-            done, _ = await asyncio.wait({answer}, timeout=min(PATIENCE_MS, left_ms) / 1000)
-            if done:
-                return answer.result()
-            newer = asyncio.create_task(self._waits.newer(route.region_id, route.epoch, left_ms - PATIENCE_MS))
-            racing: set[asyncio.Future[Any]] = {answer, newer}
-            try:
-                await asyncio.wait(racing, return_when=asyncio.FIRST_COMPLETED)
-            finally:
-                newer.cancel()
-                await asyncio.gather(newer, return_exceptions=True)
-            if answer.done():
-                return answer.result()
-            return FailedAttempt(
-                "NO_ANSWER", Then.NEWER_ROUTE, f"{route.node_id} at {route.address} did not answer in time"
-            )
-        finally:
-            answer.cancel()
+    def _race(self, sent: "asyncio.Future[FailedAttempt | None]", route: Route, left_ms: float) -> None:
+        """Give up an attempt that is late as soon as a newer route is known, or its time is over."""
+        why = FailedAttempt("NO_ANSWER", Then.NEWER_ROUTE, f"{route.node_id} at {route.address} did not answer in time")
+        self._waits.end_at_newer(sent, why, route.region_id, route.epoch, left_ms - PATIENCE_MS)

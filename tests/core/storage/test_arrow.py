@@ -72,3 +72,5 @@ def test_a_clients_batch_is_looked_at_before_it_reaches_a_lane() -> None:
         decode_spliced([raw + raw, raw], OLD)
     with pytest.raises(BadInput):
         check_batch(raw.replace(b"h0h1h2", b"h0\xff\xfeh2"), OLD, 3)
+    with pytest.raises(BadInput, match="newer library"):
+        check_batch(raw[4:], OLD, 3)  # without the marker at its start

@@ -58,7 +58,7 @@ async def test_requests_to_a_datanode_are_of_a_size_that_it_takes() -> None:
     bodies = [bytes(1 << 20)] * 40 + [b"row"] * 15_000
     items = [_Item(Piece(n, 1, 1, body), 1, 5_000.0, loop.create_future()) for n, body in enumerate(bodies)]
     for item in items:
-        link.submit(item, alone=False)
+        link.submit(item, link.together)
     answers: list[FailedAttempt | None] = await asyncio.gather(*(item.answer for item in items))
     assert set(answers) == {None}
     assert max(regions for regions, _ in node.requests) <= REQUEST_REGIONS_MAX

@@ -1,0 +1,150 @@
+"""Thousands of writes wait for one datanode: what that costs, and how soon they go on. In virtual time."""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+from contextlib import asynccontextmanager
+from typing import Any
+
+import grpc.aio
+import pytest
+
+from groundwork.client.routes import RouteClient
+from groundwork.core.routes import Phase
+from groundwork.core.table import Column, ColumnRole, Schema, Table
+from groundwork.core.wire import table_to_wire
+from groundwork.protos.datanode.v1 import datanode_pb2 as pb
+from groundwork.protos.metasrv.v1 import types_pb2
+from metasrv_frontend.core.rows import Piece
+from metasrv_frontend.metrics import Metrics
+from metasrv_frontend.regions import route_waits
+from metasrv_frontend.regions.datanodes import APART_FEW, APART_REGIONS_MAX, Datanodes
+from metasrv_frontend.regions.writer import RegionWriter, Undone
+from tests.integration.agent.harness import CLUSTER_ID
+from tests.sim.clock import SimClock, run_sim
+
+TABLE = Table(7, "t", Schema(1, (Column("ts", "timestamp_ms", ColumnRole.TIME),)), partitions=2_001)
+*REGIONS, OTHER = TABLE.region_ids
+
+
+@pytest.fixture
+def run_async() -> Callable[[Coroutine[Any, Any, None]], None]:
+    return run_sim
+
+
+class Channel:
+    """To a datanode that gives each write the same outcome. Without an outcome, nobody is there."""
+
+    def __init__(self) -> None:
+        self.outcome: Any = pb.DONE
+        self.requests: list[int] = []  # the number of writes in each
+
+    def unary_unary(self, *_: Any, **__: Any) -> Any:
+        return self._write
+
+    unary_stream = unary_unary
+
+    async def _write(self, raw: bytes, timeout: float) -> pb.WriteReply:
+        writes = pb.WriteRequest.FromString(raw).writes
+        self.requests.append(len(writes))
+        await asyncio.sleep(0.001)
+        if self.outcome is None:
+            raise grpc.aio.AioRpcError(grpc.StatusCode.UNAVAILABLE, grpc.aio.Metadata(), grpc.aio.Metadata())
+        return pb.WriteReply(outcomes=[pb.RegionOutcome(region_id=w.region_id, outcome=self.outcome) for w in writes])
+
+
+def routes_to(node: str, regions: Sequence[int], epoch: int, phase: Any = Phase.SERVING) -> list[types_pb2.Route]:
+    return [types_pb2.Route(region_id=r, node_id=node, address=node, epoch=epoch, phase=phase) for r in regions]
+
+
+class Frontend:
+    """The writer of a frontend. At first dn-1 has all regions but one, which dn-2 has."""
+
+    def __init__(self) -> None:
+        self.clock, self.channels = SimClock(), defaultdict[str, Channel](Channel)
+        self.routes = RouteClient(["127.0.0.1:1"], CLUSTER_ID, None, self.clock, "fe-1")
+        self.routes.cache.merge(
+            1, [table_to_wire(TABLE)], routes_to("dn-1", REGIONS, 1) + routes_to("dn-2", [OTHER], 1)
+        )
+        self.waits = route_waits.RouteWaits(self.routes, self.clock)
+        self._writer = RegionWriter(self.routes, self.waits, Datanodes(CLUSTER_ID, None), self.clock, Metrics())
+
+    def write(self, regions: Sequence[int]) -> "asyncio.Task[list[Undone]]":
+        pieces = {region: [Piece(region, 1, 1, b"row")] for region in regions}
+        return asyncio.create_task(self._writer.write(pieces, self.clock.now_ms() + 30_000))
+
+    def fail_over(self) -> None:
+        for route in routes_to("dn-2", REGIONS, 2, Phase.OPENING):
+            self.routes.told(route)
+
+    async def refuse_for(self, seconds: float, node: str, outcome: Any = None) -> None:
+        self.channels[node].outcome = outcome
+        await asyncio.sleep(seconds)
+        self.channels[node].outcome = pb.DONE
+
+
+@asynccontextmanager
+async def frontend() -> AsyncIterator[Frontend]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(route_waits, "ASK_MS", 60_000)  # there is no metasrv to ask
+        patch.setattr(grpc.aio, "insecure_channel", lambda address, *_, **__: made.channels[address])
+        made = Frontend()
+        yield made
+        await made.waits.stop()
+
+
+async def undone_after(writing: "asyncio.Task[list[Undone]]", seconds: float) -> list[Undone]:
+    async with asyncio.timeout(seconds):
+        return await writing
+
+
+async def test_p3_a_failover_takes_few_attempts_and_fewer_requests() -> None:
+    """P3: however long the pauses for the dead datanode are, a newer route ends them."""
+    async with frontend() as f:
+        writing = f.write(REGIONS)
+        await f.refuse_for(3, "dn-1")
+        assert sum(f.channels["dn-1"].requests) < 3 * len(REGIONS)
+        f.fail_over()
+        assert await undone_after(writing, 0.01) == []
+        assert f.channels["dn-2"].requests == [APART_REGIONS_MAX] * (len(REGIONS) // APART_REGIONS_MAX)
+
+
+async def test_p3_a_datanode_that_is_back_gets_what_waited() -> None:
+    """P3: its routes have not changed. Neither another datanode nor a later write pays for the long pauses."""
+    async with frontend() as f:
+        writing = f.write(REGIONS)
+        await f.refuse_for(3, "dn-1")
+        other = f.write([OTHER])
+        await f.refuse_for(0.005, "dn-2")
+        assert await undone_after(other, 0.02) == []
+        assert await undone_after(writing, len(REGIONS) / 1_000) == []
+        later = f.write(REGIONS[:1])
+        await f.refuse_for(0.005, "dn-1")
+        assert await undone_after(later, 0.02) == []
+
+
+async def test_p3_a_region_that_was_still_opening_is_asked_again_soon() -> None:
+    """P3: no newer route will come, and the pauses have grown while the old owner did not answer."""
+    async with frontend() as f:
+        writing = f.write(REGIONS[:200])
+        await f.refuse_for(3, "dn-1")
+        f.fail_over()
+        await f.refuse_for(0.005, "dn-2", pb.OPENING)
+        assert await undone_after(writing, 0.02) == []
+
+
+@pytest.mark.parametrize(("opening", "requests"), [(APART_FEW, [1] * APART_FEW), (APART_FEW + 1, [APART_FEW + 1])])
+async def test_a_region_that_serves_shares_no_request_with_those_that_open(opening: int, requests: list[int]) -> None:
+    async with frontend() as f:
+        f.fail_over()
+        assert await f.write([*REGIONS[:opening], OTHER]) == []
+        assert sorted(f.channels["dn-2"].requests) == [1, *requests]
+
+
+async def test_p4_regions_that_are_handed_over_travel_alone() -> None:
+    """P4: only then does their old owner keep the request until it can name the new one."""
+    async with frontend() as f:
+        writing = f.write(REGIONS[:50])
+        await f.refuse_for(0.0015, "dn-1", pb.STOPPED)
+        assert await writing == []
+        assert f.channels["dn-1"].requests == [50] + [1] * 50

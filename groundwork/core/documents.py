@@ -4,39 +4,54 @@ Protobuf's own form writes 64-bit numbers as text. Ours stay below 2**53, up to 
 until there were two million tables, or 8,000 starts from a backup.
 """
 
+from base64 import b64encode
+from collections.abc import Callable
+from functools import cache
 from typing import Any
 
 from google.protobuf.descriptor import FieldDescriptor
-from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
 
-_WIDE = (FieldDescriptor.CPPTYPE_INT64, FieldDescriptor.CPPTYPE_UINT64)
-_TYPES = {FieldDescriptor.CPPTYPE_STRING: "string", FieldDescriptor.CPPTYPE_BOOL: "boolean"}
+_TYPES = {
+    FieldDescriptor.CPPTYPE_STRING: "string",
+    FieldDescriptor.CPPTYPE_BOOL: "boolean",
+    FieldDescriptor.CPPTYPE_DOUBLE: "number",
+}
+_Convert = Callable[[Any], Any]
 
 
 def document(message: Message) -> dict[str, Any]:
-    """All fields in the order of the .proto file, the defaults too."""
-    found = MessageToDict(message, preserving_proto_field_name=True, always_print_fields_with_no_presence=True)
-    return _numbers(found, message.DESCRIPTOR)
+    """All fields in the order of the .proto file, the defaults too. An optional one that is not set is left out."""
+    return {
+        name: convert(getattr(message, name))
+        for name, is_optional, convert in _fields(message.DESCRIPTOR)
+        if not is_optional or message.HasField(name)
+    }
 
 
-def _numbers(found: dict[str, Any], descriptor: Any) -> dict[str, Any]:
-    out: dict[str, Any] = {}
-    for field in descriptor.fields:
-        if field.name not in found:
-            continue
-        value, inner = found[field.name], field.message_type
-        wide = field.cpp_type in _WIDE
-        if inner is not None and inner.GetOptions().map_entry:
-            wide = inner.fields_by_name["value"].cpp_type in _WIDE
-            out[field.name] = {key: int(item) if wide else item for key, item in value.items()}
-        elif inner is not None:
-            out[field.name] = [_numbers(v, inner) for v in value] if isinstance(value, list) else _numbers(value, inner)
-        elif wide:
-            out[field.name] = [int(v) for v in value] if isinstance(value, list) else int(value)
-        else:
-            out[field.name] = value
-    return out
+@cache
+def _fields(descriptor: Any) -> list[tuple[str, bool, _Convert]]:
+    return [(field.name, field.has_presence, _of_field(field)) for field in descriptor.fields]
+
+
+def _of_field(field: FieldDescriptor) -> _Convert:
+    inner = field.message_type
+    if inner is not None and inner.GetOptions().map_entry:
+        of_item = _of_value(inner.fields_by_name["value"])
+        return lambda items: {str(key): of_item(item) for key, item in items.items()}
+    one = _of_value(field)
+    return (lambda values: list(map(one, values))) if field.is_repeated else one
+
+
+def _of_value(field: FieldDescriptor) -> _Convert:
+    if field.message_type is not None:
+        return document
+    if field.enum_type is not None:
+        names = {value.number: value.name for value in field.enum_type.values}
+        return lambda number: names.get(number, number)  # a newer release may know more of them
+    if field.type == FieldDescriptor.TYPE_BYTES:
+        return lambda raw: b64encode(raw).decode()
+    return lambda value: value
 
 
 def add_schema(schemas: dict[str, Any], descriptor: Any) -> dict[str, Any]:

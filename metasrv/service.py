@@ -217,7 +217,7 @@ class Service:
     async def _judge(self, term: int) -> None:
         supervisor = Supervisor(self.config.node_id, sorted(self.config.peers), self.config.warm_standby)
         told = False
-        procedures = Procedures(alone=self.config.state == "store")
+        procedures = Procedures(alone=self.config.state == "store", standbys=self.config.warm_standby)
         while self._leads(term):
             try:
                 if not await self._prepare():

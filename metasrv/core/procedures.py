@@ -48,9 +48,10 @@ LANE_ENDS_EVERY_MS = 60_000
 
 
 class Procedures:
-    """One per term of leadership, like the supervisor. `alone`: of a standalone."""
+    """One per term of leadership, like the supervisor. `alone`: of a standalone. `standbys`: see Foresight."""
 
-    def __init__(self, alone: bool = False) -> None:
+    def __init__(self, alone: bool = False, standbys: bool = False) -> None:
+        self._standbys = standbys
         self._alone = alone
         self._first_seen: dict[Hashable, float] = {}
         self._trimmed_ms = 0.0
@@ -203,7 +204,7 @@ class Procedures:
         """The region's last position in its lane is unknown, so only the lane's own end can free it."""
         said = f"({failure.kind}, {failure.times} times)"
         why = f"region {region_text(region_id)} cannot be opened in lane {region.lane} {said}"
-        plan = plan_failover(state, inventory, (), [region.lane], why, wall_ms)
+        plan = plan_failover(state, inventory, (), [region.lane], why, wall_ms, self._standbys)
         if plan.unplaced or plan.command is None:
             return None
         return Decision("failover", plan.sentence, plan.command)

@@ -1,7 +1,12 @@
 """What a datanode is told with its lease that it may get soon, so that it can read ahead."""
 
+import pytest
+
 from groundwork.core.heartbeat import Grant
 from groundwork.core.ids import Lane
+from groundwork.core.reports import RegionFailed
+from metasrv.core import foresight
+from metasrv.core.commands import Reports
 from metasrv.core.replicated.records import Config
 from tests.core.metasrv.world import World
 
@@ -166,3 +171,26 @@ def test_a_small_site_does_not_get_all_that_a_large_one_loses() -> None:
     assert not world.machine.state.lost
     share = 8 * 11 / 7  # of each datanode that is left
     assert 2 * share < world.machine.state.node_region_count("dn-2-0") <= 2 * share + 8
+
+
+def test_a_lane_that_is_ended_for_a_failed_region_goes_to_its_standby() -> None:
+    world = _sites(3, 3)
+    state, owner = world.machine.state, world.agents["dn-1-0"]
+    [lane] = state.open_lanes(owner.node_id)
+    told = {region_id: node_id for node_id in world.agents for region_id in _expected(world, node_id).get(lane, ())}
+    failed = RegionFailed(lane.node_id, lane.incarnation, min(told), state.regions[min(told)].epoch, "lane_over", "")
+    world.propose(Reports(items=(failed,)))
+    world.run(200)
+    assert {region_id: state.regions[region_id].lane.node_id for region_id in told} == told
+
+
+@pytest.mark.parametrize(("nodes_a_look", "plans"), [(800, foresight.PLANS_A_LOOK), (5, 1)])
+def test_a_large_cluster_plans_fewer_standbys_at_a_look(
+    monkeypatch: pytest.MonkeyPatch, nodes_a_look: int, plans: int
+) -> None:
+    """Each plan looks at every datanode, and the leader answers nobody meanwhile."""
+    world = _sites(3, 3)
+    monkeypatch.setattr(foresight, "NODES_A_LOOK", nodes_a_look)
+    state = world.machine.state
+    told = foresight.Foresight(standbys=True).look(state, world.book.inventory(state, world.now_ms), 0)
+    assert len({each.lane for lanes in told.values() for each in lanes}) == plans

@@ -51,6 +51,21 @@ def test_regions_by_table_are_right_whatever_happens(monkeypatch: pytest.MonkeyP
         assert spread.tables == _counted(world)
 
 
+def test_others_work_while_many_changes_are_caught_up_with(monkeypatch: pytest.MonkeyPatch) -> None:
+    """What changes during such a pause is counted the next time."""
+    monkeypatch.setattr(spreads, "SLICE_CHANGES", 5)
+    world, spread = three_nodes(), Spread()
+    list(spread.count(world.machine))
+    world.create_table("before", 10)
+    world.run(200)
+    counting = spread.count(world.machine)
+    assert next(counting, "no pause") is None
+    world.create_table("meanwhile", 3)
+    list(counting)
+    list(spread.count(world.machine))
+    assert spread.tables == _counted(world)
+
+
 def test_a_failover_is_told_until_who_was_lost_is_back() -> None:
     """P6: who comes hours later still reads on the page why it was failed over, and that all is served again."""
     world = three_nodes()

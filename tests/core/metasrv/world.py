@@ -182,7 +182,7 @@ class World:
         self.term += 1
         self.books[replica_id].elected(self.now_ms, self.past(replica_id))
         self.supervisor = Supervisor(replica_id, self.replica_ids, self.standbys)
-        self.procedures = Procedures()
+        self.procedures = Procedures(standbys=self.standbys)
         self.next_tick_ms = self.now_ms
 
     def kill_leader(self) -> None:

@@ -12,7 +12,7 @@ T = TypeVar("T")
 class Changed:
     """Something changed: everybody who waits looks again.
 
-    Each has a future of its own. To stop waiting for a shared one takes a pass over all others who wait for it.
+    Each waiter has its own future, because asyncio goes through all callbacks of a shared one to remove one.
     """
 
     def __init__(self) -> None:
@@ -34,7 +34,7 @@ class Changed:
             self._waiting.pop(woken, None)
 
     async def within(self, clock: Clock, ms: float) -> bool:
-        """The same for at most so long; whether there was a notify()."""
+        """Wait at most `ms` for notify(), and return whether it came."""
         woken = self._join()
         try:
             return await within(clock, woken, ms)

@@ -33,7 +33,7 @@ LATE_MS = 200  # for how long the outcome of a write is held back by other regio
 
 
 class Patience:
-    """Until when a request waits: at all, for a region that is opening, and for one that is being handed over."""
+    """The deadlines of a request: overall, for a region that is opening, and for one that is being handed over."""
 
     def __init__(self, until_ms: float, handed_ms: float) -> None:
         self.until_ms = self.opening_ms = until_ms
@@ -89,7 +89,7 @@ class Writer:
     async def _write_several(
         self, writes: Sequence[Write], until_ms: float, counts: Callable[[], bool]
     ) -> list[pb.RegionOutcome]:
-        """They share one answer. So none waits for a hand-over, and none waits long once another has its outcome."""
+        """They share one answer. So none waits for a hand-over, nor long for its region once another is done."""
         patience = Patience(until_ms, 0)
         tasks = [asyncio.create_task(self._write(write, patience, counts)) for write in writes]
         outcomes = asyncio.gather(*tasks)

@@ -82,7 +82,7 @@ def check_batch(payload: Bytes, schema: pa.Schema, rows: int) -> pa.RecordBatch:
         batch.validate(full=True)
     except (Damaged, pa.ArrowInvalid) as error:
         raise BadInput("batch", str(error)) from error
-    if payload[:4] != END_OF_STREAM[:4]:
+    if bytes(payload[:4]) != END_OF_STREAM[:4]:
         raise BadInput("batch", "the message has the format of Arrow before 0.15: write it with a newer library")
     reader = pa.BufferReader(payload)
     pa.ipc.read_message(reader)

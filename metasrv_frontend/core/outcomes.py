@@ -33,7 +33,6 @@ AFTER = {
     wire.BAD_REQUEST: Then.GIVE_UP,
 }
 PAUSE_MS_MIN, PAUSE_MS_MAX = 10, 500
-CROWD, CROWD_MS = 100, 100  # about so many writes try one datanode again in that time
 
 
 class FailedAttempt(NamedTuple):
@@ -74,11 +73,3 @@ def telling(before: FailedAttempt, answer: FailedAttempt, attempt: int, left_ms:
 def pause_ms(attempt: int, asked_ms: float) -> float:
     """The pause before attempt `attempt` + 1 (from 0): doubling, bounded, at least what the node asked for."""
     return max(asked_ms, min(PAUSE_MS_MAX, PAUSE_MS_MIN << min(attempt, 10)))
-
-
-def crowded_ms(others: int) -> float:
-    """The least pause of a write while so many others pause for the same datanode.
-
-    Without it, thousands of writes that try a dead datanode again would take all the time of a frontend.
-    """
-    return others // CROWD * CROWD_MS

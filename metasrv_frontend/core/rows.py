@@ -123,7 +123,7 @@ def split(table: Table, batch: pa.RecordBatch, region_of_row: npt.NDArray[np.int
     if region_of_row is None or table.partitions == 1:
         return {table.region_ids[0]: _pieces(table, table.region_ids[0], batch)}
     touched, counts = (found.tolist() for found in np.unique(region_of_row, return_counts=True))
-    if len(touched) > 1:  # numpy sorts small numbers in one pass
+    if len(touched) > 1:  # numpy has a radix sort for integers of 8 and 16 bits
         batch = batch.take(np.argsort(region_of_row.astype(np.min_scalar_type(touched[-1])), kind="stable"))
     pieces, region_ids, start = {}, table.region_ids, 0
     for partition, count in zip(touched, counts, strict=True):

@@ -7,6 +7,7 @@ one request.
 """
 
 import asyncio
+import math
 import secrets
 from collections import deque
 from collections.abc import Iterable, Iterator
@@ -29,9 +30,10 @@ ATTEMPT_MS_MAX = 5_000
 REQUEST_BYTES_MAX = 16 << 20
 REQUEST_REGIONS_MAX = 1_000
 TOGETHER_MAX = 8  # requests under way to one node, those with many regions
-WAITING_MAX = 1_000  # those that may have to wait there, of each kind
-APART_FEW = 8  # of the writes that travel apart, so many at one moment get a request each
-APART_REGIONS_MAX = 100  # more share requests, which are small enough to be answered while other regions still open
+WAITING_MAX = 1_000  # no further request leaves while so many writes are under way apart, or so many alone
+APART_FEW = 8  # up to so many writes that travel apart get a request each; more share requests
+APART_REGIONS_MAX = 100  # of such a request: it is answered while the regions of later ones are still opening
+ALIKE = 0.1  # the time limits of its writes differ from that of its first by at most this share
 Who = tuple[str, str, int]  # address, node id, incarnation
 
 
@@ -45,21 +47,40 @@ class _Item:
 
 @dataclass
 class _Queue:
-    """Writes of one kind that have not left yet, and the limits of their requests."""
+    """Writes of one kind that have not left yet. If they `may_wait` on the datanode, none may outlast its own limit."""
 
-    running_max: int
     regions_max: int
-    few: int = 0  # so many writes do not share a request
-    running: int = 0
+    may_wait: bool
+    requests: int = 0  # under way
+    writes: int = 0  # in those requests
     items: deque[_Item] = field(default_factory=deque)
 
-    def take(self, regions_max: int) -> list[_Item]:
+    def leaving(self) -> Iterator[list[_Item]]:
+        """The requests that may leave now. Each counts as under way until ended() is called for it."""
+        regions_max = 1 if self.may_wait and len(self.items) <= APART_FEW else self.regions_max
+        while self.items and (self.writes < WAITING_MAX if self.may_wait else self.requests < TOGETHER_MAX):
+            if items := self._take(regions_max):
+                self.requests += 1
+                self.writes += len(items)
+                yield items
+
+    def ended(self, items: list[_Item]) -> None:
+        self.requests -= 1
+        self.writes -= len(items)
+
+    def within_ms(self, items: list[_Item]) -> float:
+        """The time limit of a request."""
+        return (min if self.may_wait else max)(item.within_ms for item in items)
+
+    def _take(self, regions_max: int) -> list[_Item]:
         """The next request, in queue order."""
         items: list[_Item] = []
         size = 0
         while self.items and len(items) < regions_max:
             item = self.items[0]
             if items and size + len(item.piece.batch) > REQUEST_BYTES_MAX:
+                break
+            if items and self.may_wait and not math.isclose(item.within_ms, items[0].within_ms, rel_tol=ALIKE):
                 break
             self.items.popleft()
             if not item.answer.done():
@@ -96,9 +117,9 @@ class _Link:
         self.stub: datanode_pb2_grpc.DatanodeAsyncStub = datanode_pb2_grpc.DatanodeStub(channel)
         self._write = channel.unary_unary(WRITE, bytes, datanode_pb2.WriteReply.FromString)  # of what is encoded
         self.target = target
-        self.together = _Queue(TOGETHER_MAX, REQUEST_REGIONS_MAX)
-        self.apart = _Queue(WAITING_MAX, APART_REGIONS_MAX, APART_FEW)
-        self.alone = _Queue(WAITING_MAX, 1)
+        self.together = _Queue(REQUEST_REGIONS_MAX, may_wait=False)
+        self.apart = _Queue(APART_REGIONS_MAX, may_wait=True)
+        self.alone = _Queue(1, may_wait=True)
         self._tasks: set[asyncio.Task[None]] = set()
         self._pump_due = False
         self._sender, self._round = secrets.randbits(64), 0
@@ -126,29 +147,26 @@ class _Link:
     def _pump(self) -> None:
         self._pump_due = False
         for queue in (self.alone, self.apart, self.together):
-            regions_max = queue.regions_max if len(queue.items) > queue.few else 1
-            while queue.items and queue.running < queue.running_max:
-                if items := queue.take(regions_max):
-                    queue.running += 1
-                    task = asyncio.create_task(self._send(items, queue))
-                    self._tasks.add(task)
-                    task.add_done_callback(self._tasks.discard)
+            for items in queue.leaving():
+                task = asyncio.create_task(self._send(items, queue))
+                self._tasks.add(task)
+                task.add_done_callback(self._tasks.discard)
 
     async def _send(self, items: list[_Item], queue: _Queue) -> None:
         try:
-            answers = await self._call(items)
+            answers = await self._call(items, queue.within_ms(items))
         finally:
-            queue.running -= 1
+            queue.ended(items)
             if queue.items:
                 self._pump()
         for item, answer in zip(items, answers, strict=True):
             if not item.answer.done():
                 item.answer.set_result(answer)
 
-    async def _call(self, items: list[_Item]) -> list[FailedAttempt | None]:
+    async def _call(self, items: list[_Item], within_ms: float) -> list[FailedAttempt | None]:
         """One answer an item: outcomes come in the order of the writes."""
         request = datanode_pb2.WriteRequest(target=self.target, sender=self._sender, round=self._round)
-        timeout_s = max(1.0, min(ATTEMPT_MS_MAX, max(i.within_ms for i in items))) / 1000
+        timeout_s = max(1.0, within_ms) / 1000
         try:
             reply = await self._write(_encoded(request, items), timeout=timeout_s)
         except grpc.aio.AioRpcError as error:
@@ -181,7 +199,7 @@ class Datanodes:
 
         A region that `moves` travels alone: only then does its old owner wait until it can name the new one.
         """
-        item = _Item(piece, route.epoch, within_ms, asyncio.get_running_loop().create_future())
+        item = _Item(piece, route.epoch, min(within_ms, ATTEMPT_MS_MAX), asyncio.get_running_loop().create_future())
         link = self._link(route)
         if moves or route.phase is Phase.STOPPING or len(piece.batch) >= LARGE_BYTES:
             link.submit(item, link.alone)

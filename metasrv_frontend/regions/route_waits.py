@@ -24,7 +24,7 @@ T = TypeVar("T")
 class _Wait(NamedTuple):
     region_id: int
     than_epoch: int
-    then: Any
+    result: Any
     timer: asyncio.TimerHandle
 
 
@@ -52,14 +52,14 @@ class RouteWaits:
         return self._newer_now(region_id, than_epoch)
 
     def end_at_newer(
-        self, future: "asyncio.Future[T]", then: T, region_id: int, than_epoch: int, within_ms: float
+        self, future: "asyncio.Future[T]", result: T, region_id: int, than_epoch: int, within_ms: float
     ) -> None:
-        """Give `future` the result `then` when newer() would return, unless it is done before. This takes no task."""
+        """Give `future` this result when newer() would return, unless it is done before. It needs no task."""
         if future.done() or within_ms <= 0 or self._newer_now(region_id, than_epoch) is not None:
-            _end(future, then)
+            _end(future, result)
             return
-        timer = future.get_loop().call_later(within_ms / 1000, _end, future, then)
-        self._waits[future] = _Wait(region_id, than_epoch, then, timer)
+        timer = future.get_loop().call_later(within_ms / 1000, _end, future, result)
+        self._waits[future] = _Wait(region_id, than_epoch, result, timer)
         future.add_done_callback(self._forget)
         if self._looking is None or self._looking.done():
             self._looking = asyncio.create_task(self._look(), name="route-waits")
@@ -85,7 +85,7 @@ class RouteWaits:
                 route = self._newer_now(wait.region_id, wait.than_epoch)
                 is_over = self._routes.closed or self._routes.cache.is_dropped(wait.region_id)
                 if route is not None or is_over:
-                    _end(future, wait.then)
+                    _end(future, wait.result)
             await self._routes.changed(LOOK_MS)
             now_ms = self._clock.now_ms()
             if now_ms - asked_ms >= ASK_MS and (self._asking is None or self._asking.done()):

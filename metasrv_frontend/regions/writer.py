@@ -1,12 +1,12 @@
 """Writes pieces of rows to their regions, through failovers, until the deadline of the request.
 
-Every region is driven by itself: a slow one holds no other back. An attempt that gets no answer is abandoned as soon as
-a newer route is known. Attempts carry the same bytes, so a row that was kept twice is one row.
+Every region is driven by itself. An attempt that gets no answer is abandoned as soon as a newer route is known.
+Attempts carry the same bytes, so a row that was kept twice is one row.
 """
 
 import asyncio
-from collections import Counter
 from collections.abc import Mapping, Sequence
+from contextlib import AbstractContextManager
 from typing import NamedTuple
 
 import structlog
@@ -15,10 +15,11 @@ from groundwork.client.routes import RouteClient
 from groundwork.core.ids import region_text
 from groundwork.core.ports import Clock
 from groundwork.core.routes import Route
-from metasrv_frontend.core.outcomes import GIVEN_UP, PAUSE_MS_MIN, FailedAttempt, Then, crowded_ms, pause_ms, telling
+from metasrv_frontend.core.outcomes import GIVEN_UP, FailedAttempt, Then, pause_ms, telling
 from metasrv_frontend.core.rows import Piece
 from metasrv_frontend.metrics import Metrics
 from metasrv_frontend.regions.datanodes import Datanodes
+from metasrv_frontend.regions.pauses import Pauses
 from metasrv_frontend.regions.route_waits import RouteWaits
 from metasrv_frontend.traces import step
 
@@ -45,7 +46,7 @@ class RegionWriter:
         self._nodes = nodes
         self._clock = clock
         self._metrics = metrics
-        self._pausing = Counter[str]()  # by datanode: writes that will try it again, unless a newer route comes
+        self._pauses = Pauses(waits)
 
     async def write(self, pieces: Mapping[int, Sequence[Piece]], until_ms: float) -> list[Undone]:
         """Write until every region has its rows or the deadline is over; the regions that have not."""
@@ -66,7 +67,7 @@ class RegionWriter:
         return None
 
     async def _drive_piece(self, region_id: int, piece: Piece, until_ms: float) -> FailedAttempt | None:
-        attempt = 0
+        attempt = epoch = first = 0  # the first attempt under that epoch: pauses start short again with each owner
         refusal = FailedAttempt("NO_ROUTE", Then.NEWER_ROUTE, "the region has no owner now")
         while True:
             left_ms = until_ms - self._clock.now_ms()
@@ -77,18 +78,22 @@ class RegionWriter:
             if route is None or not route.owned:
                 if self._routes.closed:
                     return GIVEN_UP
-                await self._newer(region_id, 0 if route is None else route.epoch, left_ms)
+                with _waiting(region_id):
+                    await self._waits.newer(region_id, 0 if route is None else route.epoch, left_ms)
                 if self._routes.route(region_id) is None:
                     return FailedAttempt("NO_ROUTE", Then.GIVE_UP, "no such region: its table was dropped")
                 continue
+            if route.epoch != epoch:
+                epoch, first = route.epoch, attempt
             answer = await self._attempt(route, piece, left_ms, refusal if attempt else None)
             if answer is None:
+                self._pauses.served(route)
                 return None
             refusal = telling(refusal, answer, attempt, until_ms - self._clock.now_ms())
             self._metrics.retries.labels(refusal.code).inc()
             if refusal.then is Then.GIVE_UP:
                 return refusal
-            await self._before_next(route, refusal, attempt, until_ms)
+            await self._before_next(route, refusal, attempt - first, until_ms)
             attempt += 1
 
     async def _before_next(self, route: Route, refusal: FailedAttempt, attempt: int, until_ms: float) -> None:
@@ -97,23 +102,14 @@ class RegionWriter:
         if refusal.code == "STOPPED" and attempt == 0:
             return  # from now on it travels alone: then the node keeps it until it knows who has the region
         left_ms = until_ms - self._clock.now_ms()
-        if left_ms <= 0:
+        rest_ms = min(left_ms, pause_ms(attempt, refusal.pause_ms))
+        if rest_ms <= 0:
             return
-        if refusal.code == "OPENING":  # the datanode does the waiting
-            await self._newer(route.region_id, route.epoch, min(left_ms, PAUSE_MS_MIN))
-        elif refusal.then is Then.NEWER_ROUTE:
-            rest_ms = max(pause_ms(attempt, refusal.pause_ms), crowded_ms(self._pausing[route.node_id]))
-            self._pausing[route.node_id] += 1
-            try:
-                await self._newer(route.region_id, route.epoch, min(left_ms, rest_ms))
-            finally:
-                self._pausing[route.node_id] -= 1
+        if refusal.then is Then.NEWER_ROUTE:
+            with _waiting(route.region_id):
+                await self._pauses.pause(route, refusal, rest_ms, left_ms)
         else:
-            await self._clock.sleep(min(left_ms, pause_ms(attempt, refusal.pause_ms)))
-
-    async def _newer(self, region_id: int, epoch: int, within_ms: float) -> None:
-        with step(f"wait for the next owner of region {region_text(region_id)}"):
-            await self._waits.newer(region_id, epoch, within_ms)
+            await self._clock.sleep(rest_ms)
 
     async def _attempt(
         self, route: Route, piece: Piece, left_ms: float, before: FailedAttempt | None
@@ -133,3 +129,7 @@ class RegionWriter:
         """Give up an attempt that is late as soon as a newer route is known, or its time is over."""
         why = FailedAttempt("NO_ANSWER", Then.NEWER_ROUTE, f"{route.node_id} at {route.address} did not answer in time")
         self._waits.end_at_newer(sent, why, route.region_id, route.epoch, left_ms - PATIENCE_MS)
+
+
+def _waiting(region_id: int) -> AbstractContextManager[object]:
+    return step(f"wait for the next owner of region {region_text(region_id)}")

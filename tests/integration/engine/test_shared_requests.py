@@ -16,7 +16,7 @@ ROWS = [("h", 1, 1.0)]
 
 
 async def writing(bucket: Bucket, hold: Hold, regions: int = 2) -> "tuple[Node, asyncio.Task[list[pb.RegionOutcome]]]":
-    """A datanode with orders to open two regions, and a request for so many regions."""
+    """A datanode with orders to open two regions, and a request that writes to `regions` regions."""
     node = await Node(bucket, "a", 1, gate=hold).start()
     node.tell(order(OrderKind.OPEN, 10, R), order(OrderKind.OPEN, 10, R + 1), regions=3)
     writes = [region_write(10, ROWS, R + number) for number in range(regions)]

@@ -18,7 +18,7 @@ from groundwork.protos.metasrv.v1 import types_pb2
 from metasrv_frontend.core.rows import Piece
 from metasrv_frontend.metrics import Metrics
 from metasrv_frontend.regions import route_waits
-from metasrv_frontend.regions.datanodes import APART_FEW, APART_REGIONS_MAX, Datanodes
+from metasrv_frontend.regions.datanodes import APART_FEW, APART_REGIONS_MAX, WAITING_MAX, Datanodes
 from metasrv_frontend.regions.writer import RegionWriter, Undone
 from tests.integration.agent.harness import CLUSTER_ID
 from tests.sim.clock import SimClock, run_sim
@@ -38,6 +38,7 @@ class Channel:
     def __init__(self) -> None:
         self.outcome: Any = pb.DONE
         self.requests: list[int] = []  # the number of writes in each
+        self.limits_s: list[float] = []
 
     def unary_unary(self, *_: Any, **__: Any) -> Any:
         return self._write
@@ -47,6 +48,7 @@ class Channel:
     async def _write(self, raw: bytes, timeout: float) -> pb.WriteReply:
         writes = pb.WriteRequest.FromString(raw).writes
         self.requests.append(len(writes))
+        self.limits_s.append(timeout)
         await asyncio.sleep(0.001)
         if self.outcome is None:
             raise grpc.aio.AioRpcError(grpc.StatusCode.UNAVAILABLE, grpc.aio.Metadata(), grpc.aio.Metadata())
@@ -69,9 +71,9 @@ class Frontend:
         self.waits = route_waits.RouteWaits(self.routes, self.clock)
         self._writer = RegionWriter(self.routes, self.waits, Datanodes(CLUSTER_ID, None), self.clock, Metrics())
 
-    def write(self, regions: Sequence[int]) -> "asyncio.Task[list[Undone]]":
+    def write(self, regions: Sequence[int], within_ms: float = 30_000) -> "asyncio.Task[list[Undone]]":
         pieces = {region: [Piece(region, 1, 1, b"row")] for region in regions}
-        return asyncio.create_task(self._writer.write(pieces, self.clock.now_ms() + 30_000))
+        return asyncio.create_task(self._writer.write(pieces, self.clock.now_ms() + within_ms))
 
     def fail_over(self) -> None:
         for route in routes_to("dn-2", REGIONS, 2, Phase.OPENING):
@@ -103,33 +105,51 @@ async def test_p3_a_failover_takes_few_attempts_and_fewer_requests() -> None:
     async with frontend() as f:
         writing = f.write(REGIONS)
         await f.refuse_for(3, "dn-1")
-        assert sum(f.channels["dn-1"].requests) < 3 * len(REGIONS)
+        assert sum(f.channels["dn-1"].requests) < 2 * len(REGIONS)
         f.fail_over()
+        await asyncio.sleep(0.0005)
+        assert sum(f.channels["dn-2"].requests) == WAITING_MAX
         assert await undone_after(writing, 0.01) == []
         assert f.channels["dn-2"].requests == [APART_REGIONS_MAX] * (len(REGIONS) // APART_REGIONS_MAX)
 
 
-async def test_p3_a_datanode_that_is_back_gets_what_waited() -> None:
-    """P3: its routes have not changed. Neither another datanode nor a later write pays for the long pauses."""
+@pytest.mark.parametrize(("outcome", "away_s", "within_s"), [(None, 3, 0.51), (pb.NO_LEASE, 0.005, 0.02)])
+async def test_p3_a_datanode_that_is_back_gets_all_that_waited(outcome: Any, away_s: float, within_s: float) -> None:
+    """P3: no newer route tells of it. That takes no longer than for a single write, also the next time."""
     async with frontend() as f:
-        writing = f.write(REGIONS)
-        await f.refuse_for(3, "dn-1")
-        other = f.write([OTHER])
-        await f.refuse_for(0.005, "dn-2")
-        assert await undone_after(other, 0.02) == []
-        assert await undone_after(writing, len(REGIONS) / 1_000) == []
-        later = f.write(REGIONS[:1])
-        await f.refuse_for(0.005, "dn-1")
-        assert await undone_after(later, 0.02) == []
+        for _ in range(2):
+            writing = f.write(REGIONS)
+            await f.refuse_for(away_s, "dn-1", outcome)
+            assert await undone_after(writing, within_s) == []
 
 
-async def test_p3_a_region_that_was_still_opening_is_asked_again_soon() -> None:
+async def test_p3_writes_that_rest_try_by_themselves_when_the_others_have_given_up() -> None:
+    """P3: they do so before their deadline."""
+    async with frontend() as f:
+        impatient = f.write(REGIONS[:400], within_ms=500)
+        patient = f.write(REGIONS[400:], within_ms=4_000)
+        await f.refuse_for(1, "dn-1")
+        assert (len(await impatient), await patient) == (400, [])
+
+
+async def test_p1_no_write_waits_on_a_datanode_for_longer_than_its_client_does() -> None:
+    """P1: it could undo the next write of that client. Nor does its short limit cut the attempts of others short."""
+    async with frontend() as f:
+        f.fail_over()
+        limits_ms = (500, 480, 30_000, 10_000)
+        await asyncio.gather(*(f.write(REGIONS[:5], within_ms) for within_ms in limits_ms))
+        assert f.channels["dn-2"].requests == [10, 10]
+        assert f.channels["dn-2"].limits_s == pytest.approx([0.48, 5], abs=0.001)
+
+
+@pytest.mark.parametrize("outcome", [pb.OPENING, pb.NOT_OWNER])
+async def test_p3_a_region_that_was_still_opening_is_asked_again_soon(outcome: Any) -> None:
     """P3: no newer route will come, and the pauses have grown while the old owner did not answer."""
     async with frontend() as f:
         writing = f.write(REGIONS[:200])
         await f.refuse_for(3, "dn-1")
         f.fail_over()
-        await f.refuse_for(0.005, "dn-2", pb.OPENING)
+        await f.refuse_for(0.005, "dn-2", outcome)
         assert await undone_after(writing, 0.02) == []
 
 

@@ -30,10 +30,10 @@ ATTEMPT_MS_MAX = 5_000
 REQUEST_BYTES_MAX = 16 << 20
 REQUEST_REGIONS_MAX = 1_000
 TOGETHER_MAX = 8  # requests under way to one node, those with many regions
-WAITING_MAX = 1_000  # no further request leaves while so many writes are under way apart, or so many alone
+WAITING_MAX = 1_000  # writes under way to one node, for each of the queues `apart` and `alone`
 APART_FEW = 8  # up to so many writes that travel apart get a request each; more share requests
 APART_REGIONS_MAX = 100  # of such a request: it is answered while the regions of later ones are still opening
-ALIKE = 0.1  # the time limits of its writes differ from that of its first by at most this share
+ALIKE = 0.1  # writes share such a request only if their time limits differ by at most this fraction
 Who = tuple[str, str, int]  # address, node id, incarnation
 
 
@@ -47,7 +47,7 @@ class _Item:
 
 @dataclass
 class _Queue:
-    """Writes of one kind that have not left yet. If they `may_wait` on the datanode, none may outlast its own limit."""
+    """Writes of one kind that have not left yet. `may_wait`: the datanode may make them wait for their regions."""
 
     regions_max: int
     may_wait: bool
@@ -69,7 +69,7 @@ class _Queue:
         self.writes -= len(items)
 
     def within_ms(self, items: list[_Item]) -> float:
-        """The time limit of a request."""
+        """The time limit of a request. The time that its writes spent in this queue is not deducted."""
         return (min if self.may_wait else max)(item.within_ms for item in items)
 
     def _take(self, regions_max: int) -> list[_Item]:

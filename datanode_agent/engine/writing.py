@@ -29,14 +29,14 @@ from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 
 WAITS = (RegionState.OPENING, RegionState.REPLAYING, RegionState.PREPARING)
 WAITING_PART = 4  # of the memory budget: the writes that wait for regions to open hold no more than one such part
-LATE_MS = 200  # for how long the outcome of a write is held back by other regions of its request that are opening
+LATE_MS = 200  # for how long the outcome of a write is held back by other writes of its request that wait
 
 
 class Patience:
-    """The deadlines of a request: overall, for a region that is opening, and for one that is being handed over."""
+    """Until when a request waits for a region to open or for a schema, and until when for the end of a hand-over."""
 
     def __init__(self, until_ms: float, handed_ms: float) -> None:
-        self.until_ms = self.opening_ms = until_ms
+        self.until_ms = until_ms
         self.handed_ms = handed_ms
 
 
@@ -89,7 +89,7 @@ class Writer:
     async def _write_several(
         self, writes: Sequence[Write], until_ms: float, counts: Callable[[], bool]
     ) -> list[pb.RegionOutcome]:
-        """They share one answer. So none waits for a hand-over, nor long for its region once another is done."""
+        """They share one answer. So none waits for a hand-over, nor long for anything once another is done."""
         patience = Patience(until_ms, 0)
         tasks = [asyncio.create_task(self._write(write, patience, counts)) for write in writes]
         outcomes = asyncio.gather(*tasks)
@@ -98,7 +98,7 @@ class Writer:
             if any(map(self._waits_for, writes)):
                 await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
                 if not await within(self._context.clock, outcomes, LATE_MS):
-                    patience.opening_ms = 0
+                    patience.until_ms = 0
                     for waited_for in filter(None, map(self._waits_for, writes)):
                         waited_for.notify()
             return await outcomes
@@ -106,7 +106,11 @@ class Writer:
             outcomes.cancel()
 
     def _waits_for(self, write: Write) -> Changed | None:
-        return self._look(write.region_id, self._regions.get(write.region_id), write.epoch, TAKES_WRITES)[1]
+        region = self._regions.get(write.region_id)
+        refusal, waits_for = self._look(write.region_id, region, write.epoch, TAKES_WRITES)
+        if refusal is None and region is not None and region.schema.version < write.schema_version:
+            return self._context.tables_changed
+        return waits_for
 
     # ---------------------------------------------------------------- who may be written to
 
@@ -129,7 +133,7 @@ class Writer:
             if refusal is None and region is not None:
                 return region
             assert refusal is not None
-            until_ms = patience.handed_ms if refusal.outcome == pb.STOPPED else patience.opening_ms
+            until_ms = patience.handed_ms if refusal.outcome == pb.STOPPED else patience.until_ms
             left_ms = until_ms - self._context.clock.now_ms()
             if waits_for is None or left_ms <= 0:
                 return refusal
@@ -194,6 +198,7 @@ class Writer:
     # ---------------------------------------------------------------- one write
 
     async def _write(self, write: Write, patience: Patience, counts: Callable[[], bool]) -> pb.RegionOutcome:
+        came_ms = self._context.clock.now_ms()
         body: Bytes = write.batch  # once: each look at that of a message is a copy
         size = len(body) + ENTRY_OVERHEAD_BYTES
         if self._waits_for(write) is not None:
@@ -203,7 +208,7 @@ class Writer:
             return region
         body = body or write.batch
         outcome = pb.RegionOutcome(region_id=write.region_id, epoch=write.epoch)
-        schema = await self._schema(region, write.schema_version, patience.until_ms)
+        schema = await self._schema(region, write.schema_version, patience)
         if schema is None:
             outcome.outcome = pb.UNKNOWN_SCHEMA
             outcome.message = (
@@ -229,12 +234,15 @@ class Writer:
         if not counts():
             outcome.outcome, outcome.message = pb.UNKNOWN_OUTCOME, "a later attempt of its sender took its place"
             return outcome
+        if 0 < write.within_ms <= self._context.clock.now_ms() - came_ms:  # its client may have corrected it since
+            outcome.outcome, outcome.message = pb.UNKNOWN_OUTCOME, "its deadline passed while it waited on the datanode"
+            return outcome
         return await self._append(region, write, body, batch, outcome)
 
-    async def _schema(self, region: Region, version: int, until_ms: float) -> Schema | None:
+    async def _schema(self, region: Region, version: int, patience: Patience) -> Schema | None:
         assert region.manifest is not None
         while region.manifest is not None and region.schema.version < version:
-            left_ms = until_ms - self._context.clock.now_ms()
+            left_ms = patience.until_ms - self._context.clock.now_ms()
             if not await self._context.tables_changed.within(self._context.clock, left_ms):
                 return None
         if region.manifest is not None and region.manifest.schema.version < version:

@@ -27,6 +27,7 @@ class LargeWrite(NamedTuple):
     rows: int
     batch: memoryview
     deletes: bool
+    within_ms: int
 
 
 Write: TypeAlias = pb.RegionWrite | LargeWrite
@@ -63,7 +64,9 @@ def decode_request(raw: bytes) -> pb.WriteRequest | LargeRequest:
         return pb.WriteRequest.FromString(raw)
     request, write = pb.WriteRequest.FromString(raw[: writes[0]]), pb.RegionWrite.FromString(raw[writes[1] : batch[0]])
     view = memoryview(raw)[batch[1] :]
-    large = LargeWrite(write.region_id, write.epoch, write.schema_version, write.rows, view, write.deletes)
+    large = LargeWrite(
+        write.region_id, write.epoch, write.schema_version, write.rows, view, write.deletes, write.within_ms
+    )
     return LargeRequest(request.target, (large,), request.sender, request.round)
 
 

@@ -41,8 +41,13 @@ Who = tuple[str, str, int]  # address, node id, incarnation
 class _Item:
     piece: Piece
     epoch: int
-    within_ms: float
+    until_ms: float  # the deadline of its client, by the clock of the event loop
     answer: "asyncio.Future[FailedAttempt | None]"
+    within_ms: int = 0  # the time limit of this attempt, set when it leaves its queue
+
+
+def _now_ms() -> float:
+    return asyncio.get_running_loop().time() * 1000
 
 
 @dataclass
@@ -69,15 +74,16 @@ class _Queue:
         self.writes -= len(items)
 
     def within_ms(self, items: list[_Item]) -> float:
-        """The time limit of a request. The time that its writes spent in this queue is not deducted."""
+        """The time limit of a request. A datanode of release 0.5 knows only this one, not that of each write."""
         return (min if self.may_wait else max)(item.within_ms for item in items)
 
     def _take(self, regions_max: int) -> list[_Item]:
         """The next request, in queue order."""
         items: list[_Item] = []
-        size = 0
+        size, now_ms = 0, _now_ms()
         while self.items and len(items) < regions_max:
             item = self.items[0]
+            item.within_ms = max(1, round(min(item.until_ms - now_ms, ATTEMPT_MS_MAX)))
             if items and size + len(item.piece.batch) > REQUEST_BYTES_MAX:
                 break
             if items and self.may_wait and not math.isclose(item.within_ms, items[0].within_ms, rel_tol=ALIKE):
@@ -102,7 +108,7 @@ def _encoded(request: datanode_pb2.WriteRequest, items: list[_Item]) -> bytes:
         piece = i.piece
         write = request.writes.add(
             region_id=piece.region_id, epoch=i.epoch, schema_version=piece.schema_version, rows=piece.rows,
-            deletes=piece.deletes,
+            deletes=piece.deletes, within_ms=i.within_ms,
         )  # fmt: skip
         if len(items) == 1 and len(piece.batch) >= LARGE_BYTES:
             return encode_large(request, piece.batch)
@@ -166,9 +172,8 @@ class _Link:
     async def _call(self, items: list[_Item], within_ms: float) -> list[FailedAttempt | None]:
         """One answer an item: outcomes come in the order of the writes."""
         request = datanode_pb2.WriteRequest(target=self.target, sender=self._sender, round=self._round)
-        timeout_s = max(1.0, within_ms) / 1000
         try:
-            reply = await self._write(_encoded(request, items), timeout=timeout_s)
+            reply = await self._write(_encoded(request, items), timeout=within_ms / 1000)
         except grpc.aio.AioRpcError as error:
             if error.code() is not grpc.StatusCode.DEADLINE_EXCEEDED:
                 # Its connection broke, and it may still arrive, behind what is sent on the next one.
@@ -199,7 +204,7 @@ class Datanodes:
 
         A region that `moves` travels alone: only then does its old owner wait until it can name the new one.
         """
-        item = _Item(piece, route.epoch, min(within_ms, ATTEMPT_MS_MAX), asyncio.get_running_loop().create_future())
+        item = _Item(piece, route.epoch, _now_ms() + within_ms, asyncio.get_running_loop().create_future())
         link = self._link(route)
         if moves or route.phase is Phase.STOPPING or len(piece.batch) >= LARGE_BYTES:
             link.submit(item, link.alone)

@@ -10,7 +10,9 @@ from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 from tests.effort import examples
 
 U32, U64 = st.integers(0, 2**32 - 1), st.integers(0, 2**64 - 1)
-WRITES = st.builds(pb.RegionWrite, region_id=U64, epoch=U64, schema_version=U32, rows=U32, deletes=st.booleans())
+WRITES = st.builds(
+    pb.RegionWrite, region_id=U64, epoch=U64, schema_version=U32, rows=U32, deletes=st.booleans(), within_ms=U32
+)
 TARGETS = st.builds(pb.Target, cluster_id=st.text(max_size=40), node_id=st.text(max_size=140), incarnation=U64)
 REQUESTS = st.builds(pb.WriteRequest, target=TARGETS, writes=st.tuples(WRITES), sender=U64, round=U32)
 # Around 2 MiB a length takes one byte more.
@@ -21,7 +23,7 @@ BATCHES = st.builds(
 
 def _told(request: pb.WriteRequest | LargeRequest) -> object:
     writes = [[getattr(write, name) for name in LargeWrite._fields] for write in request.writes]
-    return request.target, request.sender, request.round, [[*w[:4], bytes(w[4]), w[5]] for w in writes]
+    return request.target, request.sender, request.round, [[*w[:4], bytes(w[4]), *w[5:]] for w in writes]
 
 
 def test_it_has_all_fields_of_the_messages() -> None:

@@ -58,3 +58,28 @@ async def test_p1_a_request_that_is_cancelled_while_it_waits_writes_nothing(buck
     await asyncio.sleep(1)
     assert (await node.rows(10, R), await node.rows(10, R + 1)) == ([], [])
     await node.kill()
+
+
+async def test_p1_a_write_whose_own_deadline_has_passed_is_not_written(bucket: Bucket) -> None:
+    """P1: it would undo its client's correction. The request goes on, because another client has more time."""
+    hold = Hold("/manifest/")
+    node = await Node(bucket, "a", 1, gate=hold).start()
+    node.tell(order(OrderKind.OPEN, 10, R), order(OrderKind.OPEN, 10, R + 1), regions=2)
+    hasty, patient = region_write(10, ROWS, R), region_write(10, ROWS, R + 1)
+    hasty.within_ms, patient.within_ms = 900, 1_500
+    request = asyncio.create_task(node.engine.write([hasty, patient], 5_000))
+    await asyncio.sleep(1)
+    hold.open.set()
+    assert [each.outcome for each in await request] == [pb.UNKNOWN_OUTCOME, pb.DONE]
+    assert (await node.rows(10, R), await node.rows(10, R + 1)) == ([], ROWS)
+    await node.kill()
+
+
+async def test_a_schema_that_has_not_come_holds_the_others_back_for_a_moment_only(bucket: Bucket) -> None:
+    node = await Node(bucket, "a", 1).start()
+    await node.open(10)
+    known, newer = region_write(10, ROWS), region_write(10, ROWS)
+    newer.schema_version += 1
+    async with asyncio.timeout(2 * LATE_MS / 1000):
+        assert [each.outcome for each in await node.engine.write([known, newer], 5_000)] == [pb.DONE, pb.UNKNOWN_SCHEMA]
+    await node.kill()

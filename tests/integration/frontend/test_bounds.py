@@ -1,6 +1,7 @@
 """What a frontend sends to one datanode at once, and what all queries together may hold, is bounded."""
 
 import asyncio
+import math
 from contextlib import ExitStack
 from typing import Any
 
@@ -56,7 +57,7 @@ async def test_requests_to_a_datanode_are_of_a_size_that_it_takes() -> None:
     link = _Link(node, datanode_pb2.Target(), route)
     loop = asyncio.get_running_loop()
     bodies = [bytes(1 << 20)] * 40 + [b"row"] * 15_000
-    items = [_Item(Piece(n, 1, 1, body), 1, 5_000.0, loop.create_future()) for n, body in enumerate(bodies)]
+    items = [_Item(Piece(n, 1, 1, body), 1, math.inf, loop.create_future()) for n, body in enumerate(bodies)]
     for item in items:
         link.submit(item, link.together)
     answers: list[FailedAttempt | None] = await asyncio.gather(*(item.answer for item in items))

@@ -18,7 +18,7 @@ from groundwork.protos.metasrv.v1 import types_pb2
 from metasrv_frontend.core.rows import Piece
 from metasrv_frontend.metrics import Metrics
 from metasrv_frontend.regions import route_waits
-from metasrv_frontend.regions.datanodes import APART_FEW, APART_REGIONS_MAX, WAITING_MAX, Datanodes
+from metasrv_frontend.regions.datanodes import APART_FEW, APART_REGIONS_MAX, TOGETHER_MAX, WAITING_MAX, Datanodes
 from metasrv_frontend.regions.writer import RegionWriter, Undone
 from tests.integration.agent.harness import CLUSTER_ID
 from tests.sim.clock import SimClock, run_sim
@@ -39,6 +39,8 @@ class Channel:
         self.outcome: Any = pb.DONE
         self.requests: list[int] = []  # the number of writes in each
         self.limits_s: list[float] = []
+        self.last: Sequence[pb.RegionWrite] = ()
+        self.takes_s = 0.001
 
     def unary_unary(self, *_: Any, **__: Any) -> Any:
         return self._write
@@ -46,10 +48,10 @@ class Channel:
     unary_stream = unary_unary
 
     async def _write(self, raw: bytes, timeout: float) -> pb.WriteReply:
-        writes = pb.WriteRequest.FromString(raw).writes
+        writes = self.last = pb.WriteRequest.FromString(raw).writes
         self.requests.append(len(writes))
         self.limits_s.append(timeout)
-        await asyncio.sleep(0.001)
+        await asyncio.sleep(self.takes_s)
         if self.outcome is None:
             raise grpc.aio.AioRpcError(grpc.StatusCode.UNAVAILABLE, grpc.aio.Metadata(), grpc.aio.Metadata())
         return pb.WriteReply(outcomes=[pb.RegionOutcome(region_id=w.region_id, outcome=self.outcome) for w in writes])
@@ -168,3 +170,16 @@ async def test_p4_regions_that_are_handed_over_travel_alone() -> None:
         await f.refuse_for(0.0015, "dn-1", pb.STOPPED)
         assert await writing == []
         assert f.channels["dn-1"].requests == [50] + [1] * 50
+
+
+async def test_p1_each_write_carries_the_time_that_its_client_has_left() -> None:
+    """P1: two writes wait in the frontend for a slow datanode, and then share a request."""
+    async with frontend() as f:
+        f.channels["dn-1"].takes_s = 1
+        earlier = []
+        for region in REGIONS[:TOGETHER_MAX]:
+            earlier.append(f.write([region]))
+            await asyncio.sleep(0.001)
+        await asyncio.gather(*earlier, f.write(REGIONS[:1], 1_500), f.write(REGIONS[:1], 30_000))
+        assert [write.within_ms for write in f.channels["dn-1"].last] == pytest.approx([500, 5_000], abs=20)
+        assert f.channels["dn-1"].limits_s[-1] == 5

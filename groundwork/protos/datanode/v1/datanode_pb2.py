@@ -25,45 +25,45 @@ _sym_db = _symbol_database.Default()
 from groundwork.protos.metasrv.v1 import types_pb2 as metasrv_dot_v1_dot_types__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1a\x64\x61tanode/v1/datanode.proto\x12\x0b\x64\x61tanode.v1\x1a\x16metasrv/v1/types.proto\"B\n\x06Target\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x0f\n\x07node_id\x18\x02 \x01(\t\x12\x13\n\x0bincarnation\x18\x03 \x01(\x04\"{\n\x0bRegionWrite\x12\x11\n\tregion_id\x18\x01 \x01(\x04\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\x16\n\x0eschema_version\x18\x03 \x01(\r\x12\x0c\n\x04rows\x18\x04 \x01(\r\x12\r\n\x05\x62\x61tch\x18\x05 \x01(\x0c\x12\x0f\n\x07\x64\x65letes\x18\x06 \x01(\x08J\x04\x08\x0f\x10\x10\"|\n\x0cWriteRequest\x12#\n\x06target\x18\x01 \x01(\x0b\x32\x13.datanode.v1.Target\x12(\n\x06writes\x18\x02 \x03(\x0b\x32\x18.datanode.v1.RegionWrite\x12\x0e\n\x06sender\x18\x03 \x01(\x06\x12\r\n\x05round\x18\x04 \x01(\r\"\xbd\x01\n\rRegionOutcome\x12\x11\n\tregion_id\x18\x01 \x01(\x04\x12%\n\x07outcome\x18\x02 \x01(\x0e\x32\x14.datanode.v1.Outcome\x12\x0f\n\x07message\x18\x03 \x01(\t\x12\r\n\x05\x65poch\x18\x04 \x01(\x04\x12\x16\n\x0eretry_after_ms\x18\x05 \x01(\r\x12\x15\n\rowner_node_id\x18\x06 \x01(\t\x12#\n\x08moved_to\x18\x07 \x01(\x0b\x32\x11.metasrv.v1.Route\":\n\nWriteReply\x12,\n\x08outcomes\x18\x01 \x03(\x0b\x32\x1a.datanode.v1.RegionOutcome\"\xc6\x02\n\x0bScanRequest\x12#\n\x06target\x18\x01 \x01(\x0b\x32\x13.datanode.v1.Target\x12\x11\n\tregion_id\x18\x02 \x01(\x04\x12\r\n\x05\x65poch\x18\x03 \x01(\x04\x12\x16\n\x0eschema_version\x18\x04 \x01(\r\x12\x0f\n\x07\x63olumns\x18\x05 \x03(\t\x12\x0f\n\x07\x66rom_ns\x18\x06 \x01(\x12\x12\r\n\x05to_ns\x18\x07 \x01(\x12\x12\r\n\x05limit\x18\x08 \x01(\x04\x12\x0e\n\x06strong\x18\t \x01(\x08\x12\r\n\x05names\x18\n \x03(\t\x12$\n\x04tags\x18\x0b \x03(\x0b\x32\x16.datanode.v1.TagValues\x12\x10\n\x08\x66ragment\x18\x0c \x01(\x0c\x12\x0b\n\x03sum\x18\r \x01(\x08\x12\x11\n\tunflushed\x18\x0e \x01(\x08\x12\x10\n\x08question\x18\x0f \x01(\x06\x12\x0f\n\x07\x65xpired\x18\x10 \x01(\x08\"+\n\tTagValues\x12\x0e\n\x06\x63olumn\x18\x01 \x01(\t\x12\x0e\n\x06values\x18\x02 \x03(\t\"\x89\x01\n\tScanReply\x12\x0b\n\x03ipc\x18\x01 \x01(\x0c\x12+\n\x07refused\x18\x02 \x01(\x0b\x32\x1a.datanode.v1.RegionOutcome\x12\x1d\n\x03sum\x18\x03 \x01(\x0b\x32\x10.datanode.v1.Sum\x12#\n\x04\x63ost\x18\x04 \x01(\x0b\x32\x15.datanode.v1.ScanCost\"d\n\x08ScanCost\x12\x11\n\twaited_ms\x18\x01 \x01(\r\x12\x10\n\x08store_ms\x18\x02 \x01(\r\x12\x0f\n\x07took_ms\x18\x03 \x01(\r\x12\x13\n\x0bstore_bytes\x18\x04 \x01(\x04\x12\r\n\x05\x66iles\x18\x05 \x01(\r\"N\n\x03Sum\x12\x18\n\x10manifest_version\x18\x01 \x01(\x04\x12\x0c\n\x04rows\x18\x02 \x01(\x04\x12\x10\n\x08\x63hecksum\x18\x03 \x01(\x06\x12\r\n\x05until\x18\x04 \x01(\x04\"V\n\x0c\x46lushRequest\x12#\n\x06target\x18\x01 \x01(\x0b\x32\x13.datanode.v1.Target\x12\x12\n\nregion_ids\x18\x02 \x03(\x04\x12\r\n\x05merge\x18\x03 \x01(\x08\":\n\nFlushReply\x12,\n\x08outcomes\x18\x01 \x03(\x0b\x32\x1a.datanode.v1.RegionOutcome\"5\n\x0eRegionsRequest\x12#\n\x06target\x18\x01 \x01(\x0b\x32\x13.datanode.v1.Target\"\xcc\x01\n\nRegionInfo\x12\x11\n\tregion_id\x18\x01 \x01(\x04\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\r\n\x05state\x18\x03 \x01(\t\x12\x0c\n\x04lane\x18\x04 \x01(\t\x12\x16\n\x0ememtable_bytes\x18\x05 \x01(\x04\x12\x11\n\tsst_files\x18\x06 \x01(\x04\x12\x11\n\tsst_bytes\x18\x07 \x01(\x04\x12\x18\n\x10manifest_version\x18\x08 \x01(\x04\x12\x15\n\rfiles_version\x18\t \x01(\x04\x12\x10\n\x08lane_end\x18\n \x01(\x04\"\x86\x01\n\x0cRegionsReply\x12(\n\x07regions\x18\x01 \x03(\x0b\x32\x17.datanode.v1.RegionInfo\x12\x0f\n\x07node_id\x18\x02 \x01(\t\x12\x13\n\x0bincarnation\x18\x03 \x01(\x04\x12\x15\n\rlease_left_ms\x18\x04 \x01(\x03\x12\x0f\n\x07wall_ms\x18\x05 \x01(\x03*\xdd\x01\n\x07Outcome\x12\x17\n\x13OUTCOME_UNSPECIFIED\x10\x00\x12\x08\n\x04\x44ONE\x10\x01\x12\x0f\n\x0bSTALE_EPOCH\x10\x02\x12\r\n\tNOT_OWNER\x10\x03\x12\x0b\n\x07OPENING\x10\x04\x12\x0b\n\x07STOPPED\x10\x05\x12\x0c\n\x08NO_LEASE\x10\x06\x12\x0e\n\nOVERLOADED\x10\x07\x12\x12\n\x0eUNKNOWN_SCHEMA\x10\x08\x12\x13\n\x0fUNKNOWN_OUTCOME\x10\t\x12\r\n\tREAD_ONLY\x10\n\x12\x0f\n\x0b\x42\x41\x44_REQUEST\x10\x0b\x12\x0e\n\nWRONG_NODE\x10\x0c\x32\x83\x02\n\x08\x44\x61tanode\x12;\n\x05Write\x12\x19.datanode.v1.WriteRequest\x1a\x17.datanode.v1.WriteReply\x12:\n\x04Scan\x12\x18.datanode.v1.ScanRequest\x1a\x16.datanode.v1.ScanReply0\x01\x12;\n\x05\x46lush\x12\x19.datanode.v1.FlushRequest\x1a\x17.datanode.v1.FlushReply\x12\x41\n\x07Regions\x12\x1b.datanode.v1.RegionsRequest\x1a\x19.datanode.v1.RegionsReplyb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1a\x64\x61tanode/v1/datanode.proto\x12\x0b\x64\x61tanode.v1\x1a\x16metasrv/v1/types.proto\"B\n\x06Target\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x0f\n\x07node_id\x18\x02 \x01(\t\x12\x13\n\x0bincarnation\x18\x03 \x01(\x04\"\x8e\x01\n\x0bRegionWrite\x12\x11\n\tregion_id\x18\x01 \x01(\x04\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\x16\n\x0eschema_version\x18\x03 \x01(\r\x12\x0c\n\x04rows\x18\x04 \x01(\r\x12\r\n\x05\x62\x61tch\x18\x05 \x01(\x0c\x12\x0f\n\x07\x64\x65letes\x18\x06 \x01(\x08\x12\x11\n\twithin_ms\x18\x07 \x01(\rJ\x04\x08\x0f\x10\x10\"|\n\x0cWriteRequest\x12#\n\x06target\x18\x01 \x01(\x0b\x32\x13.datanode.v1.Target\x12(\n\x06writes\x18\x02 \x03(\x0b\x32\x18.datanode.v1.RegionWrite\x12\x0e\n\x06sender\x18\x03 \x01(\x06\x12\r\n\x05round\x18\x04 \x01(\r\"\xbd\x01\n\rRegionOutcome\x12\x11\n\tregion_id\x18\x01 \x01(\x04\x12%\n\x07outcome\x18\x02 \x01(\x0e\x32\x14.datanode.v1.Outcome\x12\x0f\n\x07message\x18\x03 \x01(\t\x12\r\n\x05\x65poch\x18\x04 \x01(\x04\x12\x16\n\x0eretry_after_ms\x18\x05 \x01(\r\x12\x15\n\rowner_node_id\x18\x06 \x01(\t\x12#\n\x08moved_to\x18\x07 \x01(\x0b\x32\x11.metasrv.v1.Route\":\n\nWriteReply\x12,\n\x08outcomes\x18\x01 \x03(\x0b\x32\x1a.datanode.v1.RegionOutcome\"\xc6\x02\n\x0bScanRequest\x12#\n\x06target\x18\x01 \x01(\x0b\x32\x13.datanode.v1.Target\x12\x11\n\tregion_id\x18\x02 \x01(\x04\x12\r\n\x05\x65poch\x18\x03 \x01(\x04\x12\x16\n\x0eschema_version\x18\x04 \x01(\r\x12\x0f\n\x07\x63olumns\x18\x05 \x03(\t\x12\x0f\n\x07\x66rom_ns\x18\x06 \x01(\x12\x12\r\n\x05to_ns\x18\x07 \x01(\x12\x12\r\n\x05limit\x18\x08 \x01(\x04\x12\x0e\n\x06strong\x18\t \x01(\x08\x12\r\n\x05names\x18\n \x03(\t\x12$\n\x04tags\x18\x0b \x03(\x0b\x32\x16.datanode.v1.TagValues\x12\x10\n\x08\x66ragment\x18\x0c \x01(\x0c\x12\x0b\n\x03sum\x18\r \x01(\x08\x12\x11\n\tunflushed\x18\x0e \x01(\x08\x12\x10\n\x08question\x18\x0f \x01(\x06\x12\x0f\n\x07\x65xpired\x18\x10 \x01(\x08\"+\n\tTagValues\x12\x0e\n\x06\x63olumn\x18\x01 \x01(\t\x12\x0e\n\x06values\x18\x02 \x03(\t\"\x89\x01\n\tScanReply\x12\x0b\n\x03ipc\x18\x01 \x01(\x0c\x12+\n\x07refused\x18\x02 \x01(\x0b\x32\x1a.datanode.v1.RegionOutcome\x12\x1d\n\x03sum\x18\x03 \x01(\x0b\x32\x10.datanode.v1.Sum\x12#\n\x04\x63ost\x18\x04 \x01(\x0b\x32\x15.datanode.v1.ScanCost\"d\n\x08ScanCost\x12\x11\n\twaited_ms\x18\x01 \x01(\r\x12\x10\n\x08store_ms\x18\x02 \x01(\r\x12\x0f\n\x07took_ms\x18\x03 \x01(\r\x12\x13\n\x0bstore_bytes\x18\x04 \x01(\x04\x12\r\n\x05\x66iles\x18\x05 \x01(\r\"N\n\x03Sum\x12\x18\n\x10manifest_version\x18\x01 \x01(\x04\x12\x0c\n\x04rows\x18\x02 \x01(\x04\x12\x10\n\x08\x63hecksum\x18\x03 \x01(\x06\x12\r\n\x05until\x18\x04 \x01(\x04\"V\n\x0c\x46lushRequest\x12#\n\x06target\x18\x01 \x01(\x0b\x32\x13.datanode.v1.Target\x12\x12\n\nregion_ids\x18\x02 \x03(\x04\x12\r\n\x05merge\x18\x03 \x01(\x08\":\n\nFlushReply\x12,\n\x08outcomes\x18\x01 \x03(\x0b\x32\x1a.datanode.v1.RegionOutcome\"5\n\x0eRegionsRequest\x12#\n\x06target\x18\x01 \x01(\x0b\x32\x13.datanode.v1.Target\"\xcc\x01\n\nRegionInfo\x12\x11\n\tregion_id\x18\x01 \x01(\x04\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\r\n\x05state\x18\x03 \x01(\t\x12\x0c\n\x04lane\x18\x04 \x01(\t\x12\x16\n\x0ememtable_bytes\x18\x05 \x01(\x04\x12\x11\n\tsst_files\x18\x06 \x01(\x04\x12\x11\n\tsst_bytes\x18\x07 \x01(\x04\x12\x18\n\x10manifest_version\x18\x08 \x01(\x04\x12\x15\n\rfiles_version\x18\t \x01(\x04\x12\x10\n\x08lane_end\x18\n \x01(\x04\"\x86\x01\n\x0cRegionsReply\x12(\n\x07regions\x18\x01 \x03(\x0b\x32\x17.datanode.v1.RegionInfo\x12\x0f\n\x07node_id\x18\x02 \x01(\t\x12\x13\n\x0bincarnation\x18\x03 \x01(\x04\x12\x15\n\rlease_left_ms\x18\x04 \x01(\x03\x12\x0f\n\x07wall_ms\x18\x05 \x01(\x03*\xdd\x01\n\x07Outcome\x12\x17\n\x13OUTCOME_UNSPECIFIED\x10\x00\x12\x08\n\x04\x44ONE\x10\x01\x12\x0f\n\x0bSTALE_EPOCH\x10\x02\x12\r\n\tNOT_OWNER\x10\x03\x12\x0b\n\x07OPENING\x10\x04\x12\x0b\n\x07STOPPED\x10\x05\x12\x0c\n\x08NO_LEASE\x10\x06\x12\x0e\n\nOVERLOADED\x10\x07\x12\x12\n\x0eUNKNOWN_SCHEMA\x10\x08\x12\x13\n\x0fUNKNOWN_OUTCOME\x10\t\x12\r\n\tREAD_ONLY\x10\n\x12\x0f\n\x0b\x42\x41\x44_REQUEST\x10\x0b\x12\x0e\n\nWRONG_NODE\x10\x0c\x32\x83\x02\n\x08\x44\x61tanode\x12;\n\x05Write\x12\x19.datanode.v1.WriteRequest\x1a\x17.datanode.v1.WriteReply\x12:\n\x04Scan\x12\x18.datanode.v1.ScanRequest\x1a\x16.datanode.v1.ScanReply0\x01\x12;\n\x05\x46lush\x12\x19.datanode.v1.FlushRequest\x1a\x17.datanode.v1.FlushReply\x12\x41\n\x07Regions\x12\x1b.datanode.v1.RegionsRequest\x1a\x19.datanode.v1.RegionsReplyb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'groundwork.protos.datanode.v1.datanode_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_OUTCOME']._serialized_start=1882
-  _globals['_OUTCOME']._serialized_end=2103
+  _globals['_OUTCOME']._serialized_start=1902
+  _globals['_OUTCOME']._serialized_end=2123
   _globals['_TARGET']._serialized_start=67
   _globals['_TARGET']._serialized_end=133
-  _globals['_REGIONWRITE']._serialized_start=135
-  _globals['_REGIONWRITE']._serialized_end=258
-  _globals['_WRITEREQUEST']._serialized_start=260
-  _globals['_WRITEREQUEST']._serialized_end=384
-  _globals['_REGIONOUTCOME']._serialized_start=387
-  _globals['_REGIONOUTCOME']._serialized_end=576
-  _globals['_WRITEREPLY']._serialized_start=578
-  _globals['_WRITEREPLY']._serialized_end=636
-  _globals['_SCANREQUEST']._serialized_start=639
-  _globals['_SCANREQUEST']._serialized_end=965
-  _globals['_TAGVALUES']._serialized_start=967
-  _globals['_TAGVALUES']._serialized_end=1010
-  _globals['_SCANREPLY']._serialized_start=1013
-  _globals['_SCANREPLY']._serialized_end=1150
-  _globals['_SCANCOST']._serialized_start=1152
-  _globals['_SCANCOST']._serialized_end=1252
-  _globals['_SUM']._serialized_start=1254
-  _globals['_SUM']._serialized_end=1332
-  _globals['_FLUSHREQUEST']._serialized_start=1334
-  _globals['_FLUSHREQUEST']._serialized_end=1420
-  _globals['_FLUSHREPLY']._serialized_start=1422
-  _globals['_FLUSHREPLY']._serialized_end=1480
-  _globals['_REGIONSREQUEST']._serialized_start=1482
-  _globals['_REGIONSREQUEST']._serialized_end=1535
-  _globals['_REGIONINFO']._serialized_start=1538
-  _globals['_REGIONINFO']._serialized_end=1742
-  _globals['_REGIONSREPLY']._serialized_start=1745
-  _globals['_REGIONSREPLY']._serialized_end=1879
-  _globals['_DATANODE']._serialized_start=2106
-  _globals['_DATANODE']._serialized_end=2365
+  _globals['_REGIONWRITE']._serialized_start=136
+  _globals['_REGIONWRITE']._serialized_end=278
+  _globals['_WRITEREQUEST']._serialized_start=280
+  _globals['_WRITEREQUEST']._serialized_end=404
+  _globals['_REGIONOUTCOME']._serialized_start=407
+  _globals['_REGIONOUTCOME']._serialized_end=596
+  _globals['_WRITEREPLY']._serialized_start=598
+  _globals['_WRITEREPLY']._serialized_end=656
+  _globals['_SCANREQUEST']._serialized_start=659
+  _globals['_SCANREQUEST']._serialized_end=985
+  _globals['_TAGVALUES']._serialized_start=987
+  _globals['_TAGVALUES']._serialized_end=1030
+  _globals['_SCANREPLY']._serialized_start=1033
+  _globals['_SCANREPLY']._serialized_end=1170
+  _globals['_SCANCOST']._serialized_start=1172
+  _globals['_SCANCOST']._serialized_end=1272
+  _globals['_SUM']._serialized_start=1274
+  _globals['_SUM']._serialized_end=1352
+  _globals['_FLUSHREQUEST']._serialized_start=1354
+  _globals['_FLUSHREQUEST']._serialized_end=1440
+  _globals['_FLUSHREPLY']._serialized_start=1442
+  _globals['_FLUSHREPLY']._serialized_end=1500
+  _globals['_REGIONSREQUEST']._serialized_start=1502
+  _globals['_REGIONSREQUEST']._serialized_end=1555
+  _globals['_REGIONINFO']._serialized_start=1558
+  _globals['_REGIONINFO']._serialized_end=1762
+  _globals['_REGIONSREPLY']._serialized_start=1765
+  _globals['_REGIONSREPLY']._serialized_end=1899
+  _globals['_DATANODE']._serialized_start=2126
+  _globals['_DATANODE']._serialized_end=2385
 # @@protoc_insertion_point(module_scope)

@@ -114,6 +114,7 @@ class RegionWrite(_message.Message):
     ROWS_FIELD_NUMBER: _builtins.int
     BATCH_FIELD_NUMBER: _builtins.int
     DELETES_FIELD_NUMBER: _builtins.int
+    WITHIN_MS_FIELD_NUMBER: _builtins.int
     region_id: _builtins.int
     epoch: _builtins.int
     schema_version: _builtins.int
@@ -122,6 +123,8 @@ class RegionWrite(_message.Message):
     """one Arrow IPC record batch message without its schema, columns as in that schema version"""
     deletes: _builtins.bool
     """the rows with these keys and times are gone; the fields of the batch are null"""
+    within_ms: _builtins.int
+    """it is not appended later than so long after it arrived; 0: only the call has a deadline"""
     def __init__(
         self,
         *,
@@ -131,10 +134,11 @@ class RegionWrite(_message.Message):
         rows: _builtins.int = ...,
         batch: _builtins.bytes = ...,
         deletes: _builtins.bool = ...,
+        within_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["batch", b"batch", "deletes", b"deletes", "epoch", b"epoch", "region_id", b"region_id", "rows", b"rows", "schema_version", b"schema_version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batch", b"batch", "deletes", b"deletes", "epoch", b"epoch", "region_id", b"region_id", "rows", b"rows", "schema_version", b"schema_version", "within_ms", b"within_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -91,6 +91,7 @@ def main() -> None:
     gc.collect()
     idle(t.machine.state)
     asyncio.run(look(t.machine, "1,000 datanodes"))
+    asyncio.run(look(cluster(regions // 10, nodes=3, a_table=1).machine, f"{regions // 10:,} tables"))
     t = cluster(regions)
     asyncio.run(watchers(t))
     asyncio.run(look(t.machine, f"{regions:,} regions"))

@@ -52,8 +52,8 @@ class Timed:
         self.slowest_ms = self.total_s = 0.0
 
 
-def cluster(regions: int, nodes: int = NODES, cluster_id: str = "bench") -> Timed:
-    """A state of so many datanodes and regions, in tables as big as they may be."""
+def cluster(regions: int, nodes: int = NODES, cluster_id: str = "bench", a_table: int = PARTITIONS_MAX) -> Timed:
+    """A state of so many datanodes and regions, in tables of `a_table` regions."""
     t = Timed()
     t.apply(c.Bootstrap(cluster_id=cluster_id, generation=1))
     lanes: list[Lane] = []
@@ -68,7 +68,7 @@ def cluster(regions: int, nodes: int = NODES, cluster_id: str = "bench") -> Time
     t.slowest_ms = t.total_s = 0.0
     made = 0
     while made < regions:
-        partitions = min(PARTITIONS_MAX, regions - made)
+        partitions = min(a_table, regions - made)
         placement = tuple((made + p) % len(lanes) for p in range(partitions))
         t.apply(
             c.CreateTable(
@@ -76,7 +76,7 @@ def cluster(regions: int, nodes: int = NODES, cluster_id: str = "bench") -> Time
             )
         )
         made += partitions
-    t.report("create", regions, f"regions, {PARTITIONS_MAX:,} a table")
+    t.report("create", regions, f"regions, {a_table:,} a table")
     return t
 
 

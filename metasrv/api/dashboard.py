@@ -78,7 +78,7 @@ class Summary:
         self._made_ms = self._clock.now_ms()
         self._look_at_certificates(status)
         seen = overview(
-            status, self._machine.state, self._spread.tables, self._me, as_leader, self._clock.wall_ms(), stores,
+            status, self._machine.state, self._spread, self._me, as_leader, self._clock.wall_ms(), stores,
             self._ends_s,
         )  # fmt: skip
         return msgspec.json.encode(seen)

@@ -19,11 +19,11 @@ from metasrv.core.findings import Finding, findings, well
 from metasrv.core.replicated.audit import AuditEvent, regions_said
 from metasrv.core.replicated.state import ClusterState
 from metasrv.core.sites import AWAY, lost_sites, site_of
-from metasrv.core.spread import TableSpread
+from metasrv.core.spread import Spread
 from metasrv.core.stores import FOR_OPERATORS, at_risk, told
 from metasrv.core.verdicts import is_about
 
-SITES_MAX, NODES_MAX, TABLES_MAX, FINDINGS_MAX, WORK_MAX, EVENTS_MAX = 20, 60, 40, 12, 20, 50
+SITES_MAX, NODES_MAX, FINDINGS_MAX, WORK_MAX, EVENTS_MAX = 20, 60, 12, 20, 50
 FAILOVERS_MAX = 4
 SENTENCE_CHARS_MAX = 600  # of an event, which may name a thousand columns
 FAILOVERS_MS = 15 * 60_000  # for how long one is shown among what happens now; and until who was lost is back
@@ -165,7 +165,7 @@ class Overview(Struct, frozen=True):
 
 
 def overview(
-    status: admin_pb2.StatusReply, state: ClusterState, spread: Mapping[int, TableSpread], replica_id: str,
+    status: admin_pb2.StatusReply, state: ClusterState, spread: Spread, replica_id: str,
     as_leader: bool, wall_ms: int, stores: Mapping[str, sitestore_pb2.StatusReply | None] = MappingProxyType({}),
     certificates_end_s: Mapping[str, float] = MappingProxyType({}),
 ) -> Overview:  # fmt: skip
@@ -192,8 +192,8 @@ def overview(
         stores=[_store(address, reply) for address, reply in stores.items()],
         backups=[SeenBackup(b.kind, b.number, b.ended_wall_ms, b.took_ms, b.incomplete) for b in status.backups],
         phases=dict(status.regions_by_phase),
-        tables_all=len(spread),
-        tables=_tables(state, spread),
+        tables_all=len(spread.tables),
+        tables=[SeenTable(t.title, t.regions, t.opening, t.lost, t.sites, region_text(t.first)) for t in spread.worst],
         work=_work(state),
         failovers=_failovers(decided, away, wall_ms),
         pauses=[pause.scope for pause in status.pauses],
@@ -246,15 +246,6 @@ def _store(address: str, reply: sitestore_pb2.StatusReply | None) -> SeenStore:
     return SeenStore(
         reply.node_id, address, True, leads, reply.objects, reply.bytes, reply.lacking, room, reply.witness
     )
-
-
-def _tables(state: ClusterState, spread: Mapping[int, TableSpread]) -> list[SeenTable]:
-    found = [
-        SeenTable(table.title, sum(lies.sites.values()), lies.opening, lies.lost, lies.sites, region_text(lies.first))
-        for table_id, lies in spread.items()
-        if (table := state.tables.get(table_id)) is not None
-    ]
-    return nsmallest(TABLES_MAX, found, key=lambda t: (-t.lost, -t.opening, -t.regions, t.name))
 
 
 def _work(state: ClusterState) -> list[Work]:

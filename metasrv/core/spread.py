@@ -6,6 +6,8 @@ a million regions stall nobody.
 
 from collections import Counter
 from collections.abc import Iterator
+from heapq import nsmallest
+from itertools import islice
 
 from msgspec import Struct
 
@@ -13,12 +15,15 @@ from groundwork.core.ids import Lane, Locality, table_of
 from groundwork.core.routes import Phase
 from metasrv.core.machine import Machine
 
-SLICE_REGIONS, SLICE_CHANGES = 1_000, 20_000
+SLICE_REGIONS, SLICE_CHANGES, SLICE_TABLES = 1_000, 20_000, 5_000
+WORST_MAX = 40
 
 
-class TableSpread(Struct, frozen=True):
+class TableSpread(Struct, frozen=True, gc=False):
     """The regions of a table: by the site of their owner, how many do not serve, and which to look at first."""
 
+    title: str
+    regions: int
     sites: dict[str, int]
     opening: int
     lost: int
@@ -30,6 +35,8 @@ class Spread:
 
     def __init__(self) -> None:
         self.tables: dict[int, TableSpread] = {}
+        self.worst: list[TableSpread] = []  # those with lost regions, then with opening ones, then the largest
+        self._ranked = True
         self._revision = -1
         self._due: set[int] = set()
 
@@ -63,9 +70,20 @@ class Spread:
             first = firsts.get(Phase.LOST) or firsts.get(Phase.OPENING) or min(firsts.values(), default=0)
             self._put(machine, table_id, owners, first)
             self._due.discard(table_id)
+        if not self._ranked:
+            yield from self._rank()
+
+    def _rank(self) -> Iterator[None]:
+        worst, tables = list[TableSpread](), iter(self.tables.values())
+        while some := list(islice(tables, SLICE_TABLES)):
+            worst = nsmallest(WORST_MAX, worst + some, key=lambda t: (-t.lost, -t.opening, -t.regions, t.title))
+            yield
+        self.worst, self._ranked = worst, True
 
     def _put(self, machine: Machine, table_id: int, owners: Counter[tuple[Lane, Phase]], first: int) -> None:
-        if not owners:
+        self._ranked = False
+        table = machine.state.tables.get(table_id)
+        if table is None or not owners:
             self.tables.pop(table_id, None)
             return
         sites, phases = Counter[str](), Counter[Phase]()
@@ -74,5 +92,5 @@ class Spread:
             sites[Locality.parse(node.locality).site if node else "nowhere"] += regions
             phases[phase] += regions
         self.tables[table_id] = TableSpread(
-            dict(sorted(sites.items())), phases[Phase.OPENING], phases[Phase.LOST], first
+            table.title, sites.total(), dict(sorted(sites.items())), phases[Phase.OPENING], phases[Phase.LOST], first
         )

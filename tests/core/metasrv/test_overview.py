@@ -22,14 +22,16 @@ PAGE_BYTES_MAX = 64 << 10
 def _counted(world: World) -> dict[int, TableSpread]:
     """By a look at every region."""
     state, found = world.machine.state, dict[int, TableSpread]()
-    for table_id in state.tables:
+    for table_id, table in state.tables.items():
         regions = [region for region_id, region in sorted(state.regions.items()) if table_of(region_id) == table_id]
         phases = [state.phase_of(region) for region in regions]
         sites = sorted(state.nodes[region.lane.node_id].locality.partition("/")[0] for region in regions)
         by_site = {site: sites.count(site) for site in sites}
         worst = min(phases, key=(Phase.LOST, Phase.OPENING, Phase.SERVING).index)
         first = table_id << 32 | phases.index(worst)
-        found[table_id] = TableSpread(by_site, phases.count(Phase.OPENING), phases.count(Phase.LOST), first)
+        found[table_id] = TableSpread(
+            table.title, len(regions), by_site, phases.count(Phase.OPENING), phases.count(Phase.LOST), first
+        )
     return found
 
 
@@ -77,7 +79,7 @@ def test_a_failover_is_told_until_who_was_lost_is_back() -> None:
     hours_later = world.wall + 5 * 3_600_000
     for status, told in (("lost", 1), ("up", 0)):
         nodes = [Node(node_id=owner, locality="site-1/a", status=status)]
-        seen = overview(StatusReply(nodes=nodes), world.machine.state, {}, "metasrv-1", True, hours_later)
+        seen = overview(StatusReply(nodes=nodes), world.machine.state, Spread(), "metasrv-1", True, hours_later)
         assert len(seen.failovers) == told
         for one in seen.failovers:
             assert f"{owner} (site-" in one.sentence
@@ -95,7 +97,7 @@ def test_a_large_cluster_is_still_one_page() -> None:
     spread = Spread()
     list(spread.count(world.machine))
     nodes = [Node(node_id=f"dn-{n}", locality=f"site-{n % 30}/a", status="lost", why="x" * 99) for n in range(1_000)]
-    seen = overview(StatusReply(nodes=nodes), world.machine.state, spread.tables, "metasrv-1", True, world.wall)
+    seen = overview(StatusReply(nodes=nodes), world.machine.state, spread, "metasrv-1", True, world.wall)
     assert len(msgspec.json.encode(seen)) < PAGE_BYTES_MAX
     assert (seen.findings_all > len(seen.findings), seen.tables_all > len(seen.tables)) == (True, True)
     assert all(site.datanodes > len(site.nodes) > 0 for site in seen.sites)
@@ -104,5 +106,20 @@ def test_a_large_cluster_is_still_one_page() -> None:
 def test_a_witness_is_shown_as_one() -> None:
     """It counts all objects, and has hardly any."""
     stores = {"s1": None, "s2": sitestore_pb2.StatusReply(), "s3": sitestore_pb2.StatusReply(witness=True)}
-    seen = overview(StatusReply(), three_nodes().machine.state, {}, "metasrv-1", True, 0, stores)
+    seen = overview(StatusReply(), three_nodes().machine.state, Spread(), "metasrv-1", True, 0, stores)
     assert [store.witness for store in seen.stores] == [False, False, True]
+
+
+def test_tables_are_ranked_in_slices_and_only_after_a_change(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A table that does not serve comes before larger ones. A ranking that was broken off is made again."""
+    monkeypatch.setattr(spreads, "SLICE_TABLES", 2)
+    monkeypatch.setattr(spreads, "WORST_MAX", 3)
+    world, spread = three_nodes(), Spread()
+    for regions in (9, 4, 5, 8):
+        world.create_table(f"has-{regions}", regions)
+    world.run(200)
+    world.create_table("opening", 1)
+    next(spread.count(world.machine))
+    assert len(list(spread.count(world.machine))) == 3
+    assert [table.title for table in spread.worst] == ["opening", "has-9", "has-8"]
+    assert list(spread.count(world.machine)) == []

@@ -7,10 +7,7 @@ once. A leader that answered a thousand of them in one turn would be silent unti
 import asyncio
 import select
 
-from groundwork.runtime.streams import CONNECT_S
-
 IN_A_TURN = 8
-WAIT_S_MAX = CONNECT_S - 0.5  # otherwise a long queue would serve only clients that are about to give up
 
 
 class Handshakes:
@@ -22,18 +19,12 @@ class Handshakes:
         self._poll = select.epoll()
         self._loop.add_reader(self._poll.fileno(), self._admit)
 
-    async def take_turn(self, transport: asyncio.Transport) -> None:
-        """Wait until this paused connection may be read. It is aborted where that takes too long."""
-        if transport.is_closing():
-            return
-        descriptor = transport.get_extra_info("socket").fileno()
+    async def take_turn(self, descriptor: int) -> None:
+        """Wait until this connection has something to read, or has ended, and may be read."""
         self._poll.register(descriptor, select.EPOLLIN | select.EPOLLONESHOT)  # until the socket is closed
         turn = self._waiting[descriptor] = asyncio.Event()
         try:
-            async with asyncio.timeout(WAIT_S_MAX):
-                await turn.wait()
-        except TimeoutError:
-            transport.abort()
+            await turn.wait()
         finally:
             if self._waiting.get(descriptor) is turn:  # a newer connection may have the number of one that broke
                 del self._waiting[descriptor]

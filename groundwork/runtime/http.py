@@ -29,6 +29,7 @@ from uvicorn.server import ServerState
 
 from groundwork.core.errors import BadInput
 from groundwork.runtime.clock import wall_ms
+from groundwork.runtime.handshakes import Handshakes
 from groundwork.runtime.streams import names_on
 
 log = structlog.get_logger()
@@ -193,6 +194,7 @@ class HttpServer:
         )  # fmt: skip
         config.load()
         self._tls = tls
+        self._handshakes: Handshakes | None = None  # once it listens with TLS
         self._server = _Server(config)
         self._task: asyncio.Task[None] | None = None
         self._bound: socket.socket
@@ -208,6 +210,7 @@ class HttpServer:
         except OSError as error:
             raise BadInput("http_listen", f"cannot listen on {self._address}: {error.strerror}") from error
         self._bound.setblocking(False)
+        self._handshakes = None if self._tls is None else Handshakes()
         self._task = asyncio.create_task(self._server.serve(sockets=[]), name="http")
         self._listen()
 
@@ -239,6 +242,10 @@ class HttpServer:
     async def _begin(self, connection: socket.socket) -> None:
         no_stranger = functools.partial(self._strangers.pop, connection, None)
         served = functools.partial(_Connection, self._server, no_stranger)
+        if self._handshakes is not None:
+            silent = asyncio.get_running_loop().call_later(KEEP_ALIVE_S, _hang_up, connection)
+            await self._handshakes.take_turn(connection.fileno())
+            silent.cancel()
         try:
             await asyncio.get_running_loop().connect_accepted_socket(served, connection, ssl=self._tls)
         except OSError:  # its handshake failed, or took more than a minute
@@ -254,6 +261,8 @@ class HttpServer:
         for connection in self._beginning.values():
             _hang_up(connection)
         await asyncio.gather(*self._beginning)
+        if self._handshakes is not None:
+            self._handshakes.close()
         self._server.ends.set()
         await asyncio.wait({self._task}, timeout=self._grace_s)
         self._server.force_exit = True

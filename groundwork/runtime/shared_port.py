@@ -23,12 +23,13 @@ from groundwork.runtime.certificates import Files, server_context
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.handshakes import Handshakes
 from groundwork.runtime.served_calls import CallDetails, answers, not_known
-from groundwork.runtime.streams import MARK, Accept, Receive, Stream, TcpStream, encrypted
+from groundwork.runtime.streams import CONNECT_S, MARK, Accept, Receive, Stream, TcpStream, encrypted
 
 log = structlog.get_logger()
 FIRST_BYTE_S = 10.0
 UNACKNOWLEDGED_MS_MAX = 10_000  # what a host that vanished was sent is given up then
 BACKLOG = 1024
+TURN_S_MAX = CONNECT_S - 0.5  # otherwise a long queue of handshakes would serve only clients that are about to give up
 
 
 def shared_server(interceptors: Sequence[grpc.aio.ServerInterceptor], tls: TlsConfig | None) -> Any:
@@ -46,6 +47,17 @@ async def stop_listening(server: asyncio.Server) -> None:
     # between. Who wakes from a timer, however short, comes behind all that were accepted before.
     with contextlib.closing(server):
         await asyncio.sleep(1e-9)
+
+
+async def _take_turn(handshakes: Handshakes, transport: asyncio.Transport) -> None:
+    """Wait until this paused connection may be read. It is aborted where that takes too long."""
+    if transport.is_closing():
+        return
+    try:
+        async with asyncio.timeout(TURN_S_MAX):
+            await handshakes.take_turn(transport.get_extra_info("socket").fileno())
+    except TimeoutError:
+        transport.abort()
 
 
 class SharedServer(grpc.aio.Server):
@@ -189,7 +201,7 @@ class SharedServer(grpc.aio.Server):
         transport.set_protocol(stream)
         transport.write(MARK)
         if self._handshakes is not None:
-            await self._handshakes.take_turn(transport)
+            await _take_turn(self._handshakes, transport)
             if transport.is_closing():
                 log.debug("stream_refused", reason="the client was silent, or too many connect at once")
                 return

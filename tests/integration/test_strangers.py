@@ -12,16 +12,19 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
+from starlette.applications import Starlette
 
-from groundwork.runtime import handshakes, rpc, shared_port
-from groundwork.runtime.certificates import context
+from groundwork.runtime import handshakes, http, rpc, shared_port
+from groundwork.runtime.certificates import Files, context, server_context
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.rpc import listen
 from groundwork.runtime.streams import connect
+from metactl.local.ports import PortHolder
 from tests.authority import Authority
 from tests.integration.agent.replica import until
 
 TLS_BEGINS = b"\x16\x03\x01"
+CROWD = 5 * handshakes.IN_A_TURN
 
 
 @asynccontextmanager
@@ -124,24 +127,57 @@ async def test_a_server_that_stops_closes_a_connection_that_has_just_begun(first
     assert transport.is_closing()
 
 
-async def test_few_handshakes_are_answered_in_one_turn(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """All clients of a lost replica come at once. Those that say nothing yet keep nobody waiting."""
-    monkeypatch.setattr(handshakes, "WAIT_S_MAX", 600)
-    unsent, loop = ssl.MemoryBIO(), asyncio.get_running_loop()
+async def _answered_in_turns(clients: list[socket.socket]) -> None:
+    """All begin their handshakes at once."""
+    unsent, answered = ssl.MemoryBIO(), select.poll()
     with pytest.raises(ssl.SSLWantReadError):
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_bio(ssl.MemoryBIO(), unsent, False, "there").do_handshake()
-    hello, count = unsent.read(), 5 * handshakes.IN_A_TURN
+    hello = unsent.read()
+    for client in clients:
+        client.send(hello)
+        answered.register(client, select.POLLIN)
+    while (before := len(answered.poll(0))) < len(clients):
+        await asyncio.sleep(0)
+        assert len(answered.poll(0)) - before <= handshakes.IN_A_TURN
+    assert {client.recv(2) for client in clients} == {TLS_BEGINS[:2]}
+
+
+async def test_few_handshakes_are_answered_in_one_turn(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """All clients of a lost replica come at once. Those that say nothing yet keep nobody waiting."""
+    monkeypatch.setattr(shared_port, "TURN_S_MAX", 600)
     async with served(tmp_path) as port, contextlib.AsyncExitStack() as ends:
-        clients = [ends.enter_context(socket.create_connection(("127.0.0.1", port))) for _ in range(2 * count)]
+        clients = [ends.enter_context(socket.create_connection(("127.0.0.1", port))) for _ in range(2 * CROWD)]
         for client in clients:
             client.setblocking(False)
             client.send(shared_port.MARK)
-            assert await loop.sock_recv(client, 1) == shared_port.MARK
-        answered = select.poll()
-        for client in clients[count:]:
-            client.send(hello)
-            answered.register(client, select.POLLIN)
-        while (before := len(answered.poll(0))) < count:
-            await asyncio.sleep(0)
-            assert len(answered.poll(0)) - before <= handshakes.IN_A_TURN
-        assert {client.recv(2) for client in clients[count:]} == {TLS_BEGINS[:2]}
+            assert await asyncio.get_running_loop().sock_recv(client, 1) == shared_port.MARK
+        await _answered_in_turns(clients[CROWD:])
+
+
+@asynccontextmanager
+async def _https(folder: Path) -> AsyncIterator[tuple[str, int]]:
+    with contextlib.closing(PortHolder()) as ports:
+        [port] = ports.take(1)
+        tls = server_context(Files(Authority(folder).issue("there")))
+        server = http.HttpServer(Starlette(), f"127.0.0.1:{port}", tls=tls)
+        await server.start()
+        try:
+            yield "127.0.0.1", port
+        finally:
+            await server.stop()
+
+
+async def test_handshakes_of_https_take_turns_too(tmp_path: Path) -> None:
+    """That port shares the leader's event loop. The server stops although some clients are still silent."""
+    async with contextlib.AsyncExitStack() as ends, _https(tmp_path) as address:
+        *clients, last = [ends.enter_context(socket.create_connection(address)) for _ in range(2 * CROWD)]
+        await _answered_in_turns([last])  # so all have been accepted
+        await _answered_in_turns(clients[CROWD:])
+
+
+async def test_a_silent_client_of_https_is_hung_up_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(http, "KEEP_ALIVE_S", 0.05)
+    async with _https(tmp_path) as address, asyncio.timeout(20):
+        reader, writer = await asyncio.open_connection(*address)
+        assert await reader.read() == b""
+        writer.close()

@@ -40,8 +40,8 @@ def room(found: Iterable[pb.StatusReply | None]) -> int | None:
     return sorted(free)[-2] if len(free) > 1 else None
 
 
-def lead(addresses: Sequence[str], tls: TlsConfig | None, to: str) -> None:
-    """Have the leader hand over to the store of that name. Raises BadInput, Unreachable."""
+def leader_of(addresses: Sequence[str], tls: TlsConfig | None, to: str) -> str:
+    """The address of the leader that the store of that name follows. Raises BadInput, Unreachable."""
     found = {
         reply.node_id: (address, reply) for address, reply in statuses(addresses, tls).items() if reply is not None
     }
@@ -50,8 +50,14 @@ def lead(addresses: Sequence[str], tls: TlsConfig | None, to: str) -> None:
     leader_id = found[to][1].leader_id
     if leader_id not in found:
         raise Unreachable("the stores have no leader that answers: two of three must be up and reach each other")
-    with sync_channel(found[leader_id][0], tls) as channel:
+    return found[leader_id][0]
+
+
+def lead(addresses: Sequence[str], tls: TlsConfig | None, to: str) -> None:
+    """Have the leader hand over to the store of that name. Raises BadInput, Unreachable."""
+    address = leader_of(addresses, tls, to)
+    with sync_channel(address, tls) as channel:
         try:
             OperatorsStub(channel).Lead(pb.LeadRequest(to=to), timeout=LEAD_S)
         except grpc.RpcError as error:
-            raise Unreachable(f"{leader_id} did not hand over to {to}: {error.details()}") from error
+            raise Unreachable(f"the leader at {address} did not hand over to {to}: {error.details()}") from error

@@ -84,7 +84,7 @@ class ReplicaCalls:
                 self.trouble = f"no metasrv replica took its call {name}; the last was {error}"
                 if until - self.clock.now_ms() <= pause_ms:
                     raise Unknown(
-                        f"no metasrv replica of {', '.join(self.addresses)} answered {name} within "
+                        f"no metasrv replica of {', '.join(self.addresses)} completed {name} within "
                         f"{deadline_ms:,.0f} ms; the last was {error}{_what_became(request)}"
                     ) from error
                 await self.clock.sleep(pause_ms)

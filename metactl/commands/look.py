@@ -2,8 +2,8 @@
 
 import json
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from typing import Any
 
@@ -47,6 +47,9 @@ def _look(ctx: click.Context, ask: Callable[[Metasrv], Answer], watch: bool) -> 
                 time.sleep(WATCH_S)
 
 
+since_option = click.option(
+    "--since", type=click.IntRange(0, 10**15), default=0, help="Only those after this revision."
+)
 watch_option = click.option("--watch", is_flag=True, help="Again every second, until Ctrl-C.")
 
 
@@ -164,9 +167,8 @@ def _explained(client: Metasrv, subject: str, tls: TlsConfig | None) -> admin_pb
     now = client.status()
     heard = now.nodes if now.leader_id else ()  # only a leader knows who is silent
     silent = {node.node_id for node in heard if node.status == "suspect" or node.silent_ms >= now.lease_ms}
-    away = [
-        r.region_id for r in routes if r.phase != types_pb2.SERVING or r.node_id in silent or r.region_id in now.stuck
-    ]
+    out = silent | {node.node_id for node in heard if node.status in ("unwell", "draining") and node.why}
+    away = [r.region_id for r in routes if r.phase != types_pb2.SERVING or r.node_id in out or r.region_id in now.stuck]
     told = f"{len(routes) - len(away):,} of {regions_said(len(routes))} of {subject} take reads and writes."
     if routes and not away and now.leader_id:
         return admin_pb2.ExplainReply(sentences=[told])
@@ -175,7 +177,7 @@ def _explained(client: Metasrv, subject: str, tls: TlsConfig | None) -> admin_pb
 
 
 @click.command()
-@click.option("--since", "since", type=click.IntRange(0), default=0, help="Only those after this revision.")
+@since_option
 @click.option("--kind", "kinds", multiple=True, help="Only events of this kind, such as failover. May be repeated.")
 @click.option("-f", "--follow", "--watch", is_flag=True, help="Go on as they happen, until Ctrl-C.")
 @click.pass_context
@@ -202,7 +204,7 @@ def tell_unseen(client: Metasrv, kinds: tuple[str, ...], acts: bool = False) -> 
 
 
 @click.command()
-@click.option("--since", "since", type=click.IntRange(0), default=0, help="Only those after this revision.")
+@since_option
 @click.option("-f", "--follow", is_flag=True, help="Go on as they happen, until Ctrl-C.")
 @click.pass_context
 def audit(ctx: click.Context, since: int, follow: bool) -> None:
@@ -254,9 +256,17 @@ def stores_(ctx: click.Context, leader: str, yes: bool) -> None:
 
 def _lead(client: Metasrv, addresses: list[str], tls: TlsConfig | None, leader: str) -> None:
     """It is in the record of what operators did before it is done, and once more where it fails."""
+    with _failure_noted(client, leader):
+        stores.leader_of(addresses, tls, leader)  # a mistyped name is announced in no event
     client.operate("lead-store", {"to": leader}, who())
-    try:
+    with _failure_noted(client, leader):
         stores.lead(addresses, tls, leader)
+
+
+@contextmanager
+def _failure_noted(client: Metasrv, leader: str) -> Iterator[None]:
+    try:
+        yield
     except MetasrvError as error:
         with suppress(MetasrvError):  # which says the same
             client.operate("lead-store", {"to": leader, "failed": cut(str(error))}, who())

@@ -21,7 +21,7 @@ folder_option = click.option(
     help="Where the authority and all that it signs are.",
 )  # fmt: skip
 days_option = click.option(
-    "--days", type=click.IntRange(1), default=DAYS, show_default=True, help="How long it is good."
+    "--days", type=click.IntRange(1, 36_500), default=DAYS, show_default=True, help="How long it is good."
 )
 
 

@@ -5,6 +5,7 @@ kept; the log of the replica that was asked has them all.
 """
 
 import asyncio
+from collections import deque
 
 import msgspec
 import structlog
@@ -29,10 +30,15 @@ class Refusals:
         self._machine = parts.machine
         self._sender = types_pb2.Sender(cluster_id=parts.config.cluster_id, node_id=parts.config.node_id)
         self._minute, self._noted = -1, 0
+        self._last: deque[int] = deque(maxlen=A_MINUTE_MAX)
         self._tasks: set[asyncio.Task[None]] = set()
 
     def note(self, request: admin_pb2.OperateRequest, who: str, error: MetasrvError) -> None:
-        """Whoever is refused does not wait for it."""
+        """Whoever is refused does not wait for it. A request that came by several replicas counts once."""
+        mark = hash((who, request.request_id, request.name, request.body))
+        if request.request_id and mark in self._last:
+            return
+        self._last.append(mark)
         minute = int(self._clock.now_ms()) // 60_000
         self._minute, self._noted = minute, self._noted + 1 if minute == self._minute else 1
         if self._noted > A_MINUTE_MAX or not has_room(self._machine.state.acts, self._clock.wall_ms()):

@@ -24,6 +24,7 @@ from metasrv.core.procedures import undecided
 from metasrv.core.replicated.records import NodeRecord, NodeStatus
 
 PEER_TIMEOUT_S = 0.5
+PLAN_TIMEOUT_S = 1.5  # where a change is refused for a replica that does not answer
 STUCK_MAX = 100
 
 
@@ -95,14 +96,14 @@ class StatusFace:
             )  # fmt: skip
         return reply
 
-    async def replicas(self) -> list[admin_pb2.Replica]:
+    async def replicas(self, timeout_s: float = PEER_TIMEOUT_S) -> list[admin_pb2.Replica]:
         """All replicas, by node id, as each says of itself now."""
-        others = await asyncio.gather(*(self._ask(node_id) for node_id in self._peers.others))
+        others = await asyncio.gather(*(self._ask(node_id, timeout_s) for node_id in self._peers.others))
         return sorted([self._myself(), *others], key=lambda r: r.node_id)
 
     async def levels(self) -> dict[str, int]:
         """The highest feature level that each replica knows, of those that answer."""
-        return {replica.node_id: replica.feature_level for replica in await self.replicas() if replica.reachable}
+        return {one.node_id: one.feature_level for one in await self.replicas(PLAN_TIMEOUT_S) if one.reachable}
 
     def _myself(self) -> admin_pb2.Replica:
         wall_ms = self._clock.wall_ms()
@@ -150,7 +151,7 @@ class StatusFace:
         if node.status in (NodeStatus.RELEASED, NodeStatus.LOST):
             return node.status.name.lower()
         if node.node_id in self._machine.state.drains:
-            return "draining" if self._machine.state.node_region_count(node.node_id) else "drained"
+            return "draining" if self._machine.state.regions_left_on(node.node_id) else "drained"
         if view is not None and not view.well:
             return "unwell"
         if view is not None and view.opening:
@@ -167,14 +168,14 @@ class StatusFace:
     async def _with_peers(self, request: admin_pb2.StatusRequest) -> admin_pb2.StatusReply:
         return await self.of_replica()
 
-    async def _ask(self, node_id: str) -> admin_pb2.Replica:
+    async def _ask(self, node_id: str, timeout_s: float) -> admin_pb2.Replica:
         request = admin_pb2.StatusRequest(
             sender=types_pb2.Sender(cluster_id=self._config.cluster_id, node_id=self._peers.node_id)
         )
         asked_ms = self._clock.now_ms()
         try:
             reply = await AdminStub(self._peers.channel(node_id)).Status(
-                request, timeout=PEER_TIMEOUT_S, metadata=((FORWARDED, self._peers.node_id),)
+                request, timeout=timeout_s, metadata=((FORWARDED, self._peers.node_id),)
             )
         except grpc.aio.AioRpcError:
             # Not reached is an answer here: the reply says so.

@@ -245,7 +245,10 @@ class Catalog(CatalogServicer):
         """The name of a dropped table is free in a moment: who wants it asks again, within his deadline."""
         state = self._machine.state
         if (database, name) in state.names and state.table_named(name, database) is None:
-            raise Unknown(f"the table {name!r} is being dropped: its name is free once its regions are gone")
+            raise Unknown(
+                f"the table {name!r} is being dropped: its name is free once its regions are gone. "
+                "If that lasts, `metactl doctor` says which datanode is away"
+            )
 
     async def _nothing_to_drop(self, request_id: str, why: str) -> None:
         """Remember the request: a repetition that comes late must not drop what was made under that name since."""

@@ -48,9 +48,7 @@ def explain_node(
         drain = state.drains.get(node_id)
         if drain:
             now.append(f"It is being drained for {drain.who or 'somebody'}: {regions_said(regions)} to go.")
-        pause = pause_of(state, 0, node_id)
-        if pause:
-            now.append(f"{pause.scope} is paused by {pause.who or 'somebody'}: {pause.reason or 'no reason given'}.")
+        now += _paused(state, node_id)
         lost = sum(state.owned(lane) for lane in state.lost_lanes() if lane.node_id == node_id)
         if lost:
             now.append(f"{regions_said(lost)} of its ended lanes without a new owner yet.")
@@ -76,6 +74,7 @@ def explain_region(state: ClusterState, region_id: int, inventory: Inventory | N
     ]
     if phase is Phase.LOST:
         now.append(f"Lane {region.lane} is over and no new owner is committed yet.")
+    now += _paused(state, region.lane.node_id, name)
     migration = state.migrations.get(region_id)
     if migration:
         how = "its owner was told to stop" if migration.stopping else "the target is catching up"
@@ -96,6 +95,14 @@ def explain_region(state: ClusterState, region_id: int, inventory: Inventory | N
         )
     told = [e for e in state.audit if _concerns(e, region_id, region.epoch, region.stay_epoch)]
     return now + [_told(e) for e in told[-SENTENCES_MAX:]]
+
+
+def _paused(state: ClusterState, node_id: str, table: str = "") -> list[str]:
+    pause = pause_of(state, 0, node_id, table)
+    if pause is None:
+        return []
+    until = f"{datetime.datetime.fromtimestamp(pause.expires_wall_ms / 1000, datetime.UTC):%Y-%m-%d %H:%M:%S}Z"
+    return [f"{pause.scope} is paused by {pause.who or 'somebody'} until {until}: {pause.reason or 'no reason given'}."]
 
 
 def _concerns(event: AuditEvent, region_id: int, *tokens: int) -> bool:

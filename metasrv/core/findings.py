@@ -127,10 +127,9 @@ def _silent(status: admin_pb2.StatusReply) -> Iterator[Finding]:
 def _regions(status: admin_pb2.StatusReply) -> Iterator[Finding]:
     lost = status.regions_by_phase.get("lost", 0)
     if lost:
-        gone = next((n.node_id for n in status.nodes if n.status in GONE and n.regions), "DATANODE")
-        yield Finding(
-            f"{lost:,} regions have no owner, and take no writes", f"`metactl explain {gone}` says why", "down"
-        )
+        gone = next((n.node_id for n in status.nodes if n.status in GONE and n.regions), "")
+        look = f"explain {gone}" if gone else "events --kind not_failed_over"
+        yield Finding(f"{lost:,} regions have no owner, and take no writes", f"`metactl {look}` says why", "down")
 
 
 def _stuck(status: admin_pb2.StatusReply) -> Iterator[Finding]:

@@ -181,7 +181,7 @@ def overview(
         leader_id=status.leader_id,
         as_leader=as_leader,
         lease_ms=status.lease_ms,
-        well=well(status),
+        well="" if found else well(status),
         findings_all=len(found),
         findings=found[:FINDINGS_MAX],
         replicas=[

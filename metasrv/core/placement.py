@@ -3,6 +3,7 @@
 Spread is by load against stated capacity, so that what a site loses ends up on all others alike; a node that settled
 comes before one that has just returned (T16), until it has CROWDED times its share, and one that works before one that
 may be the next to be given up (T17); a datanode that has not been heard for a while takes nothing (T18).
+One that is paused comes after the others: it is about to be worked on, and nothing would be failed over from it.
 """
 
 import itertools
@@ -61,23 +62,32 @@ class Capacity:
         without: Collection[Lane] = (),
         without_nodes: Collection[str] = (),
         planned: Mapping[Lane, int] = MappingProxyType({}),
+        drained: bool = False,
     ) -> None:
-        """`without`: lanes and nodes that are about to be ended. `planned`: regions that lanes are about to get."""
+        """`without`: lanes and nodes that are about to be ended. `planned`: regions that lanes are about to get.
+
+        With `drained` it has only the nodes that are being drained, and otherwise none of them.
+        """
         self._nodes = state.nodes
+        self._paused: set[str] = set()
         self._free: dict[str, int] = {}
         self._capacity: dict[str, int] = {}
         self._views: dict[str, NodeView] = {}
         self._lanes: dict[str, dict[Lane, int]] = {}
-        self._alike: dict[tuple[int, bool, bool, bool], list[tuple[int, str]]] = {}  # see _emptiest()
+        self._alike: dict[tuple[int, ...], list[tuple[int, str]]] = {}  # see _emptiest()
         inbound: dict[str, int] = {}
         for migration in state.migrations.values():
             inbound[migration.target.node_id] = inbound.get(migration.target.node_id, 0) + 1
         for node in sorted(state.nodes.values(), key=lambda n: n.node_id):
             view = inventory.get(node.node_id)
-            if node.status is not NodeStatus.UP or node.node_id in without_nodes or node.node_id in state.drains:
+            if node.status is not NodeStatus.UP or node.node_id in without_nodes:
+                continue
+            if (node.node_id in state.drains) != drained:
                 continue
             if view is None or not view.well or view.dubious:
                 continue
+            if state.pauses and (f"node/{node.node_id}" in state.pauses or f"site/{_site(node)}" in state.pauses):
+                self._paused.add(node.node_id)
             used, usable = inbound.get(node.node_id, 0), dict[Lane, int]()
             for lane in state.open_lanes(node.node_id):
                 if lane in without:
@@ -133,7 +143,7 @@ class Capacity:
         site, views = _site(self._nodes[lane.node_id]), self._views
         start = bisect(self._ring, _hash(f"{lane.node_id}/{lane.index}"), key=_hash)
         near = (self._ring[start:] + self._ring[:start])[:STANDBY_LOOKS]
-        well = [n for n in near if _site(self._nodes[n]) != site and views[n].known and not views[n].doubtful]
+        well = [n for n in near if _site(self._nodes[n]) != site and views[n].known and not self._risk(n)]
         roomy = [n for n in well if self._free[n] >= count and self.load(n) <= self._crowded]
         return sorted(roomy, key=lambda n: not views[n].settled)[:STANDBY_CHOICES]
 
@@ -141,15 +151,19 @@ class Capacity:
     def _ring(self) -> list[str]:
         return sorted(self._free, key=_hash)
 
-    def _rank(self, node_id: str, more: int) -> tuple[bool, bool, float, str]:
+    def _risk(self, node_id: str) -> int:
+        """A node that may be failing is a worse choice than one that is paused. It is 0 for all others."""
+        return 2 * self._views[node_id].doubtful + (node_id in self._paused)
+
+    def _rank(self, node_id: str, more: int) -> tuple[int, bool, float, str]:
         """The lowest takes `more` regions."""
         view, load = self._views[node_id], self.load(node_id, more)
-        return view.doubtful, not view.settled or load > self._crowded, load, node_id
+        return self._risk(node_id), not view.settled or load > self._crowded, load, node_id
 
-    def _kind(self, node_id: str) -> tuple[int, bool, bool, bool]:
+    def _kind(self, node_id: str) -> tuple[int, ...]:
         """Among nodes of one kind the emptiest always has the lowest rank."""
         view = self._views[node_id]
-        return self._capacity[node_id], view.known, view.doubtful, view.settled
+        return self._capacity[node_id], view.known, self._risk(node_id), view.settled
 
     def _emptiest(self) -> list[str]:
         """Of each kind of node, so that a choice costs the same however many there are."""
@@ -177,7 +191,7 @@ class Capacity:
         """The node with the most room, and how much; None when nothing fits anywhere."""
         names, views = self._emptiest() if only is None else only, self._views
         fitting = [n for n in names if self._free.get(n) and views[n].known]
-        best = min(fitting, key=lambda n: (views[n].doubtful, not views[n].settled, -self._free[n], n), default=None)
+        best = min(fitting, key=lambda n: (self._risk(n), not views[n].settled, -self._free[n], n), default=None)
         return (best, self._free[best]) if best else None
 
 

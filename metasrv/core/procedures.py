@@ -68,7 +68,7 @@ class Procedures:
             return []
         inventory = book.inventory(state, now_ms)
         seen, self._first_seen = self._first_seen, {}
-        out = self._deadlines(now_ms, state, seen)
+        out = self._deadlines(now_ms, state, inventory, seen)
         out += self._failed(now_ms, wall_ms, state, inventory, seen)
         if not out:
             out += self._drains(now_ms, wall_ms, state, inventory)
@@ -87,7 +87,9 @@ class Procedures:
 
     # --- migrations
 
-    def _deadlines(self, now_ms: float, state: ClusterState, seen: dict[Hashable, float]) -> list[Decision]:
+    def _deadlines(
+        self, now_ms: float, state: ClusterState, inventory: Inventory, seen: dict[Hashable, float]
+    ) -> list[Decision]:
         overdue: dict[tuple[int, str], list[int]] = {}
         for region_id, migration in state.migrations.items():
             deadline_ms = state.config.stop_deadline_ms if migration.stopping else state.config.prepare_deadline_ms
@@ -96,6 +98,8 @@ class Procedures:
             what = "stop and hand over" if migration.stopping else "let the target catch up"
             if target is None or target.status is not NodeStatus.UP:
                 why = f"its target {migration.target.node_id} is not up any more"
+            elif inventory[target.node_id].silent and pause_of(state, 0, target.node_id):  # so it is never suspected
+                why = f"its target {target.node_id} is silent"
             elif age_ms >= deadline_ms:
                 why = f"to {what} took longer than {deadline_ms:,} ms"
             else:
@@ -291,7 +295,7 @@ def running(state: ClusterState) -> list[ProcedureView]:
         for region_id, m in state.migrations.items()
     ]  # fmt: skip
     for node_id, d in state.drains.items():
-        left = state.node_region_count(node_id)
+        left = state.regions_left_on(node_id)
         how = f"{regions_said(left)} to go" if left else "drained"
         out.append(ProcedureView(d.procedure_id, "drain", how, 0, node_id, "", f"asked by {d.who}", d.started_wall_ms))
     for table in state.tables.values():

@@ -3,6 +3,7 @@
 from groundwork.core.ids import region_text
 from groundwork.core.routes import Phase
 from metasrv.core.inventory import Inventory
+from metasrv.core.placement import pause_of
 from metasrv.core.replicated.audit import AuditEvent, regions_said
 from metasrv.core.replicated.records import NodeRecord, NodeStatus, RegionRecord
 from metasrv.core.replicated.state import ClusterState
@@ -15,8 +16,8 @@ _ABOUT_SILENCE = frozenset({"not_failed_over", "suspect", "clear", "register"})
 def of_node(state: ClusterState, node: NodeRecord, inventory: Inventory | None) -> str:
     """`inventory` is what the leader sees, where known."""
     name, regions = node.node_id, regions_said(state.node_region_count(node.node_id))
+    left = sum(state.owned(lane) for lane in state.lost if lane.node_id == name)
     if node.status > NodeStatus.SUSPECT:
-        left = sum(state.owned(lane) for lane in state.lost_lanes() if lane.node_id == name)
         how = "was lost" if node.status is NodeStatus.LOST else "has ended"
         rest = f"and nobody has {regions_said(left)} of it yet" if left else "and others have its regions"
         return f"{name} {how}, {rest}."
@@ -25,6 +26,8 @@ def of_node(state: ClusterState, node: NodeRecord, inventory: Inventory | None) 
         return f"{_why_silent(state, name) or f'{name} is silent: no writes to its {regions} until others have them'}."
     if view is not None and not view.well:
         return f"{name} is there and cannot work: {view.why_unwell}."
+    if left:
+        return f"{name} is there, and nobody has {regions_said(left)} that it had before."
     if name in state.drains:
         left = state.node_region_count(name)
         return f"{name} is drained: {f'{regions_said(left)} to go' if left else 'it has no regions, and gets none'}."
@@ -42,6 +45,9 @@ def is_about(state: ClusterState, node_id: str, event: AuditEvent) -> bool:
 
 def _why_silent(state: ClusterState, node_id: str) -> str:
     """Why it is not failed over, where that was decided since it was last heard."""
+    if pause := pause_of(state, 0, node_id):
+        why = f"{pause.who or 'somebody'} paused {pause.scope} ({pause.reason or 'no reason given'})"
+        return f"{node_id} is silent and is not failed over: {why}"
     about = (e for e in reversed(state.audit) if e.kind in _ABOUT_SILENCE and is_about(state, node_id, e))
     last = next(about, None)
     return last.sentence if last is not None and last.kind == "not_failed_over" else ""
@@ -64,4 +70,9 @@ def of_region(state: ClusterState, region_id: int, region: RegionRecord, invento
             return f"{name} is dropped with its table."
     if node is not None and (node.status is NodeStatus.SUSPECT or (inventory and inventory[owner].silent)):
         return f"{name} takes no writes: {owner}, which has it, is silent."
+    if inventory and (view := inventory.get(owner)):
+        if not view.well:
+            return f"{name} may take no writes: {owner}, which has it, cannot work: {view.why_unwell}."
+        if region.lane.index in view.hung_lanes:
+            return f"{name} takes no writes: the appends to its lane on {owner} hang."
     return f"{name} takes reads and writes, on {owner}."

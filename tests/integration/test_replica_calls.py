@@ -123,7 +123,7 @@ def test_nobody_there_is_said_with_the_last_reason() -> None:
     """At the deadline metactl says who was asked, for how long, and what the last one said."""
     client = Metasrv(["127.0.0.1:1"])
     with pytest.raises(
-        Unreachable, match=r"of 127.0.0.1:1 answered Status within 300 ms; the last was 127.0.0.1:1: "
+        Unreachable, match=r"of 127.0.0.1:1 completed Status within 300 ms; the last was 127.0.0.1:1: "
     ) as asked:
         client.status(0.3)
     with pytest.raises(Unreachable, match="Whether it was done is not known"):

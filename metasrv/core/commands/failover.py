@@ -118,6 +118,7 @@ def plan_failover(
     ending = {lane for e in ended for lane in state.open_lanes(e.node_id)} | set(lanes)
     sources = sorted({*state.lost_lanes(), *(lane for lane in ending if state.owned(lane))})
     pool = Capacity(state, inventory, ending, {e.node_id for e in ended})
+    drained = Capacity(state, inventory, ending, {e.node_id for e in ended}, drained=True) if state.drains else None
     moves: list[Move] = []
     reasons: dict[str, int] = {}
     budget, later = state.config.failover_regions_max, 0
@@ -130,7 +131,10 @@ def plan_failover(
             chosen = (group.region_ids or _by_priority(state, group.source))[:budget]
             later += group.count - budget
             group = _Group(group.source, len(chosen), chosen, group.priority, group.paused)
-        placed = _place(state, pool, group, moves, reasons, standbys)
+        placed = _place(state, pool, drained, group, moves, standbys)
+        if placed < group.count:
+            reason = group.paused or _why_no_room(pool, drained)
+            reasons[reason] = reasons.get(reason, 0) + group.count - placed
         budget -= placed
     placed = sum(_count(state, m) for m in moves)
     unplaced = sum(reasons.values())
@@ -195,9 +199,12 @@ def _groups(state: ClusterState, sources: Sequence[Lane], wall_ms: int, short: b
 
 
 def _place(
-    state: ClusterState, pool: Capacity, group: _Group, moves: list[Move], reasons: dict[str, int], standbys: bool
+    state: ClusterState, pool: Capacity, drained: Capacity | None, group: _Group, moves: list[Move], standbys: bool
 ) -> int:
-    """Keep the group together if any node has room for it; else spread it, most important first. How many fit."""
+    """Keep the group together if any node has room for it; else spread it, most important first. How many fit.
+
+    A node that is being drained gets back those of its own regions that no other may have.
+    """
     home = group.source.node_id
     only = [home] if group.paused else None  # a pause holds regions where they are: their own node may have them back
     preferred = pool.standbys(group.source, group.count) if standbys else []
@@ -206,22 +213,23 @@ def _place(
         moves.append(Move(group.source, target, tuple(group.region_ids) if group.region_ids is not None else None))
         return group.count
     region_ids, placed = group.region_ids, 0
-    while placed < group.count and (best := pool.roomiest(only)):
-        node_id, room = best
-        # Not before there is room: where a whole cluster is quiet these would be all its regions.
-        region_ids = region_ids or _by_priority(state, group.source)
-        part = region_ids[placed : placed + room]
-        moves.append(Move(group.source, pool.put(node_id, len(part)), tuple(sorted(part))))
-        placed += len(part)
-    if placed < group.count:
-        if group.paused:
-            reason = group.paused
-        elif not pool.nodes():
-            reason = "no other datanode is up and well"
-        else:
-            reason = f"the datanodes that are up and well ({len(pool.nodes())}) have no room left"
-        reasons[reason] = reasons.get(reason, 0) + group.count - placed
+    for nodes, names in ((pool, only), (drained, [home])):
+        while nodes and placed < group.count and (best := nodes.roomiest(names)):
+            node_id, room = best
+            # Not before there is room: where a whole cluster is quiet these would be all its regions.
+            region_ids = region_ids or _by_priority(state, group.source)
+            part = region_ids[placed : placed + room]
+            moves.append(Move(group.source, nodes.put(node_id, len(part)), tuple(sorted(part))))
+            placed += len(part)
     return placed
+
+
+def _why_no_room(pool: Capacity, drained: Capacity | None) -> str:
+    if drained and (best := drained.roomiest()):
+        return f"only drained datanodes have room (metactl drain {best[0]} --undo)"
+    if not pool.nodes():
+        return "no other datanode is up and well"
+    return f"the datanodes that are up and well ({len(pool.nodes())}) have no room left"
 
 
 def check_failover(state: ClusterState, plan: Failover, unplaced: int) -> list[str]:

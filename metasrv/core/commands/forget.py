@@ -4,6 +4,7 @@ from groundwork.core.errors import Refused
 from groundwork.core.ids import Name
 from metasrv.core.commands.command import Caller, Command, Plan, Request, operation
 from metasrv.core.inventory import Inventory
+from metasrv.core.placement import pause_of
 from metasrv.core.replicated.audit import regions_said
 from metasrv.core.replicated.records import NodeRecord, NodeStatus
 from metasrv.core.replicated.state import ClusterState
@@ -23,6 +24,9 @@ class ForgetRequest(Request, frozen=True):
         if node is None:
             raise Refused("not_found", f"no datanode {self.node_id!r} is registered")
         why = why_kept(state, node)
+        pause = pause_of(state, by.wall_ms, node.node_id)
+        if why and pause and (node.status is not NodeStatus.UP or inventory[node.node_id].silent):
+            why = f"{node.node_id} is not failed over while {pause.scope} is paused: metactl resume {pause.scope}"
         if why:
             raise Refused("conflict", why)
         gone = f"{node.node_id} ({node.locality}; {node.why or node.status.name.lower()})"
@@ -53,7 +57,7 @@ class Forget(Command, frozen=True, kw_only=True):
 
 def why_kept(state: ClusterState, node: NodeRecord) -> str:
     """Why it cannot be taken off the books, and what to do instead; "" where it can."""
-    name, owned = node.node_id, sum(state.owned(lane) for lane in state.lanes_of.get(node.node_id, ()))
+    name, owned = node.node_id, state.regions_left_on(node.node_id)
     if node.status is NodeStatus.UP:
         return (
             f"{name} is up: stop it first, which moves its regions away (to keep it, but empty: metactl drain {name})"

@@ -43,6 +43,11 @@ class PauseRequest(Request, frozen=True):
         if not 0 < self.for_ms <= PAUSE_MS_MAX:
             raise BadInput("for", f"{self.for_ms:,} ms is not from 1 ms to a week: a pause must end")
         sentence = f"No failover, drain or rebalancing within {self.scope} for {self.for_ms / 1000:.0f} s."
+        old = state.pauses.get(self.scope)
+        if old and old.expires_wall_ms > by.wall_ms:
+            whose = f"{old.who or 'somebody'} ({old.reason or 'no reason given'})"
+            left_s = (old.expires_wall_ms - by.wall_ms) / 1000
+            sentence += f" This replaces the pause by {whose}, which has {left_s:,.0f} s left."
         return Plan(sentence, Pause(scope=self.scope, for_ms=self.for_ms, reason=self.reason))
 
 

@@ -120,6 +120,10 @@ class ClusterState:
         """Regions owned by the current incarnation."""
         return sum(self.owned(lane) for lane in self.node_lanes(node_id))
 
+    def regions_left_on(self, node_id: str) -> int:
+        """Regions that no other datanode has yet, also those of its earlier incarnations."""
+        return sum(self.owned(lane) for lane in self.lanes_of.get(node_id, ()))
+
     def lost_lanes(self) -> list[Lane]:
         """Lanes that are over and still own regions, sorted."""
         return sorted(self.lost)

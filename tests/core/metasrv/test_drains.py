@@ -1,14 +1,17 @@
 """Drains that meet what else goes on: the drain before in a rolling restart, and a pause."""
 
+import pytest
+
 from metasrv.core import commands as c
+from metasrv.core.procedures import running
 from metasrv.core.replicated.records import Config
 from tests.core.metasrv.world import World
 
 
-def _three_nodes(*tables: str) -> World:
+def _three_nodes(*tables: str, capacity: int = 1_000) -> World:
     world = World(config=Config(settle_ms=10_000_000))
     for n in range(3):
-        world.add(f"dn-{n + 1}", f"site-{n + 1}/zone-a")
+        world.add(f"dn-{n + 1}", f"site-{n + 1}/zone-a", capacity=capacity)
     world.run(600)
     for name in tables:
         world.create_table(name, 6)
@@ -66,3 +69,74 @@ def test_the_plan_of_a_drain_knows_that_its_datanode_is_paused() -> None:
     world.propose(c.Resume(scope="site/site-1", who="ops", wall_ms=world.wall))
     world.run(1_000)
     assert _left(world, "dn-1") == 0
+
+
+def _pause(world: World, scope: str) -> None:
+    world.propose(c.Pause(scope=scope, who="ops", for_ms=600_000, wall_ms=world.wall))
+
+
+@pytest.mark.parametrize("scope", ["cluster", "site/site-1", "node/dn-1", "table/cpu"])
+def test_a_drained_datanode_that_starts_again_gets_back_what_a_pause_holds(scope: str) -> None:
+    """The pause allows no other datanode. The drain is not done before they have left."""
+    world = _three_nodes("cpu")
+    _pause(world, scope)
+    _drain(world, "dn-1")
+    world.agents["dn-1"].register()
+    assert [p.state for p in running(world.machine.state) if p.kind == "drain"] == ["2 regions to go"]
+    world.run(1_000)
+    assert world.all_serve() and _left(world, "dn-1") == 2
+    world.propose(c.Resume(scope=scope, wall_ms=world.wall))
+    world.run(1_000)
+    assert world.all_serve() and _left(world, "dn-1") == 0
+
+
+def test_a_drained_datanode_gets_back_only_what_the_others_have_no_room_for() -> None:
+    """Two of its four regions fit elsewhere."""
+    world = _three_nodes("cpu", "mem", capacity=5)
+    _drain(world, "dn-1")
+    world.agents["dn-1"].register()
+    world.run(1_000)
+    assert world.all_serve() and _left(world, "dn-1") == 2
+    assert "migration" not in [event.kind for event in world.log]
+
+
+def test_regions_that_only_drained_datanodes_have_room_for_wait_for_the_end_of_a_drain() -> None:
+    """The operator is told what to type, and that helps at once."""
+    world = _three_nodes("cpu")
+    for node_id in ("dn-1", "dn-2"):
+        _drain(world, node_id)
+        world.run(1_000)
+    world.agents["dn-3"].running = False
+    world.run(6_000)
+    assert world.log[-1].sentence.endswith("only drained datanodes have room (metactl drain dn-1 --undo)")
+    world.propose(c.Undrain(node_id="dn-1"))
+    world.run(500)
+    assert world.all_serve()
+
+
+@pytest.mark.parametrize("scope", ["site/site-2", "node/dn-2"])
+def test_a_paused_datanode_is_the_last_to_get_regions(scope: str) -> None:
+    """It is about to be switched off, and nothing would be failed over from it."""
+    world = _three_nodes("cpu")
+    _pause(world, scope)
+    _drain(world, "dn-1")
+    world.run(1_000)
+    assert (_left(world, "dn-2"), _left(world, "dn-3")) == (2, 4)
+    world.agents["dn-3"].running = False
+    world.run(5_000)
+    assert world.all_serve()
+
+
+def test_a_move_to_a_paused_datanode_that_falls_silent_is_cancelled() -> None:
+    """That one is never suspected. The move would hold up drains until its own deadline."""
+    world = _three_nodes("cpu")
+    _pause(world, "node/dn-2")
+    _drain(world, "dn-3")
+    world.run(1_000)
+    world.agents["dn-2"].running = False
+    _drain(world, "dn-1")
+    world.run(200)
+    assert world.machine.state.migrations
+    world.run(4_000)
+    assert not world.machine.state.migrations
+    assert any("its target dn-2 is silent" in event.sentence for event in world.log)

@@ -1,8 +1,11 @@
 """Datanodes that are lost, one or a whole site: each is ended, and its regions serve elsewhere once there is room."""
 
+import pytest
+
+from groundwork.core.errors import Refused
 from groundwork.core.ids import Lane
 from metasrv.core import commands as c
-from metasrv.core.explain import explain_node
+from metasrv.core.explain import explain_node, explain_region
 from metasrv.core.procedures import Procedures
 from metasrv.core.replicated.audit import SAID_MAX
 from metasrv.core.replicated.records import NodeStatus
@@ -117,3 +120,21 @@ def test_a_datanode_whose_regions_have_nowhere_to_go_is_explained() -> None:
     state = world.machine.state
     assert explain_node(state, "dn-1")[0].endswith("it is not failed over; 1 region waiting: table/cpu is paused.")
     assert not any("waiting" in line for line in explain_node(state, "dn-2"))
+    assert any(line.startswith("table/cpu is paused by ops until") for line in explain_region(state, 1 << 32))
+
+
+def test_whoever_meets_a_pause_is_told_of_it() -> None:
+    """P6: as it is now, also after somebody else has replaced it."""
+    world = World()
+    world.add("dn-1", "site-1/zone-a").running = False
+    world.propose(c.Pause(scope="cluster", who="ann", reason="disks", for_ms=60_000, wall_ms=world.wall))
+    world.run(10_000)
+    plan = world.plan(c.PauseRequest("cluster", 5_000, "switch"), who="bob")
+    assert plan.command and plan.sentence.endswith("This replaces the pause by ann (disks), which has 50 s left.")
+    world.propose(plan.command)
+    state = world.machine.state
+    told = explain_node(state, "dn-1", world.book.inventory(state, world.now_ms))
+    assert told[0] == "dn-1 is silent and is not failed over: bob paused cluster (switch)."
+    assert "cluster is paused by bob until 1970-01-01 00:00:16Z: switch." in told
+    with pytest.raises(Refused, match="metactl resume cluster"):
+        world.plan(c.ForgetRequest("dn-1"))

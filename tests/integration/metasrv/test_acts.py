@@ -24,7 +24,7 @@ from metasrv.core.acts import A_WEEK_MAX, WEEK_MS, has_room
 from metasrv.service import Service
 from tests.authority import Authority
 from tests.integration.cluster.metactl_runner import METACTL, environment
-from tests.integration.metasrv.world import CLUSTER, Datanode, configs, eventually, replica
+from tests.integration.metasrv.world import CLUSTER, Datanode, client, configs, embedded, eventually, leader_of, replica
 from tests.integration.raft.cluster import until
 from tests.sim.admin import AdminClient
 from tests.stores import Stores
@@ -157,5 +157,24 @@ async def test_who_leads_the_stores_is_told(tmp_path: Path) -> None:
                 return "store-9" in last["arguments"] and last["outcome"].startswith("refused: store: 'store-9'")
 
             await eventually(refused)
+            assert not any("store-9" in event.sentence for event in service.machine.state.audit)
     finally:
         await stores.stop()
+
+
+async def test_leadership_is_not_handed_to_a_replica_that_is_away(tmp_path: Path) -> None:
+    """The leader would commit nothing while it waits. The record has one refusal, however often the request came."""
+    first, second, away = configs(tmp_path, 3)
+    async with (
+        replica(first, embedded(first)) as one,
+        replica(second, embedded(second)) as two,
+        client([first.listen, second.listen]) as routes,
+    ):
+        async with replica(away, embedded(away)):
+            await routes.ready(20_000)
+        state = (await leader_of([one, two])).machine.state
+        for who in ("ann", "ann", "bob"):
+            with pytest.raises(Refused, match="metasrv-3 does not answer"):
+                await routes.calls.operate("transfer-leader", {"to": away.node_id}, who, 20_000, request_id=who)
+        await until(lambda: any(act.fields["who"] == "bob" for act in state.acts), "the last refusal is noted")
+        assert [act.fields["outcome"].partition(":")[0] for act in state.acts] == ["refused", "refused"]

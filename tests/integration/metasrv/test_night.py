@@ -99,3 +99,15 @@ async def test_a_kind_of_events_that_is_mistyped_is_told(tmp_path: Path) -> None
         assert said.stderr.startswith("so far there is none of the kind failovr; there are bootstrap")
         assert (said.exit_code, said.stdout.count("\n")) == (0, 1)
         assert not (await _metactl(service, "events", "--kind=bootstrap")).stderr
+
+
+async def test_a_table_whose_store_is_away_is_not_said_to_take_writes(tmp_path: Path) -> None:
+    """Its datanode beats, and is not failed over: no other would do better."""
+    async with solo(tmp_path, lease_ms=60_000) as (service, routes), datanode(service.config.listen, "dn-1") as one:
+        for region_id in (await routes.create_table("cpu", CPU, partitions=2)).region_ids:
+            await one.serve(region_id, epoch=service.machine.state.regions[region_id].epoch)
+        one.probe_age_ms = 3_600_000
+        await one.beat()
+        count, why = (await _metactl(service, "explain", "cpu")).output.splitlines()[:2]
+        assert count == "0 of 2 regions of cpu take reads and writes."
+        assert why.startswith("Region 1.0 may take no writes: dn-1, which has it, cannot work")

@@ -2,6 +2,8 @@
 
 A handshake costs some milliseconds of the event loop. When a replica is lost, all its clients come to the others at
 once. A leader that answered a thousand of them in one turn would be silent until another one is elected.
+
+Only the first bytes wait. This spreads a crowd of honest clients, and is no defence against an attacker.
 """
 
 import asyncio

@@ -167,9 +167,13 @@ def _explained(client: Metasrv, subject: str, tls: TlsConfig | None) -> admin_pb
     now = client.status()
     heard = now.nodes if now.leader_id else ()  # only a leader knows who is silent
     silent = {node.node_id for node in heard if node.status == "suspect" or node.silent_ms >= now.lease_ms}
-    out = silent | {node.node_id for node in heard if node.status in ("unwell", "draining") and node.why}
+    out = silent | {node.node_id for node in heard if node.status == "unwell"}
     away = [r.region_id for r in routes if r.phase != types_pb2.SERVING or r.node_id in out or r.region_id in now.stuck]
     told = f"{len(routes) - len(away):,} of {regions_said(len(routes))} of {subject} take reads and writes."
+    ailing = {node.node_id for node in heard if node.why}  # only some of their lanes may hang
+    if not away and (unsure := [r.node_id for r in routes if r.node_id in ailing]):
+        told = f"Up to {len(unsure):,} of {regions_said(len(routes))} of {subject} take no writes."
+        return admin_pb2.ExplainReply(sentences=[told, *client.explain(node_id=unsure[0]).sentences])
     if routes and not away and now.leader_id:
         return admin_pb2.ExplainReply(sentences=[told])
     reply = client.explain(region_id=(away or regions)[0])

@@ -6,7 +6,7 @@ import signal
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from groundwork.core.errors import BadInput
+from groundwork.core.errors import BadInput, Refused
 from groundwork.protos.metasrv.v1 import routes_pb2
 from groundwork.runtime.clock import boottime_ms
 from groundwork.runtime.config import TlsConfig
@@ -53,7 +53,7 @@ def lead_where_it_hits(cluster: Cluster, metasrv: Metasrv, tls: TlsConfig | None
     def leads() -> bool:
         if metasrv.status().leader_id == to:
             return True
-        with contextlib.suppress(Unreachable):  # whether it went there is looked at, and asked for again
+        with contextlib.suppress(Unreachable, Refused):  # whether it went there is looked at, and asked for again
             metasrv.operate("transfer-leader", {"to": to}, "demo")
         return False
 

@@ -135,20 +135,11 @@ class Admin(AdminServicer):
         told = Asked(request.name, cut(request.body), cut(shown.summary)) if asked.is_act else None
         if plan.command is None:  # without the request id: it is not done yet
             await self._proposer.commit(Note(kind="transfer", sentence=plan.sentence, who=request.who, asked=told))
-            await self._transfer(request, plan.transfer_to)
+            await self._proposer.consensus.transfer(plan.transfer_to)
             return plan_to_wire(plan, committed=True)
         command = msgspec.structs.replace(plan.command, who=request.who, request_id=request.request_id, asked=told)
         outcome = await self._proposer.commit(command)
         return plan_to_wire(plan, True, outcome.value, outcome.revision)
-
-    async def _transfer(self, request: admin_pb2.OperateRequest, to: str) -> None:
-        """An attempt holds up all commits. So one that fails is refused, and the caller does not repeat it."""
-        try:
-            await self._proposer.consensus.transfer(to)
-        except Unknown as error:
-            failed = Refused("failed", f"{error}: `metactl status` says who leads, and how far each replica is")
-            self._refusals.note(request, request.who, failed)
-            raise failed from error
 
     async def _ask_veto(self, request: admin_pb2.OperateRequest, asked: Request, plan: str) -> None:
         """A datanode that stops cannot wait for anybody, nor can failovers that were paused."""

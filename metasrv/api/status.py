@@ -139,7 +139,7 @@ class StatusFace:
             capacity_regions=node.capacity_regions,
             unflushed_bytes=beat.unflushed_bytes,
             lanes=[str(lane) for lane in state.node_lanes(node.node_id)],
-            why=node.why or (view.why_unwell if view is not None else ""),
+            why=node.why or (view.trouble if view is not None else ""),
             answer_ms=beat.answer_ms,
             clock_ahead_ms=beat.clock_ahead_ms,
             release=beat.release,

@@ -275,8 +275,9 @@ def _datanodes(status: admin_pb2.StatusReply) -> Iterator[Finding]:
                 f"{node.node_id} is gone ({node.status})",
                 f"{again}; if it never comes back, `metactl forget {node.node_id}`",
             )
-        elif node.status in ("suspect", "unwell"):
-            yield Finding(f"{node.node_id} is {node.status}", f"`metactl explain {node.node_id}` says why")
+        elif node.status in ("suspect", "unwell") or node.why:
+            how = "suspect" if node.status == "suspect" else "unwell"
+            yield Finding(f"{node.node_id} is {how}", f"`metactl explain {node.node_id}` says why")
         elif node.status == "drained":
             yield Finding(
                 f"{node.node_id} is drained, and gets no regions",

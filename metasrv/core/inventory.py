@@ -51,6 +51,12 @@ class NodeView(Struct, frozen=True):
         return bool(not self.well or self.doubtful or self.hung_lanes)
 
     @property
+    def trouble(self) -> str:
+        """Why it does not do all of its work; "" where it does."""
+        hung = f"the appends to {len(self.hung_lanes)} of its lanes hang" if self.hung_lanes else ""
+        return self.why_unwell or hung
+
+    @property
     def calm(self) -> bool:
         """Heard, well, and nothing about it is in doubt."""
         return self.known and not (self.ails or self.opening or self.late or self.dubious or self.silent)

@@ -26,6 +26,8 @@ def of_node(state: ClusterState, node: NodeRecord, inventory: Inventory | None) 
         return f"{_why_silent(state, name) or f'{name} is silent: no writes to its {regions} until others have them'}."
     if view is not None and not view.well:
         return f"{name} is there and cannot work: {view.why_unwell}."
+    if view is not None and view.trouble:
+        return f"{name} works only in part: {view.trouble}."
     if left:
         return f"{name} is there, and nobody has {regions_said(left)} that it had before."
     if name in state.drains:

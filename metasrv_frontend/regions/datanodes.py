@@ -89,6 +89,8 @@ class _Queue:
             if items and self.may_wait and not math.isclose(item.within_ms, items[0].within_ms, rel_tol=ALIKE):
                 break
             self.items.popleft()
+            if item.until_ms <= now_ms and not item.answer.done():
+                item.answer.set_result(FailedAttempt("NO_ANSWER", Then.NEWER_ROUTE, "its time ran out in the frontend"))
             if not item.answer.done():
                 items.append(item)
                 size += len(item.piece.batch)

@@ -16,7 +16,7 @@ from metasrv.core.replicated.transaction import CommandRefused, Transaction
 
 # What an operator may have to change in the night, and what each is, in words that follow its value.
 SETTINGS = {
-    "moves_max": "regions may be on the move at once, before drains wait",
+    "moves_max": "regions may be on the move at once for drains",
     "rebalance_moves_max": "regions may be on the move at once to even out the load",
     "settle_ms": "ms a datanode must be well before regions are moved back to it",
     "unwell_ms": "ms may the log or the object store of a datanode hang before it loses its regions",

@@ -123,7 +123,9 @@ def plan_failover(
     reasons: dict[str, int] = {}
     budget, later = state.config.failover_regions_max, 0
     short = pool.free() < sum(state.owned(lane) for lane in sources)
-    for group in sorted(_groups(state, sources, wall_ms, short), key=lambda g: (-g.priority, -g.count, g.source)):
+    groups = _groups(state, sources, wall_ms, short)
+    homes = set(drained.nodes() if drained and short else ())  # their regions leave scarce room to the others
+    for group in sorted(groups, key=lambda g: (g.source.node_id in homes, -g.priority, -g.count, g.source)):
         if group.count > budget:
             if moves:
                 later += group.count

@@ -140,3 +140,16 @@ def test_a_move_to_a_paused_datanode_that_falls_silent_is_cancelled() -> None:
     world.run(4_000)
     assert not world.machine.state.migrations
     assert any("its target dn-2 is silent" in event.sentence for event in world.log)
+
+
+def test_regions_that_can_go_home_leave_the_last_room_to_others() -> None:
+    """dn-3 has room for the regions of only one of the two."""
+    world = _three_nodes("cpu", capacity=4)
+    _drain(world, "dn-1")
+    back, lost = world.agents["dn-1"], world.agents["dn-2"]
+    back.register()
+    world.deliver(back)
+    lost.running = False
+    world.propose(c.Failover(ended=(c.Ended("dn-2", lost.incarnation, "operator"),)))
+    world.run(1_000)
+    assert world.all_serve()

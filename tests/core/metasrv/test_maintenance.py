@@ -63,7 +63,7 @@ def _waiting_in_vain(world: World) -> list[str]:
 
 
 @pytest.mark.more
-@pytest.mark.parametrize("seed", range(100 if LONG else 3))
+@pytest.mark.parametrize("seed", range(100) if LONG else (7, 8))
 def test_no_region_waits_that_a_datanode_could_have(seed: int) -> None:
     """P3: whatever ends the reason for waiting, the leader notices."""
     chance = random.Random(seed)

@@ -183,3 +183,18 @@ async def test_p1_each_write_carries_the_time_that_its_client_has_left() -> None
         await asyncio.gather(*earlier, f.write(REGIONS[:1], 1_500), f.write(REGIONS[:1], 30_000))
         assert [write.within_ms for write in f.channels["dn-1"].last] == pytest.approx([500, 5_000], abs=20)
         assert f.channels["dn-1"].limits_s[-1] == 5
+
+
+async def test_p1_a_write_whose_time_ran_out_in_the_queue_is_not_sent() -> None:
+    """P1: after a stall of the frontend, its turn may come before its client gives it up."""
+    async with frontend() as f:
+        f.channels["dn-1"].takes_s = 1
+        datanodes, route = Datanodes(CLUSTER_ID, None), f.routes.cache.route(REGIONS[0])
+        assert route is not None
+        answers = []
+        for within_ms in (*[30_000] * TOGETHER_MAX, 500, 30_000):
+            answers.append(datanodes.write(route, Piece(REGIONS[0], 1, 1, b"row"), within_ms, retried=False))
+            await asyncio.sleep(0.001)
+        *_, late, patient = await asyncio.gather(*answers)
+        assert late is not None and patient is None
+        assert len(f.channels["dn-1"].last) == 1

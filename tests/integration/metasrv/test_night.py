@@ -111,3 +111,23 @@ async def test_a_table_whose_store_is_away_is_not_said_to_take_writes(tmp_path: 
         count, why = (await _metactl(service, "explain", "cpu")).output.splitlines()[:2]
         assert count == "0 of 2 regions of cpu take reads and writes."
         assert why.startswith("Region 1.0 may take no writes: dn-1, which has it, cannot work")
+
+
+async def test_a_table_whose_lanes_hang_is_not_said_to_take_writes(tmp_path: Path) -> None:
+    """One lane of each datanode hangs. So what they share is down, and nothing is moved."""
+    async with (
+        solo(tmp_path, lease_ms=60_000) as (service, routes),
+        datanode(service.config.listen, "dn-1") as one,
+        datanode(service.config.listen, "dn-2") as two,
+    ):
+        for region_id in (await routes.create_table("cpu", CPU, partitions=4)).region_ids:
+            region = service.machine.state.regions[region_id]
+            await (one if region.lane.node_id == "dn-1" else two).serve(region_id, epoch=region.epoch)
+        await routes.calls.operate("set", {"setting": "breaker_fraction", "value": "0.4"}, "ann", 20_000)
+        for node in (one, two):
+            node.first_lane_age_ms = 3_600_000
+            await node.beat()
+        count, why = (await _metactl(service, "explain", "cpu")).output.splitlines()[:2]
+        assert count == "Up to 4 of 4 regions of cpu take no writes."
+        assert why.endswith("works only in part: the appends to 1 of its lanes hang.")
+        assert "dn-2 is unwell" in (await _metactl(service, "doctor")).output

@@ -149,7 +149,7 @@ class Datanode:
         self._beats: Stream | None = None
         self._answers = asyncio.Queue[bytes | None]()
         self._count = 0
-        self.probe_age_ms = 0
+        self.probe_age_ms = self.first_lane_age_ms = 0
 
     async def register(self, takeover: bool = False, wait: bool = True) -> nodes_pb2.RegisterReply:
         """Register, and take the new incarnation. `wait` for the connection where there can be one."""
@@ -178,7 +178,7 @@ class Datanode:
         beat = heartbeat_pb2.BeatRequest(
             sender=self.sender, beat=self._count, lanes=[heartbeat_pb2.LaneHealth(index=i, open=True) for i in range(2)]
         )
-        beat.store_probe_age_ms = self.probe_age_ms
+        beat.store_probe_age_ms, beat.lanes[0].append_age_ms = self.probe_age_ms, self.first_lane_age_ms
         self._beats.send(beat.SerializeToString())
         async with asyncio.timeout(20):
             answer = await self._answers.get()

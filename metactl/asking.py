@@ -104,11 +104,13 @@ class Metasrv:
         request = routes_pb2.RoutesRequest(sender=self.sender, table=table, region_ids=region_ids, database=database)
         return self.ask(lambda r: r.routes.Get, request)
 
-    def events(self, from_revision: int = 0, follow: bool = False, acts: bool = False) -> Iterator[admin_pb2.Event]:
+    def events(
+        self, from_revision: int = 0, follow: bool = False, acts: bool = False, generation: int = 0
+    ) -> Iterator[admin_pb2.Event]:
         """What happened after a revision, or what operators did; with `follow` until close()."""
         if follow:
             self.status()  # where nobody answers from the start that is said, and not waited for in silence
-        found = self._calls.events(from_revision, follow=follow, acts=acts)
+        found = self._calls.events(from_revision, follow=follow, acts=acts, generation=generation)
         while (event := self._run(_next(found))) is not None:
             yield event
 

@@ -120,6 +120,9 @@ def of_stores(found: Found, replicas: Sequence[admin_pb2.Replica] = ()) -> Group
         (r.node_id, address, "leader" if r.leader_id == r.node_id else "", r.objects, bytes_text(r.bytes),
          "(witness)" if r.witness else f"{r.lacking} ({bytes_text(r.lacking_bytes)})" if r.lacking else "nothing",
          bytes_text(max(0, r.free_bytes - r.reserve_bytes)))
+        if r is not None and (r.leader_id or not r.waits_for)
+        # Without a leader it may not have applied its log yet. Nobody must take the last copy for an empty one.
+        else (r.node_id, address, "waits", "?", "?", "?", bytes_text(max(0, r.free_bytes - r.reserve_bytes)))
         if r is not None else (names.get(address, "?"), address, "away", "", "", "", "") for address, r in found.items()
     ]  # fmt: skip
     columns = ["store", "address", "role", "objects", "size", "lacks", "room"]

@@ -25,7 +25,7 @@ log = structlog.get_logger()
 READS_AT_ONCE = 128
 LOST = (
     "Lost may be what only the two other replicas had committed, in their last moment: a table that was made then, "
-    "a new name, or an operator's change. Rows of all other tables are in the object store, and stay."
+    "a new name, or an operator's change. Of all other tables, the rows that the object store has stay."
 )
 
 

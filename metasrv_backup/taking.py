@@ -3,8 +3,8 @@
 For each region: its owner writes what it has in memory to files, the newest manifest is read, and each file that it
 names is copied, unless the last backup has it. What the files of any one manifest hold is a prefix of what the region
 acknowledged, so no log is needed. A file may be merged and deleted before it was copied: then a newer manifest names
-the merged one. A region that has nothing in memory is not flushed, and is left in peace where the last backup has its
-files.
+the merged one. A region that has nothing in memory is not flushed. A follower does not even read its manifest
+where the last backup has its files.
 
 A region that nobody flushes, since its datanode is lost, or since it is damaged, is made of what the store has: its
 files, and its log. That is all that it acknowledged, or else the beginning of it, with a sentence that says why.
@@ -27,7 +27,7 @@ from groundwork.core.table import Table
 from groundwork.objects.copying import fetch
 from groundwork.objects.manifests import newest_manifest
 from metasrv_backup.core.documents import Contents, Copy, File, KeptRegion, Record, Sum, copy_of, reusable
-from metasrv_backup.core.ports import Catalog, Cluster, Held, Logged, Logs
+from metasrv_backup.core.ports import Catalog, Cluster, Held, Logged, Logs, Settled
 from metasrv_backup.core.returning import moment
 from metasrv_backup.patience import PatientStore
 from metasrv_backup.shelf import Shelf
@@ -151,10 +151,8 @@ class Taking:
     async def _region(self, region_id: int) -> KeptRegion | None:
         """As its owner flushed it. Raises Unknown where none does, Damaged where the store has lost something of it."""
         before, settled = self._whole(region_id), self._held.settled.get(region_id)
-        if before is not None and settled is not None and settled.epoch < before.manifest.epoch:
-            settled = None  # an old route led to a former owner, whose clock is so slow that it has a lease still
-        if before is not None and settled is not None and before.manifest.version >= settled.version:
-            return replace(before, manifest=_with_epoch(before.manifest, settled.epoch))
+        if before is not None and settled is not None and self._is_unchanged(before.manifest, settled):
+            return before
         epoch = settled.epoch if settled is not None else await self._cluster.flush(region_id)
         missing, attempt = "", 0
         while epoch is not None:
@@ -178,6 +176,16 @@ class Taking:
                 self._summed_already[region_id] = found
                 return found
         return None
+
+    def _is_unchanged(self, kept: Manifest, settled: Settled) -> bool:
+        """Versions count only under one epoch: a cluster that began again from an older state uses them again.
+
+        A machine that was set back to a snapshot uses epochs again, too. So with `every` each manifest is read.
+        Later attempts do not repeat that, or they would never finish before a follower.
+        """
+        read = self._summed_already.get(kept.region)
+        trusted = not self._every or (read is not None and read.manifest.ssts == kept.ssts)
+        return trusted and kept.epoch == settled.epoch and kept.version >= settled.version
 
     async def _manifest_of(self, region_id: int) -> Manifest | None:
         """Raises Damaged where its owner has a newer one: then this is not all that was acknowledged."""
@@ -307,7 +315,7 @@ class Taking:
         if before is None or before.lacks or before.manifest.version != manifest.version or not self._is_there(before):
             return manifest
         more = len(before.manifest.ssts) - len(manifest.ssts)
-        return before.manifest if more < LOG_FILES_MAX else manifest
+        return before.manifest if more < LOG_FILES_MAX and before.manifest.epoch >= manifest.epoch else manifest
 
     def _earlier(self, region_id: int, tables: Mapping[int, Table], why: str) -> KeptRegion:
         """As the last backup has it, or else nothing of it."""

@@ -9,8 +9,9 @@ from sitestore.core import commands
 from sitestore.core.names import Names
 
 LOST = (
-    "Lost is what only the two other sites had: what they acknowledged in their last moment, and what this one "
-    "still had to copy. `metactl stores` says how much that is, once all three stores are up."
+    "Lost is what only the two other sites had. That is every row that they acknowledged since this site last heard "
+    "them, and no command can count those. A backup may have them: see `metactl restore --to`. Lost are also the "
+    "files that this site still had to copy. `metactl stores` counts these, once all three stores are up."
 )
 
 

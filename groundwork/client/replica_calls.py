@@ -167,16 +167,19 @@ class ReplicaCalls:
         raise Unknown(f"the list of tables has not ended after {PARTS_MAX:,} parts: they change faster than they come")
 
     async def events(
-        self, from_revision: int = 0, *, follow: bool = False, acts: bool = False
+        self, from_revision: int = 0, *, follow: bool = False, acts: bool = False, generation: int = 0
     ) -> AsyncIterator[admin_pb2.Event]:
         """What happened after a revision, or what operators did, going on at another replica when a stream breaks.
 
+        A generation above `generation` is told from its beginning, since it may use revisions again.
         With `follow` it ends only when these calls are closed. Raises as call() does.
         """
         turn = broken = told = 0  # `told` are the events of that revision which were heard: one may have many
         while not self.closed:
             skipped, after = told, from_revision - (1 if told else 0)
-            request = admin_pb2.EventsRequest(sender=self.sender, from_revision=after, follow=follow, acts=acts)
+            request = admin_pb2.EventsRequest(
+                sender=self.sender, from_revision=after, follow=follow, acts=acts, generation=generation
+            )
             address = self.addresses[turn % len(self.addresses)]
             turn += 1
             stream = admin_pb2_grpc.AdminStub(self.channel(address)).Events(
@@ -184,6 +187,9 @@ class ReplicaCalls:
             )
             try:
                 async for event in stream:
+                    if event.generation > generation > 0:
+                        skipped = told = 0
+                    generation = max(generation, event.generation)
                     if skipped and event.revision == from_revision:
                         skipped -= 1
                         continue

@@ -84,7 +84,11 @@ class NextGeneration:
         config = self._config
         for name in self.others:
             if _answers(config.peers[name]):
-                raise BadInput("peers", f"{name} answers: two of three are enough, so start this one instead")
+                raise BadInput(
+                    "peers",
+                    f"{name} answers: two of three are enough, so start this one instead. "
+                    f"But if {name} is a new host with an empty disk, stop it and type this again",
+                )
         shutil.rmtree(self.folder, ignore_errors=True)  # of an attempt that broke off
         with self._opened() as storage:
             try:

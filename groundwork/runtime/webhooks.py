@@ -21,7 +21,10 @@ class Endpoint:
     def __init__(self, url: str, within_s: float) -> None:
         try:
             parts = urlsplit(url)
+            if "@" in parts.netloc:
+                raise BadInput("url", "a user name or a password in it would not be sent: leave them out")
             self._secure, self.host, self._port = parts.scheme == "https", parts.hostname or "", parts.port
+            self.host.encode("idna")
         except ValueError as error:
             raise BadInput("url", f"{url!r} cannot be used: {error}") from error
         if parts.scheme not in ("http", "https") or not self.host or not (url.isascii() and url.isprintable()):

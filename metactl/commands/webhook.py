@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 import click
 
@@ -26,6 +27,17 @@ from metactl.traces import Failovers
 ATTEMPT_S = 10.0
 PAUSE_S_MIN, PAUSE_S_MAX = 1.0, 60.0
 REFUSED = frozenset({400, 409, 410, 413, 415, 422})  # what they say is of this event; all others pass, or are mended
+
+
+class Place(NamedTuple):
+    """Of an event among all. A generation that began from an older state uses revisions again."""
+
+    generation: int  # 0: not known, as in release 0.5
+    revision: int
+    number: float  # among the events of that revision, from 1 on
+
+    def is_after(self, other: "Place") -> bool:
+        return self > other if self.generation and other.generation else self[1:] > other[1:]
 
 
 def convince(host: str, what: str, tell: Callable[[], tuple[int, str]]) -> bool:
@@ -65,54 +77,55 @@ def webhook(
 ) -> None:
     """Tell URL what happened since the last time: each event is a signed POST, sent until it is taken."""
     receiver = Receiver(url, secret_file, ATTEMPT_S)
-    done, taken = _done(state)
-    revision = number = 0
+    done = _done(state)
     if not state.exists():  # where it cannot be made, that is said before anything is sent
-        _note(state, 0)
+        _note(state, Place(0, 0, 0))
     with connected(ctx) as client:
         tell_unseen(client, kinds, acts)
-        for event in _since(client, done, max(0, done - 1), follow, acts):
-            revision, number = event.revision, number + 1 if event.revision == revision else 1  # it may have many
-            if (revision, number) <= (done, taken):
+        for at, event in _since(client, done, max(0, done.revision - 1), follow, acts):
+            if not at.is_after(done):
                 continue
             if not kinds or event.kind in kinds:
-                which = "act" if acts else number  # of a revision: an operator's act is the only one of its own
-                event_id, body = f"{client.sender.cluster_id or 'metasrv'}-{revision}-{which}", _body(event)
-                convince(receiver.host, event_id, partial(_signed, receiver, event_id, body))
-            _note(state, revision, number)
+                whose = (client.sender.cluster_id or "metasrv") + (f"-g{at.generation}" if at.generation > 1 else "")
+                event_id = f"{whose}-{at.revision}-{'act' if acts else at.number}"  # a revision has one act at most
+                convince(receiver.host, event_id, partial(_signed, receiver, event_id, _body(event)))
+            _note(state, done := at)
 
 
-def _since(client: Metasrv, done: int, revision: int, follow: bool, acts: bool = False) -> Iterator[admin_pb2.Event]:
+def _since(
+    client: Metasrv, done: Place, revision: int, follow: bool, acts: bool = False
+) -> Iterator[tuple[Place, admin_pb2.Event]]:
     """The events after a revision that is before `done`, and a warning where those behind `done` may not be all."""
-    oldest, newest = 0, client.status().revision
-    if done > newest:
-        said = f"--state has revision {done}, and this cluster is at {newest}: nothing is told until it gets there"
+    at, last, newest = Place(0, 0, 0), done.revision, client.status().revision
+    if last > newest:
+        said = f"--state has revision {last}, and this cluster is at {newest}: nothing is told until it gets there"
+        said += ", unless it has begun a new generation" if done.generation else ""
         click.echo(f"{said}. If the cluster was restored, or is another one, delete that file", err=True)
-    for event in client.events(revision, follow, acts):
-        oldest = oldest or event.revision
-        if oldest == event.revision > done > 0:  # the one that was taken last is not kept any more
-            click.echo(f"some events after revision {done} may be missing: metasrv keeps the last 10,000", err=True)
-            oldest = done
-        yield event
+    for event in client.events(revision, follow, acts, done.generation):
+        if not at.revision and event.revision > last > 0:  # the one that was taken last is not kept any more
+            click.echo(f"some events after revision {last} may be missing: metasrv keeps the last 10,000", err=True)
+        first = Place(event.generation or at.generation or done.generation, event.revision, 1)
+        at = first if first._replace(number=0).is_after(at) else first._replace(number=at.number + 1)
+        yield at, event
 
 
 def _signed(receiver: Receiver, event_id: str, body: bytes) -> tuple[int, str]:
     return receiver.tell(event_id, int(time.time()), body)
 
 
-def _done(state: Path) -> tuple[int, float]:
-    """The revision up to which all was taken, and how many events of that one. Raises BadInput."""
+def _done(state: Path) -> Place:
+    """That of the last event that was taken. Raises BadInput."""
     try:
-        revision, _, number = (state.read_text().strip() if state.exists() else "0").partition(" ")
-        return int(revision), int(number) if number else math.inf
+        revision, *rest = map(int, state.read_text().split()) if state.exists() else [0]
     except ValueError as error:
         raise BadInput("--state", f"{state} has no revision in it: name a file of its own") from error
+    return Place(rest[1] if len(rest) > 1 else 0, revision, rest[0] if rest else math.inf)
 
 
-def _note(state: Path, revision: int, number: int = 0) -> None:
-    """All events up to there were taken; with `number`, only so many of that revision."""
+def _note(state: Path, done: Place) -> None:
+    """All events up to there were taken."""
     new = state.with_name(f"{state.name}.new")
-    new.write_text(f"{revision} {number}" if number else str(revision))
+    new.write_text(f"{done.revision} {done.number} {done.generation}")
     new.replace(state)
 
 
@@ -131,16 +144,16 @@ def _body(event: admin_pb2.Event) -> bytes:
 @click.pass_context
 def trace(ctx: click.Context, url: str, state: Path, follow: bool) -> None:
     """Send each failover as a trace to URL, a collector of OpenTelemetry, such as http://localhost:4318/v1/traces."""
-    collector, (done, _), sent = Endpoint(url, ATTEMPT_S), _done(state), 0
+    collector, done, sent = Endpoint(url, ATTEMPT_S), _done(state), 0
     try:
         with connected(ctx) as client:
             failovers = Failovers(client.sender.cluster_id)
-            for event in _since(client, done, 0, follow):  # those of before are needed, too: a failover has many
+            for at, event in _since(client, done, 0, follow):  # those of before are needed, too: a failover has many
                 spans = failovers.take(event)
-                if spans and event.revision > done:
+                if spans and at.is_after(done):
                     body = json.dumps(export_request("metasrv", spans)).encode()
                     sent += convince(collector.host, "a failover", partial(collector.post, body))
-                    _note(state, event.revision)
+                    _note(state, done := at)
     finally:
         click.echo(f"{counted(sent, 'trace')} sent to {collector.host}: one for each failover since the last time")
 

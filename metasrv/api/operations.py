@@ -82,19 +82,27 @@ class Admin(AdminServicer):
 
     async def Events(self, request: admin_pb2.EventsRequest, context: Any) -> AsyncIterator[admin_pb2.Event]:
         """The audit trail after from_revision, or what operators did; with `follow` as it grows."""
-        async for event in self.events(request.from_revision, request.follow, request.acts):
+        async for event in self.events(request.from_revision, request.follow, request.acts, request.generation):
             yield event
 
-    async def events(self, from_revision: int, follow: bool, acts: bool = False) -> AsyncIterator[admin_pb2.Event]:
+    async def events(
+        self, from_revision: int, follow: bool, acts: bool = False, generation: int = 0
+    ) -> AsyncIterator[admin_pb2.Event]:
         """As Events, for HTTP too."""
         with self._feeds.audit.reader() as feed, self._metrics.watchers.labels("events").track_inprogress():
             while not self._feeds.closing:
                 feed.take()
+                newest, fork = max(generation, self._machine.state.generation), 0
+                if 0 < generation < newest:
+                    fork = self._machine.forked_at(generation)
+                    from_revision = min(from_revision, fork - 1)
                 for count, event in enumerate(self._machine.events(from_revision + 1, acts), 1):
                     if count % EVENTS_IN_SLICE == 0:
                         await self._feeds.slices.next()
                     from_revision = max(from_revision, event.revision)
-                    yield event_to_wire(event)
+                    told = event_to_wire(event)
+                    told.generation = generation = newest if event.revision >= fork else generation
+                    yield told
                 if not follow:
                     return
                 await feed.wait(WAIT_MS)

@@ -8,7 +8,7 @@ import re
 import shlex
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Literal
+from typing import Literal, get_args
 
 from msgspec import Struct
 
@@ -54,7 +54,7 @@ def findings(
                 "down",
             )
         ]
-    return [
+    found = [
         *_leader(status),
         *_silent(status),
         *_regions(status),
@@ -76,6 +76,7 @@ def findings(
         *_releases(status),
         *_level(status),
     ]
+    return sorted(found, key=lambda one: get_args(Level).index(one.level))
 
 
 def well(status: admin_pb2.StatusReply) -> str:
@@ -348,12 +349,8 @@ def _certificates(ends_s: Mapping[str, float], now_s: float) -> Iterator[Finding
         if end_s < now_s + RENEW_S:
             days = (end_s - now_s) / DAY_S
             when = f"ends in {days:,.1f} days" if days > 0 else "has ended"
-            level: Level = "later" if days > 0 else "weak"
-            yield Finding(
-                f"the certificate of {whose} {when}",
-                "`metactl pki renew`, then copy the files to where the old ones are",
-                level,
-            )
+            cure = "`metactl pki renew`, then copy the files to where the old ones are"
+            yield Finding(f"the certificate of {whose} {when}", cure, "later" if days > 0 else "down")
 
 
 def _backups(status: admin_pb2.StatusReply, now_s: float) -> Iterator[Finding]:

@@ -92,6 +92,11 @@ class Machine:
         """The audit trail from a revision on, oldest first; or what operators did."""
         return [e for e in (self.state.acts if acts else self.state.audit) if e.revision >= from_revision]
 
+    def forked_at(self, generation: int) -> int:
+        """From this revision on, an older generation may have had other events. It is 0 where that is forgotten."""
+        begins = [event.revision for event in self.state.audit if event.kind == "bootstrap"]
+        return min(begins[generation - self.state.generation :], default=0)
+
     def snapshot(self) -> Iterator[bytes]:
         """The state as of this call, in slices; applies may go on between two slices without showing in them."""
         return snapshots.encode(self.state)

@@ -40,7 +40,8 @@ def told(found: Found, replicas: Sequence[Replica] = ()) -> str:
     if len(away) > 1:
         return f"nothing can be written or read until two sites answer: {why}"
     if answered and all(reply.waits_for and not reply.leader_id for reply in answered):
-        return f"nothing can be written or read until the stores have a leader: {why}"
+        empty = "" if away else "; if two have lost their disks, stop all three and see `metactl begin-again --help`"
+        return f"nothing can be written or read until the stores have a leader: {why}{empty}"
     if full and len(away) + sum(_is_full(reply) or bool(reply.waits_for) for reply in answered) > 1:
         return f"new objects are refused until two sites have room: {why}"
     # While one of a pair copies, what the witness has given up is in one site.

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from groundwork.core.ids import Count, Lane
+from groundwork.core.ids import Count, Lane, generation_of
 from groundwork.core.manifest import Manifest, Stay
 from metasrv_backup.core.documents import Move
 
@@ -82,6 +82,8 @@ def behind_files(manifest: Manifest, log: Sequence[tuple[Lane, Count]], moves: I
         return None
     stays, epoch = [replace(first, covered=max(first.covered, starts.get(first.lane, 0)))], manifest.epoch
     for move in sorted(moves, key=lambda move: move.epoch):
+        if generation_of(move.epoch) > generation_of(manifest.epoch):
+            break  # that one may have begun from an older state, and ended the stay before rows that were copied
         known = {stay.key: stay for stay in move.stays}
         last = known.get(stays[-1].key)
         if last is None:  # it is older than the backup, or nobody saw the way there

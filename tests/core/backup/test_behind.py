@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from groundwork.core.ids import Lane
+from groundwork.core.ids import Lane, first_token
 from groundwork.core.manifest import Manifest, Stay
 from groundwork.core.table import Schema, Table
 from metasrv_backup.core.behind import Piece, behind_files, piece_of, stays_of, up_to, without_gaps
@@ -66,3 +66,9 @@ def test_nothing_comes_back_from_behind_the_moment() -> None:
     manifest = _manifest(replace(A, end=40), B)
     assert up_to(manifest, {A.lane: 39}).stays == (A,)
     assert up_to(manifest, {A.lane: 40, B.lane: 3}) == manifest
+
+
+def test_a_new_generation_does_not_cut_off_what_was_copied() -> None:
+    """P1: it began from an older state, so it ends the stay early. Only the backups have the rows behind that."""
+    again = Move(1, first_token(2), (replace(A, end=20), replace(B, epoch=first_token(2))))
+    assert behind_files(_manifest(A), ((A.lane, 1),), [again]) == _manifest(A)

@@ -8,7 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from groundwork.core.errors import Refused
-from groundwork.core.manifest import Manifest, Sst, sst_key
+from groundwork.core.ids import first_token
+from groundwork.core.manifest import Manifest, Sst, manifest_key, sst_key
 from metasrv_backup.core.documents import Record
 from metasrv_backup.core.ports import Logged
 from metasrv_backup.pruning import prune
@@ -62,7 +63,35 @@ def test_a_former_owner_is_not_believed_that_nothing_has_changed(monkeypatch: py
             region.write()
         monkeypatch.setattr(world, "held", lambda _: asyncio.sleep(0, as_it_was))
 
-        assert (await world.take()).rows == len(world.regions)
+        assert (await world.take(world.shelf())).rows == len(world.regions)
+
+    run_sim(main())
+
+
+@pytest.mark.parametrize("how", ["followed", "without an owner", "from a snapshot"])
+@pytest.mark.parametrize("lost", [2, 5])
+def test_a_backup_after_beginning_again_has_the_new_rows(lost: int, how: str) -> None:
+    """P1: the last backup has versions of a manifest that the cluster has lost, and that it numbers again."""
+
+    async def main() -> None:
+        world = World(1)
+        for region in world.regions.values():
+            await region.move()
+        older = region.manifest
+        for _ in range(lost):
+            region.write()
+            await region.flush()
+        await world.take()
+        await world.store.delete([manifest_key(region.region, 2 + n) for n in range(lost)])
+        region.manifest, region.acknowledged = older, 0
+        if how != "from a snapshot":
+            region.epoch = first_token(2)
+            await region.move()
+        region.write()
+        await region.flush()
+        region.reached = how != "without an owner"
+
+        assert (await world.take(world.shelf() if how == "followed" else None)).rows == 1
 
     run_sim(main())
 

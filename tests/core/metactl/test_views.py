@@ -113,3 +113,12 @@ def test_a_witness_is_not_shown_as_a_site_that_has_everything() -> None:
     away, third = (line.split() for line in shown.get().splitlines()[-2:])
     assert away == ["store-1", "s1", "away"]
     assert "(witness)" in third and "nothing" not in third
+
+
+def test_a_store_without_a_leader_is_not_shown_as_empty() -> None:
+    """It has not applied its log yet, and may be the last copy."""
+    waiting = sitestore_pb2.StatusReply(node_id="store-1", waits_for="it hears no leader")
+    console = Console(width=200)
+    with console.capture() as shown:
+        console.print(views.of_stores({"s1": waiting}))
+    assert shown.get().splitlines()[-1].split()[:6] == ["store-1", "s1", "waits", "?", "?", "?"]

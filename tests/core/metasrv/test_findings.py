@@ -223,8 +223,8 @@ def test_certificates_and_stores() -> None:
     status = _status(replicas=[_host(1, frontends=[frontend]), _host(2, certificate_end_s=NOW_S + 3), _host(3)])
     found = findings(status, "no other site may be lost now: site-2 is away", ends_s, NOW_S)
     assert [one.what for one in found] == [
-        "of the stores, no other site may be lost now: site-2 is away",
         "the certificate of dn-2 has ended",
+        "of the stores, no other site may be lost now: site-2 is away",
         "the certificate of metasrv-2 ends in 0.0 days",
         "the certificate of dn-1 ends in 10.0 days",
         "the certificate of fe-1 ends in 20.0 days",

@@ -25,7 +25,7 @@ from metactl.local.layout import Layout, LocalTiming, plan_layout, ports_needed
 from metactl.local.ports import PortHolder
 from metactl.stores import statuses
 from metasrv.core.stores import told
-from tests.integration.cluster.metactl_runner import in_process
+from tests.integration.cluster.metactl_runner import in_process, metactl
 
 LEFT = 2  # the site that is left
 
@@ -59,7 +59,8 @@ def _ask(now: Running, *command: str) -> str:
     """What `metactl` says."""
     layout = now.cluster.layout
     named = ("--metasrv", ",".join(layout.metasrv_addresses), "--cluster-id", layout.cluster_id)
-    shown = in_process(layout.folder, *named, *command)
+    run = metactl if command[0] in ("backup", "restore") else in_process  # their connections end with the process
+    shown = run(layout.folder, *named, *command)
     assert shown.returncode == 0 or command == ("doctor",), shown  # that one exits with 1 where it found something
     return " ".join(shown.stdout.split())
 
@@ -178,6 +179,43 @@ def test_a_region_whose_move_the_last_store_has_missed_serves_again(tmp_path: Pa
         until("the region serves again", lambda: serving(now.client.routes("notes")))
         run_sql(now.frontend, "INSERT INTO notes VALUES ('after', 1)")
         assert run_sql(now.frontend, "SELECT k FROM notes ORDER BY k") == [["after"], ["before"]]
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_backups_and_events_that_were_ahead_of_the_last_site_go_on(tmp_path: Path) -> None:
+    """P1: that site was down before the disaster. So versions of manifests, and revisions, are used again."""
+    with _three_sites(tmp_path) as now:
+        store = ("backups", "--config", str(now.cluster.layout.config_path("dn-1")))
+
+        def flushed(key: str) -> None:
+            run_sql(now.frontend, f"INSERT INTO notes VALUES ('{key}', 1)")
+            run_sql(now.frontend, "ADMIN flush_table('notes')")
+
+        def revisions() -> list[int]:
+            return [status.revision if status else 0 for status in statuses(now.stores, None).values()]
+
+        run_sql(now.frontend, "CREATE TABLE notes (k STRING, ts TIMESTAMP TIME INDEX, PRIMARY KEY (k))")
+        flushed("before")
+        written, decided = max(revisions()), now.client.status().revision
+        until("all stores have that row", lambda: min(revisions()) >= written)
+        until("all know the table", lambda: min(r.applied_revision for r in now.client.status().replicas) >= decided)
+        now.cluster.kill([f"store-{LEFT}", f"metasrv-{LEFT}"])
+        for n in range(6):
+            flushed(f"lost {n}")
+        _ask(now, "backup", "create", *store)
+        _ask(now, "pause", "cluster", "--for=1m", "--yes")
+        events = now.client.events(follow=True)
+        lost = next(event for event in events if event.kind == "pause")
+
+        _lose_two_sites(now, lambda _: now.cluster.kill([f"dn-{LEFT}"]))
+        begun = next(event for event in events if event.generation == 2)
+        assert begun.kind == "bootstrap" and begun.revision <= lost.revision
+        until("the region serves again", lambda: serving(now.client.routes("notes")))
+        flushed("after")
+        _ask(now, "backup", "create", *store)
+        _ask(now, "restore", *store, "--table=notes", "--as=back", "--yes")
+        assert run_sql(now.frontend, "SELECT k FROM back ORDER BY k") == [["after"], ["before"]]
 
 
 def _begin_again(cluster: Cluster) -> None:

@@ -16,11 +16,12 @@ from click.testing import CliRunner
 
 from docs.reference import HERE
 from groundwork.client.replica_calls import ReplicaCalls
-from groundwork.core.errors import Refused
+from groundwork.core.errors import BadInput, Refused
 from groundwork.runtime.webhooks import Receiver
 from metactl.commands import webhook
 from metactl.main import cli
 from metasrv.config import VetoConfig
+from metasrv.core.commands import Bootstrap, Note, encode
 from tests.integration.agent.harness import hung_server
 from tests.integration.metasrv.world import CLUSTER, client, configs, datanode, eventually, replica, solo
 from tests.sim.admin import AdminClient
@@ -198,3 +199,28 @@ def test_an_event_for_a_receiver_that_hangs_is_not_taken(tmp_path: Path) -> None
     """The attempt ends without a status, so the event is sent again."""
     with hung_server() as address:
         assert Receiver(f"http://{address}/", _secret(tmp_path), 0.05).tell("1", 0, b"{}") == (0, "timed out")
+
+
+@pytest.mark.parametrize("lost", [0, 1, 50])
+async def test_a_new_generation_is_told_from_its_beginning(receiver: _Receiver, tmp_path: Path, lost: int) -> None:
+    """The receiver has heard `lost` revisions that the cluster has lost, and uses again. Ids are not used again."""
+    receiver.statuses += FIRST
+    state = tmp_path / "state"
+    async with solo(tmp_path) as (service, _):
+        await service.consensus.propose(encode(Note(kind="credit", sentence="before")), 20_000)
+        await service.consensus.propose(encode(Bootstrap(cluster_id=CLUSTER, generation=2)), 20_000)
+        begun = next(e.revision for e in reversed(service.machine.state.audit) if e.kind == "bootstrap")
+        state.write_text(f"{begun - 1 + lost} 1 1")
+        url = f"http://127.0.0.1:{receiver.server_port}/"
+        files = [f"--secret-file={_secret(tmp_path)}", f"--state={state}", "--kind=bootstrap"]
+        typed = [f"--metasrv={service.config.listen}", f"--cluster-id={CLUSTER}", "webhook", url, *files]
+        for _time in range(2):
+            assert (await asyncio.to_thread(CliRunner().invoke, cli, typed)).exit_code == 0
+        assert (receiver.taken, receiver.statuses) == ({f"{CLUSTER}-g2-{begun}-1": "bootstrap"}, [*FIRST, 204])
+
+
+@pytest.mark.parametrize("url", ["http://a..b/x", "http://ann:secret@host/"])
+def test_a_url_that_cannot_work_is_refused_at_once(url: str, tmp_path: Path) -> None:
+    with pytest.raises(BadInput) as refused:
+        Receiver(url, _secret(tmp_path), 1)
+    assert "secret" not in str(refused.value)

@@ -707,10 +707,13 @@ class EventsRequest(_message.Message):
     FROM_REVISION_FIELD_NUMBER: _builtins.int
     FOLLOW_FIELD_NUMBER: _builtins.int
     ACTS_FIELD_NUMBER: _builtins.int
+    GENERATION_FIELD_NUMBER: _builtins.int
     from_revision: _builtins.int
     follow: _builtins.bool
     acts: _builtins.bool
     """what operators did instead: `kind` is the operation, `sentence` the plan, `fields` who, arguments, outcome"""
+    generation: _builtins.int
+    """of the last event that was heard; 0: not known"""
     @_builtins.property
     def sender(self) -> _types_pb2.Sender: ...
     def __init__(
@@ -720,10 +723,11 @@ class EventsRequest(_message.Message):
         from_revision: _builtins.int = ...,
         follow: _builtins.bool = ...,
         acts: _builtins.bool = ...,
+        generation: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["sender", b"sender"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acts", b"acts", "follow", b"follow", "from_revision", b"from_revision", "sender", b"sender"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acts", b"acts", "follow", b"follow", "from_revision", b"from_revision", "generation", b"generation", "sender", b"sender"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -758,11 +762,14 @@ class Event(_message.Message):
     KIND_FIELD_NUMBER: _builtins.int
     SENTENCE_FIELD_NUMBER: _builtins.int
     FIELDS_FIELD_NUMBER: _builtins.int
+    GENERATION_FIELD_NUMBER: _builtins.int
     revision: _builtins.int
     wall_ms: _builtins.int
     kind: _builtins.str
     """suspect, clear, failover, serving, migration, handover, cancel, register, release, ..."""
     sentence: _builtins.str
+    generation: _builtins.int
+    """send it back with the revision: a higher one may use revisions again"""
     @_builtins.property
     def fields(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
     def __init__(
@@ -773,10 +780,11 @@ class Event(_message.Message):
         kind: _builtins.str = ...,
         sentence: _builtins.str = ...,
         fields: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        generation: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["fields", b"fields", "kind", b"kind", "revision", b"revision", "sentence", b"sentence", "wall_ms", b"wall_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["fields", b"fields", "generation", b"generation", "kind", b"kind", "revision", b"revision", "sentence", b"sentence", "wall_ms", b"wall_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

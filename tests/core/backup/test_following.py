@@ -53,14 +53,14 @@ def test_a_round_costs_what_changed() -> None:
 
 
 def _follow(
-    world: World, told: list[Record | str], gate: Gate | None = None, on_a_disk: bool = False
+    world: World, told: list[Record | str], gate: Gate | None = None, on_a_disk: bool = False, every_ms: int = EVERY_MS
 ) -> "asyncio.Task[None]":
     """One follower, until it is cancelled."""
     shelf = world.shelf(gate=gate, on_a_disk=on_a_disk)
     source, logs = PatientStore(world.store, world.clock, print), ObjectsLog(world.store, world.clock, InlineWorkers())
     archive = Archive(world, source, logs, shelf, Traffic(world.clock), world.clock)
     following = Following(lambda first: world.taking(shelf, not first), shelf, archive, world, world.clock, told.append)
-    return asyncio.create_task(following.run(Rule(1, recent=True), EVERY_MS))
+    return asyncio.create_task(following.run(Rule(1, recent=True), every_ms))
 
 
 def test_a_new_owner_is_not_waited_for() -> None:
@@ -297,5 +297,21 @@ def test_a_new_column_is_not_waited_for() -> None:
         await asyncio.sleep(10)
         assert len(told) == 2
         work.cancel()
+
+    run_sim(main())
+
+
+def test_a_nightly_backup_of_many_idle_regions_ends_beside_a_follower() -> None:
+    """Reading all their manifests takes longer than a round of the follower, so it must not be done at each attempt."""
+
+    async def main() -> None:
+        world = World(1, regions=40)
+        for region in world.regions.values():
+            await region.move()
+        following = _follow(world, [], every_ms=10_000)
+        await asyncio.sleep(10)
+        world.faults.latency_ms = (1_000.0, 1_000.0)
+        assert (await world.take()).regions == 80
+        following.cancel()
 
     run_sim(main())

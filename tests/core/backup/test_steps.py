@@ -92,7 +92,8 @@ def test_a_restore_dies_at_each_step() -> None:
     assert run_sim(main()) > 20
 
 
-def test_a_copy_that_was_lost_is_not_named_again() -> None:
+@pytest.mark.parametrize("readable", [True, False])
+def test_a_copy_that_was_lost_is_not_named_again(readable: bool) -> None:
     """The backup that copied it anew died before it was done: the next one names the new copy, and not the lost one."""
 
     async def main() -> None:
@@ -107,6 +108,10 @@ def test_a_copy_that_was_lost_is_not_named_again() -> None:
 
         with pytest.raises(Died):
             await world.taking(world.shelf(gate=dies)).run()
-        assert (await world.take()).rows == 6
+        if readable:
+            assert (await world.take()).rows == 6
+        else:  # it falls back on the last backup, except for the region whose copy is lost
+            await world.store.delete([key for key in world.live.objects if "/manifest/" in key])
+            assert 0 < (await world.take()).rows < 6
 
     run_sim(main())

@@ -63,7 +63,7 @@ class LanesHere(ObjectsLog):
         """As the port has it. Raises Trimmed for a lane that was never opened in this store, too."""
         opened, *_ = await self._places.fetch_run(lane, 0, 1, self._places.deadline_ms())
         if opened is None:
-            raise Trimmed(f"lane {lane} is not in the object store: its log is in Kafka, where only datanodes read it")
+            raise Trimmed(f"lane {lane} is not in the object store: if its log is in Kafka, only datanodes read it")
         async for chunk in super().read(lane, start, end):
             yield chunk
 
@@ -186,14 +186,14 @@ class World:
         store = open_object_store(found.object_store, self.workers, found.tls)
         routes = RouteClient(addresses, found.cluster_id, settings.tls, self.clock)
         patient = PatientStore(store, self.clock, self._waits)
-        cluster = RunningCluster(routes, settings.tls, self.clock, who(), _say)
+        check = partial(_check_same, path, found)
+        cluster = RunningCluster(routes, settings.tls, self.clock, who(), _say, check)
         await routes.start()
         try:
             await routes.ready(1000 * settings.deadline_s)
             await check_begun(patient, found.cluster_id)
             lanes = LanesHere(store, self.clock, self.workers)
             room = partial(_room, found.object_store, settings.tls)
-            check = partial(_check_same, path, found)
             yield Surroundings(cluster, found.cluster_id, patient, lanes, partial(_without, store, found), room, check)
         finally:
             await cluster.close()

@@ -184,7 +184,10 @@ class KeptLog:
                     start += 1
             if start < piece.end:
                 break
-        if start != end and start < last.wanted:
+        # Nobody knows when the commits of a gap were written, unless one before it was too late already.
+        too_late = any(piece.start <= start and piece.end > last.position for piece in known)
+        at_gap = not too_late and any(piece.start > start for piece in known)
+        if start != end and (start < last.wanted or at_gap):
             raise Trimmed(f"what lane {lane} had at position {start} is gone from the backups, or was altered")
 
     async def newest_ms(self, record: Record) -> int:

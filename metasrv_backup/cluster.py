@@ -9,7 +9,7 @@ import grpc.aio
 
 from groundwork.client.routes import STALL_MS, RouteClient
 from groundwork.core.database import Database, View
-from groundwork.core.errors import MetasrvError, Unknown
+from groundwork.core.errors import BadInput, MetasrvError, Unknown
 from groundwork.core.ids import Lane, Locality, region_text
 from groundwork.core.ports import Clock
 from groundwork.core.routes import Phase, Route
@@ -45,9 +45,14 @@ class RunningCluster:
     """See the module docstring. To be used on the event loop that started it."""
 
     def __init__(
-        self, routes: RouteClient, tls: TlsConfig | None, clock: Clock, who: str, tell: Callable[[str], None]
-    ) -> None:
-        """`routes` was started, and is ready. `who` asks, and `tell` gets what it should know."""
+        self, routes: RouteClient, tls: TlsConfig | None, clock: Clock, who: str, tell: Callable[[str], None],
+        check_store: Callable[[], None] = lambda: None,
+    ) -> None:  # fmt: skip
+        """`routes` was started, and is ready. `who` asks, and `tell` gets what it should know.
+
+        `check_store` raises where the cluster has moved to another object store since.
+        """
+        self._check_store = check_store
         self._routes, self._tls, self._clock, self._who, self._tell = routes, tls, clock, who, tell
         self._channels: dict[str, grpc.aio.Channel] = {}
         self._waited = False  # for an owner, in vain, since it was last asked what is settled
@@ -67,6 +72,8 @@ class RunningCluster:
             for _ in self._routes.calls.addresses[1:]:
                 self._routes.calls.prefer_next()
                 reply = max(reply, await self._tables(), key=lambda one: one.revision)
+        if reply.closed:
+            raise BadInput("--metasrv", "this cluster was given up, and its tables go on elsewhere: do this there")
         self._listed = reply.revision
         return Catalog(
             {told.table_id: table_from_wire(told) for told in reply.tables},
@@ -78,7 +85,7 @@ class RunningCluster:
         revision, until_ms = self._routes.revision, self._clock.now_ms() + ASK_MS
         while True:
             reply = await self._routes.calls.tables(ASK_MS)
-            if reply.revision >= revision:
+            if reply.revision >= min(revision, self._routes.revision or revision):  # a cluster may be set back
                 return reply
             if self._clock.now_ms() > until_ms:
                 raise Unknown(f"no replica of metasrv that answers has come to revision {revision}: its tables are old")
@@ -245,6 +252,9 @@ class RunningCluster:
     async def restore_table(self, table: Table) -> None:
         """Raises Unknown where a region does not serve within OPEN_MS_MAX."""
         until_ms = self._clock.now_ms() + OPEN_MS_MAX
+        # If the old home answers this, a move will take the files along. If the new one does, the check sees it.
+        await self._routes.calls.operate("restore-table", {"table": table}, self._who, ASK_MS, dry_run=True)
+        self._check_store()
         await self._routes.calls.operate("restore-table", {"table": table}, self._who, ASK_MS)
         closed = set(table.region_ids)
         while closed:

@@ -87,21 +87,27 @@ class Restoring:
         views = {(database.name, view.name) for database in catalog.databases.values() for view in database.views}
         taken = [f"table {title(one.table)}" for one in wanted if title(one.table) in others]
         taken += (f"view {title(one.table)}" for one in wanted if (one.table.database, one.table.name) in views)
+        coming = {(database.name, view.name) for database in databases for view in database.views}
+        taken += (f"table {title(one)}" for one in catalog.tables.values() if (one.database, one.name) in coming)
         if taken:
             raise Refused("exists", f"there is a {taken[0]} already: have it come back under another name, by --as")
         return bool(own)
 
     async def run(self, wanted: Sequence[Return], databases: Sequence[Database]) -> None:
-        """Bring these back, and these databases with their views. One that has tables keeps its own time to live.
+        """Bring these back, and these databases with their views.
 
+        A database that has tables, or a time to live, stays as it is. Tables keep theirs, whatever their database has.
         Raises Damaged at the end where files were altered: the tables that need them are left out, the others are back.
         """
         self._progress = Restored(0, len(wanted), 0, sum(one.bytes for one in wanted))
-        filled = {table.database for table in (await self._cluster.catalog()).tables.values()}
+        catalog = await self._cluster.catalog()
+        filled = {table.database for table in catalog.tables.values()}
+        ttls = {name: database.ttl_ms for name, database in catalog.databases.items()}
         for database in databases:
-            if database.name not in filled:
+            if database.name not in filled and not ttls.get(database.name):
                 await self._cluster.add_database(database)
-        waiting, damaged = iter(wanted), list[str]()
+                ttls[database.name] = database.ttl_ms
+        waiting, damaged = (one.under(ttls.get(one.table.database, 0)) for one in wanted), list[str]()
 
         async def work() -> None:
             for one in waiting:

@@ -92,7 +92,12 @@ class Taking:
         self._held = await self._cluster.held(region_ids)
         regions = await self._all(region_ids, before.tables)
         catalog = await self._catalog_behind(regions)
-        contents = _contents(catalog, regions)
+        if before.tables.keys() - catalog.tables.keys():  # a new table may have taken the rows of a dropped one
+            new = [r for key, table in catalog.tables.items() if key not in before.tables for r in table.region_ids]
+            self._progress = self._progress._replace(of_regions=len(region_ids) + len(new))
+            regions |= await self._all(new, catalog.tables)
+            catalog = await self._catalog_behind(regions)
+        contents = catalog.contents(regions)
         record = self._record(contents, began_ms)
         await self._shelf.finish(record, contents, self._newest)
         await self._cluster.note(record)
@@ -370,17 +375,6 @@ class Taking:
 
 class _Gone(Exception):
     """A file that a manifest names is not there any more."""
-
-
-def _contents(catalog: Catalog, regions: Mapping[int, KeptRegion]) -> Contents:
-    """The tables of which every region is there. The others were made or dropped meanwhile."""
-
-    def whole(table: Table) -> bool:
-        return all(region_id in regions for region_id in table.region_ids)
-
-    tables = tuple(table for _, table in sorted(catalog.tables.items()) if whole(table))
-    kept = tuple(regions[region_id] for table in tables for region_id in table.region_ids)
-    return Contents(tables, tuple(database for _, database in sorted(catalog.databases.items())), kept)
 
 
 def _with_epoch(manifest: Manifest, epoch: int) -> Manifest:

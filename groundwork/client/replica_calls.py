@@ -161,7 +161,9 @@ class ReplicaCalls:
             part = await self.call(lambda c: catalog_pb2_grpc.CatalogStub(c).ListTables, request, deadline_ms)
             if not part.more:
                 tables = sorted([*part.tables, *(known[one] for one in part.unchanged)], key=lambda t: t.table_id)
-                return catalog_pb2.ListTablesReply(revision=part.revision, tables=tables, databases=part.databases)
+                return catalog_pb2.ListTablesReply(
+                    revision=part.revision, tables=tables, databases=part.databases, closed=part.closed
+                )
             for table in part.tables:
                 known[table.table_id], request.known[table.table_id] = table, table.schema_version
         raise Unknown(f"the list of tables has not ended after {PARTS_MAX:,} parts: they change faster than they come")

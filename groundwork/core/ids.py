@@ -33,6 +33,11 @@ def generation_of(token: int) -> int:
     return token >> TOKEN_COUNTER_BITS
 
 
+def token_at(generation: int, wall_ms: int) -> int:
+    """A token that grows with the time, by about 60 a second. It leaves at least half of its generation's tokens."""
+    return first_token(generation) + wall_ms // 16 % (1 << TOKEN_COUNTER_BITS - 1)
+
+
 def region_id(table_id: int, partition: int) -> int:
     """The id of one partition of a table. Ids are never used again."""
     return table_id << REGION_PARTITION_BITS | partition

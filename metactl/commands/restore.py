@@ -102,6 +102,8 @@ def restore(ctx: click.Context, place: str, number: int | None, to_ms: int | Non
             behind = ", and the log behind them" if log else ""
             said = f"{_described(wanted)}{behind}, {_as_of(record, as_of_ms, to_ms)}, into cluster {there.cluster_id}"
             click.echo(f"plan: {said}", err=settings(ctx).output == "json")
+            if log:
+                click.echo(_catalog_of(record), err=settings(ctx).output == "json")
             if goes_on:  # a trial would copy what is there already once more, and room may be what it ran out of
                 click.echo("it goes on where it was interrupted", err=settings(ctx).output == "json")
             else:
@@ -139,6 +141,12 @@ def _as_of(record: "Record", as_of_ms: int, to_ms: int | None) -> str:
         return said
     apart = f"up to {record.clocks.apart_ms:,} ms" if record.clocks is not None else "nobody knows how much"
     return f"{said} ({(to_ms - as_of_ms) / 1000:,.1f} s before {moment(to_ms)}; clocks differed by {apart})"
+
+
+def _catalog_of(record: "Record") -> str:
+    from metasrv_backup.core.returning import moment
+
+    return f"names, columns and views are as they were at {moment(record.ended_ms)} UTC, in backup {record.number}"
 
 
 def _say_expired(tables: Sequence[str], err: bool) -> None:

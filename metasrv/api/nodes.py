@@ -8,7 +8,7 @@ import structlog
 
 from groundwork.core import reports
 from groundwork.core.errors import BadInput, Refused, Unknown
-from groundwork.core.ids import Lane, Locality, check_node_id
+from groundwork.core.ids import Lane, Locality, check_node_id, generation_of, token_at
 from groundwork.core.orders import Order, Orders, TrimOrder
 from groundwork.core.reports import Serving, Stopped
 from groundwork.core.table import Table
@@ -40,6 +40,7 @@ class Nodes(NodesServicer):
     def __init__(self, parts: Parts) -> None:
         self._machine, self._proposer, self._forwarder = parts.machine, parts.proposer, parts.forwarder
         self._book, self._feeds, self._metrics = parts.book, parts.feeds, parts.metrics
+        self._skips_tokens = parts.config.state == "store"  # a standalone, once after its start
         self._reports: Batcher[reports.Report, int] = Batcher(self._commit_reports, REPORTS_MAX, REPORTS_WAITING_MAX)
         # A region is without an owner that serves until these are committed: they wait for no commit that is in flight.
         self._prompt: Batcher[reports.Report, int] = Batcher(
@@ -92,6 +93,8 @@ class Nodes(NodesServicer):
         for _ in range(REGISTER_TRIES):
             if self._machine.state.closed:
                 raise Unknown("the metadata were given up here, and go on elsewhere")
+            if self._skips_tokens and self._machine.state.nodes:
+                await self._skip_tokens()
             command = self._registration(request, node_id)
             outcome = await self._proposer.propose(command)
             if not outcome.refused:
@@ -106,6 +109,12 @@ class Nodes(NodesServicer):
         return nodes_pb2.RegisterReply(
             incarnation=outcome.value, lease_ms=config.lease_ms, beat_ms=config.beat_ms, revision=outcome.revision
         )
+
+    async def _skip_tokens(self) -> None:
+        """Its folder may be an older copy. Lanes and files must not get names that backups have from the time since."""
+        token = token_at(generation_of(self._machine.state.next_token), self._proposer.clock.wall_ms())
+        await self._proposer.propose(commands.ReserveTable(newest_token=token))
+        self._skips_tokens = False
 
     def _registration(self, request: nodes_pb2.RegisterRequest, node_id: str) -> commands.Register:
         state = self._machine.state

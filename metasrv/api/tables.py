@@ -86,6 +86,7 @@ class Catalog(CatalogServicer):
         """All tables, or a part of those that the caller lacks."""
         state, known = self._machine.state, dict(request.known)
         reply, databases = catalog_pb2.ListTablesReply(revision=state.revision), databases_told(state)
+        reply.closed = bool(state.closed)
         unchanged, size, rested_at = list[int](), 0, 0
         for table in live_tables(state):  # these records do not change, so all are of that revision
             if known.get(table.table_id) == table.schema.version:

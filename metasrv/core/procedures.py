@@ -42,6 +42,7 @@ RETRY_MS_MAX = 60_000
 MOVE_AGAIN_MS = 5_000
 TRIM_LANES_MAX = 64  # in trim_every_ms
 TRIM_REGIONS_MAX = 500  # a step begins no further lane after so many regions, so that it stays short
+TRIM_GRACE_MS = 5_000  # where backups copy the log, which they do each second
 HOPELESS = ("trimmed", "damaged")  # an operator decides
 TIMES_BEFORE_LANE_ENDS = 3
 LANE_ENDS_EVERY_MS = 60_000
@@ -56,6 +57,7 @@ class Procedures:
         self._first_seen: dict[Hashable, float] = {}
         self._trimmed_ms = 0.0
         self._trim_seen: dict[Lane, int] = {}
+        self._trim_held: dict[Lane, tuple[int, float]] = {}  # a limit within its grace, and when it was found
         self._trim_next: deque[Lane] = deque()  # chosen, and not looked at yet
         self._trim_last: Lane | None = None  # looked at last: the next are those behind it
         self._lane_ended_ms: float | None = None
@@ -226,13 +228,27 @@ class Procedures:
             self._trim_last, regions = lane, regions + len(state.staying.get(lane, ()))
             record, limit = state.lanes[lane], state.trim_limit(lane)
             if limit > record.trim:
-                points.append(TrimPoint(lane, limit))  # looked at again until it is committed: a proposal may get lost
+                limit = self._after_grace(lane, limit, now_ms) if "log" in state.backups else limit
+                if limit > record.trim:  # looked at again until it is committed: a proposal may get lost
+                    points.append(TrimPoint(lane, limit))
             else:
+                self._trim_held.pop(lane, None)
                 self._trim_seen[lane] = record.changed
         if not points:
             return []
         said = f"{len(points)} lanes can be trimmed"
         return [Decision("trim", said, Trim(points=tuple(sorted(points, key=lambda p: p.lane))))]
+
+    def _after_grace(self, lane: Lane, limit: int, now_ms: float) -> int:
+        """How far the lane may be trimmed now. What was flushed a moment ago may not have been copied yet."""
+        held, since_ms = self._trim_held.setdefault(lane, (limit, now_ms))
+        if now_ms - since_ms < TRIM_GRACE_MS:
+            return 0
+        if limit > held:
+            self._trim_held[lane] = limit, now_ms
+        else:
+            del self._trim_held[lane]
+        return min(held, limit)
 
     def _lanes_to_look_at(self, state: ClusterState) -> list[Lane]:
         """Some of those that changed since, in turn: lanes that change all the time leave the others theirs."""

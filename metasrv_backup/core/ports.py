@@ -7,7 +7,7 @@ from groundwork.core.database import Database, View
 from groundwork.core.ids import Lane
 from groundwork.core.manifest import Manifest
 from groundwork.core.table import Table
-from metasrv_backup.core.documents import Clocks, Record, Sum
+from metasrv_backup.core.documents import Clocks, Contents, KeptRegion, Record, Sum
 
 
 class Catalog(NamedTuple):
@@ -15,6 +15,12 @@ class Catalog(NamedTuple):
 
     tables: Mapping[int, Table]
     databases: Mapping[str, Database]
+
+    def contents(self, regions: Mapping[int, KeptRegion]) -> Contents:
+        """The tables of which every region is there. The others were made or dropped meanwhile."""
+        tables = tuple(one for _, one in sorted(self.tables.items()) if all(r in regions for r in one.region_ids))
+        kept = tuple(regions[region_id] for table in tables for region_id in table.region_ids)
+        return Contents(tables, tuple(database for _, database in sorted(self.databases.items())), kept)
 
 
 class Settled(NamedTuple):

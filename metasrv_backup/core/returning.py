@@ -21,6 +21,10 @@ class Return(NamedTuple):
     table: Table
     regions: tuple[KeptRegion, ...]
 
+    def under(self, ttl_ms: int) -> "Return":
+        """In a database with that time to live. Where the table has another one, that is its own from now on."""
+        return self if self.table.ttl_ms == ttl_ms else Return(replace(self.table, own_ttl=True), self.regions)
+
     @property
     def files(self) -> list[File]:
         """All that it needs."""

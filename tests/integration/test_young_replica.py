@@ -5,9 +5,9 @@ import asyncio
 import pytest
 
 from groundwork.client.routes import RouteClient
-from groundwork.core.errors import Unknown
+from groundwork.core.errors import BadInput, Unknown
 from groundwork.core.ids import Lane
-from groundwork.core.table import Column, ColumnRole
+from groundwork.core.table import Column, ColumnRole, Schema, Table
 from metactl.asking import Metasrv
 from metasrv.core import commands
 from metasrv_backup.cluster import RunningCluster
@@ -86,3 +86,27 @@ async def test_an_operator_sees_what_he_changed() -> None:
         finally:
             await asyncio.to_thread(changing.close)
             await asyncio.to_thread(looking.close)
+
+
+async def test_backups_and_restores_end_where_the_cluster_has_left() -> None:
+    """P1: a table is not made where its files went to a former store. Tables that were given up are not listed."""
+
+    def moved() -> None:
+        raise BadInput("--config", "it names another object store")
+
+    async with replica() as old:
+        await old.register("dn-1")
+        routes = RouteClient([old.address], CLUSTER_ID, None, old.clock)
+        cluster = RunningCluster(routes, None, old.clock, "backup", lambda _: None, moved)
+        await routes.start()
+        try:
+            await routes.ready()
+            with pytest.raises(BadInput, match="another object store"):
+                await cluster.restore_table(Table(await cluster.reserve_table(0), "cpu", Schema(1, COLUMNS)))
+            assert not (await cluster.catalog()).tables
+            await old.proposer.commit(commands.Close(closed=True))
+            with pytest.raises(BadInput, match="given up"):
+                await cluster.catalog()
+        finally:
+            await cluster.close()
+            await routes.stop()

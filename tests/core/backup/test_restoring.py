@@ -318,3 +318,25 @@ def test_a_backup_has_nothing_later_than_the_moment() -> None:
     assert [Clocks(*pair).apart_ms for pair in ((1_990, 2_010), (-5_010, -4_990), (-3, 4))] == [2_010, 5_010, 7]
     with pytest.raises(BadInput, match="the first that there is was complete at 1970-01-01 00:00:10 UTC"):
         complete_at([first, ahead], 9_999, 99_000)
+
+
+@pytest.mark.parametrize("ttl_ms", [0, 9_000])
+def test_a_time_to_live_is_neither_overwritten_nor_hidden(ttl_ms: int) -> None:
+    """The database that is there keeps the one that somebody gave it. Tables that differ show theirs."""
+
+    async def main() -> None:
+        world = World(1)
+        for region in world.regions.values():
+            await region.move()
+        record, target = await world.take(), Target(world)
+        contents = await world.shelf().contents(record)
+        tables = tuple(replace(table, ttl_ms=1_000) for table in contents.tables)
+        target.databases["public"] = Database("public", ttl_ms=ttl_ms)
+        await target.restore(record, replace(contents, tables=tables, databases=(Database("public", ttl_ms=1_000),)))
+        assert target.databases["public"].ttl_ms == (ttl_ms or 1_000)
+        assert {(table.ttl_ms, table.own_ttl) for table in target.tables.values()} == {(1_000, bool(ttl_ms))}
+        view = Contents((), (Database("public", views=(View("lasting", "SELECT 1"),)),), ())
+        with pytest.raises(Refused, match="there is a table lasting already"):
+            await target.restore(record, view, whole=False)
+
+    run_sim(main())

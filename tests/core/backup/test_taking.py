@@ -11,7 +11,7 @@ from groundwork.core.errors import Refused
 from groundwork.core.ids import first_token
 from groundwork.core.manifest import Manifest, Sst, manifest_key, sst_key
 from metasrv_backup.core.documents import Record
-from metasrv_backup.core.ports import Logged
+from metasrv_backup.core.ports import Catalog, Logged
 from metasrv_backup.pruning import prune
 from tests.core.backup.world import World
 from tests.sim.clock import run_sim
@@ -243,5 +243,23 @@ def test_a_region_that_comes_back_while_its_log_is_read_has_no_hole() -> None:
             region.reached = False
         record = await world.take()
         assert world.rows(await world.shelf().contents(record), world.left) == [1, 2, 3]
+
+    run_sim(main())
+
+
+def test_a_table_that_replaces_another_meanwhile_is_in_the_backup(monkeypatch: pytest.MonkeyPatch) -> None:
+    """P1: rows are copied into a new table, and the old one is dropped. The backup must not lack both."""
+
+    async def main() -> None:
+        world = World(1)
+        for region in world.regions.values():
+            await region.move()
+            region.write()
+        ids = iter([2])
+        monkeypatch.setattr(
+            world, "catalog", lambda: asyncio.sleep(0, Catalog({(n := next(ids, 1)): world.tables[n]}, {}))
+        )
+        record = await world.take()
+        assert (record.tables, record.rows) == (1, 2)
 
     run_sim(main())

@@ -15,7 +15,7 @@ from groundwork.core.routes import Phase
 from groundwork.core.table import Schema, Table
 from metasrv.core import commands as c
 from metasrv.core.commands.trim import LANES_KEPT
-from metasrv.core.procedures import TRIM_LANES_MAX, TRIM_REGIONS_MAX
+from metasrv.core.procedures import TRIM_GRACE_MS, TRIM_LANES_MAX, TRIM_REGIONS_MAX
 from metasrv.core.replicated.audit import Outcome
 from metasrv.core.replicated.orders import trim_orders_of
 from metasrv.core.replicated.records import RegionRecord
@@ -346,3 +346,22 @@ def test_lanes_before_a_new_generation_stay_until_every_region_has_flushed() -> 
         assert ordered() == []
         flush(region_id, Stay(was.lane, was.epoch, 1, 9, 9))
     assert ordered() == [9, 9]
+
+
+def test_a_follower_has_time_to_copy_what_was_flushed() -> None:
+    """P1: a lane that is flushed each second is trimmed some seconds behind that, and in the end all the way."""
+    world = World()
+    world.add("dn-1", "site-1/zone-a")
+    world.run(600)
+    world.create_table("cpu", 1)
+    world.run(300)
+    world.propose(c.NoteBackup(kind="log", number=1, ended_ms=world.wall, took_ms=0))
+    state = world.machine.state
+    [(region_id, r)] = state.regions.items()
+    for second in range(30):
+        stay = Stay(r.lane, r.stay_epoch, 0, None, second)
+        world.propose(c.Reports(items=(Covered("dn-1", r.lane.incarnation, region_id, r.epoch, (stay,)),)))
+        world.run(1_000)
+        assert second - 15 <= state.lanes[r.lane].trim <= max(0, second - TRIM_GRACE_MS // 1_000)
+    world.run(15_000)
+    assert state.lanes[r.lane].trim == 29

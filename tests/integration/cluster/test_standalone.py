@@ -100,6 +100,29 @@ def test_it_moves_to_a_shared_store(tmp_path: Path) -> None:
             assert hosts(address) == ["a", "b"]
 
 
+@pytest.mark.long
+def test_a_backup_of_a_folder_that_was_set_back_has_its_new_rows(tmp_path: Path) -> None:
+    """P1: twice it starts from the same copy, and does the same. Its files must not get the same names."""
+    data, copy, kept = tmp_path / "data", tmp_path / "copy", str(tmp_path / "kept")
+    address, start = prepared(data)
+    for host in ("base", "old", "new"):
+        (tmp_path / "context.json").unlink(missing_ok=True)
+        with start() as process:
+            until("it listens", (tmp_path / "context.json").exists)
+            http(address, "/v1/influxdb/write?db=public", f"cpu,host={host} v=1")
+            assert metactl(tmp_path, "backup", "create", kept).returncode == 0
+            if host == "new":
+                http(address, "/v1/sql", "sql=ALTER TABLE cpu RENAME TO live")
+                assert metactl(tmp_path, "restore", kept, "--table=cpu", "--yes").returncode == 0
+                assert hosts(address) == ["base", "new"]
+            process.send_signal(signal.SIGTERM)
+            assert process.wait(30) == 0
+        if host == "base":
+            shutil.copytree(data, copy)
+        shutil.rmtree(data)
+        shutil.copytree(copy, data)
+
+
 class Writer(threading.Thread):
     """Writes one row after the other until it is refused; `acked` are those that were acknowledged."""
 

@@ -144,6 +144,20 @@ async def test_a_copy_that_was_altered_is_told(bucket: Bucket) -> None:
     assert (await kept.rows(lacks="is gone from the backups, or was altered"))[S] == [3.0]
 
 
+async def test_a_moment_within_a_gap_is_told(bucket: Bucket) -> None:
+    """P1: all that was copied behind the gap is later than the moment. One well before the gap lacks nothing."""
+    kept, moments = await _kept(bucket), list[int]()
+    for value in (3.0, 4.0, 5.0, 6.0):
+        await kept.node.put(5, [("h", int(value), value)], S)
+        await kept.archive.copy()
+        moments.append(kept.node.clock.wall_ms())
+        await kept.node.clock.sleep(10)
+    await kept.node.kill()
+    del kept.place.objects[sorted(key for key in kept.place.objects if key.startswith("log/"))[-2]]
+    assert (await kept.rows(moments[0]))[S] == [3.0]
+    assert (await kept.rows(moments[2], lacks="is gone from the backups"))[S] == [3.0, 4.0]
+
+
 async def test_a_log_that_is_pruned_during_a_restore_is_told(bucket: Bucket) -> None:
     """P1: the plan named a moment behind the backup, and the log is read only when all files are copied."""
     kept = await _kept(bucket)

@@ -565,9 +565,12 @@ class ListTablesReply(_message.Message):
     DATABASES_FIELD_NUMBER: _builtins.int
     MORE_FIELD_NUMBER: _builtins.int
     UNCHANGED_FIELD_NUMBER: _builtins.int
+    CLOSED_FIELD_NUMBER: _builtins.int
     revision: _builtins.int
     more: _builtins.bool
     """ask again, with these tables among the known ones"""
+    closed: _builtins.bool
+    """the metadata were given up here, and may have changed elsewhere since"""
     @_builtins.property
     def tables(self) -> _containers.RepeatedCompositeFieldContainer[_types_pb2.Table]: ...
     @_builtins.property
@@ -586,10 +589,11 @@ class ListTablesReply(_message.Message):
         databases: _abc.Iterable[_types_pb2.Database] | None = ...,
         more: _builtins.bool = ...,
         unchanged: _abc.Iterable[_builtins.int] | None = ...,
+        closed: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["databases", b"databases", "more", b"more", "revision", b"revision", "tables", b"tables", "unchanged", b"unchanged"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["closed", b"closed", "databases", b"databases", "more", b"more", "revision", b"revision", "tables", b"tables", "unchanged", b"unchanged"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

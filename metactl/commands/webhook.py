@@ -32,12 +32,9 @@ REFUSED = frozenset({400, 409, 410, 413, 415, 422})  # what they say is of this 
 class Place(NamedTuple):
     """Of an event among all. A generation that began from an older state uses revisions again."""
 
-    generation: int  # 0: not known, as in release 0.5
+    generation: int
     revision: int
     number: float  # among the events of that revision, from 1 on
-
-    def is_after(self, other: "Place") -> bool:
-        return self > other if self.generation and other.generation else self[1:] > other[1:]
 
 
 def convince(host: str, what: str, tell: Callable[[], tuple[int, str]]) -> bool:
@@ -83,7 +80,7 @@ def webhook(
     with connected(ctx) as client:
         tell_unseen(client, kinds, acts)
         for at, event in _since(client, done, max(0, done.revision - 1), follow, acts):
-            if not at.is_after(done):
+            if at <= done:
                 continue
             if not kinds or event.kind in kinds:
                 whose = (client.sender.cluster_id or "metasrv") + (f"-g{at.generation}" if at.generation > 1 else "")
@@ -99,13 +96,13 @@ def _since(
     at, last, newest = Place(0, 0, 0), done.revision, client.status().revision
     if last > newest:
         said = f"--state has revision {last}, and this cluster is at {newest}: nothing is told until it gets there"
-        said += ", unless it has begun a new generation" if done.generation else ""
+        said += ", unless it has begun a new generation"
         click.echo(f"{said}. If the cluster was restored, or is another one, delete that file", err=True)
     for event in client.events(revision, follow, acts, done.generation):
         if not at.revision and event.revision > last > 0:  # the one that was taken last is not kept any more
             click.echo(f"some events after revision {last} may be missing: metasrv keeps the last 10,000", err=True)
         first = Place(event.generation or at.generation or done.generation, event.revision, 1)
-        at = first if first._replace(number=0).is_after(at) else first._replace(number=at.number + 1)
+        at = first if first > at else first._replace(number=at.number + 1)
         yield at, event
 
 
@@ -119,13 +116,13 @@ def _done(state: Path) -> Place:
         revision, *rest = map(int, state.read_text().split()) if state.exists() else [0]
     except ValueError as error:
         raise BadInput("--state", f"{state} has no revision in it: name a file of its own") from error
-    return Place(rest[1] if len(rest) > 1 else 0, revision, rest[0] if rest else math.inf)
+    return Place(rest[1] if len(rest) > 1 else 1, revision, rest[0] if rest else math.inf)
 
 
 def _note(state: Path, done: Place) -> None:
-    """All events up to there were taken."""
+    """All events up to there were taken. In the first generation, release 0.5 can read the file, too."""
     new = state.with_name(f"{state.name}.new")
-    new.write_text(f"{done.revision} {done.number} {done.generation}")
+    new.write_text(f"{done.revision} {done.number}" + (f" {done.generation}" if done.generation > 1 else ""))
     new.replace(state)
 
 
@@ -150,7 +147,7 @@ def trace(ctx: click.Context, url: str, state: Path, follow: bool) -> None:
             failovers = Failovers(client.sender.cluster_id)
             for at, event in _since(client, done, 0, follow):  # those of before are needed, too: a failover has many
                 spans = failovers.take(event)
-                if spans and at.is_after(done):
+                if spans and at > done:
                     body = json.dumps(export_request("metasrv", spans)).encode()
                     sent += convince(collector.host, "a failover", partial(collector.post, body))
                     _note(state, done := at)

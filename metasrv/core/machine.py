@@ -94,8 +94,9 @@ class Machine:
 
     def forked_at(self, generation: int) -> int:
         """From this revision on, an older generation may have had other events. It is 0 where that is forgotten."""
-        begins = [event.revision for event in self.state.audit if event.kind == "bootstrap"]
-        return min(begins[generation - self.state.generation :], default=0)
+        # Only the sentence has its number, as in "generation 3 began". Numbers may be left out.
+        begins = (e for e in self.state.audit if e.kind == "bootstrap" and e.sentence.startswith("generation "))
+        return next((e.revision for e in begins if int(e.sentence.split()[1]) > generation), 0)
 
     def snapshot(self) -> Iterator[bytes]:
         """The state as of this call, in slices; applies may go on between two slices without showing in them."""

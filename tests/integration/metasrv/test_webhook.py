@@ -95,6 +95,7 @@ async def test_each_event_is_sent_until_it_is_taken(
         assert receiver.statuses[:3] == [*FIRST, 204]
         assert next(iter(receiver.taken.values())) == "bootstrap"
         assert "register" not in receiver.taken.values() and 410 in receiver.statuses
+        assert len(state.read_text().split()) == 2, "the release before could not read it"
         told = len(receiver.statuses)
         again = await asyncio.to_thread(CliRunner().invoke, cli, typed)
         assert (again.exit_code, len(receiver.statuses)) == (0, told)
@@ -208,15 +209,15 @@ async def test_a_new_generation_is_told_from_its_beginning(receiver: _Receiver, 
     state = tmp_path / "state"
     async with solo(tmp_path) as (service, _):
         await service.consensus.propose(encode(Note(kind="credit", sentence="before")), 20_000)
-        await service.consensus.propose(encode(Bootstrap(cluster_id=CLUSTER, generation=2)), 20_000)
+        await service.consensus.propose(encode(Bootstrap(cluster_id=CLUSTER, generation=3)), 20_000)
         begun = next(e.revision for e in reversed(service.machine.state.audit) if e.kind == "bootstrap")
-        state.write_text(f"{begun - 1 + lost} 1 1")
+        state.write_text(f"{begun - 1 + lost} 1")
         url = f"http://127.0.0.1:{receiver.server_port}/"
         files = [f"--secret-file={_secret(tmp_path)}", f"--state={state}", "--kind=bootstrap"]
         typed = [f"--metasrv={service.config.listen}", f"--cluster-id={CLUSTER}", "webhook", url, *files]
         for _time in range(2):
             assert (await asyncio.to_thread(CliRunner().invoke, cli, typed)).exit_code == 0
-        assert (receiver.taken, receiver.statuses) == ({f"{CLUSTER}-g2-{begun}-1": "bootstrap"}, [*FIRST, 204])
+        assert (receiver.taken, receiver.statuses) == ({f"{CLUSTER}-g3-{begun}-1": "bootstrap"}, [*FIRST, 204])
 
 
 @pytest.mark.parametrize("url", ["http://a..b/x", "http://ann:secret@host/"])

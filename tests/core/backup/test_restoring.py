@@ -254,6 +254,10 @@ def test_a_database_comes_back_beside_the_others() -> None:
         assert target.databases["plant"].ttl_ms == 5_000, "rows that are there would be deleted"
         names = sorted((table.database, table.name) for table in target.tables.values())
         assert names == [("old", "dropped"), ("plant", "dropped"), ("plant", "lasting")]
+        await target.restore(record, of_database(contents, "public"), whole=False)
+        target.databases["public"] = Database("public")  # an operator took its time to live away
+        await target.restore(record, of_database(contents, "plant", "public"), whole=False)
+        assert target.databases["public"].ttl_ms == 0, "rows that were to stay for ever would be deleted"
         with pytest.raises(BadInput, match="no database 'plan'; those that it has: plant, public"):
             of_database(contents, "plan")
         with pytest.raises(BadInput, match="take another name"):  # no query would reach its tables

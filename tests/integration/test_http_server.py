@@ -98,6 +98,7 @@ async def test_pages_of_other_origins_are_refused(headers: dict[str, str], statu
     assert ("another origin" in answer.text) == (status == 403)
 
 
+@pytest.mark.slow
 async def test_the_server_keeps_a_connection_longer_than_its_clients_do() -> None:
     """Where both give it up after the same time, a request that leaves just then meets a closed connection."""
     clients_s = httpx.Limits().keepalive_expiry

@@ -4,6 +4,8 @@ import asyncio
 import os
 from pathlib import Path
 
+import pytest
+
 from groundwork.runtime.clock import SystemClock
 from metasrv_frontend.query_engine.processes import PROGRAMS, _Template
 from metasrv_frontend.query_engine.wire import Question
@@ -74,6 +76,7 @@ async def test_nothing_stays_on_the_disk_behind_a_frontend_that_was_killed() -> 
     template.close()
 
 
+@pytest.mark.slow
 async def test_a_sort_of_several_regions_goes_to_the_disk(tmp_path: Path) -> None:
     """Each was sorted by a thread of its own, and one left the other no memory: so it was refused."""
     sorts = "SELECT sum(n) FROM (SELECT row_number() OVER (PARTITION BY t ORDER BY repeat(t, 200), v) AS n FROM m)"

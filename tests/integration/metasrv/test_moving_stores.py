@@ -67,6 +67,7 @@ def moving(folder: Path, source: Bucket, target: Bucket, gate: Gate | None = Non
     asyncio.run(Move(config, folder / "datanode", stores[0], stores[1], InlineWorkers(), say).run())
 
 
+@pytest.mark.slow
 def test_killed_anywhere_the_standalone_or_the_move_goes_on(tmp_path: Path) -> None:
     """P1: until the last moment it starts as before, and never again once its data may live elsewhere."""
     source, target, standalone = Bucket(), Bucket(), Standalone()

@@ -282,6 +282,7 @@ async def test_a_node_speaks_only_for_itself(tmp_path: Path) -> None:
     ("days", "said"),
     [({"on-call": 0}, r"on-call\.pem ended on \d{4}-"), ({"metasrv-1": 0}, "certificate of that replica has ended")],
 )
+@pytest.mark.slow
 async def test_a_certificate_that_ended_is_named(tmp_path: Path, days: dict[str, int], said: str) -> None:
     """By `metactl`, with the cure. A server only closes the connection, so the caller looks at his own."""
     signing = pki.Authority.begin(tmp_path / "tls")

@@ -4,7 +4,10 @@ import base64
 import binascii
 import hmac
 import http.client
-from collections.abc import Mapping
+import socket
+import threading
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from types import MappingProxyType
 from urllib.parse import urlsplit
@@ -13,6 +16,28 @@ from groundwork.core.errors import BadInput
 
 SECRET_BYTES_MIN = 24
 SAID_BYTES_MAX = 500  # of an answer
+
+
+@contextmanager
+def _cut_after(connected: socket.socket, seconds: float) -> Iterator[None]:
+    """Raises TimeoutError then. The time-out of a socket begins anew with each byte that comes."""
+    late = threading.Event()
+
+    def cut() -> None:
+        late.set()
+        with suppress(OSError):  # the other end has hung up already
+            below_tls.shutdown(socket.SHUT_RDWR)
+
+    with socket.fromfd(connected.fileno(), connected.family, connected.type) as below_tls:
+        timer = threading.Timer(seconds, cut)
+        timer.start()
+        try:
+            yield
+        finally:
+            timer.cancel()
+            timer.join()
+            if late.is_set():
+                raise TimeoutError("timed out")
 
 
 class Endpoint:
@@ -37,9 +62,11 @@ class Endpoint:
         kind = http.client.HTTPSConnection if self._secure else http.client.HTTPConnection
         connection = kind(self.host, self._port, timeout=self._within_s)
         try:
-            connection.request("POST", self._path, body, {"content-type": "application/json", **headers})
-            answer = connection.getresponse()
-            return answer.status, answer.read(SAID_BYTES_MAX).decode(errors="replace").strip()
+            connection.connect()
+            with _cut_after(connection.sock, self._within_s):
+                connection.request("POST", self._path, body, {"content-type": "application/json", **headers})
+                answer = connection.getresponse()
+                return answer.status, answer.read(SAID_BYTES_MAX).decode(errors="replace").strip()
         except (OSError, http.client.HTTPException) as error:
             return 0, str(error) or type(error).__name__
         finally:

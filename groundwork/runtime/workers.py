@@ -75,36 +75,24 @@ class ThreadWorkers:
         self._threads: list[threading.Thread] = []
         self._jobs: SimpleQueue[_Job | None] = SimpleQueue()
         self._deliveries: _Deliveries | None = None
-        self._outstanding = 0
+        self._unfinished: list[None] = []  # a count that threads change without a lock, of abandoned work too
         self._closed = False
 
     async def run(self, work: Callable[[], T]) -> T:
         """Run `work` in the pool. Work whose caller is cancelled before a thread took it is not done."""
-        answer = self._give(work)
-        try:
-            return await answer
-        finally:
-            self._outstanding -= 1
+        return await self.start(work)
 
     def start(self, work: Callable[[], T]) -> "asyncio.Future[T]":
         """As run(), for who waits without a task."""
-        answer = self._give(work)
-        answer.add_done_callback(self._one_less)
-        return answer
-
-    def _one_less(self, _: "asyncio.Future[Any]") -> None:
-        self._outstanding -= 1
-
-    def _give(self, work: Callable[[], T]) -> "asyncio.Future[T]":
         if self._closed:
             raise RuntimeError(f"the workers {self._name} are closed")
         loop = asyncio.get_running_loop()
         if self._deliveries is None or self._deliveries.loop is not loop:
             self._deliveries = _Deliveries(loop)
         answer: asyncio.Future[T] = loop.create_future()
+        self._unfinished.append(None)
         self._jobs.put(_Job(self._deliveries, answer, work))
-        self._outstanding += 1
-        if len(self._threads) < min(self._outstanding, self._threads_max):
+        if len(self._threads) < min(len(self._unfinished), self._threads_max):
             thread = threading.Thread(target=self._serve, name=f"{self._name}_{len(self._threads)}", daemon=True)
             self._threads.append(thread)
             thread.start()
@@ -122,10 +110,12 @@ class ThreadWorkers:
         while (job := self._jobs.get()) is not None:
             deliveries, answer, work = job
             if answer.cancelled():
+                self._unfinished.pop()
                 continue
             try:
                 done = _Done(answer, work(), None)
             except BaseException as error:  # noqa: BLE001  # whatever it is belongs to the caller, who waits for it
                 done = _Done(answer, None, error)
+            self._unfinished.pop()
             deliveries.put(done)
             del job, deliveries, answer, work, done  # a thread that waits keeps nothing alive

@@ -227,11 +227,13 @@ def audit(ctx: click.Context, since: int, follow: bool) -> None:
 
 
 def _arguments(text: str) -> Any:
-    """Those of an act; of a very long one only the beginning was kept, as text."""
+    """Those of an act; of a very long one only the beginning was kept, as text. Those of a refusal may be anything."""
     try:
-        return json.loads(text)
-    except ValueError:
+        arguments = json.loads(text)
+        json.dumps([arguments], ensure_ascii=False, allow_nan=False).encode()  # whether it can be printed
+    except (ValueError, RecursionError):
         return text
+    return arguments
 
 
 @click.command("stores")

@@ -17,6 +17,7 @@ from metactl.following import LEFT, follow
 from metactl.regions import Tables, named, one
 from metasrv.core.commands import OPERATIONS, Request
 
+_SECONDS = re.compile(r"[\d,.]+ s\b")  # that they pass changes no plan
 STEPS_SHOWN_MAX = 20
 _DURATION = re.compile(r"(\d{1,9})(ms|s|m|h|d)")
 _UNITS_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
@@ -150,6 +151,10 @@ def _change(ctx: click.Context, name: str, typed: Mapping[str, Any], dry_run: bo
             return
         if not yes:
             click.confirm("do it?", abort=True)
+            now = client.operate(name, body, who(), dry_run=True)
+            if _SECONDS.sub("", now.summary) != _SECONDS.sub("", plan.summary):
+                _show_plan(output, now)
+                click.confirm("the plan has changed meanwhile. Do it?", abort=True)
         done = client.operate(name, body, who())
         click.echo(render.as_json(done) if output == "json" else render.harmless(_said(done)))
         if within_ms and (done.steps or done.procedure_id):

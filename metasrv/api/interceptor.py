@@ -15,6 +15,7 @@ from groundwork.runtime.rpc_checks import CheckedCalls, certificate_names, holde
 from metasrv.api.roles import OPERATE, check_role
 
 FORWARDED = "x-forwarded"
+WATCH = "/metasrv.v1.Routes/Watch"
 # Heartbeats come over plain streams, and are checked as this. A foreign agent is answered, so that it can say why it
 # gets no lease.
 HEARTBEATS = "/metasrv.v1.Heartbeat/Beat"
@@ -102,6 +103,8 @@ class Guard(CheckedCalls):
             if method == OPERATE:
                 self._denied(request, context, error)
             raise
+        if method == WATCH and names.isdisjoint(self._access.frontends):
+            request.sender.node_id = ""  # or what he says of his clock and certificate is told as a frontend's
 
     def leader_address(self, error: MetasrvError) -> str:
         """The address of the leader that NotLeader names."""

@@ -1,7 +1,8 @@
 """The Admin service: what operators ask. What they change is in metasrv/core/commands; followers forward it."""
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator, Mapping
+from contextlib import contextmanager, nullcontext
 from typing import Any
 
 import msgspec
@@ -19,7 +20,19 @@ from metasrv.api.status import StatusFace
 from metasrv.api.veto import Veto
 from metasrv.api.wire import event_to_wire, plan_to_wire, procedure_to_wire
 from metasrv.core import procedures
-from metasrv.core.commands import Asked, Caller, DrainRequest, Note, Request, ResumeRequest, cut, read_request
+from metasrv.core.acts import has_room
+from metasrv.core.commands import (
+    Asked,
+    Caller,
+    DrainRequest,
+    MigrateRequest,
+    Note,
+    Plan,
+    Request,
+    ResumeRequest,
+    cut,
+    read_request,
+)
 from metasrv.core.explain import explain_node, explain_region
 from metasrv.core.replicated.audit import listed
 from metasrv.core.verdicts import NO_LEADER
@@ -41,7 +54,7 @@ class Admin(AdminServicer):
         self._machine, self._proposer, self._forwarder = parts.machine, parts.proposer, parts.forwarder
         self._book, self._feeds, self._peers, self._metrics = parts.book, parts.feeds, parts.peers, parts.metrics
         self._status, self._summary, self._given_up = status, summary, parts.given_up
-        self._refusals = Refusals(parts)
+        self._refusals, self._one_act = Refusals(parts), asyncio.Lock()
         self._veto = Veto(parts.config.veto, parts.clock) if parts.config.veto else None
 
     async def Status(self, request: admin_pb2.StatusRequest, context: Any) -> admin_pb2.StatusReply:
@@ -121,39 +134,60 @@ class Admin(AdminServicer):
     async def _carry_out(self, request: admin_pb2.OperateRequest) -> admin_pb2.PlanReply:
         asked = read_request(request.name, request.body)
         levels = await self._status.levels() if asked.about_replicas else {}
-        state = self._machine.state
-        held = state.answers.get(request.request_id) if request.request_id else None
-        if held is not None:  # a repeat of what was committed: what it planned may not be there any more
-            return admin_pb2.PlanReply(
-                committed=True, procedure_id=held.value, revision=held.revision, summary="Committed already."
-            )
-        clock, replicas = self._proposer.clock, (self._peers.node_id, *self._peers.others)
-        caller = Caller(request.who, request.sender.node_id, replicas, clock.wall_ms(), levels)
-        try:
-            plan = asked.plan(state, self._book.inventory(state, clock.now_ms()), caller)
-            shown = plan_to_wire(plan, committed=False)
+        if self._veto is not None and _may_be_vetoed(request, asked) and self._repeated(request) is None:
+            with self._noting_refusal(request, asked):
+                plan = self._plan(request, asked, levels)
+                if plan.command or plan.transfer_to:
+                    await self._veto.ask(request, plan_to_wire(plan, committed=False).summary)
+        by_person = asked.is_act and not request.dry_run and not _by_program(request, asked)
+        async with self._one_act if by_person else nullcontext():  # so that each plan knows of the act before it
+            if done := self._repeated(request):
+                return done
+            with self._noting_refusal(request, asked):
+                plan = self._plan(request, asked, levels)
             if request.dry_run or not (plan.command or plan.transfer_to):
-                return shown
-            await self._ask_veto(request, asked, shown.summary)
+                return plan_to_wire(plan, committed=False)
+            done = await self._commit(request, asked, plan)
+        if plan.command is None:
+            await self._proposer.consensus.transfer(plan.transfer_to)
+        return done
+
+    def _repeated(self, request: admin_pb2.OperateRequest) -> admin_pb2.PlanReply | None:
+        """The answer to a repeat of what was committed: what it planned may not be there any more."""
+        held = self._machine.state.answers.get(request.request_id)
+        if held is None:
+            return None
+        return admin_pb2.PlanReply(
+            committed=True, procedure_id=held.value, revision=held.revision, summary="Committed already."
+        )
+
+    def _plan(self, request: admin_pb2.OperateRequest, asked: Request, levels: Mapping[str, int]) -> Plan:
+        state, clock, replicas = self._machine.state, self._proposer.clock, (self._peers.node_id, *self._peers.others)
+        caller = Caller(request.who, request.sender.node_id, replicas, clock.wall_ms(), levels)
+        return asked.plan(state, self._book.inventory(state, clock.now_ms()), caller)
+
+    @contextmanager
+    def _noting_refusal(self, request: admin_pb2.OperateRequest, asked: Request) -> Iterator[None]:
+        try:
+            yield
         except Refused as error:
             if asked.is_act and not request.dry_run:
                 self._refusals.note(request, request.who, error)
             raise
+
+    async def _commit(self, request: admin_pb2.OperateRequest, asked: Request, plan: Plan) -> admin_pb2.PlanReply:
+        """What a datanode or a frontend asks for pushes no act of an operator out of the record."""
         log.info("operation", name=request.name, who=request.who, sentence=plan.sentence)
-        told = Asked(request.name, cut(request.body), cut(shown.summary)) if asked.is_act else None
+        told, wall_ms = None, self._proposer.clock.wall_ms()
+        if asked.is_act and (not _by_program(request, asked) or has_room(self._machine.state.acts, wall_ms)):
+            unpadded = msgspec.json.encode(msgspec.json.decode(request.body)).decode()
+            told = Asked(request.name, cut(unpadded), cut(plan_to_wire(plan, committed=False).summary))
         if plan.command is None:  # without the request id: it is not done yet
             await self._proposer.commit(Note(kind="transfer", sentence=plan.sentence, who=request.who, asked=told))
-            await self._proposer.consensus.transfer(plan.transfer_to)
             return plan_to_wire(plan, committed=True)
         command = msgspec.structs.replace(plan.command, who=request.who, request_id=request.request_id, asked=told)
         outcome = await self._proposer.commit(command)
         return plan_to_wire(plan, True, outcome.value, outcome.revision)
-
-    async def _ask_veto(self, request: admin_pb2.OperateRequest, asked: Request, plan: str) -> None:
-        """A datanode that stops cannot wait for anybody, nor can failovers that were paused."""
-        free = asked == DrainRequest(request.sender.node_id) or isinstance(asked, ResumeRequest)
-        if self._veto is not None and asked.is_act and not free:
-            await self._veto.ask(request, plan)
 
     async def _explain(self, request: admin_pb2.ExplainRequest) -> admin_pb2.ExplainReply:
         state = self._machine.state
@@ -171,3 +205,15 @@ class Admin(AdminServicer):
             )
         beat = self._book.last_beat(state.nodes[request.node_id])
         return admin_pb2.ExplainReply(sentences=explain_node(state, request.node_id, inventory, beat))
+
+
+def _may_be_vetoed(request: admin_pb2.OperateRequest, asked: Request) -> bool:
+    """A datanode that stops cannot wait for anybody, nor can failovers that were paused."""
+    free = asked == DrainRequest(request.sender.node_id) or isinstance(asked, ResumeRequest)
+    return asked.is_act and not request.dry_run and not free
+
+
+def _by_program(request: admin_pb2.OperateRequest, asked: Request) -> bool:
+    """Datanodes and frontends have to name themselves, and may ask for nothing else (roles.py)."""
+    sender = request.sender.node_id
+    return bool(sender) and (asked == DrainRequest(sender) or isinstance(asked, MigrateRequest))

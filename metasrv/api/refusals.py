@@ -39,11 +39,12 @@ class Refusals:
         if request.request_id and mark in self._last:
             return
         self._last.append(mark)
+        refused = NoteRefusalRequest(request.name[:NAME_CHARS_MAX], cut(request.body), cut(str(error)))
+        log.info("operation_refused", name=refused.name, who=who, arguments=refused.body, reason=refused.why)
         minute = int(self._clock.now_ms()) // 60_000
         self._minute, self._noted = minute, self._noted + 1 if minute == self._minute else 1
         if self._noted > A_MINUTE_MAX or not has_room(self._machine.state.acts, self._clock.wall_ms()):
             return
-        refused = NoteRefusalRequest(request.name[:NAME_CHARS_MAX], cut(request.body), cut(str(error)))
         task = asyncio.create_task(self._note(refused, who), name="note-refusal")
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)

@@ -63,13 +63,13 @@ def check_role(
             raise BadInput("certificate", f"{sorted(names)} is not that of the replica {node_id or '(unnamed)'}")
         return
     if method == OPERATE:
-        allowed = _for_request(names, request)
+        allowed = _for_request(node_id, request)
     if not role & allowed:
         what = request.name if method == OPERATE else method.removeprefix("/metasrv.v1.").replace("/", ".")
         raise PermissionDenied(_why(what, names, allowed))
-    speaks = allowed == _NODES or (method == OPERATE and bool(node_id))
+    speaks = allowed == _NODES or (method == OPERATE and (bool(node_id) or not role & _ACTS))
     if speaks and Role.REPLICAS not in role and node_id not in names:
-        raise BadInput("certificate", f"{sorted(names)} is not that of the node {node_id}")
+        raise BadInput("certificate", f"{sorted(names)} is not that of the node {node_id or '(unnamed)'}")
 
 
 def check_page(path: str, names: Set[str], replicas: Collection[str], access: Access) -> None:
@@ -79,14 +79,14 @@ def check_page(path: str, names: Set[str], replicas: Collection[str], access: Ac
         raise PermissionDenied(_why(path, names, allowed))
 
 
-def _for_request(names: Set[str], request: Any) -> Role:
+def _for_request(node_id: str, request: Any) -> Role:
     """Who may ask for it: also a frontend that moves regions, and a datanode that is to stop and drains itself."""
     asked = read_request(request.name, request.body)
     if isinstance(asked, NoteRefusalRequest):
         return Role.REPLICAS
     if isinstance(asked, MigrateRequest):
         return _ACTS | Role.FRONTENDS
-    if any(asked == DrainRequest(name) for name in names):
+    if asked == DrainRequest(node_id):
         return _ACTS | Role.NODES
     return Role.REPLICAS | Role.ADMINISTRATORS if asked.for_administrators else _ACTS
 

@@ -2,6 +2,7 @@
 
 import asyncio
 from pathlib import Path
+from urllib.parse import quote
 
 import msgspec
 
@@ -12,7 +13,7 @@ from groundwork.runtime.webhooks import Receiver
 from groundwork.runtime.workers import ThreadWorkers
 from metasrv.config import VetoConfig
 
-THREADS = 4
+THREADS = 32
 
 
 class Veto:
@@ -43,7 +44,7 @@ class Veto:
         try:
             async with asyncio.timeout(self._within_ms / 1000):
                 status, said = await self._workers.run(
-                    lambda: self._receiver.tell(f"veto-{request.request_id}", now_ms // 1000, body)
+                    lambda: self._receiver.tell(f"veto-{quote(request.request_id)}", now_ms // 1000, body)
                 )
         except TimeoutError:
             status, said = 0, f"no answer within {self._within_ms} ms"

@@ -1,7 +1,7 @@
-"""Changes of tables and refusals in the record of what operators did.
+"""Changes of tables, requests of datanodes and frontends, and refusals in the record of what operators did.
 
-Whoever may write can cause any number of the first, and whoever has a certificate any number of the second. So they
-are limited, or he could push the acts of operators out of the record.
+Whoever may write, or has a certificate, can cause any number of them. So they are limited, or he could push the acts
+of operators out of the record.
 """
 
 import re

@@ -48,8 +48,8 @@ def pause_of(state: ClusterState, wall_ms: int, node_id: str = "", table: str = 
 def paused_tables(state: ClusterState, wall_ms: int) -> dict[int, str]:
     """Why regions of a table stay where they are, by its id: an operator paused it."""
     names = [scope.removeprefix("table/") for scope in state.pauses if scope.startswith("table/")]
-    tables = [state.table_in_scope(name) for name in names if pause_of(state, wall_ms, table=name)]
-    return {table.table_id: f"table/{table.title} is paused" for table in tables if table}
+    tables = [one for name in names if pause_of(state, wall_ms, table=name) for one in state.tables_in_scope(name)]
+    return {table.table_id: f"table/{table.title} is paused" for table in tables}
 
 
 class Capacity:

@@ -41,6 +41,7 @@ export function carryOut({ label, name, given, asks }, ask) {
     return made;
   };
   const act = async () => {
+    dialog.querySelector(".choices button").textContent = "Close"; // it cannot be left undone any more
     const done = await send(false);
     if (stays()) show(label, [h("p", null, `${done.committed ? "Committed" : "Nothing to do"}: ${done.summary}`)], "Close");
   };

@@ -44,7 +44,10 @@ def plan_table(
     """
     pool = Capacity(state, inventory, planned=planned)
     if not pool.nodes():
-        raise BadInput("partitions", "no datanode is up and well: start one, then create the table")
+        raise BadInput(
+            "partitions",
+            "no datanode is up, well and free to take regions: start one or end a drain, then create the table",
+        )
     if pool.free() < partitions:
         raise BadInput("partitions", f"the datanodes have room for {pool.free()} more regions, not {partitions}")
     lanes: dict[Lane, int] = {}

@@ -34,6 +34,9 @@ class DrainRequest(Request, frozen=True):
             if node_id not in state.drains:
                 raise Refused("conflict", f"{node_id} is not being drained")
             return Plan(f"{node_id} may be given regions again.", Undrain(node_id=node_id))
+        if node_id in state.drains and state.drains[node_id].by_node and by.node_id != node_id:
+            raise Refused("conflict", f"{node_id} drains itself because it is stopping, and that drain does not last: "
+                          "to keep it empty, drain it once it has stopped")  # fmt: skip
         pool = Capacity(state, inventory, without_nodes=[node_id])
         here = [region_id for lane in state.open_lanes(node_id) for region_id in state.regions_of(lane)]
         pause, paused = pause_of(state, by.wall_ms, node_id), paused_tables(state, by.wall_ms)

@@ -173,10 +173,10 @@ class ClusterState:
         table = self.tables.get(self.names.get((database, name), 0))
         return table if table and not table.dropping else None
 
-    def table_in_scope(self, scope: str) -> TableRecord | None:
-        """The table that an operator names: NAME, or DATABASE/NAME outside of public."""
+    def tables_in_scope(self, scope: str) -> list[TableRecord]:
+        """What an operator names by NAME, or DATABASE/NAME. That may be two tables, since a name may have a slash."""
         database, _, name = scope.partition("/")
-        return self.table_named(scope) or self.table_named(name, database)
+        return [table for table in (self.table_named(scope), self.table_named(name, database)) if table]
 
     # --- indexes
 

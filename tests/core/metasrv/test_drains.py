@@ -2,6 +2,7 @@
 
 import pytest
 
+from groundwork.core.errors import Refused
 from metasrv.core import commands as c
 from metasrv.core.procedures import running
 from metasrv.core.replicated.records import Config
@@ -153,3 +154,22 @@ def test_regions_that_can_go_home_leave_the_last_room_to_others() -> None:
     world.propose(c.Failover(ended=(c.Ended("dn-2", lost.incarnation, "operator"),)))
     world.run(1_000)
     assert world.all_serve()
+
+
+def test_a_table_with_a_slash_in_its_name_takes_no_pause_away() -> None:
+    """Any writer can make a table that is called as one of another database is."""
+    world = _three_nodes("lab/t")
+    world.propose(c.CreateDatabase(name="lab"))
+    world.create_table("t", 6, database="lab")
+    world.run(300)
+    world.propose(c.Pause(scope="table/lab/t", who="ops", for_ms=60_000, wall_ms=world.wall))
+    plan = world.plan(c.DrainRequest("dn-1"))
+    assert (len(plan.steps), plan.unplaced) == (0, 4)
+
+
+def test_an_operator_is_not_given_the_drain_of_a_datanode_that_stops() -> None:
+    """That one ends with the process, and he would believe that the datanode stays empty."""
+    world = _three_nodes("cpu")
+    world.propose(c.Drain(node_id="dn-1", by_node=True))
+    with pytest.raises(Refused, match="it is stopping"):
+        world.plan(c.DrainRequest("dn-1"))

@@ -71,3 +71,19 @@ def test_work_that_outlives_its_loop() -> None:
     workers.close()
     with pytest.raises(RuntimeError, match="closed"):
         asyncio.run(again())
+
+
+def test_work_that_hangs_and_was_given_up_holds_up_no_other() -> None:
+    """Its thread is still busy, so the next work gets another one."""
+
+    async def scenario() -> None:
+        hanging = workers.start(lambda: (begun.wait(10), gate.wait(10)))
+        begun.wait(10)
+        hanging.cancel()
+        await asyncio.sleep(0)
+        assert await workers.run(lambda: threading.current_thread().name) == "test_1"
+
+    workers, begun, gate = ThreadWorkers("test", 2), threading.Barrier(2), threading.Event()
+    asyncio.run(scenario())
+    gate.set()
+    workers.close()

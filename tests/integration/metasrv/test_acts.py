@@ -16,7 +16,9 @@ from click.testing import CliRunner
 from groundwork.client.catalog import USER
 from groundwork.client.replica_calls import ReplicaCalls
 from groundwork.client.routes import RouteClient
-from groundwork.core.errors import PermissionDenied, Refused
+from groundwork.core.errors import BadInput, PermissionDenied, Refused
+from groundwork.protos.metasrv.v1 import admin_pb2
+from groundwork.protos.metasrv.v1.admin_pb2_grpc import AdminStub
 from groundwork.runtime.config import ObjectStoreConfig
 from metactl.main import cli
 from metasrv.config import MetasrvConfig
@@ -24,7 +26,17 @@ from metasrv.core.acts import A_WEEK_MAX, WEEK_MS, has_room
 from metasrv.service import Service
 from tests.authority import Authority
 from tests.integration.cluster.metactl_runner import METACTL, environment
-from tests.integration.metasrv.world import CLUSTER, Datanode, client, configs, embedded, eventually, leader_of, replica
+from tests.integration.metasrv.world import (
+    CLUSTER,
+    Datanode,
+    client,
+    configs,
+    datanode,
+    embedded,
+    eventually,
+    leader_of,
+    replica,
+)
 from tests.integration.raft.cluster import until
 from tests.sim.admin import AdminClient
 from tests.stores import Stores
@@ -63,9 +75,7 @@ async def test_each_act_is_told_with_whom_the_certificate_names(tmp_path: Path) 
         await eventually(noted)
         options = {"metasrv": config.listen, "tls-certificate": mine.certificate, "tls-key": mine.key,
                    "tls-authority": mine.authority}  # fmt: skip
-        typed = [*(f"--{name}={value}" for name, value in options.items()), "audit"]
-        shown = await asyncio.to_thread(CliRunner().invoke, cli, typed)
-        paused, resumed, *refused = map(json.loads, shown.output.splitlines())
+        paused, resumed, *refused = await _audit(tmp_path, *(f"--{name}={value}" for name, value in options.items()))
         assert (paused["who"], paused["what"], paused["outcome"]) == ("on-call (root)", "pause", "committed")
         assert paused["arguments"] == {"scope": "cluster", "for_ms": 60_000, "reason": "new disk"}
         assert "for 60 s" in paused["plan"]
@@ -85,6 +95,13 @@ def _answered(folder: Path, answer: bytes, *typed: str) -> "subprocess.Completed
         )
 
 
+async def _audit(folder: Path, *options: str) -> list[Any]:
+    """By another process: in this one, what the replica logs meanwhile would be among the lines."""
+    done = await asyncio.to_thread(_answered, folder, b"", *options, "audit")
+    assert done.returncode == 0, done
+    return [json.loads(line) for line in done.stdout.splitlines()]
+
+
 @pytest.mark.slow
 async def test_at_a_terminal_only_a_yes_makes_an_act(tmp_path: Path) -> None:
     """The plan comes before the question. The act names its procedure, by which one finds out how that ended."""
@@ -101,7 +118,7 @@ async def test_at_a_terminal_only_a_yes_makes_an_act(tmp_path: Path) -> None:
             assert not state.acts and not state.drains
         done = await asyncio.to_thread(_answered, tmp_path, b"y\n", *cluster, "drain", "dn-1")
         assert done.returncode == 0, done
-        act = json.loads((await asyncio.to_thread(CliRunner().invoke, cli, [*cluster, "audit"])).output)
+        [act] = await _audit(tmp_path, *cluster)
         assert (act["what"], act["procedure"]) == ("drain", f"{state.drains['dn-1'].procedure_id:#x}")
 
 
@@ -178,3 +195,77 @@ async def test_leadership_is_not_handed_to_a_replica_that_is_away(tmp_path: Path
                 await routes.calls.operate("transfer-leader", {"to": away.node_id}, who, 20_000, request_id=who)
         await until(lambda: any(act.fields["who"] == "bob" for act in state.acts), "the last refusal is noted")
         assert [act.fields["outcome"].partition(":")[0] for act in state.acts] == ["refused", "refused"]
+
+
+async def test_a_datanode_that_drains_itself_again_and_again_pushes_out_no_act(tmp_path: Path) -> None:
+    """It may always stop, but it is recorded only while there is room."""
+    async with (
+        alone(tmp_path) as (config, service),
+        datanode(config.listen, "dn-1"),
+        datanode(config.listen, "dn-2"),
+    ):
+        acts, calls = service.machine.state.acts, ReplicaCalls([config.listen], CLUSTER, node_id="dn-1")
+        await AdminClient(calls).drain("dn-1")
+        acts.extend([acts[-1]] * (A_WEEK_MAX - len(acts)))
+        assert (await AdminClient(calls).drain("dn-1")).committed
+        assert len(acts) == A_WEEK_MAX
+        await calls.close()
+
+
+async def test_nobody_passes_for_what_he_is_not(tmp_path: Path) -> None:
+    """A program that does not name itself would count as a person, and a reader with a name as a frontend."""
+    authority = Authority(tmp_path)
+    async with alone(tmp_path, tls=authority.issue("metasrv-1")) as (config, _):
+        calls = ReplicaCalls([config.listen], CLUSTER, authority.issue("dn-1", "node"))
+        with pytest.raises(PermissionDenied):
+            await AdminClient(calls).drain("dn-1")
+        await calls.close()
+        calls = ReplicaCalls([config.listen], CLUSTER, authority.issue("frontend-1", "frontend"))
+        with pytest.raises(BadInput, match="unnamed"):
+            await AdminClient(calls).migrate([1])
+        await calls.close()
+        watchers = [
+            RouteClient([config.listen], CLUSTER, authority.issue(f"a-{role}", role), None, f"a-{role}", lambda: 5)
+            for role in ("reader", "frontend")
+        ]
+        for watcher in watchers:
+            await watcher.start()
+            await watcher.ready(20_000)
+        status = await AdminClient(watchers[0].calls).status()
+        assert [one.node_id for one in status.replicas[0].frontends] == ["a-frontend"]
+        for watcher in watchers:
+            await watcher.stop()
+
+
+async def test_no_arguments_hide_an_act(tmp_path: Path) -> None:
+    """Those that cannot be printed as JSON are shown as text, and spaces do not take the room of the others."""
+    async with alone(tmp_path) as (config, _):
+        odd, asked = ['"\\ud800"', "[" * 1_990, "NaN"], {"scope": "cluster", "for_ms": 1}
+        calls = ReplicaCalls([config.listen], CLUSTER)
+        for body in odd:
+            await calls.operate("note-refusal", {"name": "pause", "body": body, "why": "no role"}, "eve", 20_000)
+        padded = admin_pb2.OperateRequest(
+            sender=calls.sender, name="pause", body=" " * 5_000 + json.dumps(asked), request_id="once"
+        )
+        await calls.call(lambda c: AdminStub(c).Operate, padded, 20_000)
+        await calls.close()
+        assert [act["arguments"] for act in await _audit(tmp_path, f"--metasrv={config.listen}")] == [*odd, asked]
+
+
+@pytest.mark.slow
+async def test_a_plan_that_has_changed_needs_another_yes(tmp_path: Path) -> None:
+    """Somebody pauses the cluster for hours, while another one is asked about his pause of seconds."""
+    async with alone(tmp_path) as (config, service), client([config.listen]) as routes:
+        keyboard, terminal = os.openpty()
+        with os.fdopen(keyboard, "wb", buffering=0) as keys, os.fdopen(terminal, "rb") as stdin:
+            asking = await asyncio.create_subprocess_exec(
+                METACTL, f"--metasrv={config.listen}", f"--cluster-id={CLUSTER}", "pause", "cluster", "--for=2s",
+                env=environment(tmp_path), stdin=stdin, stdout=subprocess.PIPE,
+            )  # fmt: skip
+            assert asking.stdout is not None
+            await asking.stdout.readuntil(b"do it?")
+            await AdminClient(routes.calls, who="bob").pause("cluster", 7_200_000, "new switch")
+            keys.write(b"y\nn\n")
+            shown, _ = await asking.communicate()
+        assert b"bob" in shown and b"has changed meanwhile" in shown
+        assert (asking.returncode, service.machine.state.pauses["cluster"].who) == (1, "bob")

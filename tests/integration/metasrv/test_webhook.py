@@ -4,9 +4,12 @@ import asyncio
 import base64
 import hmac
 import json
+import socket
 import sys
 import threading
+import time
 from collections.abc import Iterator
+from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -23,7 +26,7 @@ from metactl.main import cli
 from metasrv.config import VetoConfig
 from metasrv.core.commands import Bootstrap, Note, encode
 from tests.integration.agent.harness import hung_server
-from tests.integration.metasrv.world import CLUSTER, client, configs, datanode, eventually, replica, solo
+from tests.integration.metasrv.world import CLUSTER, client, configs, datanode, embedded, eventually, replica, solo
 from tests.sim.admin import AdminClient
 
 DEPLOY = HERE.parent / "deploy"
@@ -225,3 +228,37 @@ def test_a_url_that_cannot_work_is_refused_at_once(url: str, tmp_path: Path) -> 
     with pytest.raises(BadInput) as refused:
         Receiver(url, _secret(tmp_path), 1)
     assert "secret" not in str(refused.value)
+
+
+def test_an_answer_that_trickles_is_given_up(tmp_path: Path) -> None:
+    """Each byte comes in time, and the whole answer does not."""
+
+    def trickle() -> None:
+        with server.accept()[0] as connection, suppress(OSError):
+            while unsent:
+                connection.sendall(bytes([unsent.pop(0)]))
+                time.sleep(0.01)
+
+    unsent = bytearray(b"HTTP/1.1 204 " + b"x" * 1_000 + b"\r\n\r\n")
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        sender = threading.Thread(target=trickle, daemon=True)
+        sender.start()
+        url = f"http://127.0.0.1:{server.getsockname()[1]}/"
+        assert Receiver(url, _secret(tmp_path), 0.3).tell("1", 0, b"{}") == (0, "timed out")
+        sender.join()
+        assert unsent
+
+
+@pytest.mark.parametrize("with_veto", [False, True])
+async def test_drains_at_the_same_time_leave_one_datanode(receiver: _Receiver, tmp_path: Path, with_veto: bool) -> None:
+    """Each plan knows of the act before it, also where both have waited for a veto."""
+    receiver.statuses += FIRST
+    veto = VetoConfig(f"http://127.0.0.1:{receiver.server_port}/", str(_secret(tmp_path)), within_ms=4_000)
+    config = msgspec.structs.replace(configs(tmp_path, 1)[0], veto=veto if with_veto else None)
+    async with replica(config, embedded(config)) as service, client([config.listen]) as routes:
+        await routes.ready(20_000)
+        async with datanode(config.listen, "dn-1"), datanode(config.listen, "dn-2"):
+            admin = AdminClient(routes.calls, who="on-call")
+            both = [admin.drain(name, request_id=f"no header\n{name}") for name in ("dn-1", "dn-2")]
+            told = await asyncio.gather(*both, return_exceptions=True)
+            assert sum("is the last datanode" in str(one) for one in told) == len(service.machine.state.drains) == 1

@@ -12,7 +12,7 @@ from itertools import chain
 from typing import NamedTuple
 
 from groundwork.core.errors import Damaged, Trimmed
-from groundwork.core.ids import Lane
+from groundwork.core.ids import Lane, table_of
 from groundwork.core.manifest import Manifest
 from groundwork.core.ports import Chunk, Clock, LogReader
 from groundwork.lanes.format import NONCE_BYTES, LaneObject, ObjectKind, decode_segment, encode_object
@@ -25,6 +25,7 @@ from metasrv_backup.shelf import Shelf
 from metasrv_backup.traffic import Traffic, together
 
 PIECE_BYTES = 8 << 20
+VERSIONS_MAX = 16  # of a manifest, in which a move is looked for
 
 
 class Archive:
@@ -62,11 +63,13 @@ class Archive:
             self.copied_ms = began_ms
 
     async def _note_moves(self) -> None:
-        """Where the log of regions goes on that have another owner than the last time."""
+        """Where the log of regions goes on that have another owner than the last time, or had before their drop."""
         owners = self._cluster.owners()
         moved = [region for region, epoch in owners.items() if self._owners.get(region, epoch) != epoch]
-        found = await together(self._move(region, owners[region]) for region in moved)
-        moves = [move for move in found if move is not None]
+        tables = self._cluster.versions()
+        dropped = [region for region in self._owners.keys() - owners.keys() if table_of(region) not in tables]
+        found = await together(self._move(region, owners.get(region, 0)) for region in (*moved, *dropped))
+        moves = [move for move in found if move is not None and move.epoch != self._owners[move.region]]
         if moves:
             key = f"{MOVES}{self._clock.wall_ms()}-{secrets.token_hex(8)}"
             await self._shelf.store.put(key, encode(Moves(tuple(moves))))
@@ -75,13 +78,18 @@ class Archive:
                 if stay.epoch > self._owners[move.region] and stay.start < self._first.get(stay.lane, stay.start + 1):
                     self._first[stay.lane] = self._next[stay.lane] = stay.start
         self._owners |= owners
+        for region in dropped:
+            del self._owners[region]
 
     async def _move(self, region: int, epoch: int) -> Move | None:
         """None where its manifest is damaged: the next backup says so."""
         try:
             versions = await last_manifests(self._source, region, 2)
+            if versions and versions[0].epoch > self._owners[region]:  # the way there is in older ones
+                versions = await last_manifests(self._source, region, VERSIONS_MAX)
         except Damaged:
             return None
+        versions = [one for one in versions if not one.tombstone]
         return Move(region, max(epoch, versions[-1].epoch), stays_of(versions)) if versions else None
 
     async def _copy(self, lane: Lane, start: int, ended: dict[Lane, str]) -> None:
@@ -144,7 +152,7 @@ class KeptLog:
     def __init__(self, shelf: Shelf, to_ms: int | None = None) -> None:
         self._shelf, self._to_ms = shelf, to_ms
         self._moves: dict[int, list[Move]] | None = None
-        self._seen: dict[Lane, set[str]] = {}
+        self._seen: dict[Lane, list[Piece]] = {}
 
     async def behind(self, record: Record, manifests: Iterable[Manifest]) -> list[Manifest]:
         """Those of a backup that go on behind it, each with the stays that come back."""
@@ -221,6 +229,7 @@ class KeptLog:
         return [found for found in decode_segment(raw or b"", piece.lane, piece.start) if found is not None]
 
     async def _pieces(self, lane: Lane) -> list[Piece]:
-        """All that there are of it, and that there were: what is pruned during a restore has to be missed."""
-        self._seen[lane] = self._seen.get(lane, set()) | set(await self._shelf.keys(f"{LOG}{lane}/"))
-        return [piece_of(key) for key in sorted(self._seen[lane])]
+        """As the plan of a restore found them: what is copied later stays away, and what is pruned is missed."""
+        if lane not in self._seen:
+            self._seen[lane] = [piece_of(key) for key in sorted(await self._shelf.keys(f"{LOG}{lane}/"))]
+        return self._seen[lane]

@@ -133,7 +133,7 @@ class Restoring:
             lacking = f". Incomplete: {'; '.join(self.lacking)}" if self.lacking else ""
             raise Damaged(
                 f"{len(damaged)} of {len(wanted)} tables cannot be restored from backup {self._record.number}, and the"
-                f" others are back: {'; '.join(damaged)}. An older backup may have them: restore them by --table"
+                f" others are back: {'; '.join(damaged)}. Another backup may have them: restore them by --table"
                 f"{lacking}"
             )
 

@@ -30,6 +30,8 @@ from metasrv_frontend.core.sql.statements import (
 )  # fmt: skip
 from metasrv_frontend.core.views import ListedView, as_table, listed
 
+LOOK_MS = 20  # a new view changes no route, and wakes nobody
+
 
 class Catalog:
     """See the module docstring. What metasrv refuses is raised as it says it, where no other error is named."""
@@ -93,6 +95,14 @@ class Catalog:
             if refused.kind == "not_found":
                 raise NoSuchTable(name) from refused
             raise
+
+    async def all_present(self, until_ms: float) -> None:
+        """After `present`: wait until all other names are as new as that one. Raises Unknown."""
+        revision = self._routes.leader_revision
+        while self._routes.revision < revision:
+            if self._clock.now_ms() >= until_ms:
+                raise Unknown("this frontend is behind metasrv, so nothing was changed: ask again, or ask another one")
+            await self._routes.changed(LOOK_MS)
 
     async def described(self, name: TableName, session: Session, until_ms: float) -> Table:
         """That table, or the view of that name with its columns as those of a table. Raises NoSuchTable."""
@@ -201,10 +211,10 @@ class Catalog:
                     raise NoDatabase(database) from refused
                 raise
 
-    async def create(self, create: CreateTable, session: Session, until_ms: float) -> None:
+    async def create(self, create: CreateTable, session: Session, until_ms: float) -> Table:
         """Make a table. Raises QueryFailed where it is there already."""
         try:
-            await self._routes.create_table(
+            return await self._routes.create_table(
                 create.table.name,
                 create.columns,
                 partition_columns=create.partition_columns,
@@ -223,6 +233,13 @@ class Catalog:
             if refused.kind == "no_database":
                 raise NoDatabase(create.table.database or session.database) from refused
             raise
+
+    async def undo(self, made: Table, until_ms: float) -> None:
+        """Drop a table that was just made, unless somebody has renamed it. Never another one that has its name."""
+        await self._routes.drop_table(
+            made.name, database=made.database, table_id=made.table_id, if_exists=True,
+            deadline_ms=self._left_ms(until_ms),
+        )  # fmt: skip
 
     async def create_like(self, create: CreateLike, session: Session, until_ms: float) -> None:
         """Make an empty table of the same columns and options as another. Raises as `table` and `create` do."""
@@ -245,7 +262,7 @@ class Catalog:
                     await routes.widen_table(name, columns, database=database, deadline_ms=left_ms)
                 case DropColumns(_, dropped, if_exists):
                     if if_exists:
-                        there = (await self.table(alter.table, session, until_ms)).schema
+                        there = (await self.present(alter.table, session, until_ms)).schema
                         dropped = tuple(column for column in dropped if column not in if_exists or there.column(column))
                     if dropped:
                         await routes.drop_columns(name, dropped, database=database, deadline_ms=left_ms)

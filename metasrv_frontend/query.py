@@ -1,6 +1,7 @@
 """Statements: those that are no SELECT change or show the catalog, or write rows."""
 
 import functools
+import re
 from collections.abc import AsyncIterator, Callable
 
 import pyarrow as pa
@@ -75,6 +76,7 @@ from metasrv_frontend.regions.scanner import RegionReader
 from metasrv_frontend.selects import Affected, Asker, Output, Selects
 
 UNDO_MS = 5_000
+_SUBQUERY = re.compile(r"\b(select|from|table)\b", re.IGNORECASE)  # such a word in a text only costs time
 NO_STREAM = (
     "COPY ... FROM STDIN and TO STDOUT are for clients of PostgreSQL, such as psql (postgres_listen); everybody else "
     "names a file of the object store, in quotes"
@@ -174,15 +176,15 @@ class Queries(Selects):
         batch = await self.beside(found.nbytes, functools.partial(rows, schema, session.zone, self._ingest.now_ns()))
         await self.beside(found.nbytes, functools.partial(check_apart, batch, schema))
         try:
-            await self._catalog.create(made._replace(if_not_exists=False), session, until_ms)
+            table = await self._catalog.create(made._replace(if_not_exists=False), session, until_ms)
         except QueryFailed as refused:
             if refused.code is Code.TABLE_ALREADY_EXISTS and create.if_not_exists:
                 return 0  # made meanwhile
             raise
         try:
-            await self._write(create.table, found.num_rows, found.nbytes, lambda *_: batch, asker)
+            await self._write(table, found.num_rows, found.nbytes, lambda *_: batch, asker)
         except MetasrvError:
-            await self._catalog.drop((create.table,), True, session, self._clock.now_ms() + UNDO_MS)
+            await self._catalog.undo(table, self._clock.now_ms() + UNDO_MS)
             raise
         return found.num_rows
 
@@ -286,9 +288,9 @@ class Queries(Selects):
         await self._catalog.heard(asker.until_ms)
         return self._catalog.known()
 
-    async def _write(self, name: TableName, rows: int, size: int, batch: Batch, asker: Asker) -> None:
+    async def _write(self, to: TableName | Table, rows: int, size: int, batch: Batch, asker: Asker) -> None:
         """Write so many rows, of about so many bytes, to a table."""
-        table = await self._catalog.table(name, asker.session, asker.until_ms)
+        table = to if isinstance(to, Table) else await self._catalog.table(to, asker.session, asker.until_ms)
         check_cells(table, rows)
         made = functools.partial(_pieces, table, batch, asker.session.zone, self._ingest.now_ns())
         pieces = await self.beside(size, made)
@@ -297,12 +299,14 @@ class Queries(Selects):
     async def _delete(self, delete: Delete, asker: Asker) -> int:
         """Delete the rows that a condition fits, as they are when it is looked at; how many of them had not expired."""
         table = await self._catalog.present(delete.table, asker.session, asker.until_ms)
+        if _SUBQUERY.search(delete.where):
+            await self._catalog.all_present(asker.until_ms)
         reader = asker.user if delete.where else ANYBODY  # who deletes all rows learns nothing of any
         query, now_ms = keys_query(table, delete.where), self._clock.wall_ms()
         alive_from = table.expires_below(now_ms)
         # Strong: rows that another owner has acknowledged are there to be deleted, too.
         # So are expired ones, which would be back if the time to live were raised. No subquery sees these.
-        found = await self.table(query, asker._replace(strong=True, user=reader, expired_at_ms=now_ms))
+        found = await self.table(query, asker._replace(strong=True, user=reader, expired_at_ms=now_ms, deletes=table))
         if found.num_rows:
             rows = functools.partial(keys_to_batch, found)
             pieces = await self.beside(found.nbytes, functools.partial(_pieces, table, rows, "UTC", 0, deletes=True))

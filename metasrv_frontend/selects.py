@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from groundwork.core.errors import MetasrvError
 from groundwork.core.ports import Clock
-from groundwork.core.table import INFORMATION_SCHEMA
+from groundwork.core.table import INFORMATION_SCHEMA, Table
 from metasrv_frontend.catalog import Catalog
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.budget import ByteBudget, Share, TooMuchData
@@ -55,6 +55,7 @@ class Asker(NamedTuple):
     gone: asyncio.Future[None]
     user: User = ANYBODY
     expired_at_ms: int = 0  # where given, the catalog STORED also has the rows that have expired by this wall time
+    deletes: Table | None = None  # the query finds keys to delete in this table, so its name must mean no other
 
 
 class Result(NamedTuple):
@@ -217,6 +218,8 @@ class Selects:
         """Planned, and run. Where a table was changed in between, both once more, unless rows have left already."""
         while True:
             query, planned = await self._planned(statement, asker)
+            if asker.deletes is not None:
+                _check_same(asker.deletes, query)
             try:
                 return await self._computed(statement, query, planned, asker, flow)
             except (RegionUnreachable, QueryFailed):
@@ -348,6 +351,12 @@ class Selects:
             return []
         expired = bool(asker.expired_at_ms)
         return await self._scanner.read(read, asker.strong, asker.until_ms, budget, question, disk, expired)
+
+
+def _check_same(table: Table, query: Query) -> None:
+    named = {one.table_id for one in query.tables if (one.database, one.name) == (table.database, table.name)}
+    if named != {table.table_id}:
+        raise QueryFailed(Code.PLAN_QUERY, f"another table is named {table.name!r} by now, so nothing was deleted")
 
 
 def _with_exact_bounds(query: Query) -> Query:

@@ -26,6 +26,7 @@ class CatalogClient:
 
     calls: ReplicaCalls
     cache: RouteCache
+    leader_revision = 0  # of its last answer about a table
 
     def _tell(self, changed: set[int]) -> None:
         """The routes of these regions changed."""
@@ -146,13 +147,15 @@ class CatalogClient:
         if_exists: bool = False,
         deadline_ms: float = DEADLINE_MS,
         request_id: str = "",
+        table_id: int = 0,
     ) -> None:
-        """Drop a table for good. Raises Refused("not_found") unless `if_exists`."""
+        """Drop a table for good; with `table_id`, only that one. Raises Refused("not_found") unless `if_exists`."""
         request = catalog_pb2.DropTableRequest(
             sender=self.calls.sender,
             name=name,
             database=database,
             if_exists=if_exists,
+            table_id=table_id,
             who=USER.get(),
             request_id=request_id or uuid.uuid4().hex,
         )
@@ -210,4 +213,5 @@ class CatalogClient:
     def _take(self, reply: catalog_pb2.TableReply) -> Table:
         """One's own change is in the cache when the call returns, however far behind the watched replica is."""
         self._tell(self.cache.merge(reply.revision, [reply.table], reply.routes))
+        self.leader_revision = reply.revision
         return table_from_wire(reply.table)

@@ -129,7 +129,7 @@ def _described(wanted: "Sequence[Return]") -> str:
 
     rows, size = sum(sst.rows for one in wanted for sst in one.ssts), sum(one.bytes for one in wanted)
     what = f"table {title(wanted[0].table)}" if len(wanted) == 1 else counted(len(wanted), "table")
-    return f"{what} with {counted(rows, 'row')}, {render.bytes_text(size)}"
+    return f"{what} with up to {counted(rows, 'row')}, {render.bytes_text(size)}"
 
 
 def _as_of(record: "Record", as_of_ms: int, to_ms: int | None) -> str:
@@ -263,6 +263,8 @@ async def _of_backup(ctx: click.Context, world: "World", shelf: "Shelf", number:
         lambda done: line.tell(f"{done:,} of {record.regions:,} regions"),
     )  # fmt: skip
     line.end()
+    if found.wrong:
+        await shelf.record(record.number)  # raises where it was pruned meanwhile, which is no damage
     page = await shelf.keep_proof(found)
     _tell(ctx, "proof", found, found.number, record.cluster_id)
     if found.wrong:

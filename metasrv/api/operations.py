@@ -24,6 +24,7 @@ from metasrv.core.acts import has_room
 from metasrv.core.commands import (
     Asked,
     Caller,
+    CancelRequest,
     DrainRequest,
     MigrateRequest,
     Note,
@@ -187,7 +188,8 @@ class Admin(AdminServicer):
             return plan_to_wire(plan, committed=True)
         command = msgspec.structs.replace(plan.command, who=request.who, request_id=request.request_id, asked=told)
         outcome = await self._proposer.commit(command)
-        return plan_to_wire(plan, True, outcome.value, outcome.revision)
+        begun = 0 if isinstance(asked, CancelRequest) else outcome.value  # its value is a number of regions
+        return plan_to_wire(plan, True, begun, outcome.revision)
 
     async def _explain(self, request: admin_pb2.ExplainRequest) -> admin_pb2.ExplainReply:
         state = self._machine.state

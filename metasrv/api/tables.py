@@ -205,7 +205,7 @@ class Catalog(CatalogServicer):
         database = request.database or DATABASE
         table = self._machine.state.table_named(request.name, database)
         revision = self._machine.state.revision
-        if table is None:
+        if table is None or request.table_id not in (0, table.table_id):
             known = request.request_id and request.request_id in self._machine.state.answers
             if request.if_exists and not request.dry_run:
                 await self._nothing_to_drop(request.request_id, f"there is no table {request.name!r} in {database}")

@@ -60,14 +60,13 @@ def last_of(pieces: Iterable[Piece], to_ms: int | None) -> Piece | None:
 
 
 def stays_of(versions: Sequence[Manifest]) -> tuple[Stay, ...]:
-    """Those of the last version of a manifest, and of the one before it, if that is there: oldest first.
+    """Those of some versions of a manifest in a row, each as it was last named: oldest first.
 
     The last one names no stay any more that files cover to its end: that is where it was covered.
     """
-    newest = versions[-1].stays
-    named = {stay.key for stay in newest}
-    left = [stay for manifest in versions[:-1] for stay in manifest.stays if stay.key not in named]
-    return (*(replace(stay, end=stay.covered if stay.end is None else stay.end) for stay in left), *newest)
+    earlier = (stay for manifest in versions[:-1] for stay in manifest.stays)
+    ended = (replace(stay, end=stay.covered) if stay.end is None else stay for stay in earlier)
+    return tuple({stay.key: stay for stay in (*ended, *versions[-1].stays)}.values())
 
 
 def behind_files(manifest: Manifest, log: Sequence[tuple[Lane, Count]], moves: Iterable[Move]) -> Manifest | None:

@@ -2,11 +2,13 @@
 
 import asyncio
 
+import pytest
 from msgspec.structs import replace
 
 from datanode_agent.engine.sst import read_sst
 from groundwork.core.ids import Lane, region_id
 from groundwork.core.manifest import Manifest
+from groundwork.core.orders import OrderKind
 from groundwork.objects.manifests import newest_manifest
 from metactl.backups import KeptLogs, LanesHere
 from metasrv_backup.archive import Archive, KeptLog
@@ -14,7 +16,7 @@ from metasrv_backup.core.documents import Record
 from metasrv_backup.patience import PatientStore
 from metasrv_backup.shelf import Shelf
 from metasrv_backup.traffic import Traffic
-from tests.integration.engine.cluster import TABLE, Node, R
+from tests.integration.engine.cluster import TABLE, Node, R, order
 from tests.sim.objects import Bucket, Faults, SimObjectStore
 from tests.sim.workers import InlineWorkers
 
@@ -30,6 +32,10 @@ class Routes:
     def owners(self) -> dict[int, int]:
         """By region, the epoch."""
         return dict(self.epochs)
+
+    def versions(self) -> dict[int, int]:
+        """The table is there while it has regions."""
+        return {TABLE: 1} if self.epochs else {}
 
 
 class Kept:
@@ -265,3 +271,39 @@ async def test_what_is_damaged_waits_for_the_next_backup(bucket: Bucket) -> None
     assert kept.archive.copied_ms
     assert (await kept.rows())[S] == [6.0]
     await kept.node.kill()
+
+
+async def test_what_is_copied_after_the_plan_stays_away(bucket: Bucket) -> None:
+    """It may be the very deletion that the plan was still without."""
+    kept = await _kept(bucket)
+    log = KeptLog(kept.shelf)
+    planned = []
+    for value in (3.0, 4.0):
+        await kept.node.put(5, [("h", int(value), value)], S)
+        await kept.archive.copy()
+        planned.append([chunk.position async for chunk in log.read(*kept.record.log[0], None)])
+    await kept.node.kill()
+    assert planned[0] == planned[1] != []
+
+
+@pytest.mark.parametrize("then", ["flushed", "dropped"])
+async def test_a_move_is_found_in_older_manifests(bucket: Bucket, then: str) -> None:
+    """P1: before anybody looked, the new owner wrote manifests that name the former one no more."""
+    kept = await _kept(bucket)
+    a, b = kept.node, await Node(bucket, "b", 2).start()
+    await a.put(5, [("h", 3, 3.0)], R)
+    await b.open(6, R, ends=[(a.lane, 5, a.info(R).lane_end)])
+    kept.routes.epochs[R] = 6
+    for value in (4.0, 5.0):
+        await b.put(6, [("h", int(value), value)], R)
+        if then == "flushed":
+            await b.engine.flush([R])
+    if then == "dropped":
+        b.tell(order(OrderKind.DROP, 7))
+        while (newest := await newest_manifest(b.store, R)) and not newest.tombstone:
+            await b.clock.sleep(1)
+        kept.routes.epochs.clear()
+    await kept.archive.copy()
+    assert (await kept.rows())[R] == [3.0, 4.0, 5.0]
+    await a.kill()
+    await b.kill()

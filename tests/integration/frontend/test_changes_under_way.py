@@ -107,3 +107,40 @@ async def test_the_name_of_a_dropped_table_can_be_taken_at_once(tmp_path: Path) 
         assert (await c.world.write("cpu v=1 1\nnew v=2 1")).status_code == 204
         for taking in ("ALTER TABLE new RENAME TO cpu", "CREATE VIEW cpu AS SELECT 2 AS v"):
             assert await c.world.rows(f"DROP TABLE cpu; {taking}; SELECT v FROM cpu") == [[2]]
+
+
+async def test_a_failed_create_as_drops_no_other_table() -> None:
+    """P1: while it waited for an owner, somebody gave its name to a table of his own."""
+    async with world() as w:
+        routes = w.frontend.routes
+        making = asyncio.create_task(w.sql("CREATE TABLE c AS SELECT now() AS ts, 1 AS v"))
+        await until(lambda: bool(w.frontend._waits._waits), routes.calls.clock, "it waits for an owner")
+        aside = await routes.rename_table("c", "aside")
+        await routes.create_table("c", aside.schema.columns)
+        await routes.drop_table("aside")
+        assert not (await making).is_success
+        assert w.replica.machine.state.table_named("c") is not None
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("swapped", ["doomed", "t"])
+async def test_a_delete_finds_its_keys_by_the_names_of_now(tmp_path: Path, swapped: str) -> None:
+    """P1: not in a table that had the name of its subquery, and not in one that takes the name of its own."""
+    async with cluster(tmp_path) as c, AsyncExitStack() as stack:
+        w, routes = c.world, c.world.frontend.routes
+        other = RouteClient([w.replica.address], CLUSTER_ID)
+        stack.push_async_callback(other.stop)
+        assert (await w.write("t v=1 1\nt v=2 2\ndoomed v=1 1\nnew v=2 1\nnew v=1 2")).is_success
+        await _deafen(w)
+        await other.rename_table("new", "next")
+        deleting = asyncio.create_task(w.sql("DELETE FROM t WHERE v = (SELECT max(v) FROM doomed)"))
+        await until(lambda: deleting.done() or bool(routes._news), routes.calls.clock, "it has come")
+        await other.rename_table(swapped, "aside")
+        await other.rename_table("next", swapped)
+        await routes.start()
+        answer = await deleting
+        if swapped == "doomed":
+            assert await w.rows("SELECT v FROM t") == [[1]]
+        else:
+            assert "nothing was deleted" in answer.text
+            assert await w.rows("SELECT v FROM aside ORDER BY v") == [[1], [2]]

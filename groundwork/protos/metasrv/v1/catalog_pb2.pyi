@@ -280,12 +280,15 @@ class DropTableRequest(_message.Message):
     REQUEST_ID_FIELD_NUMBER: _builtins.int
     DATABASE_FIELD_NUMBER: _builtins.int
     WHO_FIELD_NUMBER: _builtins.int
+    TABLE_ID_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     if_exists: _builtins.bool
     dry_run: _builtins.bool
     request_id: _builtins.str
     database: _builtins.str
     who: _builtins.str
+    table_id: _builtins.int
+    """where given, another table of that name counts as not there"""
     @_builtins.property
     def sender(self) -> _types_pb2.Sender: ...
     def __init__(
@@ -298,10 +301,11 @@ class DropTableRequest(_message.Message):
         request_id: _builtins.str = ...,
         database: _builtins.str = ...,
         who: _builtins.str = ...,
+        table_id: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["sender", b"sender"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["database", b"database", "dry_run", b"dry_run", "if_exists", b"if_exists", "name", b"name", "request_id", b"request_id", "sender", b"sender", "who", b"who"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["database", b"database", "dry_run", b"dry_run", "if_exists", b"if_exists", "name", b"name", "request_id", b"request_id", "sender", b"sender", "table_id", b"table_id", "who", b"who"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -45,15 +45,20 @@ class GrownRaft(EmbeddedRaft):
         await super().start()
 
     async def _grow(self) -> None:
-        config, machine = self.config, Machine()
+        config, machine, found = self.config, Machine(), Machine()
         me = f"{config.node_id}, a replica of the cluster,"
         standalone = OwnedLog(self._store, self._clock, machine, self._cluster_id, me)
-        if self._generation > 1:
-            await standalone.read()
-            if machine.state.generation != self._generation:  # this one began from another state, or is to be imported
-                if (config.data_dir / BEGINS).exists():  # with a log of its own it would count as one that lost it
-                    raise BadInput("data_dir", "`metactl meta import` was interrupted here: type that again")
-                return
+        await OwnedLog(self._store, self._clock, found, self._cluster_id, me).read()
+        if self._generation not in (1, found.state.generation):  # it began from another state, or is to be imported
+            if (config.data_dir / BEGINS).exists():  # with a log of its own it would count as one that lost it
+                raise BadInput("data_dir", "`metactl meta import` was interrupted here: type that again")
+            return
+        if found.state.closed:  # it could change nothing, and behind its END nobody else could go on
+            raise BadInput(
+                "object_store",
+                "its metadata were given up by `metactl meta export`: start a standalone on them, or write "
+                f"`generation = {found.state.generation + 1}` into each metasrv.toml and run `metactl meta import`",
+            )
         await standalone.end(config.node_id, config.peers)
         if await begin_once(config, standalone, machine):
             log.info("replica_begins_with_state_of_standalone", revision=machine.state.revision)

@@ -96,6 +96,8 @@ class Import:
 
     def _check(self) -> None:
         state = self._machine.state
+        if not state.closed and self._log.ended_by is not None:
+            raise BadInput("object_store", "its metadata went on elsewhere: first run `metactl meta export`")
         if not state.closed:
             raise BadInput("object_store", "a standalone has its metadata there: start the cluster on it, as it is")
         if self._config.generation != state.generation + 1:

@@ -307,6 +307,14 @@ class Service:
             self._given_up.set()
         await self.clock.sleep(STORE_RETRY_MS)
 
+    async def _open_as_standalone(self) -> None:
+        """The drains and pauses of the cluster end: they would keep all regions from the only datanode."""
+        state, me = self.machine.state, self.config.node_id
+        opening: list[commands.Command] = [commands.Close(closed=False)]
+        opening += (commands.Undrain(node_id=node_id, who=me) for node_id in state.drains)
+        opening += (commands.Resume(scope=scope, who=me) for scope in state.pauses)
+        await asyncio.gather(*map(self._proposer.propose, opening))
+
     async def _make_lost_changes(self, generation: int) -> None:
         try:
             await make_lost_changes(self._store, self.machine, self._proposer)
@@ -325,7 +333,7 @@ class Service:
             await self._make_lost_changes(state.generation)
             return False
         if state.closed and self.config.state == "store":
-            await self._proposer.propose(commands.Close(closed=False))
+            await self._open_as_standalone()
         elif state.closed:
             await self._give_up()
             return False
@@ -337,6 +345,8 @@ class Service:
         if self.config.generation > 1:
             raise ForeignCluster(
                 "generation: there is no state yet: copy what `metasrv begin-again` made, or run `metactl meta import`"
+                ". To grow from a standalone, give each replica the generation that the standalone has, and an empty"
+                " data_dir"
             )
         try:
             if await self._store.list(MOVING):  # who moves it would delete the rows that this cluster takes

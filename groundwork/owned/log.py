@@ -56,8 +56,8 @@ async def while_moving(store: ObjectStore, clock: Clock, replica_id: str, replic
     """Return when all of a standalone is here that somebody moves into the store. He is told which replicas wait."""
     told = False
     while await _patiently(clock, lambda: store.list(MOVING)):
+        await _come(store, clock, replica_id, replicas)  # again and again: each attempt to move it asks anew
         if not told:
-            await _come(store, clock, replica_id, replicas)
             log.info("replica_waits_for_standalone", means="somebody moves it into the object store")
         told = True
         await clock.sleep(COME_MS)
@@ -225,10 +225,11 @@ class OwnedLog:
             return False
         mark = encode(Record(kind, self._cluster_id, self._process, self._owner))
         while not await self._read():
+            if self.ended_by == MOVER != self._owner:
+                then = "name that one" if kind is Kind.END else "type the command that moved it again"
+                raise BadInput("object_store", f"all of it is in another store: {then}")
             if self._ended and kind is Kind.END:
                 break
-            if self.ended_by == MOVER:
-                raise BadInput("object_store", "all of it is in another store: type the command that moved it again")
             if self._ended:
                 raise BadInput(
                     "object_store", "a cluster lives there: `metactl meta export` gives it up for a standalone"

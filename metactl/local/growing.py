@@ -24,6 +24,7 @@ from groundwork.core.ports import Workers
 from groundwork.objects import open_object_store
 from groundwork.objects.sites import SitesStore
 from groundwork.owned import still_to_come
+from groundwork.owned.log import COME
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.runtime.accounts import Owner, OwnersWorkers
 from groundwork.runtime.clock import SystemClock
@@ -288,6 +289,7 @@ class Growth(Move):
 
     async def ready(self) -> str:
         """When all replicas of metasrv wait."""
+        await self.target.delete(await self.target.list(COME))  # who waited for an earlier attempt may have stopped
         self._may_start()
         while (missing := await still_to_come(self._to, self.clock)) is None or missing - self._kept_out:
             self.waits_for(f"{', '.join(sorted(missing or {'metasrv'}))} to be started with an empty data_dir")

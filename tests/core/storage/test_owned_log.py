@@ -230,6 +230,9 @@ def test_replicas_wait_for_a_standalone_on_its_way() -> None:
             waiting.append(asyncio.create_task(while_moving(store, clock, name, names)))
             await asyncio.sleep(10)
             assert await still_to_come(store, clock) == missing
+        await store.delete(await store.list("metadata/come/"))  # as the next attempt does
+        await clock.sleep(1_000)
+        assert await still_to_come(store, clock) == missing
         assert not any(task.done() for task in waiting)
         await store.delete([f"{MOVING}{CLUSTER}"])
         await asyncio.gather(*waiting)

@@ -4,7 +4,8 @@ import asyncio
 import io
 import resource
 import shutil
-from contextlib import closing
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +20,7 @@ from groundwork.core.ids import TEXT_CHARS_MAX, first_token
 from groundwork.core.ports import ObjectStore
 from groundwork.objects import generations, open_object_store
 from groundwork.owned import OwnedLog, StoreConsensus
-from groundwork.owned.log import MOVING
+from groundwork.owned.log import MOVER, MOVING
 from groundwork.protos.metasrv.v1.admin_pb2 import OperateRequest
 from groundwork.protos.metasrv.v1.admin_pb2_grpc import AdminStub
 from groundwork.protos.metasrv.v1.types_pb2 import Sender
@@ -64,6 +65,20 @@ def export(folder: Path, *history: c.Command) -> None:
         log = OwnedLog(store, SystemClock(), Machine(), CLUSTER, "the former leader")
         asyncio.run(generations.begin(store, CLUSTER, 1))
         asyncio.run(log.go_on(state.closed, state.revision, list(machine.snapshot())))
+
+
+@contextmanager
+def _log(folder: Path, owner: str) -> Iterator[OwnedLog]:
+    with closing(ThreadWorkers("store", 2)) as workers:
+        store = open_object_store(ObjectStoreConfig(directory=str(folder / "objects")), workers)
+        yield OwnedLog(store, SystemClock(), Machine(), CLUSTER, owner)
+
+
+async def _start(config: MetasrvConfig) -> None:
+    """A replica that is expected to refuse."""
+    with closing(ThreadWorkers("store", 1)) as workers:
+        store, raft = open_object_store(config.object_store, workers), raft_config(config, rejoin=False)
+        await GrownRaft(raft, Machine(), store, SystemClock(), CollectorRegistry(), CLUSTER, config.generation).start()
 
 
 def test_each_replica_begins_once(tmp_path: Path) -> None:
@@ -131,7 +146,9 @@ def test_p2_who_was_killed_when_he_had_begun_does_not_begin_again(tmp_path: Path
 
 def test_a_standalone_goes_on_with_what_any_generation_exported(tmp_path: Path) -> None:
     """As where two of three replicas were lost for good, and one machine is to be enough from now on."""
-    export(tmp_path, c.Bootstrap(cluster_id=CLUSTER, generation=2))
+    node = c.Register(node_id="dn-1", folder_id="f", locality="a/b", address="127.0.0.1:1", lanes=1, capacity_regions=9)
+    pause = c.Pause(scope="cluster", for_ms=3_600_000, wall_ms=SystemClock().wall_ms())
+    export(tmp_path, c.Bootstrap(cluster_id=CLUSTER, generation=2), node, c.Drain(node_id="dn-1"), pause)
     config = replace(configs(tmp_path, 1)[0], cluster_id=CLUSTER, state="store")
 
     async def main(store: ObjectStore) -> None:
@@ -139,7 +156,8 @@ def test_a_standalone_goes_on_with_what_any_generation_exported(tmp_path: Path) 
             return StoreConsensus(OwnedLog(store, SystemClock(), machine, CLUSTER, "a standalone"), config.node_id)
 
         async def opened() -> bool:
-            return not service.machine.state.closed
+            state = service.machine.state
+            return "dn-1" in state.nodes and not (state.closed or state.drains or state.pauses)
 
         await generations.begin(store, CLUSTER, 2, "metasrv-1")
         async with replica(config, consensus) as service:
@@ -154,6 +172,9 @@ def test_a_standalone_goes_on_with_what_any_generation_exported(tmp_path: Path) 
 async def test_a_standalone_of_a_later_generation_becomes_a_cluster(tmp_path: Path, generation: int) -> None:
     """P2: only replicas of that generation begin with its state. To those of a later one it is an old state."""
     await asyncio.to_thread(export, tmp_path, c.Bootstrap(cluster_id=CLUSTER, generation=2))
+    with _log(tmp_path, "a standalone") as standalone:
+        await standalone.take_over()
+        await standalone.append([c.encode(c.Close(closed=False))])
     one = Replica(replace(configs(tmp_path, 1)[0], cluster_id=CLUSTER, generation=generation))
     running, raft = asyncio.create_task(one.run()), tmp_path / "metasrv-1" / "raft"
 
@@ -213,13 +234,8 @@ def test_an_import_that_finds_no_room_can_be_repeated(tmp_path: Path) -> None:
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, before)
 
-    async def start() -> None:
-        with closing(ThreadWorkers("store", 1)) as workers:
-            store, raft = open_object_store(config.object_store, workers), raft_config(config, rejoin=False)
-            await GrownRaft(raft, Machine(), store, SystemClock(), CollectorRegistry(), CLUSTER, 2).start()
-
     with pytest.raises(BadInput, match="was interrupted here"):
-        asyncio.run(start())
+        asyncio.run(_start(config))
     move_in(config)
     assert (tmp_path / "metasrv-1" / "raft" / "snapshot").exists()
 
@@ -252,3 +268,20 @@ def test_an_import_ends_where_the_store_is_full(tmp_path: Path, full_at: str) ->
         run_sim(typed(full))
     run_sim(typed(None))
     assert (tmp_path / "metasrv-1" / "raft" / "snapshot").exists()
+
+
+def test_empty_replicas_leave_what_was_exported_alone(tmp_path: Path) -> None:
+    """They began with it, could change nothing, and neither a standalone nor an import got past them."""
+    export(tmp_path)
+    with pytest.raises(BadInput, match="generation = 2"):
+        asyncio.run(_start(configured(tmp_path, "metasrv-1", 1)))
+    assert "has the metadata" in move_in(configured(tmp_path, "metasrv-1", 2))
+
+
+async def test_p1_no_cluster_begins_in_a_store_that_a_standalone_has_left(tmp_path: Path) -> None:
+    """P1: it would lack all that was acknowledged in the new store."""
+    with _log(tmp_path, "a standalone") as standalone, _log(tmp_path, MOVER) as mover:
+        await standalone.take_over()
+        await mover.finish()
+    with pytest.raises(BadInput, match="all of it is in another store"):
+        await _start(configured(tmp_path, "metasrv-1", 1))

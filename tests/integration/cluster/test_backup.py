@@ -131,7 +131,7 @@ def test_what_was_backed_up_comes_back(tmp_path: Path) -> None:
         altered(address)
         write(address, 0, 1_000, 1)
         first = in_process(tmp_path, "backup", "create", "kept")
-        assert "2 tables with up to 1,004 rows" in first.stdout
+        assert "2 tables with 1,004 rows" in first.stdout
         assert "is on the disk that has the data, too" in first.stderr
         stopped, written = threading.Event(), [1_000]
 

@@ -117,7 +117,7 @@ class Import:
 
         async def take() -> None:
             if await self._log.has_begun(ETCD):
-                raise BadInput("etcd", "it had these metadata, and lost them with what came later: restore its backup")
+                raise BadInput("etcd", "it had these metadata, and lost them with what came later: see docs/etcd.md")
             await self._take(ETCD)
 
         group = group_id(config.cluster_id, config.generation)

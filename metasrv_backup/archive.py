@@ -160,6 +160,9 @@ class KeptLog:
         found = [behind_files(manifest, record.log, moves.get(manifest.region, ())) for manifest in manifests]
         going_on = [manifest for manifest in found if manifest is not None]
         left = {stay.lane for manifest in going_on for stay in manifest.stays if stay.end is not None}
+        for stay in chain.from_iterable(manifest.stays for manifest in going_on):
+            if stay.end is not None and stay.covered < stay.end:
+                await self._look_up_to(stay.lane, stay.end)
         ends = dict[Lane, int]()
         for lane in left if self._to_ms is not None else ():
             known = await self._pieces(lane)
@@ -233,3 +236,10 @@ class KeptLog:
         if lane not in self._seen:
             self._seen[lane] = [piece_of(key) for key in sorted(await self._shelf.keys(f"{LOG}{lane}/"))]
         return self._seen[lane]
+
+    async def _look_up_to(self, lane: Lane, end: int) -> None:
+        """A move is noted a moment before the end of the former lane is copied, and the plan may come in between."""
+        known = await self._pieces(lane)
+        if not any(piece.end >= end for piece in reversed(known)):
+            found = map(piece_of, await self._shelf.keys(f"{LOG}{lane}/"))
+            self._seen[lane] = sorted({*self._seen[lane], *(piece for piece in found if piece.start < end)})

@@ -26,7 +26,7 @@ class CatalogClient:
 
     calls: ReplicaCalls
     cache: RouteCache
-    leader_revision = 0  # of its last answer about a table
+    leader_revision = 0  # of the leader's last answer about a table
 
     def _tell(self, changed: set[int]) -> None:
         """The routes of these regions changed."""

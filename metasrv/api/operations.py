@@ -135,13 +135,17 @@ class Admin(AdminServicer):
     async def _carry_out(self, request: admin_pb2.OperateRequest) -> admin_pb2.PlanReply:
         asked = read_request(request.name, request.body)
         levels = await self._status.levels() if asked.about_replicas else {}
-        if self._veto is not None and _may_be_vetoed(request, asked) and self._repeated(request) is None:
+        if done := self._repeated(request):
+            return done
+        if self._veto is not None and _may_be_vetoed(request, asked):
             with self._noting_refusal(request, asked):
                 plan = self._plan(request, asked, levels)
-                if plan.command or plan.transfer_to:
-                    await self._veto.ask(request, plan_to_wire(plan, committed=False).summary)
-        by_person = asked.is_act and not request.dry_run and not _by_program(request, asked)
-        async with self._one_act if by_person else nullcontext():  # so that each plan knows of the act before it
+                shown = plan_to_wire(plan, committed=False)
+                if not (plan.command or plan.transfer_to):
+                    return shown  # the next plan may have something to do, about which nobody was asked
+                await self._veto.ask(request, shown.summary)
+        acts = asked.is_act and not request.dry_run
+        async with self._one_act if acts else nullcontext():  # so that each plan knows of the act before it
             if done := self._repeated(request):
                 return done
             with self._noting_refusal(request, asked):

@@ -307,3 +307,21 @@ async def test_a_move_is_found_in_older_manifests(bucket: Bucket, then: str) -> 
     assert (await kept.rows())[R] == [3.0, 4.0, 5.0]
     await a.kill()
     await b.kill()
+
+
+async def test_a_plan_between_a_move_and_its_copy_lacks_nothing(bucket: Bucket) -> None:
+    """It knows where the region left its lane, and that lane is copied so far only a moment later."""
+    kept = await _kept(bucket)
+    a, b = kept.node, await Node(bucket, "b", 2).start()
+    await a.put(5, [("h", 3, 3.0)], R)
+    await b.open(6, R, ends=[(a.lane, 5, a.info(R).lane_end)])
+    kept.routes.epochs[R] = 6
+    await kept.archive._note_moves()
+    log = KeptLog(kept.shelf)
+    await log.newest_ms(kept.record)
+    await kept.archive.copy()
+    logs = KeptLogs(log, InlineWorkers())
+    found = {one.manifest.region: one async for one in logs.flushed(await logs.behind(kept.record, kept.manifests))}
+    assert found[R].bodies and not found[R].lacks
+    await a.kill()
+    await b.kill()

@@ -262,3 +262,23 @@ async def test_drains_at_the_same_time_leave_one_datanode(receiver: _Receiver, t
             both = [admin.drain(name, request_id=f"no header\n{name}") for name in ("dn-1", "dn-2")]
             told = await asyncio.gather(*both, return_exceptions=True)
             assert sum("is the last datanode" in str(one) for one in told) == len(service.machine.state.drains) == 1
+
+
+async def test_a_change_that_has_nothing_to_do_at_first_passes_no_veto(receiver: _Receiver, tmp_path: Path) -> None:
+    """Eve asks for the value that there is, while Bob changes it. Each act was asked about."""
+    receiver.statuses += FIRST
+    veto = VetoConfig(f"http://127.0.0.1:{receiver.server_port}/", str(_secret(tmp_path)), within_ms=4_000)
+    config = msgspec.structs.replace(configs(tmp_path, 1)[0], veto=veto)
+    async with replica(config, embedded(config)) as service, client([config.listen]) as routes:
+
+        async def change(value: int, who: str) -> None:
+            await routes.calls.operate("set", {"setting": "moves_max", "value": str(value)}, who, 20_000)
+
+        await routes.ready(20_000)
+        for _ in range(5):
+            await change(3, "bob")
+            changing = asyncio.create_task(change(4, "bob"))
+            while not changing.done():
+                await change(3, "eve")
+            await changing
+        assert len(receiver.taken) >= len(service.machine.state.acts) > 5

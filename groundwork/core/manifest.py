@@ -256,7 +256,7 @@ def _close(stay: Stay, c: Claim) -> Stay | NeedSeal | Stop:
             return Stop(
                 "store_unavailable",
                 f"lane {stay.lane} was never opened in this datanode's log store, though the region was written there:"
-                " log_store must be the same in the whole cluster",
+                " log_store must be the same in the whole cluster. If it is, the log was deleted: see docs/kafka.md",
                 stay.key,
             )
     if end is not None:

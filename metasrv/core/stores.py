@@ -26,7 +26,8 @@ def told(found: Found, replicas: Sequence[Replica] = ()) -> str:
         return f"correct `witness`, the same in all three sitestore.toml: {', '.join(witnesses)} say that they are it"
     if len({reply.cluster_id for reply in answered}) > 1:
         whose = ", ".join(f"{reply.node_id} is of {reply.cluster_id}" for reply in answered)
-        return f"the stores are not of one cluster and generation: {whose}; correct the stranger's sitestore.toml"
+        mend = "correct the stranger's sitestore.toml, and set its folder aside if it is of an earlier generation"
+        return f"the stores are not of one cluster and generation: {whose}; {mend}"
     named = {reply.node_id: reply.witness_id or "none" for reply in answered if reply.HasField("witness_id")}
     if len(set(named.values())) > 1:
         whose = ", ".join(f"{name} has {witness}" for name, witness in named.items())

@@ -98,6 +98,15 @@ def test_a_writer_in_a_tight_loop_is_out(kafka: KafkaConfig, monkeypatch: pytest
     run_with_client(main())
 
 
+async def test_a_topic_that_was_made_again_is_not_the_log(kafka: KafkaConfig) -> None:
+    """P1: it has only the record that the writer sent next. Its end is 0, with which no region opens."""
+    log = log_of(kafka, secrets.token_hex(16))
+    async with log._brokers.partition(await log._topics.ensure(LANE)) as partition:
+        await partition.fence()
+        await partition.put(encode_object(ObjectKind.DATA, LANE, 152, log._nonce, [b"row"]))
+    assert [await log.seal(LANE), await log.seal(LANE)] == [0, 0]
+
+
 @pytest.mark.parametrize("forgotten", [False, True], ids=["sealed", "its topic deleted"])
 def test_a_writer_that_was_asleep_is_out(kafka: KafkaConfig, forgotten: bool) -> None:
     """P2: stopped by SIGSTOP in the middle of its appends, sealed, and woken again."""

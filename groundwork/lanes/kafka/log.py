@@ -37,6 +37,7 @@ class Tail(NamedTuple):
     end: int  # the position after its last record; a SEAL names it
     sealed: bool
     nonce: bytes  # of who wrote the last record; empty where there is none
+    stray: bytes = b""  # that record, where it says that more came before it than the topic ever had
 
 
 class KafkaLog:
@@ -102,6 +103,8 @@ class KafkaLog:
                 try:
                     await partition.fence()
                     tail = await tail_of(partition)
+                    if tail.stray and decode_object(tail.stray, lane, claims_of(tail.stray)[0]).damage is None:
+                        tail = tail._replace(end=0)  # its topic was deleted and made again: this is not its log
                     if not tail.sealed:
                         await partition.put(encode_object(ObjectKind.SEAL, lane, tail.end, self._nonce, []))
                 except ProducerFenced:
@@ -195,7 +198,8 @@ async def tail_of(partition: Partition) -> Tail:
         if last is not None:
             seq, nonce = claims_of(last.value)
             sealed = last.value[4:5] == bytes([ObjectKind.SEAL])
-            return Tail(start, seq if sealed else last.offset + 1, sealed, nonce)
+            stray = last.value if not sealed and seq > last.offset else b""
+            return Tail(start, seq if sealed else last.offset + 1, sealed, nonce, stray)
         if at == start:
             break
         back *= 8

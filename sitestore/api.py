@@ -207,7 +207,8 @@ class Sites(SitesServicer):
         yield pb.KeepReply()
 
     async def Copy(self, request: pb.CopyRequest, context: Any) -> pb.Piece:
-        return await self._copies.own_piece(request.key, request.body, request.piece)
+        piece = await self._copies.own_piece(request.key, request.body, request.piece)
+        return pb.Piece(lacks=piece.lacks) if request.check_only else piece
 
 
 class Operators(OperatorsServicer):

@@ -216,6 +216,13 @@ class Bodies:
                 return False
         return body.is_inline or self._found(body, 0) is not None
 
+    def has_part_of(self, body: Body) -> bool:
+        """Whether any piece of a large one may be on this disk."""
+        try:
+            return (self._large / body.file).stat().st_size > 0
+        except OSError as error:
+            return not isinstance(error, FileNotFoundError)
+
     def _found(self, body: Body, number: int) -> bytes | None:
         try:
             return self._read(body, number)

@@ -206,13 +206,8 @@ class Copies:
         found = body.inline if body.is_inline else await self._workers.run(lambda: self._bodies.read(body, number))
         if found is not None:
             return found
-        here = not self._machine.is_witness and key not in self._machine.unseen
-        if here and self._machine.names.find(key) == body:
-            log.warning("body_damaged", key=key, means="this site had it, and copies it anew")
-            self._damaged.add(body)
-            self._machine.look_for({key: body})
-        request = pb.CopyRequest(body=msgspec.msgpack.encode(body), piece=number, cluster_id=self._cluster_id)
-        request.key = key if without else ""
+        self._heal(key, body)
+        request = pb.CopyRequest(body=msgspec.msgpack.encode(body), piece=number, cluster_id=self._cluster_id, key=key)
         reply = await self._sources.ask(request, lambda piece: body.piece_is_whole(number, piece), without, patience_s)
         if reply is not None and not reply.lacks:
             return reply.body
@@ -227,7 +222,17 @@ class Copies:
         found = await self._workers.run(lambda: self._bodies.read(body, number))
         if found is None and not await self._lacks(key, body, number):
             raise NotFound("this site lacks it, too, or cannot read it now")
+        if found is None and key not in self._machine.lost:  # else the sites would send each other looking for ever
+            self._heal(key, body)
         return pb.Piece(body=found or b"", lacks=found is None)
+
+    def _heal(self, key: str, body: Body) -> None:
+        """A piece could not be read here."""
+        here = not self._machine.is_witness and key not in self._machine.unseen
+        if here and self._machine.names.find(key) == body:
+            log.warning("body_damaged", key=key, means="this site had it, and copies it anew")
+            self._damaged.add(body)
+            self._machine.look_for({key: body})
 
     async def _lacks(self, key: str, body: Body, number: int) -> bool:
         """Whether this site certainly lacks a piece of what has this name.

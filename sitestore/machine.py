@@ -20,7 +20,7 @@ class Machine(StateMachine):
     `unseen` are the bodies that the log names and that nobody has found on this disk yet: what a site has is what its
     files say, never what the log says. `lost` are those that no site has. A witness looks for none: `for_a_time` are
     those that it may still have, each with the place in the log up to which both others must have everything before it
-    goes.
+    goes. A file is `unchecked` from then on, until they have read it (witness.py).
     """
 
     def __init__(self, bodies: Bodies, is_witness: bool = False) -> None:
@@ -32,6 +32,8 @@ class Machine(StateMachine):
         self.has_unseen = Event()
         self.is_witness = is_witness
         self.for_a_time = OrderedDict[str, tuple[int, Body]]()  # the oldest first
+        self.unchecked: dict[str, Body] = {}
+        self.has_unchecked = Event()
         self._bodies = bodies
         self._waiting: list[tuple[int, int, Future[None]]] = []
         self._count = itertools.count()
@@ -50,6 +52,7 @@ class Machine(StateMachine):
                 self._seen(key)
                 self._not_lost(key)
                 self.for_a_time.pop(key, None)
+                self.unchecked.pop(key, None)
             self._bodies.give_back([body for _, body in change.gone])
         self._wake()
         return change.outcome
@@ -78,6 +81,7 @@ class Machine(StateMachine):
         living: dict[int, list[tuple[int, int]]] = defaultdict(list)
         self.unseen.clear()
         self.lost.clear()
+        self.unchecked.clear()
         self.unseen_bytes = self.lost_bytes = 0
         kept = {key: body for key, body in self.names.bodies() if not body.is_inline}
         if self.is_witness:
@@ -129,11 +133,15 @@ class Machine(StateMachine):
         self.lost_bytes -= 0 if body is None else body.size
 
     def both_have(self, revision: int) -> None:
-        """The two other sites have all bodies that were named up to there: a witness needs them no more."""
+        """The two other sites have all bodies that were named up to there: a witness gives up the small ones."""
         gone = []
         while self.for_a_time and next(iter(self.for_a_time.values()))[0] <= revision:
             key, (_, body) = self.for_a_time.popitem(last=False)
-            gone.append((key, body))
+            if body.file:
+                self.unchecked[key] = body
+                self.has_unchecked.set()
+            else:
+                gone.append((key, body))
         if gone:
             self.found(gone)  # as far as it is concerned: it may have had no room for them
             self._bodies.give_back([body for _, body in gone])

@@ -27,6 +27,7 @@ from sitestore.machine import Machine
 from sitestore.metrics import Metrics
 from sitestore.neighbours import Neighbours
 from sitestore.own_name import OwnName
+from sitestore.witness import Witness
 
 log = structlog.get_logger()
 # An election waits longer than that of metasrv: a disk that syncs much holds a leader up.
@@ -70,6 +71,8 @@ class Service:
         self._neighbours = Neighbours(
             self.status, operators, config.reserve_bytes, self._machine.both_have, agreement.caught_up
         )
+        complete = self._neighbours.complete
+        self._witness = Witness(self._machine, self._bodies, self._workers, sites, complete, self._group_id)
         self._own_name = OwnName(config, self._process, operators.values())
         check_says_role(config.tls, config.access)
         callers = Callers(config.cluster_id, self._group_id, config.peers, config.access)
@@ -91,7 +94,7 @@ class Service:
         await self._http.start()
         endless = (
             self._copies.fill(), self._copies.sweep(), self._copies.verify(), self._neighbours.watch(),
-            self._own_name.watch(), self._copies.look_for_lost(),
+            self._own_name.watch(), self._copies.look_for_lost(), self._witness.run(),
         )  # fmt: skip
         self._tasks = [asyncio.create_task(work) for work in endless]
         log.info("started", listen=self.config.listen, http=self.config.http_listen, names=len(self._machine.names))

@@ -60,8 +60,11 @@ class Sources:
 
     async def _ask(self, name: str, request: pb.CopyRequest) -> pb.Piece | None:
         try:
-            return await self._sites[name].Copy(request, timeout=ANSWER_S)
+            reply = await self._sites[name].Copy(request, timeout=ANSWER_S)
         except grpc.aio.AioRpcError as error:
             log.debug("copy_not_given", site=name, reason=error.details())
             self._was_silent(name)
             return None
+        if reply.lacks:  # as a witness does, which lacks the next one, too
+            self._was_silent(name)
+        return reply

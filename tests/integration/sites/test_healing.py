@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from groundwork.core.errors import Lost, StoreUnavailable
 from groundwork.objects.sites import SitesStore
@@ -87,3 +88,33 @@ async def test_what_is_lost_is_looked_for_while_all_else_is_read(
         (tmp_path / "store-1" / "aside").rename(tmp_path / "store-1" / "bodies" / "large" / file)
         await until(lambda: not store.status().lost and not store.status().lacking, "it is found")
         assert is_whole(store)
+
+
+@pytest.mark.slow
+async def test_damage_that_another_site_meets_is_healed(tmp_path: Path) -> None:
+    """Nobody reads at store-2 but store-1, which asks it first."""
+    async with filled(tmp_path) as stores:
+        first = stores.running["store-1"]
+        damage(stores, "store-1")
+        damage(stores, "store-2")
+        for key, body in first._machine.names.bodies():
+            first._copies._sources._was_silent("store-3")
+            assert BODIES[key].endswith(await first._copies.piece(key, body, body.pieces - 1))
+        await until(lambda: is_whole(stores.running["store-2"]), "it is healed")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("damaged", [("store-1", "store-2"), ("store-2",)])
+async def test_a_new_witness_keeps_a_file_until_both_others_have_it_whole(
+    tmp_path: Path, damaged: tuple[str, ...]
+) -> None:
+    """P1: their files have the right names and sizes, and nobody has read them since they went bad."""
+    async with filled(tmp_path) as stores:
+        for name in damaged:
+            damage(stores, name)
+        await stores.stop()
+        stores.configs = {name: replace(config, witness="store-3") for name, config in stores.configs.items()}
+        await stores.start()
+        await until(lambda: not stores.running["store-3"]._bodies.files(), "the witness has given up its file")
+        assert is_whole(stores.running["store-1"])
+        assert is_whole(stores.running["store-2"])

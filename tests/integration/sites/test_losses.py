@@ -163,6 +163,7 @@ def test_a_pair_with_a_witness_bears_either_loss(tmp_path: Path) -> None:
             await stores.lose(lost)
             await ledger.write(stores.client(other), f"one-{number}", 16)
             await witness._neighbours.look()
+            await witness._witness.give_up_files()
             witness._bodies.sync().result()
             # One more may be there without a name, from a call that was repeated.
             assert len(witness._machine.names.files.intersection(witness._bodies.files())) == 2

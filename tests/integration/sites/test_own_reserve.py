@@ -82,6 +82,7 @@ async def test_the_witness_keeps_what_a_full_site_of_a_pair_lacks(tmp_path: Path
     await stores.client("store-1").create("k", LARGE)
     await _puts_off(full, 1)
     await witness._neighbours.look()
+    await witness._witness.give_up_files()
     witness._bodies.sync().result()  # it has done all that it was told before
     assert [len(store._bodies.files()) for store in (full, other, witness)] == [0, 1, 1]
     _leave(full, 1 << 30)

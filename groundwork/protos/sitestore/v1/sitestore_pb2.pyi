@@ -508,6 +508,7 @@ class CopyRequest(_message.Message):
     PIECE_FIELD_NUMBER: _builtins.int
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     KEY_FIELD_NUMBER: _builtins.int
+    CHECK_ONLY_FIELD_NUMBER: _builtins.int
     body: _builtins.bytes
     """as the names have it: sitestore/core/body.py"""
     piece: _builtins.int
@@ -515,6 +516,8 @@ class CopyRequest(_message.Message):
     cluster_id: _builtins.str
     key: _builtins.str
     """its name, without which nobody says that it certainly lacks it"""
+    check_only: _builtins.bool
+    """read it, and leave its bytes out of the answer"""
     def __init__(
         self,
         *,
@@ -522,10 +525,11 @@ class CopyRequest(_message.Message):
         piece: _builtins.int = ...,
         cluster_id: _builtins.str = ...,
         key: _builtins.str = ...,
+        check_only: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["body", b"body", "cluster_id", b"cluster_id", "key", b"key", "piece", b"piece"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["body", b"body", "check_only", b"check_only", "cluster_id", b"cluster_id", "key", b"key", "piece", b"piece"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

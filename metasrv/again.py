@@ -49,16 +49,21 @@ def check_not_over(config: MetasrvConfig, begun: int) -> None:
 
 
 def next_generation(config: MetasrvConfig) -> int:
-    """The lowest one whose tokens are above all that this replica knows of. Raises BadInput, Damaged.
-
-    Where a backup was restored, tokens went on from those of its cluster, which may have been of a higher generation.
-    """
+    """The one after the state on this replica's disk. Raises BadInput, Damaged."""
     slices, behind = NextGeneration(config).state()
     machine = Machine()
     if slices:
         machine.restore(slices)
     for command in behind:
         machine.apply(machine.state.revision + 1, command)
+    return generation_after(config, machine)
+
+
+def generation_after(config: MetasrvConfig, machine: Machine) -> int:
+    """The lowest one whose tokens are above all that this state knows of.
+
+    Where a backup was restored, tokens went on from those of its cluster, which may have been of a higher generation.
+    """
     return max(config.generation, generation_of(machine.state.next_token)) + 1
 
 
@@ -72,12 +77,12 @@ async def take_generation(store: generations.Store, config: MetasrvConfig, gener
         await generations.begin(store, config.cluster_id, number, config.node_id)
 
 
-def first_command(config: MetasrvConfig, generation: int) -> bytes:
+def first_command(config: MetasrvConfig, generation: int, plan: str = "") -> bytes:
     """That of the new generation. It stays in the record of what operators did.
 
     What the two others did last is unknown: no datanode goes on before it has registered again.
     """
-    plan = f"The cluster begins again from {config.node_id}, without the two other replicas. {LOST}"
+    plan = plan or f"The cluster begins again from {config.node_id}, without the two other replicas. {LOST}"
     begin = commands.Bootstrap(
         cluster_id=config.cluster_id, generation=generation, wall_ms=SystemClock().wall_ms(), who=who(),
         asked=commands.Asked("begin-again", f'{{"generation":{generation}}}', plan),

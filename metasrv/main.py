@@ -6,6 +6,7 @@ Bad input is one line on stderr and exit code 2.
 import gc
 import os
 import platform
+from contextlib import closing
 from pathlib import Path
 
 import click
@@ -35,6 +36,7 @@ with quick_imports():
     from metasrv.again import LOST, check_may_begin, first_command, next_generation, take_generation
     from metasrv.api.folder import DataFolder
     from metasrv.config import MetasrvConfig, load
+    from metasrv.core.machine import Machine
     from metasrv.growth import GrownRaft
     from metasrv.service import Service
 
@@ -80,11 +82,10 @@ class Replica(Serving):
             return StoreConsensus(OwnedLog(store, clock, machine, config.cluster_id, me), config.node_id)
 
         def in_etcd(machine: StateMachine, server: SharedServer, registry: CollectorRegistry) -> Consensus:
-            from groundwork.etcd import EtcdConsensus  # few have one, and it takes memory
+            from metasrv.in_etcd import GuardedEtcd  # few have one, and it takes memory
 
-            assert config.etcd is not None  # load() has checked it
-            group = group_id(config.cluster_id, config.generation)
-            return EtcdConsensus(config.etcd, group, config.node_id, config.peers, machine, clock)
+            assert isinstance(machine, Machine)
+            return GuardedEtcd(config, machine, store, clock)
 
         homes = {"replicas": embedded, "store": owned, "etcd": in_etcd}
         service = Service(config, clock, store, homes[config.state])
@@ -132,8 +133,11 @@ def cli(context: click.Context, path: Path | None, rejoin: bool) -> None:
 @click.option("--generation", type=int, required=True, help="One more than in metasrv.toml, unless it names another.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
 def begin_again_command(path: Path | None, generation: int, yes: bool) -> None:
-    """Two of three replicas are lost for good: begin again from what this one has."""
+    """Two of three replicas are lost for good, or etcd was restored: begin again from what is left."""
     config = _configured(path)
+    if config.state == "etcd":
+        print(_begin_again_in_etcd(config, generation, yes))
+        return
     check_may_begin(config)
     DataFolder(Path(config.data_dir), config.cluster_id, config.node_id).open()
 
@@ -143,6 +147,17 @@ def begin_again_command(path: Path | None, generation: int, yes: bool) -> None:
 
     print(begin_again(config, generation, [first_command(config, generation)], take, next_generation(config)))
     print(LOST)
+
+
+def _begin_again_in_etcd(config: MetasrvConfig, generation: int, yes: bool) -> str:
+    from metasrv import in_etcd
+
+    def ask() -> None:
+        confirm(yes, f"begin again from what etcd has. {in_etcd.LOST}")
+
+    with closing(ThreadWorkers("object-store", STORE_THREADS)) as workers:
+        store = open_object_store(config.object_store, workers, config.tls)
+        return uvloop.run(in_etcd.begin_again(store, config, generation, ask))
 
 
 def _take(config: MetasrvConfig, generation: int) -> None:

@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable
 
 from groundwork.core.consensus import StateMachine
 from groundwork.core.errors import BadInput
-from groundwork.etcd.client import Client, put, unchanged
+from groundwork.etcd.client import Client, get, put, unchanged
 from groundwork.etcd.log import EtcdLog, Tenure
 from groundwork.runtime.config import EtcdConfig
 
@@ -15,6 +15,16 @@ async def check_answers(config: EtcdConfig) -> None:
     """Ask this before begin_with(). Raises BadInput, StoreUnavailable."""
     async with Client(config, config.endpoints[0]) as etcd:
         await etcd.check_version()
+
+
+async def read_stopped(config: EtcdConfig, cluster_id: str, machine: StateMachine) -> None:
+    """Give this machine the state of a cluster. Raises BadInput while a replica runs, StoreUnavailable."""
+    log = EtcdLog(f"{config.prefix}{cluster_id}/", machine)
+    async with Client(config, config.endpoints[0]) as etcd:
+        found = await etcd.do(get(f"{log.prefix}replicas/", f"{log.prefix}replicas0"))
+        if running := [one.key.decode().rpartition("/")[2] for one in found.responses[0].response_range.kvs]:
+            raise BadInput("etcd", f"it has a lease of {', '.join(running)}: stop all metasrv, and wait five seconds")
+        await log.catch_up(etcd)
 
 
 async def begin_with(

@@ -82,7 +82,7 @@ class EtcdLog:
         elif self.at and list(last) != [self._last]:
             raise Damaged(
                 f"etcd has no record {self.at:x} any more as this replica has read it: it went back to an older state, "
-                "and this replica has to start again with that"
+                "so stop all metasrv, and run `metasrv begin-again` on one host"
             )
         async for record in etcd.read(self.record(self.at + 1), self.watched[1], now.header.revision):
             self.take(record)

@@ -167,24 +167,31 @@ class EtcdConsensus:
 
     async def _run(self) -> None:
         try:
-            while True:
-                why = ""
-                try:
-                    async with self._member() as etcd:
-                        await self._session(etcd)
-                except* StoreUnavailable as failed:
-                    why = "; ".join(map(str, failed.exceptions))
-                    log.warning("etcd_session_ended", reason=why)
-                raise_if_cancelled()
-                self._failed += 1
-                self._end_session(why)
-                await self._clock.sleep(RETRY_MS)
+            await self._follow()
         except Exception as error:
             log.exception("etcd_home_failed")
             self._end_session()
-            newer = isinstance(error, BaseExceptionGroup) and error.subgroup(NewerFormat) is not None
+            cause: BaseException = error
+            while isinstance(cause, BaseExceptionGroup):
+                cause = cause.exceptions[0]
+            newer = isinstance(cause, NewerFormat)
             means = "install the newer release here" if newer else "the state here cannot be trusted"
-            self._fatal(f"{means}: {error!r}")
+            self._fatal(f"{means}: {cause!r}")
+
+    async def _follow(self) -> None:
+        """One session after the other. For ever."""
+        while True:
+            why = ""
+            try:
+                async with self._member() as etcd:
+                    await self._session(etcd)
+            except* StoreUnavailable as failed:
+                why = "; ".join(map(str, failed.exceptions))
+                log.warning("etcd_session_ended", reason=why)
+            raise_if_cancelled()
+            self._failed += 1
+            self._end_session(why)
+            await self._clock.sleep(RETRY_MS)
 
     async def _session(self, etcd: Client) -> None:
         """Until something fails. What this replica led before ends as it begins."""

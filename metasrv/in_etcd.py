@@ -1,0 +1,115 @@
+"""The state is in etcd, which somebody may restore from a backup. Going on from there would give out ids twice.
+
+So the leader notes in the object store how far the state has come, as an empty object with that revision in its name.
+A replica that finds less in etcd does not start. `metasrv begin-again` makes a new generation of what etcd has.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+
+import structlog
+
+from groundwork.core.errors import AlreadyExists, BadInput
+from groundwork.core.ports import Clock, ObjectStore
+from groundwork.etcd.beginning import begin_with, read_stopped
+from groundwork.etcd.node import RETRY_MS, RETRY_MS_MAX, EtcdConsensus
+from groundwork.raft.again import group_id
+from groundwork.runtime.retry import while_unavailable
+from metasrv.again import first_command, generation_after, take_generation
+from metasrv.config import MetasrvConfig
+from metasrv.core.machine import Machine
+
+log = structlog.get_logger()
+REACHED = "cluster/reached/"
+NOTE_MS = 1_000.0  # between two notes at least
+LOST = (
+    "Lost is what was changed after that backup of etcd: new tables with their rows, new names, and operators' "
+    "changes. Of all other tables, the rows that the object store has stay."
+)
+
+
+class GuardedEtcd(EtcdConsensus):
+    """See the module docstring."""
+
+    def __init__(self, config: MetasrvConfig, machine: Machine, store: ObjectStore, clock: Clock) -> None:
+        assert config.etcd is not None  # load() has checked it
+        group = group_id(config.cluster_id, config.generation)
+        super().__init__(config.etcd, group, config.node_id, config.peers, machine, clock)
+        self._told, self._machine, self._store = config, machine, store
+        self._applied = asyncio.Event()
+        self._reached = 0
+        machine.subscribe(lambda *_: self._applied.set() if self.leadership().is_leader else None)
+
+    async def start(self) -> None:
+        """Waits for the object store, too. Raises BadInput where etcd has gone back."""
+        # This is read first: a leader may go on meanwhile, and etcd is never behind an earlier note.
+        self._reached = await while_unavailable(
+            self._clock, RETRY_MS, RETRY_MS_MAX, lambda: _reached(self._store, self._told.generation), _waits
+        )
+        await super().start()
+
+    async def _read(self) -> None:
+        await super()._read()
+        if (revision := self._machine.state.revision) < self._reached:
+            following = generation_after(self._told, self._machine)
+            first = "Stop all metasrv" if revision else "Check `etcd.prefix`, or restore a newer backup of etcd"
+            raise BadInput(
+                "etcd",
+                f"it has {revision:,} changes of the metadata, and there were {self._reached:,}: it went back to an "
+                f"older state. {first}, and run `metasrv begin-again --generation {following}` on one host",
+            )
+
+    async def _follow(self) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(super()._follow())
+            while True:
+                await self._applied.wait()
+                self._applied.clear()
+                await while_unavailable(self._clock, NOTE_MS, 10 * NOTE_MS, self._note, _waits)
+                await self._clock.sleep(NOTE_MS)
+
+    async def _note(self) -> None:
+        """Any replica may do it at any time: what it has applied was committed, and only lower notes are deleted."""
+        folder = _folder(self._told.generation)
+        key = f"{folder}{self._machine.state.revision:020d}"
+        with contextlib.suppress(AlreadyExists):  # an earlier try has landed
+            await self._store.create(key, b"")
+        # One more stays, for a list that is read while this one comes.
+        await self._store.delete([older for older in await self._store.list(folder) if older < key][:-1])
+
+
+async def begin_again(store: ObjectStore, config: MetasrvConfig, generation: int, ask: Callable[[], None]) -> str:
+    """Begin a generation with what etcd has; what is left to do, for people. Raises BadInput, StoreUnavailable.
+
+    `ask` is called when nothing speaks against it, and may still raise.
+    """
+    assert config.etcd is not None  # load() has checked it
+    machine = Machine()
+    await read_stopped(config.etcd, group_id(config.cluster_id, config.generation), machine)
+    if not machine.state.cluster_id:
+        raise BadInput("etcd", f"it has no metadata of generation {config.generation}: restore a backup that has them")
+    if machine.state.closed:
+        raise BadInput("etcd", "its metadata were exported, and go on elsewhere: see `metactl meta import`")
+    if generation != (following := generation_after(config, machine)):
+        raise BadInput("--generation", f"this one is {config.generation}, so the next is {following}")
+    ask()
+    plan = f"The cluster begins again from what etcd has. {LOST}"
+    machine.apply(machine.state.revision + 1, first_command(config, generation, plan))
+    group, revision = group_id(config.cluster_id, generation), machine.state.revision
+    await begin_with(
+        config.etcd, group, config.node_id, machine, revision, lambda: take_generation(store, config, generation)
+    )
+    return f"Write `generation = {generation}` into each metasrv.toml, start all metasrv, and take a backup of etcd."
+
+
+def _folder(generation: int) -> str:
+    return f"{REACHED}{generation:010d}/"
+
+
+async def _reached(store: ObjectStore, generation: int) -> int:
+    return max((int(key.rpartition("/")[2]) for key in await store.list(_folder(generation))), default=0)
+
+
+def _waits(why: str) -> None:
+    log.warning("waits_for_object_store", reason=why, means="it keeps the note of how far the state in etcd has come")

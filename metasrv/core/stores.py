@@ -57,9 +57,10 @@ def told(found: Found, replicas: Sequence[Replica] = ()) -> str:
 
 
 def at_risk(found: Found) -> str:
-    """As told(), where another loss would cost something, and whose disk is nearly full; "" for neither."""
+    """As told(), where another loss would cost something; what is lost; whose disk is nearly full. Else ""."""
     said = told(found) if found else ANY_ONE
-    return "; ".join([*([] if said.startswith(ANY_ONE) else [said]), *_full(found)])
+    lost = _lost([reply for reply in found.values() if reply is not None])
+    return "; ".join([*(lost if said.startswith(ANY_ONE) else [said]), *_full(found)])
 
 
 def summary(found: Found, replicas: Sequence[Replica] = ()) -> str:

@@ -277,6 +277,12 @@ def test_a_store_without_room_is_told_of() -> None:
     assert at_risk(found) == "s1 has room for 300 MiB"
 
 
+def test_lost_objects_are_told_of_though_all_stores_are_well() -> None:
+    """The doctor and the dashboard found nothing wrong."""
+    found = {at: StatusReply(node_id=at, free_bytes=8 << 30, lost=2, lost_bytes=1 << 20) for at in ("s1", "s2", "s3")}
+    assert at_risk(found) == "lost for good, since no site has them: 2 objects (1.0 MiB)"
+
+
 def test_a_full_store_cannot_stand_in_for_another() -> None:
     """Also a witness, which would have to keep what is written. Where nothing new is taken, that is said first."""
     first, second, witness = (

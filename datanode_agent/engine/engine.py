@@ -25,7 +25,7 @@ from datanode_agent.engine.scanning import Scanner
 from datanode_agent.engine.upkeep import Upkeep
 from datanode_agent.engine.writing import Writer
 from groundwork.core.check import require
-from groundwork.core.errors import Damaged, NotFound, StoreUnavailable
+from groundwork.core.errors import Damaged, Lost, NotFound, StoreUnavailable
 from groundwork.core.heartbeat import Expected, Heartbeat, LaneHealth
 from groundwork.core.ids import Lane
 from groundwork.core.large_writes import Write
@@ -73,7 +73,7 @@ class Engine:
         context = self._context
         self._orders = OrderExecutor(context, self._regions, self._departed)
         self._writer = Writer(context, self._regions, self._departed, self._orders.flusher, self._orders.arrived)
-        self._upkeep = Upkeep(context, self._regions, self._orders.flusher, self._crashed)
+        self._upkeep = Upkeep(context, self._regions, self._orders.flusher, self._crashed, self._orders.file_lost)
         self._scanner = Scanner(context, self._writer, self._orders.file_lost, self._upkeep.freed_much)
 
     # ---------------------------------------------------------------- life
@@ -215,6 +215,8 @@ class Engine:
         except (StoreUnavailable, NotFound) as error:  # a file may have been merged and deleted meanwhile
             outcome.outcome, outcome.message = datanode_pb2.UNKNOWN_OUTCOME, str(error)
         except Damaged as error:
+            if isinstance(error, Lost):
+                self._orders.file_lost(region)
             outcome.outcome, outcome.message = datanode_pb2.READ_ONLY, str(error)
         return outcome
 

@@ -30,7 +30,7 @@ class LostFiles:
         self._looking: set[int] = set()
 
     async def tell(self, region: Region) -> None:
-        """A scan has met one: count them, and make the region read-only."""
+        """A scan or a merge has met one: count them, and make the region read-only."""
         manifest = region.manifest
         if region.state is not RegionState.SERVING or manifest is None or region.region_id in self._looking:
             return

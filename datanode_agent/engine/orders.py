@@ -204,7 +204,7 @@ class OrderExecutor:
         self._context.report(region.failure)
 
     def file_lost(self, region: Region) -> None:
-        """A scan has met a file that the object store has lost: the region is to say how much that is."""
+        """A scan or a merge has met a file that the object store has lost: the region is to say how much that is."""
         self._keep(self._lost_files.tell(region), f"lost files {region.region_id}")
 
     async def _report_left(self, report: RegionFailed, lane: OwnLane) -> None:

@@ -16,7 +16,7 @@ from datanode_agent.engine.flushing import Flusher, NotOwned, deletes
 from datanode_agent.engine.manifests import Fenced
 from datanode_agent.engine.region import TAKES_WRITES, Region
 from datanode_agent.engine.waiting import Changed
-from groundwork.core.errors import Damaged, LaneError, NotFound, StoreError, StoreUnavailable
+from groundwork.core.errors import Damaged, LaneError, Lost, NotFound, StoreError, StoreUnavailable
 from groundwork.core.ids import Lane
 from groundwork.runtime.clock import rest
 from groundwork.runtime.free_memory import give_back_memory
@@ -40,7 +40,9 @@ class Upkeep:
         regions: Mapping[int, Region],
         flusher: Flusher,
         crashed: Crashed,
+        file_lost: Callable[[Region], None],
     ) -> None:
+        self._file_lost = file_lost
         self._context = context
         self._crashed = crashed
         self._regions = regions
@@ -183,6 +185,8 @@ class Upkeep:
         except (Fenced, NotOwned, StoreUnavailable) as error:
             log.info("flush_put_off", region_id=region.region_id, why=str(error))
         except (Damaged, NotFound) as error:
+            if isinstance(error, Lost):
+                self._file_lost(region)
             if region.state is RegionState.SERVING:  # else it is read-only since the flush, and has said so
                 log.exception("compaction_failed", region_id=region.region_id, why=str(error))
         finally:

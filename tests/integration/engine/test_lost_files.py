@@ -1,0 +1,41 @@
+"""Files that the store has lost: who finds that out, and which of them an operator gives up."""
+
+import msgspec
+import pytest
+
+from datanode_agent.engine.engine import EngineConfig
+from groundwork.core.ids import region_id
+from metasrv.core import commands as c
+from tests.integration.engine.cluster import QUIET, V1, Node
+from tests.integration.engine.test_accept_loss import World
+from tests.sim.objects import Bucket
+
+R = region_id(1, 0)
+
+
+async def with_files(bucket: Bucket, config: EngineConfig = QUIET) -> tuple[World, Node, list[str]]:
+    """A region with three files of one row each, and their keys."""
+    world = World(bucket)
+    a = await world.start("a", config)
+    world.propose(c.CreateTable(name="cpu", columns=V1.columns, lanes=(a.lane,), placement=(0,)))
+    await a.until(lambda: a.state(R) == "serving")
+    for n in range(3):
+        await a.put(a.info(R).epoch, [("h1", n, 1.0)], R)
+        await a.engine.flush([R])
+    return world, a, [key for key in bucket.objects if key.endswith(".parquet")]
+
+
+@pytest.mark.parametrize("demanded", [True, False])
+async def test_a_merge_that_meets_a_lost_file_says_so(bucket: Bucket, demanded: bool) -> None:
+    """Else it fails again and again, and there is no loss that an operator could accept."""
+    world, a, files = await with_files(
+        bucket, msgspec.structs.replace(QUIET, tick_ms=50, flush_age_ms=100, files_max=3)
+    )
+    bucket.lost.add(files[1])
+    if demanded:
+        await a.engine.flush([R], merge=True)
+    else:
+        await a.put(a.info(R).epoch, [("h1", 3, 1.0)], R)
+    await a.until(lambda: world.machine.state.reads_only(R))
+    assert "files are lost, with 1 row" in world.machine.state.failures[R].message
+    await a.kill()

@@ -1,7 +1,8 @@
 """Files that the object store has lost for good, though the manifest names them.
 
 A region that meets one serves reads only, and says how much is lost. Once an operator accepts that, it is opened with a
-manifest that names them no more: what its other files have can be read again.
+manifest that names them no more: what its other files have can be read again. Where other files are lost by then than
+those that were accepted, none is given up.
 """
 
 import asyncio
@@ -9,6 +10,7 @@ from collections.abc import Callable
 
 import structlog
 
+from datanode_agent.core.losses import loss_name
 from datanode_agent.core.region_state import RegionState
 from datanode_agent.engine.context import Context
 from datanode_agent.engine.manifests import Manifests
@@ -18,7 +20,9 @@ from groundwork.core.manifest import Manifest, Sst, compacted
 from groundwork.runtime.retry import while_unavailable
 
 log = structlog.get_logger()
+ARE_LOST = "files are lost"
 GETS_MAX = 16
+PIECE_BYTES = 1 << 20  # the stores of three sites keep a file in such pieces, and may have lost any one of them
 LOOK_MS = 10_000.0  # where the store does not say for so long whether a file is lost, it may be there
 
 
@@ -38,7 +42,7 @@ class LostFiles:
         stay = region.stay.key
         try:
             with region.reading(sst.key for sst in manifest.ssts):
-                lost = await self._find(manifest)
+                lost = await self._find(manifest) or await self._find(manifest, each_piece=True)
             async with region.committing:
                 if lost and region.state is RegionState.SERVING and region.stays_in(stay):
                     said = f"{_said(lost, manifest)}; open for reads only until an operator accepts the loss"
@@ -51,18 +55,26 @@ class LostFiles:
         lost = await self._find(manifest)
         return _said(lost, manifest) if lost else ""
 
-    async def given_up(self, manifest: Manifest) -> Manifest:
-        """The manifest without them, committed; the same one where none is lost. Raises Fenced."""
+    async def given_up(self, manifest: Manifest, accepted: str) -> Manifest:
+        """The manifest without them, committed, if they are those that were accepted; else the same. Raises Fenced."""
         lost = await self._find(manifest)
+        if ARE_LOST in accepted and _name(lost) not in accepted:
+            lost = await self._find(manifest, each_piece=True)
         if not lost:
+            return manifest
+        if _name(lost) not in accepted:
+            log.warning("files_not_given_up", region_id=manifest.region, lost=_said(lost, manifest), accepted=accepted)
             return manifest
         keys = {sst.key for sst in lost}
         log.error("files_given_up", region_id=manifest.region, lost=_said(lost, manifest), first=lost[0].key)
         # The nonce stays that of the claim: who claims again under this epoch knows by it that the manifest is his.
         return await self._manifests.commit(compacted(manifest, manifest.epoch, manifest.nonce, keys, ()))
 
-    async def _find(self, manifest: Manifest) -> list[Sst]:
-        """Those that are certainly lost. Nobody waits for a site that is away: what only that has stays named."""
+    async def _find(self, manifest: Manifest, each_piece: bool = False) -> list[Sst]:
+        """Those that are certainly lost. Nobody waits for a site that is away: what only that has stays named.
+
+        A store that knows of a loss refuses the first byte. Another one finds out when it is asked for the lost piece.
+        """
         context, config, gets = self._context, self._context.config, asyncio.Semaphore(GETS_MAX)
         until_ms = context.clock.now_ms() + LOOK_MS
 
@@ -72,7 +84,10 @@ class LostFiles:
         async def is_lost(sst: Sst) -> bool:
             async def look() -> bool:
                 try:
-                    await context.store.get_part(sst.key, 0, 1)
+                    for at in range(0, sst.bytes if each_piece else 1, PIECE_BYTES):
+                        await context.store.get_part(sst.key, at, at + 1)
+                        if context.clock.now_ms() >= until_ms:
+                            break
                 except (Lost, NotFound):
                     return True
                 return False
@@ -89,6 +104,11 @@ class LostFiles:
         return [sst for sst, lost in zip(manifest.ssts, found, strict=True) if lost]
 
 
+def _name(lost: list[Sst]) -> str:
+    return loss_name(sst.key for sst in lost)
+
+
 def _said(lost: list[Sst], manifest: Manifest) -> str:
     rows = sum(sst.rows for sst in lost)
-    return f"{len(lost):,} of its {len(manifest.ssts):,} files are lost, with {rows:,} row{'s' if rows != 1 else ''}"
+    files = f"{len(lost):,} of its {len(manifest.ssts):,} {ARE_LOST}"
+    return f"{_name(lost)}: {files}, with {rows:,} row{'s' if rows != 1 else ''}"

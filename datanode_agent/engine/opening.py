@@ -87,7 +87,7 @@ class Opener:
         manifest, seal_ms = await self.claim(region, order, lane, at_least, warm)
         if order.accept_loss:
             try:
-                manifest = await self._lost_files.given_up(manifest)
+                manifest = await self._lost_files.given_up(manifest, order.accepted)
             except Fenced as error:
                 raise OpenFailed("fenced", str(error)) from error
         if lane.sealed:  # since it was looked at: this region was not among those that were told

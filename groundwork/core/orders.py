@@ -48,6 +48,7 @@ class Order(Struct, frozen=True):
     revision: int = 0  # of the state that it was read from
     accept_loss: bool = False  # serve without damaged entries: an operator accepted that they are lost
     moved_to: Route | None = None  # of a CLOSE: who has the region now
+    accepted: str = ""  # of an OPEN: the loss that an operator accepted, in the words of the owner that reported it
 
     def repeats(self, other: "Order | None") -> bool:
         """Whether it wants the same as the other: an order may be told again under a later revision."""

@@ -264,6 +264,7 @@ def _order_to_wire(order: Order) -> nodes_pb2.Order:
         revision=order.revision,
         accept_loss=order.accept_loss,
         moved_to=None if order.moved_to is None else route_to_wire(order.moved_to),
+        accepted=order.accepted,
     )
 
 
@@ -281,6 +282,7 @@ def _order_from_wire(order: nodes_pb2.Order) -> Order:
         order.revision,
         order.accept_loss,
         route_from_wire(order.moved_to) if order.HasField("moved_to") else None,
+        order.accepted,
     )
 
 

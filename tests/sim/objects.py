@@ -23,6 +23,7 @@ class Bucket:
     def __init__(self) -> None:
         self.objects: dict[str, bytes] = {}
         self.lost = set[str]()  # the names of which it has no bytes any more
+        self.lost_from: dict[str, int] = {}  # those of which it has only so many
         self.creates = 0
         self.gets = 0
         self.got_bytes = 0
@@ -108,9 +109,11 @@ class SimObjectStore:
         await self.reply("get", key)
         if body is None:
             raise NotFound(f"{key} does not exist")
-        if key in self.bucket.lost:
-            raise Lost(f"{key} is lost")
         found = body[start:end]
+        if key in self.bucket.lost or (
+            key in self.bucket.lost_from and start + len(found) > self.bucket.lost_from[key]
+        ):
+            raise Lost(f"{key} is lost")
         self.bucket.got_bytes += len(found)
         self.bucket.got_bytes_max = max(self.bucket.got_bytes_max, len(found))
         return found

@@ -59,12 +59,21 @@ def _owner_order(state: ClusterState, region_id: int, region: RegionRecord, migr
     return Order(
         region_id, table_of(region_id), kind, region.epoch, attempt, region.lane.index, ends, over,
         region.lane, state.revision, kind is OrderKind.OPEN and _accepted(state, region_id),
+        accepted=_loss_accepted(state, region_id) if kind is OrderKind.OPEN else "",
     )  # fmt: skip
 
 
 def _accepted(state: ClusterState, region_id: int) -> bool:
     failure = state.failures.get(region_id)
     return failure is not None and failure.accepted
+
+
+def _loss_accepted(state: ClusterState, region_id: int) -> str:
+    """What an operator accepted. Only the audit trail keeps that: a later report replaces the words of the failure."""
+    if not _accepted(state, region_id):
+        return ""
+    events = (e for e in reversed(state.audit) if e.kind == "accept_loss" and region_id in e.region_ids)
+    return next((e.fields["lost"] for e in events), "")
 
 
 def trimmer_of(state: ClusterState, lane: Lane) -> str | None:

@@ -1,5 +1,7 @@
 """Files that the store has lost: who finds that out, and which of them an operator gives up."""
 
+import random
+
 import msgspec
 import pytest
 
@@ -38,4 +40,44 @@ async def test_a_merge_that_meets_a_lost_file_says_so(bucket: Bucket, demanded: 
         await a.put(a.info(R).epoch, [("h1", 3, 1.0)], R)
     await a.until(lambda: world.machine.state.reads_only(R))
     assert "files are lost, with 1 row" in world.machine.state.failures[R].message
+    await a.kill()
+
+
+async def read_only(a: Node) -> None:
+    """A query meets a lost file."""
+    await a.scan(a.info(R).epoch, R)
+    await a.until(lambda: a.state(R) == "read_only")
+
+
+async def files_after_acceptance(world: World, a: Node) -> int:
+    """How many the region has when it serves again."""
+    assert not world.propose(c.AcceptLoss(region_id=R)).refused
+    await a.until(lambda: a.state(R) == "serving")
+    return a.info(R).sst_files
+
+
+@pytest.mark.parametrize("then", [[1], [0, 1]], ids=["another", "one more"])
+async def test_p1_no_file_is_given_up_but_those_that_were_accepted(bucket: Bucket, then: list[int]) -> None:
+    """P1: what is lost has changed since the report. The operator is asked again."""
+    world, a, files = await with_files(bucket)
+    bucket.lost = {files[0]}
+    await read_only(a)
+    bucket.lost = {files[n] for n in then}
+    assert await files_after_acceptance(world, a) == 3
+    await read_only(a)
+    assert await files_after_acceptance(world, a) == 3 - len(then)
+    await a.kill()
+
+
+async def test_a_file_whose_first_piece_is_there_can_be_given_up(bucket: Bucket) -> None:
+    """The store finds out that it is lost only when it is asked for the other piece."""
+    world, a, files = await with_files(bucket)
+    chance = random.Random(1)
+    await a.put(a.info(R).epoch, [(chance.randbytes(500).hex(), 9, 1.0) for _ in range(3_000)], R)
+    await a.engine.flush([R])
+    [large] = [key for key in bucket.objects if key.endswith(".parquet") and key not in files]
+    bucket.lost_from[large] = 1 << 20
+    await read_only(a)
+    assert await files_after_acceptance(world, a) == 3
+    assert len(await a.rows(a.info(R).epoch, R)) == 3
     await a.kill()

@@ -209,6 +209,7 @@ class Order(_message.Message):
     REVISION_FIELD_NUMBER: _builtins.int
     ACCEPT_LOSS_FIELD_NUMBER: _builtins.int
     MOVED_TO_FIELD_NUMBER: _builtins.int
+    ACCEPTED_FIELD_NUMBER: _builtins.int
     region_id: _builtins.int
     table_id: _builtins.int
     kind: Global___OrderKind.ValueType
@@ -219,6 +220,8 @@ class Order(_message.Message):
     revision: _builtins.int
     accept_loss: _builtins.bool
     """OPEN: serve without the damaged entries; an operator accepted that they are lost"""
+    accepted: _builtins.str
+    """OPEN: the loss that an operator accepted, in the words of the owner that reported it"""
     @_builtins.property
     def ends(self) -> _containers.RepeatedCompositeFieldContainer[_types_pb2.StayEnd]:
         """committed hand-over positions of stays that are not closed in the manifest yet"""
@@ -248,10 +251,11 @@ class Order(_message.Message):
         revision: _builtins.int = ...,
         accept_loss: _builtins.bool = ...,
         moved_to: _types_pb2.Route | None = ...,
+        accepted: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["from_lane", b"from_lane", "moved_to", b"moved_to"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["accept_loss", b"accept_loss", "attempt", b"attempt", "ends", b"ends", "epoch", b"epoch", "from_lane", b"from_lane", "kind", b"kind", "lane_index", b"lane_index", "moved_to", b"moved_to", "over", b"over", "region_id", b"region_id", "revision", b"revision", "table_id", b"table_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["accept_loss", b"accept_loss", "accepted", b"accepted", "attempt", b"attempt", "ends", b"ends", "epoch", b"epoch", "from_lane", b"from_lane", "kind", b"kind", "lane_index", b"lane_index", "moved_to", b"moved_to", "over", b"over", "region_id", b"region_id", "revision", b"revision", "table_id", b"table_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

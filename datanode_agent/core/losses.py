@@ -4,9 +4,40 @@ Who opens the region looks again at what is lost, and gives that up only if it h
 """
 
 import hashlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from groundwork.core.ids import Lane
+from groundwork.core.manifest import Stay
+
+
+class Gap(NamedTuple):
+    """Positions of a lane that a region needs, and that are gone."""
+
+    lane: Lane
+    positions: range
+    why: str
 
 
 def loss_name(parts: Iterable[str]) -> str:
     """The same for the same parts, in any order. It is short, since metasrv keeps only the beginning of a report."""
     return "loss " + hashlib.sha256("\n".join(sorted(parts)).encode()).hexdigest()[:12]
+
+
+def gaps_said(gaps: Sequence[Gap], entries_left: int) -> tuple[str, str]:
+    """The name of this loss, and what it is for people."""
+    name = loss_name(f"{gap.lane} {gap.positions.start} {gap.positions.stop}" for gap in gaps)
+    count = sum(len(gap.positions) or 1 for gap in gaps)  # a record may be missing between two positions
+    return name, (
+        f"{name}: what it had not flushed is gone from its log at {count:,} position{'s' if count != 1 else ''}, and"
+        f" nobody can count those rows. Its files are left, and {entries_left:,} of its entries: {gaps[0].why}"
+    )
+
+
+def stay_said(stay: Stay, why: str) -> tuple[str, str]:
+    """The same, where the whole lane of a stay is gone."""
+    name = loss_name([f"{stay.lane} {stay.epoch} {stay.covered}"])
+    return (
+        name,
+        f"{name}: all that it had not flushed is gone, and nobody can count those rows. Its files are left: {why}",
+    )

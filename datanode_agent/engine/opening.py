@@ -4,6 +4,7 @@
 
 A claim may look again and try again, but stops where a lane is not committed as over, and where it meets an epoch not
 below its own. It never seals a lane that metasrv has not ended. In a long replay writes are taken before its end.
+Where a part of its log is gone, a region stays closed until an operator has accepted exactly that loss.
 """
 
 import asyncio
@@ -12,6 +13,7 @@ from dataclasses import dataclass
 
 import structlog
 
+from datanode_agent.core.losses import Gap, gaps_said, stay_said
 from datanode_agent.core.region_state import Trigger
 from datanode_agent.core.replay import Damage, Found, digest
 from datanode_agent.engine.config import OPENS_IN_BATCHES
@@ -97,7 +99,9 @@ class Opener:
         lane.receivers[region.region_id] = region
         claimed_ms = self._context.clock.now_ms()
         self._context.metrics.claim_s.observe((claimed_ms - began_ms) / 1000)
-        found = await self._replay(region, manifest, warm)
+        found, gaps = await self._replay(region, manifest, warm)
+        if gaps:
+            _give_up(order, *gaps_said(gaps, len(found.rows)))
         rows, damage, told = found.rows, found.damage, found.digest
         self._check_schemas(region, told.schema_version)
         if order.accept_loss:
@@ -138,6 +142,11 @@ class Opener:
                 order.epoch, self._context.node_id, nonce, lane.lane, lane.next_position, ends, over, sealed
             )
             following = claim(current, brought, region.region_id, table)
+            if isinstance(following, Stop) and following.kind == "trimmed" and current is not None:
+                stay = next(s for s in current.stays if s.key == following.stay)
+                _give_up(order, *stay_said(stay, following.reason), stay.key)
+                ends[stay.key] = stay.covered
+                continue
             if isinstance(following, Stop):
                 raise OpenFailed(following.kind, following.reason, following.stay)
             if isinstance(following, NeedSeal):
@@ -208,19 +217,24 @@ class Opener:
 
     # ---------------------------------------------------------------- replay
 
-    async def _replay(self, region: Region, manifest: Manifest, warm: dict[StayKey, Warm]) -> Found:
+    async def _replay(self, region: Region, manifest: Manifest, warm: dict[StayKey, Warm]) -> tuple[Found, list[Gap]]:
         """What its former owners wrote, and no file has. Once that has taken long, the region takes writes."""
-        found, opening = Found(), region.task
+        found, gaps, opening = Found(), list[Gap](), region.task
         self._replaying[opening] = region, self._context.clock.now_ms() + LONG_REPLAY_MS
         if self._watch is None or self._watch.done():
             self._watch = asyncio.create_task(self._watch_replays(), name="long replays")
         try:
             for stay in manifest.stays:
                 if stay.end is not None:
-                    found += await self._entries(region, stay, warm)
+                    try:
+                        found += await self._entries(region, stay, warm)
+                    except Trimmed as error:
+                        left, gone = await self._remains(region, stay)
+                        found += left
+                        gaps += (Gap(stay.lane, positions, str(error)) for positions in gone)
         finally:
             self._replaying.pop(opening, None)
-        return found
+        return found, gaps
 
     async def _watch_replays(self) -> None:
         clock = self._context.clock
@@ -244,18 +258,19 @@ class Opener:
         if known is not None and known.start <= start:
             ahead = known.between(start, stay.end)
             start = max(start, min(known.until, stay.end))
-        try:
-            found = await self._replays.of(stay.lane, region.region_id).collect(region.region_id, start, stay.end)
-        except Trimmed as error:
-            newest = await self._manifests.newest(region.region_id)
-            if newest is not None and newest.epoch != region.epoch:
-                raise OpenFailed(
-                    "fenced", f"another owner claimed it during replay: version {newest.version}"
-                ) from error
-            raise OpenFailed(
-                "trimmed", f"entries that its manifest still needs are gone from lane {stay.lane}: {error}"
-            ) from error
+        found = await self._replays.of(stay.lane, region.region_id).collect(region.region_id, start, stay.end)
         return ahead + found
+
+    async def _remains(self, region: Region, stay: Stay) -> tuple[Found, list[range]]:
+        """Read a stay once more, around what is gone. Raises OpenFailed."""
+        assert stay.end is not None
+        newest = await self._manifests.newest(region.region_id)
+        if newest is not None and newest.epoch != region.epoch:
+            raise OpenFailed("fenced", f"another owner claimed it during replay: version {newest.version}")
+        try:
+            return await self._replays.of(stay.lane, region.region_id).remains(region.region_id, stay.covered, stay.end)
+        except Trimmed as error:  # it changes just now: the next attempt will say what is gone
+            raise OpenFailed("store_unavailable", str(error)) from error
 
     def _check_schemas(self, region: Region, newest: int) -> None:
         if newest > region.schema.version:
@@ -266,3 +281,10 @@ class Opener:
 
     def _lanes_named(self, order: Order) -> set[Lane]:
         return {*order.over, *(end.lane for end in order.ends)}
+
+
+def _give_up(order: Order, name: str, said: str, stay: StayKey | None = None) -> None:
+    """Go on without a part of the log. Raises OpenFailed unless an operator accepted the loss of that name."""
+    if name not in order.accepted:
+        raise OpenFailed("trimmed", said, stay)
+    log.error("log_given_up", region_id=order.region_id, epoch=order.epoch, lost=said)

@@ -94,6 +94,26 @@ class LaneReplay:
             demux = await self._pass(Demux({region_id: start}), end)
         return demux.take(region_id, start, end)
 
+    async def remains(self, region_id: int, start: int, end: int) -> tuple[Found, list[range]]:
+        """What is left of the region's entries in [start, end), and the positions that are gone.
+
+        Raises Trimmed where the log store cannot say which those are.
+        """
+        found, gone, left = Found(), list[range](), [(start, end)]
+        while left:
+            start, end = left.pop()
+            if start >= end:
+                continue
+            try:
+                found += (await self._pass(Demux({region_id: start}), end)).take(region_id, start, end)
+            except Trimmed as error:
+                if error.gone is None:
+                    raise
+                gap = range(max(start, error.gone.start), min(end, error.gone.stop))
+                gone.append(gap)
+                left += [(gap.stop, end), (start, gap.start)]
+        return found, gone
+
     def leave(self, region_id: int) -> None:
         """It is open, or gave up."""
         self.users.discard(region_id)

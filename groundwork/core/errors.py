@@ -63,7 +63,11 @@ class Sealed(LaneError):
 
 
 class Trimmed(LaneError):
-    """The positions asked for lie below the trim point."""
+    """The positions asked for lie below the trim point. `gone` is a run of absent ones, where that is known."""
+
+    def __init__(self, message: str, gone: range | None = None) -> None:
+        super().__init__(message)
+        self.gone = gone
 
 
 class Damaged(LaneError):

@@ -254,7 +254,7 @@ def _close(stay: Stay, c: Claim) -> Stay | NeedSeal | Stop:
         end = c.sealed.get(stay.lane)
         if end == 0:
             return Stop(
-                "store_unavailable",
+                "trimmed",
                 f"lane {stay.lane} was never opened in this datanode's log store, though the region was written there:"
                 " log_store must be the same in the whole cluster. If it is, the log was deleted: see docs/kafka.md",
                 stay.key,

@@ -90,13 +90,14 @@ async def read_lane(places: LaneStore, lane: Lane, start: int, end: int | None) 
                 # After an absent key the marker is read again: it is durable before anything is deleted.
                 await _check_marker(places, lane, at)
                 checked = True
+            gone = range(at, at + 1)  # what lies behind it may be there
             if found is None:
                 if end is not None:
-                    raise Trimmed(f"position {at} of lane {lane} must exist below {end}, and is absent")
+                    raise Trimmed(f"position {at} of lane {lane} must exist below {end}, and is absent", gone)
                 return
             if found.kind is ObjectKind.SEAL:
                 if end is not None:
-                    raise Trimmed(f"lane {lane} is sealed at {at}, and what was asked for reaches up to {end}")
+                    raise Trimmed(f"lane {lane} is sealed at {at}, and what was asked for reaches up to {end}", gone)
                 return
             damage = found.damage
             if damage is None and found.kind is not ObjectKind.DATA:
@@ -120,4 +121,4 @@ async def _check_marker(places: LaneStore, lane: Lane, at: int) -> None:
     until_ms = places.clock.now_ms() + places.limits.append_ms
     marker = await places.patiently(lambda: places.marker(lane), until_ms)
     if at < marker:
-        raise Trimmed(f"position {at} of lane {lane} lies below the trim point {marker}")
+        raise Trimmed(f"position {at} of lane {lane} lies below the trim point {marker}", range(at, marker))

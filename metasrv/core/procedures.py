@@ -35,7 +35,7 @@ from metasrv.core.leases import LeaseBook
 from metasrv.core.placement import Capacity, pause_of, paused_tables
 from metasrv.core.replicated.audit import regions_said
 from metasrv.core.replicated.records import Failure, NodeStatus, RegionRecord
-from metasrv.core.replicated.state import ClusterState
+from metasrv.core.replicated.state import HOPELESS, ClusterState
 
 RETRY_MS = 1_000
 RETRY_MS_MAX = 60_000
@@ -43,7 +43,6 @@ MOVE_AGAIN_MS = 5_000
 TRIM_LANES_MAX = 64  # in trim_every_ms
 TRIM_REGIONS_MAX = 500  # a step begins no further lane after so many regions, so that it stays short
 TRIM_GRACE_MS = 5_000  # where backups copy the log, which they do each second
-HOPELESS = ("trimmed", "damaged")  # an operator decides
 TIMES_BEFORE_LANE_ENDS = 3
 LANE_ENDS_EVERY_MS = 60_000
 
@@ -264,8 +263,7 @@ class Procedures:
 
 def undecided(state: ClusterState) -> list[int]:
     """Regions that take no writes until an operator decides, sorted: no retry and no failover helps."""
-    failures = state.failures.items()
-    return sorted(r for r, f in failures if not f.accepted and (f.read_only or f.kind in HOPELESS))
+    return sorted(filter(state.is_undecided, state.failures))
 
 
 def _left_its_lane(region: RegionRecord) -> bool:

@@ -117,7 +117,8 @@ class KafkaLog:
         """Chunks in [start, end), in order. Raises Trimmed, StoreUnavailable."""
         if not await self._topics.exists(lane):
             if end is None or start < end:
-                raise Trimmed(f"lane {lane} has no topic {self._topics.name(lane)}: its log is somewhere else")
+                gone = None if end is None else range(start, end)
+                raise Trimmed(f"lane {lane} has no topic {self._topics.name(lane)}: its log is somewhere else", gone)
             return
         async with told_as_a_store(), self._brokers.reader(self._topics.name(lane)) as partition:
             until = await partition.end() if end is None else end
@@ -133,6 +134,7 @@ class KafkaLog:
 
     async def _chunks(self, lane: Lane, found: AsyncIterator[list[Record]]) -> AsyncIterator[Chunk]:
         number: int | None = None  # of the last record: the next must follow it
+        behind = 0  # the position after that record
         heard_ms = self._clock.now_ms()
         async for records in found:
             if records:
@@ -147,8 +149,9 @@ class KafkaLog:
                 if chunk.damage is not None:
                     seq = (number or 0) + 1
                 elif number is not None and seq != number + 1:
-                    raise Trimmed(f"record {number + 1} of lane {lane} is missing before position {position}")
-                number = seq
+                    gone = range(behind, position)
+                    raise Trimmed(f"record {number + 1} of lane {lane} is missing before position {position}", gone)
+                number, behind = seq, position + 1
                 if chunk.damage is not None or chunk.kind is ObjectKind.DATA:
                     yield Chunk(position, chunk.body, chunk.damage, chunk.wall_ms)
 
@@ -179,10 +182,14 @@ class KafkaLog:
 
 def _check_holds(lane: Lane, tail: Tail, start: int, end: int) -> None:
     if start < tail.start:
-        raise Trimmed(f"position {start} of lane {lane} lies below the trim point {tail.start}")
+        raise Trimmed(
+            f"position {start} of lane {lane} lies below the trim point {tail.start}", range(start, tail.start)
+        )
     if end > tail.end:
         how = "is sealed" if tail.sealed else "ends"
-        raise Trimmed(f"lane {lane} {how} at {tail.end}, and what was asked for reaches up to {end}")
+        raise Trimmed(
+            f"lane {lane} {how} at {tail.end}, and what was asked for reaches up to {end}", range(tail.end, end)
+        )
 
 
 async def tail_of(partition: Partition) -> Tail:

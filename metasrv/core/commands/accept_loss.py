@@ -1,4 +1,8 @@
-"""A region that its owner opened read-only, since acknowledged entries are damaged, is to serve without them."""
+"""A region that its owner opened read-only, since acknowledged entries are damaged, is to serve without them.
+
+One that is closed, since a part of its log is gone, is opened again by a Reopen whose sentence quotes that loss.
+Replicas of every release apply that alike. It holds for one epoch, so after a failover the operator is asked again.
+"""
 
 from msgspec.structs import replace
 
@@ -6,14 +10,16 @@ from groundwork.core.errors import Refused
 from groundwork.core.ids import region_text
 from groundwork.core.routes import Phase
 from metasrv.core.commands.command import Caller, Command, Plan, PlanStep, RegionId, Request, operation
+from metasrv.core.commands.reopen import Reopen
 from metasrv.core.inventory import Inventory
+from metasrv.core.replicated.orders import LOG_GIVEN_UP
 from metasrv.core.replicated.state import ClusterState
 from metasrv.core.replicated.transaction import CommandRefused, Transaction
 
 
 @operation("accept-loss")
 class AcceptLossRequest(Request, frozen=True):
-    """Give up the damaged entries of a read-only region for good: it serves without them. See `explain` first."""
+    """Give up what is damaged or gone of a region, for good: it serves without that. See `explain` first."""
 
     for_administrators = True
     region_id: RegionId
@@ -23,6 +29,9 @@ class AcceptLossRequest(Request, frozen=True):
         region, name = state.regions.get(self.region_id), region_text(self.region_id)
         if region is None:
             raise Refused("not_found", f"there is no region {name}")
+        failure = state.failures.get(self.region_id)
+        if failure is not None and failure.kind == "trimmed":
+            return _without_its_log(state, self.region_id)
         why = _why_not(state, self.region_id)
         if why:
             raise Refused("conflict", why)
@@ -49,6 +58,17 @@ class AcceptLoss(Command, frozen=True, kw_only=True):
         said = f"{self.asker} accepts a loss in region {region_text(self.region_id)} on {node_id}: {failure.message}"
         tx.event("accept_loss", said, (node_id,), (self.region_id,), who=self.who, lost=failure.message)
         return tx.epoch()
+
+
+def _without_its_log(state: ClusterState, region_id: int) -> Plan:
+    """The plan for a region that failed as `trimmed`. Raises Refused."""
+    region, failure, name = state.regions[region_id], state.failures[region_id], region_text(region_id)
+    if failure.epoch != region.epoch or state.phase_of(region) is not Phase.OPENING:
+        raise Refused("conflict", f"region {name} is on its way to serve, or to another owner, already")
+    node_id = region.lane.node_id
+    said = f"Region {name} gives up what is gone of its log, for good, and serves on {node_id}: {failure.message}"
+    command = Reopen(region_ids=(region_id,), sentence=f"{LOG_GIVEN_UP} {name}: {failure.message}")
+    return Plan(said, command, (PlanStep(region_id, node_id, node_id, "accept the loss"),))
 
 
 def _why_not(state: ClusterState, region_id: int) -> str:

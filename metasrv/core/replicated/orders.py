@@ -9,6 +9,8 @@ from metasrv.core.replicated.records import MigrationRecord, NodeStatus, RegionR
 from metasrv.core.replicated.routes import route_of
 from metasrv.core.replicated.state import ClusterState
 
+LOG_GIVEN_UP = "an operator accepts a loss in the log of region"  # so begins the sentence of such a Reopen
+
 
 def orders_of(state: ClusterState, node_id: str) -> list[Order]:
     """Every order of the node's current incarnation, by region id. Regions not named are to be closed."""
@@ -70,6 +72,10 @@ def _accepted(state: ClusterState, region_id: int) -> bool:
 
 def _loss_accepted(state: ClusterState, region_id: int) -> str:
     """What an operator accepted. Only the audit trail keeps that: a later report replaces the words of the failure."""
+    failure, epoch = state.failures.get(region_id), state.regions[region_id].epoch
+    if failure is not None and failure.kind == "trimmed" and failure.epoch < epoch:
+        said = next((e.sentence for e in reversed(state.audit) if e.kind == "reopen" and e.token == epoch), "")
+        return said if said.startswith(LOG_GIVEN_UP) else ""
     if not _accepted(state, region_id):
         return ""
     events = (e for e in reversed(state.audit) if e.kind == "accept_loss" and region_id in e.region_ids)

@@ -29,6 +29,7 @@ from metasrv.core.replicated.records import (
 from metasrv.core.replicated.shards import Shards
 
 ANSWERS_MAX = 10_000
+HOPELESS = ("trimmed", "damaged")  # kinds of failures about which an operator decides
 AUDIT_MAX = 10_000
 ACTS_MAX = 10_000  # apart, or one failover of many regions would push them out
 _NO_LANE = LaneState(over=True)
@@ -138,6 +139,13 @@ class ClusterState:
         """Whether it has damaged entries and serves reads only: no move can end, since its owner cannot stop it."""
         failure = self.failures.get(region_id)
         return failure is not None and failure.read_only
+
+    def is_undecided(self, region_id: int) -> bool:
+        """Whether it takes no writes until an operator decides. It may have failed anew after an acceptance."""
+        failure = self.failures.get(region_id)
+        if failure is None or (failure.accepted and failure.epoch != self.regions[region_id].epoch):
+            return False
+        return failure.read_only or failure.kind in HOPELESS
 
     def phases(self) -> dict[Phase, int]:
         """How many regions are in each phase, without a scan of the regions."""

@@ -73,7 +73,7 @@ def test_p1_a_lane_that_was_never_opened_ends_no_stay() -> None:
     """P1: a sealer that finds an empty lane, though the region was written there, looks in the wrong log store."""
     stopped = _claim(_owned(), 31, B, over={A}, sealed={A: 0})
     assert isinstance(stopped, Stop)
-    assert stopped.kind == "store_unavailable"
+    assert stopped.kind == "trimmed"
     assert "log_store" in stopped.reason
 
 

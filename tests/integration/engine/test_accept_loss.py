@@ -1,6 +1,7 @@
 """Damaged acknowledged entries, from the lane to the operator and back: the engine under the real state machine."""
 
 import asyncio
+from collections.abc import Callable
 
 import msgspec
 import pytest
@@ -8,6 +9,7 @@ import pytest
 from datanode_agent.engine.engine import EngineConfig
 from groundwork.core.entry import Entry, EntryKind
 from groundwork.core.errors import Refused, StoreUnavailable
+from groundwork.core.ports import LogStore
 from groundwork.core.reports import RegionFailed, Report
 from groundwork.core.routes import Phase
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
@@ -18,11 +20,14 @@ from metasrv.core.replicated.audit import Outcome
 from tests.integration.engine.cluster import QUIET, V1, Node, snapshot_for
 from tests.sim.objects import Bucket
 
+Logs = Callable[[], LogStore] | None  # makes the log store of a datanode; None: the log is in the bucket
+
 
 class World:
     """The machine, and engines that get its orders and whose reports it gets, at once."""
 
-    def __init__(self, bucket: Bucket) -> None:
+    def __init__(self, bucket: Bucket, logs: Logs = None) -> None:
+        self._logs = logs
         self.bucket, self.machine, self.revision = bucket, Machine(), 0
         self.nodes: dict[str, Node] = {}
         self.propose(c.Bootstrap(cluster_id="c1", generation=1))
@@ -47,6 +52,8 @@ class World:
             self.propose(c.Reports(items=(told,)))
 
         node.engine._context.report = report
+        if self._logs is not None:
+            node.engine._context.logs = self._logs()
         self.nodes[name] = await node.start()
         return node
 

@@ -9,15 +9,15 @@ from datanode_agent.engine.engine import EngineConfig
 from groundwork.core.ids import region_id
 from metasrv.core import commands as c
 from tests.integration.engine.cluster import QUIET, V1, Node
-from tests.integration.engine.test_accept_loss import World
+from tests.integration.engine.test_accept_loss import Logs, World
 from tests.sim.objects import Bucket
 
 R = region_id(1, 0)
 
 
-async def with_files(bucket: Bucket, config: EngineConfig = QUIET) -> tuple[World, Node, list[str]]:
+async def with_files(bucket: Bucket, config: EngineConfig = QUIET, logs: Logs = None) -> tuple[World, Node, list[str]]:
     """A region with three files of one row each, and their keys."""
-    world = World(bucket)
+    world = World(bucket, logs)
     a = await world.start("a", config)
     world.propose(c.CreateTable(name="cpu", columns=V1.columns, lanes=(a.lane,), placement=(0,)))
     await a.until(lambda: a.state(R) == "serving")

@@ -48,7 +48,7 @@ class Handover:
     ) -> None:  # fmt: skip
         """Read what opening the region would read, then along in its owner's lane until cancelled. Claims nothing."""
         config, reported, at_least = self._context.config, False, 0
-        wait_ms = config.retry_ms
+        wait_ms, trimmed_at = config.retry_ms, 0
         while True:
             if not self._tails.of(lane).reads(region.region_id):
                 self._tails.of(lane).expect(region.region_id)
@@ -59,11 +59,16 @@ class Handover:
                 await self._context.clock.sleep(wait_ms)  # its owner has not claimed it yet, and may have many to claim
                 wait_ms = min(2 * wait_ms, config.retry_ms_max)
                 continue
+            if manifest.version == trimmed_at:  # no flush explains it: that part of the log may be gone for good
+                self._tails.leave(region.region_id)
+                await self._context.clock.sleep(wait_ms)
+                wait_ms = min(2 * wait_ms, config.retry_ms_max)
             at_least = manifest.version
             region.known_version, region.prepared = manifest.version, manifest
             try:
                 await self._closed_stays(region, manifest, warm, moves=not lag_ms)
             except Trimmed:
+                trimmed_at = manifest.version
                 continue  # flushed and trimmed meanwhile: there is a newer manifest
             for covered in warm.keys() - {s.key for s in manifest.stays}:
                 warm.pop(covered).drop()
@@ -87,6 +92,8 @@ class Handover:
                 broke = await tail.broke.within(self._context.clock, look_ms)
                 if not broke and any(held.rows for held in warm.values()):  # also those of former owners
                     break
+            else:
+                trimmed_at = manifest.version
 
     async def _closed_stays(self, region: Region, manifest: Manifest, warm: dict[StayKey, Warm], moves: bool) -> None:
         """Read what former owners left, each lane once; then it is warm, and the hand-over reads none of it again."""

@@ -5,11 +5,12 @@ import secrets
 
 import pytest
 
+from groundwork.core.errors import Trimmed
 from groundwork.core.ids import Lane
 from groundwork.lanes.format import ObjectKind, encode_object
 from groundwork.lanes.kafka.log import KafkaLog
 from groundwork.runtime.config import KafkaConfig
-from tests.contracts.test_kafka_lanes import log_of
+from tests.contracts.test_kafka_lanes import LANE, log_of
 from tests.integration.engine.test_lost_log import FLUSHED, accept, taken_over, written
 from tests.services import ASKED_FOR
 from tests.services.kafka import run_with_client
@@ -44,5 +45,25 @@ def test_a_region_goes_on_with_what_is_left(kafka: KafkaConfig, how: str) -> Non
         b = await taken_over(world, a)
         assert await accept(world, b, "had not flushed is gone") == FLUSHED + ([6, 7] if how == "expired" else [])
         await b.engine.stop(flush=False)
+
+    run_with_client(main())
+
+
+def test_who_has_read_a_topic_finds_out_that_it_is_deleted(kafka: KafkaConfig) -> None:
+    """At the second attempt. A warm standby waited for ever, to read it and to seal it."""
+
+    async def read(log: KafkaLog) -> list[int]:
+        return [chunk.position async for chunk in log.read(LANE, 0, None)]
+
+    async def main() -> None:
+        cluster_id = secrets.token_hex(16)
+        owner, reader, sealer = (log_of(kafka, cluster_id) for _ in range(3))
+        await (await owner.open_writer(LANE, lambda position, entries: None)).close()
+        assert await read(reader) == await read(sealer) == []
+        await delete(owner, LANE)
+        await asyncio.gather(read(reader), sealer.seal(LANE), return_exceptions=True)
+        with pytest.raises(Trimmed, match="has no topic"):
+            await read(reader)
+        assert await sealer.seal(LANE) == 0
 
     run_with_client(main())

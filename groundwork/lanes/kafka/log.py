@@ -98,7 +98,7 @@ class KafkaLog:
         will ever be, and its SEAL is the first, or it is fenced in turn by another sealer and looks again.
         """
         wait_ms = AGAIN_MS
-        async with told_as_a_store(), self._brokers.partition(await self._topics.ensure(lane)) as partition:
+        async with self._topics.using(lane), self._brokers.partition(await self._topics.ensure(lane)) as partition:
             while True:
                 try:
                     await partition.fence()
@@ -120,7 +120,7 @@ class KafkaLog:
                 gone = None if end is None else range(start, end)
                 raise Trimmed(f"lane {lane} has no topic {self._topics.name(lane)}: its log is somewhere else", gone)
             return
-        async with told_as_a_store(), self._brokers.reader(self._topics.name(lane)) as partition:
+        async with self._topics.using(lane), self._brokers.reader(self._topics.name(lane)) as partition:
             until = await partition.end() if end is None else end
             if start >= until:
                 return

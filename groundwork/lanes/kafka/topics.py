@@ -1,6 +1,7 @@
 """The topic of a lane: its name, and the settings without which it would lose what was acknowledged."""
 
-from collections.abc import Collection
+import contextlib
+from collections.abc import AsyncIterator, Collection
 
 from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
@@ -133,6 +134,16 @@ class Topics:
                     raise error
             self._known.add(topic)
         return True
+
+    @contextlib.asynccontextmanager
+    async def using(self, lane: Lane) -> AsyncIterator[None]:
+        """As told_as_a_store. A deleted topic only seems to lack a leader, so after a failure exists() asks again."""
+        try:
+            async with told_as_a_store():
+                yield
+        except StoreUnavailable:
+            self._known.discard(self.name(lane))
+            raise
 
     async def left(self, lanes: Collection[Lane]) -> list[Lane]:
         """Those of the lanes that have a topic still, by one question for all. Raises StoreUnavailable."""

@@ -61,3 +61,19 @@ async def test_a_target_goes_on_serving_while_it_reads_a_long_tail(bucket: Bucke
     assert max(steps) < seen[-1] / 3
     await a.kill()
     await b.kill()
+
+
+async def test_who_follows_a_log_that_is_gone_asks_ever_more_slowly(bucket: Bucket) -> None:
+    """No newer manifest comes. It was looked for hundreds of times a second."""
+    a = await Node(bucket, "a", 1).start()
+    b = await Node(bucket, "b", 2).start()
+    await a.open(10)
+    await a.put(10, [("h1", 1, 1.0)])
+    await a.logs.trim(a.lane, 2)
+    b.tell(order(OrderKind.PREPARE, 10, attempt=11, from_lane=a.lane))
+    await asyncio.sleep(5)
+    assert bucket.gets < 50
+    await a.engine.flush([R])
+    await b.until(lambda: any(isinstance(r, Prepared) for r in b.reports))
+    await a.kill()
+    await b.kill()

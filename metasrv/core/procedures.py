@@ -29,6 +29,7 @@ from metasrv.core.commands import (
     plan_rebalance,
     why_kept,
 )
+from metasrv.core.commands.drain import stuck_said
 from metasrv.core.decisions import Decision
 from metasrv.core.inventory import Inventory
 from metasrv.core.leases import LeaseBook
@@ -311,6 +312,8 @@ def running(state: ClusterState) -> list[ProcedureView]:
     for node_id, d in state.drains.items():
         left = state.regions_left_on(node_id)
         how = f"{regions_said(left)} to go" if left else "drained"
+        if stuck := [r for r in undecided(state) if state.regions[r].lane.node_id == node_id]:
+            how += f"; {stuck_said(stuck)}"
         out.append(ProcedureView(d.procedure_id, "drain", how, 0, node_id, "", f"asked by {d.who}", d.started_wall_ms))
     for table in state.tables.values():
         if table.dropping:

@@ -8,7 +8,7 @@ from typing import Annotated
 from msgspec import Meta
 
 from groundwork.core.errors import BadInput, Refused
-from groundwork.core.ids import Name, table_of
+from groundwork.core.ids import Name, region_text, table_of
 from metasrv.core.commands.command import Caller, Command, Plan, PlanStep, Request, operation, targets_said
 from metasrv.core.inventory import Inventory
 from metasrv.core.placement import Capacity, pause_of, paused_tables
@@ -39,6 +39,8 @@ class DrainRequest(Request, frozen=True):
                           "to keep it empty, drain it once it has stopped")  # fmt: skip
         pool = Capacity(state, inventory, without_nodes=[node_id])
         here = [region_id for lane in state.open_lanes(node_id) for region_id in state.regions_of(lane)]
+        stuck = [region_id for region_id in here if state.is_undecided(region_id)]
+        here = [region_id for region_id in here if not state.is_undecided(region_id)]
         pause, paused = pause_of(state, by.wall_ms, node_id), paused_tables(state, by.wall_ms)
         leaving = [] if pause else [region_id for region_id in here if table_of(region_id) not in paused]
         targets = pool.spread(len(leaving))
@@ -53,9 +55,17 @@ class DrainRequest(Request, frozen=True):
             scopes = f"{pause.scope} is paused" if pause else ", ".join(sorted(paused.values()))
             stay = f"it keeps {regions_said(held)} until a pause ends: {scopes}"
             unplaced, why = unplaced + held, f"{why}; {stay}" if why else stay
+        if stuck:
+            unplaced, why = unplaced + len(stuck), "; ".join(filter(None, (why, stuck_said(stuck))))
         to = f", to {targets_said(steps)}" if steps else ""
         sentence = f"{node_id} is drained of {regions_said(len(leaving))}{to}"
         return Plan(sentence, Drain(node_id=node_id, by_node=by.node_id == node_id), tuple(steps), unplaced, why)
+
+
+def stuck_said(region_ids: list[int]) -> str:
+    """Why a drain leaves these regions, of which something is damaged or gone."""
+    cure = f"see `metactl accept-loss {region_text(min(region_ids))} --dry-run`"
+    return f"it keeps {regions_said(len(region_ids))} with a loss until an operator decides: {cure}"
 
 
 class Drain(Command, frozen=True, kw_only=True):

@@ -3,6 +3,7 @@
 import pytest
 
 from groundwork.core.errors import Refused
+from groundwork.core.reports import RegionFailed
 from metasrv.core import commands as c
 from metasrv.core.procedures import running
 from metasrv.core.replicated.records import Config
@@ -173,3 +174,20 @@ def test_an_operator_is_not_given_the_drain_of_a_datanode_that_stops() -> None:
     world.propose(c.Drain(node_id="dn-1", by_node=True))
     with pytest.raises(Refused, match="it is stopping"):
         world.plan(c.DrainRequest("dn-1"))
+
+
+@pytest.mark.parametrize("kind", ["damaged", "trimmed"])
+def test_a_drain_says_that_it_leaves_a_region_with_a_loss(kind: str) -> None:
+    """It planned a move that never came. An operator waited for that, and so did a datanode that was to stop."""
+    world = _three_nodes("cpu")
+    state = world.machine.state
+    stuck, other = (r for r, region in state.regions.items() if region.lane.node_id == "dn-1")
+    region = state.regions[stuck]
+    failed = RegionFailed("dn-1", region.lane.incarnation, stuck, region.epoch, kind, read_only=kind == "damaged")
+    world.propose(c.Reports(items=(failed,)))
+    plan = world.plan(c.DrainRequest("dn-1"))
+    assert ([step.region_id for step in plan.steps], plan.unplaced) == ([other], 1)
+    assert "metactl accept-loss 1." in plan.why_unplaced
+    _drain(world, "dn-1")
+    world.run(1_000)
+    assert [p.state for p in running(state)] == [f"1 region to go; {plan.why_unplaced}"]

@@ -7,7 +7,7 @@ import hashlib
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from groundwork.core.ids import Lane
+from groundwork.core.ids import Lane, region_text
 from groundwork.core.manifest import Stay
 
 
@@ -41,3 +41,9 @@ def stay_said(stay: Stay, why: str) -> tuple[str, str]:
         name,
         f"{name}: all that it had not flushed is gone, and nobody can count those rows. Its files are left: {why}",
     )
+
+
+def way_on(region_id: int) -> str:
+    """What a caller is told who has met a loss."""
+    cure = f"see `metactl accept-loss {region_text(region_id)} --dry-run`"
+    return f"the region is open for reads only until an operator accepts the loss: {cure}"

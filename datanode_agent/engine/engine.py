@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 import structlog
 from prometheus_client import CollectorRegistry
 
+from datanode_agent.core.losses import way_on
 from datanode_agent.core.memory import MemoryBudget
 from datanode_agent.core.region_state import RegionState
 from datanode_agent.engine.config import EngineConfig
@@ -204,6 +205,9 @@ class Engine:
             outcome.message = "this node does not own the region"
             return outcome
         outcome.epoch = region.epoch
+        if region.state is RegionState.READ_ONLY:
+            outcome.outcome, outcome.message = datanode_pb2.READ_ONLY, way_on(region_id)
+            return outcome
         try:
             await self._upkeep.flush(region, "demand")
             while merge and await self._orders.flusher.compact(region, files_max=0):
@@ -215,9 +219,10 @@ class Engine:
         except (StoreUnavailable, NotFound) as error:  # a file may have been merged and deleted meanwhile
             outcome.outcome, outcome.message = datanode_pb2.UNKNOWN_OUTCOME, str(error)
         except Damaged as error:
+            outcome.outcome, outcome.message = datanode_pb2.READ_ONLY, str(error)
             if isinstance(error, Lost):
                 self._orders.file_lost(region)
-            outcome.outcome, outcome.message = datanode_pb2.READ_ONLY, str(error)
+                outcome.message += f"; {way_on(region_id)}"
         return outcome
 
     # ---------------------------------------------------------------- what goes on

@@ -10,6 +10,7 @@ from functools import partial
 
 import pyarrow as pa
 
+from datanode_agent.core.losses import way_on
 from datanode_agent.core.region_state import RegionState
 from datanode_agent.engine.answers import Answer, NotComputed, Sent
 from datanode_agent.engine.context import Context
@@ -118,6 +119,8 @@ class Scanner:
                 left = self._may_leave(region, request)
                 if left is None and isinstance(error, Lost):
                     self._file_lost(region)
+                if isinstance(error, Lost) or (kind == pb.READ_ONLY and region.state is RegionState.READ_ONLY):
+                    refusal.message += f"; {way_on(region.region_id)}"
                 yield pb.ScanReply(refused=left or refusal)
                 return
         if isinstance(answer, Summed):
@@ -182,6 +185,8 @@ class Scanner:
 
     async def _barrier(self, region: Region, request: pb.ScanRequest, until_ms: float) -> pb.RegionOutcome | None:
         """A strong read: an entry of its own comes back through the lane, so nobody else serves."""
+        if region.state is RegionState.READ_ONLY:
+            return self._refuse(request, pb.READ_ONLY, f"a strong read has to write, and {way_on(region.region_id)}")
         if region.lane is None or region.state is not RegionState.SERVING:
             return self._refuse(request, pb.STOPPED, f"the region is {region.state}: a strong read needs its lane")
         entry = Entry(EntryKind.BARRIER, region.region_id, region.epoch, 0, 0, 0, b"")

@@ -10,6 +10,7 @@ from itertools import groupby
 
 import pyarrow as pa
 
+from datanode_agent.core.losses import way_on
 from datanode_agent.core.memory import ENTRY_OVERHEAD_BYTES
 from datanode_agent.core.region_state import RegionState
 from datanode_agent.engine.context import Context
@@ -186,9 +187,7 @@ class Writer:
             return answer, None
         if region.state is RegionState.READ_ONLY:
             answer.outcome = pb.READ_ONLY
-            answer.message = (
-                "acknowledged entries are damaged: the region is open for reads until an operator accepts the loss"
-            )
+            answer.message = f"acknowledged rows are damaged or lost; {way_on(region.region_id)}"
             return answer, None
         handed = region.state in (RegionState.STOPPING, RegionState.STOPPED)
         answer.outcome = pb.STOPPED if handed else pb.NOT_OWNER

@@ -95,6 +95,7 @@ class Owners:
                 await self.clock.sleep(max(0.0, rest_ms))
             tries += 1
         log.debug("region_given_up", region_id=region_id, attempts=tries, reason=refusal.message)
+        again = "" if refusal.then is Then.GIVE_UP else "; ask again"
         raise RegionUnreachable(
-            f"region {region_text(region_id)} did not answer as asked: {refusal.code}: {refusal.message}; ask again"
+            f"region {region_text(region_id)} did not answer as asked: {refusal.code}: {refusal.message}{again}"
         )

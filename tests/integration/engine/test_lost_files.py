@@ -7,6 +7,7 @@ import pytest
 
 from datanode_agent.engine.engine import EngineConfig
 from groundwork.core.ids import region_id
+from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 from metasrv.core import commands as c
 from tests.integration.engine.cluster import QUIET, V1, Node
 from tests.integration.engine.test_accept_loss import Logs, World
@@ -80,4 +81,16 @@ async def test_a_file_whose_first_piece_is_there_can_be_given_up(bucket: Bucket)
     await read_only(a)
     assert await files_after_acceptance(world, a) == 3
     assert len(await a.rows(a.info(R).epoch, R)) == 3
+    await a.kill()
+
+
+async def test_each_refusal_is_final_and_names_the_way_on(bucket: Bucket) -> None:
+    """A frontend repeated a flush and a strong read, as of TRUNCATE, until its deadline."""
+    _, a, files = await with_files(bucket)
+    bucket.lost.add(files[0])
+    await read_only(a)
+    epoch = a.info(R).epoch
+    reads = [await a.scan(epoch, R, strong=strong) for strong in (False, True)]
+    for refused in (*await a.engine.flush([R], merge=True), *reads, await a.write(epoch, [("h1", 9, 9.0)], R)):
+        assert refused.outcome == pb.READ_ONLY and "metactl accept-loss 1.0" in refused.message
     await a.kill()

@@ -18,7 +18,7 @@ REGIONS = [(7 << 32) + number for number in range(20 * REGIONS_AT_ONCE_MAX)]
 ANSWER_MS, DEADLINE_MS = 100, 1_050
 
 
-async def refusal(silent: int | None) -> str:
+async def refusal(silent: int | None, said: FailedAttempt | None = None) -> str:
     """Each region takes its time for an answer, and one may never give any."""
     clock = SimClock()
     routes = RouteClient(["127.0.0.1:1"], CLUSTER_ID, None, clock, "fe-1")
@@ -32,7 +32,7 @@ async def refusal(silent: int | None) -> str:
     async def attempt(route: Route, left_ms: float) -> bool | FailedAttempt:
         in_time = route.region_id != silent and left_ms > ANSWER_MS
         await clock.sleep(ANSWER_MS if in_time else left_ms)
-        return in_time or FailedAttempt("NO_ANSWER", Then.NEWER_ROUTE, "dn-1 did not answer in time")
+        return said or in_time or FailedAttempt("NO_ANSWER", Then.NEWER_ROUTE, "dn-1 did not answer in time")
 
     owners = Owners(routes, RouteWaits(routes, clock), clock, Metrics())
     with pytest.raises(RegionUnreachable) as refused:
@@ -46,3 +46,8 @@ def test_no_datanode_is_blamed_where_the_regions_were_too_many() -> None:
 
 def test_a_region_that_was_silent_all_the_time_is_named() -> None:
     assert run_sim(refusal(REGIONS[5])).startswith("region 7.5 did not answer as asked: NO_ANSWER: dn-1")
+
+
+def test_nobody_is_told_to_ask_again_where_that_cannot_help() -> None:
+    assert run_sim(refusal(None, FailedAttempt("READ_ONLY", Then.GIVE_UP, "a loss"))).endswith("READ_ONLY: a loss")
+    assert run_sim(refusal(REGIONS[5])).endswith("; ask again")

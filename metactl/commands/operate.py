@@ -156,17 +156,22 @@ def _change(ctx: click.Context, name: str, typed: Mapping[str, Any], dry_run: bo
                 _show_plan(output, now)
                 click.confirm("the plan has changed meanwhile. Do it?", abort=True)
         done = client.operate(name, body, who())
-        click.echo(render.as_json(done) if output == "json" else render.harmless(_said(done)))
+        if name == "accept-loss" and not done.steps:  # the answer to a repeat does not name the region
+            done.steps.extend(plan.steps)
+        click.echo(render.as_json(done) if output == "json" else render.harmless(_said(done, name)))
         if within_ms and (done.steps or done.procedure_id):
             follow(client, name, done, within_ms)
 
 
-def _said(done: admin_pb2.PlanReply) -> str:
+def _said(done: admin_pb2.PlanReply, name: str) -> str:
     """What became of it. A procedure has only begun: metasrv carries it on by itself."""
     if not done.committed:
         return done.summary
     if not done.procedure_id and not done.steps:
         return f"done: {done.summary}"
+    if name == "accept-loss":  # it is no procedure
+        region = render.show_region(done.steps[0].region_id)
+        return f"begun: {done.summary} (to follow it: {called()} explain {region})"
     number = f"procedure {done.procedure_id:#x}; " if done.procedure_id else ""
     return f"begun: {done.summary} ({number}to follow it: {called()} procedures --watch)"
 

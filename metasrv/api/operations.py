@@ -22,6 +22,7 @@ from metasrv.api.wire import event_to_wire, plan_to_wire, procedure_to_wire
 from metasrv.core import procedures
 from metasrv.core.acts import has_room
 from metasrv.core.commands import (
+    AcceptLossRequest,
     Asked,
     Caller,
     CancelRequest,
@@ -135,7 +136,7 @@ class Admin(AdminServicer):
     async def _carry_out(self, request: admin_pb2.OperateRequest) -> admin_pb2.PlanReply:
         asked = read_request(request.name, request.body)
         levels = await self._status.levels() if asked.about_replicas else {}
-        if done := self._repeated(request):
+        if done := self._repeated(request, asked):
             return done
         if self._veto is not None and _may_be_vetoed(request, asked):
             with self._noting_refusal(request, asked):
@@ -146,7 +147,7 @@ class Admin(AdminServicer):
                 await self._veto.ask(request, shown.summary)
         acts = asked.is_act and not request.dry_run
         async with self._one_act if acts else nullcontext():  # so that each plan knows of the act before it
-            if done := self._repeated(request):
+            if done := self._repeated(request, asked):
                 return done
             with self._noting_refusal(request, asked):
                 plan = self._plan(request, asked, levels)
@@ -157,13 +158,13 @@ class Admin(AdminServicer):
             await self._proposer.consensus.transfer(plan.transfer_to)
         return done
 
-    def _repeated(self, request: admin_pb2.OperateRequest) -> admin_pb2.PlanReply | None:
+    def _repeated(self, request: admin_pb2.OperateRequest, asked: Request) -> admin_pb2.PlanReply | None:
         """The answer to a repeat of what was committed: what it planned may not be there any more."""
         held = self._machine.state.answers.get(request.request_id)
         if held is None:
             return None
         return admin_pb2.PlanReply(
-            committed=True, procedure_id=held.value, revision=held.revision, summary="Committed already."
+            committed=True, procedure_id=_begun(asked, held.value), revision=held.revision, summary="Committed already."
         )
 
     def _plan(self, request: admin_pb2.OperateRequest, asked: Request, levels: Mapping[str, int]) -> Plan:
@@ -192,8 +193,7 @@ class Admin(AdminServicer):
             return plan_to_wire(plan, committed=True)
         command = msgspec.structs.replace(plan.command, who=request.who, request_id=request.request_id, asked=told)
         outcome = await self._proposer.commit(command)
-        begun = 0 if isinstance(asked, CancelRequest) else outcome.value  # its value is a number of regions
-        return plan_to_wire(plan, True, begun, outcome.revision)
+        return plan_to_wire(plan, True, _begun(asked, outcome.value), outcome.revision)
 
     async def _explain(self, request: admin_pb2.ExplainRequest) -> admin_pb2.ExplainReply:
         state = self._machine.state
@@ -223,3 +223,8 @@ def _by_program(request: admin_pb2.OperateRequest, asked: Request) -> bool:
     """Datanodes and frontends have to name themselves, and may ask for nothing else (roles.py)."""
     sender = request.sender.node_id
     return bool(sender) and (asked == DrainRequest(sender) or isinstance(asked, MigrateRequest))
+
+
+def _begun(asked: Request, value: int) -> int:
+    """The procedure that a command began. The value of a cancel counts regions; that of an acceptance is an epoch."""
+    return 0 if isinstance(asked, (CancelRequest, AcceptLossRequest)) else value

@@ -127,7 +127,8 @@ def test_the_last_site_begins_again_though_it_still_copied_a_file(tmp_path: Path
             run_sql(now.frontend, "SELECT k FROM notes")
         until("an operator is asked", lambda: "nothing can be written to region" in _ask(now, "doctor"))
         assert "files are lost, with 1 row;" in _ask(now, "explain", "notes.0")
-        _ask(now, "accept-loss", "notes.0", "--yes", "--wait")
+        said = _ask(now, "accept-loss", "notes.0", "--yes", "--wait")
+        assert " explain " in said and "procedure" not in said
         assert run_sql(now.frontend, "SELECT k FROM notes ORDER BY k") == [["in the log"], ["small"]]
         run_sql(now.frontend, "INSERT INTO notes VALUES ('after', 1, '')")
 

@@ -213,6 +213,7 @@ async def test_a_loss_is_accepted_by_name(tmp_path: Path) -> None:
         assert not plan.committed and "1 place, at 7" in plan.summary
         assert (await admin.accept_loss(region_id, request_id="once")).committed
         assert (await admin.accept_loss(region_id, request_id="once")).committed, "a repeat is answered the same"
+        assert not (await admin.accept_loss(region_id, request_id="once")).procedure_id, "it begins no procedure"
         while (told := await next_orders(orders)).orders[0].epoch == epoch:
             pass
         assert told.orders[0].accept_loss and told.orders[0].kind == nodes_pb2.OPEN

@@ -81,6 +81,14 @@ class Catalog:
             raise NoSuchTable(name, next(alike, ""))
         return table
 
+    async def same(self, known: Table, until_ms: float) -> Table:
+        """That very table with its columns of now, whatever its name is by now. Raises NoSuchTable."""
+        await self._routes.catch_up(until_ms)
+        table = self._routes.cache.table_by_id(known.table_id)
+        if table is None:
+            raise NoSuchTable(TableName(database=known.database, name=known.name))
+        return table
+
     async def present(self, name: TableName, session: Session, until_ms: float) -> Table:
         """The table that has this name at the leader of metasrv, however far behind this frontend is.
 

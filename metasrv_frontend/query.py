@@ -156,7 +156,7 @@ class Queries(Selects):
             case InsertQuery():
                 asker.user.check("r")
                 found = await self.table(parsed.sql, asker)
-                return Affected(await self._write_found(parsed, found, asker))
+                return Affected(await self._write_found(parsed.table, parsed, found, asker))
         return Affected()
 
     async def parsed(self, statement: Statement) -> Parsed:
@@ -164,7 +164,10 @@ class Queries(Selects):
         return await self.beside(statement.size, functools.partial(parse, statement))
 
     async def _create_as(self, create: CreateAs, asker: Asker) -> int:
-        """A table with what a query finds; how many rows. Where they cannot all be written there is no table."""
+        """A table with what a query finds; how many rows.
+
+        Where they cannot all be written the table is dropped again, unless somebody has renamed it meanwhile.
+        """
         session, until_ms = asker.session, asker.until_ms
         asker.user.check("r")
         if create.if_not_exists and await self._catalog.has(create.table, session, until_ms):
@@ -202,18 +205,19 @@ class Queries(Selects):
         table = await self._catalog.table(copy.table, asker.session, asker.until_ms)
         body = await self._copies.load(copy.place, asker.until_ms)
         found = await self.beside(len(body), lambda: read_rows(body, copy.form, table.schema, copy.columns))
-        return await self._write_found(InsertQuery(copy.table, tuple(found.column_names), ""), found, asker)
+        same = await self._catalog.same(table, asker.until_ms)
+        return await self._write_found(same, InsertQuery(copy.table, tuple(found.column_names), ""), found, asker)
 
-    async def begin_copy(self, copy: CopyIn, asker: Asker) -> CopyIn:
-        """With the columns that the client is to send. Raises NotAllowed, NoSuchTable, NoColumn."""
+    async def begin_copy(self, copy: CopyIn, asker: Asker) -> tuple[CopyIn, Table]:
+        """With the columns that the client is to send, and its table. Raises NotAllowed, NoSuchTable, NoColumn."""
         asker.user.check("w")
         table = await self._catalog.table(copy.table, asker.session, asker.until_ms)
-        return copy._replace(columns=tuple(column.name for column in _copied(copy, table)))
+        return copy._replace(columns=tuple(column.name for column in _copied(copy, table))), table
 
-    async def copy_rows(self, copy: CopyIn, text: bytes, asker: Asker) -> AsyncIterator[int]:
+    async def copy_rows(self, copy: CopyIn, table: Table, text: bytes, asker: Asker) -> AsyncIterator[int]:
         """Write some rows that a client sent; how many at a time: few, of a wide table. Raises as `execute` does."""
         asker.user.check("w")
-        table = await self._catalog.table(copy.table, asker.session, asker.until_ms)
+        table = await self._catalog.same(table, asker.until_ms)
         read = functools.partial(copying.read_rows, text, copy.form, copy.columns)
         if copy.form.binary:
             read = functools.partial(binary_copying.read_rows, text, _copied(copy, table))
@@ -221,11 +225,12 @@ class Queries(Selects):
         step = rows_at_once(table)
         for start in range(0, found.num_rows, step):
             insert = InsertQuery(copy.table, copy.columns, "")
-            yield await self._write_found(insert, found.slice(start, step), asker)
+            table = await self._catalog.same(table, asker.until_ms)
+            yield await self._write_found(table, insert, found.slice(start, step), asker)
 
-    async def _write_found(self, insert: InsertQuery, found: pa.Table, asker: Asker) -> int:
+    async def _write_found(self, to: TableName | Table, insert: InsertQuery, found: pa.Table, asker: Asker) -> int:
         rows = functools.partial(found_to_batch, insert, found)
-        await self._write(insert.table, found.num_rows, found.nbytes, rows, asker)
+        await self._write(to, found.num_rows, found.nbytes, rows, asker)
         return found.num_rows
 
     async def _create_view(self, create: CreateView, asker: Asker) -> None:

@@ -34,6 +34,10 @@ class RouteCache:
         table_id = self._names.get((database, name))
         return None if table_id is None else self._tables[table_id]
 
+    def table_by_id(self, table_id: int) -> Table | None:
+        """That table, whatever its name is by now."""
+        return self._tables.get(table_id)
+
     def tables(self, database: str | None = None) -> list[Table]:
         """All tables, or those of one database, by name."""
         names = sorted(name for name in self._names if database in (None, name[0]))

@@ -46,14 +46,14 @@ async def take_rows(
     Raises CopyBroken, which says what was written before, Left and BadMessage.
     """
     within_ms = asker.until_ms - clock.now_ms()
-    copy = await queries.begin_copy(copy, asker)
+    copy, table = await queries.begin_copy(copy, asker)
     stream.write(messages.copying(b"G", len(copy.columns), copy.form.binary))
     await stream.flush()
     written = 0
     try:
         async for piece in _pieces(stream, copy, queries, asker):
             now = asker._replace(until_ms=clock.now_ms() + within_ms, user=user())
-            async for rows in queries.copy_rows(copy, piece, now):
+            async for rows in queries.copy_rows(copy, table, piece, now):
                 written += rows
             copy = copy._replace(form=copy.form._replace(header=False))
     except BadMessage:

@@ -10,6 +10,7 @@ from groundwork.client.routes import STALL_MS, RouteClient
 from tests.integration.agent.harness import CLUSTER_ID
 from tests.integration.agent.replica import until
 from tests.integration.frontend.harness import World, cluster, world
+from tests.sim.objects import Bucket, SimObjectStore
 
 
 async def _deafen(w: World) -> None:
@@ -144,3 +145,20 @@ async def test_a_delete_finds_its_keys_by_the_names_of_now(tmp_path: Path, swapp
         else:
             assert "nothing was deleted" in answer.text
             assert await w.rows("SELECT v FROM aside ORDER BY v") == [[1], [2]]
+
+
+@pytest.mark.slow
+async def test_a_file_is_copied_into_the_table_that_it_was_read_for(tmp_path: Path) -> None:
+    """Another table takes the name while the object store is slow to give the file."""
+    async with cluster(tmp_path) as c:
+        w, store = c.world, SimObjectStore(Bucket())
+        w.frontend._queries._copies._store = store
+        assert (await w.write("t v=1 1\nnew v=2 2\nsource v=3 3")).is_success
+        assert (await w.sql("COPY source TO 'rows.parquet'")).is_success
+        store.faults.hang = True
+        copying = asyncio.create_task(w.sql("COPY t FROM 'rows.parquet'"))
+        await until(lambda: bool(store.bucket.gets), w.frontend.routes.calls.clock, "it waits for the file")
+        assert (await w.sql("ALTER TABLE t RENAME TO aside; ALTER TABLE new RENAME TO t")).is_success
+        store.faults.heal()
+        assert (await copying).is_success
+        assert await w.rows("SELECT v FROM aside ORDER BY v") == [[1], [3]]

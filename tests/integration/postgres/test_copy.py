@@ -160,3 +160,24 @@ async def test_a_tag_is_as_long_as_in_line_protocol_at_most(tmp_path: Path) -> N
             async with client.cursor().copy("COPY t (k, ts) FROM STDIN") as copy:
                 await copy.write_row((more, 3))
         assert await rows(client, "SELECT count(*) FROM t") == [(2,)]
+
+
+@pytest.mark.slow
+async def test_a_copy_keeps_to_the_table_that_it_began_with(tmp_path: Path) -> None:
+    """Another table that takes its name gets no row, also after a drop. A column that was made anew gets its values."""
+    async with connected(tmp_path) as (c, client, _):
+        await client.execute("CREATE TABLE t (ts TIMESTAMP TIME INDEX, u INT, v INT); CREATE TABLE next LIKE t")
+
+        async def copy_across(change: str) -> None:
+            async with client.cursor().copy("COPY t (ts, v) FROM STDIN") as copy:
+                assert (await c.world.sql(change)).is_success
+                await copy.write_row((1, 7))
+
+        await copy_across(
+            "ALTER TABLE t DROP COLUMN v; ALTER TABLE t ADD COLUMN v INT;"
+            "ALTER TABLE t RENAME TO aside; ALTER TABLE next RENAME TO t"
+        )
+        assert (await rows(client, "SELECT v FROM aside"), await rows(client, "SELECT v FROM t")) == ([(7,)], [])
+        with pytest.raises(psycopg.errors.UndefinedTable):
+            await copy_across("DROP TABLE t; CREATE TABLE t LIKE aside")
+        assert await rows(client, "SELECT v FROM t") == []

@@ -123,6 +123,7 @@ class StatusFace:
             frontends=self._frontends.odd(wall_ms / 1000),
             certificate_end_s=int(first_end_s(self._config.tls)),
             waits_for=self._waits_for(),
+            why_no_leader=self._consensus.leadership().why_none,
         )
 
     def _node(self, node: NodeRecord, view: NodeView | None, silent_ms: float) -> admin_pb2.Node:

@@ -5,9 +5,8 @@
 
 import math
 import re
-import shlex
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from typing import Literal, get_args
 
 from msgspec import Struct
@@ -17,6 +16,7 @@ from groundwork.core.ids import region_text
 from groundwork.core.levels import FIRST_RELEASE
 from groundwork.core.words import counted
 from groundwork.protos.metasrv.v1 import admin_pb2
+from metasrv.core.cures import dev_start, for_a_leader, is_here, pasted
 from metasrv.core.replicated.audit import listed, regions_said
 from metasrv.core.sites import ABLE, AWAY, GONE, lost_sites, site_of, without_room
 
@@ -84,26 +84,11 @@ def well(status: admin_pb2.StatusReply) -> str:
     return "nothing to mend: any one site may be lost" if len(status.replicas) > 1 else "all is well"
 
 
-def _is_here(status: admin_pb2.StatusReply) -> bool:
-    """Whether `metactl dev up` began it. Replicas on several hosts would not hear each other on loopback."""
-    return len(status.replicas) > 1 and all(replica.address.startswith("127.") for replica in status.replicas)
-
-
-def _start(names: Sequence[str]) -> str:
-    """What is typed for that where `metactl dev up` began them."""
-    return ", ".join(f"`metactl dev start {name}`" for name in names)
-
-
 def _leader(status: admin_pb2.StatusReply) -> Iterator[Finding]:
     if not status.leader_id:
-        away = [replica.node_id for replica in status.replicas if not replica.reachable]
-        yield Finding(
-            "no replica of metasrv leads, so nothing is failed over, and writes are refused",
-            _start(away)
-            if away and _is_here(status)
-            else "start the replicas that are away, or mend the network between the sites",
-            "down",
-        )
+        why = next((f"; {r.node_id} says: {r.why_no_leader}" for r in status.replicas if r.why_no_leader), "")
+        what = f"no replica of metasrv leads, so nothing is failed over, and writes are refused{why}"
+        yield Finding(what, for_a_leader(status), "down")
 
 
 def _silent(status: admin_pb2.StatusReply) -> Iterator[Finding]:
@@ -116,7 +101,7 @@ def _silent(status: admin_pb2.StatusReply) -> Iterator[Finding]:
     scopes = {"cluster", *(f"node/{n.node_id}" for n in silent), *(f"site/{site_of(n.locality)}" for n in silent)}
     paused = next((pause.scope for pause in status.pauses if pause.scope in scopes), "")
     if paused:
-        cure = f"`metactl resume {_pasted(paused)}`, and others get what it has"
+        cure = f"`metactl resume {pasted(paused)}`, and others get what it has"
     elif for_ms < 2 * status.lease_ms:
         cure = f"wait: after {status.lease_ms / 1000:,.1f} s of silence others get what it has"
     else:
@@ -163,7 +148,7 @@ def _sites(status: admin_pb2.StatusReply) -> Iterator[Finding]:
         failed_over = all(node.status == "lost" for node in status.nodes if node.node_id in nodes)
         silent = f", so after {status.lease_ms / 1000:,.1f} s without a heartbeat it was failed over"
         why = silent if failed_over else ""
-        back = f"here by {_start([site])}" if _is_here(status) else "and its processes return by themselves"
+        back = f"here by {dev_start([site])}" if is_here(status) else "and its processes return by themselves"
         yield Finding(
             f"{site} is lost: nothing there answers ({listed(nodes)}){why}; {fate}",
             f"bring its machines or its network back, {back}; `metactl explain {nodes[0]}` says what was decided",
@@ -177,7 +162,7 @@ def _replicas(status: admin_pb2.StatusReply) -> Iterator[Finding]:
         yield Finding(
             f"{' and '.join(away)} of {len(status.replicas)} replicas of metasrv {answer}: "
             "lose another one, and nothing is failed over",
-            _start(away) if _is_here(status) else "`systemctl status metasrv` on that host",
+            dev_start(away) if is_here(status) else "`systemctl status metasrv` on that host",
         )
     for replica in (r for r in status.replicas if r.waits_for and status.leader_id):
         cure = "wait while it copies; where that does not end, `journalctl -u metasrv` on that host"
@@ -271,7 +256,7 @@ def _datanodes(status: admin_pb2.StatusReply) -> Iterator[Finding]:
         if node.node_id in told:
             continue
         if node.status in GONE:
-            again = _start([node.node_id]) if _is_here(status) else "start it again"
+            again = dev_start([node.node_id]) if is_here(status) else "start it again"
             yield Finding(
                 f"{node.node_id} is gone ({node.status})",
                 f"{again}; if it never comes back, `metactl forget {node.node_id}`",
@@ -312,7 +297,7 @@ def _pauses(status: admin_pb2.StatusReply, now_s: float) -> Iterator[Finding]:
         yield Finding(
             f"{pause.scope} is paused by {pause.who or 'somebody'} ({pause.reason or 'no reason given'}): "
             f"nothing is failed over there for {left} more",
-            f"`metactl resume {_pasted(pause.scope)}`",
+            f"`metactl resume {pasted(pause.scope)}`",
         )
 
 
@@ -388,8 +373,3 @@ def _level(status: admin_pb2.StatusReply) -> Iterator[Finding]:
             "`metactl activate`, once you are sure that you will not go back to the release before",
             "later",
         )
-
-
-def _pasted(scope: str) -> str:
-    """As somebody may paste it into a shell: whoever names a table chooses what is in it."""
-    return shlex.quote(scope) if scope.isprintable() and "`" not in scope else "SCOPE"

@@ -89,10 +89,10 @@ class SoloConsensus:
         """Call back at every change of leadership()."""
         self._callbacks.append(callback)
 
-    def set_leader(self, leads: bool, leader_id: str | None = None) -> None:
+    def set_leader(self, leads: bool, leader_id: str | None = None, why_none: str = "") -> None:
         """Test control: win a new term, or lose leadership to `leader_id` (in a new term where one is named)."""
         term = self._leadership.term + (1 if leads or leader_id is not None else 0)
-        self._leadership = Leadership(term, self.node_id if leads else leader_id, leads)
+        self._leadership = Leadership(term, self.node_id if leads else leader_id, leads, why_none)
         for callback in self._callbacks:
             callback(self._leadership)
 

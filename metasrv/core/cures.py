@@ -1,0 +1,33 @@
+"""What an operator is told to type or to do about a finding."""
+
+import shlex
+from collections.abc import Sequence
+
+from groundwork.protos.metasrv.v1 import admin_pb2
+
+
+def is_here(status: admin_pb2.StatusReply) -> bool:
+    """Whether `metactl dev up` began it. Replicas on several hosts would not hear each other on loopback."""
+    return len(status.replicas) > 1 and all(replica.address.startswith("127.") for replica in status.replicas)
+
+
+def dev_start(names: Sequence[str]) -> str:
+    """What is typed for that where `metactl dev up` began them."""
+    return ", ".join(f"`metactl dev start {name}`" for name in names)
+
+
+def for_a_leader(status: admin_pb2.StatusReply) -> str:
+    """Where none leads. A replica may know of a cause that no start mends, such as etcd or its disk."""
+    away = [replica.node_id for replica in status.replicas if not replica.reachable]
+    start = "start the replicas that are away, or mend the network between the sites"
+    if away and is_here(status):
+        start = dev_start(away)
+    if not any(replica.why_no_leader for replica in status.replicas):
+        return start
+    mend = "mend what it names, as docs/troubleshooting.md says under `it hears no leader`"
+    return f"{start}; also {mend}" if away else mend
+
+
+def pasted(scope: str) -> str:
+    """As somebody may paste it into a shell: whoever names a table chooses what is in it."""
+    return shlex.quote(scope) if scope.isprintable() and "`" not in scope else "SCOPE"

@@ -24,6 +24,9 @@ def of_node(state: ClusterState, node: NodeRecord, inventory: Inventory | None) 
     view = inventory[name] if inventory is not None else None
     if node.status is NodeStatus.SUSPECT or (view is not None and view.silent):
         return f"{_why_silent(state, name) or f'{name} is silent: no writes to its {regions} until others have them'}."
+    if _is_overdue(state, name, inventory):
+        held = f"an earlier lease of {state.config.lease_held_ms:,} ms"
+        return f"{name} is silent, and is not failed over while {held} may still run."
     if view is not None and not view.well:
         return f"{name} is there and cannot work: {view.why_unwell}."
     if view is not None and view.trouble:
@@ -34,6 +37,12 @@ def of_node(state: ClusterState, node: NodeRecord, inventory: Inventory | None) 
         left = state.node_region_count(name)
         return f"{name} is drained: {f'{regions_said(left)} to go' if left else 'it has no regions, and gets none'}."
     return f"{name} is well, and has {regions}."
+
+
+def _is_overdue(state: ClusterState, node_id: str, inventory: Inventory | None) -> bool:
+    """It was not heard for a lease that was just shortened. The leader still judges it by the longer one."""
+    config = state.config
+    return bool(config.lease_held_ms and inventory and inventory.silent_ms(node_id) >= config.lease_ms)
 
 
 def is_about(state: ClusterState, node_id: str, event: AuditEvent) -> bool:
@@ -73,6 +82,8 @@ def of_region(state: ClusterState, region_id: int, region: RegionRecord, invento
     if node is not None and (node.status is NodeStatus.SUSPECT or (inventory and inventory[owner].silent)):
         return f"{name} takes no writes: {owner}, which has it, is silent."
     if inventory and (view := inventory.get(owner)):
+        if _is_overdue(state, owner, inventory):
+            return f"{name} may take no writes: {owner}, which has it, is silent."
         if not view.well:
             return f"{name} may take no writes: {owner}, which has it, cannot work: {view.why_unwell}."
         if region.lane.index in view.hung_lanes:

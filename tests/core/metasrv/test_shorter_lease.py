@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from metasrv.core.commands import SetConfig
+from metasrv.core.explain import explain_node, explain_region
 from tests.core.metasrv.world import World, three_nodes
 
 LONG_MS, SHORT_MS = 3_000, 600
@@ -63,3 +64,21 @@ def test_a_longer_lease_counts_at_once() -> None:
     assert (short.lease_ms, short.lease_ms_max) == (SHORT_MS, LONG_MS)
     assert short.then(replace(config, lease_ms=1_000)).lease_ms_max == LONG_MS
     assert short.then(replace(config, lease_ms=9_000)).lease_held_ms == 0
+
+
+def test_who_is_silent_meanwhile_is_not_called_well() -> None:
+    """P6: its own lease is over, and it is not failed over yet."""
+    world = three_nodes()
+    _shorten(world)
+    world.run(600)
+    state = world.machine.state
+    region_id, region = next(iter(state.regions.items()))
+    owner = region.lane.node_id
+    assert "is well" in explain_node(state, owner, world.book.inventory(state, world.now_ms))[0]
+    world.agents[owner].running = False
+    world.run(SHORT_MS + 200)
+    inventory = world.book.inventory(state, world.now_ms)
+    assert explain_node(state, owner, inventory)[0] == (
+        f"{owner} is silent, and is not failed over while an earlier lease of 3,000 ms may still run."
+    )
+    assert "is silent" in explain_region(state, region_id, inventory)[0]

@@ -129,6 +129,7 @@ class StatusFace:
     def _node(self, node: NodeRecord, view: NodeView | None, silent_ms: float) -> admin_pb2.Node:
         state = self._machine.state
         beat = self._book.last_beat(node) or Heartbeat(node.node_id, node.incarnation)
+        drain = state.drains.get(node.node_id)
         return admin_pb2.Node(
             node_id=node.node_id,
             incarnation=node.incarnation,
@@ -144,6 +145,7 @@ class StatusFace:
             answer_ms=beat.answer_ms,
             clock_ahead_ms=beat.clock_ahead_ms,
             release=beat.release,
+            drain_began_wall_ms=drain.started_wall_ms if drain else 0,
         )
 
     def _status_word(self, node: NodeRecord, view: NodeView | None) -> str:

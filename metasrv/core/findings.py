@@ -23,6 +23,7 @@ from metasrv.core.sites import ABLE, AWAY, GONE, lost_sites, site_of, without_ro
 DAY_S = 24 * 3600
 BACKUP_AGE_S, PROOF_AGE_S = 2 * DAY_S, 8 * DAY_S  # a nightly one that failed once, and a weekly one
 RENEW_S = 30 * DAY_S
+DRAIN_S = 15 * 60  # far more than moves take
 FAR_MS = 100  # promises are measured with sites up to 20 ms apart, where an answer takes 40
 DISK_BYTES_MIN = 1 << 30
 _RELEASE = re.compile(r"\d[\w.+]{0,39}", re.ASCII)  # whoever sends another name of one is not quoted
@@ -66,6 +67,7 @@ def findings(
         *_disks(status),
         *([Finding(f"of the stores, {stores}", "`metactl stores`")] if stores else []),
         *_datanodes(status),
+        *_drains(status, now_s),
         *_room(status),
         *_pauses(status, now_s),
         *_settings(status),
@@ -268,6 +270,17 @@ def _datanodes(status: admin_pb2.StatusReply) -> Iterator[Finding]:
             yield Finding(
                 f"{node.node_id} is drained, and gets no regions",
                 f"`metactl drain {node.node_id} --undo`, when its maintenance is over",
+            )
+
+
+def _drains(status: admin_pb2.StatusReply, now_s: float) -> Iterator[Finding]:
+    for node in status.nodes:
+        age_s = now_s - node.drain_began_wall_ms / 1000
+        if node.status == "draining" and node.drain_began_wall_ms and age_s > DRAIN_S:
+            yield Finding(
+                f"the drain of {node.node_id} began {age_s / 60:,.0f} minutes ago, and is not over",
+                f"`metactl drain {node.node_id} --dry-run` says whether a pause or a lack of room holds it up, "
+                f"and `metactl explain {node.node_id}` what became of its moves",
             )
 
 

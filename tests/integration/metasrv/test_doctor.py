@@ -5,7 +5,7 @@ from pathlib import Path
 
 from groundwork.client.replica_calls import ReplicaCalls
 from metasrv.core.findings import Finding, findings
-from tests.integration.metasrv.world import CLUSTER, configs, replica
+from tests.integration.metasrv.world import CLUSTER, CPU, configs, datanode, replica, solo
 from tests.integration.raft.cluster import until
 from tests.sim.admin import AdminClient
 from tests.sim.solo import SoloConsensus
@@ -29,3 +29,18 @@ async def test_etcd_is_named_where_it_keeps_all_from_leading(tmp_path: Path) -> 
         first, *_ = await _found(config.listen)
     assert f"metasrv-1 says: {why}" in first.what
     assert "start the replicas" not in first.cure
+
+
+async def test_a_drain_that_does_not_end_is_found(tmp_path: Path) -> None:
+    """Not at once, since every drain takes some time. The command that it advises says why."""
+    async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1"):
+        address, admin = service.config.listen, AdminClient(routes.calls)
+        await routes.create_table("cpu", CPU)
+        async with datanode(address, "dn-2"):
+            await admin.pause("table/cpu", 7_200_000, "an import")
+            await admin.drain("dn-1")
+            assert not [one for one in await _found(address) if "drain" in one.what]
+            [stuck] = [one for one in await _found(address, later_s=3_600) if "drain" in one.what]
+            assert stuck.what == "the drain of dn-1 began 60 minutes ago, and is not over"
+            assert "`metactl drain dn-1 --dry-run`" in stuck.cure
+            assert "table/cpu" in (await admin.drain("dn-1", dry_run=True)).summary

@@ -189,6 +189,7 @@ class Node(_message.Message):
     ANSWER_MS_FIELD_NUMBER: _builtins.int
     CLOCK_AHEAD_MS_FIELD_NUMBER: _builtins.int
     RELEASE_FIELD_NUMBER: _builtins.int
+    DRAIN_BEGAN_WALL_MS_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     incarnation: _builtins.int
     address: _builtins.str
@@ -208,6 +209,8 @@ class Node(_message.Message):
     """of the leader's clock"""
     release: _builtins.str
     """of its program"""
+    drain_began_wall_ms: _builtins.int
+    """0: it has no drain"""
     @_builtins.property
     def lanes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
@@ -227,10 +230,11 @@ class Node(_message.Message):
         answer_ms: _builtins.int = ...,
         clock_ahead_ms: _builtins.int = ...,
         release: _builtins.str = ...,
+        drain_began_wall_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "answer_ms", b"answer_ms", "capacity_regions", b"capacity_regions", "clock_ahead_ms", b"clock_ahead_ms", "incarnation", b"incarnation", "lanes", b"lanes", "locality", b"locality", "node_id", b"node_id", "regions", b"regions", "release", b"release", "silent_ms", b"silent_ms", "status", b"status", "unflushed_bytes", b"unflushed_bytes", "why", b"why"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "answer_ms", b"answer_ms", "capacity_regions", b"capacity_regions", "clock_ahead_ms", b"clock_ahead_ms", "drain_began_wall_ms", b"drain_began_wall_ms", "incarnation", b"incarnation", "lanes", b"lanes", "locality", b"locality", "node_id", b"node_id", "regions", b"regions", "release", b"release", "silent_ms", b"silent_ms", "status", b"status", "unflushed_bytes", b"unflushed_bytes", "why", b"why"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -16,6 +16,8 @@ from groundwork.core.ports import Clock, LogStore, ObjectStore, Workers
 from groundwork.core.reports import Report
 from groundwork.core.table import Table
 
+HINDRANCE_MS = 60_000  # longer than from one failed attempt to the next: a seal tries for 30 s
+
 
 class LeaseView(Protocol):
     """What the engine asks of the lease keeper."""
@@ -47,6 +49,7 @@ class Context:
     used_ms: float = 0.0  # when somebody last wrote, read, or had something opened here
     doubted_ms: float = -math.inf  # when metasrv last asked for proofs
     _names: int = 0
+    _hindered: tuple[str, float] = ("", 0.0)  # why, and until when that is told
 
     def unique(self) -> str:
         """A name that no other process and no other call gives out: the incarnation is one process life's alone."""
@@ -56,6 +59,15 @@ class Context:
     def used(self) -> None:
         """Somebody needs the object store now."""
         self.used_ms = self.clock.now_ms()
+
+    def hindered(self, why: str) -> None:
+        """A manifest, a seal or a replay has to be tried again."""
+        self._hindered = why, self.clock.now_ms() + HINDRANCE_MS
+
+    def hindrance(self, now_ms: float) -> str:
+        """The last reason for that; "" where there was none within a minute."""
+        why, until_ms = self._hindered
+        return why if now_ms < until_ms else ""
 
     def learn(self, told: Table) -> None:
         """Keep what is said of a table, unless a newer one is known."""

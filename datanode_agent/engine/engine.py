@@ -259,7 +259,7 @@ class Engine:
         unflushed_bytes = sum(region.unflushed_bytes for region in list(self._regions.values()))
         return Heartbeat(
             context.node_id, context.incarnation, lanes, age_ms(self._upkeep.probe_ok_ms), max(0, unflushed_bytes),
-            int(self._upkeep.replay_ms), int(context.config.replay_objective_ms),
+            int(self._upkeep.replay_ms), int(context.config.replay_objective_ms), hindrance=context.hindrance(now_ms),
         )  # fmt: skip
 
     @property

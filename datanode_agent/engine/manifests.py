@@ -76,6 +76,7 @@ class Manifests:
 
     def _patiently(self, attempt: Callable[[], Awaitable[T]], event: str, region_id: int, version: int) -> Awaitable[T]:
         def note(why: str) -> None:
+            self._context.hindered(why)
             log.warning(event, region_id=region_id, version=version, why=why)
 
         config = self._context.config

@@ -209,6 +209,7 @@ class Opener:
         config = self._context.config
 
         def note(why: str) -> None:
+            self._context.hindered(why)
             log.warning("claim_waits", region_id=region.region_id, lane=str(own.lane), why=why)
 
         return await while_unavailable(

@@ -134,6 +134,7 @@ class LaneReplay:
         config = self._context.config
 
         def note(why: str) -> None:
+            self._context.hindered(why)
             log.warning("seal_waits", lane=str(self.lane), why=why)
 
         end = await while_unavailable(
@@ -163,6 +164,7 @@ class LaneReplay:
         config = self._context.config
 
         def note(why: str) -> None:
+            self._context.hindered(why)
             log.warning("replay_waits", lane=str(self.lane), why=why)
 
         async def read() -> Demux:

@@ -20,6 +20,7 @@ from groundwork.protos.metasrv.v1 import heartbeat_pb2, nodes_pb2, types_pb2
 
 _ROLES = frozenset(int(role) for role in ColumnRole)
 _ORDER_KINDS = {int(kind): kind for kind in OrderKind}
+HINDRANCE_BYTES_MAX = 600  # a whole heartbeat has to fit into 4 KiB
 RELEASE_MAX = 40  # characters that are kept of the name of one
 
 
@@ -170,6 +171,7 @@ def heartbeat_to_wire(cluster_id: str, number: int, heartbeat: Heartbeat) -> hea
         unflushed_bytes=heartbeat.unflushed_bytes,
         replay_ms=heartbeat.replay_ms,
         replay_objective_ms=heartbeat.replay_objective_ms,
+        hindrance=heartbeat.hindrance.encode(errors="replace")[:HINDRANCE_BYTES_MAX].decode(errors="ignore"),
     )
 
 
@@ -187,6 +189,7 @@ def heartbeat_from_wire(beat: heartbeat_pb2.BeatRequest) -> Heartbeat:
         beat.answer_ms,
         beat.clock_ahead_ms,
         beat.release[:RELEASE_MAX] or FIRST_RELEASE,
+        beat.hindrance[:HINDRANCE_BYTES_MAX],
     )
 
 

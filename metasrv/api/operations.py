@@ -202,7 +202,9 @@ class Admin(AdminServicer):
         if request.region_id:
             if request.region_id not in state.regions:
                 raise Refused("not_found", f"there is no region {region_text(request.region_id)}")
-            return admin_pb2.ExplainReply(sentences=explain_region(state, request.region_id, inventory))
+            owner = state.nodes.get(state.regions[request.region_id].lane.node_id)
+            beat = self._book.last_beat(owner) if owner else None
+            return admin_pb2.ExplainReply(sentences=explain_region(state, request.region_id, inventory, beat))
         if request.node_id not in state.nodes:
             raise Refused(
                 "not_found",

@@ -45,6 +45,8 @@ def explain_node(
             )
         if inventory and inventory[node_id].why_unwell:
             now.append(f"It is unwell: {inventory[node_id].why_unwell}.")
+        if node.status <= NodeStatus.SUSPECT:
+            now += _hindered(beat)
         drain = state.drains.get(node_id)
         if drain:
             now.append(f"It is being drained for {drain.who or 'somebody'}: {regions_said(regions)} to go.")
@@ -56,8 +58,13 @@ def explain_node(
     return now + [_told(e) for e in told[-SENTENCES_MAX:]]
 
 
-def explain_region(state: ClusterState, region_id: int, inventory: Inventory | None = None) -> list[str]:
-    """In one sentence whether it takes writes, where it is and why, then what happened to it, oldest first."""
+def explain_region(
+    state: ClusterState, region_id: int, inventory: Inventory | None = None, beat: Heartbeat | None = None
+) -> list[str]:
+    """In one sentence whether it takes writes, where it is and why, then what happened to it, oldest first.
+
+    `beat` is what its owner said last, where known.
+    """
     region = state.regions.get(region_id)
     table = state.tables.get(table_of(region_id))
     if region is None:
@@ -72,6 +79,8 @@ def explain_region(state: ClusterState, region_id: int, inventory: Inventory | N
         f"Region {region_text(region_id)} of table {name} is {phase.name.lower()} on {region.lane.node_id}, "
         f"lane {region.lane}, epoch {token_text(region.epoch)}.",
     ]
+    if phase is Phase.OPENING:
+        now += _hindered(beat)
     if phase is Phase.LOST:
         now.append(f"Lane {region.lane} is over and no new owner is committed yet.")
     now += _paused(state, region.lane.node_id, name)
@@ -95,6 +104,12 @@ def explain_region(state: ClusterState, region_id: int, inventory: Inventory | N
         )
     told = [e for e in state.audit if _concerns(e, region_id, region.epoch, region.stay_epoch)]
     return now + [_told(e) for e in told[-SENTENCES_MAX:]]
+
+
+def _hindered(beat: Heartbeat | None) -> list[str]:
+    if beat is None or not beat.hindrance:
+        return []
+    return [f"{beat.node_id} had to repeat a request for one of its regions within the last minute: {beat.hindrance}."]
 
 
 def _paused(state: ClusterState, node_id: str, table: str = "") -> list[str]:

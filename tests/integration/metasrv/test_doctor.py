@@ -1,4 +1,4 @@
-"""What a real replica knows reaches `metactl doctor` and the dashboard."""
+"""What a real replica knows reaches `metactl doctor`, `metactl explain` and the dashboard."""
 
 import time
 from pathlib import Path
@@ -44,3 +44,16 @@ async def test_a_drain_that_does_not_end_is_found(tmp_path: Path) -> None:
             assert stuck.what == "the drain of dn-1 began 60 minutes ago, and is not over"
             assert "`metactl drain dn-1 --dry-run`" in stuck.cure
             assert "table/cpu" in (await admin.drain("dn-1", dry_run=True)).summary
+
+
+async def test_explain_says_what_keeps_a_region_from_opening(tmp_path: Path) -> None:
+    """P6: in the words of the object store, and not of a region that serves."""
+    async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1") as node:
+        admin = AdminClient(routes.calls)
+        [region_id] = (await routes.create_table("cpu", CPU)).region_ids
+        node.hindrance = "403 AccessDenied"
+        await node.beat()
+        assert node.hindrance in str(await admin.explain(region_id=region_id))
+        assert node.hindrance in str(await admin.explain(node_id="dn-1"))
+        await node.serve(region_id, epoch=service.machine.state.regions[region_id].epoch)
+        assert node.hindrance not in str(await admin.explain(region_id=region_id))

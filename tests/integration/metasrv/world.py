@@ -150,6 +150,7 @@ class Datanode:
         self._answers = asyncio.Queue[bytes | None]()
         self._count = 0
         self.probe_age_ms = self.first_lane_age_ms = 0
+        self.hindrance = ""
 
     async def register(self, takeover: bool = False, wait: bool = True) -> nodes_pb2.RegisterReply:
         """Register, and take the new incarnation. `wait` for the connection where there can be one."""
@@ -179,6 +180,7 @@ class Datanode:
             sender=self.sender, beat=self._count, lanes=[heartbeat_pb2.LaneHealth(index=i, open=True) for i in range(2)]
         )
         beat.store_probe_age_ms, beat.lanes[0].append_age_ms = self.probe_age_ms, self.first_lane_age_ms
+        beat.hindrance = self.hindrance
         self._beats.send(beat.SerializeToString())
         async with asyncio.timeout(20):
             answer = await self._answers.get()

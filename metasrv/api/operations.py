@@ -20,7 +20,7 @@ from metasrv.api.status import StatusFace
 from metasrv.api.veto import Veto
 from metasrv.api.wire import event_to_wire, plan_to_wire, procedure_to_wire
 from metasrv.core import procedures
-from metasrv.core.acts import has_room
+from metasrv.core.acts import arguments_kept, has_room
 from metasrv.core.commands import (
     AcceptLossRequest,
     Asked,
@@ -186,8 +186,7 @@ class Admin(AdminServicer):
         log.info("operation", name=request.name, who=request.who, sentence=plan.sentence)
         told, wall_ms = None, self._proposer.clock.wall_ms()
         if asked.is_act and (not _by_program(request, asked) or has_room(self._machine.state.acts, wall_ms)):
-            unpadded = msgspec.json.encode(msgspec.json.decode(request.body)).decode()
-            told = Asked(request.name, cut(unpadded), cut(plan_to_wire(plan, committed=False).summary))
+            told = Asked(request.name, arguments_kept(request.body), cut(plan_to_wire(plan, committed=False).summary))
         if plan.command is None:  # without the request id: it is not done yet
             await self._proposer.commit(Note(kind="transfer", sentence=plan.sentence, who=request.who, asked=told))
             return plan_to_wire(plan, committed=True)

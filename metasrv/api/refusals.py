@@ -14,7 +14,7 @@ from groundwork.core.errors import MetasrvError
 from groundwork.protos.metasrv.v1 import admin_pb2, types_pb2
 from groundwork.protos.metasrv.v1.admin_pb2_grpc import AdminStub
 from metasrv.api.parts import Parts
-from metasrv.core.acts import has_room
+from metasrv.core.acts import arguments_kept, has_room
 from metasrv.core.commands import NoteRefusalRequest, cut
 
 log = structlog.get_logger()
@@ -39,7 +39,7 @@ class Refusals:
         if request.request_id and mark in self._last:
             return
         self._last.append(mark)
-        refused = NoteRefusalRequest(request.name[:NAME_CHARS_MAX], cut(request.body), cut(str(error)))
+        refused = NoteRefusalRequest(request.name[:NAME_CHARS_MAX], arguments_kept(request.body), cut(str(error)))
         log.info("operation_refused", name=refused.name, who=who, arguments=refused.body, reason=refused.why)
         minute = int(self._clock.now_ms()) // 60_000
         self._minute, self._noted = minute, self._noted + 1 if minute == self._minute else 1

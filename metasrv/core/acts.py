@@ -27,3 +27,14 @@ def as_asked(command: Command) -> Asked:
     name = re.sub(r"\B([A-Z])", r"-\1", type(command).__name__).lower()
     arguments = {k: v for k, v in msgspec.structs.asdict(command).items() if k not in Command.__struct_fields__}
     return Asked(name, cut(msgspec.json.encode(arguments).decode()), "")
+
+
+def arguments_kept(body: str) -> str:
+    """What the record has of the body of a request. Neither spaces nor a long argument take the room of the others."""
+    try:
+        arguments = msgspec.json.decode(body)
+        if isinstance(arguments, dict) and cut(body) != body:
+            arguments = dict(sorted(arguments.items(), key=lambda one: len(msgspec.json.encode(one))))
+        return cut(msgspec.json.encode(arguments).decode())
+    except (msgspec.MsgspecError, RecursionError):  # that of a refusal may be anything
+        return cut(re.sub(r"\s+", " ", body))

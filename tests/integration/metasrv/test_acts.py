@@ -269,3 +269,28 @@ async def test_a_plan_that_has_changed_needs_another_yes(tmp_path: Path) -> None
             shown, _ = await asking.communicate()
         assert b"bob" in shown and b"has changed meanwhile" in shown
         assert (asking.returncode, service.machine.state.pauses["cluster"].who) == (1, "bob")
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        " " * 5_000 + '{"scope": "cluster", "for_ms": 1}',
+        json.dumps({"reason": " " * 1_990, "scope": "cluster", "for_ms": 1}),
+        " " * 5_000 + '{"scope":"cluster", and no JSON',
+    ],
+    ids=["before them", "in one of them", "no JSON"],
+)
+async def test_no_spaces_hide_the_arguments_of_a_refused_act(tmp_path: Path, body: str) -> None:
+    """Only the beginning of long ones is kept."""
+    authority = Authority(tmp_path)
+    async with alone(tmp_path, tls=authority.issue("metasrv-1")) as (config, service):
+        acts, calls = (
+            service.machine.state.acts,
+            ReplicaCalls([config.listen], CLUSTER, authority.issue("eve", "reader")),
+        )
+        padded = admin_pb2.OperateRequest(sender=calls.sender, name="pause", body=body)
+        with pytest.raises((PermissionDenied, BadInput)):
+            await calls.call(lambda c: AdminStub(c).Operate, padded, 20_000)
+        await calls.close()
+        await until(lambda: bool(acts), "it is noted")
+        assert '"scope":"cluster"' in acts[-1].fields["arguments"]

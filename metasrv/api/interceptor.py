@@ -105,6 +105,12 @@ class Guard(CheckedCalls):
             raise
         if method == WATCH and names.isdisjoint(self._access.frontends):
             request.sender.node_id = ""  # or what he says of his clock and certificate is told as a frontend's
+        if (
+            method == OPERATE
+            and request.name == "migrate"
+            and names.isdisjoint((*self._access.frontends, *self._peers))
+        ):
+            request.sender.node_id = ""  # or his move counts as a frontend's, which is not always recorded
 
     def leader_address(self, error: MetasrvError) -> str:
         """The address of the leader that NotLeader names."""

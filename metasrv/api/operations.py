@@ -221,7 +221,10 @@ def _may_be_vetoed(request: admin_pb2.OperateRequest, asked: Request) -> bool:
 
 
 def _by_program(request: admin_pb2.OperateRequest, asked: Request) -> bool:
-    """Datanodes and frontends have to name themselves, and may ask for nothing else (roles.py)."""
+    """Datanodes and frontends have to name themselves, and may ask for nothing else (roles.py).
+
+    The name of anybody else who asks for a move was taken off (interceptor.py).
+    """
     sender = request.sender.node_id
     return bool(sender) and (asked == DrainRequest(sender) or isinstance(asked, MigrateRequest))
 

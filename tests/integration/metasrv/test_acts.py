@@ -5,7 +5,7 @@ import json
 import os
 import subprocess
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +19,9 @@ from groundwork.client.routes import RouteClient
 from groundwork.core.errors import BadInput, PermissionDenied, Refused
 from groundwork.protos.metasrv.v1 import admin_pb2
 from groundwork.protos.metasrv.v1.admin_pb2_grpc import AdminStub
-from groundwork.runtime.config import ObjectStoreConfig
+from groundwork.protos.metasrv.v1.nodes_pb2_grpc import NodesStub
+from groundwork.runtime.config import ObjectStoreConfig, Role
+from groundwork.runtime.rpc import aio_channel
 from metactl.main import cli
 from metasrv.config import MetasrvConfig
 from metasrv.core.acts import A_WEEK_MAX, WEEK_MS, has_room
@@ -28,6 +30,7 @@ from tests.authority import Authority
 from tests.integration.cluster.metactl_runner import METACTL, environment
 from tests.integration.metasrv.world import (
     CLUSTER,
+    CPU,
     Datanode,
     client,
     configs,
@@ -294,3 +297,37 @@ async def test_no_spaces_hide_the_arguments_of_a_refused_act(tmp_path: Path, bod
         await calls.close()
         await until(lambda: bool(acts), "it is noted")
         assert '"scope":"cluster"' in acts[-1].fields["arguments"]
+
+
+@asynccontextmanager
+async def _movable(folder: Path, role: Role) -> AsyncIterator[tuple[Service, AdminClient, int]]:
+    """Two datanodes, somebody of that role who names himself as a program does, and a region that serves."""
+    authority = Authority(folder)
+    async with alone(folder, tls=authority.issue("metasrv-1")) as (config, service), AsyncExitStack() as stack:
+        nodes = {name: Datanode(config.listen, name) for name in ("dn-1", "dn-2")}
+        for name, node in nodes.items():
+            await node.channel.close()
+            node.tls = authority.issue(name)
+            node.channel = aio_channel(config.listen, node.tls)
+            node.nodes = NodesStub(node.channel)
+            stack.push_async_callback(node.close)
+            await node.register()
+            await node.beat()
+        routes = RouteClient([config.listen], CLUSTER, authority.issue("root", "administrator"))
+        stack.push_async_callback(routes.stop)
+        [region_id] = (await routes.create_table("cpu", CPU)).region_ids
+        region = service.machine.state.regions[region_id]
+        await nodes[region.lane.node_id].serve(region_id, epoch=region.epoch)
+        calls = ReplicaCalls([config.listen], CLUSTER, authority.issue("eve", role), node_id="eve")
+        stack.push_async_callback(calls.close)
+        yield service, AdminClient(calls), region_id
+
+
+@pytest.mark.parametrize(("role", "recorded"), [("operator", True), ("frontend", False)])
+async def test_the_move_of_an_operator_is_always_recorded(tmp_path: Path, role: Role, recorded: bool) -> None:
+    """Also where he names himself as a frontend does, whose moves are recorded only while there is room."""
+    async with _movable(tmp_path, role) as (service, admin, region_id):
+        state = service.machine.state
+        state.acts.extend([state.audit[-1]] * A_WEEK_MAX)
+        assert (await admin.migrate([region_id])).committed
+        assert (state.acts[-1].kind == "migrate") is recorded

@@ -331,3 +331,12 @@ async def test_the_move_of_an_operator_is_always_recorded(tmp_path: Path, role: 
         state.acts.extend([state.audit[-1]] * A_WEEK_MAX)
         assert (await admin.migrate([region_id])).committed
         assert (state.acts[-1].kind == "migrate") is recorded
+
+
+async def test_a_cancel_names_no_procedure(tmp_path: Path) -> None:
+    """It begins none, neither the first time nor as a repeat. The repeat of a move still names its own."""
+    async with _movable(tmp_path, "operator") as (_, admin, region_id):
+        move, again = [await admin.migrate([region_id], request_id="move") for _ in range(2)]
+        assert move.procedure_id == again.procedure_id != 0
+        answers = [await admin.cancel(move.procedure_id, request_id="cancel") for _ in range(2)]
+        assert [(one.committed, one.procedure_id) for one in answers] == [(True, 0), (True, 0)]

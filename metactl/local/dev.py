@@ -173,6 +173,10 @@ def run(folder: Path, timing: LocalTiming, console: Console, objects: ObjectStor
             except KeyboardInterrupt:
                 console.print(f"ended; the data stays in {folder}", markup=False)
         _write_state(folder, msgspec.structs.replace(state, supervisor_pid=0))
+    except BadInput as error:
+        if standalone is None or error.field not in ("--config", "FOLDER"):  # as `metactl grow` calls them
+            raise
+        raise BadInput("--from", str(error).removeprefix(f"{error.field}: ")) from error
     finally:
         ports.close()
 

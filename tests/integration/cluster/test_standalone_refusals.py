@@ -170,3 +170,12 @@ def test_nobody_goes_on_in_a_store_without_its_log(
     for command in (("dev", "up", "--dir", "here"), ("standalone", "--data", "other")):
         assert said in in_process(tmp_path, *command, "--store", str(store), *options).stderr
     assert not [*tmp_path.glob("here/*"), *tmp_path.glob("other/*")], "the folder would keep the wrong log"
+
+
+@pytest.mark.parametrize("lacking", ["metasrv.toml", "datanode.toml"])
+def test_dev_up_names_an_option_that_it_has(tmp_path: Path, lacking: str) -> None:
+    """FOLDER and --config are those of `metactl grow`, which does the same work."""
+    prepared(tmp_path / "data")
+    (tmp_path / "data" / lacking).unlink()
+    refused = in_process(tmp_path, "dev", "up", "--layout=sites", "--dir", "here", "--from", "data")
+    assert refused.stderr.startswith("error: --from: ") and lacking in refused.stderr

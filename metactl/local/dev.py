@@ -27,9 +27,10 @@ from metactl.local.members import start_asked
 from metactl.local.moving import SETTINGS
 from metactl.local.ports import PortHolder
 from metactl.local.shared import check_log, cluster_in, needs_its_cluster
+from metasrv.core.cures import DEV_STATE_FILE
 
 DEFAULT = Path(".metasrv-dev")
-STATE_FILE = "cluster.json"
+STATE_FILE = DEV_STATE_FILE
 UP_DEADLINE_S = 90.0
 DOWN_DEADLINE_S = 20.0
 POLL_S = 0.1

@@ -1,8 +1,10 @@
 """Status: what this replica knows of the cluster, and the view of all replicas put together."""
 
 import asyncio
+import os
 import shutil
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import grpc
@@ -19,6 +21,7 @@ from groundwork.runtime.release import release
 from metasrv.api.interceptor import FORWARDED
 from metasrv.api.parts import Parts
 from metasrv.config import replicated
+from metasrv.core.cures import DEV_STATE_FILE
 from metasrv.core.inventory import NodeView
 from metasrv.core.procedures import undecided
 from metasrv.core.replicated.records import NodeRecord, NodeStatus
@@ -35,6 +38,7 @@ class StatusFace:
         self._config, self._clock, self._machine, self._book = parts.config, parts.clock, parts.machine, parts.book
         self._consensus, self._peers, self._forwarder = parts.consensus, parts.peers, parts.forwarder
         self._frontends, self._waits_for = parts.frontends, waits_for
+        self._by_dev_up = os.access(Path(parts.config.data_dir).parent / DEV_STATE_FILE, os.F_OK)
         self._configured = {
             name: float(value)
             for name, value in msgspec.to_builtins(replicated(parts.config)).items()
@@ -124,6 +128,7 @@ class StatusFace:
             certificate_end_s=int(first_end_s(self._config.tls)),
             waits_for=self._waits_for(),
             why_no_leader=self._consensus.leadership().why_none,
+            by_dev_up=self._by_dev_up,
         )
 
     def _node(self, node: NodeRecord, view: NodeView | None, silent_ms: float) -> admin_pb2.Node:

@@ -5,10 +5,13 @@ from collections.abc import Sequence
 
 from groundwork.protos.metasrv.v1 import admin_pb2
 
+DEV_STATE_FILE = "cluster.json"  # `metactl dev up` keeps it beside the data_dir of each replica
+
 
 def is_here(status: admin_pb2.StatusReply) -> bool:
-    """Whether `metactl dev up` began it. Replicas on several hosts would not hear each other on loopback."""
-    return len(status.replicas) > 1 and all(replica.address.startswith("127.") for replica in status.replicas)
+    """Whether `metactl dev up` began it. Loopback alone does not say so: others start replicas there, too."""
+    told = any(replica.by_dev_up for replica in status.replicas)
+    return told and len(status.replicas) > 1 and all(replica.address.startswith("127.") for replica in status.replicas)
 
 
 def dev_start(names: Sequence[str]) -> str:

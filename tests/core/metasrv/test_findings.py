@@ -197,7 +197,7 @@ def test_a_paused_datanode_is_not_to_be_waited_for() -> None:
 def test_a_cluster_on_this_machine_has_no_units() -> None:
     """Who tries it out by `metactl dev up` starts again by its other half what he ended."""
     for address, starts in (("127.0.0.1", True), ("s3.example.net", False)):
-        replicas = [_host(site, address=f"{address}:{4100 + site}") for site in (1, 2, 3)]
+        replicas = [_host(site, address=f"{address}:{4100 + site}", by_dev_up=True) for site in (1, 2, 3)]
         replicas[2].reachable = False
         gone = _status(replicas=replicas, nodes=[_node(1), _node(2), _node(2, "lost"), _node(3, "lost")])
         cures = " ".join(one.cure for one in findings(gone, "", {}, NOW_S))

@@ -242,6 +242,26 @@ async def test_a_datanode_is_drained_by_clicks(tmp_path: Path) -> None:
         await asyncio.to_thread(look, address, state)
 
 
+@pytest.mark.slow
+async def test_what_was_sent_cannot_be_left_any_more(tmp_path: Path) -> None:
+    """While the answer is on its way, the button that ends the dialog does not promise that nothing is done."""
+
+    def look(address: str) -> None:
+        with browser(tmp_path) as page:
+            page.open(address)
+            page.wait("!!document.querySelector('#sites')")
+            page.run("location.hash = 'dn-1'")
+            _choose(page, "Drain it")
+            _reads(page, "dn-1 is drained")
+            page.run("var [leave, act] = document.querySelectorAll('dialog .choices button')")
+            # In one turn of the page, so that no answer comes in between.
+            assert page.run("[leave.innerText, (act.click(), leave.innerText)]") == ["Leave it", "Close"]
+            _reads(page, "Committed: dn-1 is drained")
+
+    async with _operators_page(tmp_path) as (address, _):
+        await asyncio.to_thread(look, address)
+
+
 async def test_from_a_table_to_its_region_and_what_is_done_there(tmp_path: Path) -> None:
     """Without a command: he reads why a region is where it is, moves it, gives that up, and pauses failovers."""
 

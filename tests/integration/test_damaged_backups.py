@@ -1,15 +1,25 @@
 """What metactl says of a place that holds no backup, or a damaged one. None of it needs a cluster."""
 
+import asyncio
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
+import click
 import pytest
 
+from groundwork.core.errors import BadInput
+from metactl.backups import World as CommandWorld
+from metactl.commands.restore import _of_backup, proof
 from metasrv_backup.core.documents import Copy, File
+from metasrv_backup.patience import PatientStore
+from metasrv_backup.pruning import prune
+from metasrv_backup.shelf import Shelf
 from tests.core.backup.world import World
 from tests.integration.cluster.metactl_runner import in_process
 from tests.sim.clock import run_sim
+from tests.sim.objects import SimObjectStore
 
 
 def backup_in(folder: Path, backups: int = 1) -> None:
@@ -114,3 +124,30 @@ def test_what_others_put_there_is_left_alone(tmp_path: Path) -> None:
         done = in_process(tmp_path, "backup", *command.split(), str(place))
         assert done.returncode == 0, done.stderr
     assert all(stray.exists() for stray in strays)
+
+
+def test_a_backup_that_is_pruned_during_its_proof_is_not_called_damaged() -> None:
+    """The proof says that it is gone, and leaves no record that would raise an alarm."""
+
+    async def two_backups() -> World:
+        world = World(1)
+        for _ in range(2):
+            for region in world.regions.values():
+                await region.move()
+                region.write()
+                await region.flush()
+                await region.merge()
+            await world.take()
+        return world
+
+    async def prune_first(operation: str, key: str, _: str) -> None:
+        if key.startswith("files/"):
+            store.gate = None
+            assert await prune(shelf, [await shelf.record(1)], command.clock.wall_ms())
+
+    bucket, command = run_sim(two_backups()).backups, CommandWorld()
+    store = SimObjectStore(bucket, gate=prune_first)
+    shelf = Shelf(PatientStore(store, command.clock, print), "kept")
+    with closing(command.workers), pytest.raises(BadInput, match="there is no backup 1 in kept"):
+        asyncio.run(_of_backup(click.Context(proof), command, shelf, 1))
+    assert not [key for key in bucket.objects if key.startswith("proofs/")]

@@ -7,9 +7,11 @@ from pathlib import Path
 import pytest
 
 from groundwork.client.routes import STALL_MS, RouteClient
+from groundwork.core.table import Column, ColumnRole
 from tests.integration.agent.harness import CLUSTER_ID
 from tests.integration.agent.replica import until
 from tests.integration.frontend.harness import World, cluster, world
+from tests.integration.metasrv.world import CPU
 from tests.sim.objects import Bucket, SimObjectStore
 
 
@@ -162,3 +164,16 @@ async def test_a_file_is_copied_into_the_table_that_it_was_read_for(tmp_path: Pa
         store.faults.heal()
         assert (await copying).is_success
         assert await w.rows("SELECT v FROM aside ORDER BY v") == [[1], [3]]
+
+
+async def test_a_frontend_that_is_behind_drops_a_column_that_it_has_not_heard_of() -> None:
+    """Whether it exists is for the leader of metasrv to say."""
+    async with world() as w, AsyncExitStack() as stack:
+        other = RouteClient([w.replica.address], CLUSTER_ID)
+        stack.push_async_callback(other.stop)
+        await w.frontend.routes.create_table("cpu", CPU)
+        await _deafen(w)
+        await other.widen_table("cpu", [Column("late", "float64", ColumnRole.FIELD)])
+        assert (await w.sql("ALTER TABLE cpu DROP COLUMN IF EXISTS late")).is_success
+        now = await other.refresh("cpu")
+        assert now is not None and now.schema.column("late") is None

@@ -30,7 +30,6 @@ from metactl.local.shared import check_log, cluster_in, needs_its_cluster
 from metasrv.core.cures import DEV_STATE_FILE
 
 DEFAULT = Path(".metasrv-dev")
-STATE_FILE = DEV_STATE_FILE
 UP_DEADLINE_S = 90.0
 DOWN_DEADLINE_S = 20.0
 POLL_S = 0.1
@@ -66,7 +65,7 @@ class LocalCluster(msgspec.Struct, frozen=True):
 
 def read_state(folder: Path) -> LocalCluster | None:
     """What cluster.json says, None where there is none. Raises BadInput when it cannot be read."""
-    path = folder / STATE_FILE
+    path = folder / DEV_STATE_FILE
     if not path.exists():
         return None
     try:
@@ -79,9 +78,9 @@ def read_state(folder: Path) -> LocalCluster | None:
 
 
 def _write_state(folder: Path, state: LocalCluster) -> None:
-    temporary = folder / f"{STATE_FILE}.new"
+    temporary = folder / f"{DEV_STATE_FILE}.new"
     temporary.write_bytes(msgspec.json.encode(state))
-    temporary.replace(folder / STATE_FILE)
+    temporary.replace(folder / DEV_STATE_FILE)
 
 
 def _layout(
@@ -307,7 +306,7 @@ def down(folder: Path, wipe: bool, console: Console) -> None:
         except psutil.TimeoutExpired:
             process.kill()
     if wipe and may_wipe(folder):
-        for path in sorted(folder.iterdir(), key=lambda path: path.name == STATE_FILE):  # that says what this is
+        for path in sorted(folder.iterdir(), key=lambda path: path.name == DEV_STATE_FILE):  # that says what this is
             if path.is_dir() and not path.is_symlink():
                 shutil.rmtree(path)
             else:

@@ -214,11 +214,6 @@ class Admin(AdminServicer):
         return admin_pb2.ExplainReply(sentences=explain_node(state, request.node_id, inventory, beat))
 
 
-def _begun(asked: Request, value: int) -> int:
-    """The procedure that the value of a command names. That of a cancel is a number of regions."""
-    return 0 if isinstance(asked, CancelRequest) else value
-
-
 def _may_be_vetoed(request: admin_pb2.OperateRequest, asked: Request) -> bool:
     """A datanode that stops cannot wait for anybody, nor can failovers that were paused."""
     free = asked == DrainRequest(request.sender.node_id) or isinstance(asked, ResumeRequest)

@@ -8,8 +8,9 @@ import msgspec
 import pytest
 
 from metactl.commands import operate
-from metactl.local.dev import STATE_FILE, LocalCluster
+from metactl.local.dev import LocalCluster
 from metactl.local.layout import LocalTiming, StoreKind
+from metasrv.core.cures import DEV_STATE_FILE
 from tests.integration.cluster.metactl_runner import METACTL, environment, in_process
 
 
@@ -71,7 +72,7 @@ def test_a_layout_that_contradicts_the_data_is_refused(
     tmp_path: Path, kept: StoreKind, asked: list[str], said: str
 ) -> None:
     """P1: objects that are in the sites are in no other place. One line, and the data is as it was."""
-    state = tmp_path / "here" / STATE_FILE
+    state = tmp_path / "here" / DEV_STATE_FILE
     state.parent.mkdir()
     state.write_bytes(msgspec.json.encode(LocalCluster(1, "a" * 32, [1, 2], LocalTiming(), stores=kept)))
     before = state.read_bytes()

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from groundwork.client.replica_calls import ReplicaCalls
-from metactl.local.dev import STATE_FILE
+from metasrv.core.cures import DEV_STATE_FILE
 from metasrv.core.findings import Finding, findings
 from tests.integration.metasrv.world import CLUSTER, CPU, configs, datanode, replica, solo
 from tests.integration.raft.cluster import until
@@ -66,7 +66,7 @@ async def test_explain_says_what_keeps_a_region_from_opening(tmp_path: Path) -> 
 async def test_dev_start_is_advised_only_where_it_works(tmp_path: Path, by_dev_up: bool) -> None:
     """Replicas on loopback may have been started by hand, too."""
     if by_dev_up:
-        (tmp_path / STATE_FILE).touch()
+        (tmp_path / DEV_STATE_FILE).touch()
     config = configs(tmp_path, 3)[0]
     async with replica(config):
         [away] = [one for one in await _found(config.listen) if "do not answer" in one.what]

@@ -114,14 +114,17 @@ class ObjectsLog:
         """The lowest absent seq at or above the trim marker, and the first SEAL below it (and `below`), if any.
 
         Above a SEAL lies at most what its writer had in flight, so a SEAL is among the last WINDOW_MAX objects.
+        So is a gap that a writer left. What is absent further down was acknowledged, and is left for readers to miss.
         """
         places = self._places
         marker, segments = await asyncio.gather(
             places.patiently(lambda: places.marker(lane), until_ms),
             places.patiently(lambda: places.segments(lane), until_ms),
         )
-        marker = at = max([marker, *(segment.end for segment in segments)])  # nothing below is absent, nor a SEAL
-        for seq in await places.patiently(lambda: places.seqs(lane, marker), until_ms):
+        marker = max([marker, *(segment.end for segment in segments)])  # nothing below is absent, nor a SEAL
+        seqs = await places.patiently(lambda: places.seqs(lane, marker), until_ms)
+        at = max(marker, max(seqs, default=0) - WINDOW_MAX + 1)
+        for seq in [seq for seq in seqs if seq >= at]:
             if seq != at:
                 break
             at += 1

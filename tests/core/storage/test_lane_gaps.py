@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from groundwork.core.errors import Sealed
-from groundwork.lanes.places import LaneLimits
+from groundwork.lanes.places import WINDOW_MAX, LaneLimits
 from tests.core.storage.lane_world import LANE, World
 
 
@@ -58,3 +58,17 @@ async def test_p1_the_seal_takes_the_trim_marker_itself_where_nothing_is_there()
     await world.trim(world.process(), 4)
     assert await world.seal(world.process()) == 4
     await world.check()
+
+
+@pytest.mark.parametrize("behind", [WINDOW_MAX - 1, WINDOW_MAX, 2 * WINDOW_MAX])
+async def test_p1_the_seal_takes_no_gap_that_a_writer_cannot_have_left(behind: int) -> None:
+    """P1: with a whole window behind it, seq 2 was acknowledged and then deleted. Every sealer finds the same end."""
+    world = World(LaneLimits())  # no segment has a copy yet
+    writer = await world.process().open_writer(LANE, world._sink)
+    writer.admit()
+    for _ in range(2 + behind):
+        await writer.append(b"row")
+    await writer.close()
+    await world.process()._places.store.delete([_key(2)])
+    end = 2 if behind < WINDOW_MAX else 3 + behind
+    assert [await world.process().seal(LANE) for _ in range(2)] == [end, end]

@@ -37,13 +37,13 @@ def gaps_said(gaps: Sequence[Gap], entries_left: int) -> tuple[str, str]:
 def stay_said(stay: Stay, why: str) -> tuple[str, str]:
     """The same, where the whole lane of a stay is gone."""
     name = loss_name([f"{stay.lane} {stay.epoch} {stay.covered}"])
-    return (
-        name,
-        f"{name}: all that it had not flushed is gone, and nobody can count those rows. Its files are left: {why}",
+    return name, (
+        f"{name}: what it had not flushed is gone from one lane, and nobody can count those rows."
+        f" Its files and its other lanes are left: {why}"
     )
 
 
-def way_on(region_id: int) -> str:
+def way_on(region_id: int, how: str = "open for reads only") -> str:
     """What a caller is told who has met a loss."""
     cure = f"see `metactl accept-loss {region_text(region_id)} --dry-run`"
-    return f"the region is open for reads only until an operator accepts the loss: {cure}"
+    return f"the region is {how} until an operator accepts the loss: {cure}"

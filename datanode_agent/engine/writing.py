@@ -192,6 +192,8 @@ class Writer:
         handed = region.state in (RegionState.STOPPING, RegionState.STOPPED)
         answer.outcome = pb.STOPPED if handed else pb.NOT_OWNER
         answer.message = f"the region is {region.state} here: ask for the route again"
+        if region.state is RegionState.FAILED and region.failure is not None and region.failure.kind == "trimmed":
+            answer.message = f"this node misses a part of its log; {way_on(region_id, 'closed')}"
         return answer, region.changed if handed else None
 
     # ---------------------------------------------------------------- one write

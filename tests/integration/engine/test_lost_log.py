@@ -56,7 +56,7 @@ async def test_a_region_whose_lane_was_deleted_goes_on_with_its_files(bucket: Bu
     before = await a.store.list("regions/")
     b = await taken_over(world, a)
     assert await a.store.list("regions/") == before
-    assert await accept(world, b, "all that it had not flushed is gone") == FLUSHED
+    assert await accept(world, b, "is gone from one lane") == FLUSHED
     await b.put(b.info(R).epoch, [("h1", 9, 1.0)], R)
     await b.engine.flush([R])
     assert [stay.lane for stay in world.machine.state.regions[R].stays] == [b.lane]
@@ -106,4 +106,15 @@ async def test_p1_damage_beside_a_gap_is_accepted_by_itself(bucket: Bucket) -> N
     assert await accept(world, b, "at 1 position,") is None
     assert await accept(world, b, "1 damaged place") is None
     assert await accept(world, b, "at 1 position,") == [*FLUSHED, 5, 7]
+    await b.kill()
+
+
+async def test_who_asks_a_region_without_its_log_is_told_why_it_is_closed(bucket: Bucket) -> None:
+    """A writer and a reader. To ask for the route again does not help them."""
+    world, a = await written(bucket)
+    await a.logs.trim(a.lane, 5)
+    b = await taken_over(world, a)
+    epoch = b.info(R).epoch
+    for refusal in (await b.write(epoch, [("h1", 9, 1.0)], R), await b.scan(epoch, R)):
+        assert "metactl accept-loss" in str(refusal)
     await b.kill()

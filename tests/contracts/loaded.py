@@ -26,7 +26,7 @@ class Loaded:
 
     def __init__(self, cluster: Cluster, metasrv: Metasrv, load: Workload) -> None:
         self.cluster, self.load = cluster, load
-        self._metasrv = metasrv
+        self.metasrv = metasrv
 
     def configure(self, name: str, more: Mapping[str, Any]) -> None:
         """Write the configuration of a member, with these settings in place of its own, for its next start."""
@@ -35,7 +35,7 @@ class Loaded:
 
     def owners(self) -> set[str]:
         """The datanodes that serve."""
-        return {route.node_id for route in self._metasrv.routes(TABLE).routes}
+        return {route.node_id for route in self.metasrv.routes(TABLE).routes}
 
     def takes_writes(self) -> None:
         """Wait until every region has acknowledged one that was sent after this call."""

@@ -2,15 +2,25 @@
 
 import asyncio
 import secrets
+from pathlib import Path
 
 import pytest
+from aiokafka.admin import NewTopic
 
 from groundwork.core.errors import Trimmed
-from groundwork.core.ids import Lane
+from groundwork.core.ids import Lane, region_text
 from groundwork.lanes.format import ObjectKind, encode_object
+from groundwork.lanes.kafka.brokers import Brokers
 from groundwork.lanes.kafka.log import KafkaLog
+from groundwork.protos.metasrv.v1.types_pb2 import SERVING
 from groundwork.runtime.config import KafkaConfig
+from metactl.drill.inputs import TABLE
+from metactl.drill.routing import serving
+from metactl.drill.sql import run_sql
+from metactl.drill.waiting import until
+from tests.contracts.loaded import loaded
 from tests.contracts.test_kafka_lanes import LANE, log_of
+from tests.integration.cluster.metactl_runner import in_process
 from tests.integration.engine.test_lost_log import FLUSHED, accept, taken_over, written
 from tests.services import ASKED_FOR
 from tests.services.kafka import run_with_client
@@ -67,3 +77,39 @@ def test_who_has_read_a_topic_finds_out_that_it_is_deleted(kafka: KafkaConfig) -
         assert await sealer.seal(LANE) == 0
 
     run_with_client(main())
+
+
+async def make_again(brokers: Brokers, cluster_id: str, node_id: str) -> None:
+    """Delete the topics of a datanode, and make empty ones of the same names."""
+    async with brokers.admin() as admin:
+        names = [name for name in await admin.list_topics() if cluster_id[:8] in name and f"-{node_id}-" in name]
+        await admin.delete_topics(names)
+        while set(names) & set(await admin.list_topics()):  # noqa: ASYNC110  a broker can only be asked
+            await asyncio.sleep(0.01)
+        made = await admin.create_topics([NewTopic(name, 1, 1) for name in names])
+        assert {code for _, code, *_ in made.topic_errors} == {0}
+
+
+@pytest.mark.slow
+def test_p1_a_cluster_goes_on_after_topics_of_kafka_were_made_again(kafka: KafkaConfig, tmp_path: Path) -> None:
+    """P1: each region stays closed until its own loss is accepted, and then has all rows that were flushed."""
+    with loaded(tmp_path, kafka=kafka) as running:
+        layout, metasrv = running.cluster.layout, running.metasrv
+        frontend = layout.of("frontend")[0].http
+        named = ("--metasrv", ",".join(layout.metasrv_addresses), "--cluster-id", layout.cluster_id)
+        running.load.stop()
+        run_sql(frontend, f"ADMIN flush_table('{TABLE}')")
+        metasrv.operate("pause", {"scope": "cluster", "for_ms": 600_000}, "ops")  # no failover while the topics last
+        routes = metasrv.routes(TABLE).routes
+        owner = routes[0].node_id
+        closed = sorted(route.region_id for route in routes if route.node_id == owner)
+        running.cluster.kill([owner])
+        run_with_client(make_again(Brokers(kafka), layout.cluster_id, owner))
+        metasrv.operate("resume", {"scope": "cluster"}, "ops")
+        until("an operator is asked", lambda: list(metasrv.status().stuck) == closed)
+        while closed:
+            assert list(metasrv.status().stuck) == closed
+            assert sorted(r.region_id for r in metasrv.routes(TABLE).routes if r.phase != SERVING) == closed
+            done = in_process(tmp_path, *named, "accept-loss", region_text(closed.pop()), "--yes", "--wait")
+            assert done.returncode == 0 and "had not flushed is gone" in done.stdout, done
+        assert serving(metasrv.routes(TABLE))

@@ -17,6 +17,7 @@ class SealRules(NamedTuple):
     """The rules of groundwork/lanes; False takes one out."""
 
     first_gap: bool = True  # the seal goes to the lowest absent seq, not behind the highest present
+    whole_window: bool = True  # ... among the last WINDOW; False: among fewer
     from_marker: bool = True  # ... at or above the marker (the first seq kept); False: strictly above it
     trim_marker: bool = True  # a trim puts its marker before it deletes; a sealer reads it again after its put
     marker_grows: bool = True  # a slow trimmer cannot put the marker back: an object per value
@@ -167,10 +168,10 @@ class SealModel:
 
     def _look(self, low: int, objects: dict[int, str]) -> tuple[str, int]:
         """Where to put a SEAL, or where one is."""
-        at = low
+        at = max(low, max(objects, default=0) - (WINDOW - 1 if self._rules.whole_window else 0))
         while at in objects:
             at += 1
-        seals = [q for q in range(max(low, at - WINDOW), at) if objects[q] == "S"]
+        seals = [q for q in range(max(low, at - WINDOW), at) if objects.get(q) == "S"]
         if seals and self._rules.look_back:
             return "verify", min(seals)
         return "put", at if self._rules.first_gap else max(objects, default=-1) + 1

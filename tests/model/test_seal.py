@@ -27,6 +27,7 @@ def test_the_rules_together_hold_and_nothing_gets_stuck(seqs: int, start: Lane) 
     "rule",
     [
         "first_gap",
+        "whole_window",
         "from_marker",
         "trim_marker",
         pytest.param("marker_grows", marks=pytest.mark.long),

@@ -24,6 +24,7 @@ class RegionLoad(NamedTuple):
     last_commit_age_ms: float
     expired: bool = False  # files of it have passed the time to live of their table
     deletes: bool = False  # files that it no longer names have passed their grace
+    new_ttl: bool = False  # its table has another time to live than its manifest
 
 
 class LaneLoad(NamedTuple):
@@ -49,7 +50,7 @@ class Flush(NamedTuple):
     """Flush this region, for this reason."""
 
     region_id: int
-    reason: str  # size, age, objective, memory, takeover, trim; expired, clean: only files are to go
+    reason: str  # size, age, objective, memory, takeover, trim; expired, clean: only files are to go; ttl
 
 
 def choose(lanes: Sequence[LaneLoad], regions: Sequence[RegionLoad], limits: FlushLimits) -> list[Flush]:
@@ -78,6 +79,8 @@ def choose(lanes: Sequence[LaneLoad], regions: Sequence[RegionLoad], limits: Flu
         holds_back = ends.get(region.lane_index, 0) - region.covered > limits.idle_lag_max
         if not region.unflushed_bytes and holds_back and region.last_commit_age_ms >= limits.flush_age_ms:
             chosen.setdefault(region.region_id, "trim")
+        if region.new_ttl:  # a generation that begins from an older state would expire rows by the former one
+            chosen.setdefault(region.region_id, "ttl")
         if region.expired:
             chosen.setdefault(region.region_id, "expired")
         if region.deletes:

@@ -160,6 +160,8 @@ class Upkeep:
         with self._keeping(region, self._busy):
             if reason == "expired":
                 await self._flusher.expire(region)
+            elif reason == "ttl":
+                await self._flusher.widen(region)
             elif reason == "clean":
                 await self._flusher.clean(region)
             else:
@@ -320,4 +322,5 @@ def _load(region: Region, now_ms: float, expired: bool) -> flush_policy.RegionLo
         region.region_id, region.lane.index, region.unflushed_bytes, now_ms - first_ms if first_ms is not None else 0.0,
         region.stay.covered, any(s.end is not None for s in region.manifest.stays),
         now_ms - max(region.committed_ms, region.claimed_ms), expired, deletes(region, now_ms),
+        region.table.ttl_ms != region.manifest.table.ttl_ms,
     )  # fmt: skip

@@ -4,7 +4,8 @@ import asyncio
 
 import msgspec
 
-from tests.integration.engine.cluster import QUIET, Node
+from groundwork.objects.manifests import newest_manifest
+from tests.integration.engine.cluster import QUIET, V1, Node, R
 from tests.sim.objects import Bucket
 
 
@@ -37,4 +38,17 @@ async def test_expired_rows_are_not_shown_and_their_files_go(bucket: Bucket) -> 
     await asyncio.sleep(2)
     assert await hosts() == [] and a.info().sst_files == 0
     assert a.info().sst_bytes == 0
+    await a.kill()
+
+
+async def test_p1_a_new_time_to_live_reaches_the_manifest_without_a_write(bucket: Bucket) -> None:
+    """P1: metasrv may begin again from a state that has the former one. Only manifests can tell it better."""
+    a = await Node(bucket, "a", 1, msgspec.structs.replace(QUIET, tick_ms=100)).start()
+    await a.open(10, ttl_ms=10_000)
+    a.tell(schema=msgspec.structs.replace(V1, version=2), ttl_ms=90_000)
+    await asyncio.sleep(1)  # of virtual time
+    stored = await newest_manifest(a.store, R)
+    assert stored is not None and stored.table.ttl_ms == 90_000
+    await asyncio.sleep(1)
+    assert await newest_manifest(a.store, R) == stored
     await a.kill()

@@ -12,12 +12,14 @@ import structlog
 
 from groundwork.core.errors import AlreadyExists, BadInput
 from groundwork.core.ports import Clock, ObjectStore
-from groundwork.etcd.beginning import begin_with, read_stopped
+from groundwork.etcd.beginning import answering, begin_with, read_stopped
 from groundwork.etcd.node import RETRY_MS, RETRY_MS_MAX, EtcdConsensus
 from groundwork.raft.again import group_id
+from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.retry import while_unavailable
 from metasrv.again import first_command, generation_after, take_generation
 from metasrv.config import MetasrvConfig
+from metasrv.core.commands import Bootstrap, encode
 from metasrv.core.machine import Machine
 
 log = structlog.get_logger()
@@ -53,7 +55,7 @@ class GuardedEtcd(EtcdConsensus):
         await super()._read()
         if (revision := self._machine.state.revision) < self._reached:
             following = generation_after(self._told, self._machine)
-            first = "Stop all metasrv" if revision else "Check `etcd.prefix`, or restore a newer backup of etcd"
+            first = "Stop all metasrv" if revision else "If `etcd.prefix` is right, stop all metasrv"
             raise BadInput(
                 "etcd",
                 f"it has {revision:,} changes of the metadata, and there were {self._reached:,}: it went back to an "
@@ -85,21 +87,27 @@ async def begin_again(store: ObjectStore, config: MetasrvConfig, generation: int
     `ask` is called when nothing speaks against it, and may still raise.
     """
     assert config.etcd is not None  # load() has checked it
-    machine = Machine()
-    await read_stopped(config.etcd, group_id(config.cluster_id, config.generation), machine)
-    if not machine.state.cluster_id:
-        raise BadInput("etcd", f"it has no metadata of generation {config.generation}: restore a backup that has them")
+    machine, etcd = Machine(), await answering(config.etcd)
+    for found in range(config.generation, 0, -1):
+        await read_stopped(etcd, group_id(config.cluster_id, found), machine)
+        if machine.state.cluster_id:
+            break
+    else:
+        raise BadInput("etcd", "it has no metadata of this cluster: check `etcd.prefix`, or restore a backup of etcd")
     if machine.state.closed:
         raise BadInput("etcd", "its metadata were exported, and go on elsewhere: see `metactl meta import`")
     if generation != (following := generation_after(config, machine)):
         raise BadInput("--generation", f"this one is {config.generation}, so the next is {following}")
+    if await _reached(store, generation):  # its marker alone may be that of a command that was interrupted
+        raise BadInput("generation", f"{generation} has run already: write that number into each metasrv.toml")
     ask()
+    for missed in range(found + 1, config.generation + 1):  # each leaves out the table ids that it may have given
+        begin = Bootstrap(cluster_id=config.cluster_id, generation=missed, wall_ms=SystemClock().wall_ms())
+        machine.apply(machine.state.revision + 1, encode(begin))
     plan = f"The cluster begins again from what etcd has. {LOST}"
     machine.apply(machine.state.revision + 1, first_command(config, generation, plan))
     group, revision = group_id(config.cluster_id, generation), machine.state.revision
-    await begin_with(
-        config.etcd, group, config.node_id, machine, revision, lambda: take_generation(store, config, generation)
-    )
+    await begin_with(etcd, group, config.node_id, machine, revision, lambda: take_generation(store, config, generation))
     return f"Write `generation = {generation}` into each metasrv.toml, start all metasrv, and take a backup of etcd."
 
 

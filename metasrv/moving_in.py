@@ -12,8 +12,8 @@ import uvloop
 
 from groundwork.core.errors import BadInput, ForeignCluster, StoreUnavailable
 from groundwork.core.ports import Clock, ObjectStore
+from groundwork.etcd.beginning import answering
 from groundwork.etcd.beginning import begin_with as begin_in_etcd
-from groundwork.etcd.beginning import check_answers
 from groundwork.objects import generations, open_object_store
 from groundwork.owned import OwnedLog, has_log
 from groundwork.raft import RaftConfig
@@ -78,7 +78,7 @@ class Import:
         await self._log.read()
         self._check()
         if config.etcd is not None:
-            await check_answers(config.etcd)  # behind the end of the log no standalone goes on with them
+            await answering(config.etcd)  # behind the end of the log no standalone goes on with them
         self._left = UNFINISHED
         await self._log.finish()
         acts = machine.state.acts or machine.state.audit
@@ -122,7 +122,7 @@ class Import:
 
         group = group_id(config.cluster_id, config.generation)
         revision = self._machine.state.revision
-        new = await begin_in_etcd(config.etcd, group, config.node_id, self._machine, revision, take)
+        new = await begin_in_etcd(await answering(config.etcd), group, config.node_id, self._machine, revision, take)
         await self._log.begin(ETCD, b"")  # also for an import that was killed just before this
         if not new:
             raise BadInput("etcd", "it has metadata of this cluster and generation already: start metasrv")

@@ -2,8 +2,10 @@
 
 from collections.abc import Awaitable, Callable
 
+from msgspec.structs import replace
+
 from groundwork.core.consensus import StateMachine
-from groundwork.core.errors import BadInput
+from groundwork.core.errors import BadInput, StoreRefused, StoreUnavailable
 from groundwork.etcd.client import Client, get, put, unchanged
 from groundwork.etcd.log import EtcdLog, Tenure
 from groundwork.runtime.config import EtcdConfig
@@ -11,10 +13,19 @@ from groundwork.runtime.config import EtcdConfig
 WRITE_S = 60  # for how long nobody else may lead: if this process dies, replicas wait for so long
 
 
-async def check_answers(config: EtcdConfig) -> None:
-    """Ask this before begin_with(). Raises BadInput, StoreUnavailable."""
-    async with Client(config, config.endpoints[0]) as etcd:
-        await etcd.check_version()
+async def answering(config: EtcdConfig) -> EtcdConfig:
+    """The same from the first member on that answers: the other functions ask only that one.
+
+    Raises BadInput, StoreUnavailable.
+    """
+    try:
+        async with Client(config, config.endpoints[0]) as etcd:
+            await etcd.check_version()
+    except StoreUnavailable as error:
+        if isinstance(error, StoreRefused) or len(config.endpoints) == 1:
+            raise
+        return await answering(replace(config, endpoints=config.endpoints[1:]))
+    return config
 
 
 async def read_stopped(config: EtcdConfig, cluster_id: str, machine: StateMachine) -> None:

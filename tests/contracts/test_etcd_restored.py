@@ -19,7 +19,7 @@ from tests.services.etcd import etcd_server
 
 pytestmark = [
     pytest.mark.skipif("etcd" not in ASKED_FOR, reason="make test-services runs this, with etcd"),
-    pytest.mark.timeout(400),  # etcd and metasrv start three times, and processors may be busy
+    pytest.mark.timeout(400),  # etcd and metasrv start several times, and processors may be busy
 ]
 
 
@@ -44,6 +44,18 @@ def go_on_after_the_backup(running: Loaded, frontend: str) -> None:
         running.cluster.wait_ready()
 
 
+def go_on_in(running: Loaded, generation: int, frontend: str) -> None:
+    """Start all metasrv. A new table has no rows of another."""
+    for member in running.cluster.layout.of("metasrv"):
+        running.configure(member.name, {"generation": generation})
+        running.cluster.spawn(member.name)
+    running.cluster.wait_ready()
+    running.takes_writes()
+    run_sql(frontend, f"CREATE TABLE fresh_{generation} (ts TIMESTAMP TIME INDEX, v DOUBLE)")
+    run_sql(frontend, f"INSERT INTO fresh_{generation} VALUES ({generation}, 7)")
+    assert run_sql(frontend, f"SELECT v FROM fresh_{generation}") == [[7]]
+
+
 def test_p1_a_cluster_goes_on_from_a_backup_of_etcd_only_in_a_new_generation(tmp_path: Path) -> None:
     """P1, P2: in the old one a new table would get the id and the rows of another, and moved regions old epochs."""
     ports = free_ports(2)
@@ -54,7 +66,8 @@ def test_p1_a_cluster_goes_on_from_a_backup_of_etcd_only_in_a_new_generation(tmp
             replicas = [member.name for member in cluster.layout.of("metasrv")]
             assert "stop all metasrv" in begin_again(running, 2, "--yes")
             etcd.close()
-            shutil.copytree(tmp_path / "etcd", tmp_path / "restored" / "etcd")
+            for copy in ("restored", "once more"):
+                shutil.copytree(tmp_path / "etcd", tmp_path / copy / "etcd")
             with etcd_server(tmp_path, ports=ports):
                 go_on_after_the_backup(running, frontend)
             etcd.enter_context(etcd_server(tmp_path / "restored", ports=ports))
@@ -67,10 +80,13 @@ def test_p1_a_cluster_goes_on_from_a_backup_of_etcd_only_in_a_new_generation(tmp
             assert "--yes" in begin_again(running, 2)
             for _ in range(2):
                 assert "Write `generation = 2`" in begin_again(running, 2, "--yes")
-            for name in replicas:
-                running.configure(name, {"generation": 2})
-                cluster.spawn(name)
-            cluster.wait_ready()
-            running.takes_writes()
-            run_sql(frontend, "CREATE TABLE fresh (ts TIMESTAMP TIME INDEX, v DOUBLE)")
-            assert run_sql(frontend, "SELECT * FROM fresh") == []
+            go_on_in(running, 2, frontend)
+
+            etcd.close()  # the same backup is all that there is, when etcd is lost again
+            cluster.kill(replicas)
+            etcd.enter_context(etcd_server(tmp_path / "once more", ports=ports))
+            running.configure("metasrv-1", {})
+            until("it is refused", lambda: "2 has run already" in begin_again(running, 2))
+            running.configure("metasrv-1", {"generation": 2, "etcd": {"endpoints": ["127.0.0.1:1", address]}})
+            assert "Write `generation = 3`" in begin_again(running, 3, "--yes")
+            go_on_in(running, 3, frontend)

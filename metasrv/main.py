@@ -28,6 +28,7 @@ with quick_imports():
     from groundwork.raft import RaftConfig
     from groundwork.raft.again import begin_again, check_not_interrupted, group_id
     from groundwork.runtime.clock import SystemClock
+    from groundwork.runtime.logs import configure_logs
     from groundwork.runtime.pages import CertificateMetrics
     from groundwork.runtime.process import Serving, begin, run
     from groundwork.runtime.rpc import check_free
@@ -151,6 +152,8 @@ def begin_again_command(path: Path | None, generation: int, yes: bool) -> None:
 
 def _begin_again_in_etcd(config: MetasrvConfig, generation: int, yes: bool) -> str:
     from metasrv import in_etcd
+
+    configure_logs(config.node_id, "warning")
 
     def ask() -> None:
         confirm(yes, f"begin again from what etcd has. {in_etcd.LOST}")

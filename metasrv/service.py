@@ -364,6 +364,8 @@ class Service:
             self._not_begun = f"the cluster has not begun: {error}"
             await self.clock.sleep(STORE_RETRY_MS)
             return False
+        # A new cluster has no release to go back to. This comes first, so that no crash leaves it out.
+        await self._proposer.propose(commands.Activate(to=commands.FEATURE_LEVEL))
         outcome = await self._proposer.propose(
             commands.Bootstrap(cluster_id=self.config.cluster_id, generation=1, config=wanted)
         )

@@ -4,9 +4,10 @@ Who opens the region looks again at what is lost, and gives that up only if it h
 """
 
 import hashlib
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
+from datanode_agent.core.replay import Damage, Found
 from groundwork.core.ids import Lane, region_text
 from groundwork.core.manifest import Stay
 
@@ -22,6 +23,22 @@ class Gap(NamedTuple):
 def loss_name(parts: Iterable[str]) -> str:
     """The same for the same parts, in any order. It is short, since metasrv keeps only the beginning of a report."""
     return "loss " + hashlib.sha256("\n".join(sorted(parts)).encode()).hexdigest()[:12]
+
+
+def damaged_places(lane: Lane, found: Found) -> dict[str, Damage]:
+    """One for each position. Its key says which entries are whole there, so damage that spreads is another loss."""
+    whole: dict[int, list[int]] = {damage.position: [] for damage in found.damage}
+    for row in found.rows if whole else ():
+        if row.position in whole:
+            whole[row.position].append(row.sequence)
+    return {f"{lane} {damage.position} {whole[damage.position]}": damage for damage in found.damage}
+
+
+def damage_said(places: Mapping[str, Damage]) -> tuple[str, str]:
+    """The name of this loss, and what it is for people."""
+    name, first = loss_name(places), next(iter(places.values()))
+    count = f"{len(places):,} damaged place{'s' if len(places) != 1 else ''}"
+    return name, f"{name}: {count} in lanes that it replayed, the first at {first.position}: {first.reason}"
 
 
 def gaps_said(gaps: Sequence[Gap], entries_left: int) -> tuple[str, str]:

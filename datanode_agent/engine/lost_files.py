@@ -17,10 +17,10 @@ from datanode_agent.engine.manifests import Manifests
 from datanode_agent.engine.region import Region
 from groundwork.core.errors import Lost, NotFound, StoreUnavailable
 from groundwork.core.manifest import Manifest, Sst, compacted
+from groundwork.core.orders import Order
 from groundwork.runtime.retry import while_unavailable
 
 log = structlog.get_logger()
-ARE_LOST = "files are lost"
 GETS_MAX = 16
 PIECE_BYTES = 1 << 20  # the stores of three sites keep a file in such pieces, and may have lost any one of them
 LOOK_MS = 10_000.0  # where the store does not say for so long whether a file is lost, it may be there
@@ -50,25 +50,19 @@ class LostFiles:
         finally:
             self._looking.discard(region.region_id)
 
-    async def said(self, manifest: Manifest) -> str:
-        """How much is lost, for people; "" where nothing is."""
+    async def settle(self, manifest: Manifest, order: Order) -> tuple[Manifest, str]:
+        """Give them up if the order accepts them. The manifest then, and what is still lost, or "". Raises Fenced."""
         lost = await self._find(manifest)
-        return _said(lost, manifest) if lost else ""
-
-    async def given_up(self, manifest: Manifest, accepted: str) -> Manifest:
-        """The manifest without them, committed, if they are those that were accepted; else the same. Raises Fenced."""
-        lost = await self._find(manifest)
-        if ARE_LOST in accepted and _name(lost) not in accepted:
+        if order.had_loss and not order.accepts(_name(lost)):
             lost = await self._find(manifest, each_piece=True)
         if not lost:
-            return manifest
-        if _name(lost) not in accepted:
-            log.warning("files_not_given_up", region_id=manifest.region, lost=_said(lost, manifest), accepted=accepted)
-            return manifest
+            return manifest, ""
+        if not order.accepts(_name(lost)):
+            return manifest, _said(lost, manifest)
         keys = {sst.key for sst in lost}
         log.error("files_given_up", region_id=manifest.region, lost=_said(lost, manifest), first=lost[0].key)
         # The nonce stays that of the claim: who claims again under this epoch knows by it that the manifest is his.
-        return await self._manifests.commit(compacted(manifest, manifest.epoch, manifest.nonce, keys, ()))
+        return await self._manifests.commit(compacted(manifest, manifest.epoch, manifest.nonce, keys, ())), ""
 
     async def _find(self, manifest: Manifest, each_piece: bool = False) -> list[Sst]:
         """Those that are certainly lost. Nobody waits for a site that is away: what only that has stays named.
@@ -110,5 +104,5 @@ def _name(lost: list[Sst]) -> str:
 
 def _said(lost: list[Sst], manifest: Manifest) -> str:
     rows = sum(sst.rows for sst in lost)
-    files = f"{len(lost):,} of its {len(manifest.ssts):,} {ARE_LOST}"
+    files = f"{len(lost):,} of its {len(manifest.ssts):,} files are lost"
     return f"{_name(lost)}: {files}, with {rows:,} row{'s' if rows != 1 else ''}"

@@ -68,15 +68,15 @@ class Replayed:
 Part = Live | Packed | Replayed
 
 
-def readable(rows: list[Entry], schema: Schema) -> tuple[list[Entry], list[Damage]]:
-    """Those that can be decoded, and what is lost with the others: for a region whose loss is accepted."""
+def readable(rows: list[Entry], schema: Schema) -> tuple[list[Entry], dict[str, Damage]]:
+    """Those that can be decoded, and the damage of the others, by epoch and sequence."""
     kept: list[Entry] = []
-    lost: list[Damage] = []
+    lost: dict[str, Damage] = {}
     for row in rows:
         try:
             Replayed([row]).table(schema)
         except Damaged as error:
-            lost.append(Damage(row.position, str(error)))
+            lost[f"{row.epoch} {row.sequence}"] = Damage(row.position, str(error))
         else:
             kept.append(row)
     return kept, lost

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 import structlog
 
-from datanode_agent.core.losses import Gap, gaps_said, stay_said
+from datanode_agent.core.losses import Gap, damage_said, damaged_places, gaps_said, stay_said
 from datanode_agent.core.region_state import Trigger
 from datanode_agent.core.replay import Damage, Found, digest
 from datanode_agent.engine.config import OPENS_IN_BATCHES
@@ -36,6 +36,7 @@ from groundwork.runtime.retry import while_unavailable
 
 log = structlog.get_logger()
 CLAIM_ATTEMPTS_MAX = 100
+DAMAGE_SAID_MAX = 20
 LONG_REPLAY_MS = 250  # in shorter ones, writes would only take processor time and the store from other regions' claims
 
 
@@ -52,7 +53,7 @@ class OpenFailed(MetasrvError):
 class Opened:
     """What opening found, beside what is in the region."""
 
-    damage: list[Damage]
+    lost: str  # what is damaged or lost, and was not accepted; "" where nothing is
     replayed_entries: int
     seal_ms: float
     claim_ms: float
@@ -87,9 +88,10 @@ class Opener:
         """Claim and replay. Raises OpenFailed, or Damaged where the newest manifest cannot be read."""
         began_ms = self._context.clock.now_ms()
         manifest, seal_ms = await self.claim(region, order, lane, at_least, warm)
-        if order.accept_loss:
+        lost_files = ""
+        if order.had_loss:
             try:
-                manifest = await self._lost_files.given_up(manifest, order.accepted)
+                manifest, lost_files = await self._lost_files.settle(manifest, order)
             except Fenced as error:
                 raise OpenFailed("fenced", str(error)) from error
         if lane.sealed:  # since it was looked at: this region was not among those that were told
@@ -99,19 +101,22 @@ class Opener:
         lane.receivers[region.region_id] = region
         claimed_ms = self._context.clock.now_ms()
         self._context.metrics.claim_s.observe((claimed_ms - began_ms) / 1000)
-        found, gaps = await self._replay(region, manifest, warm)
+        found, gaps, places = await self._replay(region, manifest, warm)
         if gaps:
             _give_up(order, *gaps_said(gaps, len(found.rows)))
-        rows, damage, told = found.rows, found.damage, found.digest
+        rows, told = found.rows, found.digest
         self._check_schemas(region, told.schema_version)
-        if order.accept_loss:
+        if order.had_loss:
             schema = region.schema
-            rows, lost = await self._context.workers.run(lambda: readable(rows, schema))
-            damage += lost
+            rows, unreadable = await self._context.workers.run(lambda: readable(rows, schema))
+            places |= unreadable
             told = digest(rows)
+        elif places:  # so that one acceptance does for both
+            _, lost_files = await self._lost_files.settle(manifest, order)
+        lost = "; ".join(filter(None, (lost_files, _not_accepted(order, places))))
         region.replayed(rows, told.payload_bytes)
         now_ms = self._context.clock.now_ms()
-        return Opened(damage, len(rows), seal_ms, claimed_ms - began_ms - seal_ms, now_ms - claimed_ms)
+        return Opened(lost, len(rows), seal_ms, claimed_ms - began_ms - seal_ms, now_ms - claimed_ms)
 
     # ---------------------------------------------------------------- claim
 
@@ -218,9 +223,11 @@ class Opener:
 
     # ---------------------------------------------------------------- replay
 
-    async def _replay(self, region: Region, manifest: Manifest, warm: dict[StayKey, Warm]) -> tuple[Found, list[Gap]]:
+    async def _replay(
+        self, region: Region, manifest: Manifest, warm: dict[StayKey, Warm]
+    ) -> tuple[Found, list[Gap], dict[str, Damage]]:
         """What its former owners wrote, and no file has. Once that has taken long, the region takes writes."""
-        found, gaps, opening = Found(), list[Gap](), region.task
+        found, gaps, places, opening = Found(), list[Gap](), dict[str, Damage](), region.task
         self._replaying[opening] = region, self._context.clock.now_ms() + LONG_REPLAY_MS
         if self._watch is None or self._watch.done():
             self._watch = asyncio.create_task(self._watch_replays(), name="long replays")
@@ -228,14 +235,15 @@ class Opener:
             for stay in manifest.stays:
                 if stay.end is not None:
                     try:
-                        found += await self._entries(region, stay, warm)
+                        left = await self._entries(region, stay, warm)
                     except Trimmed as error:
                         left, gone = await self._remains(region, stay)
-                        found += left
                         gaps += (Gap(stay.lane, positions, str(error)) for positions in gone)
+                    found += left
+                    places |= damaged_places(stay.lane, left)
         finally:
             self._replaying.pop(opening, None)
-        return found, gaps
+        return found, gaps, places
 
     async def _watch_replays(self) -> None:
         clock = self._context.clock
@@ -286,6 +294,18 @@ class Opener:
 
 def _give_up(order: Order, name: str, said: str, stay: StayKey | None = None) -> None:
     """Go on without a part of the log. Raises OpenFailed unless an operator accepted the loss of that name."""
-    if name not in order.accepted:
+    if not order.accepts(name):
         raise OpenFailed("trimmed", said, stay)
     log.error("log_given_up", region_id=order.region_id, epoch=order.epoch, lost=said)
+
+
+def _not_accepted(order: Order, places: dict[str, Damage]) -> str:
+    """The damage, for people; "" where there is none, or an operator accepted exactly this."""
+    if not places:
+        return ""
+    name, said = damage_said(places)
+    if order.accepts(name):
+        first = [tuple(damage) for damage in places.values()][:DAMAGE_SAID_MAX]
+        log.error("loss_accepted", region_id=order.region_id, epoch=order.epoch, lost=said, first=first)
+        return ""
+    return said

@@ -35,7 +35,6 @@ from groundwork.core.reports import Closed, RegionFailed, Serving
 from groundwork.runtime.free_memory import rest_collector
 
 log = structlog.get_logger()
-DAMAGE_SAID_MAX = 20
 MANY_ORDERS, COLLECTOR_REST_MS = 200, 1_000
 
 
@@ -243,22 +242,9 @@ class OrderExecutor:
         metrics.open_s.observe(open_ms / 1000)
         metrics.seal_s.observe(opened.seal_ms / 1000)
         metrics.replay_s.observe(opened.replay_ms / 1000)
-        if opened.damage and order.accept_loss:
-            log.error(
-                "loss_accepted", region_id=region.region_id, epoch=region.epoch, places=len(opened.damage),
-                first=[(d.position, d.reason) for d in opened.damage[:DAMAGE_SAID_MAX]],
-                means="these entries are lost for good: the region serves without them",
-            )  # fmt: skip
-        elif opened.damage:
-            worst = opened.damage[0]
+        if opened.lost:
             metrics.opens.labels("damaged").inc()
-            assert region.manifest is not None
-            files = await self._lost_files.said(region.manifest)  # whoever accepts this gives them up, too
-            self.damaged(
-                region,
-                f"{len(opened.damage)} damaged places in lanes that it replayed, the first at {worst.position}:"
-                f" {worst.reason}; {files}{files and '; '}open for reads only until an operator accepts the loss",
-            )
+            self.damaged(region, f"{opened.lost}; open for reads only until an operator accepts the loss")
             return
         region.claimed_ms = self._context.clock.now_ms()
         region.step(Trigger.OPENED)

@@ -2,7 +2,7 @@
 
 from groundwork.core.errors import NewerFormat
 
-FEATURE_LEVEL = 1  # the highest that this release knows; what is new in anything that is kept raises it
+FEATURE_LEVEL = 2  # the highest that this release knows; what is new in anything that is kept raises it
 FIRST_RELEASE = "0.1.0"  # the only one whose programs do not say which release they are
 RUN_NEWER = "the log is not damaged; run the release that the other replicas run"
 

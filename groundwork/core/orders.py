@@ -46,9 +46,13 @@ class Order(Struct, frozen=True):
     over: tuple[Lane, ...] = ()
     from_lane: Lane | None = None
     revision: int = 0  # of the state that it was read from
-    accept_loss: bool = False  # serve without damaged entries: an operator accepted that they are lost
+    had_loss: bool = False  # of an OPEN: a loss was reported, so all files and entries are checked first
     moved_to: Route | None = None  # of a CLOSE: who has the region now
-    accepted: str = ""  # of an OPEN: the loss that an operator accepted, in the words of the owner that reported it
+    accepted: tuple[str, ...] = ()  # of an OPEN: the reports of losses that an operator has accepted
+
+    def accepts(self, loss: str) -> bool:
+        """Whether the loss of that name may be given up."""
+        return any(loss in report for report in self.accepted)
 
     def repeats(self, other: "Order | None") -> bool:
         """Whether it wants the same as the other: an order may be told again under a later revision."""

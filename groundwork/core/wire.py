@@ -265,7 +265,7 @@ def _order_to_wire(order: Order) -> nodes_pb2.Order:
         over=map(lane_to_wire, order.over),
         from_lane=None if order.from_lane is None else lane_to_wire(order.from_lane),
         revision=order.revision,
-        accept_loss=order.accept_loss,
+        had_loss=order.had_loss,
         moved_to=None if order.moved_to is None else route_to_wire(order.moved_to),
         accepted=order.accepted,
     )
@@ -283,9 +283,9 @@ def _order_from_wire(order: nodes_pb2.Order) -> Order:
         tuple(map(lane_from_wire, order.over)),
         lane_from_wire(order.from_lane) if order.HasField("from_lane") else None,
         order.revision,
-        order.accept_loss,
+        order.had_loss,
         route_from_wire(order.moved_to) if order.HasField("moved_to") else None,
-        order.accepted,
+        tuple(order.accepted),
     )
 
 

@@ -95,8 +95,7 @@ def explain_region(
     failure = state.failures.get(region_id)
     if failure:
         now.append(f"Its owner reported, {failure.times} times: {failure.kind}, {failure.message or 'no message'}.")
-        if failure.accepted:
-            now.append("An operator accepted the loss: it is to serve without the damaged entries.")
+    now += (f"An operator has accepted this: {lost}." for lost in state.losses.get(region_id, ()))
     for stay in region.stays:
         over = "over" if state.is_over(stay.lane) else "open"
         now.append(

@@ -23,7 +23,7 @@ WHOLE_EVERY = 4  # revisions from one comparison of the whole state to the next
 RESTORED_EVERY = 8  # revisions from one restore of the shadow to the next
 # Two clocks that are off by 1 %, one each way, over a lease.
 DRIFT = 0.021
-VALUE_IS_A_TOKEN = ("Register", "Failover", "Reopen", "AcceptLoss", "StartMigration", "DropTable")
+VALUE_IS_A_TOKEN = ("Register", "Failover", "Reopen", "AcceptReportedLoss", "StartMigration", "DropTable")
 
 
 class Agreement:

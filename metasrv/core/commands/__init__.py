@@ -15,7 +15,7 @@ import msgspec
 from groundwork.core.errors import BadInput, NewerFormat
 from groundwork.core.ids import TEXT_CHARS_MAX
 from groundwork.core.levels import FEATURE_LEVEL, RUN_NEWER, check_level
-from metasrv.core.commands.accept_loss import AcceptLoss, AcceptLossRequest
+from metasrv.core.commands.accept_loss import AcceptLoss, AcceptLossRequest, AcceptReportedLoss
 from metasrv.core.commands.activate import Activate, ActivateRequest
 from metasrv.core.commands.bootstrap import Bootstrap
 from metasrv.core.commands.cancel import CancelMigration, CancelRequest

@@ -1,20 +1,22 @@
-"""A region that its owner opened read-only, since acknowledged entries are damaged, is to serve without them.
+"""A region that has reported a loss is to serve without what is lost (docs/decisions/0034).
 
-One that is closed, since a part of its log is gone, is opened again by a Reopen whose sentence quotes that loss.
-Replicas of every release apply that alike. It holds for one epoch, so after a failover the operator is asked again.
+The state keeps each report that an operator accepted, until the region serves. Whoever opens the region gets these
+reports, and gives up only the losses that they name.
 """
+
+from typing import ClassVar
 
 from msgspec.structs import replace
 
 from groundwork.core.errors import Refused
-from groundwork.core.ids import region_text
+from groundwork.core.ids import Text, region_text
 from groundwork.core.routes import Phase
 from metasrv.core.commands.command import Caller, Command, Plan, PlanStep, RegionId, Request, operation
-from metasrv.core.commands.reopen import Reopen
 from metasrv.core.inventory import Inventory
-from metasrv.core.replicated.orders import LOG_GIVEN_UP
-from metasrv.core.replicated.state import ClusterState
+from metasrv.core.replicated.state import LOSSES_LEVEL, ClusterState
 from metasrv.core.replicated.transaction import CommandRefused, Transaction
+
+ACCEPTED_MAX = 64  # reports of one region; each of its lanes may have one
 
 
 @operation("accept-loss")
@@ -25,57 +27,70 @@ class AcceptLossRequest(Request, frozen=True):
     region_id: RegionId
 
     def plan(self, state: ClusterState, inventory: Inventory, by: Caller) -> Plan:
-        """What serving without the damaged entries means."""
+        """What serving without it means."""
         region, name = state.regions.get(self.region_id), region_text(self.region_id)
         if region is None:
             raise Refused("not_found", f"there is no region {name}")
-        failure = state.failures.get(self.region_id)
-        if failure is not None and failure.kind == "trimmed":
-            return _without_its_log(state, self.region_id)
-        why = _why_not(state, self.region_id)
-        if why:
+        if why := _why_not(state, self.region_id):
             raise Refused("conflict", why)
         node_id, lost = region.lane.node_id, state.failures[self.region_id].message
-        said = f"Region {name} gives up what is damaged, for good, and serves on {node_id}: {lost}"
+        said = f"Region {name} gives up what is damaged or gone, for good, and serves on {node_id}: {lost}"
         steps = (PlanStep(self.region_id, node_id, node_id, "accept the loss"),)
-        return Plan(said, AcceptLoss(region_id=self.region_id), steps)
+        return Plan(said, AcceptReportedLoss(region_id=self.region_id, lost=lost), steps)
+
+
+class AcceptReportedLoss(Command, frozen=True, kw_only=True):
+    """See the module docstring. The value is the region's new epoch."""
+
+    feature_level: ClassVar[int] = LOSSES_LEVEL
+    region_id: RegionId
+    lost: Text  # the report that the plan showed
+
+    def apply(self, tx: Transaction) -> int:
+        """Refused where another report has come since the plan."""
+        state, region_id = tx.state, self.region_id
+        if why := _why_not(state, region_id):
+            raise CommandRefused(why)
+        if state.failures[region_id].message != self.lost:
+            raise CommandRefused(f"region {region_text(region_id)} reports another loss by now: look at the plan again")
+        del state.failures[region_id]
+        state.losses[region_id] = (*state.losses.get(region_id, ()), self.lost)[-ACCEPTED_MAX:]
+        return _open_again(tx, self, region_id, self.lost)
 
 
 class AcceptLoss(Command, frozen=True, kw_only=True):
-    """See the module docstring. The value is the region's new epoch."""
+    """What release 0.5 proposes. It is applied as there, but no order tells of it, since it names no loss."""
 
     region_id: RegionId
 
     def apply(self, tx: Transaction) -> int:
-        """The same lane under a new epoch, to be claimed and served without the damaged entries."""
-        why = _why_not(tx.state, self.region_id)
-        if why:
-            raise CommandRefused(why)
-        region, failure = tx.state.regions[self.region_id], tx.state.failures[self.region_id]
-        tx.state.failures[self.region_id] = replace(failure, accepted=True)
-        tx.assign([self.region_id], region.lane)
-        node_id = region.lane.node_id
-        said = f"{self.asker} accepts a loss in region {region_text(self.region_id)} on {node_id}: {failure.message}"
-        tx.event("accept_loss", said, (node_id,), (self.region_id,), who=self.who, lost=failure.message)
-        return tx.epoch()
+        """The region is opened again, and asks again."""
+        state, name = tx.state, region_text(self.region_id)
+        region, failure = state.regions.get(self.region_id), state.failures.get(self.region_id)
+        if region is None or failure is None or not failure.read_only or failure.kind != "damaged":
+            raise CommandRefused(f"region {name} is not read-only for damaged entries: there is no loss to accept")
+        if failure.accepted or state.phase_of(region) not in (Phase.OPENING, Phase.SERVING):
+            raise CommandRefused(f"region {name} is on its way to serve, or to another owner, already")
+        state.failures[self.region_id] = replace(failure, accepted=True)
+        return _open_again(tx, self, self.region_id, failure.message)
 
 
-def _without_its_log(state: ClusterState, region_id: int) -> Plan:
-    """The plan for a region that failed as `trimmed`. Raises Refused."""
-    region, failure, name = state.regions[region_id], state.failures[region_id], region_text(region_id)
-    if failure.epoch != region.epoch or state.phase_of(region) is not Phase.OPENING:
-        raise Refused("conflict", f"region {name} is on its way to serve, or to another owner, already")
-    node_id = region.lane.node_id
-    said = f"Region {name} gives up what is gone of its log, for good, and serves on {node_id}: {failure.message}"
-    command = Reopen(region_ids=(region_id,), sentence=f"{LOG_GIVEN_UP} {name}: {failure.message}")
-    return Plan(said, command, (PlanStep(region_id, node_id, node_id, "accept the loss"),))
+def _open_again(tx: Transaction, by: Command, region_id: int, lost: str) -> int:
+    """In the same lane, under a new epoch."""
+    lane = tx.state.regions[region_id].lane
+    tx.assign([region_id], lane)
+    said = f"{by.asker} accepts a loss in region {region_text(region_id)} on {lane.node_id}: {lost}"
+    tx.event("accept_loss", said, (lane.node_id,), (region_id,), who=by.who, lost=lost)
+    return tx.epoch()
 
 
 def _why_not(state: ClusterState, region_id: int) -> str:
     """Why no loss can be accepted there; "" where it can."""
-    region, failure, name = state.regions.get(region_id), state.failures.get(region_id), region_text(region_id)
-    if region is None or failure is None or not failure.read_only or failure.kind != "damaged":
-        return f"region {name} is not read-only for damaged entries: there is no loss to accept"
-    if failure.accepted or region.phase not in (Phase.OPENING, Phase.SERVING) or state.is_over(region.lane):
+    failure, name = state.failures.get(region_id), region_text(region_id)
+    has_loss = (failure.read_only or failure.kind == "trimmed") if failure else region_id in state.losses
+    if not has_loss:
+        return f"region {name} is neither read-only nor misses a part of its log: there is no loss to accept"
+    stays = state.phase_of(state.regions[region_id]) in (Phase.OPENING, Phase.SERVING)
+    if not stays or not state.is_undecided(region_id):
         return f"region {name} is on its way to serve, or to another owner, already"
     return ""

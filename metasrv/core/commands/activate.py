@@ -50,7 +50,8 @@ class Activate(Command, frozen=True, kw_only=True):
         if min(levels.values(), default=self.to) < self.to:
             raise CommandRefused(_why_not(levels, self.to))
         tx.state.feature_level = max(tx.state.feature_level, self.to)
-        tx.event("activate", f"{self.asker} activated feature level {tx.state.feature_level}")
+        if tx.state.cluster_id:  # else the cluster begins with this level, and that is no news
+            tx.event("activate", f"{self.asker} activated feature level {tx.state.feature_level}")
         return 0
 
 

@@ -89,6 +89,7 @@ def _serving(tx: Transaction, batch: _Batch, item: Serving) -> str:
         return region
     if region.phase is Phase.OPENING:
         tx.state.failures.pop(item.region_id, None)
+        tx.state.losses.pop(item.region_id, None)
         tx.set_region(item.region_id, replace(region, phase=Phase.SERVING))
         batch.serving.append(item)
     elif region.phase is not Phase.SERVING:

@@ -9,8 +9,6 @@ from metasrv.core.replicated.records import MigrationRecord, NodeStatus, RegionR
 from metasrv.core.replicated.routes import route_of
 from metasrv.core.replicated.state import ClusterState
 
-LOG_GIVEN_UP = "an operator accepts a loss in the log of region"  # so begins the sentence of such a Reopen
-
 
 def orders_of(state: ClusterState, node_id: str) -> list[Order]:
     """Every order of the node's current incarnation, by region id. Regions not named are to be closed."""
@@ -60,26 +58,8 @@ def _owner_order(state: ClusterState, region_id: int, region: RegionRecord, migr
     ends = region.ends and tuple(end for end in region.ends if generation_of(end.stay_epoch) >= state.generation)
     return Order(
         region_id, table_of(region_id), kind, region.epoch, attempt, region.lane.index, ends, over,
-        region.lane, state.revision, kind is OrderKind.OPEN and _accepted(state, region_id),
-        accepted=_loss_accepted(state, region_id) if kind is OrderKind.OPEN else "",
+        region.lane, state.revision, had_loss=region_id in state.losses, accepted=state.losses.get(region_id, ()),
     )  # fmt: skip
-
-
-def _accepted(state: ClusterState, region_id: int) -> bool:
-    failure = state.failures.get(region_id)
-    return failure is not None and failure.accepted
-
-
-def _loss_accepted(state: ClusterState, region_id: int) -> str:
-    """What an operator accepted. Only the audit trail keeps that: a later report replaces the words of the failure."""
-    failure, epoch = state.failures.get(region_id), state.regions[region_id].epoch
-    if failure is not None and failure.kind == "trimmed" and failure.epoch < epoch:
-        said = next((e.sentence for e in reversed(state.audit) if e.kind == "reopen" and e.token == epoch), "")
-        return said if said.startswith(LOG_GIVEN_UP) else ""
-    if not _accepted(state, region_id):
-        return ""
-    events = (e for e in reversed(state.audit) if e.kind == "accept_loss" and region_id in e.region_ids)
-    return next((e.fields["lost"] for e in events), "")
 
 
 def trimmer_of(state: ClusterState, lane: Lane) -> str | None:

@@ -127,7 +127,7 @@ class Failure(Struct, frozen=True, array_like=True, gc=False):
     read_only: bool
     wall_ms: int
     times: int = 1
-    accepted: bool = False  # an operator accepted the loss: forgotten when the region serves
+    accepted: bool = False  # set by the AcceptLoss of release 0.5; it gives up nothing any more
 
 
 class LastBackup(Struct, frozen=True, array_like=True, gc=False):

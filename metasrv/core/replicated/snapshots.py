@@ -59,6 +59,7 @@ _LISTS: dict[str, Any] = {
     "drains": tuple[str, DrainRecord],
     "pauses": PauseRecord,
     "failures": tuple[int, Failure],
+    "losses": tuple[int, tuple[str, ...]],
     "backups": tuple[str, LastBackup],
     "answers": tuple[str, Answer],
     "audit": AuditEvent,
@@ -92,6 +93,7 @@ def encode(state: ClusterState) -> Iterator[bytes]:
         "drains": list(state.drains.items()),
         "pauses": list(state.pauses.values()),
         "failures": list(state.failures.items()),
+        "losses": list(state.losses.items()),
         "backups": list(state.backups.items()),
         "answers": list(state.answers.items()),
         "audit": list(state.audit),
@@ -195,6 +197,7 @@ def _fill(state: ClusterState, scalars: _Scalars, found: dict[str, list[Any]]) -
     state.drains = dict(found["drains"])
     state.pauses = {p.scope: p for p in found["pauses"]}
     state.failures = dict(found["failures"])
+    state.losses = dict(found["losses"])
     state.backups = dict(found["backups"])
     state.answers = dict(found["answers"])
     state.audit = deque(found["audit"], maxlen=AUDIT_MAX)

@@ -29,6 +29,7 @@ from metasrv.core.replicated.records import (
 from metasrv.core.replicated.shards import Shards
 
 ANSWERS_MAX = 10_000
+LOSSES_LEVEL = 2  # from this feature level on the state has `losses`
 HOPELESS = ("trimmed", "damaged")  # kinds of failures about which an operator decides
 AUDIT_MAX = 10_000
 ACTS_MAX = 10_000  # apart, or one failover of many regions would push them out
@@ -64,6 +65,8 @@ class ClusterState:
         self.drains: dict[str, DrainRecord] = {}
         self.pauses: dict[str, PauseRecord] = {}
         self.failures: dict[int, Failure] = {}
+        # Regions that are opened after a loss, until they serve: the reports that an operator has accepted, if any.
+        self.losses: dict[int, tuple[str, ...]] = {}
         self.backups: dict[str, LastBackup] = {}  # by what was done: backup, proof
         self.answers: dict[str, Answer] = {}
         self.audit: deque[AuditEvent] = deque(maxlen=AUDIT_MAX)

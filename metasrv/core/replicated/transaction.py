@@ -23,7 +23,7 @@ from metasrv.core.replicated.records import (
     StayRecord,
     TableRecord,
 )
-from metasrv.core.replicated.state import ClusterState
+from metasrv.core.replicated.state import LOSSES_LEVEL, ClusterState
 
 
 class CommandRefused(Exception):
@@ -148,6 +148,7 @@ class Transaction:
         if new is None:
             del state.regions[region_id]
             state.failures.pop(region_id, None)
+            state.losses.pop(region_id, None)
         else:
             state.regions[region_id] = new
         if old and new and old.phase is new.phase and old.epoch == new.epoch and old.lane == new.lane:
@@ -185,6 +186,8 @@ class Transaction:
             regions[region_id] = RegionRecord(target, epoch, phase, epoch, old.stays + stay, carried)
             left.append(old)
         for region_id in state.failures.keys() & region_ids if state.failures else ():
+            if state.reads_only(region_id) and state.feature_level >= LOSSES_LEVEL:
+                state.losses.setdefault(region_id, ())
             if not state.failures[region_id].accepted:
                 del state.failures[region_id]
         self._regions.update(region_ids)

@@ -244,17 +244,32 @@ def test_t20_an_open_stay_that_only_the_manifest_knows_is_ended_with_the_next_or
     assert unknown in order_for(state, region.lane.node_id, REGION).over
 
 
-def test_an_accepted_loss_goes_along_where_the_owner_is_lost_before_it_serves() -> None:
-    """An operator said it once: the next owner is told so too."""
+def failed_over_with_a_loss(level: int, *between: c.Command) -> tuple[World, str]:
+    """A region reports a loss, these commands follow, and its owner is lost. The name is that of the next owner."""
     world = three_nodes()
+    assert not world.propose(c.Activate(to=level)).refused
     for agent in world.agents.values():
         agent.obeys = False
     region = world.machine.state.regions[REGION]
     me = (region.lane.node_id, region.lane.incarnation)
     damaged = RegionFailed(*me, REGION, region.epoch, "damaged", "1 damaged place", True)
     assert not world.propose(c.Reports(items=(damaged,))).rejected
-    assert not world.propose(c.AcceptLoss(region_id=REGION, who="ops")).refused
+    for command in between:
+        assert not world.propose(command).refused
     target = next(n for n in world.agents if n != region.lane.node_id)
     move = c.Move(region.lane, lane_of(world, target))
     assert not world.propose(c.Failover(lanes=(region.lane,), moves=(move,))).refused
-    assert order_for(world.machine.state, target, REGION).accept_loss
+    return world, target
+
+
+def test_an_accepted_loss_goes_along_where_the_owner_is_lost_before_it_serves() -> None:
+    """An operator said it once: the next owner is told so too."""
+    world, target = failed_over_with_a_loss(2, c.AcceptReportedLoss(region_id=REGION, lost="1 damaged place"))
+    assert order_for(world.machine.state, target, REGION).accepted == ("1 damaged place",)
+
+
+def test_at_level_1_a_loss_leaves_the_state_that_an_older_replica_has() -> None:
+    """That one would take a snapshot with `losses` for damaged."""
+    world, _ = failed_over_with_a_loss(1, c.AcceptLoss(region_id=REGION))
+    assert world.machine.state.failures[REGION].accepted
+    assert b"losses" not in b"".join(world.machine.snapshot())

@@ -59,7 +59,7 @@ class Agent:
             c.Register(
                 node_id=self.node_id, folder_id=self.folder, locality=self.locality, address=f"{self.node_id}:1",
                 lanes=self.lanes, capacity_regions=self.capacity, replaces=old.incarnation if old else 0,
-                takeover=takeover, heard=heard, wall_ms=self.world.wall,
+                takeover=takeover, heard=heard, wall_ms=self.world.wall, level=c.FEATURE_LEVEL,
             )
         )  # fmt: skip
         if not outcome.refused:

@@ -14,6 +14,7 @@ from groundwork.client import replica_calls
 from groundwork.core.errors import ForeignCluster, Refused, Unknown
 from groundwork.core.heartbeat import Heartbeat
 from groundwork.core.ids import Lane
+from groundwork.core.levels import FEATURE_LEVEL
 from groundwork.core.orders import Orders
 from groundwork.core.reports import Closed, Report, Serving, Stopped
 from groundwork.protos.metasrv.v1 import nodes_pb2
@@ -52,6 +53,7 @@ def _request(folder_id: str = "folder", takeover: bool = False) -> nodes_pb2.Reg
         capacity_regions=10,
         folder_id=folder_id,
         takeover=takeover,
+        feature_level=FEATURE_LEVEL,
     )
 
 

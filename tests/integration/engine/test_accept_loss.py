@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 
 import msgspec
 import pytest
@@ -30,6 +31,7 @@ class World:
         self._logs = logs
         self.bucket, self.machine, self.revision = bucket, Machine(), 0
         self.nodes: dict[str, Node] = {}
+        self.propose(c.Activate(to=c.FEATURE_LEVEL))
         self.propose(c.Bootstrap(cluster_id="c1", generation=1))
 
     def propose(self, command: c.Command) -> Outcome:
@@ -44,8 +46,11 @@ class World:
     async def start(self, name: str, config: EngineConfig = QUIET) -> Node:
         """A datanode process."""
         outcome = self.propose(
-            c.Register(node_id=name, folder_id=name, locality="s/z", address="x:1", lanes=1, capacity_regions=9)
-        )
+            c.Register(
+                node_id=name, folder_id=name, locality="s/z", address="x:1", lanes=1, capacity_regions=9,
+                level=c.FEATURE_LEVEL,
+            )
+        )  # fmt: skip
         node = Node(self.bucket, name, outcome.value, config)
 
         def report(told: Report) -> None:
@@ -193,7 +198,8 @@ async def test_an_acceptance_outlives_a_failover(bucket: Bucket) -> None:
     await d.kill()
 
 
-async def test_only_a_loss_that_was_reported_can_be_accepted(bucket: Bucket) -> None:
+@pytest.mark.parametrize("accept", [c.AcceptLoss, partial(c.AcceptReportedLoss, lost="its manifest is damaged")])
+async def test_only_a_loss_that_was_reported_can_be_accepted(bucket: Bucket, accept: Callable[..., c.Command]) -> None:
     """A region that serves, or failed for something else, has no loss to accept; a repeat is refused too."""
     world = World(bucket)
     a = await world.start("a")
@@ -201,11 +207,11 @@ async def test_only_a_loss_that_was_reported_can_be_accepted(bucket: Bucket) -> 
     [(region_id, region)] = world.machine.state.regions.items()
     await a.until(lambda: a.state(region_id) == "serving")
     refused = "no loss to accept"
-    assert refused in (world.propose(c.AcceptLoss(region_id=region_id)).refused or "")
+    assert refused in (world.propose(accept(region_id=region_id)).refused or "")
     item = RegionFailed("a", a.token, region_id, region.epoch, "damaged", "its manifest is damaged")
     world.propose(c.Reports(items=(item,)))
-    assert refused in (world.propose(c.AcceptLoss(region_id=region_id)).refused or "")
-    assert refused in (world.propose(c.AcceptLoss(region_id=99)).refused or "")
+    assert refused in (world.propose(accept(region_id=region_id)).refused or "")
+    assert refused in (world.propose(accept(region_id=99)).refused or "")
     await a.kill()
 
 
@@ -231,6 +237,8 @@ async def test_rows_that_cannot_be_flushed_make_a_region_read_only_once(bucket: 
     plan = c.AcceptLossRequest(region_id).plan(world.machine.state, {}, c.Caller("ops"))
     assert plan.command is not None
     world.propose(plan.command)
+    await a.until(lambda: world.machine.state.reads_only(region_id))  # only a replay counts the entries
+    world.accept(region_id)
     await a.until(lambda: a.state(region_id) == "serving")
     epoch = world.machine.state.regions[region_id].epoch
     assert await a.rows(epoch, region_id) == [("h1", 1, 1.0), ("h1", 3, 3.0)]

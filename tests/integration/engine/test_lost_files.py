@@ -50,10 +50,11 @@ async def read_only(a: Node) -> None:
     await a.until(lambda: a.state(R) == "read_only")
 
 
-async def files_after_acceptance(world: World, a: Node) -> int:
-    """How many the region has when it serves again."""
-    assert not world.propose(c.AcceptLoss(region_id=R)).refused
-    await a.until(lambda: a.state(R) == "serving")
+async def files_after_acceptance(world: World, a: Node, then: str = "serving") -> int:
+    """How many the region has when it is open again, in that state."""
+    outcome = world.propose(c.AcceptReportedLoss(region_id=R, lost=world.machine.state.failures[R].message))
+    assert not outcome.refused
+    await a.until(lambda: a.state(R) == then and a.info(R).epoch == outcome.value)
     return a.info(R).sst_files
 
 
@@ -64,8 +65,7 @@ async def test_p1_no_file_is_given_up_but_those_that_were_accepted(bucket: Bucke
     bucket.lost = {files[0]}
     await read_only(a)
     bucket.lost = {files[n] for n in then}
-    assert await files_after_acceptance(world, a) == 3
-    await read_only(a)
+    assert await files_after_acceptance(world, a, "read_only") == 3
     assert await files_after_acceptance(world, a) == 3 - len(then)
     await a.kill()
 

@@ -45,7 +45,7 @@ async def accept(world: World, node: Node, told: str) -> list[int] | None:
     epoch = world.propose(plan.command).value
     with pytest.raises(Refused, match="on its way"):
         c.AcceptLossRequest(R).plan(state, {}, c.Caller("ops"))
-    await node.until(lambda: R not in state.failures or state.failures[R].epoch == epoch)
+    await node.until(lambda: node.state(R) == "serving" or state.is_undecided(R))
     return [row[1] for row in await node.rows(epoch, R)] if node.state(R) == "serving" else None
 
 
@@ -104,8 +104,7 @@ async def test_p1_damage_beside_a_gap_is_accepted_by_itself(bucket: Bucket) -> N
     bucket.objects[key(a.lane, 6)] = bytes(body)
     b = await taken_over(world, a)
     assert await accept(world, b, "at 1 position,") is None
-    assert await accept(world, b, "1 damaged place") is None
-    assert await accept(world, b, "at 1 position,") == [*FLUSHED, 5, 7]
+    assert await accept(world, b, "1 damaged place") == [*FLUSHED, 5, 7]
     await b.kill()
 
 

@@ -10,7 +10,7 @@ from metasrv.api.parts import Parts
 from metasrv.core import commands as c
 from metasrv.core.machine import Machine
 from tests.core.metasrv.world import World
-from tests.integration.metasrv.world import configs
+from tests.integration.metasrv.world import configs, solo
 from tests.sim.clock import SimClock, run_sim
 from tests.sim.solo import SoloConsensus
 
@@ -20,6 +20,7 @@ ACTIVE, NEWER = c.FEATURE_LEVEL, c.FEATURE_LEVEL + 1
 def plan(world: World, **levels: int) -> c.Plan:
     """What the leader of three replicas plans, where these answer that they know those levels."""
     known = {replica.replace("_", "-"): level for replica, level in levels.items()}
+    world.propose(c.Activate(to=ACTIVE))
     caller = c.Caller(replicas=("metasrv-2", "metasrv-1", "metasrv-3"), levels=known)
     return c.ActivateRequest().plan(world.machine.state, world.book.inventory(world.machine.state, 0), caller)
 
@@ -38,7 +39,7 @@ def test_activation_waits_for_the_last_datanode() -> None:
     world = World()
     registered = {"folder_id": "f", "locality": "s/z", "address": "a", "lanes": 1, "capacity_regions": 9}
     world.propose(c.Register(node_id="dn-1", level=NEWER, **registered))
-    world.propose(c.Register(node_id="dn-2", **registered))
+    world.propose(c.Register(node_id="dn-2", level=ACTIVE, **registered))
     with pytest.raises(Refused, match=f"cannot be activated yet: dn-2 knows level {ACTIVE}. First"):
         plan(world, metasrv_1=NEWER, metasrv_2=NEWER, metasrv_3=NEWER)
     world.machine.state.feature_level = NEWER  # as a program that knows it would have it
@@ -80,3 +81,9 @@ def test_an_older_release_reads_no_newer_state() -> None:
     machine.state.feature_level = NEWER
     with pytest.raises(NewerFormat, match=f"feature level {NEWER}; this program knows {ACTIVE}"):
         Machine().restore(machine.snapshot())
+
+
+async def test_a_new_cluster_has_nothing_to_activate(tmp_path: Path) -> None:
+    """It has no release to go back to."""
+    async with solo(tmp_path) as (service, _):
+        assert service.machine.state.feature_level == ACTIVE

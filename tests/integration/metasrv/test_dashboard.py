@@ -10,6 +10,7 @@ import httpx
 import msgspec
 
 from groundwork.core.consensus import StateMachine
+from groundwork.core.levels import FEATURE_LEVEL
 from groundwork.protos.metasrv.v1 import nodes_pb2, types_pb2
 from groundwork.protos.metasrv.v1.nodes_pb2_grpc import NodesStub
 from groundwork.runtime.clock import SystemClock
@@ -200,8 +201,9 @@ async def test_it_says_whose_certificate_ends_soon(tmp_path: Path) -> None:
     async with replica(config) as service, _http(config.http_listen) as http:
         sender = types_pb2.Sender(cluster_id=CLUSTER, node_id="dn-1")
         asked = nodes_pb2.RegisterRequest(
-            sender=sender, address=at, locality="site-1/a", lanes=2, capacity_regions=1, folder_id="f"
-        )
+            sender=sender, address=at, locality="site-1/a", lanes=2, capacity_regions=1, folder_id="f",
+            feature_level=FEATURE_LEVEL,
+        )  # fmt: skip
         async with aio_channel(at, authority.issue("dn-1")) as channel:
 
             async def begun() -> str:

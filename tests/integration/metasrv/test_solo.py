@@ -216,7 +216,7 @@ async def test_a_loss_is_accepted_by_name(tmp_path: Path) -> None:
         assert not (await admin.accept_loss(region_id, request_id="once")).procedure_id, "it begins no procedure"
         while (told := await next_orders(orders)).orders[0].epoch == epoch:
             pass
-        assert told.orders[0].accept_loss and told.orders[0].kind == nodes_pb2.OPEN
+        assert told.orders[0].accepted == ["1 place, at 7"] and told.orders[0].kind == nodes_pb2.OPEN
         orders.cancel()
 
 

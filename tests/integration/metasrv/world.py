@@ -12,6 +12,7 @@ from prometheus_client import CollectorRegistry
 from groundwork.client.routes import RouteClient
 from groundwork.core.consensus import Consensus, StateMachine
 from groundwork.core.heartbeat import STREAMS
+from groundwork.core.levels import FEATURE_LEVEL
 from groundwork.core.table import Column, ColumnRole
 from groundwork.objects.directory import DirectoryStore
 from groundwork.protos.metasrv.v1 import heartbeat_pb2, nodes_pb2, types_pb2
@@ -163,6 +164,7 @@ class Datanode:
                 capacity_regions=self._capacity,
                 folder_id=self._folder_id,
                 takeover=takeover,
+                feature_level=FEATURE_LEVEL,
             ),
             timeout=20,
             wait_for_ready=wait,

@@ -70,5 +70,5 @@ def test_a_replica_ends_at_a_newer_command_again_and_again(tmp_path: Path) -> No
 
     for newer in (True, False):
         machine, fatal = asyncio.run(life(newer))
-        assert len(fatal) == 1 and "feature level 2" in fatal[0]
+        assert len(fatal) == 1 and f"feature level {c.FEATURE_LEVEL + 1}" in fatal[0]
         assert machine.state.cluster_id == "c"

@@ -210,6 +210,7 @@ class Order(_message.Message):
     ACCEPT_LOSS_FIELD_NUMBER: _builtins.int
     MOVED_TO_FIELD_NUMBER: _builtins.int
     ACCEPTED_FIELD_NUMBER: _builtins.int
+    HAD_LOSS_FIELD_NUMBER: _builtins.int
     region_id: _builtins.int
     table_id: _builtins.int
     kind: Global___OrderKind.ValueType
@@ -219,9 +220,9 @@ class Order(_message.Message):
     """the owner's lane that the region writes to"""
     revision: _builtins.int
     accept_loss: _builtins.bool
-    """OPEN: serve without the damaged entries; an operator accepted that they are lost"""
-    accepted: _builtins.str
-    """OPEN: the loss that an operator accepted, in the words of the owner that reported it"""
+    """only release 0.5 sets and obeys it: it gives up whatever is damaged"""
+    had_loss: _builtins.bool
+    """OPEN: a loss was reported, so all files and entries are checked first"""
     @_builtins.property
     def ends(self) -> _containers.RepeatedCompositeFieldContainer[_types_pb2.StayEnd]:
         """committed hand-over positions of stays that are not closed in the manifest yet"""
@@ -235,6 +236,10 @@ class Order(_message.Message):
     @_builtins.property
     def moved_to(self) -> _types_pb2.Route:
         """CLOSE: who has the region now; for callers that still ask here"""
+
+    @_builtins.property
+    def accepted(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """OPEN: the reports of losses that an operator has accepted"""
 
     def __init__(
         self,
@@ -251,11 +256,12 @@ class Order(_message.Message):
         revision: _builtins.int = ...,
         accept_loss: _builtins.bool = ...,
         moved_to: _types_pb2.Route | None = ...,
-        accepted: _builtins.str = ...,
+        accepted: _abc.Iterable[_builtins.str] | None = ...,
+        had_loss: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["from_lane", b"from_lane", "moved_to", b"moved_to"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["accept_loss", b"accept_loss", "accepted", b"accepted", "attempt", b"attempt", "ends", b"ends", "epoch", b"epoch", "from_lane", b"from_lane", "kind", b"kind", "lane_index", b"lane_index", "moved_to", b"moved_to", "over", b"over", "region_id", b"region_id", "revision", b"revision", "table_id", b"table_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["accept_loss", b"accept_loss", "accepted", b"accepted", "attempt", b"attempt", "ends", b"ends", "epoch", b"epoch", "from_lane", b"from_lane", "had_loss", b"had_loss", "kind", b"kind", "lane_index", b"lane_index", "moved_to", b"moved_to", "over", b"over", "region_id", b"region_id", "revision", b"revision", "table_id", b"table_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

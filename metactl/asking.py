@@ -86,11 +86,13 @@ class Metasrv:
 
     def operate(
         self, name: str, body: Mapping[str, Any], who: str, *, dry_run: bool = False, request_id: str = "",
-        deadline_s: float | None = None,
+        deadline_s: float | None = None, shown: str = "",
     ) -> admin_pb2.PlanReply:  # fmt: skip
         """Change the cluster by one of the requests of metasrv/core/commands; with `dry_run` only its plan is made."""
         deadline_ms = 1000 * (deadline_s or self._deadline_s)
-        done = self._run(self._calls.operate(name, body, who, deadline_ms, dry_run=dry_run, request_id=request_id))
+        done = self._run(
+            self._calls.operate(name, body, who, deadline_ms, dry_run=dry_run, request_id=request_id, shown=shown)
+        )
         self.sender.revision = max(self.sender.revision, done.revision)
         return done
 

@@ -155,7 +155,8 @@ def _change(ctx: click.Context, name: str, typed: Mapping[str, Any], dry_run: bo
             if _SECONDS.sub("", now.summary) != _SECONDS.sub("", plan.summary):
                 _show_plan(output, now)
                 click.confirm("the plan has changed meanwhile. Do it?", abort=True)
-        done = client.operate(name, body, who())
+                plan = now
+        done = client.operate(name, body, who(), shown=plan.summary if name == "accept-loss" else "")
         if name == "accept-loss" and not done.steps:  # the answer to a repeat does not name the region
             done.steps.extend(plan.steps)
         click.echo(render.as_json(done) if output == "json" else render.harmless(_said(done, name)))

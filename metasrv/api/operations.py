@@ -170,7 +170,10 @@ class Admin(AdminServicer):
     def _plan(self, request: admin_pb2.OperateRequest, asked: Request, levels: Mapping[str, int]) -> Plan:
         state, clock, replicas = self._machine.state, self._proposer.clock, (self._peers.node_id, *self._peers.others)
         caller = Caller(request.who, request.sender.node_id, replicas, clock.wall_ms(), levels)
-        return asked.plan(state, self._book.inventory(state, clock.now_ms()), caller)
+        plan = asked.plan(state, self._book.inventory(state, clock.now_ms()), caller)
+        if request.shown and request.shown != plan_to_wire(plan, committed=False).summary:
+            raise Refused("conflict", f"the plan has changed, so nothing was done. Now it is: {plan.sentence}")
+        return plan
 
     @contextmanager
     def _noting_refusal(self, request: admin_pb2.OperateRequest, asked: Request) -> Iterator[None]:

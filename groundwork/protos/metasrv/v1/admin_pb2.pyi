@@ -441,6 +441,7 @@ class OperateRequest(_message.Message):
     DRY_RUN_FIELD_NUMBER: _builtins.int
     WHO_FIELD_NUMBER: _builtins.int
     REQUEST_ID_FIELD_NUMBER: _builtins.int
+    SHOWN_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """of the operation: `metactl NAME`"""
     body: _builtins.str
@@ -449,6 +450,8 @@ class OperateRequest(_message.Message):
     who: _builtins.str
     request_id: _builtins.str
     """the same id is applied once"""
+    shown: _builtins.str
+    """if given, it is refused unless its plan still has this summary"""
     @_builtins.property
     def sender(self) -> _types_pb2.Sender: ...
     def __init__(
@@ -460,10 +463,11 @@ class OperateRequest(_message.Message):
         dry_run: _builtins.bool = ...,
         who: _builtins.str = ...,
         request_id: _builtins.str = ...,
+        shown: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["sender", b"sender"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["body", b"body", "dry_run", b"dry_run", "name", b"name", "request_id", b"request_id", "sender", b"sender", "who", b"who"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["body", b"body", "dry_run", b"dry_run", "name", b"name", "request_id", b"request_id", "sender", b"sender", "shown", b"shown", "who", b"who"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

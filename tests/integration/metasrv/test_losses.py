@@ -1,0 +1,47 @@
+"""What `metactl` says and does about a region that waits for an operator."""
+
+import asyncio
+import os
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from groundwork.core.ids import region_id
+from groundwork.protos.metasrv.v1.nodes_pb2 import RegionReport, ReportRequest
+from metasrv.service import Service
+from tests.integration.cluster.metactl_runner import METACTL, environment
+from tests.integration.metasrv.world import CLUSTER, CPU, Datanode, beating, datanode, solo
+
+R = region_id(1, 0)
+
+
+async def _report(service: Service, owner: Datanode, failed: RegionReport.Failed, region: int = R) -> None:
+    report = RegionReport(region_id=region, epoch=service.machine.state.regions[region].epoch, failed=failed)
+    await owner.nodes.Report(ReportRequest(sender=owner.sender, regions=[report]), timeout=20)
+
+
+def _gone(message: str) -> RegionReport.Failed:
+    return RegionReport.Failed(kind="trimmed", message=message)
+
+
+@pytest.mark.slow
+async def test_p1_a_yes_accepts_only_the_plan_that_was_shown(tmp_path: Path) -> None:
+    """P1: more is lost each time that the operator is asked."""
+    async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1") as one, beating(one):
+        await routes.create_table("cpu", CPU)
+        await _report(service, one, _gone("a little"))
+        keyboard, terminal = os.openpty()
+        with os.fdopen(keyboard, "wb", buffering=0) as keys, os.fdopen(terminal, "rb") as stdin:
+            asking = await asyncio.create_subprocess_exec(
+                METACTL, f"--metasrv={service.config.listen}", f"--cluster-id={CLUSTER}", "accept-loss", "1.0",
+                env=environment(tmp_path), stdin=stdin, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+            )  # fmt: skip
+            assert asking.stdout is not None
+            for lost in ("more", "all of it"):
+                await asking.stdout.readuntil(b"o it?")
+                await _report(service, one, _gone(lost))
+                keys.write(b"y\n")
+            said, _ = await asking.communicate()
+        assert not service.machine.state.losses
+        assert asking.returncode == 2 and b"all of it" in said

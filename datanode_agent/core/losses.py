@@ -10,6 +10,7 @@ from typing import NamedTuple
 from datanode_agent.core.replay import Damage, Found
 from groundwork.core.ids import Lane, region_text
 from groundwork.core.manifest import Stay
+from groundwork.core.reports import RegionFailed
 
 
 class Gap(NamedTuple):
@@ -64,3 +65,13 @@ def way_on(region_id: int, how: str = "open for reads only") -> str:
     """What a caller is told who has met a loss."""
     cure = f"see `metactl accept-loss {region_text(region_id)} --dry-run`"
     return f"the region is {how} until an operator accepts the loss: {cure}"
+
+
+def closed_said(failure: RegionFailed) -> str:
+    """What a caller is told of a region that stays closed until an operator decides; "" after any other failure."""
+    if failure.kind == "trimmed":
+        return f"this node misses a part of its log; {way_on(failure.region_id, 'closed')}"
+    if failure.kind == "damaged":
+        cure = f"see `metactl explain {region_text(failure.region_id)}`"
+        return f"the region is damaged, and closed until an operator mends it: {cure}"
+    return ""

@@ -205,8 +205,8 @@ class Engine:
             outcome.message = "this node does not own the region"
             return outcome
         outcome.epoch = region.epoch
-        if region.state is RegionState.READ_ONLY:
-            outcome.outcome, outcome.message = datanode_pb2.READ_ONLY, way_on(region_id)
+        if why := region.why_stuck():
+            outcome.outcome, outcome.message = datanode_pb2.READ_ONLY, why
             return outcome
         try:
             await self._upkeep.flush(region, "demand")

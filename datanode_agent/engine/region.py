@@ -8,6 +8,7 @@ from typing import NamedTuple
 import pyarrow as pa
 from msgspec.structs import replace
 
+from datanode_agent.core.losses import closed_said, way_on
 from datanode_agent.core.memory import ENTRY_OVERHEAD_BYTES
 from datanode_agent.core.region_state import RegionState, RegionView, Trigger, follow
 from datanode_agent.engine.context import Context
@@ -81,6 +82,14 @@ class Region:
     def view(self) -> RegionView:
         """What decides about orders."""
         return RegionView(self.state, self.epoch, self.attempt, self.failed_on)
+
+    def why_stuck(self) -> str:
+        """Why it takes no writes until an operator decides, and what to do; "" where another attempt may help."""
+        if self.state is RegionState.READ_ONLY:
+            return f"acknowledged rows are damaged or lost; {way_on(self.region_id)}"
+        if self.state is RegionState.FAILED and self.failure is not None and self.context.lease.valid():
+            return closed_said(self.failure)
+        return ""
 
     def step(self, event: Trigger) -> bool:
         """Follow the table; whether the event meant anything. Everybody who waits looks again."""

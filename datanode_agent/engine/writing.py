@@ -10,7 +10,6 @@ from itertools import groupby
 
 import pyarrow as pa
 
-from datanode_agent.core.losses import way_on
 from datanode_agent.core.memory import ENTRY_OVERHEAD_BYTES
 from datanode_agent.core.region_state import RegionState
 from datanode_agent.engine.context import Context
@@ -185,15 +184,12 @@ class Writer:
         if region.state in able:
             answer.outcome, answer.message = pb.NO_LEASE, "this node may not serve now: its lease is not renewed"
             return answer, None
-        if region.state is RegionState.READ_ONLY:
-            answer.outcome = pb.READ_ONLY
-            answer.message = f"acknowledged rows are damaged or lost; {way_on(region.region_id)}"
+        if why := region.why_stuck():
+            answer.outcome, answer.message = pb.READ_ONLY, why
             return answer, None
         handed = region.state in (RegionState.STOPPING, RegionState.STOPPED)
         answer.outcome = pb.STOPPED if handed else pb.NOT_OWNER
         answer.message = f"the region is {region.state} here: ask for the route again"
-        if region.state is RegionState.FAILED and region.failure is not None and region.failure.kind == "trimmed":
-            answer.message = f"this node misses a part of its log; {way_on(region_id, 'closed')}"
         return answer, region.changed if handed else None
 
     # ---------------------------------------------------------------- one write

@@ -4,6 +4,7 @@ import pytest
 
 from groundwork.core.errors import Refused
 from groundwork.core.ids import Lane
+from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 from metasrv.core import commands as c
 from metasrv.core.procedures import undecided
 from tests.integration.engine.cluster import Node
@@ -108,12 +109,19 @@ async def test_p1_damage_beside_a_gap_is_accepted_by_itself(bucket: Bucket) -> N
     await b.kill()
 
 
-async def test_who_asks_a_region_without_its_log_is_told_why_it_is_closed(bucket: Bucket) -> None:
-    """A writer and a reader. To ask for the route again does not help them."""
+@pytest.mark.parametrize(("kind", "cure"), [("trimmed", "metactl accept-loss 1.0"), ("damaged", "metactl explain 1.0")])
+async def test_who_asks_a_closed_region_is_refused_for_good_and_told_why(bucket: Bucket, kind: str, cure: str) -> None:
+    """To ask for the route again does not help, unless the lease is over: then another node may have the region."""
     world, a = await written(bucket)
-    await a.logs.trim(a.lane, 5)
+    if kind == "trimmed":
+        await a.logs.trim(a.lane, 5)
+    else:
+        bucket.objects[max(name for name in bucket.objects if "manifest" in name)] = b"no manifest"
     b = await taken_over(world, a)
+    assert world.machine.state.failures[R].kind == kind
     epoch = b.info(R).epoch
-    for refusal in (await b.write(epoch, [("h1", 9, 1.0)], R), await b.scan(epoch, R)):
-        assert "metactl accept-loss" in str(refusal)
+    for refusal in (await b.write(epoch, [("h1", 9, 1.0)], R), await b.scan(epoch, R), *await b.engine.flush([R])):
+        assert refusal.outcome == pb.READ_ONLY and cure in refusal.message
+    b.lease.on = False
+    assert (await b.write(epoch, [("h1", 9, 1.0)], R)).outcome == pb.NOT_OWNER
     await b.kill()

@@ -45,7 +45,7 @@ class _OutcomeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Outcome.Value
     UNKNOWN_OUTCOME: _Outcome.ValueType  # 9
     """the rows may or may not be kept: writing the same rows again is safe"""
     READ_ONLY: _Outcome.ValueType  # 10
-    """damaged: open for reads until an operator accepts the loss"""
+    """damaged: open for reads only, or closed, until an operator decides"""
     BAD_REQUEST: _Outcome.ValueType  # 11
     WRONG_NODE: _Outcome.ValueType  # 12
     """addressed to another node id or incarnation"""
@@ -71,7 +71,7 @@ UNKNOWN_SCHEMA: Outcome.ValueType  # 8
 UNKNOWN_OUTCOME: Outcome.ValueType  # 9
 """the rows may or may not be kept: writing the same rows again is safe"""
 READ_ONLY: Outcome.ValueType  # 10
-"""damaged: open for reads until an operator accepts the loss"""
+"""damaged: open for reads only, or closed, until an operator decides"""
 BAD_REQUEST: Outcome.ValueType  # 11
 WRONG_NODE: Outcome.ValueType  # 12
 """addressed to another node id or incarnation"""

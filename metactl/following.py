@@ -2,10 +2,12 @@
 
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 
 import click
 
 from groundwork.core.errors import MetasrvError, Refused
+from groundwork.core.ids import region_text
 from groundwork.protos.metasrv.v1 import admin_pb2, types_pb2
 from metactl.asking import Metasrv
 from metactl.context import called
@@ -31,6 +33,17 @@ def _to_open(client: Metasrv, done: admin_pb2.PlanReply) -> str:
     routes = client.routes(region_ids=[step.region_id for step in done.steps]).routes
     left = sum(route.phase != types_pb2.SERVING for route in routes)
     return f"{regions_said(left)} to open" if left else ""
+
+
+def _to_serve(client: Metasrv, done: admin_pb2.PlanReply) -> str:
+    region_id, status = done.steps[0].region_id, client.status()
+    name = region_text(region_id)
+    with suppress(Refused):  # there is no other loss to accept
+        again = client.operate("accept-loss", {"region_id": region_id}, "", dry_run=True).summary
+        raise NotDone(f"the region asks again. The plan of `{called()} accept-loss {name}` is now: {again}")
+    if region_id in status.stuck and status.revision >= done.revision:
+        raise NotDone(f"the region stays closed: `{called()} explain {name}` says why")
+    return _to_open(client, done)
 
 
 def _to_move(client: Metasrv, done: admin_pb2.PlanReply) -> str:
@@ -60,7 +73,7 @@ def _to_even_out(client: Metasrv, _: admin_pb2.PlanReply) -> str:
 
 # What is left of each change that goes on after its commit, in words; "" once it is done.
 LEFT: Mapping[str, Left] = {
-    "migrate": _to_move, "drain": _to_drain, "rebalance": _to_even_out, "accept-loss": _to_open
+    "migrate": _to_move, "drain": _to_drain, "rebalance": _to_even_out, "accept-loss": _to_serve
 }  # fmt: skip
 
 

@@ -14,6 +14,7 @@ import msgspec
 from groundwork.core.errors import NotLeader
 from groundwork.core.heartbeat import Heartbeat
 from groundwork.core.levels import FEATURE_LEVEL
+from groundwork.core.routes import Phase
 from groundwork.protos.metasrv.v1 import admin_pb2, types_pb2
 from groundwork.protos.metasrv.v1.admin_pb2_grpc import AdminStub
 from groundwork.runtime.certificates import first_end_s
@@ -92,7 +93,9 @@ class StatusFace:
                     scope=pause.scope, reason=pause.reason, who=pause.who, expires_wall_ms=pause.expires_wall_ms
                 )
             )
-        reply.stuck.extend(undecided(state)[:STUCK_MAX])
+        stuck = undecided(state)
+        reply.stuck.extend(stuck[:STUCK_MAX])
+        reply.stuck_opening = sum(state.phase_of(state.regions[r]) is Phase.OPENING for r in stuck)
         for kind, last in sorted(state.backups.items()):
             reply.backups.add(
                 kind=kind, number=last.number, ended_wall_ms=last.ended_ms, took_ms=last.took_ms,

@@ -131,7 +131,7 @@ def _stuck(status: admin_pb2.StatusReply) -> Iterator[Finding]:
 
 def _opening(status: admin_pb2.StatusReply) -> Iterator[Finding]:
     """After a loss or a new table that takes moments; what stays so has a reason."""
-    opening = status.regions_by_phase.get("opening", 0)
+    opening = status.regions_by_phase.get("opening", 0) - status.stuck_opening
     if opening:
         what = f"datanodes still have to open {regions_said(opening)}, and nothing is written there until then"
         cure = "wait while they become fewer; where they do not, `metactl explain TABLE` names one and says why"

@@ -11,7 +11,8 @@ from groundwork.core.ids import region_id
 from groundwork.protos.metasrv.v1.nodes_pb2 import RegionReport, ReportRequest
 from metasrv.service import Service
 from tests.integration.cluster.metactl_runner import METACTL, environment
-from tests.integration.metasrv.world import CLUSTER, CPU, Datanode, beating, datanode, solo
+from tests.integration.metasrv.test_night import _metactl
+from tests.integration.metasrv.world import CLUSTER, CPU, Datanode, beating, datanode, eventually, solo
 
 R = region_id(1, 0)
 
@@ -45,3 +46,32 @@ async def test_p1_a_yes_accepts_only_the_plan_that_was_shown(tmp_path: Path) -> 
             said, _ = await asking.communicate()
         assert not service.machine.state.losses
         assert asking.returncode == 2 and b"all of it" in said
+
+
+async def test_doctor_lists_a_closed_region_once(tmp_path: Path) -> None:
+    """Of four regions one is closed, one became read-only while it served, and two still open."""
+    async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1") as one, beating(one):
+        await routes.create_table("cpu", CPU, partitions=4)
+        await _report(service, one, _gone("a little"))
+        await one.serve(R + 1, epoch=service.machine.state.regions[R + 1].epoch)
+        await _report(service, one, RegionReport.Failed(kind="damaged", read_only=True), R + 1)
+        said = " ".join((await _metactl(service, "doctor")).output.split())
+        assert "regions 1.0, 1.1 until an operator decides" in said and "still have to open 2 regions" in said
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("kind", "told"), [("trimmed", "much more"), ("damaged", "stays closed")])
+async def test_who_waits_is_told_that_the_region_asks_again(tmp_path: Path, kind: str, told: str) -> None:
+    """It has another loss, or damage that cannot be accepted. To wait longer does not help."""
+    async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1") as one, beating(one):
+        await routes.create_table("cpu", CPU)
+        await _report(service, one, _gone("a little"))
+        waiting = asyncio.create_task(_metactl(service, "accept-loss", "1.0", "--yes", "--wait", "--timeout=20s"))
+
+        async def accepted() -> bool:
+            return R in service.machine.state.losses
+
+        await eventually(accepted)
+        await _report(service, one, RegionReport.Failed(kind=kind, message="much more"))
+        done = await waiting
+        assert (done.exit_code, told in done.output, "not done within" in done.output) == (1, True, False), done.output

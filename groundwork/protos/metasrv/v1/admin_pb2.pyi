@@ -305,6 +305,7 @@ class StatusReply(_message.Message):
     FEATURE_LEVEL_FIELD_NUMBER: _builtins.int
     SETTINGS_FIELD_NUMBER: _builtins.int
     CLOSED_FIELD_NUMBER: _builtins.int
+    STUCK_OPENING_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     revision: _builtins.int
     term: _builtins.int
@@ -316,6 +317,8 @@ class StatusReply(_message.Message):
     """the highest that is active: see `metactl activate`"""
     closed: _builtins.bool
     """the metadata were given up here, and go on elsewhere"""
+    stuck_opening: _builtins.int
+    """how many of the regions in the phase opening wait for an operator"""
     @_builtins.property
     def replicas(self) -> _containers.RepeatedCompositeFieldContainer[Global___Replica]: ...
     @_builtins.property
@@ -360,10 +363,11 @@ class StatusReply(_message.Message):
         feature_level: _builtins.int = ...,
         settings: _abc.Mapping[_builtins.str, _builtins.float] | None = ...,
         closed: _builtins.bool = ...,
+        stuck_opening: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backups", b"backups", "closed", b"closed", "cluster_id", b"cluster_id", "feature_level", b"feature_level", "leader_id", b"leader_id", "lease_ms", b"lease_ms", "nodes", b"nodes", "pauses", b"pauses", "regions", b"regions", "regions_by_phase", b"regions_by_phase", "replicas", b"replicas", "revision", b"revision", "settings", b"settings", "stores", b"stores", "stuck", b"stuck", "tables", b"tables", "term", b"term"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backups", b"backups", "closed", b"closed", "cluster_id", b"cluster_id", "feature_level", b"feature_level", "leader_id", b"leader_id", "lease_ms", b"lease_ms", "nodes", b"nodes", "pauses", b"pauses", "regions", b"regions", "regions_by_phase", b"regions_by_phase", "replicas", b"replicas", "revision", b"revision", "settings", b"settings", "stores", b"stores", "stuck", b"stuck", "stuck_opening", b"stuck_opening", "tables", b"tables", "term", b"term"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -70,6 +70,7 @@ class Incarnation:
         self._stall = StallWatch(float(reply.beat_ms))
         self._orders = OrderSubscription(link, self.token, clock, self._apply, self._superseded, metrics)
         self._admitted: frozenset[int] = frozenset()
+        self._level = 1  # the feature level that those lanes were told
         self.lease = heartbeats.enrol(self.token, reply.lease_ms, reply.beat_ms, self._heartbeat)
 
     @property
@@ -177,10 +178,11 @@ class Incarnation:
         self._metrics.orders_revision.set(told.revision)
 
     def _admit(self, lanes: frozenset[int]) -> None:
-        if self.started and lanes - self._admitted:
-            self._admitted = lanes
-            log.info("lanes_admitted", incarnation=self.token, lanes=sorted(lanes))
-            self._engine.admit(sorted(lanes))
+        lanes, level = lanes | self._admitted, self.lease.keeper.feature_level
+        if self.started and lanes and (lanes, level) != (self._admitted, self._level):
+            self._admitted, self._level = lanes, level
+            log.info("lanes_admitted", incarnation=self.token, lanes=sorted(lanes), feature_level=level)
+            self._engine.admit(sorted(lanes), level)
 
     def _heartbeat(self) -> Heartbeat:
         """Called on the heartbeat thread: reads plain numbers only."""

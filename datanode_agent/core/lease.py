@@ -47,6 +47,7 @@ class LeaseKeeper:
         self.expires_ms = 0.0
         self.admitted: frozenset[int] = frozenset()
         self.applied_revision = 0
+        self.feature_level = 1  # the highest that a grant has called active
         self.standing = Registration.REGISTERED
         self._alone_until_ms = registered_ms + lease_ms
         self._beats: dict[int, _Beat] = {}
@@ -87,6 +88,7 @@ class LeaseKeeper:
         asked = self._beats.get(beat)
         if asked is None or self.standing is not Registration.REGISTERED or not 0 < grant.lease_ms <= LEASE_MS_MAX:
             return False
+        self.feature_level = max(self.feature_level, grant.feature_level)
         lease = _Lease(asked.at_ms + grant.lease_ms, asked.open_lanes.intersection(grant.lanes))
         if grant.assignment_revision <= self.applied_revision:
             self._count(lease)

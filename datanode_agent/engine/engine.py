@@ -101,11 +101,11 @@ class Engine:
         self._upkeep.keep(self._orders.dropped.run(), "dropped")
         log.info("engine_started", incarnation=incarnation, lanes=lanes)
 
-    def admit(self, lanes: Sequence[int]) -> None:
+    def admit(self, lanes: Sequence[int], level: int = 1) -> None:
         """A grant that was asked for after OPEN was durable named these lanes: their appends may be acknowledged."""
         for index in lanes:
             if index in self._context.lanes:
-                self._context.lanes[index].admit()
+                self._context.lanes[index].admit(level)
 
     async def stop(self, flush: bool) -> None:
         """End cleanly; with `flush`, every serving region is flushed first. Lanes are closed, not sealed."""

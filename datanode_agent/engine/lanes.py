@@ -68,10 +68,10 @@ class OwnLane:
         """Whether its OPEN mark is durable."""
         return self._writer is not None
 
-    def admit(self) -> None:
-        """A grant that counts has named it."""
+    def admit(self, level: int) -> None:
+        """A grant that counts has named it, and this feature level is active."""
         if self._writer is not None:
-            self._writer.admit()
+            self._writer.admit(level)
 
     @property
     def next_position(self) -> int:

@@ -64,6 +64,7 @@ class Grant(Struct, frozen=True):
     lanes: tuple[int, ...]  # indices of its lanes that have not ended
     expected: tuple[Expected, ...] = ()
     prove: bool = False  # something hangs at a datanode: this one proves now that its lanes and the store work
+    feature_level: int = 0  # the one that is active; 0 from a release that does not say
 
 
 class LeaseRefusal(enum.IntEnum):

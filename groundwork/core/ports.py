@@ -112,8 +112,11 @@ class LaneWriter(Protocol):
         """No entry appended from now on will lie below this position; all below it were handed to the store."""
         ...
 
-    def admit(self) -> None:
-        """A grant that names this lane, asked for after OPEN was durable, has arrived: appends may be acknowledged."""
+    def admit(self, level: int = 1) -> None:
+        """A grant that names this lane, asked for after OPEN was durable, has arrived: appends may be acknowledged.
+
+        It writes nothing that is newer than this feature level. It is called again when a higher one is active.
+        """
         ...
 
     async def append(self, *entry: bytes | memoryview) -> int:

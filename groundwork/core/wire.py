@@ -204,7 +204,7 @@ def verdict_to_wire(
         reply.grant.lease_ms, reply.grant.beat_ms = verdict.lease_ms, verdict.beat_ms
         reply.grant.assignment_revision = verdict.assignment_revision
         reply.grant.lanes.extend(verdict.lanes)
-        reply.grant.prove = verdict.prove
+        reply.grant.prove, reply.grant.feature_level = verdict.prove, verdict.feature_level
         for some in verdict.expected:
             reply.grant.expected.add(lane=lane_to_wire(some.lane), region_ids=some.region_ids)
     return reply
@@ -216,7 +216,8 @@ def verdict_from_wire(reply: heartbeat_pb2.BeatReply) -> Grant | LeaseRefusal:
         return LeaseRefusal(reply.refusal)
     grant = reply.grant
     expected = tuple(Expected(lane_from_wire(some.lane), tuple(some.region_ids)) for some in grant.expected)
-    return Grant(grant.lease_ms, grant.beat_ms, grant.assignment_revision, tuple(grant.lanes), expected, grant.prove)
+    revision, lanes = grant.assignment_revision, tuple(grant.lanes)
+    return Grant(grant.lease_ms, grant.beat_ms, revision, lanes, expected, grant.prove, grant.feature_level)
 
 
 def orders_to_wire(told: Orders) -> nodes_pb2.OrdersReply:

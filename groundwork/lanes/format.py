@@ -3,7 +3,8 @@
 offset  bytes  field
 0       4      magic "MLO" and the format version
 4       1      kind
-5       3      not used, 0
+5       1      pending: how many objects, up to this one, were not acknowledged when it was sent; 0 in version 1
+6       2      not used, 0
 8       4      lane index
 12      4      body length in bytes
 16      8      lane incarnation
@@ -27,11 +28,12 @@ from zlib_ng.zlib_ng import crc32
 from groundwork.core.errors import NewerFormat
 from groundwork.core.ids import Lane
 
-FORMAT_VERSION = 1
+FORMAT_VERSION = 2
+PENDING_LEVEL = 2  # the feature level from which objects may say how many are pending
 NONCE_BYTES = 16
 _MAGIC = int.from_bytes(b"MLO", "little")
-_MARK = _MAGIC | FORMAT_VERSION << 24
-_HEAD = struct.Struct("<IB3xIIQQQ16s")
+_MARKS = (_MAGIC | 1 << 24, _MAGIC | FORMAT_VERSION << 24)  # without `pending`, and with it
+_HEAD = struct.Struct("<IBB2xIIQQQ16s")
 HEADER_BYTES = 64
 
 
@@ -50,13 +52,21 @@ class LaneObject(NamedTuple):
     body: bytes | memoryview
     damage: str | None = None
     wall_ms: int = 0
+    pending: int = 0
 
 
 def encode_object(
-    kind: ObjectKind, lane: Lane, seq: int, nonce: bytes, parts: Sequence[bytes | memoryview], wall_ms: int = 0
+    kind: ObjectKind,
+    lane: Lane,
+    seq: int,
+    nonce: bytes,
+    parts: Sequence[bytes | memoryview],
+    wall_ms: int = 0,
+    *,
+    pending: int = 0,
 ) -> bytes:
     length = sum(map(len, parts))
-    head = _HEAD.pack(_MARK, kind, lane.index, length, lane.incarnation, seq, wall_ms, nonce)
+    head = _HEAD.pack(_MARKS[pending > 0], kind, pending, lane.index, length, lane.incarnation, seq, wall_ms, nonce)
     crc = crc32(head)
     for part in parts:
         crc = crc32(part, crc)
@@ -70,14 +80,14 @@ def decode_object(raw: bytes | memoryview, lane: Lane, seq: int) -> LaneObject:
     """
     if len(raw) < HEADER_BYTES:
         return LaneObject(None, raw, f"{len(raw)} bytes are too few for a header")
-    mark, kind, index, length, incarnation, found, wall_ms, _ = _HEAD.unpack_from(raw)
+    mark, kind, pending, index, length, incarnation, found, wall_ms, _ = _HEAD.unpack_from(raw)
     if mark & 0xFFFFFF == _MAGIC and mark >> 24 > FORMAT_VERSION:
         raise NewerFormat(
             f"object {seq} of lane {lane} has format {mark >> 24}, and this release knows {FORMAT_VERSION}:"
             " run the newer release"
         )
     view = memoryview(raw)
-    if mark != _MARK:
+    if mark not in _MARKS:
         return LaneObject(None, view, "no object of a lane")
     if length != len(raw) - HEADER_BYTES:
         return LaneObject(None, view, f"{len(raw) - HEADER_BYTES} bytes of body, the header says {length}")
@@ -86,7 +96,7 @@ def decode_object(raw: bytes | memoryview, lane: Lane, seq: int) -> LaneObject:
         return LaneObject(None, body, "fails its checksum")
     if (incarnation, index, found) != (lane.incarnation, lane.index, seq):
         return LaneObject(None, body, f"belongs to {incarnation:016x}/{index} at {found}: it was moved or copied")
-    return LaneObject(ObjectKind(kind), body, None, wall_ms)
+    return LaneObject(ObjectKind(kind), body, None, wall_ms, pending)
 
 
 def claims_of(raw: bytes) -> tuple[int, bytes]:

@@ -4,6 +4,7 @@ The rules, and the interleaving that breaks each of them when it is left out, ar
 """
 
 import asyncio
+import itertools
 from collections.abc import AsyncIterator, Callable, Collection
 
 import structlog
@@ -123,12 +124,26 @@ class ObjectsLog:
         )
         marker = max([marker, *(segment.end for segment in segments)])  # nothing below is absent, nor a SEAL
         seqs = await places.patiently(lambda: places.seqs(lane, marker), until_ms)
-        at = max(marker, max(seqs, default=0) - WINDOW_MAX + 1)
-        for seq in [seq for seq in seqs if seq >= at]:
-            if seq != at:
-                break
-            at += 1
+        highest = max(seqs, default=0)
+        at = _first_absent(seqs, max(marker, highest - WINDOW_MAX + 1))
+        if at < highest:
+            at = _first_absent(seqs, await self._behind_deleted(lane, at, highest, until_ms))
         last = range(max(marker, at - WINDOW_MAX), at if below is None else min(at, below))
         found = await places.fetch_run(lane, last.start, len(last), until_ms)
         seals = [s for s, o in zip(last, found, strict=True) if o is not None and o.kind is ObjectKind.SEAL]
         return at, min(seals, default=None)
+
+    async def _behind_deleted(self, lane: Lane, gap: int, highest: int, until_ms: float) -> int:
+        """From where on a position can be free, by the objects behind a gap: they know what was there before them."""
+        free = gap
+        for seq, found in enumerate(await self._places.fetch_run(lane, gap + 1, highest - gap, until_ms), gap + 1):
+            if found is not None and found.kind is ObjectKind.SEAL:
+                return seq
+            if found is not None and found.pending:
+                free = max(free, seq + 1 - found.pending)
+        return free
+
+
+def _first_absent(seqs: Collection[int], start: int) -> int:
+    present = set(seqs)
+    return next(seq for seq in itertools.count(start) if seq not in present)

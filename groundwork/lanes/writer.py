@@ -18,7 +18,7 @@ from groundwork.core.errors import Damaged, LaneError, Sealed
 from groundwork.core.ids import Lane
 from groundwork.core.ports import Sink
 from groundwork.lanes.appends import Appends, Batch
-from groundwork.lanes.format import ObjectKind, decode_object, encode_object
+from groundwork.lanes.format import PENDING_LEVEL, ObjectKind, decode_object, encode_object
 from groundwork.lanes.places import WINDOW_MAX, LaneStore
 from groundwork.lanes.segments import Segments
 
@@ -35,6 +35,7 @@ class ObjectsWriter:
         self._places = places
         self._sink = sink
         self._admitted = False
+        self._level = 1
         self._appends = Appends(lane, places.clock, self._launch, limits.queue_bytes, limits.append_ms)
         self._next = 1  # the seq of the next put
         self._durable = 1  # all below are durable and went to the sink
@@ -56,9 +57,9 @@ class ObjectsWriter:
         """All below are durable and went to the sink: the end of what a reader of this live lane must find."""
         return self._durable
 
-    def admit(self) -> None:
+    def admit(self, level: int = 1) -> None:
         """The grant that names this lane has come: puts may begin."""
-        self._admitted = True
+        self._admitted, self._level = True, level
         self._appends.schedule()
 
     async def append(self, *entry: bytes | memoryview) -> int:
@@ -114,8 +115,10 @@ class ObjectsWriter:
     async def _put(self, seq: int, batch: Batch) -> None:
         places, lane = self._places, self.lane
         nonce = places.nonce()
+        pending = seq + 1 - self._durable if self._level >= PENDING_LEVEL else 0
         body = await places.heavy(
-            batch.size, lambda: encode_object(ObjectKind.DATA, lane, seq, nonce, batch.parts, batch.wall_ms)
+            batch.size,
+            lambda: encode_object(ObjectKind.DATA, lane, seq, nonce, batch.parts, batch.wall_ms, pending=pending),
         )
         found = await places.settle(places.key(lane, seq), body)
         if self._appends.failure:

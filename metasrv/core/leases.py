@@ -259,7 +259,7 @@ class LeaseBook:
         config, expected = state.config, self.expected.get(beat.node_id, ())
         # Who rests proves little. Whether one has trouble or all have is known only when all have proved themselves.
         prove = self._ticked_ms is not None and self._ticked_ms - self._doubted_ms < config.unwell_ms
-        return Grant(config.lease_ms, config.beat_ms, node.orders_revision, lanes, expected, prove)
+        return Grant(config.lease_ms, config.beat_ms, node.orders_revision, lanes, expected, prove, state.feature_level)
 
     def may_register(self, state: ClusterState, node_id: str, now_ms: float) -> bool:
         """Whether the registered incarnation was heard within a lease: for Register.heard."""

@@ -37,7 +37,7 @@ def test_a_heartbeat() -> None:
 
 def test_the_answer_to_a_heartbeat() -> None:
     """A grant, or the reason why there is none."""
-    for verdict in (Grant(3_000, 500, 42, (0, 2), (Expected(Lane("dn-2", 7, 1), (1, 5)),), True), *LeaseRefusal):
+    for verdict in (Grant(3_000, 500, 42, (0, 2), (Expected(Lane("dn-2", 7, 1), (1, 5)),), True, 2), *LeaseRefusal):
         told = verdict_to_wire(3, verdict, 5, "metasrv-1:4000")
         assert (told.beat, told.term, told.leader_address) == (3, 5, "metasrv-1:4000")
         assert verdict_from_wire(told) == verdict

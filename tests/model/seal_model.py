@@ -27,6 +27,9 @@ class SealRules(NamedTuple):
     window: bool = True  # the writer is never further than WINDOW ahead of what it acknowledged
     grant: bool = True  # nothing is acknowledged before a grant asked for after OPEN
     segment_of_acked: bool = True  # a segment holds only what was acknowledged, so a sealer may begin behind it
+    asks_behind: bool = True  # a gap is not free where an object behind it says that it was acknowledged
+    says_acked: bool = True  # an object says what was acknowledged when it was sent; False: what was sent
+    seal_says: bool = True  # no gap below a SEAL is free
 
 
 class Sealer(NamedTuple):
@@ -51,6 +54,8 @@ class Lane(NamedTuple):
     segment: int = 0  # the end of a segment: 0 before there is one, below 0 while it is on its way to the store
     sealers: tuple[Sealer, ...] = (Sealer("idle", 0), Sealer("idle", 0))
     trims: int = 2
+    said: tuple[int, ...] = ()  # by seq, `acked` when it was sent; empty for a writer of a release that does not say
+    mistakes: int = 0  # so many objects somebody may still delete by mistake
 
 
 class SealModel:
@@ -71,6 +76,7 @@ class SealModel:
             yield "meta: the lane is over", s._replace(over=True)
         yield from self._writer(s)
         yield from self._trims(s)
+        yield from self._mistakes(s)
         for i in range(len(s.sealers)):
             if s.over:
                 yield from self._sealer(s, i)
@@ -87,7 +93,9 @@ class SealModel:
         elif s.writer == "on":
             ahead = WINDOW if self._rules.window else self._seqs
             if s.sent < self._seqs and s.sent < s.acked + ahead:
-                yield f"writer: send put {s.sent}", s._replace(sent=s.sent + 1, flight=(*s.flight, (s.sent, "sent")))
+                said = s.said and (*s.said, s.acked if self._rules.says_acked else s.sent)
+                sent = s._replace(sent=s.sent + 1, flight=(*s.flight, (s.sent, "sent")), said=said)
+                yield f"writer: send put {s.sent}", sent
             for i in range(len(s.flight)):
                 yield from self._put(s, i, dict(s.objects))
             end = s.acked if self._rules.segment_of_acked else s.sent
@@ -133,6 +141,14 @@ class SealModel:
             elif kind != "E" and ended and not rules.keep_marks:
                 yield f"trim: delete mark {q}", s._replace(objects=s.objects - {(q, kind)})
 
+    @staticmethod
+    def _mistakes(s: Lane) -> Iterator[Step[Lane]]:
+        """The deletions that can be noticed: no seal is under way, and something later knows of the object."""
+        if s.mistakes and all(z.stage in ("idle", "done") for z in s.sealers):
+            known = max((q if kind == "S" else s.said[q] for q, kind in s.objects), default=0)
+            for q in range(1, min(known, s.acked)):
+                yield f"somebody: deletes {q}", s._replace(objects=s.objects - {(q, "E")}, mistakes=s.mistakes - 1)
+
     # ---------------------------------------------------------------- sealers
 
     def _sealer(self, s: Lane, i: int) -> Iterator[Step[Lane]]:
@@ -143,7 +159,7 @@ class SealModel:
             low = self._begin(s, objects)
             yield f"{name}: marker and segments say {low}", _move(s, i, "list", low)
         elif stage == "list":
-            stage, at = self._look(seq, objects)
+            stage, at = self._look(seq, objects, s.said)
             yield f"{name}: lists, will {stage} at {at}", _move(s, i, stage, at)
         elif stage == "put":
             if seq not in objects:
@@ -166,9 +182,14 @@ class SealModel:
             low += 1
         return max(low, s.segment)
 
-    def _look(self, low: int, objects: dict[int, str]) -> tuple[str, int]:
+    def _look(self, low: int, objects: dict[int, str], said: tuple[int, ...]) -> tuple[str, int]:
         """Where to put a SEAL, or where one is."""
         at = max(low, max(objects, default=0) - (WINDOW - 1 if self._rules.whole_window else 0))
+        for q, kind in objects.items():
+            if kind == "S" and self._rules.seal_says:
+                at = max(at, q)
+            elif kind == "E" and said and self._rules.asks_behind:
+                at = max(at, said[q])
         while at in objects:
             at += 1
         seals = [q for q in range(max(low, at - WINDOW), at) if objects.get(q) == "S"]

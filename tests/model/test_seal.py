@@ -52,3 +52,21 @@ def test_the_grant_is_not_what_fences_in_object_storage() -> None:
     """Put-if-absent fences by itself there: the grant keeps a late opener from working for nothing."""
     model = SealModel(SealRules(grant=False), seqs=4)
     assert search(Lane(segment=NO_SEGMENT), model.steps, model.good).broken is None
+
+
+@pytest.mark.slow
+def test_no_seal_takes_the_place_of_an_object_that_was_deleted_by_mistake() -> None:
+    """P1: the lane still ends above all that was acknowledged, so its reader misses the object and says so."""
+    model = SealModel(SealRules(), seqs=4)
+    found = search(Lane(segment=NO_SEGMENT, trims=1, said=(0,), mistakes=1), model.steps, model.good)
+    print(*report("lanes with a deleted object", found), sep="\n")
+    assert found.exhausted
+    assert found.broken is None
+
+
+@pytest.mark.parametrize("rule", ["asks_behind", "says_acked", "seal_says"])
+def test_each_rule_on_deleted_objects_is_needed(rule: str) -> None:
+    model = SealModel(SealRules()._replace(**{rule: False}), seqs=3)
+    found = search(Lane(segment=NO_SEGMENT, trims=0, said=(0,), mistakes=1), model.steps)
+    print(*report(f"without {rule}", found), sep="\n")
+    assert found.broken is not None

@@ -42,7 +42,7 @@ RELEASED = Path(__file__).with_name("formats.txt")
 COMMANDS, MESSAGES = "commands of metasrv", "messages"
 STORE_NAMES = "names of the stores"
 # What a program of the last release may be the next to read, though no operator has activated anything.
-WITHOUT_LEVEL = ("commands of the stores", STORE_NAMES, "manifests", "entries", "lanes")
+WITHOUT_LEVEL = ("commands of the stores", STORE_NAMES, "manifests", "entries")
 PROTOCOLS: typing.Sequence[Any] = (
     admin_pb2, catalog_pb2, datanode_pb2, heartbeat_pb2, nodes_pb2, raft_pb2, replica_pb2, routes_pb2, sitestore_pb2,
     types_pb2,

@@ -1,6 +1,9 @@
 """What a release writes stays readable for the one before it, until an operator says otherwise."""
 
+import struct
+
 from metasrv.core import commands
+from tests.core.storage.lane_world import LANE, World
 from tests.upgrade.formats import COMMANDS, MESSAGES, WITHOUT_LEVEL, records_of, released, written
 
 
@@ -29,6 +32,20 @@ def test_what_nobody_activates_is_as_the_last_release_wrote_it() -> None:
     """
     now, before = written(), released()
     assert {subject: now[subject] for subject in WITHOUT_LEVEL} == {name: before[name] for name in WITHOUT_LEVEL}
+
+
+async def test_lanes_are_as_the_last_release_wrote_them_until_a_higher_level_is_active() -> None:
+    """Each header has the version of that release, and nothing in the bytes that it did not use."""
+    (level, _), (version, (head, *_)) = released()[COMMANDS], released()["lanes"]
+    header, world = struct.Struct(head.removeprefix("packed ")), World()
+    writer = await world.process().open_writer(LANE, world._sink)
+    writer.admit(level)
+    await writer.append(b"row")
+    await writer.close()
+    assert await world.process().seal(LANE) == 2
+    for raw in world.bucket.objects.values():
+        assert raw[3] <= version
+        assert header.pack(*header.unpack_from(raw)) == raw[: header.size]
 
 
 def test_messages_only_grow() -> None:

@@ -3,13 +3,14 @@
 import asyncio
 import random
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
 import pytest
 
 from groundwork.core.errors import Refused
 from groundwork.core.wire import table_from_wire
+from groundwork.lanes.format import FORMAT_VERSION
 from groundwork.objects.sites import SitesStore
 from groundwork.runtime.clock import boottime_ms
 from metactl import stores
@@ -27,6 +28,7 @@ from metactl.local.cluster import Cluster
 from metactl.local.layout import Layout, LocalTiming, plan_layout, plan_stores, ports_needed
 from metactl.local.ports import PortHolder
 from metasrv.core.stores import at_risk
+from tests.upgrade.formats import released
 from tests.upgrade.hosts import Hosts
 from tests.upgrade.sources import last_release, next_release
 
@@ -172,6 +174,17 @@ def test_a_standalone_gets_the_next_release(releases: tuple[Path, Path], tmp_pat
             assert found == [[n] for n in range(number + 1)]
         alone.command("restore", backups, "--table", "t", "--as", "t_before", "--yes")
         assert run_sql(alone.address, "SELECT n FROM t_before") == [[0]]
+
+        def formats_of_lanes() -> set[int]:
+            run_sql(alone.address, "INSERT INTO t VALUES (9, 9)")
+            found = set()
+            for path in tmp_path.glob("data/**/lanes/*/*/*/0*"):
+                with suppress(FileNotFoundError):  # it was trimmed meanwhile
+                    found.add(path.read_bytes()[3])
+            return found
+
+        assert max(formats_of_lanes()) == released()["lanes"][0]
         alone.command("activate", "--yes")
+        until("its lanes have the new format, without a restart", lambda: FORMAT_VERSION in formats_of_lanes())
         with pytest.raises(DrillFailed, match=SAYS):
             start(old)

@@ -51,7 +51,7 @@ class KafkaWriter:
         """No entry appended from now on will lie below; all below were handed to the brokers."""
         return self._end + len(self._sends)
 
-    def admit(self) -> None:
+    def admit(self, level: int = 1) -> None:
         """The grant that names this lane has come: records may be sent."""
         self._admitted = True
         self._appends.schedule()

@@ -35,7 +35,8 @@ def test_a_grant_names_the_orders_revision_and_the_lanes_that_are_not_over() -> 
     world = _world()
     state, agent = world.machine.state, world.agents["dn-1"]
     world.propose(c.Failover(lanes=(Lane("dn-1", agent.incarnation, 1),)))
-    assert world.book.decide(state, agent.beat()) == Grant(3_000, 500, state.nodes["dn-1"].orders_revision, (0,))
+    grant = Grant(3_000, 500, state.nodes["dn-1"].orders_revision, (0,), feature_level=state.feature_level)
+    assert world.book.decide(state, agent.beat()) == grant
     assert state.nodes["dn-1"].orders_revision == state.revision
 
 

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 
 from groundwork.core.errors import LaneError, StoreUnavailable, Trimmed
 from groundwork.core.ids import Lane, first_token
+from groundwork.core.levels import FEATURE_LEVEL
 from groundwork.lanes.objects import ObjectsLog
 from groundwork.lanes.places import LaneLimits, SegmentSize
 from groundwork.lanes.writer import ObjectsWriter
@@ -50,7 +51,7 @@ class World:
         if self.over:  # the grant is asked for after OPEN is durable, and refused for a lane that is over
             await self.writer.close()
             return
-        self.writer.admit()
+        self.writer.admit(FEATURE_LEVEL)
         await asyncio.gather(*(self._append(self.writer, f"{n:04d}".encode() * 4) for n in range(entries)))
         await self.writer.close()
 

@@ -4,7 +4,9 @@ import asyncio
 
 import pytest
 
-from groundwork.core.errors import Sealed
+from groundwork.core.errors import Sealed, Trimmed
+from groundwork.core.levels import FEATURE_LEVEL
+from groundwork.lanes.format import ObjectKind, encode_object
 from groundwork.lanes.places import WINDOW_MAX, LaneLimits
 from tests.core.storage.lane_world import LANE, World
 
@@ -13,11 +15,22 @@ def _key(seq: int) -> str:
     return f"lanes/{LANE}/{seq:020d}"
 
 
+async def _written(objects: int) -> World:
+    """Each was acknowledged before the next one was sent, and no segment has a copy."""
+    world = World(LaneLimits())
+    writer = await world.process().open_writer(LANE, world._sink)
+    writer.admit(FEATURE_LEVEL)
+    for _ in range(objects):
+        await writer.append(b"row")
+    await writer.close()
+    return world
+
+
 async def test_p2_a_live_writer_is_out_after_the_seal() -> None:
     """P2: its next append meets the SEAL, is not acknowledged and reaches no sink; the end stays where it was."""
     world = World()
     writer = await world.process().open_writer(LANE, world._sink)
-    writer.admit()
+    writer.admit(FEATURE_LEVEL)
     assert await writer.append(b"kept") == 1
     assert await world.seal(world.process()) == 2
     with pytest.raises(Sealed):
@@ -36,7 +49,7 @@ async def test_p1_the_seal_takes_the_gap_that_a_dead_writer_left() -> None:
             await asyncio.Event().wait()  # its process dies with this put still inside
 
     writer = await world.process(gate=gate).open_writer(LANE, world._sink)
-    writer.admit()
+    writer.admit(FEATURE_LEVEL)
     appends = [asyncio.ensure_future(world._append(writer, e)) for e in (b"1", b"2", b"3")]
     await asyncio.wait(appends, timeout=0.5)
     assert _key(3) in world.bucket.objects
@@ -51,7 +64,7 @@ async def test_p1_the_seal_takes_the_trim_marker_itself_where_nothing_is_there()
     """The marker is the first seq kept, and may be absent: the lane ends there, not above."""
     world = World()
     writer = await world.process().open_writer(LANE, world._sink)
-    writer.admit()
+    writer.admit(FEATURE_LEVEL)
     for n in range(3):
         await world._append(writer, f"{n}".encode())
     await writer.close()
@@ -62,13 +75,32 @@ async def test_p1_the_seal_takes_the_trim_marker_itself_where_nothing_is_there()
 
 @pytest.mark.parametrize("behind", [WINDOW_MAX - 1, WINDOW_MAX, 2 * WINDOW_MAX])
 async def test_p1_the_seal_takes_no_gap_that_a_writer_cannot_have_left(behind: int) -> None:
-    """P1: with a whole window behind it, seq 2 was acknowledged and then deleted. Every sealer finds the same end."""
-    world = World(LaneLimits())  # no segment has a copy yet
-    writer = await world.process().open_writer(LANE, world._sink)
-    writer.admit()
-    for _ in range(2 + behind):
-        await writer.append(b"row")
-    await writer.close()
-    await world.process()._places.store.delete([_key(2)])
+    """P1: objects of an older release do not say what was acknowledged. With a whole window behind it, seq 2 was."""
+    world = await _written(1)
+    for seq in range(3, 3 + behind):
+        world.bucket.put(_key(seq), encode_object(ObjectKind.DATA, LANE, seq, bytes(16), [b"row"]))
     end = 2 if behind < WINDOW_MAX else 3 + behind
     assert [await world.process().seal(LANE) for _ in range(2)] == [end, end]
+
+
+@pytest.mark.parametrize("deleted", [[4], [1], [2, 4], [0, 1, 2, 3, 4]])
+async def test_p1_a_deleted_object_is_missed_where_a_later_one_knows_of_it(deleted: list[int]) -> None:
+    world = await _written(5)
+    await world.process()._places.store.delete([_key(seq) for seq in deleted])
+    assert [await world.process().seal(LANE) for _ in range(2)] == [6, 6]
+    with pytest.raises(Trimmed, match=f"position {max(1, deleted[0])} "):
+        _ = [chunk async for chunk in world.process().read(LANE, 1, 6)]
+
+
+async def test_p1_a_sealed_lane_keeps_its_end_when_its_last_object_is_deleted() -> None:
+    world = await _written(2)
+    assert await world.process().seal(LANE) == 3
+    await world.process()._places.store.delete([_key(2)])
+    assert await world.process().seal(LANE) == 3
+
+
+async def test_p1_the_seal_passes_a_deleted_object_and_takes_the_gap_that_the_writer_left() -> None:
+    world = await _written(2)
+    world.bucket.put(_key(4), encode_object(ObjectKind.DATA, LANE, 4, bytes(16), [b"row"], pending=2))
+    await world.process()._places.store.delete([_key(2)])
+    assert await world.process().seal(LANE) == 3

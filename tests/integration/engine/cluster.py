@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from datanode_agent.engine.engine import Engine, EngineConfig
 from groundwork.core.arrow import arrow_schema
 from groundwork.core.ids import Lane, region_id, table_of
+from groundwork.core.levels import FEATURE_LEVEL
 from groundwork.core.orders import Order, OrderKind, Orders, StayEnd
 from groundwork.core.reports import Covered, Report
 from groundwork.core.table import Column, ColumnRole, Schema, Table
@@ -75,7 +76,7 @@ class Node:
     async def start(self, lanes: int = 1) -> "Node":
         """Open its lanes, with a grant that names them."""
         await self.engine.start(self.token, lanes)
-        self.engine.admit(list(range(lanes)))
+        self.engine.admit(list(range(lanes)), FEATURE_LEVEL)
         return self
 
     @property

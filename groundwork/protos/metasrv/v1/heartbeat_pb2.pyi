@@ -158,6 +158,7 @@ class Grant(_message.Message):
     EXPECTED_FIELD_NUMBER: _builtins.int
     BEAT_MS_FIELD_NUMBER: _builtins.int
     PROVE_FIELD_NUMBER: _builtins.int
+    FEATURE_LEVEL_FIELD_NUMBER: _builtins.int
     lease_ms: _builtins.int
     """counted by the agent from its own send time of this beat"""
     assignment_revision: _builtins.int
@@ -166,6 +167,8 @@ class Grant(_message.Message):
     """beat so often from now on"""
     prove: _builtins.bool
     """something hangs at a datanode: each proves now that its lanes and the store work"""
+    feature_level: _builtins.int
+    """the one that is active: the datanode writes nothing newer; 0 counts as 1"""
     @_builtins.property
     def lanes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """indices of this incarnation's lanes that are not over"""
@@ -183,10 +186,11 @@ class Grant(_message.Message):
         expected: _abc.Iterable[Global___ExpectedRegions] | None = ...,
         beat_ms: _builtins.int = ...,
         prove: _builtins.bool = ...,
+        feature_level: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment_revision", b"assignment_revision", "beat_ms", b"beat_ms", "expected", b"expected", "lanes", b"lanes", "lease_ms", b"lease_ms", "prove", b"prove"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment_revision", b"assignment_revision", "beat_ms", b"beat_ms", "expected", b"expected", "feature_level", b"feature_level", "lanes", b"lanes", "lease_ms", b"lease_ms", "prove", b"prove"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

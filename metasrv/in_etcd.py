@@ -1,7 +1,8 @@
 """The state is in etcd, which somebody may restore from a backup. Going on from there would give out ids twice.
 
 So the leader notes in the object store how far the state has come, as an empty object with that revision in its name.
-A replica that finds less in etcd does not start. `metasrv begin-again` makes a new generation of what etcd has.
+A replica that finds less in etcd does not go on. `metasrv begin-again` makes a new generation of what etcd has.
+tests/model/etcd_model.py has the rules.
 """
 
 import asyncio
@@ -12,8 +13,9 @@ import structlog
 
 from groundwork.core.errors import AlreadyExists, BadInput
 from groundwork.core.ports import Clock, ObjectStore
-from groundwork.etcd.beginning import answering, begin_with, read_stopped
-from groundwork.etcd.node import RETRY_MS, RETRY_MS_MAX, EtcdConsensus
+from groundwork.etcd.beginning import answering, begin_with, check_stopped, read_stopped
+from groundwork.etcd.node import EtcdConsensus, Guard
+from groundwork.objects import generations
 from groundwork.raft.again import group_id
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.retry import while_unavailable
@@ -31,28 +33,29 @@ LOST = (
 )
 
 
-class GuardedEtcd(EtcdConsensus):
+def guarded_etcd(config: MetasrvConfig, machine: Machine, store: ObjectStore, clock: Clock) -> EtcdConsensus:
+    """The consensus of one replica."""
+    assert config.etcd is not None  # load() has checked it
+    group, notes = group_id(config.cluster_id, config.generation), Notes(config, machine, store, clock)
+    return EtcdConsensus(config.etcd, group, config.node_id, config.peers, machine, clock, guard=notes)
+
+
+class Notes(Guard):
     """See the module docstring."""
 
     def __init__(self, config: MetasrvConfig, machine: Machine, store: ObjectStore, clock: Clock) -> None:
-        assert config.etcd is not None  # load() has checked it
-        group = group_id(config.cluster_id, config.generation)
-        super().__init__(config.etcd, group, config.node_id, config.peers, machine, clock)
-        self._told, self._machine, self._store = config, machine, store
+        self._told, self._machine, self._store, self._clock = config, machine, store, clock
         self._applied = asyncio.Event()
         self._reached = 0
-        machine.subscribe(lambda *_: self._applied.set() if self.leadership().is_leader else None)
+        machine.subscribe(lambda *_: self._applied.set())
 
-    async def start(self) -> None:
-        """Waits for the object store, too. Raises BadInput where etcd has gone back."""
-        # This is read first: a leader may go on meanwhile, and etcd is never behind an earlier note.
-        self._reached = await while_unavailable(
-            self._clock, RETRY_MS, RETRY_MS_MAX, lambda: _reached(self._store, self._told.generation), _waits
-        )
-        await super().start()
+    async def before_reading(self) -> None:
+        """The note is read first: a leader may go on meanwhile, and etcd is never behind an earlier note."""
+        generations.check_not_over(await generations.newest(self._store, self._told.cluster_id), self._told.generation)
+        self._reached = await _reached(self._store, self._told.generation)
 
-    async def _read(self) -> None:
-        await super()._read()
+    async def after_reading(self) -> None:
+        """Raises BadInput where etcd has gone back."""
         if (revision := self._machine.state.revision) < self._reached:
             following = generation_after(self._told, self._machine)
             first = "Stop all metasrv" if revision else "If `etcd.prefix` is right, stop all metasrv"
@@ -61,18 +64,21 @@ class GuardedEtcd(EtcdConsensus):
                 f"it has {revision:,} changes of the metadata, and there were {self._reached:,}: it went back to an "
                 f"older state. {first}, and run `metasrv begin-again --generation {following}` on one host",
             )
+        if self._told.generation > 1 and not self._reached:  # only a note keeps it from beginning once more
+            await self._note()
 
-    async def _follow(self) -> None:
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(super()._follow())
-            while True:
-                await self._applied.wait()
-                self._applied.clear()
-                await while_unavailable(self._clock, NOTE_MS, 10 * NOTE_MS, self._note, _waits)
-                await self._clock.sleep(NOTE_MS)
+    async def while_leading(self) -> None:
+        """The first note comes at once: the leader before may have ended without its last one."""
+        while True:
+            self._applied.clear()
+            await while_unavailable(self._clock, NOTE_MS, 10 * NOTE_MS, self._note, _waits)
+            await self._clock.sleep(NOTE_MS)
+            await self._applied.wait()
 
     async def _note(self) -> None:
         """Any replica may do it at any time: what it has applied was committed, and only lower notes are deleted."""
+        if not self._machine.state.revision:
+            return
         folder = _folder(self._told.generation)
         key = f"{folder}{self._machine.state.revision:020d}"
         with contextlib.suppress(AlreadyExists):  # an earlier try has landed
@@ -98,17 +104,28 @@ async def begin_again(store: ObjectStore, config: MetasrvConfig, generation: int
         raise BadInput("etcd", "its metadata were exported, and go on elsewhere: see `metactl meta import`")
     if generation != (following := generation_after(config, machine)):
         raise BadInput("--generation", f"this one is {config.generation}, so the next is {following}")
-    if await _reached(store, generation):  # its marker alone may be that of a command that was interrupted
-        raise BadInput("generation", f"{generation} has run already: write that number into each metasrv.toml")
+    await _check_new(store, generation)
     ask()
-    for missed in range(found + 1, config.generation + 1):  # each leaves out the table ids that it may have given
+
+    async def take() -> None:
+        await _check_new(store, generation)  # the question may have taken long
+        await take_generation(store, config, generation)
+        for former in range(found, generation):  # a replica that has no lease by now will find the marker
+            await check_stopped(etcd, group_id(config.cluster_id, former))
+
+    for missed in range(found + 1, generation):  # each number has table ids of its own, whichever backup is used
         begin = Bootstrap(cluster_id=config.cluster_id, generation=missed, wall_ms=SystemClock().wall_ms())
         machine.apply(machine.state.revision + 1, encode(begin))
     plan = f"The cluster begins again from what etcd has. {LOST}"
     machine.apply(machine.state.revision + 1, first_command(config, generation, plan))
     group, revision = group_id(config.cluster_id, generation), machine.state.revision
-    await begin_with(etcd, group, config.node_id, machine, revision, lambda: take_generation(store, config, generation))
+    await begin_with(etcd, group, config.node_id, machine, revision, take)
     return f"Write `generation = {generation}` into each metasrv.toml, start all metasrv, and take a backup of etcd."
+
+
+async def _check_new(store: ObjectStore, generation: int) -> None:
+    if await _reached(store, generation):  # its marker alone may be that of a command that was interrupted
+        raise BadInput("generation", f"{generation} has run already: write that number into each metasrv.toml")
 
 
 def _folder(generation: int) -> str:

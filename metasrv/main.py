@@ -83,10 +83,10 @@ class Replica(Serving):
             return StoreConsensus(OwnedLog(store, clock, machine, config.cluster_id, me), config.node_id)
 
         def in_etcd(machine: StateMachine, server: SharedServer, registry: CollectorRegistry) -> Consensus:
-            from metasrv.in_etcd import GuardedEtcd  # few have one, and it takes memory
+            from metasrv.in_etcd import guarded_etcd  # few have one, and it takes memory
 
             assert isinstance(machine, Machine)
-            return GuardedEtcd(config, machine, store, clock)
+            return guarded_etcd(config, machine, store, clock)
 
         homes = {"replicas": embedded, "store": owned, "etcd": in_etcd}
         service = Service(config, clock, store, homes[config.state])

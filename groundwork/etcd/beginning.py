@@ -28,14 +28,20 @@ async def answering(config: EtcdConfig) -> EtcdConfig:
     return config
 
 
-async def read_stopped(config: EtcdConfig, cluster_id: str, machine: StateMachine) -> None:
-    """Give this machine the state of a cluster. Raises BadInput while a replica runs, StoreUnavailable."""
-    log = EtcdLog(f"{config.prefix}{cluster_id}/", machine)
+async def check_stopped(config: EtcdConfig, cluster_id: str) -> None:
+    """Raises BadInput while a replica of that cluster runs, StoreUnavailable."""
+    prefix = f"{config.prefix}{cluster_id}/"
     async with Client(config, config.endpoints[0]) as etcd:
-        found = await etcd.do(get(f"{log.prefix}replicas/", f"{log.prefix}replicas0"))
-        if running := [one.key.decode().rpartition("/")[2] for one in found.responses[0].response_range.kvs]:
-            raise BadInput("etcd", f"it has a lease of {', '.join(running)}: stop all metasrv, and wait five seconds")
-        await log.catch_up(etcd)
+        found = await etcd.do(get(f"{prefix}replicas/", f"{prefix}replicas0"))
+    if running := [one.key.decode().rpartition("/")[2] for one in found.responses[0].response_range.kvs]:
+        raise BadInput("etcd", f"it has a lease of {', '.join(running)}: stop all metasrv, and wait five seconds")
+
+
+async def read_stopped(config: EtcdConfig, cluster_id: str, machine: StateMachine) -> None:
+    """Give this machine the state of a cluster. Raises as check_stopped does."""
+    await check_stopped(config, cluster_id)
+    async with Client(config, config.endpoints[0]) as etcd:
+        await EtcdLog(f"{config.prefix}{cluster_id}/", machine).catch_up(etcd)
 
 
 async def begin_with(

@@ -7,7 +7,7 @@ So a replica that learns that it leads has applied all that was committed before
 
 import asyncio
 import os
-from collections.abc import Callable, Collection
+from collections.abc import Awaitable, Callable, Collection
 from typing import NoReturn
 
 import structlog
@@ -35,6 +35,23 @@ def exit_at_once(reason: str) -> NoReturn:
     os._exit(1)
 
 
+class Guard:
+    """What the object store knows of the state, where a restore of etcd does not reach. This one knows nothing.
+
+    A replica asks it when it starts, and in each session before it takes part. BadInput ends the replica, and after
+    StoreUnavailable it asks again.
+    """
+
+    async def before_reading(self) -> None:
+        """The replica is about to read the state."""
+
+    async def after_reading(self) -> None:
+        """Its machine has all that etcd had."""
+
+    async def while_leading(self) -> None:
+        """Runs beside a leader, and is cancelled with its term."""
+
+
 class EtcdConsensus:
     """One replica. `replicas` are the ids of all, this one included.
 
@@ -52,9 +69,10 @@ class EtcdConsensus:
         *,
         command_bytes_max: int = COMMAND_BYTES_MAX,
         fatal: Callable[[str], None] = exit_at_once,
+        guard: Guard | None = None,
     ) -> None:
         self._config, self._node_id, self._replicas = config, node_id, frozenset(replicas)
-        self._clock, self._fatal = clock, fatal
+        self._clock, self._fatal, self._guard = clock, fatal, guard or Guard()
         self._log = EtcdLog(f"{config.prefix}{cluster_id}/", machine)
         self._failed = 0  # sessions, and so many members were left
         self._turns = Turns(command_bytes_max)
@@ -65,16 +83,25 @@ class EtcdConsensus:
         self._lost_ms: float | None = 0.0  # since when etcd has told nothing; None while it does
         self._lease = 0
         self._tenure: Tenure | None = None
-        self._leading: asyncio.Task[None] | None = None
+        self._leading: list[asyncio.Task[None]] = []
         self._loop: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
         """Read the state, and join. Waits for etcd; raises BadInput where it does not let this process in, Damaged."""
+        await self._wait_for_store(self._guard.before_reading)
         await while_unavailable(
             self._clock, RETRY_MS, RETRY_MS_MAX, self._read, lambda why: log.warning("waits_for_etcd", reason=why)
         )
+        await self._wait_for_store(self._guard.after_reading)
         self._loop = asyncio.create_task(self._run(), name="etcd")
         await self._joined.wait()
+
+    async def _wait_for_store(self, ask: Callable[[], Awaitable[None]]) -> None:
+        def waits(why: str) -> None:
+            log.warning("waits_for_object_store", reason=why, means="it knows how far the state in etcd has come")
+            self._notify(Leadership(self._leadership.term, None, False, f"it waits for the object store: {why}"))
+
+        await while_unavailable(self._clock, RETRY_MS, RETRY_MS_MAX, ask, waits)
 
     async def _read(self) -> None:
         try:
@@ -198,11 +225,14 @@ class EtcdConsensus:
         # Once that is answered etcd has a leader, and no write goes to a dead one, where it would be lost.
         await etcd.do(get(self._log.leader))
         await self._end_lease(etcd)
+        await self._wait_for_store(self._guard.before_reading)  # without a lease: nobody can hand it the lead meanwhile
         self._lease, ttl_s = await etcd.grant(LEASE_S)
         await etcd.do(put(f"{self._log.prefix}replicas/{self._node_id}", b"", self._lease))
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(etcd.keep(self._lease, ttl_s))
+            await self._guard.before_reading()  # this answer counts: who begins a generation later sees the lease
             revision, leader = await self._log.catch_up(etcd)
+            await self._guard.after_reading()
             # Who led while nobody told is not known.
             self._led_until_ms = dict.fromkeys(self._replicas - {self._node_id}, self._clock.now_ms())
             self._lost_ms = None
@@ -244,7 +274,9 @@ class EtcdConsensus:
         self._notify(Leadership(leader.mod_revision, leader.value.decode(), False))
         if leader.lease == self._lease:
             self._tenure = Tenure(etcd, self._log, leader.mod_revision)
-            self._leading = tasks.create_task(self._lead(self._tenure))
+            self._leading = [
+                tasks.create_task(work) for work in (self._lead(self._tenure), self._guard.while_leading())
+            ]
 
     async def _lead(self, tenure: Tenure) -> None:
         try:
@@ -255,9 +287,9 @@ class EtcdConsensus:
             log.info("leadership_lost", term=tenure.term, means="etcd is about to tell who leads")
 
     def _end_tenure(self) -> None:
-        if self._leading is not None:
-            self._leading.cancel()
-        self._leading = self._tenure = None
+        for task in self._leading:
+            task.cancel()
+        self._leading, self._tenure = [], None
         self._turns.end()
 
     def _notify(self, leadership: Leadership) -> None:

@@ -11,7 +11,7 @@ from groundwork.protos.sitestore.v1 import sitestore_pb2_grpc as pb_grpc
 
 log = structlog.get_logger()
 ANSWER_S = 10.0
-ASKED_LAST_S = 60.0  # for so long a site that did not answer is asked last
+ASKED_LAST_S = 60.0  # for so long a site that did not answer, or lacked a piece, is asked last
 
 
 class Sources:
@@ -19,15 +19,15 @@ class Sources:
 
     def __init__(self, sites: "Mapping[str, pb_grpc.SitesAsyncStub]") -> None:
         self._sites, self._asked_first = sites, list(sites)
-        self._silent_until_s = dict.fromkeys(sites, 0.0)
+        self._last_until_s = dict.fromkeys(sites, 0.0)
 
     def spare(self, leader_id: str | None) -> None:
-        """Every writer waits for the leader: ask it last, but before a site that was silent lately."""
+        """Every writer waits for the leader: ask it last, but before a site that was of no help lately."""
         now_s = asyncio.get_running_loop().time()
-        self._asked_first.sort(key=lambda name: (now_s < self._silent_until_s[name], name == leader_id))
+        self._asked_first.sort(key=lambda name: (now_s < self._last_until_s[name], name == leader_id))
 
-    def _was_silent(self, name: str) -> None:
-        self._silent_until_s[name] = asyncio.get_running_loop().time() + ASKED_LAST_S
+    def _ask_last(self, name: str) -> None:
+        self._last_until_s[name] = asyncio.get_running_loop().time() + ASKED_LAST_S
         self._asked_first.sort(key=lambda other: other == name)
 
     async def ask(
@@ -46,7 +46,7 @@ class Sources:
                     asked.append(asyncio.create_task(self._ask(name, request)))
                 await asyncio.wait(asked, timeout=patience_s if others else None, return_when=asyncio.FIRST_COMPLETED)
                 if others and not asked[-1].done():
-                    self._was_silent(name)
+                    self._ask_last(name)
                 for task in [task for task in asked if task.done()]:
                     asked.remove(task)
                     reply = task.result()
@@ -63,8 +63,8 @@ class Sources:
             reply = await self._sites[name].Copy(request, timeout=ANSWER_S)
         except grpc.aio.AioRpcError as error:
             log.debug("copy_not_given", site=name, reason=error.details())
-            self._was_silent(name)
+            self._ask_last(name)
             return None
         if reply.lacks:  # as a witness does, which lacks the next one, too
-            self._was_silent(name)
+            self._ask_last(name)
         return reply

@@ -98,7 +98,7 @@ async def test_damage_that_another_site_meets_is_healed(tmp_path: Path) -> None:
         damage(stores, "store-1")
         damage(stores, "store-2")
         for key, body in first._machine.names.bodies():
-            first._copies._sources._was_silent("store-3")
+            first._copies._sources._ask_last("store-3")
             assert BODIES[key].endswith(await first._copies.piece(key, body, body.pieces - 1))
         await until(lambda: is_whole(stores.running["store-2"]), "it is healed")
 

@@ -118,3 +118,14 @@ async def test_a_new_witness_keeps_a_file_until_both_others_have_it_whole(
         await until(lambda: not stores.running["store-3"]._bodies.files(), "the witness has given up its file")
         assert is_whole(stores.running["store-1"])
         assert is_whole(stores.running["store-2"])
+
+
+@pytest.mark.slow
+async def test_a_witness_takes_no_silence_for_a_yes(tmp_path: Path) -> None:
+    """P1: a site may go away after it has said that it lacks nothing, and before it has read its file."""
+    async with filled(tmp_path) as stores:
+        third = stores.running["store-3"]
+        body = dict(third._machine.names.bodies())["large"]
+        assert await third._witness._may_go("large", body)
+        await stores.running.pop("store-1").stop()
+        assert not await third._witness._may_go("large", body)

@@ -18,7 +18,7 @@ import psutil
 from rich.console import Console
 
 from groundwork.core.errors import BadInput
-from groundwork.runtime.config import EtcdConfig, KafkaConfig, ObjectStoreConfig
+from groundwork.runtime.config import EtcdConfig, KafkaConfig, ObjectStoreConfig, load_config
 from metactl.context import SavedContext, called, forget_context, write_context
 from metactl.local.cluster import Cluster, ClusterFailed, is_ready
 from metactl.local.growing import check_same_log, check_same_state, may_grow, settings_of, start_from
@@ -120,12 +120,22 @@ def _layout(
     elif standalone is not None:
         cluster_id = settings_of(standalone).cluster_id
     layout = plan_layout(
-        folder, taken, timing, cluster_id=cluster_id, objects=objects, stores=stores, kafka=kafka, etcd=etcd
-    )
+        folder, taken, timing, cluster_id=cluster_id, objects=objects, stores=stores, kafka=kafka, etcd=etcd,
+        generation=1 if before is None else _generation(folder),
+    )  # fmt: skip
     return layout, LocalCluster(
         FORMAT_VERSION, layout.cluster_id, taken, timing, objects=objects, stores=stores, kafka=kafka, etcd=etcd,
         standalone=grown,
     )  # fmt: skip
+
+
+class _Replica(msgspec.Struct):
+    generation: int = 1
+
+
+def _generation(folder: Path) -> int:
+    """That which somebody wrote into the settings of a replica, as `metasrv begin-again` asks. Raises BadInput."""
+    return max((load_config(path, _Replica).generation for path in folder.glob("metasrv-?.toml")), default=1)
 
 
 def _check_from(standalone: Path, folder: Path, before: LocalCluster | None, kafka: KafkaConfig | None) -> None:

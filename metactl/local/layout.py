@@ -107,7 +107,8 @@ def ports_needed(datanode_sites: Sequence[int] = DATANODE_SITES, stores: StoreKi
 def plan_layout(folder: Path, ports: Sequence[int], timing: LocalTiming, cluster_id: str = "",
                 datanode_sites: Sequence[int] = DATANODE_SITES, tls: Callable[[str], TlsConfig] | None = None,
                 objects: ObjectStoreConfig | None = None, stores: StoreKind = "shared",
-                kafka: KafkaConfig | None = None, etcd: EtcdConfig | None = None) -> Layout:  # fmt: skip
+                kafka: KafkaConfig | None = None, etcd: EtcdConfig | None = None,
+                generation: int = 1) -> Layout:  # fmt: skip
     """Three metasrv in sites 1 to 3, datanodes of two lanes each where told, a frontend in sites 1 and 2.
 
     `tls` gives the PEM files of each member, by its name; without it all of them speak plain text on loopback.
@@ -146,6 +147,8 @@ def plan_layout(folder: Path, ports: Sequence[int], timing: LocalTiming, cluster
             "election_ms_min": timing.election_ms_min, "election_ms_max": timing.election_ms_max,
         }  # fmt: skip
         state: Toml = {} if etcd is None else {"state": "etcd", "etcd": msgspec.structs.asdict(etcd)}
+        if generation > 1:
+            state = {**state, "generation": generation}
         standby: Toml = {"warm_standby": True} if timing.warm_standby else {}  # a release before 0.2 does not know it
         add(name, "metasrv", site, listen, http, {**state, **standby, "peers": peers, "timing": clocks})
     for number, site in enumerate(datanode_sites, start=1):

@@ -12,7 +12,9 @@ from groundwork.runtime.config import EtcdConfig
 from metactl.drill.inputs import TABLE
 from metactl.drill.sql import run_sql
 from metactl.drill.waiting import until
+from metactl.local.dev import DEFAULT
 from tests.contracts.loaded import Loaded, loaded
+from tests.integration.cluster.metactl_runner import metactl
 from tests.ports import free_ports
 from tests.services import ASKED_FOR
 from tests.services.etcd import etcd_server
@@ -90,3 +92,20 @@ def test_p1_a_cluster_goes_on_from_a_backup_of_etcd_only_in_a_new_generation(tmp
             running.configure("metasrv-1", {"generation": 2, "etcd": {"endpoints": ["127.0.0.1:1", address]}})
             assert "Write `generation = 3`" in begin_again(running, 3, "--yes")
             go_on_in(running, 3, frontend)
+
+
+def test_a_local_cluster_goes_on_in_a_new_generation(tmp_path: Path) -> None:
+    """`dev up` writes all settings anew, and keeps the generation that it finds in them."""
+    config = tmp_path / DEFAULT / "metasrv-2.toml"
+    typed = [sys.executable, "-m", "metasrv.main", "begin-again", "--config", str(config), "--generation=2", "--yes"]
+
+    def up_and_down(*options: str) -> None:
+        done = metactl(tmp_path, "dev", "up", "--detach", *options)
+        metactl(tmp_path, "dev", "down")
+        assert done.returncode == 0, done.stderr
+
+    with etcd_server(tmp_path) as address:
+        up_and_down("--meta=etcd", f"--meta-endpoints={address}")
+        until("their leases have run out", lambda: subprocess.run(typed, check=False).returncode == 0)
+        config.write_text(f"generation = 2\n{config.read_text()}")
+        up_and_down()

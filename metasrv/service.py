@@ -124,7 +124,7 @@ class Service:
         """What keeps this replica from being ready, for people; "" when nothing does."""
         leader_id = self.consensus.leadership().leader_id
         if not self._tasks:
-            return "it reads its state"
+            return self.consensus.leadership().why_none or "it reads its state"
         if leader_id is None:
             needs = "a majority must be up and reach each other, and all where the cluster is new"
             return f"it hears no leader: {self.consensus.leadership().why_none or needs}"

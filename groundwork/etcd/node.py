@@ -110,8 +110,9 @@ class EtcdConsensus:
                 await self._log.catch_up(etcd)
         except StoreRefused as error:
             raise BadInput("etcd", str(error)) from error
-        except StoreUnavailable:
+        except StoreUnavailable as error:
             self._failed += 1
+            self._notify(Leadership(0, None, False, str(error)))
             raise
 
     def _member(self) -> Client:

@@ -18,7 +18,8 @@ from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import EtcdConfig
 from metasrv.core import commands
 from metasrv.core.machine import Machine
-from metasrv.in_etcd import REACHED, Notes, begin_again
+from metasrv.in_etcd import REACHED, Notes, begin_again, guarded_etcd
+from metasrv.service import Service
 from tests.integration.metasrv.world import CLUSTER, configs
 from tests.integration.raft.cluster import until
 from tests.services import ASKED_FOR
@@ -223,3 +224,19 @@ async def test_p1_generations_share_no_table_ids_where_a_number_was_skipped(stag
     await stage.restore(third)
     await stage.begin(4, 5)
     assert await stage.next_id(5) > of_fourth
+
+
+async def test_a_replica_that_starts_without_etcd_says_so(tmp_path: Path) -> None:
+    """It does not listen yet, so `metactl doctor` sends the operator to `systemctl status`, which shows this."""
+    away, clock = Stage(tmp_path, "127.0.0.1:1"), SystemClock()
+
+    def in_etcd(machine: object, *_: object) -> EtcdConsensus:
+        assert isinstance(machine, Machine)
+        return guarded_etcd(away.config, machine, away.store, clock)
+
+    service = Service(away.config, clock, away.store, in_etcd)
+    starting = asyncio.create_task(service.start())
+    await until(lambda: "etcd at 127.0.0.1:1" in service.waits_for(), "it names etcd")
+    starting.cancel()
+    await asyncio.gather(starting, return_exceptions=True)
+    await service.stop()

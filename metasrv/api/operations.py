@@ -171,6 +171,8 @@ class Admin(AdminServicer):
         state, clock, replicas = self._machine.state, self._proposer.clock, (self._peers.node_id, *self._peers.others)
         caller = Caller(request.who, request.sender.node_id, replicas, clock.wall_ms(), levels)
         plan = asked.plan(state, self._book.inventory(state, clock.now_ms()), caller)
+        if plan.command and (needs := self._proposer.why_too_new(plan.command)):
+            raise Refused("conflict", f"{needs}. After that, the plan is: {plan.sentence}")
         if request.shown and request.shown != plan_to_wire(plan, committed=False).summary:
             raise Refused("conflict", f"the plan has changed, so nothing was done. Now it is: {plan.sentence}")
         return plan

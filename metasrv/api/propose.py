@@ -32,6 +32,13 @@ class Proposer:
         state = self._machine.state
         return has_just_begun_again(state) and self.made_lost_changes < state.generation
 
+    def why_too_new(self, command: Command) -> str:
+        """The refusal of a command at which an older replica would stop (docs/decisions/0026); "" for any other."""
+        active = self._machine.state.feature_level
+        if command.feature_level > active:
+            return f"it needs feature level {command.feature_level}, and {active} is active: see `metactl activate`"
+        return ""
+
     async def propose(self, command: Command, deadline_ms: float = PROPOSE_DEADLINE_MS) -> Outcome:
         """The outcome, refused or not. Raises NotLeader, Unknown, BadInput (too large)."""
         if self.waits_for_lost_changes and self.consensus.leadership().is_leader:
@@ -40,10 +47,7 @@ class Proposer:
 
     async def propose_first(self, command: Command, deadline_ms: float = PROPOSE_DEADLINE_MS) -> Outcome:
         """As propose, for what a new generation must do before anything else."""
-        active = self._machine.state.feature_level
-        if command.feature_level > active:
-            # An older replica would stop at it (docs/decisions/0026).
-            needs = f"it needs feature level {command.feature_level}, and {active} is active: see `metactl activate`"
+        if needs := self.why_too_new(command):
             return Outcome(self._machine.state.revision, type(command).__name__, refused=needs)
         began_ms = self.clock.now_ms()
         stamped = msgspec.structs.replace(command, wall_ms=self.clock.wall_ms())

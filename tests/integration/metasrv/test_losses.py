@@ -75,3 +75,14 @@ async def test_who_waits_is_told_that_the_region_asks_again(tmp_path: Path, kind
         await _report(service, one, RegionReport.Failed(kind=kind, message="much more"))
         done = await waiting
         assert (done.exit_code, told in done.output, "not done within" in done.output) == (1, True, False), done.output
+
+
+async def test_a_dry_run_says_that_the_level_is_not_active(tmp_path: Path) -> None:
+    """It once showed a plan that was refused only after the operator had agreed to it."""
+    async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1") as one, beating(one):
+        await routes.create_table("cpu", CPU)
+        await _report(service, one, _gone("a little"))
+        service.machine.state.feature_level = 1  # as after an upgrade
+        done = await _metactl(service, "accept-loss", "1.0", "--dry-run")
+        said = " ".join(done.output.split())
+        assert (done.exit_code, "`metactl activate`" in said, "a little" in said) == (2, True, True), said

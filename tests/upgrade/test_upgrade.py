@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from groundwork.core.errors import Refused
+from groundwork.core.ids import region_id
 from groundwork.core.wire import table_from_wire
 from groundwork.lanes.format import FORMAT_VERSION
 from groundwork.objects.sites import SitesStore
@@ -20,7 +21,7 @@ from metactl.drill.lines import LineProtocol
 from metactl.drill.routing import table_serves
 from metactl.drill.silence import gaps
 from metactl.drill.single import Single
-from metactl.drill.sql import read_back, run_sql
+from metactl.drill.sql import SqlFailed, read_back, run_sql
 from metactl.drill.verify import check
 from metactl.drill.waiting import DrillFailed, go_on, until
 from metactl.drill.workload import Workload
@@ -188,3 +189,56 @@ def test_a_standalone_gets_the_next_release(releases: tuple[Path, Path], tmp_pat
         until("its lanes have the new format, without a restart", lambda: FORMAT_VERSION in formats_of_lanes())
         with pytest.raises(DrillFailed, match=SAYS):
             start(old)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_a_loss_in_the_middle_of_an_upgrade(releases: tuple[Path, Path], tmp_path: Path) -> None:
+    """P1: release 0.5 finds a damaged entry. A new datanode gives it up only by an acceptance that names it."""
+    old, new = releases
+    ports, region = PortHolder(), {"region_id": region_id(1, 0)}
+    layout = plan_layout(tmp_path / "cluster", ports.take(ports_needed(SITES)), LocalTiming(), datanode_sites=SITES)
+    client, frontend = Metasrv(layout.metasrv_addresses, layout.cluster_id), layout.member("fe-1").http
+
+    def crash(name: str) -> None:
+        cluster.kill([name])
+        cluster.spawn(name)
+        cluster.wait_ready([name])
+
+    def check_reads_only() -> None:
+        with pytest.raises(SqlFailed, match="until an operator accepts the loss"):
+            run_sql(frontend, "INSERT INTO t VALUES ('refused', 9)")
+        assert run_sql(frontend, "SELECT word FROM t ORDER BY ts") == [["before"], ["behind"]]
+
+    with closing(ports), closing(client), Hosts(layout, old) as cluster:
+        cluster.start()
+        cluster.wait_ready()
+        run_sql(frontend, "CREATE TABLE t (word STRING, ts TIMESTAMP TIME INDEX)")
+        for at, word in enumerate(("before", "damaged", "behind")):
+            run_sql(frontend, f"INSERT INTO t VALUES ('{word}', {at})")
+        (second,) = (p for p in tmp_path.rglob("lanes/*/*/*/0*") if b"damaged" in p.read_bytes())
+        second.write_bytes(second.read_bytes().replace(b"damaged", b"DAMAGED"))
+        crash(client.routes("t").routes[0].node_id)
+        until("the loss is reported", lambda: bool(client.status().stuck))
+        for site in SITES:
+            cluster.sources[site] = new
+            crash(f"dn-{site}")  # after SIGTERM it would wait a minute for the move that a leader of 0.5 plans
+            cluster.restart(f"fe-{site}")
+            cluster.restart(f"metasrv-{site}")
+            check_reads_only()
+
+        client.operate("transfer-leader", {"to": "metasrv-3"}, "ops")  # the last one of the old release
+        assert client.operate("accept-loss", region, "ops").committed
+        client.operate("transfer-leader", {"to": "metasrv-1"}, "ops")
+        until("the region asks again", lambda: bool(client.status().stuck))
+        with pytest.raises(Refused, match="metactl activate"):
+            client.operate("accept-loss", region, "ops")
+        for sources in (new, old, new):
+            cluster.upgrade(3, sources)
+        check_reads_only()
+
+        assert client.operate("activate", {}, "ops").committed
+        assert "1 damaged place" in client.operate("accept-loss", region, "ops").summary
+        until("the region serves", lambda: table_serves(lambda: client.routes("t")))
+        run_sql(frontend, "INSERT INTO t VALUES ('after', 3)")
+        assert run_sql(frontend, "SELECT word FROM t ORDER BY ts") == [["before"], ["behind"], ["after"]]

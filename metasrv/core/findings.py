@@ -143,8 +143,10 @@ def _sites(status: admin_pb2.StatusReply) -> Iterator[Finding]:
     for site, nodes in sorted(lost_sites(status).items()):
         if without or any(node.regions for node in status.nodes if node.node_id in nodes):
             fate = "not all of its regions have a new owner"
+        elif to_go := opening - status.stuck_opening:
+            fate = f"other sites open its regions, {regions_said(to_go)} to go"
         elif opening:
-            fate = f"other sites open its regions, {regions_said(opening)} to go"
+            fate = "other sites own its regions"
         else:
             fate = "other sites serve its regions"
         failed_over = all(node.status == "lost" for node in status.nodes if node.node_id in nodes)

@@ -137,6 +137,22 @@ def test_a_cluster_in_which_all_is_well() -> None:
                 "m-1 of 3 replicas",
             ],
         ),
+        (
+            {
+                "replicas": [Replica(node_id="m-1"), *(_replica(site) for site in (2, 3))],
+                "nodes": [_node(1, "lost", 0), _node(2), _node(3)],
+                "lease_ms": 3_000,
+                "regions_by_phase": {"opening": 1},
+                "stuck": [1 << 32],
+                "stuck_opening": 1,
+            },
+            [
+                "nothing can be written to region 1.0 until an operator decides",
+                "site-1 is lost: nothing there answers (dn-1), so after 3.0 s without a heartbeat it was failed over; "
+                "other sites own its regions",
+                "m-1 of 3 replicas",
+            ],
+        ),
         ({"nodes": [_node(1), _node(2, "drained", 0)]}, ["dn-2 is drained", "dn-1 is the only datanode"]),
         ({"nodes": [_node(1), _node(1)]}, ["all datanodes are in site-1"]),
         (

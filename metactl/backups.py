@@ -68,6 +68,18 @@ class LanesHere(ObjectsLog):
             yield chunk
 
 
+class WholeLanes(LanesHere):
+    """Does not take a deleted object for the end of a lane. That costs three more listings for each read."""
+
+    async def read(self, lane: Lane, start: int, end: int | None) -> AsyncIterator[Chunk]:
+        """Without an end, it reads as far as the next owner would."""
+        if end is None:
+            absent, seal = await self._find_end(lane, self._places.deadline_ms())
+            end = absent if seal is None else seal
+        async for chunk in super().read(lane, start, end):
+            yield chunk
+
+
 class StoreLogs:
     """The Logs port, by the code that datanodes replay with: it is slow to load, and few backups need it."""
 
@@ -111,6 +123,7 @@ class Surroundings(NamedTuple):
     cluster_id: str
     store: PatientStore
     lanes: LanesHere  # the log of its datanodes
+    whole_lanes: WholeLanes  # the same, for regions without an owner
     without: Callable[[str], ObjectStore]  # what is left of the object store when the store at this address is lost
     room: Callable[[], int | None]  # the bytes that are free in it; None where nobody can say. It may take seconds
     check: Callable[[], None]  # raises BadInput where the configuration names another object store by now
@@ -192,9 +205,9 @@ class World:
         try:
             await routes.ready(1000 * settings.deadline_s)
             await check_begun(patient, found.cluster_id)
-            lanes = LanesHere(store, self.clock, self.workers)
+            lanes = LanesHere(store, self.clock, self.workers), WholeLanes(store, self.clock, self.workers)
             room = partial(_room, found.object_store, settings.tls)
-            yield Surroundings(cluster, found.cluster_id, patient, lanes, partial(_without, store, found), room, check)
+            yield Surroundings(cluster, found.cluster_id, patient, *lanes, partial(_without, store, found), room, check)
         finally:
             await cluster.close()
             await routes.stop()

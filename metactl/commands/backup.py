@@ -158,7 +158,7 @@ def _taking(
         there.cluster,
         there.cluster_id,
         there.store,
-        StoreLogs(there.lanes, world.workers),
+        StoreLogs(there.whole_lanes, world.workers),
         shelf,
         traffic,
         world.clock,

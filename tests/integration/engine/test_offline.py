@@ -10,10 +10,11 @@ from datanode_agent.engine.offline import as_flushed, read_offline, sum_up
 from datanode_agent.engine.snapshots import in_files
 from groundwork.core.entry import Entry, EntryKind
 from groundwork.core.ids import region_id
+from groundwork.core.levels import FEATURE_LEVEL
 from groundwork.core.manifest import Manifest
 from groundwork.objects.manifests import newest_manifest
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
-from metactl.backups import LanesHere, StoreLogs
+from metactl.backups import StoreLogs, WholeLanes
 from tests.integration.engine.cluster import TABLE, V2, Node, R, Row
 from tests.sim.objects import Bucket
 from tests.sim.workers import InlineWorkers
@@ -154,7 +155,7 @@ async def test_a_log_that_is_kept_elsewhere_is_not_an_empty_one(bucket: Bucket) 
     await a.put(5, _rows(0, 3))
     manifest = await newest_manifest(a.store, R)
     assert manifest is not None
-    logs = StoreLogs(LanesHere(a.store, a.clock, InlineWorkers()), InlineWorkers())
+    logs = StoreLogs(WholeLanes(a.store, a.clock, InlineWorkers()), InlineWorkers())
     [found] = [found async for found in logs.flushed([manifest])]
     assert found.bodies and not found.lacks
     await a.kill()
@@ -162,3 +163,19 @@ async def test_a_log_that_is_kept_elsewhere_is_not_an_empty_one(bucket: Bucket) 
         del bucket.objects[key]
     [found] = [found async for found in logs.flushed([manifest])]
     assert not found.bodies and "in Kafka" in found.lacks
+
+
+async def test_p1_a_deleted_object_is_not_the_end_of_the_log(bucket: Bucket) -> None:
+    """P1: a backup had one of five rows, and said that it lacked nothing."""
+    a = await Node(bucket, "a", 1).start()
+    a.engine.admit([0], FEATURE_LEVEL)
+    await a.open(5)
+    for n in range(5):
+        await a.put(5, _rows(n, 1))
+    manifest = await newest_manifest(a.store, R)
+    assert manifest is not None
+    await a.kill()
+    del bucket.objects[f"lanes/{a.lane}/{2:020d}"]
+    logs = StoreLogs(WholeLanes(a.store, a.clock, InlineWorkers()), InlineWorkers())
+    [found] = [found async for found in logs.flushed([manifest])]
+    assert "position 2" in found.lacks and sum(sst.rows for sst in found.manifest.ssts) == 1

@@ -74,8 +74,7 @@ class WholeLanes(LanesHere):
     async def read(self, lane: Lane, start: int, end: int | None) -> AsyncIterator[Chunk]:
         """Without an end, it reads as far as the next owner would."""
         if end is None:
-            absent, seal = await self._find_end(lane, self._places.deadline_ms())
-            end = absent if seal is None else seal
+            end = await self.end_of(lane)
         async for chunk in super().read(lane, start, end):
             yield chunk
 

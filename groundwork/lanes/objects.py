@@ -84,8 +84,7 @@ class ObjectsLog:
     async def trim(self, lane: Lane, below: int) -> None:
         """Delete data below a position: the marker first, durably. Never beyond what exists, never OPEN or SEAL."""
         places, until_ms = self._places, self._places.deadline_ms()
-        absent, seal = await self._find_end(lane, until_ms, below)
-        end = absent if seal is None else seal
+        end = await self.end_of(lane, below)
         if below > end:
             log.warning("lane_trim_clamped", lane=str(lane), below=below, end=end)
             below = end
@@ -102,6 +101,11 @@ class ObjectsLog:
 
     async def forget(self, lanes: Collection[Lane]) -> None:
         """Nothing: OPEN, SEAL and the trim marker are what keeps a late writer out."""
+
+    async def end_of(self, lane: Lane, below: int | None = None) -> int:
+        """Where a SEAL is, or would go now. With `below`, none is looked for from there on. Raises StoreUnavailable."""
+        absent, seal = await self._find_end(lane, self._places.deadline_ms(), below)
+        return absent if seal is None else seal
 
     async def _behind_taken(self, lane: Lane, start: int, until_ms: float) -> int:
         """Where a SEAL is, or may go, as far as one read of some objects tells.

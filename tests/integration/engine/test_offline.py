@@ -10,7 +10,6 @@ from datanode_agent.engine.offline import as_flushed, read_offline, sum_up
 from datanode_agent.engine.snapshots import in_files
 from groundwork.core.entry import Entry, EntryKind
 from groundwork.core.ids import region_id
-from groundwork.core.levels import FEATURE_LEVEL
 from groundwork.core.manifest import Manifest
 from groundwork.objects.manifests import newest_manifest
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
@@ -168,7 +167,6 @@ async def test_a_log_that_is_kept_elsewhere_is_not_an_empty_one(bucket: Bucket) 
 async def test_p1_a_deleted_object_is_not_the_end_of_the_log(bucket: Bucket) -> None:
     """P1: a backup had one of five rows, and said that it lacked nothing."""
     a = await Node(bucket, "a", 1).start()
-    a.engine.admit([0], FEATURE_LEVEL)
     await a.open(5)
     for n in range(5):
         await a.put(5, _rows(n, 1))

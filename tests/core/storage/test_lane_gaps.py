@@ -104,3 +104,11 @@ async def test_p1_the_seal_passes_a_deleted_object_and_takes_the_gap_that_the_wr
     world.bucket.put(_key(4), encode_object(ObjectKind.DATA, LANE, 4, bytes(16), [b"row"], pending=2))
     await world.process()._places.store.delete([_key(2)])
     assert await world.process().seal(LANE) == 3
+
+
+async def test_p1_a_late_trim_does_not_set_the_marker_back() -> None:
+    """No object is left to say that the positions below 4 were taken."""
+    world = await _written(3)
+    await world.process().trim(LANE, 4)
+    await world.process().trim(LANE, 2)
+    assert await world.process().seal(LANE) == 4

@@ -237,8 +237,13 @@ def test_a_loss_in_the_middle_of_an_upgrade(releases: tuple[Path, Path], tmp_pat
             cluster.upgrade(3, sources)
         check_reads_only()
 
-        assert client.operate("activate", {}, "ops").committed
+        cluster.kill(["metasrv-3"])
+        with pytest.raises(Refused, match="metasrv-3 does not answer"):
+            client.operate("activate", {}, "ops")
+        assert client.operate("activate", {"without": "metasrv-3"}, "ops").committed
         assert "1 damaged place" in client.operate("accept-loss", region, "ops").summary
         until("the region serves", lambda: table_serves(lambda: client.routes("t")))
         run_sql(frontend, "INSERT INTO t VALUES ('after', 3)")
         assert run_sql(frontend, "SELECT word FROM t ORDER BY ts") == [["before"], ["behind"], ["after"]]
+        cluster.spawn("metasrv-3")
+        cluster.wait_ready(["metasrv-3"])

@@ -9,6 +9,7 @@ from typing import Annotated
 from msgspec import Meta
 
 from groundwork.core.errors import Refused
+from groundwork.core.ids import Text
 from metasrv.core.commands.command import Caller, Command, Plan, Request, operation
 from metasrv.core.inventory import Inventory
 from metasrv.core.replicated.audit import listed
@@ -23,18 +24,25 @@ class ActivateRequest(Request, frozen=True):
 
     for_administrators = True
     about_replicas = True
+    without: Annotated[Text, Meta(description="A lost replica. It can come back only with the new release.")] = ""
 
     def plan(self, state: ClusterState, inventory: Inventory, by: Caller) -> Plan:
         """Refused while a replica is away, or a replica or datanode runs an older release."""
-        active, levels = state.feature_level, {**dict.fromkeys(by.replicas, 0), **by.levels, **_levels(state)}
+        if self.without and self.without not in by.replicas:
+            raise Refused("not_found", f"there is no replica {self.without!r}: see `metactl status`")
+        if self.without in by.levels:
+            raise Refused("conflict", f"{self.without} answers, so it is not lost: leave out `--without`")
+        needed = {name: 0 for name in by.replicas if name != self.without}
+        active, levels = state.feature_level, {**needed, **by.levels, **_levels(state)}
         newest, common = max(levels.values()), min(levels.values())
         if newest <= active:
             return Plan(f"Feature level {active} is active, and nobody knows a higher one: there is nothing to do.")
         if common <= active:
             raise Refused("conflict", _why_not(levels, newest))
+        left_out = self.without and f". {self.without} does not answer, and can come back only with the new release"
         return Plan(
             f"Feature level {common} is activated in place of {active}: the cluster may use what the new release has "
-            "new, and neither a replica nor a datanode of an older release can start any more",
+            f"new, and neither a replica nor a datanode of an older release can start any more{left_out}",
             Activate(to=common),
         )
 
@@ -66,4 +74,5 @@ def _why_not(levels: Mapping[str, int], wanted: int) -> str:
         for name, level in sorted(levels.items())
         if level < wanted
     ]
-    return f"feature level {wanted} cannot be activated yet: {listed(behind)}. First run the new release there"
+    cure = "First run the new release there" + ("" if all(levels.values()) else ", or name a lost one with `--without`")
+    return f"feature level {wanted} cannot be activated yet: {listed(behind)}. {cure}"

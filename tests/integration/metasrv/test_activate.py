@@ -17,12 +17,12 @@ from tests.sim.solo import SoloConsensus
 ACTIVE, NEWER = c.FEATURE_LEVEL, c.FEATURE_LEVEL + 1
 
 
-def plan(world: World, **levels: int) -> c.Plan:
+def plan(world: World, without: str = "", **levels: int) -> c.Plan:
     """What the leader of three replicas plans, where these answer that they know those levels."""
     known = {replica.replace("_", "-"): level for replica, level in levels.items()}
     world.propose(c.Activate(to=ACTIVE))
     caller = c.Caller(replicas=("metasrv-2", "metasrv-1", "metasrv-3"), levels=known)
-    return c.ActivateRequest().plan(world.machine.state, world.book.inventory(world.machine.state, 0), caller)
+    return c.ActivateRequest(without).plan(world.machine.state, world.book.inventory(world.machine.state, 0), caller)
 
 
 def test_activation_waits_for_the_last_replica() -> None:
@@ -32,6 +32,18 @@ def test_activation_waits_for_the_last_replica() -> None:
     with pytest.raises(Refused, match="metasrv-1 does not answer"):
         plan(World(), metasrv_2=NEWER, metasrv_3=NEWER)
     assert plan(World(), metasrv_1=NEWER, metasrv_2=NEWER, metasrv_3=NEWER).command == c.Activate(to=NEWER)
+
+
+def test_an_operator_can_leave_out_a_replica_that_is_lost() -> None:
+    """He may need the new level because that site is lost. Only the one that he names is left out."""
+    planned = plan(World(), "metasrv-1", metasrv_2=NEWER, metasrv_3=NEWER)
+    assert planned.command == c.Activate(to=NEWER) and "metasrv-1 does not answer" in planned.sentence
+    with pytest.raises(Refused, match=r"yet: metasrv-3 does not answer.*`--without`"):
+        plan(World(), "metasrv-1", metasrv_2=NEWER)
+    with pytest.raises(Refused, match="metasrv-1 answers"):
+        plan(World(), "metasrv-1", metasrv_1=ACTIVE, metasrv_2=NEWER, metasrv_3=NEWER)
+    with pytest.raises(Refused, match="no replica 'dn-1'"):
+        plan(World(), "dn-1", metasrv_2=NEWER, metasrv_3=NEWER)
 
 
 def test_activation_waits_for_the_last_datanode() -> None:

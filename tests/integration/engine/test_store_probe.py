@@ -62,7 +62,8 @@ async def test_an_idle_datanode_makes_few_requests(bucket: Bucket) -> None:
     await node.kill()
 
 
-async def test_what_hangs_is_told_from_the_first_request_on(bucket: Bucket) -> None:
+@pytest.mark.parametrize("gives_up", [False, True])
+async def test_what_hangs_is_told_from_the_first_request_on(bucket: Bucket, gives_up: bool) -> None:
     """T5, T6: after a long rest, too, and also where whoever asked gives up. What works again is told at once."""
     node = await Node(bucket, "dn-1", 1, PROVING).start()
     await node.open(1)
@@ -70,7 +71,8 @@ async def test_what_hangs_is_told_from_the_first_request_on(bucket: Bucket) -> N
     node.faults.hang = True
     writing = asyncio.create_task(node.write(1, [("a", 1, 1.0)]))
     await asyncio.sleep(0.3)
-    writing.cancel()
+    if gives_up:
+        writing.cancel()
     for second in range(1, 10):
         await asyncio.sleep(1)
         beat = node.engine.heartbeat()

@@ -57,7 +57,10 @@ async def test_t23_all_replicas_restart_at_once(stage: Stage) -> None:
 @pytest.mark.long
 @told(keys=2)
 async def test_t23_datanodes_do_not_wait_on_streams_to_replicas_that_lost_power(stage: Stage) -> None:
-    """T23: such a stream looks whole for up to six seconds, by when its last word came. So several times are tried."""
+    """T23: such a stream looks whole for up to six seconds, by when its last word came. So several times are tried.
+
+    The simulated network ends it after four seconds, which is in time. So it is checked who ended it, too.
+    """
     for quarter in range(4):
         await stage.passes(ALIVE_S - stage.loop.time() % ALIVE_S + quarter * ALIVE_S / 4)
         stage.power_off(*stage.metasrvs)
@@ -69,6 +72,9 @@ async def test_t23_datanodes_do_not_wait_on_streams_to_replicas_that_lost_power(
             BEAT_S + BACK_OFF_S,
             "each datanode has a lease again",
         )
+        for host in stage.datanodes:
+            given_up = [line for line in stage.said("replica_away", host) if "the lease ran out" in line]
+            assert len(given_up) == (quarter + 1) * len(stage.metasrvs), f"{host.name} gave up: {given_up}"
 
 
 @pytest.mark.long

@@ -156,8 +156,9 @@ def _change(ctx: click.Context, name: str, typed: Mapping[str, Any], dry_run: bo
                 _show_plan(output, now)
                 click.confirm("the plan has changed meanwhile. Do it?", abort=True)
                 plan = now
-        done = client.operate(name, body, who(), shown=plan.summary if name == "accept-loss" else "")
-        if name == "accept-loss" and not done.steps:  # the answer to a repeat does not name the region
+        shown = plan.summary if OPERATIONS[name].only_as_shown else ""
+        done = client.operate(name, body, who(), shown=shown)
+        if shown and not done.steps:  # the answer to a repeat has none
             done.steps.extend(plan.steps)
         click.echo(render.as_json(done) if output == "json" else render.harmless(_said(done, name)))
         if within_ms and (done.steps or done.procedure_id):

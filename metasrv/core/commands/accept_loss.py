@@ -24,6 +24,7 @@ class AcceptLossRequest(Request, frozen=True):
     """Give up what is damaged or gone of a region, for good: it serves without that. See `explain` first."""
 
     for_administrators = True
+    only_as_shown = True
     region_id: RegionId
 
     def plan(self, state: ClusterState, inventory: Inventory, by: Caller) -> Plan:

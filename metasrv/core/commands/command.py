@@ -88,6 +88,7 @@ class Request(Struct, frozen=True, forbid_unknown_fields=True):
 
     by_hand: ClassVar[bool] = True  # else only programs ask for it
     for_administrators: ClassVar[bool] = False  # it cannot be undone
+    only_as_shown: ClassVar[bool] = False  # `metactl` has it refused unless its plan is still the one that was shown
     is_act: ClassVar[bool] = True  # and stays in the record of what operators did
     about_replicas: ClassVar[bool] = False  # its plan needs `levels` of who asks
 

@@ -64,19 +64,21 @@ class LanesHere(ObjectsLog):
         opened, *_ = await self._places.fetch_run(lane, 0, 1, self._places.deadline_ms())
         if opened is None:
             raise Trimmed(f"lane {lane} is not in the object store: if its log is in Kafka, only datanodes read it")
-        async for chunk in super().read(lane, start, end):
+        async for chunk in self._rest(lane, max(start, 1)) if end is None else super().read(lane, start, end):
             yield chunk
 
-
-class WholeLanes(LanesHere):
-    """Does not take a deleted object for the end of a lane. That costs three more listings for each read."""
-
-    async def read(self, lane: Lane, start: int, end: int | None) -> AsyncIterator[Chunk]:
-        """Without an end, it reads as far as the next owner would."""
-        if end is None:
-            end = await self.end_of(lane)
-        async for chunk in super().read(lane, start, end):
+    async def _rest(self, lane: Lane, start: int) -> AsyncIterator[Chunk]:
+        """At least as far as the next owner would read: a deleted object is not taken for the end."""
+        places = self._places
+        highest = await places.patiently(partial(places.highest, lane, start), places.deadline_ms())
+        if highest < start:
+            return
+        async for chunk in super().read(lane, start, None):
             yield chunk
+            start = chunk.position + 1
+        if start < highest:  # only the objects behind a gap can tell a deleted one from a put that is on its way
+            async for chunk in super().read(lane, start, await self.end_of(lane)):
+                yield chunk
 
 
 class StoreLogs:
@@ -122,7 +124,6 @@ class Surroundings(NamedTuple):
     cluster_id: str
     store: PatientStore
     lanes: LanesHere  # the log of its datanodes
-    whole_lanes: WholeLanes  # the same, for regions without an owner
     without: Callable[[str], ObjectStore]  # what is left of the object store when the store at this address is lost
     room: Callable[[], int | None]  # the bytes that are free in it; None where nobody can say. It may take seconds
     check: Callable[[], None]  # raises BadInput where the configuration names another object store by now
@@ -204,9 +205,9 @@ class World:
         try:
             await routes.ready(1000 * settings.deadline_s)
             await check_begun(patient, found.cluster_id)
-            lanes = LanesHere(store, self.clock, self.workers), WholeLanes(store, self.clock, self.workers)
+            lanes = LanesHere(store, self.clock, self.workers)
             room = partial(_room, found.object_store, settings.tls)
-            yield Surroundings(cluster, found.cluster_id, patient, *lanes, partial(_without, store, found), room, check)
+            yield Surroundings(cluster, found.cluster_id, patient, lanes, partial(_without, store, found), room, check)
         finally:
             await cluster.close()
             await routes.stop()

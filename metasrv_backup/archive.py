@@ -2,7 +2,7 @@
 
 No datanode takes part in it. What a region wrote behind its files comes back with the backup (restoring.py). Where it
 gets another owner, it is noted in which lane its log goes on, and that is copied as well. What was damaged in the log,
-or trimmed before it was copied, ends the copy of that lane up to the next backup, whose files have it. So there is
+or deleted before it was copied, ends the copy of that lane up to the next backup, whose files have it. So there is
 never a hole.
 """
 
@@ -108,15 +108,16 @@ class Archive:
 
     async def _read_on(self, lane: Lane, start: int) -> None:
         chunks, size = list[Chunk](), 0
-        async for chunk in self._logs.read(lane, start, None):
-            if chunk.damage is not None:
-                await self._put(lane, chunks)
-                raise Damaged(f"position {chunk.position} of lane {lane} is damaged: {chunk.damage}")
-            chunks.append(chunk)
-            size += len(chunk.body)
-            if size >= PIECE_BYTES:
-                await self._put(lane, chunks)
-                chunks, size = [], 0
+        try:
+            async for chunk in self._logs.read(lane, start, None):
+                chunks.append(_whole(lane, chunk))
+                size += len(chunk.body)
+                if size >= PIECE_BYTES:
+                    await self._put(lane, chunks)
+                    chunks, size = [], 0
+        except (Damaged, Trimmed):
+            await self._put(lane, chunks)  # what came before it
+            raise
         await self._put(lane, chunks)
 
     async def _put(self, lane: Lane, chunks: Sequence[Chunk]) -> None:
@@ -133,6 +134,13 @@ class Archive:
             await self._shelf.store.put(piece.key, body)
         if lane in self._next:  # a backup that was finished meanwhile may know that it is over
             self._next[lane] = max(self._next[lane], piece.end)
+
+
+def _whole(lane: Lane, chunk: Chunk) -> Chunk:
+    """Raises Damaged where it is not."""
+    if chunk.damage is not None:
+        raise Damaged(f"position {chunk.position} of lane {lane} is damaged: {chunk.damage}")
+    return chunk
 
 
 class End(NamedTuple):

@@ -158,7 +158,7 @@ def _taking(
         there.cluster,
         there.cluster_id,
         there.store,
-        StoreLogs(there.whole_lanes, world.workers),
+        StoreLogs(there.lanes, world.workers),
         shelf,
         traffic,
         world.clock,

@@ -18,7 +18,7 @@ from groundwork.core.errors import MetasrvError, NotFound
 from groundwork.core.manifest import Manifest
 from groundwork.objects.manifests import newest_manifest
 from groundwork.runtime.rpc import use_transport
-from metactl.backups import KeptLogs, LanesHere, StoreLogs, WholeLanes
+from metactl.backups import KeptLogs, LanesHere, StoreLogs
 from metasrv_backup.archive import Archive, KeptLog
 from metasrv_backup.cluster import RunningCluster
 from metasrv_backup.core.documents import Contents, File
@@ -131,12 +131,11 @@ class _Program:
         self._of, self._process, self._cluster, self._workers = backups, process, cluster, InlineWorkers()
         self._clock = process.clock
         source = backups.world.store_of(backups, process)
-        lanes = LanesHere(source, self._clock, self._workers)
-        self._lanes = WholeLanes(source, self._clock, self._workers)
+        self._lanes = LanesHere(source, self._clock, self._workers)
         self._source = PatientStore(source, self._clock, _nothing)
         self._shelf = Shelf(PatientStore(backups._seen(backups._bucket, process), self._clock, _nothing), "backups")
         traffic = Traffic(self._clock)
-        self._archive = Archive(cluster, self._source, lanes, self._shelf, traffic, self._clock)
+        self._archive = Archive(cluster, self._source, self._lanes, self._shelf, traffic, self._clock)
 
     async def take(self) -> None:
         """A backup; and now and then one comes back, under another name."""

@@ -325,3 +325,52 @@ async def test_a_plan_between_a_move_and_its_copy_lacks_nothing(bucket: Bucket) 
     assert found[R].bodies and not found[R].lacks
     await a.kill()
     await b.kill()
+
+
+@pytest.mark.parametrize("copied_before", [False, True])
+async def test_p1_a_deleted_object_is_not_taken_for_the_end(bucket: Bucket, copied_before: bool) -> None:
+    """P1: the copy stood still in front of it, and said all the while that everything was copied."""
+    kept = await _kept(bucket)
+    await kept.node.put(5, [("h", 3, 3.0)], S)
+    if copied_before:
+        await kept.archive.copy()
+    copied_ms, position = kept.archive.copied_ms, kept.node.info(S).lane_end
+    for value in (4.0, 5.0):
+        await kept.node.put(5, [("h", int(value), value)], S)
+    del bucket.objects[f"lanes/{kept.node.lane}/{position:020d}"]
+    await asyncio.sleep(1)
+    await kept.archive.copy()
+    assert kept.archive.copied_ms == copied_ms
+    assert f"position {position} " in kept.archive.ended[kept.node.lane]
+    assert (await kept.rows())[S] == [3.0]
+    await kept.node.engine.flush([S])
+    await kept.take()
+    await kept.node.put(5, [("h", 6, 6.0)], S)
+    await kept.archive.copy()
+    assert kept.archive.copied_ms > copied_ms
+    assert (await kept.rows())[S] == [6.0]
+    await kept.node.kill()
+
+
+async def test_a_put_that_was_overtaken_is_waited_for(bucket: Bucket) -> None:
+    """Large puts are under way side by side, so a gap alone does not say that something was deleted."""
+    kept = await _kept(bucket)
+    lane, position, lands = kept.node.lane, kept.node.info(S).lane_end, asyncio.Event()
+
+    async def gate(operation: str, key: str, when: str) -> None:
+        if (operation, key, when) == ("create", f"lanes/{lane}/{position:020d}", "before"):
+            await lands.wait()
+
+    kept.node.store.gate = gate
+    puts = []
+    for value in (3.0, 4.0):
+        puts.append(asyncio.create_task(kept.node.put(5, [("h" * (512 << 10), int(value), value)], S)))
+        await asyncio.sleep(0.1)
+    assert f"lanes/{lane}/{position + 1:020d}" in bucket.objects and not puts[0].done()
+    await kept.archive.copy()
+    assert kept.archive.copied_ms and not kept.archive.ended
+    lands.set()
+    await asyncio.gather(*puts)
+    await kept.archive.copy()
+    assert (await kept.rows())[S] == [3.0, 4.0]
+    await kept.node.kill()

@@ -13,7 +13,7 @@ from groundwork.core.ids import region_id
 from groundwork.core.manifest import Manifest
 from groundwork.objects.manifests import newest_manifest
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
-from metactl.backups import StoreLogs, WholeLanes
+from metactl.backups import LanesHere, StoreLogs
 from tests.integration.engine.cluster import TABLE, V2, Node, R, Row
 from tests.sim.objects import Bucket
 from tests.sim.workers import InlineWorkers
@@ -154,7 +154,7 @@ async def test_a_log_that_is_kept_elsewhere_is_not_an_empty_one(bucket: Bucket) 
     await a.put(5, _rows(0, 3))
     manifest = await newest_manifest(a.store, R)
     assert manifest is not None
-    logs = StoreLogs(WholeLanes(a.store, a.clock, InlineWorkers()), InlineWorkers())
+    logs = StoreLogs(LanesHere(a.store, a.clock, InlineWorkers()), InlineWorkers())
     [found] = [found async for found in logs.flushed([manifest])]
     assert found.bodies and not found.lacks
     await a.kill()
@@ -174,6 +174,6 @@ async def test_p1_a_deleted_object_is_not_the_end_of_the_log(bucket: Bucket) -> 
     assert manifest is not None
     await a.kill()
     del bucket.objects[f"lanes/{a.lane}/{2:020d}"]
-    logs = StoreLogs(WholeLanes(a.store, a.clock, InlineWorkers()), InlineWorkers())
+    logs = StoreLogs(LanesHere(a.store, a.clock, InlineWorkers()), InlineWorkers())
     [found] = [found async for found in logs.flushed([manifest])]
     assert "position 2" in found.lacks and sum(sst.rows for sst in found.manifest.ssts) == 1

@@ -18,14 +18,19 @@ from groundwork.runtime.clock import SystemClock
 from metasrv.api.propose import Proposer
 from metasrv.config import MetasrvConfig
 from metasrv.core import commands
-from metasrv.core.lost_changes import next_change
+from metasrv.core.lost_changes import for_databases, next_change
 from metasrv.core.machine import Machine
 
 log = structlog.get_logger()
 READS_AT_ONCE = 128
+CHECK_TTL = (
+    "Rows may expire by a former time to live: if one was raised, check it by SHOW CREATE DATABASE and "
+    "SHOW CREATE TABLE while the datanodes are stopped."
+)
 LOST = (
     "Lost may be what only the two other replicas had committed, in their last moment: a table that was made then, "
-    "a new name, or an operator's change. Of all other tables, the rows that the object store has stay."
+    "a new name, or an operator's change. Of all other tables, the rows that the object store has stay. "
+    f"{CHECK_TTL}"
 )
 
 
@@ -96,8 +101,8 @@ async def make_lost_changes(store: ObjectStore, machine: Machine, proposer: Prop
     Tokens go above those of the regions: the lost replicas may have restored a backup of a higher generation.
     Raises StoreUnavailable, NotLeader, Unknown.
     """
-    newer, dropped, epoch = await _read_manifests(store, machine)
-    for table_id, stored in newer.items():
+    newest, dropped, epoch = await _read_manifests(store, machine)
+    for table_id, stored in newest.items():
         while (table := machine.state.tables[table_id]).schema.version < stored.schema.version:
             once = f"lost-{machine.state.generation}-{table_id}-{table.schema.version}"  # an earlier try may still land
             outcome = await proposer.propose_first(replace(next_change(machine.state, table, stored), request_id=once))
@@ -108,6 +113,8 @@ async def make_lost_changes(store: ObjectStore, machine: Machine, proposer: Prop
                 )  # fmt: skip
                 break
             log.warning("lost_change_made_again", table=table.title, version=table.schema.version + 1)
+    for change in for_databases(machine.state, newest.values()):
+        await proposer.propose_first(change)
     # These come last: they move the next token, and from then on others may decide again.
     if epoch >= machine.state.next_token:
         await proposer.propose_first(commands.ReserveTable(newest_token=first_token(generation_of(epoch) + 1) - 1))
@@ -117,11 +124,14 @@ async def make_lost_changes(store: ObjectStore, machine: Machine, proposer: Prop
 
 
 async def _read_manifests(store: ObjectStore, machine: Machine) -> tuple[dict[int, Table], set[int], int]:
-    """By their ids: the tables that manifests have in a newer version, and those with a tombstone; the newest epoch."""
+    """By their ids: the tables as their newest manifests have them, and those with a tombstone; the newest epoch.
+
+    A manifest that is older than the state is left out. One that is as new counts: a leader may have been interrupted.
+    """
     tables = [table for table in machine.state.tables.values() if not table.dropping]
     versions = {table.table_id: table.schema.version for table in tables}
     regions = [region_id for table in tables for region_id in table.region_ids]
-    newer, dropped, epoch = dict[int, Table](), set[int](), 0
+    newest, dropped, epoch = dict[int, Table](), set[int](), 0
     for at in range(0, len(regions), READS_AT_ONCE):
         some = regions[at : at + READS_AT_ONCE]
         found = await asyncio.gather(*(newest_manifest(store, region) for region in some), return_exceptions=True)
@@ -133,8 +143,8 @@ async def _read_manifests(store: ObjectStore, machine: Machine) -> tuple[dict[in
                 raise manifest
             elif manifest is not None and manifest.tombstone:
                 dropped.add(table_id)
-            elif manifest is not None and manifest.schema.version > versions[table_id]:
-                newer[table_id], versions[table_id] = manifest.table, manifest.schema.version
+            elif manifest is not None and manifest.schema.version >= versions[table_id]:
+                newest[table_id], versions[table_id] = manifest.table, manifest.schema.version
             if isinstance(manifest, Manifest):
                 epoch = max(epoch, manifest.epoch)
-    return newer, dropped, epoch
+    return newest, dropped, epoch

@@ -19,7 +19,7 @@ from groundwork.objects import generations
 from groundwork.raft.again import group_id
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.retry import while_unavailable
-from metasrv.again import first_command, generation_after, take_generation
+from metasrv.again import CHECK_TTL, first_command, generation_after, take_generation
 from metasrv.config import MetasrvConfig
 from metasrv.core.commands import Bootstrap, encode
 from metasrv.core.machine import Machine
@@ -29,7 +29,7 @@ REACHED = "cluster/reached/"
 NOTE_MS = 1_000.0  # between two notes at least
 LOST = (
     "Lost is what was changed after that backup of etcd: new tables with their rows, new names, and operators' "
-    "changes. Of all other tables, the rows that the object store has stay."
+    f"changes. Of all other tables, the rows that the object store has stay. {CHECK_TTL}"
 )
 
 
@@ -120,7 +120,8 @@ async def begin_again(store: ObjectStore, config: MetasrvConfig, generation: int
     machine.apply(machine.state.revision + 1, first_command(config, generation, plan))
     group, revision = group_id(config.cluster_id, generation), machine.state.revision
     await begin_with(etcd, group, config.node_id, machine, revision, take)
-    return f"Write `generation = {generation}` into each metasrv.toml, start all metasrv, and take a backup of etcd."
+    then = f"Write `generation = {generation}` into each metasrv.toml, start all metasrv, and take a backup of etcd."
+    return f"{CHECK_TTL}\n{then}"
 
 
 async def _check_new(store: ObjectStore, generation: int) -> None:

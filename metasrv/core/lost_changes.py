@@ -6,7 +6,8 @@ Manifests have only the names that columns have in files, so a lost renaming is 
 name that a later column took, the renamed one gets a name that is made up.
 """
 
-from collections.abc import Sequence
+import math
+from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
@@ -41,6 +42,30 @@ def next_change(state: ClusterState, table: TableRecord, stored: Table) -> comma
         return commands.RenameColumn(name=name, database=database, column=in_the_way, to=made_up)
     inherits = not stored.own_ttl and stored.ttl_ms == state.databases[database].ttl_ms
     return commands.SetOptions(name=name, database=database, ttl_ms=None if inherits else stored.ttl_ms)
+
+
+def for_databases(state: ClusterState, stored: Iterable[Table]) -> list[commands.Command]:
+    """The commands that give each database a longer time to live again, where a manifest has inherited one.
+
+    None is shortened: it may have been raised again since. These take versions, so they come after each next_change.
+    """
+    heirs = [
+        table for one in stored
+        if not one.own_ttl and (table := state.tables[one.table_id]).own_ttl
+        and table.schema.version == one.schema.version
+    ]  # fmt: skip
+    longest = {table.database: state.databases[table.database].ttl_ms for table in heirs}
+    for table in heirs:
+        longest[table.database] = max(longest[table.database], table.ttl_ms, key=lambda ttl_ms: ttl_ms or math.inf)
+    changes: list[commands.Command] = [
+        commands.SetDatabaseOptions(name=name, ttl_ms=ttl_ms)
+        for name, ttl_ms in longest.items()
+        if ttl_ms != state.databases[name].ttl_ms
+    ]
+    for table in heirs:  # one that keeps its own gets a new version, too, so that its manifest counts only once
+        own_ms = None if table.ttl_ms == longest[table.database] else table.ttl_ms
+        changes.append(commands.SetOptions(name=table.name, database=table.database, ttl_ms=own_ms))
+    return changes
 
 
 def _in_the_way(schema: Schema, stored: Schema) -> str:

@@ -8,7 +8,7 @@ from groundwork.core.ids import region_id
 from groundwork.core.orders import OrderKind
 from groundwork.core.table import Column, ColumnRole, Table
 from metasrv.core import commands as c
-from metasrv.core.lost_changes import next_change
+from metasrv.core.lost_changes import for_databases, next_change
 from metasrv.core.replicated.orders import order_for
 from tests.core.metasrv.world import World
 
@@ -78,6 +78,31 @@ def test_a_column_that_took_a_freed_name_has_it_again(first_name: str) -> None:
         ("a_renamed_4", "int32"),
         ("a", "string"),
     ]
+
+
+@pytest.mark.parametrize(
+    ("former_ms", "lost", "then_ms"),
+    [
+        (5_000, c.SetDatabaseOptions(name="public", ttl_ms=9_000), 9_000),
+        (5_000, c.SetDatabaseOptions(name="public", ttl_ms=0), 0),
+        (5_000, c.SetDatabaseOptions(name="public", ttl_ms=1_000), 5_000),
+        (0, c.SetDatabaseOptions(name="public", ttl_ms=1_000), 0),
+        (5_000, c.SetOptions(name="cpu", ttl_ms=9_000), 5_000),
+    ],
+)
+def test_a_database_gets_only_a_longer_time_to_live_back(former_ms: int, lost: c.Command, then_ms: int) -> None:
+    """A table's own one says nothing of its database, and no manifest undoes what an operator sets afterwards."""
+    before, after = _world(), _world()
+    for world in (before, after):
+        world.propose(c.SetDatabaseOptions(name="public", ttl_ms=former_ms))
+    before.propose(lost)
+    stored, state = before.machine.state.tables[1].as_stored(), after.machine.state
+    after.propose(next_change(state, state.tables[1], stored))
+    for change in for_databases(state, [stored]):
+        assert not after.propose(change).refused
+    assert (state.databases["public"].ttl_ms, state.tables[1].ttl_ms) == (then_ms, stored.ttl_ms)
+    after.propose(c.SetDatabaseOptions(name="public", ttl_ms=500))
+    assert for_databases(state, [stored]) == []
 
 
 def test_a_seal_says_where_a_stay_of_an_older_generation_ends() -> None:

@@ -99,3 +99,32 @@ async def test_nothing_is_decided_before_the_changes_that_regions_know_are_made_
         ]
         assert service.waits_for() == ""
         assert service.machine.state.next_token == first_token(4)
+
+
+@pytest.mark.parametrize("interrupted", [False, True])
+async def test_p1_a_database_keeps_a_time_to_live_that_was_raised(tmp_path: Path, interrupted: bool) -> None:
+    """P1: one region knows of it. That saves the rows of a table whose regions do not, and of one that is made later.
+
+    A leader that was interrupted has made the lost change of the first table, and no more.
+    """
+    config = configs(tmp_path, 1)[0]
+    async with replica(config) as service, client([config.listen]) as routes:
+        await routes.ready()
+        await routes.set_database_options("public", ttl_ms=1_000)
+        async with datanode(config.listen, "dn-1"):
+            for name in ("knows", "unaware"):
+                await routes.create_table(name, CPU)
+        begun_again = begun_again_from(service)
+        knows = replace(await routes.set_options("knows", ttl_ms=9_000), own_ttl=False)  # as if by its database
+        if interrupted:
+            begun_again = begun_again_from(service)
+    region = knows.region_ids[0]
+    path = tmp_path / "objects" / manifest_key(region, 1)
+    path.parent.mkdir(parents=True)
+    path.write_bytes(encode_manifest(Manifest(region=region, version=1, epoch=1, owner="dn-1", nonce="n", table=knows)))
+    async with replica(replace(config, generation=2), begun_again) as service, client([config.listen]) as routes:
+        await routes.create_database("other")  # it waits until the generation has begun
+        async with datanode(config.listen, "dn-2"):
+            await routes.create_table("later", CPU)
+        kept = {table.name: (table.ttl_ms, table.own_ttl) for table in service.machine.state.tables.values()}
+    assert kept == dict.fromkeys(("knows", "unaware", "later"), (9_000, False))

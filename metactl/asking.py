@@ -26,6 +26,7 @@ from groundwork.protos.metasrv.v1 import (
 )
 from groundwork.runtime.config import TlsConfig
 from metactl.access_token import VARIABLE, is_of_a_token
+from metasrv.core.cures import WHY_SILENT
 
 R = TypeVar("R")
 DEADLINE_S = 10.0
@@ -125,7 +126,8 @@ class Metasrv:
                 self._waits = None
             return future.result()
         except Unknown as error:
-            raise Unreachable(f"{error}{self._hint(str(error))}") from error
+            silent = f". {WHY_SILENT}" if ": no answer" in str(error) else ""
+            raise Unreachable(f"{error}{self._hint(str(error)) or silent}") from error
         finally:
             future.cancel()
 

@@ -36,6 +36,8 @@ def status(reply: admin_pb2.StatusReply, now_s: float) -> list[Group | str]:
         found.append(f"{CLUSTER_GIVEN_UP}: `metactl doctor`")
     elif not reply.leader_id:
         found.append("no replica of metasrv leads: `metactl doctor`")
+    elif not all(r.reachable for r in reply.replicas):
+        found.append("not every replica of metasrv answers: `metactl doctor`")
     found += [
         grid(title, ["replica", "locality", "address", "role", "answers", "revision", "level"], replicas, ["revision"]),
         grid("datanodes", ["datanode", "locality", "address", "status", "silent", "regions"], datanodes,

@@ -6,6 +6,10 @@ from collections.abc import Sequence
 from groundwork.protos.metasrv.v1 import admin_pb2
 
 DEV_STATE_FILE = "cluster.json"  # `metactl dev up` keeps it beside the data_dir of each replica
+WHY_SILENT = (
+    "A replica that starts is silent while it waits for etcd or the object store: "
+    "`systemctl status metasrv` on its host, or its log, says for what"
+)
 
 
 def is_here(status: admin_pb2.StatusReply) -> bool:
@@ -26,7 +30,7 @@ def for_a_leader(status: admin_pb2.StatusReply) -> str:
     if away and is_here(status):
         start = dev_start(away)
     if not any(replica.why_no_leader for replica in status.replicas):
-        return start
+        return f"{start}. {WHY_SILENT}" if away and not is_here(status) else start
     mend = "mend what it names, as docs/troubleshooting.md says under `it hears no leader`"
     return f"{start}; also {mend}" if away else mend
 

@@ -1,13 +1,23 @@
 """What a real replica knows reaches `metactl doctor`, `metactl explain` and the dashboard."""
 
+import asyncio
 import time
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
 
 from groundwork.client.replica_calls import ReplicaCalls
+from groundwork.etcd.node import EtcdConsensus
+from groundwork.objects import open_object_store
+from groundwork.runtime.clock import SystemClock
+from groundwork.runtime.config import EtcdConfig
+from groundwork.runtime.workers import ThreadWorkers
+from metactl import views
+from metactl.asking import Metasrv, Unreachable
 from metasrv.core.cures import DEV_STATE_FILE
 from metasrv.core.findings import Finding, findings
+from metasrv.service import Service
 from tests.integration.metasrv.world import CLUSTER, CPU, configs, datanode, replica, solo
 from tests.integration.raft.cluster import until
 from tests.sim.admin import AdminClient
@@ -32,6 +42,35 @@ async def test_etcd_is_named_where_it_keeps_all_from_leading(tmp_path: Path) -> 
         first, *_ = await _found(config.listen)
     assert f"metasrv-1 says: {why}" in first.what
     assert "start the replicas" not in first.cure
+
+
+async def test_an_operator_is_led_to_why_a_replica_that_waits_for_etcd_is_silent(tmp_path: Path) -> None:
+    """So it is where he asks that replica, another one that leads, or another one that does not."""
+    other, config, _ = configs(tmp_path, 3)
+    away, clock = EtcdConfig(("127.0.0.1:1",)), SystemClock()
+    with closing(ThreadWorkers("store", 1)) as workers, closing(Metasrv([config.listen])) as silent:
+        waiting = Service(
+            config, clock, open_object_store(config.object_store, workers, None),
+            lambda machine, *_: EtcdConsensus(away, CLUSTER, config.node_id, config.peers, machine, clock),
+        )  # fmt: skip
+        starting = asyncio.create_task(waiting.start())
+        try:
+            await until(lambda: "etcd at" in waiting.waits_for(), "it waits for etcd")
+            with pytest.raises(Unreachable, match=r"waits for etcd.*systemctl status metasrv"):
+                await asyncio.to_thread(silent.status, 0.5)
+            async with replica(other) as service:
+                await until(lambda: bool(service.machine.state.cluster_id), "the cluster has begun")
+                with closing(Metasrv([other.listen])) as asked:
+                    assert "metactl doctor" in str(views.status(await asyncio.to_thread(asked.status), 0)[0])
+                assert isinstance(service.consensus, SoloConsensus)
+                for leads in (True, False):
+                    service.consensus.set_leader(leads)
+                    assert any("systemctl status metasrv" in one.cure for one in await _found(other.listen))
+        finally:
+            starting.cancel()
+            with suppress(asyncio.CancelledError):
+                await starting
+            await waiting.stop()
 
 
 async def test_a_drain_that_does_not_end_is_found(tmp_path: Path) -> None:

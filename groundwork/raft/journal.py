@@ -25,6 +25,7 @@ from zlib_ng.zlib_ng import crc32
 from groundwork.core.check import require
 from groundwork.core.errors import Damaged, ForeignCluster, NewerFormat
 from groundwork.raft import frames
+from groundwork.raft.foreign import advice
 from groundwork.raft.library import LibraryJournal
 from groundwork.runtime.disk import FULL, Disk
 
@@ -131,7 +132,7 @@ class Journal(LibraryJournal):  # type: ignore[misc]
             cluster_id, node_id = msgspec.msgpack.decode(header, type=tuple[str, str])
             raise ForeignCluster(
                 f"{self._path} belongs to replica {node_id} of cluster {cluster_id}, not to {self._node_id} of "
-                f"{self._cluster_id}: correct data_dir, node_id, cluster_id or generation. Nothing was changed"
+                f"{self._cluster_id}. Nothing was changed. {advice(cluster_id, self._cluster_id)}"
             )
         return _HEAD.size + int(length)
 

@@ -15,6 +15,7 @@ from zlib_ng.zlib_ng import crc32
 
 from groundwork.core.check import require
 from groundwork.core.errors import Damaged, ForeignCluster, NewerFormat
+from groundwork.raft.foreign import advice
 from groundwork.raft.journal import WHAT_TO_DO, DiskFull
 from groundwork.raft.library import now_s
 from groundwork.runtime.disk import FULL, Disk
@@ -149,5 +150,7 @@ def _read_header(path: Path, cluster_id: str) -> SnapshotInfo:
         raise Damaged(f"{path}: the header fails its checksum. {WHAT_TO_DO}")
     found, index, term = msgspec.msgpack.decode(header, type=tuple[str, int, int])
     if found != cluster_id:
-        raise ForeignCluster(f"{path} belongs to cluster {found}, not to {cluster_id}. Nothing was changed")
+        raise ForeignCluster(
+            f"{path} belongs to cluster {found}, not to {cluster_id}. Nothing was changed. {advice(found, cluster_id)}"
+        )
     return SnapshotInfo(index, term, path.stat().st_size)

@@ -3,7 +3,7 @@
 import os
 import shutil
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -18,6 +18,7 @@ from groundwork.core.manifest import Manifest
 from groundwork.core.ports import Chunk, Clock, LogReader, ObjectStore, Workers
 from groundwork.lanes.objects import ObjectsLog
 from groundwork.lanes.places import LaneLimits
+from groundwork.lanes.reader import read_lane
 from groundwork.objects import open_object_store
 from groundwork.objects.directory import DirectoryStore
 from groundwork.objects.generations import PREFIX, check_begun
@@ -73,9 +74,12 @@ class LanesHere(ObjectsLog):
         highest = await places.patiently(partial(places.highest, lane, start), places.deadline_ms())
         if highest < start:
             return
-        async for chunk in super().read(lane, start, None):
-            yield chunk
-            start = chunk.position + 1
+        async with aclosing(read_lane(places, lane, start, None)) as chunks:
+            async for chunk in chunks:
+                yield chunk
+                start = chunk.position + 1
+                if start > highest:  # its owner may write faster than this reads
+                    return
         if start < highest:  # only the objects behind a gap can tell a deleted one from a put that is on its way
             async for chunk in super().read(lane, start, await self.end_of(lane)):
                 yield chunk

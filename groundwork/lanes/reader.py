@@ -5,7 +5,7 @@ Where a segment holds the next objects it is read instead of them.
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator, Coroutine
+from collections.abc import AsyncGenerator, Coroutine
 
 from groundwork.core.errors import Trimmed
 from groundwork.core.ids import Lane
@@ -36,6 +36,12 @@ class _Ahead:
         found = await places.patiently(lambda: places.segments(self._lane), until_ms)
         self._segments = deque(sorted((s for s in found if s.end > self._next), key=lambda s: (s.start, -s.end)))
         return max((s.end for s in found), default=0)
+
+    async def find_last(self, at: int) -> int:
+        """The highest seq that exists, and at least `at`. Segments are used from here on."""
+        places, behind = self._places, max(at, await self.find_segments())
+        seqs = await places.patiently(lambda: places.seqs(self._lane, behind), self._until_ms())
+        return max(seqs, default=behind)
 
     async def take(self, bound: int) -> LaneObject | None:
         """The next object, None where it is absent. Those below `bound` are fetched ahead."""
@@ -74,7 +80,7 @@ class _Ahead:
         await asyncio.gather(*self._gets, return_exceptions=True)
 
 
-async def read_lane(places: LaneStore, lane: Lane, start: int, end: int | None) -> AsyncIterator[Chunk]:
+async def read_lane(places: LaneStore, lane: Lane, start: int, end: int | None) -> AsyncGenerator[Chunk, None]:
     """LogStore.read on object storage."""
     at = max(start, 1)  # OPEN is no chunk
     bound = end if end is not None else at + 1
@@ -107,8 +113,7 @@ async def read_lane(places: LaneStore, lane: Lane, start: int, end: int | None) 
             if end is None and not listed:
                 # There is more than a tail to read, perhaps: one listing says how much may be fetched ahead.
                 listed = True
-                behind = max(at, await ahead.find_segments())
-                bound = max(await places.seqs(lane, behind), default=behind) + 1
+                bound = await ahead.find_last(at) + 1
             elif end is None and at == bound:
                 # Its owner writes on, and may be as fast as somebody who reads one after the other.
                 more = min(2 * more, FEW)

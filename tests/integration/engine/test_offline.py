@@ -9,13 +9,14 @@ from datanode_agent.engine.memtable import Replayed
 from datanode_agent.engine.offline import as_flushed, read_offline, sum_up
 from datanode_agent.engine.snapshots import in_files
 from groundwork.core.entry import Entry, EntryKind
+from groundwork.core.errors import StoreUnavailable
 from groundwork.core.ids import region_id
 from groundwork.core.manifest import Manifest
 from groundwork.objects.manifests import newest_manifest
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 from metactl.backups import LanesHere, StoreLogs
 from tests.integration.engine.cluster import TABLE, V2, Node, R, Row
-from tests.sim.objects import Bucket
+from tests.sim.objects import Bucket, Faults, SimObjectStore
 from tests.sim.workers import InlineWorkers
 
 S = region_id(TABLE, 1)
@@ -177,3 +178,33 @@ async def test_p1_a_deleted_object_is_not_the_end_of_the_log(bucket: Bucket) -> 
     logs = StoreLogs(LanesHere(a.store, a.clock, InlineWorkers()), InlineWorkers())
     [found] = [found async for found in logs.flushed([manifest])]
     assert "position 2" in found.lacks and sum(sst.rows for sst in found.manifest.ssts) == 1
+
+
+@pytest.mark.parametrize("failing", range(1, 5))
+async def test_a_listing_that_fails_once_does_not_end_a_backup(bucket: Bucket, failing: int) -> None:
+    """Whichever it is: the log is read during an outage, when stores fail most."""
+    a = await Node(bucket, "a", 1).start()
+    await a.open(5)
+    for _ in range(2):
+        await a.put(5, _rows(0, 1))
+    await a.kill()
+    failing += bucket.lists
+
+    async def gate(operation: str, key: str, when: str) -> None:
+        if operation == "list" and bucket.lists == failing:
+            raise StoreUnavailable("slow down")
+
+    lanes = LanesHere(SimObjectStore(bucket, Faults(), 1, gate), a.clock, InlineWorkers())
+    assert [chunk.position async for chunk in lanes.read(a.lane, 1, None)] == [1, 2]
+
+
+async def test_a_backup_does_not_chase_an_owner_that_writes_on(bucket: Bucket) -> None:
+    """It would never end where the owner is the faster one."""
+    a = await Node(bucket, "a", 1).start()
+    await a.open(5)
+    await a.put(5, _rows(0, 1))
+    end = a.info(R).lane_end
+    async for chunk in LanesHere(a.store, a.clock, InlineWorkers()).read(a.lane, 1, None):
+        assert chunk.position < end
+        await a.put(5, _rows(0, 1))
+    await a.kill()

@@ -47,6 +47,8 @@ class Archive:
 
     def go_on_from(self, record: Record) -> None:
         """It copies on where it was, also what the files have meanwhile: who wants a moment in between needs that."""
+        if self.behind is None:  # it did not know the lanes so far
+            self.copied_ms = record.began_ms
         self.behind = record
         named = dict(record.log)
         self._leaving = self._next.keys() - named.keys() - self._leaving

@@ -26,6 +26,7 @@ from groundwork.core.ports import Clock, Workers
 from groundwork.core.table import Table
 from groundwork.objects.copying import fetch
 from groundwork.objects.manifests import newest_manifest
+from metasrv_backup.core.behind import log_starts
 from metasrv_backup.core.documents import Contents, Copy, File, KeptRegion, Record, Sum, copy_of, reusable
 from metasrv_backup.core.ports import Catalog, Cluster, Held, Logged, Logs, Settled
 from metasrv_backup.core.returning import moment
@@ -368,7 +369,7 @@ class Taking:
             copied_bytes=self._progress.bytes,
             summed=self._sums,
             incomplete=sum(bool(region.lacks) for region in contents.regions),
-            log=tuple(sorted(self._held.log.items())),
+            log=log_starts(self._held.log, contents.regions),
             clocks=self._held.clocks,
         )
 

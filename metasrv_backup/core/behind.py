@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from groundwork.core.ids import Count, Lane, generation_of
 from groundwork.core.manifest import Manifest, Stay
-from metasrv_backup.core.documents import Move
+from metasrv_backup.core.documents import KeptRegion, Move
 
 LOG = "log/"
 
@@ -67,6 +67,17 @@ def stays_of(versions: Sequence[Manifest]) -> tuple[Stay, ...]:
     earlier = (stay for manifest in versions[:-1] for stay in manifest.stays)
     ended = (replace(stay, end=stay.covered) if stay.end is None else stay for stay in earlier)
     return tuple({stay.key: stay for stay in (*ended, *versions[-1].stays)}.values())
+
+
+def log_starts(told: Mapping[Lane, int], regions: Iterable[KeptRegion]) -> tuple[tuple[Lane, Count], ...]:
+    """From where on each lane has what the files of these regions lack: as its datanode told, else by their manifests.
+
+    A datanode that did not answer may take writes all the same. Nothing comes back behind an incomplete region.
+    """
+    covered: dict[Lane, int] = {}
+    for stay in (stay for region in regions if not region.lacks for stay in region.manifest.stays if stay.end is None):
+        covered[stay.lane] = min(stay.covered, covered.get(stay.lane, stay.covered))
+    return tuple(sorted({**covered, **told}.items()))
 
 
 def behind_files(manifest: Manifest, log: Sequence[tuple[Lane, Count]], moves: Iterable[Move]) -> Manifest | None:

@@ -174,8 +174,10 @@ class Taking:
             if any(sst.key == missing for sst in manifest.ssts):
                 raise Damaged(f"{missing} is gone, and the newest manifest names it")
             try:
-                manifest, told = await self._summed(manifest, attempt <= SUMS_MAX)
-                found = KeptRegion(_with_epoch(manifest, epoch), await self._copies(manifest), told)
+                summed, told = await self._summed(manifest, attempt <= SUMS_MAX)
+                if summed.epoch > manifest.epoch:  # it has moved: its new lane would go on behind a hole
+                    continue
+                found = KeptRegion(_with_epoch(summed, epoch), await self._copies(summed), told)
             except _Gone as gone:
                 missing = str(gone)
             else:

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from groundwork.core.errors import Refused, StoreUnavailable
 from groundwork.lanes.objects import ObjectsLog
 from metasrv_backup.archive import Archive
+from metasrv_backup.core.behind import behind_files
 from metasrv_backup.core.documents import CONTENTS, FILES, MOVES, RECORDS, Record, Sum
 from metasrv_backup.core.keeping import Rule
 from metasrv_backup.following import Following
@@ -313,5 +314,33 @@ def test_a_nightly_backup_of_many_idle_regions_ends_beside_a_follower() -> None:
         world.faults.latency_ms = (1_000.0, 1_000.0)
         assert (await world.take()).regions == 80
         following.cancel()
+
+    run_sim(main())
+
+
+class Moving(World):
+    """Each region takes a write and moves, after its flush and before its owner is asked for a checksum."""
+
+    async def sum(self, region: int) -> tuple[int, Sum] | None:
+        """The Cluster port."""
+        if self.regions[region].epoch == 1:
+            self.regions[region].write()
+            await self.regions[region].move()
+        return await super().sum(region)
+
+
+def test_p1_a_move_before_the_checksum_leaves_no_hole() -> None:
+    """P1: the log went on in the lane of the new owner, and the last rows of the former one were in no file."""
+
+    async def main() -> None:
+        world = Moving(1)
+        for region in world.regions.values():
+            await region.move()
+            region.write()
+        record = await world.take()
+        for kept in (await world.shelf().contents(record)).regions:
+            behind = behind_files(kept.manifest, record.log, ())
+            assert behind is not None
+            assert behind.stays[0].covered == sum(sst.rows for sst in kept.manifest.ssts) + 1  # a position is a row
 
     run_sim(main())

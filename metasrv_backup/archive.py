@@ -41,6 +41,7 @@ class Archive:
         self._first: dict[Lane, int] = {}  # where the copy of each lane begins
         self._next: dict[Lane, int] = {}
         self._leaving: set[Lane] = set()  # the last backup does not name them: they are copied up to the next one
+        self._entered: set[Lane] = set()  # by regions since the last backup: the next one may not know of it
         self.behind: Record | None = None  # the backup that it goes on from
         self.copied_ms = 0  # everything that was written before is copied
         self.ended: dict[Lane, str] = {}  # those that cannot be copied further before the next backup, and why
@@ -50,7 +51,8 @@ class Archive:
         if self.behind is None:  # it did not know the lanes so far
             self.copied_ms = record.began_ms
         self.behind = record
-        named = dict(record.log)
+        named = {lane: at for lane, at in self._next.items() if lane in self._entered} | dict(record.log)
+        self._entered = set()
         self._leaving = self._next.keys() - named.keys() - self._leaving
         self._next = {lane: self._next.get(lane, named.get(lane, 0)) for lane in (*named, *self._leaving)}
         self._first = {lane: self._first.get(lane, start) for lane, start in self._next.items()}
@@ -77,11 +79,18 @@ class Archive:
             await self._shelf.store.put(key, encode(Moves(tuple(moves))))
         for move in moves:
             for stay in move.stays:
-                if stay.epoch > self._owners[move.region] and stay.start < self._first.get(stay.lane, stay.start + 1):
-                    self._first[stay.lane] = self._next[stay.lane] = stay.start
+                if stay.epoch > self._owners[move.region]:
+                    self._enter(stay.lane, stay.start)
         self._owners |= owners
         for region in dropped:
             del self._owners[region]
+
+    def _enter(self, lane: Lane, start: int) -> None:
+        """The log of a region goes on there."""
+        self._entered.add(lane)
+        self._leaving.discard(lane)
+        if lane not in self._next or start < self._first[lane]:
+            self._first[lane] = self._next[lane] = start
 
     async def _move(self, region: int, epoch: int) -> Move | None:
         """None where its manifest is damaged: the next backup says so."""

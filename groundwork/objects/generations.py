@@ -78,7 +78,8 @@ def check_not_over(begun: int, generation: int) -> None:
         raise BadInput(
             "generation",
             f"{begun} has begun, and this replica is of {generation}: the cluster goes on without its state. Write "
-            f"`generation = {begun}` into its configuration, and start it with an empty data_dir while the others run",
+            f"`generation = {begun}` into its configuration, move its data_dir aside, and start it with an empty "
+            "data_dir while the others run",
         )
 
 

@@ -30,7 +30,7 @@ from groundwork.runtime.extras import brought_by
 from groundwork.runtime.workers import ThreadWorkers
 from metactl.context import Settings, read_context
 from metactl.stores import room, statuses
-from metasrv_backup.archive import KeptLog
+from metasrv_backup.archive import KeptLog, NotInStore
 from metasrv_backup.cluster import RunningCluster
 from metasrv_backup.core.documents import RECORDS, Record
 from metasrv_backup.core.ports import Logged
@@ -63,18 +63,22 @@ class LanesHere(ObjectsLog):
     async def read(self, lane: Lane, start: int, end: int | None) -> AsyncIterator[Chunk]:
         """As the port has it. Raises Trimmed for a lane that was never opened in this store, too."""
         opened, *_ = await self._places.fetch_run(lane, 0, 1, self._places.deadline_ms())
+        if opened is None and not await self._highest(lane, 1):
+            raise NotInStore(f"lane {lane} is not in the object store: if its log is in Kafka, only datanodes read it")
         if opened is None:
-            raise Trimmed(f"lane {lane} is not in the object store: if its log is in Kafka, only datanodes read it")
+            raise Trimmed(f"the first object of lane {lane} was deleted, and others may be gone with it")
         async for chunk in self._rest(lane, max(start, 1)) if end is None else super().read(lane, start, end):
             yield chunk
 
+    async def _highest(self, lane: Lane, start: int) -> int:
+        return await self._places.patiently(partial(self._places.highest, lane, start), self._places.deadline_ms())
+
     async def _rest(self, lane: Lane, start: int) -> AsyncIterator[Chunk]:
         """At least as far as the next owner would read: a deleted object is not taken for the end."""
-        places = self._places
-        highest = await places.patiently(partial(places.highest, lane, start), places.deadline_ms())
+        highest = await self._highest(lane, start)
         if highest < start:
             return
-        async with aclosing(read_lane(places, lane, start, None)) as chunks:
+        async with aclosing(read_lane(self._places, lane, start, None)) as chunks:
             async for chunk in chunks:
                 yield chunk
                 start = chunk.position + 1

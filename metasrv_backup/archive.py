@@ -7,11 +7,11 @@ never a hole.
 """
 
 import secrets
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from itertools import chain
 from typing import NamedTuple
 
-from groundwork.core.errors import Damaged, Trimmed
+from groundwork.core.errors import Damaged, MetasrvError, Trimmed
 from groundwork.core.ids import Lane, table_of
 from groundwork.core.manifest import Manifest
 from groundwork.core.ports import Chunk, Clock, LogReader
@@ -26,6 +26,31 @@ from metasrv_backup.traffic import Traffic, together
 
 PIECE_BYTES = 8 << 20
 VERSIONS_MAX = 16  # of a manifest, in which a move is looked for
+
+
+class NotInStore(Trimmed):
+    """The object store has nothing of a lane, as where the log is in Kafka. Only backups protect its rows."""
+
+
+class Placement(NamedTuple):
+    """What the routes say at one moment. A backup that begins after it knows all of that."""
+
+    owners: Mapping[int, int]
+    versions: Mapping[int, int]
+
+    @classmethod
+    def of(cls, cluster: Cluster) -> "Placement":
+        """As it is now."""
+        return cls(cluster.owners(), cluster.versions())
+
+    def includes(self, later: "Placement") -> bool:
+        """Whether no region has got an owner since, and no table was made or altered."""
+        return later.owners.items() <= self.owners.items() and later.versions.items() <= self.versions.items()
+
+    def holds(self, later: "Placement") -> bool:
+        """Whether no region is on its way to an owner, either: it takes writes there before it counts as serving."""
+        away = self.owners.keys() - later.owners.keys()
+        return self.includes(later) and not any(table_of(region) in later.versions for region in away)
 
 
 class Archive:
@@ -43,14 +68,15 @@ class Archive:
         self._leaving: set[Lane] = set()  # the last backup does not name them: they are copied up to the next one
         self._entered: set[Lane] = set()  # by regions since the last backup: the next one may not know of it
         self.behind: Record | None = None  # the backup that it goes on from
+        self._known = Placement.of(cluster)  # by that backup
         self.copied_ms = 0  # everything that was written before is copied
-        self.ended: dict[Lane, str] = {}  # those that cannot be copied further before the next backup, and why
+        self.ended: dict[Lane, MetasrvError] = {}  # those that cannot be copied further before the next backup, and why
 
-    def go_on_from(self, record: Record) -> None:
+    def go_on_from(self, record: Record, known: Placement) -> None:
         """It copies on where it was, also what the files have meanwhile: who wants a moment in between needs that."""
         if self.behind is None:  # it did not know the lanes so far
             self.copied_ms = record.began_ms
-        self.behind = record
+        self.behind, self._known = record, known
         named = {lane: at for lane, at in self._next.items() if lane in self._entered} | dict(record.log)
         self._entered = set()
         self._leaving = self._next.keys() - named.keys() - self._leaving
@@ -63,8 +89,12 @@ class Archive:
         began_ms, ended = self._clock.wall_ms(), self.ended
         await self._note_moves()
         await together([self._copy(lane, start, ended) for lane, start in self._next.items() if lane not in ended])
-        if not ended and ended is self.ended:  # else a backup was finished meanwhile, and may name other lanes
+        if self.behind is None or ended is not self.ended:  # a backup that was finished meanwhile may name other lanes
+            return
+        if not ended and self._known.holds(Placement.of(self._cluster)):
             self.copied_ms = began_ms
+        elif all(isinstance(why, NotInStore) for why in ended.values()):  # nothing failed, and only the backup is sure
+            self.copied_ms = max(self.copied_ms, self.behind.began_ms)
 
     async def _note_moves(self) -> None:
         """Where the log of regions goes on that have another owner than the last time, or had before their drop."""
@@ -103,7 +133,7 @@ class Archive:
         versions = [one for one in versions if not one.tombstone]
         return Move(region, max(epoch, versions[-1].epoch), stays_of(versions)) if versions else None
 
-    async def _copy(self, lane: Lane, start: int, ended: dict[Lane, str]) -> None:
+    async def _copy(self, lane: Lane, start: int, ended: dict[Lane, MetasrvError]) -> None:
         """`ended` is that of the backup which it goes on from: the next one may have what is missing."""
         try:
             await self._read_on(lane, start)
@@ -115,7 +145,7 @@ class Archive:
             elif lane in self._leaving:
                 del self._next[lane]
             else:
-                ended[lane] = str(error)
+                ended[lane] = error
 
     async def _read_on(self, lane: Lane, start: int) -> None:
         chunks, size = list[Chunk](), 0

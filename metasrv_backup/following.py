@@ -1,10 +1,10 @@
 """One backup after the other, for ever, and the log behind the last one: what a disaster takes is a second or two."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 
 from groundwork.core.errors import BadInput, MetasrvError, StoreUnavailable
 from groundwork.core.ports import Clock
-from metasrv_backup.archive import Archive
+from metasrv_backup.archive import Archive, Placement
 from metasrv_backup.core.documents import Record
 from metasrv_backup.core.keeping import Rule, staying
 from metasrv_backup.core.ports import Cluster
@@ -41,11 +41,11 @@ class Following:
     async def _backups(self, rule: Rule, every_ms: float) -> None:
         first, thin_ms = True, self._clock.now_ms()
         while True:
-            began_ms, owners, versions = self._clock.now_ms(), self._cluster.owners(), self._cluster.versions()
+            began_ms, known = self._clock.now_ms(), Placement.of(self._cluster)
             taking = self._begin(first)
             try:
                 record = await taking.run()
-                self._archive.go_on_from(record)
+                self._archive.go_on_from(record, known)
                 self._tell(record)
                 first = False
             except MetasrvError as error:
@@ -57,7 +57,7 @@ class Following:
             if self._clock.now_ms() >= thin_ms:  # also where it failed: it may be the room that is missing
                 await self._thin(rule)
                 thin_ms = self._clock.now_ms() + THIN_MS
-            await self._rest(began_ms, began_ms + every_ms, owners, versions)
+            await self._rest(began_ms, began_ms + every_ms, known)
 
     async def _thin(self, rule: Rule) -> None:
         try:
@@ -77,18 +77,14 @@ class Following:
             if self._others == OTHERS_MAX:
                 self._told(f"somebody else follows in {self._shelf.name}, too: one is enough, and each costs as much")
 
-    async def _rest(
-        self, began_ms: float, until_ms: float, owners: Mapping[int, int], versions: Mapping[int, int]
-    ) -> None:
+    async def _rest(self, began_ms: float, until_ms: float, known: Placement) -> None:
         """Until then, or until the last backup does not know where the log of a region is, or which columns it has.
 
         So a new or altered table loses no more than others. Where that goes on for long, half of the time is rest.
         """
         now_ms = self._clock.now_ms()
         await self._clock.sleep(max(0.0, min(until_ms - now_ms, max(REST_MS, now_ms - began_ms))))
-        while (left_ms := until_ms - self._clock.now_ms()) > 0 and self._cluster.owners().items() <= owners.items():
-            if not self._cluster.versions().items() <= versions.items():
-                return
+        while (left_ms := until_ms - self._clock.now_ms()) > 0 and known.includes(Placement.of(self._cluster)):
             await self._cluster.changed(min(left_ms, LOG_MS))  # a new column wakes nobody
 
     async def _log(self) -> None:
@@ -96,7 +92,7 @@ class Following:
         while True:
             try:
                 await self._archive.copy()
-                why = "; ".join(self._archive.ended.values())
+                why = "; ".join(map(str, self._archive.ended.values()))
             except MetasrvError as error:
                 why = str(error)
             if why and why != said:

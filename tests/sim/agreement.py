@@ -54,6 +54,10 @@ class Agreement:
 
         machine.restore = checked  # type: ignore[method-assign]
 
+    def epochs(self) -> dict[int, int]:
+        """By region, as last applied anywhere."""
+        return {region: epoch for region, (_, epoch) in self._owners.items()}
+
     def begin_again(self) -> None:
         """All replicas begin again from a backup: another history follows, and the shadow joins it."""
         self._did, self._whole, self._owners, self._next_token, self._begins = {}, {}, {}, 0, True

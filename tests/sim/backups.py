@@ -19,7 +19,7 @@ from groundwork.core.manifest import Manifest
 from groundwork.objects.manifests import newest_manifest
 from groundwork.runtime.rpc import use_transport
 from metactl.backups import KeptLogs, LanesHere, StoreLogs
-from metasrv_backup.archive import Archive, KeptLog
+from metasrv_backup.archive import Archive, KeptLog, Placement
 from metasrv_backup.cluster import RunningCluster
 from metasrv_backup.core.documents import Contents, File
 from metasrv_backup.core.returning import returns
@@ -139,13 +139,13 @@ class _Program:
 
     async def take(self) -> None:
         """A backup; and now and then one comes back, under another name."""
-        of, least = self._of, self._of.told()
+        of, least, known = self._of, self._of.told(), Placement.of(self._cluster)
         taking = Taking(
             self._cluster, CLUSTER, self._source, StoreLogs(self._lanes, self._workers), self._shelf,
             Traffic(self._clock), self._clock, self._workers, _nothing, sums=False,
         )  # fmt: skip
         record = await taking.run()
-        self._archive.go_on_from(record)
+        self._archive.go_on_from(record, known)
         contents = await self._shelf.contents(record)
         of.check(f"backup {record.number}", of.kept(contents), least)
         of.taken += 1
@@ -155,8 +155,14 @@ class _Program:
             await self._restore(*of._returning)
 
     async def copy(self) -> None:
-        """The log behind the last one, and what both have together."""
+        """The log behind the last one, and what both have together: all that is called copied.
+
+        That is asked only where its routes are current, and all regions serve.
+        """
+        told, began_ms = self._of.told(), self._clock.wall_ms()
         await self._archive.copy()
+        is_current = self._cluster.owners() == self._of.world.checks.agreement.epochs()
+        is_copied = is_current and self._archive.copied_ms >= began_ms
         record = self._archive.behind
         if record is None:
             return
@@ -169,7 +175,8 @@ class _Program:
         async for logged in logs.flushed(await logs.behind(record, manifests)):
             _read(logged.manifest, logged.bodies, rows)
         self._of.logged += sum(map(len, rows.values())) - before
-        self._of.check(f"the log behind backup {record.number} up to {to_ms or 'its end'}", rows, {})
+        least = told if is_copied and to_ms is None and not record.incomplete else {}
+        self._of.check(f"the log behind backup {record.number} up to {to_ms or 'its end'}", rows, least)
 
     async def _restore(self, number: int, to_ms: int | None, least: Rows) -> None:
         """As an operator does who types the same until it is done. Half of these attempts die, at any step."""

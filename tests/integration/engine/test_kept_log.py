@@ -11,7 +11,7 @@ from groundwork.core.manifest import Manifest
 from groundwork.core.orders import OrderKind
 from groundwork.objects.manifests import newest_manifest
 from metactl.backups import KeptLogs, LanesHere
-from metasrv_backup.archive import Archive, KeptLog
+from metasrv_backup.archive import Archive, KeptLog, Placement
 from metasrv_backup.core.documents import Record
 from metasrv_backup.patience import PatientStore
 from metasrv_backup.shelf import Shelf
@@ -27,7 +27,7 @@ class Routes:
     """What a copy of the log asks metasrv: who owns what."""
 
     def __init__(self, epochs: dict[int, int]) -> None:
-        self.epochs = epochs
+        self.epochs, self.version = epochs, 1
 
     def owners(self) -> dict[int, int]:
         """By region, the epoch."""
@@ -35,7 +35,7 @@ class Routes:
 
     def versions(self) -> dict[int, int]:
         """The table is there while it has regions."""
-        return {TABLE: 1} if self.epochs else {}
+        return {TABLE: self.version} if self.epochs else {}
 
 
 class Kept:
@@ -59,7 +59,11 @@ class Kept:
         found = [await newest_manifest(self.node.store, region) for region in (R, S)]
         self.manifests = [manifest for manifest in found if manifest is not None]
         self.record = replace(self.record, number=self.record.number + 1, log=tuple(ends.items()))
-        self.archive.go_on_from(self.record)
+        self.go_on_from(self.record)
+
+    def go_on_from(self, record: Record) -> None:
+        """That backup is finished, and knows the routes as they are now."""
+        self.archive.go_on_from(record, Placement.of(self.routes))
 
     async def rows(self, to_ms: int | None = None, lacks: str = "") -> dict[int, list[float]]:
         """What each region has of the log behind that backup, and why there is no more."""
@@ -243,11 +247,11 @@ async def test_a_backup_is_finished_while_the_log_is_copied(bucket: Bucket) -> N
     _damage_newest(bucket, kept.node.lane)
     behind = ((kept.node.lane, kept.node.info(S).lane_end),)
     for finished in ([()], [(), ()], [behind]):  # what each backup names that is finished meanwhile
-        kept.archive.go_on_from(kept.record)
+        kept.go_on_from(kept.record)
         copying = asyncio.create_task(kept.archive.copy())
         await asyncio.sleep(0)  # it has chosen the lanes, and read nothing
         for log in finished:
-            kept.archive.go_on_from(replace(kept.record, log=log))
+            kept.go_on_from(replace(kept.record, log=log))
         await copying
         assert (kept.archive.ended, kept.archive.copied_ms) == ({}, 0)
     await kept.node.kill()
@@ -262,7 +266,7 @@ async def test_what_is_damaged_waits_for_the_next_backup(bucket: Bucket) -> None
     await kept.node.put(5, [("h", 5, 5.0)], S)
     await kept.archive.copy()
     assert (await kept.rows())[S] == [3.0]
-    assert "is damaged" in kept.archive.ended[kept.node.lane]
+    assert "is damaged" in str(kept.archive.ended[kept.node.lane])
     assert not kept.archive.copied_ms, "it says that everything is copied"
     await kept.node.engine.flush([S])
     await kept.take()
@@ -341,7 +345,7 @@ async def test_p1_a_deleted_object_is_not_taken_for_the_end(bucket: Bucket, copi
     await asyncio.sleep(1)
     await kept.archive.copy()
     assert kept.archive.copied_ms == copied_ms
-    assert f"position {position} " in kept.archive.ended[kept.node.lane]
+    assert f"position {position} " in str(kept.archive.ended[kept.node.lane])
     assert (await kept.rows())[S] == [3.0]
     await kept.node.engine.flush([S])
     await kept.take()
@@ -383,6 +387,6 @@ async def test_p1_nothing_counts_as_copied_while_the_first_backup_is_taken(bucke
     kept, began_ms = Kept(node, Bucket()), node.clock.wall_ms()
     await node.clock.sleep(5_000)
     await kept.archive.copy()
-    kept.archive.go_on_from(replace(kept.record, began_ms=began_ms))
+    kept.go_on_from(replace(kept.record, began_ms=began_ms))
     assert kept.archive.copied_ms == began_ms
     await node.kill()

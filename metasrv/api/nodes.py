@@ -16,7 +16,7 @@ from groundwork.core.wire import add_orders, orders_to_wire, table_to_wire
 from groundwork.protos.metasrv.v1 import nodes_pb2
 from groundwork.protos.metasrv.v1.nodes_pb2_grpc import NodesServicer, NodesStub
 from metasrv.api.batches import Batcher
-from metasrv.api.feeds import Feed, Slices
+from metasrv.api.feeds import QUIET_S, Feed, Slices
 from metasrv.api.parts import Parts
 from metasrv.api.reports import REPORTS_MAX, reports_from_wire
 from metasrv.api.state_feeds import NODE, TRIM, Key
@@ -40,6 +40,7 @@ class Nodes(NodesServicer):
     def __init__(self, parts: Parts) -> None:
         self._machine, self._proposer, self._forwarder = parts.machine, parts.proposer, parts.forwarder
         self._book, self._feeds, self._metrics = parts.book, parts.feeds, parts.metrics
+        self._one_snapshot = asyncio.Lock()
         self._skips_tokens = parts.config.state == "store"  # a standalone, once after its start
         self._reports: Batcher[reports.Report, int] = Batcher(self._commit_reports, REPORTS_MAX, REPORTS_WAITING_MAX)
         # A region is without an owner that serves until these are committed: they wait for no commit that is in flight.
@@ -65,10 +66,10 @@ class Nodes(NodesServicer):
         self._check_incarnation(node_id, incarnation)
         in_progress = self._metrics.watchers.labels("orders").track_inprogress()
         with self._feeds.orders(node_id) as feed, self._feeds.phase() as phase_s, in_progress:
-            writer = _OrdersWriter(self._machine, self._feeds.slices, node_id)
+            writer = _OrdersWriter(self._machine, self._feeds.slices, self._one_snapshot, node_id)
             while not self._feeds.closing:
-                self._check_incarnation(node_id, incarnation)
                 async for reply in writer.replies(feed):
+                    self._check_incarnation(node_id, incarnation)  # not before: a snapshot may have waited for long
                     yield reply
                 await feed.wait_quietly(phase_s)
 
@@ -177,8 +178,8 @@ class Nodes(NodesServicer):
 class _OrdersWriter:
     """What one Orders stream has sent so far, and what it sends next."""
 
-    def __init__(self, machine: Machine, slices: Slices, node_id: str) -> None:
-        self._machine, self._slices = machine, slices
+    def __init__(self, machine: Machine, slices: Slices, one_snapshot: asyncio.Lock, node_id: str) -> None:
+        self._machine, self._slices, self._one_snapshot = machine, slices, one_snapshot
         self._node_id = node_id
         self._schemas: dict[int, int] = {}  # table id -> schema version sent
         self._trims: dict[Lane, TrimOrder] = {}
@@ -190,11 +191,33 @@ class _OrdersWriter:
         """
         keys = feed.take()
         if keys is None:
+            snapshot = asyncio.create_task(self._snapshot())
+            try:
+                while not (await asyncio.wait([snapshot], timeout=QUIET_S))[0]:
+                    yield nodes_pb2.OrdersReply()  # or its datanode would give up, and lose its place
+            finally:
+                snapshot.cancel()
+            tables, reply = snapshot.result()
+        elif keys:
+            tables, reply = await self._encoded(keys)
+        else:
+            tables, reply = (), nodes_pb2.OrdersReply(revision=self._machine.state.revision)
+        some = nodes_pb2.OrdersReply()
+        for table in tables:
+            some.tables.append(table_to_wire(table))
+            if table is tables[-1] or len(some.tables) >= TABLES_IN_REPLY_MAX or some.ByteSize() >= REPLY_FULL_BYTES:
+                yield some
+                some = nodes_pb2.OrdersReply()
+        yield reply
+
+    async def _snapshot(self) -> tuple[Sequence[Table], nodes_pb2.OrdersReply]:
+        """One after the other. When a replica is lost all ask at once, and side by side each would be done last."""
+        async with self._one_snapshot:
             await self._slices.next()
+            return await self._encoded(None)
+
+    async def _encoded(self, keys: set[Key] | None) -> tuple[Sequence[Table], nodes_pb2.OrdersReply]:
         state = self._machine.state
-        if keys is not None and not keys:
-            yield nodes_pb2.OrdersReply(revision=state.revision)
-            return
         if keys is None:
             orders = orders_of(state, self._node_id)
             self._schemas.clear()
@@ -205,16 +228,11 @@ class _OrdersWriter:
             trims = trim_orders_of(state, self._node_id) if TRIM in keys or NODE in keys else []
         widened = [] if keys is None else [k for kind, k in keys if kind == "table" and k in self._schemas]
         reply = orders_to_wire(Orders(state.revision, trims=self._new_trims(trims), snapshot=keys is None))
-        tables, some = self._new_tables(orders, widened), nodes_pb2.OrdersReply()
-        for table in tables:
-            some.tables.append(table_to_wire(table))
-            if table is tables[-1] or len(some.tables) >= TABLES_IN_REPLY_MAX or some.ByteSize() >= REPLY_FULL_BYTES:
-                yield some
-                some = nodes_pb2.OrdersReply()
+        tables = self._new_tables(orders, widened)
         for start in range(0, len(orders), ORDERS_IN_SLICE):
             add_orders(reply, orders[start : start + ORDERS_IN_SLICE])
             await (self._slices.next() if keys is None else asyncio.sleep(0))  # what is new waits for nobody
-        yield reply
+        return tables, reply
 
     def _new_trims(self, trims: Sequence[TrimOrder]) -> tuple[TrimOrder, ...]:
         new = tuple(t for t in trims if self._trims.get(t.lane) != t)

@@ -1,5 +1,10 @@
 """Orders on their way to a datanode."""
 
+import asyncio
+
+import pytest
+
+from datanode_agent.agent.metasrv_link import ORDERS_SILENT_MS_MAX
 from groundwork.core.table import COLUMNS_MAX, Column, ColumnRole
 from groundwork.protos.metasrv.v1 import nodes_pb2
 from metasrv.api.feeds import Feed, Slices
@@ -7,6 +12,7 @@ from metasrv.api.nodes import _OrdersWriter
 from metasrv.api.state_feeds import Key
 from metasrv.core import commands as c
 from tests.core.metasrv.world import COLUMNS, World, lane_of
+from tests.sim.clock import run_sim
 
 MESSAGE_BYTES = 6 << 20  # a connection takes ten times as much
 
@@ -24,10 +30,32 @@ async def test_a_datanode_with_many_wide_tables_gets_its_orders() -> None:
         assert not world.propose(command).refused
     known: set[int] = set()
     sizes, last = [], nodes_pb2.OrdersReply()
-    async for reply in _OrdersWriter(world.machine, Slices(), "dn-1").replies(Feed[Key]()):
+    async for reply in _OrdersWriter(world.machine, Slices(), asyncio.Lock(), "dn-1").replies(Feed[Key]()):
         assert {order.table_id for order in reply.orders} <= known, "schemas come first"
         known |= {table.table_id for table in reply.tables}
         sizes.append(reply.ByteSize())
         last = reply
     assert (last.snapshot, len(last.orders), len(known)) == (True, 21, 21)
     assert max(sizes) < MESSAGE_BYTES < sum(sizes)
+
+
+def test_who_waits_for_a_snapshot_hears_that_the_stream_lives() -> None:
+    """Hundreds that asked at once gave up and asked again. A wait names no revision, or a lease would count."""
+
+    async def main() -> None:
+        machine, slices, one_snapshot = World().machine, Slices(), asyncio.Lock()
+        machine.state.revision += 1
+        stalled, left, patient = (
+            _OrdersWriter(machine, slices, one_snapshot, f"dn-{n}").replies(Feed[Key]()) for n in range(3)
+        )
+        async with one_snapshot:  # those who came before them
+            for replies in (stalled, left, *[patient] * 10):
+                async with asyncio.timeout(ORDERS_SILENT_MS_MAX / 2_000):
+                    assert not (await anext(replies)).ListFields()
+            with pytest.raises(TimeoutError):
+                async with asyncio.timeout(0.1):
+                    await anext(left)
+        assert (await anext(patient)).snapshot, "a datanode that does not read, or has left, holds up the others"
+        assert (await anext(stalled)).snapshot
+
+    run_sim(main())

@@ -69,7 +69,7 @@ class Nodes(NodesServicer):
             writer = _OrdersWriter(self._machine, self._feeds.slices, self._one_snapshot, node_id)
             while not self._feeds.closing:
                 async for reply in writer.replies(feed):
-                    self._check_incarnation(node_id, incarnation)  # not before: a snapshot may have waited for long
+                    self._check_incarnation(node_id, incarnation)  # it may have registered again while it waited
                     yield reply
                 await feed.wait_quietly(phase_s)
 
@@ -211,7 +211,7 @@ class _OrdersWriter:
         yield reply
 
     async def _snapshot(self) -> tuple[Sequence[Table], nodes_pb2.OrdersReply]:
-        """One after the other. When a replica is lost all ask at once, and side by side each would be done last."""
+        """Snapshots are made one at a time. If hundreds were made side by side, each would take as long as all."""
         async with self._one_snapshot:
             await self._slices.next()
             return await self._encoded(None)

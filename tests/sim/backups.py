@@ -142,7 +142,7 @@ class _Program:
         of, least, known = self._of, self._of.told(), Placement.of(self._cluster)
         taking = Taking(
             self._cluster, CLUSTER, self._source, StoreLogs(self._lanes, self._workers), self._shelf,
-            Traffic(self._clock), self._clock, self._workers, _nothing, sums=False,
+            Traffic(self._clock), self._clock, self._workers, _nothing, sums=of.world.seed % 2 == 0,
         )  # fmt: skip
         record = await taking.run()
         self._archive.go_on_from(record, known)

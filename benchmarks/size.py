@@ -31,21 +31,13 @@ import grpc.aio
 import structlog
 import uvloop
 
+from benchmarks.datanodes import CLUSTER, LEASE_MS, Datanode, streams_opened
 from benchmarks.leader import idle
-from benchmarks.state_memory import LANES, cluster, serve
-from datanode_agent.agent.beating import HeartbeatResult
-from datanode_agent.agent.heartbeat import Heartbeats
-from datanode_agent.agent.metasrv_link import MetasrvLink
-from groundwork.core.heartbeat import Heartbeat, LaneHealth
-from groundwork.core.orders import Orders
-from groundwork.core.reports import Report, Serving
-from groundwork.core.wire import orders_from_wire
-from groundwork.protos.metasrv.v1 import nodes_pb2, routes_pb2, types_pb2
-from groundwork.protos.metasrv.v1.nodes_pb2_grpc import NodesStub
+from benchmarks.state_memory import cluster, serve
+from groundwork.protos.metasrv.v1 import routes_pb2, types_pb2
 from groundwork.protos.metasrv.v1.routes_pb2_grpc import RoutesStub
 from groundwork.raft.again import begin_with
 from groundwork.runtime.calls import plain_calls
-from groundwork.runtime.clock import SystemClock
 from metactl.asking import Metasrv
 from metactl.drill import waiting
 from metactl.local.layout import Toml, to_toml
@@ -57,10 +49,7 @@ from metasrv.growth import FIRST_INDEX
 from metasrv.main import GARBAGE_OBJECTS, raft_config
 from tests.programs import running
 
-CLUSTER = "51" * 16
 LOST = 10
-LEASE_MS = 600_000  # one process takes its time to be so many datanodes
-AT_ONCE = 50  # begin
 AGAIN_S = 0.1  # where a stream broke
 REST_S, PATIENCE_S = 10.0, 300.0
 PROBE = """
@@ -73,67 +62,6 @@ while not longest_s or not select.select([sys.stdin], [], [], 0.05)[0]:
     longest_s = max(longest_s, time.perf_counter() - began)
 print(longest_s)
 """
-
-
-class Beats(Heartbeats):
-    """Of a host of its own: hosts began at different times, and so their heartbeats do not come at one instant."""
-
-    async def _beat_on(self) -> None:
-        await asyncio.sleep(random.uniform(0, self._beating.every_s))
-        while self._beating.enrolled is not None:
-            self.beat(self._beating.enrolled)
-            await asyncio.sleep(self._beating.every_s)
-
-
-class Datanode:
-    """Beats, and follows its orders. It opens a region at once, since it has no rows."""
-
-    def __init__(self, address: str, node_id: str, incarnation: int, beat_ms: int) -> None:
-        """It has been there since before the leader was started."""
-        self._who = (node_id, incarnation)
-        self._beats = Beats([address], None, CLUSTER, self._heard)
-        self._link = MetasrvLink((address,), None, CLUSTER, node_id, SystemClock())
-        self._stub = NodesStub(plain_calls(address, None))
-        lanes = tuple(LaneHealth(n, True, 0) for n in range(LANES))
-        self._lease = self._beats.enrol(incarnation, LEASE_MS, beat_ms, lambda: Heartbeat(*self._who, lanes))
-        self._opened: dict[int, int] | None = None  # epochs by region; None until it was told which it has
-
-    @property
-    def serves(self) -> bool:
-        """Whether it may: it has its orders, and a lease."""
-        return self._opened is not None and self._lease.valid()
-
-    async def died(self) -> None:
-        """Its host tells metasrv."""
-        await self._link.release(self._who[1], "benchmark", PATIENCE_S * 1000)
-
-    async def run(self) -> None:
-        """Until it is cancelled, which is its death."""
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self._beats.run())
-            group.create_task(self._follow())
-
-    def _heard(self, _: HeartbeatResult) -> None:
-        """The lease keeps itself."""
-
-    async def _follow(self) -> None:
-        request = nodes_pb2.OrdersRequest(sender=self._link.sender(self._who[1]))
-        while True:
-            with contextlib.suppress(grpc.aio.AioRpcError):
-                async for reply in self._stub.Orders(request):
-                    await self._obey(orders_from_wire(reply))
-            await asyncio.sleep(AGAIN_S)
-
-    async def _obey(self, orders: Orders) -> None:
-        self._lease.applied(orders.revision)
-        had, wanted = self._opened or {}, {order.region_id: order.epoch for order in orders.orders}
-        opened: list[Report] = [
-            Serving(*self._who, region, epoch) for region, epoch in wanted.items() if had.get(region) != epoch
-        ]
-        if opened and self._opened is not None:
-            await self._link.report(self._who[1], opened)
-        if orders.snapshot or self._opened is not None:
-            self._opened = {**had, **wanted}
 
 
 class Watcher:
@@ -246,16 +174,16 @@ async def measure(leader: Leader, state: ClusterState, watchers: int, beat_ms: i
     await until("the leader is ready", leader.is_ready)
     print(f"ready after {time.perf_counter() - began:.1f} s, with {leader.resident_mib():,.0f} MiB\n")
     print("| | took | of a processor | stood still | has |\n| --- | --- | --- | --- | --- |")
-    datanodes = [Datanode(leader.address, n.node_id, n.incarnation, beat_ms) for n in state.nodes.values()]
+    datanodes = [Datanode(leader.address, node, beat_ms) for node in state.nodes.values()]
+    due = streams_opened() + 2 * len(datanodes) - 1
     async with asyncio.TaskGroup() as group:
-        running: list[asyncio.Task[None]] = []
-        async with timed(leader, f"{len(datanodes):,} datanodes come"):
-            for begin in range(0, len(datanodes), AT_ONCE):
-                some = datanodes[begin : begin + AT_ONCE]
-                running += [group.create_task(datanode.run()) for datanode in some]
-                await until("they serve", lambda: all(datanode.serves for datanode in some))  # noqa: B023
+        async with timed(leader, f"{len(datanodes):,} datanodes come at once"):
+            running = [group.create_task(datanode.run()) for datanode in datanodes]
+            await until("they serve", lambda: all(datanode.serves for datanode in datanodes))
         async with timed(leader, "at rest"):
             await asyncio.sleep(REST_S)
+        running.pop().cancel()
+        await lose_with_a_replica(leader, datanodes.pop(), datanodes)
         clients = [Watcher(leader.address) for _ in range(watchers + 1)]
         async with timed(leader, "a new client reads all routes"):
             running.append(group.create_task(clients[0].run(0)))
@@ -267,10 +195,21 @@ async def measure(leader: Leader, state: ClusterState, watchers: int, beat_ms: i
             await asyncio.sleep(REST_S)
         for task in running[:LOST]:
             task.cancel()
-        await lose(leader, datanodes[:LOST], clients, sum(map(state.node_region_count, list(state.nodes)[:LOST])))
+        await lose(leader, datanodes[:LOST], clients, sum(datanode.regions for datanode in datanodes[:LOST]))
+        print(f"Datanodes gave up {streams_opened() - due:,} streams of orders.")
         print(f"The most memory that the leader ever had: {leader.resident_mib(at_most=True):,.0f} MiB.\n")
         for task in running:
             task.cancel()
+
+
+async def lose_with_a_replica(leader: Leader, dead: Datanode, others: list[Datanode]) -> None:
+    """A lost site takes a replica with it, so all datanodes open new streams just when some are to get regions."""
+    regions = sum(datanode.regions for datanode in (dead, *others))
+    async with timed(leader, f"all open new streams and one dies; others open its {dead.regions:,} regions"):
+        for datanode in random.sample(others, len(others)):
+            datanode.ask_anew()
+        await dead.died()
+        await until("they are opened", lambda: sum(datanode.regions for datanode in others) >= regions)
 
 
 async def lose(leader: Leader, datanodes: list[Datanode], clients: list[Watcher], regions: int) -> None:
@@ -317,11 +256,11 @@ def main() -> None:
     options.add_argument("--watchers", type=int, default=1_000)
     options.add_argument("--beat-ms", type=int, default=500, help="more where this process cannot keep up")
     given = options.parse_args()
-    if given.datanodes <= LOST:
-        options.error(f"--datanodes: {LOST} of them die, so there must be more")
+    if given.datanodes <= LOST + 1:
+        options.error(f"--datanodes: {LOST + 1} of them die, so there must be more")
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))
     gc.set_threshold(GARBAGE_OBJECTS)  # or all who are played here would stand still at once
-    for part in (10, 1) if given.datanodes // 10 > LOST else (1,):
+    for part in (10, 1) if given.datanodes // 10 > LOST + 1 else (1,):
         run(given.datanodes // part, given.regions // part, given.watchers // part, given.beat_ms)
 
 

@@ -113,7 +113,7 @@ class Incarnation:
         if heard.leader_address and self._link.leader_is(heard.leader_address, heard.term):
             self._orders.switch("another replica leads")
             self.reporter.send_again()
-        elif self._stall.stalled(heard.awaited_revision, self._clock.now_ms()):
+        elif not self._orders.announced and self._stall.stalled(heard.awaited_revision, self._clock.now_ms()):
             self._link.chooser.failed(self._link.chooser.current)
             self._orders.switch(f"revision {heard.awaited_revision} was granted but its orders did not arrive")
 

@@ -69,11 +69,11 @@ class MetasrvLink:
         request = nodes_pb2.ReportRequest(sender=self.sender(incarnation), regions=map(report_to_wire, reports))
         return await self.calls.call(lambda c: nodes_pb2_grpc.NodesStub(c).Report, request, None, hedged=False)
 
-    def open_orders(self, incarnation: int) -> "OrderStream":
+    def open_orders(self, incarnation: int, from_revision: int = 0) -> "OrderStream":
         """Open the orders stream at the replica of choice."""
         replica = self.chooser.current
         stub = nodes_pb2_grpc.NodesStub(self.calls.channel(replica))
-        call = stub.Orders(nodes_pb2.OrdersRequest(sender=self.sender(incarnation)))
+        call = stub.Orders(nodes_pb2.OrdersRequest(sender=self.sender(incarnation), from_revision=from_revision))
         return OrderStream(replica, aiter(call), call.cancel)
 
 
@@ -116,6 +116,8 @@ class OrderSubscription:
         self._metrics = metrics
         self._stream: OrderStream | None = None
         self._switching = False
+        self._revision = 0  # up to which orders have come; the next stream goes on from there
+        self.announced = False  # the replica in use has said that orders are on their way
 
     def switch(self, why: str) -> None:
         """Leave the replica in use for the one of choice now."""
@@ -127,14 +129,15 @@ class OrderSubscription:
     async def run(self) -> None:
         """Apply orders until cancelled."""
         while True:
-            self._stream = stream = self._link.open_orders(self._incarnation)
-            self._switching = False
+            self._stream = stream = self._link.open_orders(self._incarnation, self._revision)
+            self._switching = self.announced = False
             self._metrics.orders_streams.inc()
             why = "stream ended"
             try:
                 while (told := await stream.next()) is not None:
                     self._link.chooser.answered()
                     self._apply(told)
+                    self._revision, self.announced = max(self._revision, told.revision), not told.revision
             except MetasrvError as error:
                 why = str(error)
                 if isinstance(error, Refused) and error.kind == "superseded":

@@ -8,29 +8,21 @@ import structlog
 
 from groundwork.core import reports
 from groundwork.core.errors import BadInput, Refused, Unknown
-from groundwork.core.ids import Lane, Locality, check_node_id, generation_of, token_at
-from groundwork.core.orders import Order, Orders, TrimOrder
+from groundwork.core.ids import Locality, check_node_id, generation_of, token_at
 from groundwork.core.reports import Serving, Stopped
-from groundwork.core.table import Table
-from groundwork.core.wire import add_orders, orders_to_wire, table_to_wire
 from groundwork.protos.metasrv.v1 import nodes_pb2
 from groundwork.protos.metasrv.v1.nodes_pb2_grpc import NodesServicer, NodesStub
 from metasrv.api.batches import Batcher
-from metasrv.api.feeds import QUIET_S, Feed, Slices
+from metasrv.api.order_writer import OrderWriter
 from metasrv.api.parts import Parts
 from metasrv.api.reports import REPORTS_MAX, reports_from_wire
-from metasrv.api.state_feeds import NODE, TRIM, Key
 from metasrv.core import commands
-from metasrv.core.machine import Machine
-from metasrv.core.replicated.orders import orders_for, orders_of, trim_orders_of
 from metasrv.core.replicated.records import LANES_MAX
 
 log = structlog.get_logger()
 REPORTS_WAITING_MAX = 200_000
 PROMPT_COMMITS_MAX = 8  # in flight
 REFUSED_LOGGED_MAX = 10  # of one request
-ORDERS_IN_SLICE = 500
-TABLES_IN_REPLY_MAX, REPLY_FULL_BYTES = 20, 1 << 20  # each may have megabytes, and a connection takes 64 MB
 REGISTER_TRIES = 3
 
 
@@ -61,12 +53,12 @@ class Nodes(NodesServicer):
         return await self._forwarder.run(request, context, self._report, lambda c: NodesStub(c).Report)
 
     async def Orders(self, request: nodes_pb2.OrdersRequest, context: Any) -> AsyncIterator[nodes_pb2.OrdersReply]:
-        """All orders, then what changes."""
+        """What the datanode has missed, or else all its orders; then what changes."""
         node_id, incarnation = request.sender.node_id, request.sender.incarnation
         self._check_incarnation(node_id, incarnation)
         in_progress = self._metrics.watchers.labels("orders").track_inprogress()
-        with self._feeds.orders(node_id) as feed, self._feeds.phase() as phase_s, in_progress:
-            writer = _OrdersWriter(self._machine, self._feeds.slices, self._one_snapshot, node_id)
+        with self._feeds.orders(node_id, request.from_revision) as feed, self._feeds.phase() as phase_s, in_progress:
+            writer = OrderWriter(self._machine, self._feeds.slices, self._one_snapshot, node_id)
             while not self._feeds.closing:
                 async for reply in writer.replies(feed):
                     self._check_incarnation(node_id, incarnation)  # it may have registered again while it waited
@@ -173,77 +165,3 @@ class Nodes(NodesServicer):
         for index, reason in outcome.rejected[:10]:
             log.info("report_rejected", kind=type(items[index]).__name__, node_id=items[index].node_id, reason=reason)
         return outcome.revision
-
-
-class _OrdersWriter:
-    """What one Orders stream has sent so far, and what it sends next."""
-
-    def __init__(self, machine: Machine, slices: Slices, one_snapshot: asyncio.Lock, node_id: str) -> None:
-        self._machine, self._slices, self._one_snapshot = machine, slices, one_snapshot
-        self._node_id = node_id
-        self._schemas: dict[int, int] = {}  # table id -> schema version sent
-        self._trims: dict[Lane, TrimOrder] = {}
-
-    async def replies(self, feed: Feed[Key]) -> AsyncIterator[nodes_pb2.OrdersReply]:
-        """A snapshot, or the changes since, behind the tables that they need; with nothing new, an empty message.
-
-        Encoded in slices, to stall nobody.
-        """
-        keys = feed.take()
-        if keys is None:
-            snapshot = asyncio.create_task(self._snapshot())
-            try:
-                while not (await asyncio.wait([snapshot], timeout=QUIET_S))[0]:
-                    yield nodes_pb2.OrdersReply()  # or its datanode would give up, and lose its place
-            finally:
-                snapshot.cancel()
-            tables, reply = snapshot.result()
-        elif keys:
-            tables, reply = await self._encoded(keys)
-        else:
-            tables, reply = (), nodes_pb2.OrdersReply(revision=self._machine.state.revision)
-        some = nodes_pb2.OrdersReply()
-        for table in tables:
-            some.tables.append(table_to_wire(table))
-            if table is tables[-1] or len(some.tables) >= TABLES_IN_REPLY_MAX or some.ByteSize() >= REPLY_FULL_BYTES:
-                yield some
-                some = nodes_pb2.OrdersReply()
-        yield reply
-
-    async def _snapshot(self) -> tuple[Sequence[Table], nodes_pb2.OrdersReply]:
-        """Snapshots are made one at a time. If hundreds were made side by side, each would take as long as all."""
-        async with self._one_snapshot:
-            await self._slices.next()
-            return await self._encoded(None)
-
-    async def _encoded(self, keys: set[Key] | None) -> tuple[Sequence[Table], nodes_pb2.OrdersReply]:
-        state = self._machine.state
-        if keys is None:
-            orders = orders_of(state, self._node_id)
-            self._schemas.clear()
-            trims = trim_orders_of(state, self._node_id)
-            self._trims.clear()
-        else:
-            orders = orders_for(state, self._node_id, [k for kind, k in keys if kind == "region"])
-            trims = trim_orders_of(state, self._node_id) if TRIM in keys or NODE in keys else []
-        widened = [] if keys is None else [k for kind, k in keys if kind == "table" and k in self._schemas]
-        reply = orders_to_wire(Orders(state.revision, trims=self._new_trims(trims), snapshot=keys is None))
-        tables = self._new_tables(orders, widened)
-        for start in range(0, len(orders), ORDERS_IN_SLICE):
-            add_orders(reply, orders[start : start + ORDERS_IN_SLICE])
-            await (self._slices.next() if keys is None else asyncio.sleep(0))  # what is new waits for nobody
-        return tables, reply
-
-    def _new_trims(self, trims: Sequence[TrimOrder]) -> tuple[TrimOrder, ...]:
-        new = tuple(t for t in trims if self._trims.get(t.lane) != t)
-        self._trims.update((t.lane, t) for t in new)
-        return new
-
-    def _new_tables(self, orders: Sequence[Order], widened: Sequence[int]) -> tuple[Table, ...]:
-        found = []
-        for table_id in sorted({o.table_id for o in orders} | set(widened)):
-            table = self._machine.state.tables.get(table_id)
-            if table is not None and self._schemas.get(table_id) != table.schema.version:
-                self._schemas[table_id] = table.schema.version
-                found.append(table.as_stored())
-        return tuple(found)

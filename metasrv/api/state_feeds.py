@@ -23,6 +23,7 @@ class StateFeeds:
     """Subscribed to the machine; marks only, so an apply costs little however many streams are open."""
 
     def __init__(self, machine: Machine) -> None:
+        self._machine = machine
         self.slices = Slices()
         self.routes = RouteNews(machine, self.slices)
         self.audit: Feeds[Key] = Feeds()
@@ -53,13 +54,25 @@ class StateFeeds:
         return self._open * REST_S
 
     @contextmanager
-    def orders(self, node_id: str) -> Iterator[Feed[Key]]:
-        """A feed of one node's orders."""
+    def orders(self, node_id: str, from_revision: int) -> Iterator[Feed[Key]]:
+        """A feed of one node's orders. It begins with what changed after that revision, where that is still known."""
         feeds = self._orders.setdefault(node_id, Feeds())
         with feeds.reader() as feed:
+            if (missed := self._missed(node_id, from_revision)) is not None:
+                feed.take()  # no snapshot is needed
+                feed.mark([TRIM, *(("table", t) for outcome in missed for t in outcome.tables)])
+                feed.mark(("region", r) for outcome in missed for r in outcome.orders.get(node_id, ()))
             yield feed
         if not len(feeds):
             self._orders.pop(node_id, None)
+
+    def _missed(self, node_id: str, revision: int) -> list[Outcome] | None:
+        state = self._machine.state
+        # A new generation may use revisions again. It ends every incarnation that knew the old ones.
+        if not revision or not state.is_alive(node_id, state.nodes[node_id].incarnation):
+            return None
+        # Where this replica is behind, the datanode ignores its replies until it has caught up.
+        return self._machine.changes_since(min(revision, state.revision))
 
     def close(self) -> None:
         """Let every stream end at its next turn, which is now."""

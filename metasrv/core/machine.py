@@ -8,6 +8,7 @@ the loop, with the outcome; they must not raise and not propose.
 
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import takewhile
 
 from groundwork.core.errors import BadInput
 from metasrv.core.commands import Close, Command, decode
@@ -86,7 +87,7 @@ class Machine:
             return []
         if revision > self.state.revision or not self._recent or self._recent[0].revision > revision:
             return None
-        return [o for o in self._recent if o.revision > revision]
+        return list(takewhile(lambda o: o.revision > revision, reversed(self._recent)))[::-1]
 
     def events(self, from_revision: int = 0, acts: bool = False) -> list[AuditEvent]:
         """The audit trail from a revision on, oldest first; or what operators did."""

@@ -212,7 +212,7 @@ class Checked:
             for gone in [r for r, o in view.items() if o.kind is OrderKind.CLOSE]:
                 del view[gone]
             whole = {o.region_id: o for o in orders_of(state, node_id)}
-            assert _gist(view) == _gist(whole), "the deltas do not add up to the snapshot"
+            assert gist(view) == gist(whole), "the deltas do not add up to the snapshot"
             for region_id, order in whole.items():
                 if order.kind is not OrderKind.PREPARE:
                     assert region_id not in owners, "two owners"
@@ -230,7 +230,7 @@ class Checked:
         assert not any(state.is_over(m.source) or state.is_over(m.target) for m in state.migrations.values())
 
 
-def _gist(orders: dict[int, Order]) -> dict[int, tuple[object, ...]]:
+def gist(orders: dict[int, Order]) -> dict[int, tuple[object, ...]]:
     """What an agent acts on; `over` and `ends` matter only while a region opens, and may be trimmed later."""
     return {r: (o.kind, o.epoch, o.attempt, o.lane_index) for r, o in orders.items()}
 

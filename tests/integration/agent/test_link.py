@@ -117,7 +117,7 @@ async def test_release_has_a_deadline() -> None:
 
 
 async def test_orders_go_on_at_another_replica_when_one_dies() -> None:
-    """The stream breaks; the next replica begins with a snapshot."""
+    """The stream breaks; the next replica goes on from the revision that has come."""
     async with replica() as one, replica() as two:
         for each in (one, two):
             incarnation = await each.register("dn-1")
@@ -125,12 +125,11 @@ async def test_orders_go_on_at_another_replica_when_one_dies() -> None:
             seen: list[Orders] = []
             orders = _orders(link, incarnation, seen.append, [])
             async with _running(asyncio.ensure_future(orders.run())):
-                await until(lambda: len(seen) >= 1, CLOCK, "a snapshot")
-                assert seen[0].snapshot
-                assert seen[0].revision == one.machine.state.revision
+                await until(lambda: any(reply.snapshot for reply in seen), CLOCK, "a snapshot")
+                await two.register("dn-2")
                 await one.stop()
-                snapshots = lambda: sum(reply.snapshot for reply in seen)  # noqa: E731
-                await until(lambda: snapshots() == 2, CLOCK, "a snapshot of the other replica")
+                await until(lambda: seen[-1].revision == two.machine.state.revision, CLOCK, "the other's revision")
+                assert [reply.revision for reply in seen if reply.snapshot] == [one.machine.state.revision]
                 assert link.chooser.current == two.address
 
 
@@ -144,9 +143,10 @@ async def test_orders_follow_the_leader() -> None:
             orders = _orders(link, incarnation, seen.append, [])
             async with _running(asyncio.ensure_future(orders.run())):
                 await until(lambda: len(seen) >= 1, CLOCK, "a snapshot")
+                await two.register("dn-2")
                 assert link.leader_is(two.address, 2)
                 orders.switch("another replica leads")
-                await until(lambda: len([r for r in seen if r.snapshot]) == 2, CLOCK, "the other's snapshot")
+                await until(lambda: seen[-1].revision == two.machine.state.revision, CLOCK, "the other's revision")
 
 
 async def test_orders_say_that_the_incarnation_is_over() -> None:

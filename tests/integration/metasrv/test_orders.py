@@ -8,7 +8,7 @@ from datanode_agent.agent.metasrv_link import ORDERS_SILENT_MS_MAX
 from groundwork.core.table import COLUMNS_MAX, Column, ColumnRole
 from groundwork.protos.metasrv.v1 import nodes_pb2
 from metasrv.api.feeds import Feed, Slices
-from metasrv.api.nodes import _OrdersWriter
+from metasrv.api.order_writer import OrderWriter
 from metasrv.api.state_feeds import Key
 from metasrv.core import commands as c
 from tests.core.metasrv.world import COLUMNS, World, lane_of
@@ -30,7 +30,7 @@ async def test_a_datanode_with_many_wide_tables_gets_its_orders() -> None:
         assert not world.propose(command).refused
     known: set[int] = set()
     sizes, last = [], nodes_pb2.OrdersReply()
-    async for reply in _OrdersWriter(world.machine, Slices(), asyncio.Lock(), "dn-1").replies(Feed[Key]()):
+    async for reply in OrderWriter(world.machine, Slices(), asyncio.Lock(), "dn-1").replies(Feed[Key]()):
         assert {order.table_id for order in reply.orders} <= known, "schemas come first"
         known |= {table.table_id for table in reply.tables}
         sizes.append(reply.ByteSize())
@@ -46,7 +46,7 @@ def test_who_waits_for_a_snapshot_hears_that_the_stream_lives() -> None:
         machine, slices, one_snapshot = World().machine, Slices(), asyncio.Lock()
         machine.state.revision += 1
         stalled, left, patient = (
-            _OrdersWriter(machine, slices, one_snapshot, f"dn-{n}").replies(Feed[Key]()) for n in range(3)
+            OrderWriter(machine, slices, one_snapshot, f"dn-{n}").replies(Feed[Key]()) for n in range(3)
         )
         async with one_snapshot:  # those who came before them
             for replies in (stalled, left, *[patient] * 10):

@@ -5,8 +5,10 @@ import cProfile
 from collections.abc import AsyncIterator
 from pathlib import Path
 
+import pytest
 from msgspec.structs import replace
 
+from groundwork.core.errors import Refused
 from groundwork.core.route_cache import RouteCache
 from groundwork.core.wire import table_from_wire, table_to_wire
 from groundwork.protos.metasrv.v1 import catalog_pb2, nodes_pb2, routes_pb2, types_pb2
@@ -266,7 +268,7 @@ async def test_what_changes_between_two_slices_follows() -> None:
 
 
 async def test_datanodes_that_all_ask_for_their_orders_hold_up_nobody() -> None:
-    """P7: after an election they do, and leases are granted meanwhile: in each turn of the loop one gets an answer."""
+    """P7: after a cold start they do, and leases are granted meanwhile: in each turn of the loop one gets an answer."""
     world = World()
     agents = [world.add(f"dn-{n}", f"site-{n % 2}/zone-a") for n in range(20)]
     world.run(600)
@@ -288,6 +290,19 @@ async def test_datanodes_that_all_ask_for_their_orders_hold_up_nobody() -> None:
         in_turn.append(len(told) - before)
     await asyncio.gather(*asking)
     assert (sum(told), max(in_turn)) == (100, 1)
+
+
+async def test_who_registers_again_while_it_waits_does_not_get_the_orders_of_its_successor() -> None:
+    """T8: a snapshot has the orders of the present incarnation, whoever asked for it."""
+    world = _world()
+    nodes, agent = Nodes(_parts(world)), world.agents["dn-1"]
+    who = types_pb2.Sender(node_id=agent.node_id, incarnation=agent.incarnation)
+    replies = nodes.Orders(nodes_pb2.OrdersRequest(sender=who), None)
+    async with nodes._one_snapshot:
+        assert not (await anext(replies)).revision
+        assert not agent.register().refused
+    with pytest.raises(Refused, match="registered again"):
+        await anext(replies)
 
 
 async def test_a_long_list_of_tables_lets_others_work_and_is_of_one_revision() -> None:

@@ -2,6 +2,7 @@
 
 import asyncio
 from pathlib import Path
+from typing import Any
 
 import grpc
 import pytest
@@ -22,6 +23,13 @@ from tests.integration.metasrv.world import CPU, LEASE_MS, Datanode, datanode, e
 from tests.sim.admin import AdminClient
 
 
+async def _with_a_revision(stream: Any) -> Any:
+    """A busy replica says first that orders are on their way."""
+    while not (reply := await stream.read()).revision:
+        pass
+    return reply
+
+
 async def test_register_beat_orders_report(tmp_path: Path) -> None:
     """A datanode registers, gets a lease, is ordered to open a new table's region, reports, and the route serves."""
     async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1") as node:
@@ -29,7 +37,7 @@ async def test_register_beat_orders_report(tmp_path: Path) -> None:
         assert granted.HasField("grant"), granted
         assert list(granted.grant.lanes) == [0, 1]
         orders = node.orders()
-        first = await orders.read()
+        first = await _with_a_revision(orders)
         assert first.snapshot
         assert not first.orders
         table = await routes.create_table("cpu", CPU, partitions=2)
@@ -70,7 +78,7 @@ async def test_a_quiet_stream_says_that_it_lives(tmp_path: Path) -> None:
         watch = RoutesStub(channel).Watch(routes_pb2.WatchRequest(sender=routes.calls.sender))
         async with asyncio.timeout(20):
             for stream in (node.orders(), watch):
-                assert (await stream.read()).snapshot
+                assert (await _with_a_revision(stream)).snapshot
                 assert not (await stream.read()).snapshot
                 stream.cancel()
 

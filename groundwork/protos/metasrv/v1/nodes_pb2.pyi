@@ -178,16 +178,20 @@ class OrdersRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     SENDER_FIELD_NUMBER: _builtins.int
+    FROM_REVISION_FIELD_NUMBER: _builtins.int
+    from_revision: _builtins.int
+    """this incarnation has its orders up to here; 0 asks for a snapshot"""
     @_builtins.property
     def sender(self) -> _types_pb2.Sender: ...
     def __init__(
         self,
         *,
         sender: _types_pb2.Sender | None = ...,
+        from_revision: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["sender", b"sender"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["sender", b"sender"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["from_revision", b"from_revision", "sender", b"sender"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -308,7 +312,7 @@ class OrdersReply(_message.Message):
     snapshot: _builtins.bool
     """orders holds every order of the node; regions not named are closed"""
     revision: _builtins.int
-    """the node's assignment revision once this is applied"""
+    """the node's assignment revision once this is applied; 0 says that orders are on their way"""
     @_builtins.property
     def orders(self) -> _containers.RepeatedCompositeFieldContainer[Global___Order]: ...
     @_builtins.property

@@ -1,0 +1,38 @@
+"""P3 in a large cluster, where a snapshot of orders may wait for hundreds of others."""
+
+import contextlib
+from collections.abc import AsyncIterator
+
+from tests.sim.traps.stage import BEAT_S, Stage
+from tests.sim.traps.told import told
+
+
+@contextlib.asynccontextmanager
+async def _snapshots_wait(stage: Stage) -> AsyncIterator[None]:
+    async with contextlib.AsyncExitStack() as stack:
+        for replica in (stage.leader, *stage.followers):
+            await stack.enter_async_context(replica.service._faces._nodes._one_snapshot)
+        yield
+
+
+@told(keys=2)
+async def test_p3_a_failover_after_an_election_waits_for_no_snapshot(stage: Stage) -> None:
+    """P3: a lost site takes the leader with it, so every datanode opens a new stream just before the failover."""
+    owner = stage.an_owner()
+    regions = stage.regions_on(owner)
+    async with _snapshots_wait(stage):
+        stage.kill(stage.leader, owner)
+        await stage.until(lambda: all(stage.serves(r, but=[owner]) for r in regions), 5.0, "all regions serve")
+
+
+@told(keys=2)
+async def test_p3_a_datanode_keeps_its_place_while_it_waits_for_its_snapshot(stage: Stage) -> None:
+    """P3: each one gave up after a heartbeat, since its grant named a revision. Hundreds never got their orders."""
+    owner = stage.an_owner()
+    async with _snapshots_wait(stage):
+        stage.kill(owner, again=True)
+        await stage.until(lambda: bool(stage.said("lanes_open", by=owner)), 5.0, "it is back")
+        await stage.passes(5 * BEAT_S)
+        assert stage.lease_left_s(owner) == 0
+        assert not [line for line in stage.said("orders_switch", by=owner) if "did not arrive" in line]
+    await stage.until(lambda: stage.lease_left_s(owner) > 0, BEAT_S, "its lease counts")

@@ -49,9 +49,12 @@ def test_who_waits_for_a_snapshot_hears_that_the_stream_lives() -> None:
             OrderWriter(machine, slices, one_snapshot, f"dn-{n}").replies(Feed[Key]()) for n in range(3)
         )
         async with one_snapshot:  # those who came before them
-            for replies in (stalled, left, *[patient] * 10):
-                async with asyncio.timeout(ORDERS_SILENT_MS_MAX / 2_000):
+            for replies in (stalled, left, patient):
+                async with asyncio.timeout(machine.state.config.beat_ms / 4_000):
                     assert not (await anext(replies)).ListFields()
+            for _ in range(9):
+                async with asyncio.timeout(ORDERS_SILENT_MS_MAX / 2_000):
+                    assert not (await anext(patient)).ListFields()
             with pytest.raises(TimeoutError):
                 async with asyncio.timeout(0.1):
                     await anext(left)

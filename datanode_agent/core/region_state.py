@@ -119,7 +119,8 @@ def decide(region: RegionView, order: Order) -> Trigger | None:
             return Trigger.PREPARE if order.attempt > region.attempt else None
         # metasrv knows another owner: what is left here must go first
         return Trigger.CLOSE if order.epoch >= epoch and state is not RegionState.FAILED else None
-    if order.epoch < epoch:
+    is_gone = order.kind is OrderKind.CLOSE and not order.epoch  # its table was dropped, and metasrv has forgotten it
+    if order.epoch < epoch and not is_gone:
         return None
     if order.kind is OrderKind.CLOSE:
         return None if state is RegionState.CLOSED else Trigger.CLOSE

@@ -40,8 +40,7 @@ class Batcher(Generic[T, R]):
         try:
             await asyncio.sleep(0)  # let those who are ready in this turn of the loop join
             self._gathering = False
-            while self._waiting:
-                batch = self._take()
+            while batch := self._take():
                 items = [item for group, _ in batch for item in group]
                 try:
                     result = await self._commit(items)
@@ -62,8 +61,9 @@ class Batcher(Generic[T, R]):
         taken: list[tuple[Sequence[T], asyncio.Future[R]]] = []
         count = 0
         while self._waiting and (not taken or count + len(self._waiting[0][0]) <= self._items_max):
-            entry = self._waiting.pop(0)
-            taken.append(entry)
-            count += len(entry[0])
-        self._held -= count
+            items, future = self._waiting.pop(0)
+            self._held -= len(items)
+            if not future.cancelled():  # who has given up sends them again, so the queue would never get shorter
+                taken.append((items, future))
+                count += len(items)
         return taken

@@ -29,7 +29,7 @@ async def woken(event: asyncio.Event, within_s: float) -> None:
 class Slices:
     """What is much work for the loop is done in slices, a few in each turn of it, however many readers have some left.
 
-    After a cold start every datanode asks for all of its orders, and heartbeats are not to wait for that.
+    After a cold start every frontend asks for all routes, and heartbeats are not to wait for that.
     """
 
     def __init__(self, in_a_turn: int = 1) -> None:

@@ -58,7 +58,7 @@ class Nodes(NodesServicer):
         self._check_incarnation(node_id, incarnation)
         in_progress = self._metrics.watchers.labels("orders").track_inprogress()
         with self._feeds.orders(node_id, request.from_revision) as feed, self._feeds.phase() as phase_s, in_progress:
-            writer = OrderWriter(self._machine, self._feeds.slices, self._one_snapshot, node_id)
+            writer = OrderWriter(self._machine, self._one_snapshot, node_id)
             while not self._feeds.closing:
                 async for reply in writer.replies(feed):
                     self._check_incarnation(node_id, incarnation)  # it may have registered again while it waited

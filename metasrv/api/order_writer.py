@@ -5,7 +5,7 @@ revision says that orders are on their way, so the datanode stays with this stre
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Sequence
 from typing import NamedTuple
 
 from groundwork.core.ids import Lane, table_of
@@ -13,7 +13,7 @@ from groundwork.core.orders import Order, Orders, TrimOrder
 from groundwork.core.table import Table
 from groundwork.core.wire import add_orders, orders_to_wire, table_to_wire
 from groundwork.protos.metasrv.v1 import nodes_pb2
-from metasrv.api.feeds import QUIET_S, Feed, Slices
+from metasrv.api.feeds import QUIET_S, Feed
 from metasrv.api.state_feeds import NODE, TRIM, Key
 from metasrv.core.machine import Machine
 from metasrv.core.replicated.orders import orders_for, orders_of, regions_at, trim_orders_of
@@ -34,9 +34,8 @@ class _News(NamedTuple):
 class OrderWriter:
     """What one stream has sent so far, and what it sends next."""
 
-    def __init__(self, machine: Machine, slices: Slices, one_snapshot: asyncio.Lock, node_id: str) -> None:
-        self._machine, self._slices, self._one_snapshot = machine, slices, one_snapshot
-        self._node_id = node_id
+    def __init__(self, machine: Machine, one_snapshot: asyncio.Lock, node_id: str) -> None:
+        self._machine, self._one_snapshot, self._node_id = machine, one_snapshot, node_id
         # The version that was sent, for each table of the datanode. It is None where an earlier stream sent it.
         self._schemas: dict[int, int | None] = dict.fromkeys(map(table_of, regions_at(machine.state, node_id)))
         self._trims: dict[Lane, TrimOrder] = {}
@@ -48,7 +47,7 @@ class OrderWriter:
         if news is not None and len(news.orders) <= ORDERS_IN_SLICE:
             add_orders(news.reply, news.orders)
         else:
-            work = asyncio.create_task(self._snapshot() if news is None else _encoded(news, lambda: asyncio.sleep(0)))
+            work = asyncio.create_task(self._snapshot() if news is None else _encoded(news))
             try:
                 await asyncio.wait([work], timeout=ANNOUNCE_S)
                 while not work.done():
@@ -68,8 +67,8 @@ class OrderWriter:
     async def _snapshot(self) -> _News:
         """Snapshots are made one at a time. If hundreds were made side by side, each would take as long as all."""
         async with self._one_snapshot:
-            await self._slices.next()
-            return await _encoded(self._read(None), self._slices.next)
+            await asyncio.sleep(0)
+            return await _encoded(self._read(None))
 
     def _read(self, keys: set[Key] | None) -> _News:
         state = self._machine.state
@@ -102,9 +101,9 @@ class OrderWriter:
         return tuple(found)
 
 
-async def _encoded(news: _News, pause: Callable[[], Awaitable[None]]) -> _News:
+async def _encoded(news: _News) -> _News:
     """Encode its orders in slices, to stall nobody."""
     for start in range(0, len(news.orders), ORDERS_IN_SLICE):
         add_orders(news.reply, news.orders[start : start + ORDERS_IN_SLICE])
-        await pause()
+        await asyncio.sleep(0)
     return news._replace(orders=())

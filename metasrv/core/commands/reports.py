@@ -180,7 +180,7 @@ def _failed(tx: Transaction, batch: _Batch, item: RegionFailed) -> str:
         return region
     state = tx.state
     if region.phase is Phase.DROPPING and item.closed_position is None and not item.lane:
-        pass  # it is told again with the next snapshot of its orders
+        pass  # its datanode tries again by itself
     elif item.read_only:
         _moves_no_more(tx, item, region)
     else:
@@ -198,6 +198,8 @@ def _failed(tx: Transaction, batch: _Batch, item: RegionFailed) -> str:
             stays = (StayRecord(item.lane, item.stay_epoch), *stays)  # unknown here, as after a start from backup
         phase = region.phase if region.phase is Phase.DROPPING else Phase.OPENING
         tx.set_region(item.region_id, replace(region, phase=phase, stays=stays, ends=ends))
+        if phase is Phase.DROPPING and (stays, ends) != (region.stays, region.ends):
+            tx.repeat_order(item.node_id, item.region_id)  # no new epoch will bring it what it lacked
     before = state.failures.get(item.region_id)
     times = before.times + 1 if before and before.epoch != item.epoch else before.times if before else 1
     message = item.message[:MESSAGE_CHARS_MAX]

@@ -38,6 +38,7 @@ class Transaction:
         self.rejected: list[tuple[int, str]] = []
         self._events: list[AuditEvent] = []
         self._orders: dict[str, set[int]] = {}
+        self._repeated: list[tuple[str, int]] = []
         self._nodes: set[str] = set()
         self._regions: set[int] = set()
         self._tables: set[int] = set()
@@ -271,6 +272,10 @@ class Transaction:
         self._events.append(entry)
         self.state.audit.append(entry)
 
+    def repeat_order(self, node_id: str, region_id: int) -> None:
+        """Have an order sent again. That changes no state, and no lease waits for it."""
+        self._repeated.append((node_id, region_id))
+
     def reject(self, index: int, reason: str) -> None:
         """One report of many does not count."""
         self.rejected.append((index, reason))
@@ -285,6 +290,8 @@ class Transaction:
         for node_id in self._orders:
             if node_id in nodes:
                 nodes[node_id] = replace(nodes[node_id], orders_revision=self.revision)
+        for node_id, region_id in self._repeated:
+            self._orders.setdefault(node_id, set()).add(region_id)
         orders = {n: tuple(sorted(self._orders[n])) for n in sorted(self._orders)}
         return Outcome(
             self.revision, kind, value, events=self.told(), orders=orders, trims=tuple(sorted(self._trims)),

@@ -101,3 +101,19 @@ def test_a_reader_that_is_far_behind_begins_again() -> None:
     assert feed.take() == {1, 2, 3}
     feed.mark([1, 2, 3, 4])
     assert feed.take() is None
+
+
+async def test_nothing_is_committed_for_a_caller_that_has_given_up() -> None:
+    """P3: he sends it again. Once the queue was longer than his patience, hardly any caller got an answer."""
+    log = Log()
+    batcher: Batcher[int, int] = Batcher(log.commit, 1, 3)
+    for _ in range(2):  # the second round finds the room that the first has left
+        log.commits.clear()
+        first, gone, last = (asyncio.create_task(batcher.submit([n])) for n in range(3))
+        await _turns()
+        gone.cancel()
+        log.commits[0][1].set_result(7)
+        await _turns()
+        assert log.began == [[0], [2]]
+        log.commits[1][1].set_result(8)
+        assert (await first, await last) == (7, 8)

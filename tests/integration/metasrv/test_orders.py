@@ -7,7 +7,7 @@ import pytest
 from datanode_agent.agent.metasrv_link import ORDERS_SILENT_MS_MAX
 from groundwork.core.table import COLUMNS_MAX, Column, ColumnRole
 from groundwork.protos.metasrv.v1 import nodes_pb2
-from metasrv.api.feeds import Feed, Slices
+from metasrv.api.feeds import Feed
 from metasrv.api.order_writer import OrderWriter
 from metasrv.api.state_feeds import Key
 from metasrv.core import commands as c
@@ -30,7 +30,7 @@ async def test_a_datanode_with_many_wide_tables_gets_its_orders() -> None:
         assert not world.propose(command).refused
     known: set[int] = set()
     sizes, last = [], nodes_pb2.OrdersReply()
-    async for reply in OrderWriter(world.machine, Slices(), asyncio.Lock(), "dn-1").replies(Feed[Key]()):
+    async for reply in OrderWriter(world.machine, asyncio.Lock(), "dn-1").replies(Feed[Key]()):
         assert {order.table_id for order in reply.orders} <= known, "schemas come first"
         known |= {table.table_id for table in reply.tables}
         sizes.append(reply.ByteSize())
@@ -43,11 +43,9 @@ def test_who_waits_for_a_snapshot_hears_that_the_stream_lives() -> None:
     """Hundreds that asked at once gave up and asked again. A wait names no revision, or a lease would count."""
 
     async def main() -> None:
-        machine, slices, one_snapshot = World().machine, Slices(), asyncio.Lock()
+        machine, one_snapshot = World().machine, asyncio.Lock()
         machine.state.revision += 1
-        stalled, left, patient = (
-            OrderWriter(machine, slices, one_snapshot, f"dn-{n}").replies(Feed[Key]()) for n in range(3)
-        )
+        stalled, left, patient = (OrderWriter(machine, one_snapshot, f"dn-{n}").replies(Feed[Key]()) for n in range(3))
         async with one_snapshot:  # those who came before them
             for replies in (stalled, left, patient):
                 async with asyncio.timeout(machine.state.config.beat_ms / 4_000):

@@ -93,7 +93,7 @@ async def _told(writer: OrderWriter, feed: Feed[Key]) -> list[Orders]:
 async def _first(machine: Machine, from_revision: int) -> Orders:
     feeds = StateFeeds(machine)
     with feeds.orders(NODE, from_revision) as feed:
-        return (await _told(OrderWriter(machine, feeds.slices, asyncio.Lock(), NODE), feed))[-1]
+        return (await _told(OrderWriter(machine, asyncio.Lock(), NODE), feed))[-1]
 
 
 @pytest.mark.parametrize("seeds", [range(3), pytest.param(range(3, 20), marks=pytest.mark.long)])
@@ -109,7 +109,7 @@ async def test_from_every_revision_at_every_other_the_changes_add_up_to_the_orde
                 machine.apply(machine.state.revision + 1, command)
             feeds = StateFeeds(machine)
             with feeds.orders(NODE, view.revision) as feed:
-                writer = OrderWriter(machine, feeds.slices, asyncio.Lock(), NODE)
+                writer = OrderWriter(machine, asyncio.Lock(), NODE)
                 for now in range(applied, len(views)):
                     if now in (applied, CHANGES) or chance.random() < 0.5:
                         for told in await _told(writer, feed):
@@ -157,7 +157,7 @@ def test_many_changes_name_the_revision_at_which_they_were_taken() -> None:
             return world.propose(table).revision
 
         with feeds.orders(NODE, world.machine.state.revision) as feed:
-            writer = OrderWriter(world.machine, feeds.slices, asyncio.Lock(), NODE)
+            writer = OrderWriter(world.machine, asyncio.Lock(), NODE)
             revision = create("many", ORDERS_IN_SLICE + 1)
             asyncio.get_running_loop().call_soon(create, "one", 1)
             first, second = (await _told(writer, feed))[-1], (await _told(writer, feed))[-1]

@@ -5,6 +5,7 @@ import shutil
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import aclosing, asynccontextmanager
 from functools import partial
+from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -100,6 +101,8 @@ class StoreLogs:
         if not manifests:
             return
         with brought_by("datanode"):
+            # On a busy host this takes many seconds, in which the loop has to go on copying the log.
+            await self._workers.run(partial(import_module, "datanode_agent.engine.offline"))
             from datanode_agent.engine.offline import as_flushed, read_offline
         async for found in read_offline(self._lanes, manifests):
             found = found._replace(rows=self._counting(found.manifest, found.rows))

@@ -1,6 +1,11 @@
 """Regions that are read from the object store alone have what their owners have."""
 
+import asyncio
+import sys
+import threading
 from collections.abc import Sequence
+from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
 
@@ -14,8 +19,9 @@ from groundwork.core.ids import region_id
 from groundwork.core.manifest import Manifest
 from groundwork.objects.manifests import newest_manifest
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
+from groundwork.runtime.workers import ThreadWorkers
 from metactl.backups import LanesHere, StoreLogs
-from tests.integration.engine.cluster import TABLE, V2, Node, R, Row
+from tests.integration.engine.cluster import TABLE, V2, Node, R, Row, simulate
 from tests.sim.objects import Bucket, Faults, SimObjectStore
 from tests.sim.workers import InlineWorkers
 
@@ -163,6 +169,33 @@ async def test_a_log_that_is_kept_elsewhere_is_not_an_empty_one(bucket: Bucket) 
         del bucket.objects[key]
     [found] = [found async for found in logs.flushed([manifest])]
     assert not found.bodies and "in Kafka" in found.lacks
+
+
+def test_the_code_that_replays_is_not_loaded_on_the_loop(monkeypatch: pytest.MonkeyPatch) -> None:
+    """When a datanode died, the follower of a busy host copied no log for about ten seconds."""
+    threads, workers = list[threading.Thread](), ThreadWorkers("backup", 1)
+
+    def find_spec(name: str, *_: object) -> None:
+        if name == offline.__name__:
+            threads.append(threading.current_thread())
+            raise InterruptedError
+
+    async def opened(bucket: Bucket) -> tuple[Node, Manifest | None]:
+        node = await Node(bucket, "a", 1).start()
+        await node.open(5)
+        manifest = await newest_manifest(node.store, R)
+        await node.kill()
+        return node, manifest
+
+    async def flushed(node: Node, manifest: Manifest | None) -> None:
+        assert manifest is not None
+        await anext(StoreLogs(node.logs, workers).flushed([manifest]))
+
+    monkeypatch.delitem(sys.modules, offline.__name__)
+    monkeypatch.setattr(sys, "meta_path", [SimpleNamespace(find_spec=find_spec), *sys.meta_path])
+    with closing(workers), pytest.raises(InterruptedError):
+        asyncio.run(flushed(*simulate(opened)))
+    assert threads != [threading.current_thread()]
 
 
 async def test_p1_a_deleted_object_is_not_the_end_of_the_log(bucket: Bucket) -> None:

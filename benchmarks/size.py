@@ -6,7 +6,9 @@
 It runs with a tenth of each first, where that leaves datanodes enough, to show how it grows. The leader is a process
 as in production, but the only replica, and its leases last ten minutes. Its datanodes are simulated in this one: each
 sends real heartbeats and follows its orders, but has no rows. In the end ten of them die at once, and their hosts say
-so. `Stood still` is the longest that the leader took to say that it is well, so it has in it whatever else the machine
+so. Then all others open new streams of orders, and one more dies.
+
+`Stood still` is the longest that the leader took to say that it is well, so it has in it whatever else the machine
 does. The idle tick is that of the leader's rules on the same state, in this process.
 """
 
@@ -175,15 +177,13 @@ async def measure(leader: Leader, state: ClusterState, watchers: int, beat_ms: i
     print(f"ready after {time.perf_counter() - began:.1f} s, with {leader.resident_mib():,.0f} MiB\n")
     print("| | took | of a processor | stood still | has |\n| --- | --- | --- | --- | --- |")
     datanodes = [Datanode(leader.address, node, beat_ms) for node in state.nodes.values()]
-    due = streams_opened() + 2 * len(datanodes) - 1
+    due = streams_opened() + 2 * len(datanodes) - LOST - 1
     async with asyncio.TaskGroup() as group:
         async with timed(leader, f"{len(datanodes):,} datanodes come at once"):
             running = [group.create_task(datanode.run()) for datanode in datanodes]
             await until("they serve", lambda: all(datanode.serves for datanode in datanodes))
         async with timed(leader, "at rest"):
             await asyncio.sleep(REST_S)
-        running.pop().cancel()
-        await lose_with_a_replica(leader, datanodes.pop(), datanodes)
         clients = [Watcher(leader.address) for _ in range(watchers + 1)]
         async with timed(leader, "a new client reads all routes"):
             running.append(group.create_task(clients[0].run(0)))
@@ -195,7 +195,10 @@ async def measure(leader: Leader, state: ClusterState, watchers: int, beat_ms: i
             await asyncio.sleep(REST_S)
         for task in running[:LOST]:
             task.cancel()
-        await lose(leader, datanodes[:LOST], clients, sum(datanode.regions for datanode in datanodes[:LOST]))
+        decided = await lose(leader, datanodes[:LOST], clients, sum(datanode.regions for datanode in datanodes[:LOST]))
+        running[len(datanodes) - 1].cancel()
+        await lose_with_a_replica(leader, datanodes[-1], datanodes[LOST:-1])
+        print(decided)
         print(f"Datanodes gave up {streams_opened() - due:,} streams of orders.")
         print(f"The most memory that the leader ever had: {leader.resident_mib(at_most=True):,.0f} MiB.\n")
         for task in running:
@@ -212,8 +215,8 @@ async def lose_with_a_replica(leader: Leader, dead: Datanode, others: list[Datan
         await until("they are opened", lambda: sum(datanode.regions for datanode in others) >= regions)
 
 
-async def lose(leader: Leader, datanodes: list[Datanode], clients: list[Watcher], regions: int) -> None:
-    """These datanodes, which have so many regions."""
+async def lose(leader: Leader, datanodes: list[Datanode], clients: list[Watcher], regions: int) -> str:
+    """These datanodes, which have so many regions. Says how soon their failover was decided."""
     began, heard = clients[0].revision, [client.routes for client in clients]
     async with timed(leader, f"{len(datanodes)} datanodes die; all clients hear where their {regions:,} regions are"):
         await asyncio.gather(*(datanode.died() for datanode in datanodes))
@@ -230,7 +233,7 @@ async def lose(leader: Leader, datanodes: list[Datanode], clients: list[Watcher]
     released = [event.wall_ms for event in events if event.kind == "release"]
     moved = sum(int(event.fields["moved"]) for event in events if event.kind == "failover")
     ended_ms = leader.last_logged_ms("failover_committed")  # who was given some, and then died, had them moved on
-    print(
+    return (
         f"\n{moved:,} regions were given to others. That was committed and applied {ended_ms - min(released):,.0f} ms "
         f"after the leader heard of the first death, and {ended_ms - max(released):,.0f} ms after the last."
     )

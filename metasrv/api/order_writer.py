@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import AsyncIterator, Sequence
 from typing import NamedTuple
 
-from groundwork.core.ids import Lane, table_of
+from groundwork.core.ids import Lane
 from groundwork.core.orders import Order, Orders, TrimOrder
 from groundwork.core.table import Table
 from groundwork.core.wire import add_orders, orders_to_wire, table_to_wire
@@ -16,7 +16,7 @@ from groundwork.protos.metasrv.v1 import nodes_pb2
 from metasrv.api.feeds import QUIET_S, Feed
 from metasrv.api.state_feeds import NODE, TRIM, Key
 from metasrv.core.machine import Machine
-from metasrv.core.replicated.orders import orders_for, orders_of, regions_at, trim_orders_of
+from metasrv.core.replicated.orders import needs_table, orders_for, orders_of, trim_orders_of
 
 ORDERS_IN_SLICE = 500
 TABLES_IN_REPLY_MAX, REPLY_FULL_BYTES = 20, 1 << 20  # each may have megabytes, and a connection takes 64 MB
@@ -36,8 +36,7 @@ class OrderWriter:
 
     def __init__(self, machine: Machine, one_snapshot: asyncio.Lock, node_id: str) -> None:
         self._machine, self._one_snapshot, self._node_id = machine, one_snapshot, node_id
-        # The version that was sent, for each table of the datanode. It is None where an earlier stream sent it.
-        self._schemas: dict[int, int | None] = dict.fromkeys(map(table_of, regions_at(machine.state, node_id)))
+        self._schemas: dict[int, int] = {}  # table id -> schema version sent
         self._trims: dict[Lane, TrimOrder] = {}
 
     async def replies(self, feed: Feed[Key]) -> AsyncIterator[nodes_pb2.OrdersReply]:
@@ -82,7 +81,8 @@ class OrderWriter:
             trims = trim_orders_of(state, self._node_id) if TRIM in keys or NODE in keys else []
         else:
             return _News(nodes_pb2.OrdersReply(revision=state.revision))
-        widened = [] if keys is None else [k for kind, k in keys if kind == "table" and k in self._schemas]
+        altered = (k for kind, k in keys or () if kind == "table")  # an earlier stream may have sent it
+        widened = [k for k in altered if k in self._schemas or needs_table(state, self._node_id, k)]
         reply = orders_to_wire(Orders(state.revision, trims=self._new_trims(trims), snapshot=keys is None))
         return _News(reply, self._new_tables(orders, widened), orders)
 

@@ -12,14 +12,19 @@ from metasrv.core.replicated.state import ClusterState
 
 def orders_of(state: ClusterState, node_id: str) -> list[Order]:
     """Every order of the node's current incarnation, by region id. Regions not named are to be closed."""
-    return [o for o in orders_for(state, node_id, regions_at(state, node_id)) if o.kind is not OrderKind.CLOSE]
-
-
-def regions_at(state: ClusterState, node_id: str) -> set[int]:
-    """The regions that have a stay in an open lane of the node, or that are moving to it."""
     regions = {r for lane in state.open_lanes(node_id) for r in state.staying.get(lane, ())}
     regions.update(r for r, m in state.migrations.items() if m.target.node_id == node_id)
-    return regions
+    orders = (order_for(state, node_id, r) for r in sorted(regions))
+    return [o for o in orders if o.kind is not OrderKind.CLOSE]
+
+
+def needs_table(state: ClusterState, node_id: str, table_id: int) -> bool:
+    """Whether a region of the table has a stay in an open lane of the node, or is moving to it."""
+    table = state.tables.get(table_id)
+    return table is not None and (
+        any(not state.staying.get(lane, set()).isdisjoint(table.region_ids) for lane in state.open_lanes(node_id))
+        or any(m.target.node_id == node_id and table_of(r) == table_id for r, m in state.migrations.items())
+    )
 
 
 def orders_for(state: ClusterState, node_id: str, region_ids: Iterable[int]) -> list[Order]:

@@ -27,7 +27,7 @@ async def test_p3_a_failover_after_an_election_waits_for_no_snapshot(stage: Stag
 
 @told(keys=2)
 async def test_p3_a_datanode_keeps_its_place_while_it_waits_for_its_snapshot(stage: Stage) -> None:
-    """P3: each one gave up after a heartbeat, since its grant named a revision. Hundreds never got their orders."""
+    """P3: each one gave up after a heartbeat, since its grant named a revision. Then it had to queue again."""
     owner = stage.an_owner()
     async with _snapshots_wait(stage):
         stage.kill(owner, again=True)

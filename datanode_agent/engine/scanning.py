@@ -124,6 +124,9 @@ class Scanner:
                 yield pb.ScanReply(refused=left or refusal)
                 return
         if isinstance(answer, Summed):
+            if (late := self._may_leave(region, request)) is not None:  # it had no pieces that were checked
+                yield pb.ScanReply(refused=late)
+                return
             told = pb.Sum(
                 manifest_version=snapshot.manifest.version, rows=answer.rows, checksum=answer.checksum, until=until
             )

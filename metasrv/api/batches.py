@@ -63,7 +63,7 @@ class Batcher(Generic[T, R]):
         while self._waiting and (not taken or count + len(self._waiting[0][0]) <= self._items_max):
             items, future = self._waiting.pop(0)
             self._held -= len(items)
-            if not future.cancelled():  # who has given up sends them again, so the queue would never get shorter
+            if not future.cancelled():  # a caller that has given up sends its items again
                 taken.append((items, future))
                 count += len(items)
         return taken

@@ -24,7 +24,7 @@ ANNOUNCE_S = 0.02  # a datanode waits only one heartbeat for orders that were no
 
 
 class _News(NamedTuple):
-    """What was read from the state at one revision. The orders are still to be encoded into the reply."""
+    """What was read from the state at one revision. The orders are encoded into the reply afterwards."""
 
     reply: nodes_pb2.OrdersReply
     tables: Sequence[Table] = ()
@@ -42,7 +42,7 @@ class OrderWriter:
     async def replies(self, feed: Feed[Key]) -> AsyncIterator[nodes_pb2.OrdersReply]:
         """A snapshot, or the changes since, behind the tables that they need; with nothing new, only the revision."""
         keys = feed.take()
-        news = None if keys is None else self._read(keys)  # at once: a later revision would have further keys
+        news = None if keys is None else self._read(keys)  # now, or its revision would cover changes that it lacks
         if news is not None and len(news.orders) <= ORDERS_IN_SLICE:
             add_orders(news.reply, news.orders)
         else:
@@ -81,7 +81,8 @@ class OrderWriter:
             trims = trim_orders_of(state, self._node_id) if TRIM in keys or NODE in keys else []
         else:
             return _News(nodes_pb2.OrdersReply(revision=state.revision))
-        altered = (k for kind, k in keys or () if kind == "table")  # an earlier stream may have sent it
+        altered = (k for kind, k in keys or () if kind == "table")
+        # The datanode may have got a table from an earlier stream.
         widened = [k for k in altered if k in self._schemas or needs_table(state, self._node_id, k)]
         reply = orders_to_wire(Orders(state.revision, trims=self._new_trims(trims), snapshot=keys is None))
         return _News(reply, self._new_tables(orders, widened), orders)
@@ -106,4 +107,4 @@ async def _encoded(news: _News) -> _News:
     for start in range(0, len(news.orders), ORDERS_IN_SLICE):
         add_orders(news.reply, news.orders[start : start + ORDERS_IN_SLICE])
         await asyncio.sleep(0)
-    return news._replace(orders=())
+    return news

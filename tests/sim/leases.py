@@ -35,8 +35,7 @@ class Leases:
         ) -> AsyncIterator[datanode_pb2.ScanReply]:
             kind = "strong" if request.strong else "lease"
             async for reply in scan(request, deadline_ms):
-                # A checksum has no rows. It describes the manifest that it names, whoever owns the region by now.
-                if not reply.HasField("refused") and not reply.HasField("sum") and reply.ipc != END_OF_STREAM:
+                if not reply.HasField("refused") and reply.ipc != END_OF_STREAM:
                     self._hold(host, beats, f"sends rows of region {request.region_id:#x} for a {kind} read")
                 yield reply
 

@@ -126,6 +126,7 @@ async def test_orders_go_on_at_another_replica_when_one_dies() -> None:
             orders = _orders(link, incarnation, seen.append, [])
             async with _running(asyncio.ensure_future(orders.run())):
                 await until(lambda: any(reply.snapshot for reply in seen), CLOCK, "a snapshot")
+                assert next(reply for reply in seen if reply != Orders(0)).snapshot
                 await two.register("dn-2")
                 await one.stop()
                 await until(lambda: seen[-1].revision == two.machine.state.revision, CLOCK, "the other's revision")

@@ -171,6 +171,18 @@ async def test_a_log_that_is_kept_elsewhere_is_not_an_empty_one(bucket: Bucket) 
     assert not found.bodies and "in Kafka" in found.lacks
 
 
+async def test_p2_no_checksum_leaves_after_the_lease_has_ended(bucket: Bucket) -> None:
+    """P2: the lease may end while the rows are summed."""
+    a = await Node(bucket, "a", 1).start()
+    await a.open(5)
+    await a.put(5, _rows(0, 3))
+    replies = a.engine.scan(pb.ScanRequest(region_id=R, epoch=5, sum=True, unflushed=True), 5_000)
+    assert (await anext(replies)).ipc
+    a.lease.on = False
+    assert [reply.refused.outcome async for reply in replies] == [pb.NO_LEASE]
+    await a.kill()
+
+
 def test_the_code_that_replays_is_not_loaded_on_the_loop(monkeypatch: pytest.MonkeyPatch) -> None:
     """When a datanode died, the follower of a busy host copied no log for about ten seconds."""
     threads, workers = list[threading.Thread](), ThreadWorkers("backup", 1)

@@ -23,9 +23,9 @@ from tests.integration.metasrv.world import CPU, LEASE_MS, Datanode, datanode, e
 from tests.sim.admin import AdminClient
 
 
-async def _with_a_revision(stream: Any) -> Any:
+async def _not_empty(stream: Any) -> Any:
     """A busy replica says first that orders are on their way."""
-    while not (reply := await stream.read()).revision:
+    while not (reply := await stream.read()).ListFields():
         pass
     return reply
 
@@ -37,7 +37,7 @@ async def test_register_beat_orders_report(tmp_path: Path) -> None:
         assert granted.HasField("grant"), granted
         assert list(granted.grant.lanes) == [0, 1]
         orders = node.orders()
-        first = await _with_a_revision(orders)
+        first = await _not_empty(orders)
         assert first.snapshot
         assert not first.orders
         table = await routes.create_table("cpu", CPU, partitions=2)
@@ -78,7 +78,7 @@ async def test_a_quiet_stream_says_that_it_lives(tmp_path: Path) -> None:
         watch = RoutesStub(channel).Watch(routes_pb2.WatchRequest(sender=routes.calls.sender))
         async with asyncio.timeout(20):
             for stream in (node.orders(), watch):
-                assert (await _with_a_revision(stream)).snapshot
+                assert (await _not_empty(stream)).snapshot
                 assert not (await stream.read()).snapshot
                 stream.cancel()
 

@@ -72,7 +72,7 @@ class NodesServicer:
         raise NotImplementedError('Method not implemented!')
 
     def Orders(self, request, context):
-        """The node's orders: first all of them (snapshot = true), then changes. Served from any replica's applied state.
+        """The node's orders: first what it has missed, or else all (snapshot = true); then changes. Served from any replica's applied state.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

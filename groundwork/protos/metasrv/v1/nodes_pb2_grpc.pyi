@@ -34,7 +34,7 @@ class NodesStub:
     Register: _grpc.UnaryUnaryMultiCallable[_nodes_pb2.RegisterRequest, _nodes_pb2.RegisterReply]
     Release: _grpc.UnaryUnaryMultiCallable[_nodes_pb2.ReleaseRequest, _nodes_pb2.ReleaseReply]
     Orders: _grpc.UnaryStreamMultiCallable[_nodes_pb2.OrdersRequest, _nodes_pb2.OrdersReply]
-    """The node's orders: first all of them (snapshot = true), then changes. Served from any replica's applied state."""
+    """The node's orders: first what it has missed, or else all (snapshot = true); then changes. Served from any replica's applied state."""
     Report: _grpc.UnaryUnaryMultiCallable[_nodes_pb2.ReportRequest, _nodes_pb2.ReportReply]
     """Idempotent; the reply means that all of it is committed (or refused for good, by index)."""
 
@@ -44,7 +44,7 @@ class NodesAsyncStub(NodesStub):
     Register: _aio.UnaryUnaryMultiCallable[_nodes_pb2.RegisterRequest, _nodes_pb2.RegisterReply]  # type: ignore[assignment]
     Release: _aio.UnaryUnaryMultiCallable[_nodes_pb2.ReleaseRequest, _nodes_pb2.ReleaseReply]  # type: ignore[assignment]
     Orders: _aio.UnaryStreamMultiCallable[_nodes_pb2.OrdersRequest, _nodes_pb2.OrdersReply]  # type: ignore[assignment]
-    """The node's orders: first all of them (snapshot = true), then changes. Served from any replica's applied state."""
+    """The node's orders: first what it has missed, or else all (snapshot = true); then changes. Served from any replica's applied state."""
     Report: _aio.UnaryUnaryMultiCallable[_nodes_pb2.ReportRequest, _nodes_pb2.ReportReply]  # type: ignore[assignment]
     """Idempotent; the reply means that all of it is committed (or refused for good, by index)."""
 
@@ -69,7 +69,7 @@ class NodesServicer(metaclass=_abc_1.ABCMeta):
         request: _nodes_pb2.OrdersRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_nodes_pb2.OrdersReply], _abc.AsyncIterator[_nodes_pb2.OrdersReply]]:
-        """The node's orders: first all of them (snapshot = true), then changes. Served from any replica's applied state."""
+        """The node's orders: first what it has missed, or else all (snapshot = true); then changes. Served from any replica's applied state."""
 
     @_abc_1.abstractmethod
     def Report(

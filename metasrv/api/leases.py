@@ -1,57 +1,54 @@
-"""What a heartbeat is answered: noted first, then a confirmed round, then the core decides from the applied state."""
+"""What heartbeats are answered: each is noted first, then a quorum confirms the leader, then the core decides."""
 
-import asyncio
+from collections.abc import Sequence
+from typing import NamedTuple
 
 from groundwork.core.errors import NotLeader
-from groundwork.core.heartbeat import Grant
+from groundwork.core.heartbeat import Grant, Heartbeat
 from groundwork.core.wire import heartbeat_from_wire, verdict_to_wire
 from groundwork.protos.metasrv.v1 import heartbeat_pb2
 from metasrv.api.parts import Parts
 from metasrv.core.replicated.records import NodeStatus
 
-GATHER_MS = 8  # beats that come within this time share one round of the quorum, which costs more than a beat
+
+class Beat(NamedTuple):
+    """A heartbeat that was noted."""
+
+    request: heartbeat_pb2.BeatRequest
+    heartbeat: Heartbeat  # the same, decoded
+    heard_ms: float  # by the clock of this replica
 
 
 class Leases:
-    """The Judge of metasrv.api.heartbeat."""
+    """Decides about beats from the applied state and the leader's memory."""
 
     def __init__(self, parts: Parts) -> None:
         self._clock, self._consensus, self._machine = parts.clock, parts.consensus, parts.machine
         self._book, self._metrics, self._poke = parts.book, parts.metrics, parts.poke
         self._address = parts.config.peers[parts.config.node_id]
-        self._next_round: asyncio.Task[int] | None = None
 
-    def note(self, beat: heartbeat_pb2.BeatRequest, heard_ms: float) -> None:
-        """Remember that the node was heard at that time of this replica's clock."""
-        now_ms = self._clock.now_ms()
-        news = self._book.heard(heartbeat_from_wire(beat), now_ms, max(0.0, now_ms - heard_ms))
-        node = self._machine.state.nodes.get(beat.sender.node_id)
-        if news or (node and node.status is NodeStatus.SUSPECT and node.incarnation == beat.sender.incarnation):
+    def note(self, request: heartbeat_pb2.BeatRequest, age_ms: float = 0.0) -> Beat:
+        """Remember that the node was heard, here or so long ago at another replica."""
+        now_ms, heartbeat = self._clock.now_ms(), heartbeat_from_wire(request)
+        news = self._book.heard(heartbeat, now_ms, age_ms)
+        node = self._machine.state.nodes.get(heartbeat.node_id)
+        if news or (node and node.status is NodeStatus.SUSPECT and node.incarnation == heartbeat.incarnation):
             self._poke.set()
+        return Beat(request, heartbeat, now_ms - age_ms)
 
-    async def answer(self, beat: heartbeat_pb2.BeatRequest) -> heartbeat_pb2.BeatReply:
-        """A grant or a refusal. Raises NotLeader."""
+    async def answer(self, beats: Sequence[Beat]) -> list[heartbeat_pb2.BeatReply]:
+        """A grant or a refusal for each, after one round of the quorum that begins now. Raises NotLeader."""
         leadership = self._consensus.leadership()
         if not leadership.is_leader:
             raise NotLeader(leadership.leader_id)
-        term = await self._confirmed()
-        verdict = self._book.decide(self._machine.state, heartbeat_from_wire(beat))
-        if isinstance(verdict, Grant):
-            self._metrics.grants.inc()
-        else:
-            self._metrics.refusals.labels(verdict.name.lower()).inc()
-        reply = verdict_to_wire(beat.beat, verdict, term, self._address)
-        reply.wall_ms = self._clock.wall_ms()
-        return reply
-
-    async def _confirmed(self) -> int:
-        """The term, by a round that has not begun yet: an earlier one would not show that this leader still leads."""
-        if self._next_round is None:
-            self._next_round = asyncio.create_task(self._round(), name="round of beats")
-            self._next_round.add_done_callback(lambda task: task.cancelled() or task.exception())
-        return await asyncio.shield(self._next_round)
-
-    async def _round(self) -> int:
-        await self._clock.sleep(GATHER_MS)
-        self._next_round = None  # who comes from now on is late for this one
-        return await self._consensus.confirm()
+        term = await self._consensus.confirm()
+        verdicts = [self._book.decide(self._machine.state, beat.heartbeat) for beat in beats]
+        replies, wall_ms = [], self._clock.wall_ms()
+        for beat, verdict in zip(beats, verdicts, strict=True):
+            replies.append(verdict_to_wire(beat.request.beat, verdict, term, self._address))
+            replies[-1].wall_ms = wall_ms
+        refusals = [verdict for verdict in verdicts if not isinstance(verdict, Grant)]
+        self._metrics.grants.inc(len(verdicts) - len(refusals))
+        for refusal in refusals:
+            self._metrics.refusals.labels(refusal.name.lower()).inc()
+        return replies

@@ -1,14 +1,13 @@
 """Between replicas: the leader answers beats that followers relay, and followers tell a new leader what they heard."""
 
-import asyncio
 from typing import Any
 
 import structlog
 
 from groundwork.core.errors import ConsensusError
-from groundwork.protos.metasrv.v1 import heartbeat_pb2, replica_pb2
+from groundwork.protos.metasrv.v1 import replica_pb2
 from groundwork.protos.metasrv.v1.replica_pb2_grpc import ReplicasServicer
-from metasrv.api.heartbeat import Judge
+from metasrv.api.leases import Leases
 from metasrv.api.parts import Parts
 from metasrv.core.leases import Past
 
@@ -18,9 +17,9 @@ log = structlog.get_logger()
 class Replicas(ReplicasServicer):
     """The service that replicas offer each other."""
 
-    def __init__(self, parts: Parts, judge: Judge) -> None:
+    def __init__(self, parts: Parts, leases: Leases) -> None:
         self._clock, self._consensus, self._book = parts.clock, parts.consensus, parts.book
-        self._judge, self._metrics = judge, parts.metrics
+        self._leases, self._metrics = leases, parts.metrics
         self._since_ms = parts.clock.now_ms()
 
     async def Heard(self, request: replica_pb2.HeardRequest, context: Any) -> replica_pb2.HeardReply:
@@ -46,17 +45,14 @@ class Replicas(ReplicasServicer):
 
     async def Relay(self, request: replica_pb2.RelayRequest, context: Any) -> replica_pb2.RelayReply:
         """Beats that a follower heard. One confirmed round is enough for all."""
-        now_ms = self._clock.now_ms()
-        for relayed in request.beats:
-            self._metrics.beats.labels("relayed").inc()
-            self._judge.note(relayed.beat, now_ms - relayed.age_ms)
-        answers = await asyncio.gather(*(self._answer(relayed.beat) for relayed in request.beats))
-        return replica_pb2.RelayReply(answers=[answer for answer in answers if answer is not None])
-
-    async def _answer(self, beat: heartbeat_pb2.BeatRequest) -> replica_pb2.RelayedAnswer | None:
+        self._metrics.beats.labels("relayed").inc(len(request.beats))
+        beats = [self._leases.note(relayed.beat, relayed.age_ms) for relayed in request.beats]
         try:
-            reply = await self._judge.answer(beat)
+            replies = await self._leases.answer(beats)
         except ConsensusError as error:
-            log.debug("relayed_beat_not_answered", node_id=beat.sender.node_id, reason=str(error))
-            return None
-        return replica_pb2.RelayedAnswer(node_id=beat.sender.node_id, incarnation=beat.sender.incarnation, reply=reply)
+            log.debug("relayed_beats_not_answered", beats=len(beats), reason=str(error))
+            return replica_pb2.RelayReply()
+        told = replica_pb2.RelayReply()
+        for beat, reply in zip(beats, replies, strict=True):
+            told.answers.add(node_id=beat.heartbeat.node_id, incarnation=beat.heartbeat.incarnation, reply=reply)
+        return told

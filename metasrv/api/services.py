@@ -14,7 +14,7 @@ from groundwork.protos.metasrv.v1.routes_pb2_grpc import add_RoutesServicer_to_s
 from groundwork.runtime.rpc_checks import CheckedCalls
 from groundwork.runtime.shared_port import SharedServer
 from metasrv.api.dashboard import Summary
-from metasrv.api.heartbeat import Heartbeats, Relay
+from metasrv.api.heartbeat import Heartbeats
 from metasrv.api.http import HttpApi
 from metasrv.api.leases import Leases
 from metasrv.api.nodes import Nodes
@@ -31,9 +31,9 @@ class Services:
 
     def __init__(self, parts: Parts, waits_for: Callable[[], str]) -> None:
         self._feeds = parts.feeds
-        judge, status = Leases(parts), StatusFace(parts, waits_for)
-        self._beats = Heartbeats(parts, judge, Relay(parts))
-        self.replicas = Replicas(parts, judge)
+        leases, status = Leases(parts), StatusFace(parts, waits_for)
+        self._beats = Heartbeats(parts, leases)
+        self.replicas = Replicas(parts, leases)
         self._nodes, self._routes, self._catalog = Nodes(parts), Routes(parts), Catalog(parts)
         summary = Summary(parts, status)
         self._admin = Admin(parts, status, summary)

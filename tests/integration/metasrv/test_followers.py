@@ -5,9 +5,11 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import grpc
 import pytest
 
 from groundwork.protos.metasrv.v1 import heartbeat_pb2, types_pb2
+from groundwork.runtime.called_server import error_of
 from metasrv.api.forward import DEADLINE_S
 from metasrv.api.heartbeat import Heartbeats, Relay
 from metasrv.api.leases import Leases
@@ -36,8 +38,8 @@ class _Silent:
         """A call that gets no answer."""
 
         async def call(_: Any, timeout: float) -> None:
-            async with asyncio.timeout(timeout):
-                await asyncio.Event().wait()
+            await asyncio.sleep(timeout)
+            raise error_of(grpc.StatusCode.DEADLINE_EXCEEDED, "no answer in time")
 
         return call
 
@@ -51,7 +53,7 @@ def test_t21_a_relayed_beat_waits_for_the_leader_for_a_part_of_the_lease() -> No
         relay = Relay(parts)
         sender = types_pb2.Sender(cluster_id=CLUSTER, node_id="dn-1", incarnation=7)
         began_s = asyncio.get_running_loop().time()
-        assert await relay.relay(heartbeat_pb2.BeatRequest(sender=sender, beat=1)) is None
+        assert not await relay.relay([Leases(parts).note(heartbeat_pb2.BeatRequest(sender=sender, beat=1))])
         assert LEASE_MS / 4_000 < asyncio.get_running_loop().time() - began_s <= LEASE_MS / 2_000
 
     run_sim(story())
@@ -62,10 +64,10 @@ def test_t21_a_follower_passes_on_only_what_the_leader_does_not_answer() -> None
 
     async def story() -> None:
         parts = await _follower()
-        heartbeats = Heartbeats(parts, Leases(parts), Relay(parts))
+        leases = Leases(parts)
         sender = types_pb2.Sender(cluster_id=CLUSTER, node_id="dn-1", incarnation=7)
-        beats = [heartbeat_pb2.BeatRequest(sender=sender, led=led) for led in (True, False, True)]
-        assert [await heartbeats.answer(beat) is not None for beat in beats] == [False, True, False]
+        beats = [leases.note(heartbeat_pb2.BeatRequest(sender=sender, led=led)) for led in (True, False, True)]
+        assert [reply is not None for reply in await Heartbeats(parts, leases).answer(beats)] == [False, True, False]
 
     run_sim(story())
 

@@ -61,10 +61,8 @@ def _serve(config: DatanodeConfig, fast: bool, takeover: bool) -> None:
         from datanode_agent.environment import of_this_machine
         from datanode_agent.service import Agent
         from groundwork.runtime.process import begin, run
-        from groundwork.runtime.workers import take_short_turns
 
     begin(config.node_id, config.log_level)
-    take_short_turns()
 
     try:
         status = uvloop.run(run(lambda: Agent(config, fast, takeover, of_this_machine(config, folder))))

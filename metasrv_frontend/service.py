@@ -18,7 +18,7 @@ from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.http import HttpServer
 from groundwork.runtime.pages import CertificateMetrics
-from groundwork.runtime.workers import ThreadWorkers, take_short_turns
+from groundwork.runtime.workers import ThreadWorkers
 from metasrv_frontend.administration import Administration
 from metasrv_frontend.catalog import Catalog
 from metasrv_frontend.config import FrontendConfig
@@ -108,7 +108,6 @@ class Frontend:
 
     async def start(self) -> None:
         """Watch routes and listen. Raises BadInput when the port cannot be had."""
-        take_short_turns()
         await self._http.start()
         if self._config.postgres_listen:
             await self._postgres.start()

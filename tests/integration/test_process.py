@@ -25,6 +25,21 @@ def test_p4_the_collector_passes_over_what_was_loaded() -> None:
     assert before > 1_000 and after < 100
 
 
+TURNS = """
+import sys
+from groundwork.runtime.process import begin
+
+begin("metasrv-1", "info")
+print(sys.getswitchinterval())
+"""
+
+
+def test_p3_a_busy_loop_lets_the_thread_that_syncs_run() -> None:
+    """P3: while each turn of its loop took less than Python's 5 ms, a busy leader could commit nothing for seconds."""
+    done = subprocess.run([sys.executable, "-c", TURNS], capture_output=True, text=True, timeout=60, check=True)
+    assert float(done.stdout) < 0.001
+
+
 FILES = """
 import resource
 from groundwork.runtime.process import begin

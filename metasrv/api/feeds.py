@@ -32,12 +32,15 @@ class Slices:
     After a cold start every frontend asks for all routes, and heartbeats are not to wait for that.
     """
 
-    def __init__(self, in_a_turn: int = 1) -> None:
-        self._turn = asyncio.Semaphore(in_a_turn)
+    def __init__(self, in_a_turn: int = 1, allowed: asyncio.Event | None = None) -> None:
+        """Nobody gets a turn while `allowed` is not set."""
+        self._turn, self._allowed = asyncio.Semaphore(in_a_turn), allowed
 
     async def next(self) -> None:
         """Wait for a turn."""
         async with self._turn:
+            if self._allowed is not None:
+                await self._allowed.wait()
             await asyncio.sleep(0)
 
 

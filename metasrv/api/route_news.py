@@ -7,19 +7,18 @@ everything. What it is told is read from the state as it is then, so it can only
 import asyncio
 import heapq
 import itertools
+import weakref
 from collections import deque
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from typing import NamedTuple
 
-from groundwork.core.routes import Route
-from groundwork.core.wire import route_to_wire, table_to_wire
 from groundwork.protos.metasrv.v1 import routes_pb2
 from groundwork.runtime.clock import rest
 from metasrv.api.databases import databases_told
 from metasrv.api.feeds import QUIET_S, Slices, woken
+from metasrv.api.route_pieces import SnapshotPieces, piece_of
 from metasrv.core.machine import Machine
 from metasrv.core.replicated.audit import Outcome
-from metasrv.core.replicated.records import TableRecord
 from metasrv.core.replicated.routes import told_of
 
 CHANGES_MAX = 4_096
@@ -27,8 +26,6 @@ SHARED_MAX = 8
 TOLD_IN_A_TURN = 10  # watchers: what is encoded already takes some 40 µs for each
 WORK_IN_EVENT_MAX = 1_000  # routes and columns: some 5 ms
 WORK_IN_SNAPSHOT_MAX = 200  # a snapshot may take seconds, so its events are smaller: heartbeats wait for each
-SKIPPED_WORK = 0.125  # to skip a region counts as this part of a route
-WORK_BYTES = 1_000  # of a table count as a column, too: an event that is too long for gRPC reaches nobody
 NEW_OWNERS_S = 0.25  # so long is left for deciding who gets regions that were lost, before anybody hears of them
 
 
@@ -40,8 +37,8 @@ class Told(NamedTuple):
     body: bytes
 
 
-def _encoded(event: routes_pb2.RoutesEvent) -> Told:
-    return Told(event.revision, event.more, event.SerializeToString())
+def _encoded(event: routes_pb2.RoutesEvent, pieces: Sequence[bytes] = ()) -> Told:
+    return Told(event.revision, event.more, b"".join((event.SerializeToString(), *pieces)))
 
 
 Events = Iterator[Told]
@@ -66,14 +63,16 @@ class _Shared:
 class RouteNews:
     """See the module docstring."""
 
-    def __init__(self, machine: Machine, slices: Slices, changes_max: int = CHANGES_MAX) -> None:
-        self._machine, self._slices, self._changes_max = machine, slices, changes_max
-        self._turns = Slices(TOLD_IN_A_TURN)  # what is new does not wait for those who are told everything
+    def __init__(self, machine: Machine, changes_max: int = CHANGES_MAX) -> None:
+        self._machine, self._changes_max = machine, changes_max
         self._changes: deque[Outcome] = deque()
         self._complete_from = 0  # every change after this revision is among them
         self._shared: dict[int, _Shared] = {}  # the last ones, by the revision of the first change that is in each
         self._waiting: dict[asyncio.Event, None] = {}  # in the order in which they came
         self._all_owned = asyncio.Event()  # or regions have been without an owner for NEW_OWNERS_S
+        self._turns = Slices(TOLD_IN_A_TURN, self._all_owned)
+        self._snapshot_turns = Slices(TOLD_IN_A_TURN, self._all_owned)  # what is new does not wait behind snapshots
+        self._snapshot: Callable[[], SnapshotPieces | None] = lambda: None  # its pieces go with its last reader
         self._lost = False
         self._patience: asyncio.TimerHandle | None = None
         self._all_owned.set()
@@ -86,10 +85,12 @@ class RouteNews:
         elif self._lost and not lost:
             self._all_owned.clear()
             self._patience = asyncio.get_running_loop().call_later(NEW_OWNERS_S, self._go_on)
+        if pieces := self._snapshot():
+            pieces.applied(outcome)
         if outcome.kind == "restored":
             self._changes.clear()
             self._shared.clear()
-            self._complete_from = revision
+            self._complete_from, self._snapshot = revision, lambda: None
         elif outcome.regions or outcome.tables or outcome.databases:
             self._changes.append(outcome)
             if len(self._changes) > self._changes_max:
@@ -135,9 +136,7 @@ class RouteNews:
         if missed == []:
             yield _encoded(routes_pb2.RoutesEvent(revision=self._machine.state.revision))
             return
-        if missed:
-            await self._all_owned.wait()
-        turns = self._slices if missed is None else self._turns
+        turns = self._snapshot_turns if missed is None else self._turns
         await turns.next()  # a thousand watchers are not told before the leader may decide more
         for event in self._news_since(since):
             yield event
@@ -172,24 +171,22 @@ class RouteNews:
         state = self._machine.state
         revision, is_all = state.revision, missed is None
         if missed is None:
-            told = told_of(state, list(state.tables))
+            pieces = self._snapshot() or SnapshotPieces()
+            self._snapshot = weakref.ref(pieces)
+            told, encode, work_max = told_of(state, list(state.tables)), pieces.piece_of, WORK_IN_SNAPSHOT_MAX
         else:
             tables = {table_id for outcome in missed for table_id in outcome.tables}
             told = told_of(state, sorted(tables), heapq.merge(*(outcome.regions for outcome in missed)))
+            encode, work_max = piece_of, WORK_IN_EVENT_MAX
         databases = databases_told(state) if missed is None or any(o.databases for o in missed) else []
-        event, work = routes_pb2.RoutesEvent(revision=revision, snapshot=is_all, databases=databases), 0.0
-        work_max = WORK_IN_SNAPSHOT_MAX if is_all else WORK_IN_EVENT_MAX
+        event = routes_pb2.RoutesEvent(revision=revision, snapshot=is_all, databases=databases)
+        bodies, work = list[bytes](), 0
         for one in told:
-            if work >= work_max:
+            piece = encode(state, one)
+            if bodies and work + piece.work > work_max:
                 event.more = True
-                yield _encoded(event)
-                event, work = routes_pb2.RoutesEvent(revision=revision, snapshot=is_all), 0
-            work += SKIPPED_WORK if one is None else 1
-            if isinstance(one, Route):
-                event.routes.append(route_to_wire(one))
-            elif isinstance(one, TableRecord):
-                event.tables.append(table_to_wire(one))
-                work += max(len(one.schema.columns), event.tables[-1].ByteSize() // WORK_BYTES)
-            elif one is not None:
-                event.dropped_table_ids.append(one)
-        yield _encoded(event)
+                yield _encoded(event, bodies)
+                event, bodies, work = routes_pb2.RoutesEvent(revision=revision, snapshot=is_all), [], 0
+            bodies.append(piece.body)
+            work += piece.work
+        yield _encoded(event, bodies)

@@ -25,7 +25,7 @@ class StateFeeds:
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
         self.slices = Slices()
-        self.routes = RouteNews(machine, self.slices)
+        self.routes = RouteNews(machine)
         self.audit: Feeds[Key] = Feeds()
         self._orders: dict[str, Feeds[Key]] = {}
         self._open = 0  # streams of orders and routes

@@ -1,11 +1,14 @@
 """Where regions are: what the Routes service answers. A table being dropped has no routes."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import islice
 
 from groundwork.core.ids import table_of
 from groundwork.core.routes import Phase, Route
 from metasrv.core.replicated.records import RegionRecord, TableRecord
 from metasrv.core.replicated.state import ClusterState
+
+RUN = 64  # regions. It is a power of two, so the runs of a table begin where an id is a multiple of it
 
 
 def route_of(state: ClusterState, region_id: int) -> Route | None:
@@ -47,11 +50,11 @@ def live_tables(state: ClusterState) -> list[TableRecord]:
 
 def told_of(
     state: ClusterState, table_ids: Iterable[int], region_ids: Iterable[int] = ()
-) -> Iterator[TableRecord | Route | int | None]:
+) -> Iterator[TableRecord | int | Sequence[int]]:
     """What there is to say of some tables and of single regions, as the state is when each is asked for.
 
-    Each table comes before its routes; of one that is gone, or is being dropped, there is only its id.
-    `region_ids` are sorted, and may repeat. Each skipped region yields None, so that the caller can pause there.
+    Each table comes before its regions; of one that is gone, or is being dropped, there is only its id. Regions come in
+    runs of at most RUN. `region_ids` are sorted, and may repeat. Their runs may be empty, so that the caller can pause.
     """
     told, last = set[int](), None
     for table_id in table_ids:
@@ -61,8 +64,9 @@ def told_of(
             yield table_id
             continue
         yield table
-        for region_id in table.region_ids:
-            yield route_of(state, region_id)
-    for region_id in region_ids:
-        yield None if region_id == last or table_of(region_id) in told else route_of(state, region_id)
-        last = region_id
+        regions = table.region_ids
+        yield from (regions[start : start + RUN] for start in range(0, len(regions), RUN))
+    left = iter(region_ids)
+    while run := list(islice(left, RUN)):
+        yield [r for r in dict.fromkeys(run) if r != last and table_of(r) not in told]
+        last = run[-1]

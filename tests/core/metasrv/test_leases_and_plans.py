@@ -6,7 +6,6 @@ import pytest
 from groundwork.core.errors import BadInput
 from groundwork.core.heartbeat import Grant, Heartbeat, LaneHealth, LeaseRefusal
 from groundwork.core.ids import Lane
-from groundwork.core.routes import Route
 from metasrv.core import commands as c
 from metasrv.core.commands.create_table import check_table
 from metasrv.core.commands.failover import check_failover
@@ -14,7 +13,7 @@ from metasrv.core.commands.migrate import check_moves
 from metasrv.core.explain import explain_node
 from metasrv.core.leases import HeardNode, LeaseBook
 from metasrv.core.replicated.records import Config, NodeStatus
-from metasrv.core.replicated.routes import told_of
+from metasrv.core.replicated.routes import routes_of
 from tests.core.metasrv.world import World
 
 REPLICAS = ("m1", "m2", "m3")
@@ -254,7 +253,7 @@ def test_changes_since_add_up_to_the_routes() -> None:
     missed = machine.changes_since(revision)
     assert missed is not None
     changed = {r for outcome in missed for r in outcome.regions}
-    told = [r for r in told_of(machine.state, [], sorted(changed)) if isinstance(r, Route)]
+    told = routes_of(machine.state, sorted(changed))
     assert {r.region_id for r in told} == {r for r, x in machine.state.regions.items() if x.epoch >= told[0].epoch}
     assert all(r.node_id == "dn-2" for r in told)
     assert machine.changes_since(revision + 10**6) is None

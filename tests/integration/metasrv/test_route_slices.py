@@ -2,6 +2,7 @@
 
 import asyncio
 import cProfile
+import random
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -10,19 +11,27 @@ from msgspec.structs import replace
 
 from groundwork.core.errors import Refused
 from groundwork.core.route_cache import RouteCache
-from groundwork.core.wire import table_from_wire, table_to_wire
+from groundwork.core.wire import route_from_wire, route_to_wire, table_from_wire, table_to_wire
 from groundwork.protos.metasrv.v1 import catalog_pb2, nodes_pb2, routes_pb2, types_pb2
 from metasrv.api.dashboard import Summary
-from metasrv.api.feeds import Slices
 from metasrv.api.metrics import Metrics
 from metasrv.api.nodes import Nodes
 from metasrv.api.operations import EVENTS_IN_SLICE, Admin
 from metasrv.api.parts import Parts
-from metasrv.api.route_news import TOLD_IN_A_TURN, WORK_IN_EVENT_MAX, WORK_IN_SNAPSHOT_MAX, RouteNews, Told
+from metasrv.api.route_news import (
+    NEW_OWNERS_S,
+    TOLD_IN_A_TURN,
+    WORK_IN_EVENT_MAX,
+    WORK_IN_SNAPSHOT_MAX,
+    RouteNews,
+    Told,
+)
 from metasrv.api.routes import Routes
 from metasrv.api.status import StatusFace
 from metasrv.api.tables import SLICE_BYTES, Catalog
 from metasrv.core import commands as c
+from metasrv.core.replicated.routes import live_tables, table_routes
+from tests.core.metasrv.test_properties import MAKERS
 from tests.core.metasrv.world import COLUMNS, Agent, World, lane_of
 from tests.integration.metasrv.world import configs
 from tests.sim.clock import SimClock, run_sim
@@ -84,14 +93,14 @@ async def test_long_tables_of_few_columns_come_in_slices_too() -> None:
     columns = (replace(COLUMNS[0], comment="x" * 500_000), *COLUMNS[1:])
     for n in range(8):
         world.propose(c.CreateTable(name=f"t{n}", columns=columns, lanes=(lane_of(world, "dn-1"),), placement=(0,)))
-    sizes = [len(told.body) async for told in RouteNews(world.machine, Slices(1)).told(0)]
+    sizes = [len(told.body) async for told in RouteNews(world.machine).told(0)]
     assert max(sizes) < 2_000_000 < sum(sizes)
 
 
 async def test_who_missed_the_same_is_told_the_same() -> None:
     """What a failover changed is made once, not for each of a thousand frontends; who is far behind begins again."""
     world = _world()
-    news, began = RouteNews(world.machine, Slices(), changes_max=2), world.machine.state.revision
+    news, began = RouteNews(world.machine, changes_max=2), world.machine.state.revision
     world.create_table("first", 2 * WORK_IN_EVENT_MAX)
     one, other = [[event async for event in news.told(began)] for _ in range(2)]
     assert len(one) == 3
@@ -104,6 +113,54 @@ async def test_who_missed_the_same_is_told_the_same() -> None:
     tables = [[table.name for table in _event(told.body).tables] async for told in news.told(later)]
     assert tables == [["second", "third"]]
     assert _event((await anext(news.told(began))).body).snapshot
+
+
+async def _all(told: AsyncIterator[Told]) -> routes_pb2.RoutesEvent:
+    return _event(b"".join([event.body async for event in told]))
+
+
+async def test_snapshots_that_are_read_at_the_same_time_are_encoded_once() -> None:
+    """P7: after a cold start all frontends ask. Each waited for the slices of all others, and would have given up."""
+    world = _world()
+    world.create_table("big", 4 * WORK_IN_SNAPSHOT_MAX)
+    news = RouteNews(world.machine)
+
+    async def encoded(readers: int) -> int:
+        with cProfile.Profile() as profile:
+            heard = await asyncio.gather(*(_all(news.told(0)) for _ in range(readers)))
+        assert {len(event.routes) for event in heard} == {len(world.machine.state.regions)}
+        return sum(entry.callcount for entry in profile.getstats() if entry.code is route_to_wire.__code__)
+
+    assert await encoded(3 * TOLD_IN_A_TURN) == len(world.machine.state.regions)
+    assert await encoded(1) == len(world.machine.state.regions), "the pieces are kept though nobody reads"
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_snapshot_beside_a_slow_reader_has_nothing_that_is_out_of_date(seed: int) -> None:
+    """The pieces are kept for as long as that one reads. Nothing that changed before a snapshot is told after it."""
+
+    async def story() -> None:
+        world, chance = _world(), random.Random(seed)
+        world.add("dn-2", "site-2/zone-a", capacity=100_000)
+        world.run(600)
+        world.create_table("t0", 2 * WORK_IN_SNAPSHOT_MAX)
+        machine, news = world.machine, RouteNews(world.machine)
+        earlier = list(machine.snapshot())
+        slow = news.told(0)
+        await anext(slow)
+        for step in range(150):
+            if step == 100:
+                machine.restore(earlier)
+                await anext(slow)
+                await anext(slow := news.told(0))
+            machine.apply(machine.state.revision + 1, c.encode(chance.choice(MAKERS)(machine.state, chance.randrange)))
+            await asyncio.sleep(NEW_OWNERS_S)
+            told, tables = await _all(news.told(0)), live_tables(machine.state)
+            assert sorted(told.tables, key=lambda table: table.table_id) == list(map(table_to_wire, tables))
+            routes = [route for table in tables for route in table_routes(machine.state, table.table_id)]
+            assert sorted(map(route_from_wire, told.routes), key=lambda route: route.region_id) == routes
+
+    run_sim(story())
 
 
 async def test_who_comes_back_is_told_all_that_he_missed_before_it_is_whole() -> None:
@@ -128,7 +185,7 @@ async def test_a_watcher_that_missed_a_failover_is_told_in_even_slices() -> None
         world.create_table(name, 2 * WORK_IN_EVENT_MAX)
     world.add("dn-2", "site-2/zone-a", capacity=100_000)
     world.run(600)
-    news, state = RouteNews(world.machine, Slices()), world.machine.state
+    news, state = RouteNews(world.machine), world.machine.state
     missed = news.told(state.revision)
     world.agents["dn-1"].running = False
     world.run(4_500)
@@ -177,7 +234,7 @@ async def test_a_new_watcher_of_events_gets_them_in_slices() -> None:
 async def test_a_thousand_watchers_hold_up_no_decision() -> None:
     """P3: those who hear of a failover take turns, and each is still told the same while the leader decides more."""
     world = _world()
-    news, told = RouteNews(world.machine, Slices()), list[list[Told]]()
+    news, told = RouteNews(world.machine), list[list[Told]]()
 
     async def hear(since: int) -> None:
         mine: list[Told] = []
@@ -208,7 +265,7 @@ def test_new_owners_are_decided_before_anybody_hears_of_a_loss() -> None:
         world = _world()
         world.add("dn-2", "site-2/zone-a", capacity=100_000)
         world.run(600)
-        news = RouteNews(world.machine, Slices())
+        news = RouteNews(world.machine)
 
         async def heard(since: int) -> list[tuple[str, int]]:
             told = [_event(event.body) async for event in news.told(since)]
@@ -230,6 +287,24 @@ def test_new_owners_are_decided_before_anybody_hears_of_a_loss() -> None:
         node, began = world.machine.state.nodes[other], world.machine.state.revision
         world.propose(c.Release(node_id=other, incarnation=node.incarnation, witness="its host"))
         assert await heard(began) == [(other, types_pb2.LOST)]
+
+    run_sim(story())
+
+
+def test_watchers_that_are_being_told_wait_for_the_next_failover() -> None:
+    """P3: datanodes die one after the other. The news of the first failover held up the decision on the second."""
+
+    async def story() -> None:
+        world = _world()
+        news, began = RouteNews(world.machine), world.machine.state.revision
+        world.create_table("first", 2 * WORK_IN_EVENT_MAX)
+        watchers = [news.told(since) for since in (began, 0)]
+        for told in watchers:
+            assert (await anext(told)).more
+        world.propose(c.Release(node_id="dn-1", incarnation=world.agents["dn-1"].incarnation, witness="its host"))
+        waiting = [asyncio.ensure_future(anext(told)) for told in watchers]
+        assert not (await asyncio.wait(waiting, timeout=0.9 * NEW_OWNERS_S))[0]
+        assert not (await asyncio.wait(waiting, timeout=0.2 * NEW_OWNERS_S))[1]
 
     run_sim(story())
 

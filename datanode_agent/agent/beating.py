@@ -53,6 +53,11 @@ class Lease:
         """How long it still may."""
         return self.keeper.left_ms(self._now_ms())
 
+    def announced(self, for_ms: float) -> None:
+        """Orders are on their way, for at most so long without another word."""
+        with self.lock:
+            self.keeper.announced(self._now_ms() + for_ms)
+
     def applied(self, revision: int) -> bool:
         """The orders up to `revision` are applied. Whether a waiting grant counts now."""
         with self.lock:

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 import structlog
 
 from datanode_agent.agent.beating import HeartbeatResult, HeartbeatSender, Lease
-from datanode_agent.agent.metasrv_link import MetasrvLink, OrderSubscription
+from datanode_agent.agent.metasrv_link import ORDERS_SILENT_MS_MAX, MetasrvLink, OrderSubscription
 from datanode_agent.agent.reporter import Reporter
 from datanode_agent.core.lease import Registration
 from datanode_agent.core.links import StallWatch
@@ -165,6 +165,7 @@ class Incarnation:
         keeper = self.lease.keeper
         if not told.revision:
             self._engine.learn(told.tables)  # ahead of the orders that need them
+            self.lease.announced(ORDERS_SILENT_MS_MAX)
             return
         if told.revision < keeper.applied_revision:
             log.debug("orders_behind", revision=told.revision, applied=keeper.applied_revision)

@@ -50,6 +50,7 @@ class LeaseKeeper:
         self.feature_level = 1  # the highest that a grant has called active
         self.standing = Registration.REGISTERED
         self._alone_until_ms = registered_ms + lease_ms
+        self._announced_until_ms = 0.0
         self._beats: dict[int, _Beat] = {}
         self._pending: dict[int, _Lease] = {}
 
@@ -62,7 +63,12 @@ class LeaseKeeper:
         return max(0.0, self.expires_ms - now_ms)
 
     def unleased_ms(self, now_ms: float) -> float:
-        """For how long it has had none; one that has just registered is given time for its first."""
+        """For how long it has had none; one that has just registered is given time for its first.
+
+        It is 0 while a grant waits only for orders that are on their way: then this agent does hear metasrv.
+        """
+        if now_ms < self._announced_until_ms and any(now_ms < lease.expires_ms for lease in self._pending.values()):
+            return 0.0
         return max(0.0, now_ms - max(self.expires_ms, self._alone_until_ms))
 
     @property
@@ -100,6 +106,10 @@ class LeaseKeeper:
         while len(self._pending) > GRANTS_PENDING_MAX:
             del self._pending[min(self._pending, key=lambda revision: self._pending[revision].expires_ms)]
         return False
+
+    def announced(self, until_ms: float) -> None:
+        """A replica says that orders are on their way. That is believed until then, unless it is said again."""
+        self._announced_until_ms = until_ms
 
     def applied(self, revision: int) -> bool:
         """The agent has applied its orders up to `revision`. Whether a pending grant counts now."""

@@ -45,7 +45,7 @@ class OwnLane:
         self.proven_ms = self.last_append_ms  # until then nothing spoke against it
         self.appended_bytes = 0
         self.appends_waiting = 0
-        self._failed = False
+        self._failed = self._is_admitted = False
         self._logs, self._clock, self._metrics = logs, clock, metrics
         self._on_sealed = on_sealed
         self._writer: LaneWriter | None = None
@@ -72,6 +72,7 @@ class OwnLane:
         """A grant that counts has named it, and this feature level is active."""
         if self._writer is not None:
             self._writer.admit(level)
+            self._is_admitted = True
 
     @property
     def next_position(self) -> int:
@@ -116,9 +117,12 @@ class OwnLane:
         self._failed = False
 
     def rests(self, idle_ms: float) -> bool:
-        """Whether nobody waits for it, and its last append is no older than that: then it counts as one that works."""
+        """Whether nobody waits for it, and its last append is no older than that: then it counts as one that works.
+
+        So does one that is not admitted yet: a canary would wait for that, and make it look as if it hung.
+        """
         now_ms = self._clock.now_ms()
-        if self.appends_waiting or self._failed or now_ms - self.last_append_ms >= idle_ms:
+        if self.appends_waiting or self._failed or (self._is_admitted and now_ms - self.last_append_ms >= idle_ms):
             return False
         self.proven_ms = now_ms
         return True

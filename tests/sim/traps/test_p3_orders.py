@@ -3,7 +3,7 @@
 import contextlib
 from collections.abc import AsyncIterator
 
-from tests.sim.traps.stage import BEAT_S, Stage
+from tests.sim.traps.stage import BEAT_S, HAND_OFF_S, LEASE_S, Stage
 from tests.sim.traps.told import told
 
 
@@ -36,3 +36,18 @@ async def test_p3_a_datanode_keeps_its_place_while_it_waits_for_its_snapshot(sta
         assert stage.lease_left_s(owner) == 0
         assert not [line for line in stage.said("orders_switch", by=owner) if "did not arrive" in line]
     await stage.until(lambda: stage.lease_left_s(owner) > 0, BEAT_S, "its lease counts")
+
+
+@told(keys=2)
+async def test_a_datanode_that_waits_for_its_snapshot_keeps_its_regions(stage: Stage) -> None:
+    """In a cold start of hundreds, the last ones in the queue counted as unwell, and had to register again."""
+    owner = stage.an_owner()
+    async with _snapshots_wait(stage):
+        stage.kill(owner, again=True)
+        await stage.until(lambda: bool(stage.said("lanes_open", by=owner)), 5.0, "it is back")
+        regions, incarnation = stage.regions_on(owner).keys(), stage.state.nodes[owner.name].incarnation
+        await stage.passes(LEASE_S + 2 * BEAT_S)
+        assert not stage.leader.service.book._inventory[owner.name].ails
+        assert regions and stage.regions_on(owner).keys() == regions, [e.sentence for e in stage.events()]
+    await stage.until(lambda: all(map(stage.serves, regions)), HAND_OFF_S, "its regions serve")
+    assert stage.state.nodes[owner.name].incarnation == incarnation

@@ -33,6 +33,8 @@ def _check(keeper: LeaseKeeper, now_ms: float, what: str) -> object:
             return ("valid" if keeper.valid(now_ms) else "invalid") == word or keeper.expires_ms
         case "left":
             return keeper.left_ms(now_ms) == float(rest) or keeper.left_ms(now_ms)
+        case "unleased":
+            return keeper.unleased_ms(now_ms) == float(rest) or keeper.unleased_ms(now_ms)
         case "admitted":
             return keeper.admitted == _lanes(rest) or keeper.admitted
         case "awaited":
@@ -51,6 +53,8 @@ def _step(keeper: LeaseKeeper, now_ms: float, text: str) -> None:
             keeper.sent(int(beat), now_ms, _lanes(lanes))
         case ["grant", beat, "for", lease_ms, "at", revision, "lanes", lanes]:
             keeper.granted(int(beat), Grant(int(lease_ms), 500, int(revision), tuple(_lanes(lanes))))
+        case ["announced", "until", until_ms]:
+            keeper.announced(float(until_ms))
         case ["applied", revision]:
             keeper.applied(int(revision))
         case ["refused", why]:

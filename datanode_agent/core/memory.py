@@ -11,6 +11,7 @@ class MemoryBudget:
         self.limit_bytes = limit_bytes
         self.used_bytes = 0
         self.tailed_bytes = 0  # of those; no flush frees them
+        self.unflushed_bytes = 0  # of those; they are in memtables
         self._most_bytes = 0  # used since emptied()
         self._freed_per_ms = 10_000.0  # until measured
         self._refused = False  # since room was made the last time
@@ -29,6 +30,16 @@ class MemoryBudget:
     def give(self, size: int) -> None:
         """Count bytes out."""
         self.used_bytes -= size
+
+    def in_memtable(self, size: int) -> None:
+        """Count in rows that are in no file yet."""
+        self.take(size)
+        self.unflushed_bytes += size
+
+    def out_of_memtable(self, size: int) -> None:
+        """Count them out: they were flushed, or their region is given up."""
+        self.give(size)
+        self.unflushed_bytes -= size
 
     def emptied(self) -> bool:
         """Whether most of much has been freed since this was true the last time."""

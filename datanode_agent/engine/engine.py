@@ -256,9 +256,8 @@ class Engine:
             LaneHealth(lane.index, lane.is_open and not lane.sealed, age_ms(lane.proven_ms))
             for lane in list(context.lanes.values())
         )
-        unflushed_bytes = sum(region.unflushed_bytes for region in list(self._regions.values()))
         return Heartbeat(
-            context.node_id, context.incarnation, lanes, age_ms(self._upkeep.probe_ok_ms), max(0, unflushed_bytes),
+            context.node_id, context.incarnation, lanes, age_ms(self._upkeep.probe_ok_ms), context.memory.unflushed_bytes,
             int(self._upkeep.replay_ms), int(context.config.replay_objective_ms), hindrance=context.hindrance(now_ms),
         )  # fmt: skip
 

@@ -167,7 +167,7 @@ class Region:
             part = Replayed([entry])
         self.sequence = max(self.sequence, entry.sequence + entry.rows - 1)
         self.memtable.add(part, size, self.context.clock.now_ms())
-        self.context.memory.take(size)
+        self.context.memory.in_memtable(size)
 
     def replayed(self, rows: list[Entry], payload_bytes: int) -> None:
         """Rows that its closed stays held: they are older than anything it has written itself."""
@@ -175,7 +175,7 @@ class Region:
             return
         size = payload_bytes + len(rows) * ENTRY_OVERHEAD_BYTES
         self.memtable.add_oldest([Replayed(rows)], size, self.context.clock.now_ms())
-        self.context.memory.take(size)
+        self.context.memory.in_memtable(size)
 
     def freeze(self) -> Frozen:
         """Begin a flush: what it will cover. To be called on the loop, where no entry is half received."""
@@ -192,7 +192,7 @@ class Region:
     def flushed(self, manifest: Manifest) -> None:
         """The flush is committed."""
         if self.frozen is not None:
-            self.context.memory.give(self.frozen.size_bytes)
+            self.context.memory.out_of_memtable(self.frozen.size_bytes)
             self.frozen = None
         assert self.manifest is not None
         self.left += (stay for stay in self.manifest.stays if stay.end is not None)
@@ -225,7 +225,7 @@ class Region:
 
     def release(self) -> None:
         """Forget all rows: another owner has them, or nobody may."""
-        self.context.memory.give(self.unflushed_bytes)
+        self.context.memory.out_of_memtable(self.unflushed_bytes)
         self.memtable, self.frozen = Memtable(), None
         self.manifest, self._stay, self.prepared = None, None, None
         self.pending, self.uncertain, self.last_position = 0, False, 0

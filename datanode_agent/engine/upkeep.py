@@ -210,7 +210,7 @@ class Upkeep:
         metrics.memory.set(self._context.memory.used_bytes)
         metrics.memory_budget.set(self._context.config.memory_budget_bytes)
         metrics.read_ahead.set(self._context.memory.tailed_bytes)
-        metrics.unflushed.set(sum(region.unflushed_bytes for region in self._regions.values()))
+        metrics.unflushed.set(self._context.memory.unflushed_bytes)
         metrics.replay_expected.set(self.replay_ms / 1000)
         metrics.store_probe_age.set(max(0.0, now_ms - self.probe_ok_ms) / 1000)
         for lane in self._context.lanes.values():

@@ -132,6 +132,11 @@ class Node:
         """What counts against its memory budget."""
         return self.engine._context.memory.used_bytes
 
+    @property
+    def memtable_bytes(self) -> int:
+        """What its regions hold, each by its own count."""
+        return sum(region.unflushed_bytes for region in self.engine._regions.values())
+
     async def kill(self) -> None:
         """The process is gone: nothing of it acts any more."""
         await self.engine.abandon()

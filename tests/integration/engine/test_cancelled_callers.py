@@ -80,7 +80,7 @@ async def test_many_cancelled_writes_leave_no_memory_counted(bucket: Bucket) -> 
     await asyncio.gather(*writes, return_exceptions=True)
     await asyncio.sleep(1)
     await flush
-    assert a.memory_bytes == a.engine.heartbeat().unflushed_bytes
+    assert a.memory_bytes == a.memtable_bytes == a.engine.heartbeat().unflushed_bytes
     a.tell(order(OrderKind.STOP, 10, attempt=11))
     await a.until(lambda: a.state() == "stopped")
     a.tell(order(OrderKind.CLOSE, 12))

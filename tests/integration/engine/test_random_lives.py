@@ -178,8 +178,7 @@ async def life(bucket: Bucket, seed: int) -> None:
     await owner.until(lambda: owner.state() == "serving", 20_000)
     await check(world, owner)
     for node in world.nodes:
-        held = node.memory_bytes, node.engine.heartbeat().unflushed_bytes
-        assert held[0] == held[1], held
+        assert node.memory_bytes == node.memtable_bytes == node.engine.heartbeat().unflushed_bytes
     last = await world.spawn()
     last.faults.heal()
     for node in list(world.nodes):

@@ -257,8 +257,9 @@ class Engine:
             for lane in list(context.lanes.values())
         )
         return Heartbeat(
-            context.node_id, context.incarnation, lanes, age_ms(self._upkeep.probe_ok_ms), context.memory.unflushed_bytes,
-            int(self._upkeep.replay_ms), int(context.config.replay_objective_ms), hindrance=context.hindrance(now_ms),
+            context.node_id, context.incarnation, lanes, age_ms(self._upkeep.probe_ok_ms),
+            context.memory.unflushed_bytes, int(self._upkeep.replay_ms), int(context.config.replay_objective_ms),
+            hindrance=context.hindrance(now_ms),
         )  # fmt: skip
 
     @property

@@ -18,7 +18,6 @@ from email.utils import formatdate
 from typing import Protocol
 from urllib.parse import urlsplit
 
-import structlog
 import uvicorn
 from starlette.applications import Starlette
 from starlette.datastructures import Headers
@@ -30,14 +29,13 @@ from uvicorn.server import ServerState
 from groundwork.core.errors import BadInput
 from groundwork.runtime.clock import wall_ms
 from groundwork.runtime.handshakes import Handshakes
+from groundwork.runtime.listener import Listener
 from groundwork.runtime.streams import names_on
 
-log = structlog.get_logger()
 GRACE_S = 2.0
 # An idle connection is kept so long. With uvicorn's 5 s it would close just when clients that wait as long use it.
 KEEP_ALIVE_S = 75
 STRANGERS_MAX = 1_000  # and no more than a quarter of the descriptors
-ACCEPT_AGAIN_S = 0.1
 _NOT_BY_DNS = re.compile(r"(localhost|[0-9.]+|\[[0-9a-f:.]+\])(:[0-9]+)?")
 
 
@@ -197,49 +195,28 @@ class HttpServer:
         self._handshakes: Handshakes | None = None  # once it listens with TLS
         self._server = _Server(config)
         self._task: asyncio.Task[None] | None = None
-        self._bound: socket.socket
+        self._listener: Listener
         self._strangers: dict[socket.socket, None] = {}  # in the order of their coming
-        self._beginning: dict[asyncio.Task[None], socket.socket] = {}  # under TLS until the handshake is over
 
     async def start(self) -> None:
         """Listen. Raises BadInput when the port is in use or not allowed."""
         host, _, port = self._address.rpartition(":")
         try:
             family = socket.AF_INET6 if ":" in host else socket.AF_INET
-            self._bound = socket.create_server((host.strip("[]"), int(port)), family=family, backlog=1024)
+            bound = socket.create_server((host.strip("[]"), int(port)), family=family, backlog=1024)
         except OSError as error:
             raise BadInput("http_listen", f"cannot listen on {self._address}: {error.strerror}") from error
-        self._bound.setblocking(False)
         self._handshakes = None if self._tls is None else Handshakes()
         self._task = asyncio.create_task(self._server.serve(sockets=[]), name="http")
-        self._listen()
+        self._listener = Listener(bound, self._begin)
 
-    def _listen(self) -> None:
-        """Connections are accepted here: a server of asyncio tells nobody of one that is still in its handshake."""
-        if not self._server.should_exit:
-            asyncio.get_running_loop().add_reader(self._bound.fileno(), self._accept)
-
-    def _accept(self) -> None:
-        loop = asyncio.get_running_loop()
-        try:
-            connection, _ = self._bound.accept()
-        except (BlockingIOError, ConnectionAbortedError):
-            return
-        except OSError as error:  # as where no descriptor is left
-            log.warning("connection_not_accepted", reason=str(error))
-            loop.remove_reader(self._bound.fileno())
-            loop.call_later(ACCEPT_AGAIN_S, self._listen)
-            return
+    async def _begin(self, connection: socket.socket) -> None:
+        """Under TLS this lasts until the handshake is over."""
         if len(self._strangers) >= min(STRANGERS_MAX, resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 4):
             oldest = next(iter(self._strangers))
             del self._strangers[oldest]
             _hang_up(oldest)
         self._strangers[connection] = None
-        task = loop.create_task(self._begin(connection))
-        self._beginning[task] = connection
-        task.add_done_callback(self._beginning.pop)
-
-    async def _begin(self, connection: socket.socket) -> None:
         no_stranger = functools.partial(self._strangers.pop, connection, None)
         served = functools.partial(_Connection, self._server, no_stranger)
         if self._handshakes is not None:
@@ -256,11 +233,9 @@ class HttpServer:
         if self._task is None or self._server.should_exit:
             return
         self._server.should_exit = True
-        asyncio.get_running_loop().remove_reader(self._bound.fileno())
-        self._bound.close()
-        for connection in self._beginning.values():
+        for connection in self._listener.beginning.values():
             _hang_up(connection)
-        await asyncio.gather(*self._beginning)
+        await self._listener.close()
         if self._handshakes is not None:
             self._handshakes.close()
         self._server.ends.set()

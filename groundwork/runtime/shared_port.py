@@ -6,7 +6,6 @@ up several times a second.
 """
 
 import asyncio
-import contextlib
 import resource
 import secrets
 import socket
@@ -22,6 +21,7 @@ from groundwork.runtime import rpc
 from groundwork.runtime.certificates import Files, server_context
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.handshakes import Handshakes
+from groundwork.runtime.listener import Listener
 from groundwork.runtime.served_calls import CallDetails, answers, not_known
 from groundwork.runtime.streams import CONNECT_S, MARK, Accept, Receive, Stream, TcpStream, encrypted
 
@@ -39,14 +39,6 @@ def shared_server(interceptors: Sequence[grpc.aio.ServerInterceptor], tls: TlsCo
     """
     transport = rpc.transport_in_use()
     return SharedServer(interceptors, tls) if transport is None else transport.server(interceptors)
-
-
-async def stop_listening(server: asyncio.Server) -> None:
-    """Close it. The protocol of a connection that it has accepted may hear of that later, and must hang up then."""
-    # asyncio makes a connection one turn after it has accepted it, and leaves it open where the server was closed in
-    # between. Who wakes from a timer, however short, comes behind all that were accepted before.
-    with contextlib.closing(server):
-        await asyncio.sleep(1e-9)
 
 
 async def _take_turn(handshakes: Handshakes, transport: asyncio.Transport) -> None:
@@ -73,7 +65,7 @@ class SharedServer(grpc.aio.Server):
         self._calls: dict[str, Any] = {}
         self._accept: dict[bytes, Accept] = {}
         self._bound: socket.socket | None = None
-        self._listening: asyncio.Server | None = None
+        self._listening: Listener | None = None
         self._beginning: dict[asyncio.Task[None], asyncio.Transport] = {}  # connections that nobody has taken yet
         self._streams: set[Stream] = set()
         self._carried: set[asyncio.Transport] = set()  # both ends of each connection to gRPC's server
@@ -125,9 +117,8 @@ class SharedServer(grpc.aio.Server):
         for method, handler in self._calls.items():
             self.add_streams(method, answers(await self._guarded(method, handler)))
         if self._bound is not None:
-            loop = asyncio.get_running_loop()
             self._handshakes = None if self._tls is None else Handshakes()
-            self._listening = await loop.create_server(lambda: _Newcomer(self), sock=self._bound, backlog=BACKLOG)
+            self._listening = Listener.of_protocol(self._bound, lambda: _Newcomer(self))
 
     async def _guarded(self, method: str, handler: "grpc.RpcMethodHandler[Any, Any]") -> Any:
         """Behind all interceptors, as gRPC puts it there."""
@@ -144,7 +135,7 @@ class SharedServer(grpc.aio.Server):
         """Stop listening; calls under way get a moment to end."""
         self._stopped = True
         if self._listening is not None:
-            await stop_listening(self._listening)
+            await self._listening.close()
         elif self._bound is not None:
             self._bound.close()
         if self._grpc is not None:

@@ -14,8 +14,8 @@ import structlog
 from groundwork.core.errors import BadInput, MetasrvError
 from groundwork.core.ports import Clock
 from groundwork.core.table import DATABASE
+from groundwork.runtime.listener import Listener
 from groundwork.runtime.rpc import is_loopback
-from groundwork.runtime.shared_port import stop_listening
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.postgres import messages
 from metasrv_frontend.core.postgres.messages import BadMessage, Cancel, Password, Startup, read_first
@@ -46,7 +46,7 @@ class PostgresServer:
         self._metrics = metrics
         self._users = users
         self._tls = tls
-        self._server: asyncio.Server | None = None
+        self._listener: Listener | None = None
         self._stopped = False
         self._connections: dict[asyncio.Task[None], Stream] = {}
         self._sessions: dict[int, Session] = {}  # by the number that a client names to cancel
@@ -62,7 +62,7 @@ class PostgresServer:
         except OSError as error:
             why = f"cannot listen on {self._config.postgres_listen}: {error.strerror}"
             raise BadInput("postgres_listen", why) from error
-        self._server = await asyncio.get_running_loop().create_server(lambda: Stream.protocol(self._accept), sock=bound)
+        self._listener = Listener.of_protocol(bound, lambda: Stream.protocol(self._accept))
 
     @property
     def busy(self) -> bool:
@@ -72,8 +72,8 @@ class PostgresServer:
     async def stop(self) -> None:
         """Stop listening and end all connections."""
         self._stopped = True
-        if self._server is not None:
-            await stop_listening(self._server)
+        if self._listener is not None:
+            await self._listener.close()
         for task in self._connections:
             task.cancel()
         await asyncio.gather(*self._connections, return_exceptions=True)

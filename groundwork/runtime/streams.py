@@ -21,6 +21,7 @@ MARK = b"\0"  # what a connection begins with, there and back: neither HTTP/2 no
 CONNECT_S = HANDSHAKE_S = 2.0
 ALIVE_S = 2.0
 SILENT_MAX = 2  # after so many times ALIVE_S without a word the other end is gone
+AT_ONCE, PHASES = 128, 20  # streams that say so at one instant, and instants within ALIVE_S
 STRANGER_BYTES_MAX = 4 << 10
 EARLY_BYTES_MAX = 512 << 10  # more than one look at the socket brings, behind the last word of a handshake
 COPIED_BYTES = 64 << 10  # to put a smaller message together costs less than to send its parts
@@ -78,6 +79,7 @@ class TcpStream(asyncio.Protocol):
         self.is_over = False
         self._silent = 0
         self._spoke = False
+        self._phase_s = 0.0
         self._timer: asyncio.TimerHandle | None = None
 
     async def greeted(self, before_tls: bool) -> None:
@@ -103,6 +105,9 @@ class TcpStream(asyncio.Protocol):
         if self.is_over:
             self._receive(None)
             return
+        # A program with few streams wakes up once for all. Thousands at one instant would hold up its loop.
+        if (connection := transport.get_extra_info("socket")) is not None:
+            self._phase_s = connection.fileno() // AT_ONCE % PHASES * ALIVE_S / PHASES
         self._stay_alive()
         self.data_received(b"")
 
@@ -200,7 +205,7 @@ class TcpStream(asyncio.Protocol):
             self._transport.write(_LENGTH.pack(0))
         self._spoke = False
         loop = asyncio.get_running_loop()
-        self._timer = loop.call_later(rest(ALIVE_S, loop.time()), self._stay_alive)
+        self._timer = loop.call_later(rest(ALIVE_S, loop.time() + self._phase_s), self._stay_alive)
 
 
 async def connect(

@@ -8,6 +8,7 @@ from metasrv.api.feeds import QUIET_S, Feed, Feeds, Slices
 from metasrv.api.route_news import RouteNews
 from metasrv.core.machine import Machine
 from metasrv.core.replicated.audit import Outcome
+from metasrv.core.replicated.orders import table_holders
 
 # What changed: an order of a region, a table, a node's trim orders, a node's record, the audit trail.
 Key = tuple[Literal["region", "table", "trim", "node", "audit"], int]
@@ -94,10 +95,9 @@ class StateFeeds:
             self._mark(node_id, [TRIM])
         for node_id in outcome.nodes:
             self._mark(node_id, [NODE])
-        if outcome.tables:
-            tables: list[Key] = [("table", t) for t in outcome.tables]
-            for feeds in self._orders.values():
-                feeds.mark(tables)
+        for table_id in outcome.tables if self._orders else ():
+            for node_id in sorted(table_holders(self._machine.state, table_id)):
+                self._mark(node_id, [("table", table_id)])
 
     def _mark(self, node_id: str, keys: list[Key]) -> None:
         feeds = self._orders.get(node_id)

@@ -27,6 +27,14 @@ def needs_table(state: ClusterState, node_id: str, table_id: int) -> bool:
     )
 
 
+def table_holders(state: ClusterState, table_id: int) -> set[str]:
+    """The nodes that may need the table. All for which needs_table() is true are among them."""
+    table = state.tables.get(table_id)
+    regions = (state.regions.get(region_id) for region_id in (table.region_ids if table else ()))
+    staying = {stay.lane.node_id for region in regions if region is not None for stay in region.stays}
+    return staying | {m.target.node_id for r, m in state.migrations.items() if table_of(r) == table_id}
+
+
 def orders_for(state: ClusterState, node_id: str, region_ids: Iterable[int]) -> list[Order]:
     """The delta for some regions: CLOSE where the node has no business with the region (any more)."""
     return [order_for(state, node_id, r) for r in sorted(set(region_ids))]

@@ -1,6 +1,7 @@
 """A stream of orders goes on from the revision of its datanode, at a replica that may be ahead of it or behind."""
 
 import asyncio
+import contextlib
 import copy
 import random
 from dataclasses import dataclass, field
@@ -143,6 +144,23 @@ async def test_a_revision_of_an_older_generation_gets_a_snapshot() -> None:
     )
     told = await _first(world.machine, world.machine.state.revision)
     assert (told.snapshot, told.orders) == (True, ())
+
+
+async def test_a_changed_table_wakes_only_the_datanodes_that_need_it() -> None:
+    """Each new column of any table made all streams of a cluster look, and answer. The target of a move needs it."""
+    world = _world()
+    table_id = world.propose(
+        c.CreateTable(name="t1", columns=COLUMNS, lanes=(lane_of(world, "dn-1"),), placement=(0,))
+    ).value
+    world.run(600)
+    [region_id] = world.machine.state.tables[table_id].region_ids
+    assert not world.propose(c.StartMigration(moves=(c.Placement(region_id, lane_of(world, "dn-2")),))).refused
+    feeds = StateFeeds(world.machine)
+    with contextlib.ExitStack() as ends:
+        streams = [ends.enter_context(feeds.orders(node_id, 0)) for node_id in ("dn-1", "dn-2", "dn-3")]
+        assert [feed.take() for feed in streams] == [None] * 3
+        world.propose(c.WidenTable(name="t1", columns=(Column("more", "int64", ColumnRole.FIELD),)))
+        assert [feed.take() for feed in streams] == [{("table", table_id)}, {("table", table_id)}, set()]
 
 
 def test_many_changes_name_the_revision_at_which_they_were_taken() -> None:

@@ -218,9 +218,10 @@ class Procedures:
     # --- trims
 
     def _trims(self, now_ms: float, state: ClusterState) -> list[Decision]:
+        points, regions = [], 0
         if not self._trim_next and now_ms - self._trimmed_ms >= state.config.trim_every_ms:
             self._trimmed_ms, self._trim_next = now_ms, deque(self._lanes_to_look_at(state))
-        points, regions = [], 0
+            regions = len(state.lanes)  # to choose among so many lanes took as long as a look at so many regions
         while self._trim_next and regions < TRIM_REGIONS_MAX:  # the others are left to the next steps
             lane = self._trim_next.popleft()
             if lane not in state.lanes:

@@ -59,8 +59,15 @@ class Supervisor:
         if not book.may_judge(now_ms, state.config, self._replicas):
             return out
         inventory = book.inventory(state, now_ms)
-        book.expected = self._foresight.look(state, inventory, wall_ms)
-        out += [
+        out += self._judge(now_ms, wall_ms, state, book, inventory)
+        if not any(decision.kind == "failover" for decision in out):  # else it is looked at once that is committed
+            book.expected = self._foresight.look(state, inventory, wall_ms)
+        return out
+
+    def _judge(
+        self, now_ms: float, wall_ms: int, state: ClusterState, book: LeaseBook, inventory: Inventory
+    ) -> list[Decision]:
+        out = [
             Decision("resume", f"the pause of {p.scope} expired", Resume(scope=p.scope, who="its expiry"))
             for p in state.pauses.values()
             if 0 < p.expires_wall_ms <= wall_ms

@@ -6,7 +6,7 @@
 It runs with a tenth of each first, where that leaves datanodes enough, to show how it grows. The leader is a process
 as in production, but the only replica, and its leases last ten minutes. Its datanodes are simulated in this one: each
 sends real heartbeats and follows its orders, but has no rows. In the end ten of them die at once, and their hosts say
-so. Then all others open new streams of orders, and one more dies.
+so. Then all others open new streams of orders, and one more dies. The watchers get all routes, and decode none.
 
 `Stood still` is the longest that the leader took to say that it is well, so it has in it whatever else the machine
 does. The idle tick is that of the leader's rules on the same state, in this process.
@@ -32,18 +32,19 @@ from pathlib import Path
 import grpc.aio
 import structlog
 import uvloop
+from google.protobuf import descriptor_pb2, message_factory
 
 from benchmarks.datanodes import CLUSTER, LEASE_MS, Datanode, streams_opened
 from benchmarks.leader import idle
 from benchmarks.state_memory import cluster, serve
 from groundwork.protos.metasrv.v1 import routes_pb2, types_pb2
-from groundwork.protos.metasrv.v1.routes_pb2_grpc import RoutesStub
 from groundwork.raft.again import begin_with
 from groundwork.runtime.calls import plain_calls
 from metactl.asking import Metasrv
 from metactl.drill import waiting
 from metactl.local.layout import Toml, to_toml
 from metactl.local.ports import PortHolder
+from metasrv.api.interceptor import WATCH
 from metasrv.config import load
 from metasrv.core.machine import Machine
 from metasrv.core.replicated.state import ClusterState
@@ -51,7 +52,7 @@ from metasrv.growth import FIRST_INDEX
 from metasrv.main import GARBAGE_OBJECTS, raft_config
 from tests.programs import running
 
-LOST = 10
+LOST = NEW = 10  # datanodes that die, and clients that read all routes
 AGAIN_S = 0.1  # where a stream broke
 REST_S, PATIENCE_S = 10.0, 300.0
 PROBE = """
@@ -66,12 +67,24 @@ print(longest_s)
 """
 
 
+def without_routes() -> type[routes_pb2.RoutesEvent]:
+    """RoutesEvent without its routes, which are skipped. One process cannot decode them for a thousand frontends."""
+    file = descriptor_pb2.FileDescriptorProto(name="without_routes.proto", syntax="proto3")
+    fields = descriptor_pb2.DescriptorProto()
+    routes_pb2.RoutesEvent.DESCRIPTOR.CopyToProto(fields)
+    file.message_type.add(name="Event", field=[field for field in fields.field if field.name in ("revision", "more")])
+    return message_factory.GetMessages([file])["Event"]  # type: ignore[return-value]  # it has what is used of one
+
+
 class Watcher:
     """A frontend, as far as the leader can tell."""
 
+    _EVENT = without_routes()
+
     def __init__(self, address: str) -> None:
-        self._stub = RoutesStub(plain_calls(address, None))
-        self.revision = self.routes = 0  # heard of
+        encode, decode = routes_pb2.WatchRequest.SerializeToString, self._EVENT.FromString
+        self._watch = plain_calls(address, None).unary_stream(WATCH, encode, decode)
+        self.revision = 0  # heard of
 
     async def run(self, from_revision: int) -> None:
         """Hear of all that changed since; of everything since 0."""
@@ -79,8 +92,7 @@ class Watcher:
         while True:
             with contextlib.suppress(grpc.aio.AioRpcError):
                 request = routes_pb2.WatchRequest(sender=who, from_revision=self.revision or from_revision)
-                async for event in self._stub.Watch(request):
-                    self.routes += len(event.routes)
+                async for event in self._watch(request):
                     self.revision = self.revision if event.more else event.revision
             await asyncio.sleep(AGAIN_S)
 
@@ -91,10 +103,10 @@ class Leader:
     def __init__(self, process: "subprocess.Popen[str]", address: str, http: str, log: Path) -> None:
         self.address, self._process, self._http, self._log = address, process, http, log
 
-    def last_logged_ms(self, event: str) -> float:
-        """When it last logged a line of that name, by the wall clock."""
-        lines = [line for line in map(json.loads, self._log.read_text().splitlines()) if line["event"] == event]
-        return datetime.fromisoformat(lines[-1]["timestamp"]).timestamp() * 1000
+    def failovers(self) -> list[tuple[float, int, int]]:
+        """Of each that it has applied: when by the wall clock, the revision, and how many regions it touched."""
+        lines = [json.loads(line) for line in self._log.read_text().split("\n")[:-1] if "failover_committed" in line]
+        return [(datetime.fromisoformat(x["timestamp"]).timestamp() * 1000, x["revision"], x["regions"]) for x in lines]
 
     def cpu_s(self) -> float:
         """Seconds of processor time that it has used."""
@@ -184,12 +196,12 @@ async def measure(leader: Leader, state: ClusterState, watchers: int, beat_ms: i
             await until("they serve", lambda: all(datanode.serves for datanode in datanodes))
         async with timed(leader, "at rest"):
             await asyncio.sleep(REST_S)
-        clients = [Watcher(leader.address) for _ in range(watchers + 1)]
-        async with timed(leader, "a new client reads all routes"):
-            running.append(group.create_task(clients[0].run(0)))
-            await until("it has them", lambda: clients[0].revision > 0)
+        clients = [Watcher(leader.address) for _ in range(NEW + watchers)]
+        async with timed(leader, f"{NEW} new clients read all routes at once"):
+            running += [group.create_task(client.run(0)) for client in clients[:NEW]]
+            await until("they have them", lambda: all(client.revision for client in clients[:NEW]))
         async with timed(leader, f"{watchers:,} clients follow"):
-            running += [group.create_task(client.run(clients[0].revision)) for client in clients[1:]]
+            running += [group.create_task(client.run(clients[0].revision)) for client in clients[NEW:]]
             await until("they do", lambda: all(client.revision for client in clients))
         async with timed(leader, "at rest with them"):
             await asyncio.sleep(REST_S)
@@ -217,13 +229,11 @@ async def lose_with_a_replica(leader: Leader, dead: Datanode, others: list[Datan
 
 async def lose(leader: Leader, datanodes: list[Datanode], clients: list[Watcher], regions: int) -> str:
     """These datanodes, which have so many regions. Says how soon their failover was decided."""
-    began, heard = clients[0].revision, [client.routes for client in clients]
+    began = clients[0].revision
     async with timed(leader, f"{len(datanodes)} datanodes die; all clients hear where their {regions:,} regions are"):
         await asyncio.gather(*(datanode.died() for datanode in datanodes))
-        await until(
-            "all have heard",
-            lambda: all(client.routes - before >= regions for client, before in zip(clients, heard, strict=True)),
-        )
+        await until("they have new owners", lambda: sum(moved for _, _, moved in leader.failovers()) >= regions, 0.2)
+        await until("all have heard", lambda: min(client.revision for client in clients) >= leader.failovers()[-1][1])
     operator = Metasrv([leader.address], CLUSTER)
     async with timed(leader, "their new owners report that they serve"):
         await asyncio.to_thread(
@@ -232,7 +242,7 @@ async def lose(leader: Leader, datanodes: list[Datanode], clients: list[Watcher]
     events = await asyncio.to_thread(lambda: list(operator.events(began)))
     released = [event.wall_ms for event in events if event.kind == "release"]
     moved = sum(int(event.fields["moved"]) for event in events if event.kind == "failover")
-    ended_ms = leader.last_logged_ms("failover_committed")  # who was given some, and then died, had them moved on
+    ended_ms = leader.failovers()[-1][0]  # who was given some, and then died, had them moved on
     return (
         f"\n{moved:,} regions were given to others. That was committed and applied {ended_ms - min(released):,.0f} ms "
         f"after the leader heard of the first death, and {ended_ms - max(released):,.0f} ms after the last."

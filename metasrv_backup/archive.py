@@ -4,6 +4,8 @@ No datanode takes part in it. What a region wrote behind its files comes back wi
 gets another owner, it is noted in which lane its log goes on, and that is copied as well. What was damaged in the log,
 or deleted before it was copied, ends the copy of that lane up to the next backup, whose files have it. So there is
 never a hole.
+
+Up to when all of it is copied is noted beside it. Without such a note, only what a backup has is sure to come back.
 """
 
 import secrets
@@ -17,8 +19,19 @@ from groundwork.core.manifest import Manifest
 from groundwork.core.ports import Chunk, Clock, LogReader
 from groundwork.lanes.format import NONCE_BYTES, LaneObject, ObjectKind, decode_segment, encode_object
 from groundwork.objects.manifests import last_manifests
-from metasrv_backup.core.behind import LOG, Piece, behind_files, last_of, piece_of, stays_of, up_to, without_gaps
-from metasrv_backup.core.documents import MOVES, Move, Moves, Record, decode, encode
+from metasrv_backup.core.behind import (
+    LOG,
+    Piece,
+    behind_files,
+    last_of,
+    note_for,
+    piece_of,
+    reaches,
+    stays_of,
+    up_to,
+    without_gaps,
+)
+from metasrv_backup.core.documents import COPIED, MOVES, Copied, Move, Moves, Record, decode, encode
 from metasrv_backup.core.ports import Cluster
 from metasrv_backup.patience import PatientStore
 from metasrv_backup.shelf import Shelf
@@ -70,12 +83,17 @@ class Archive:
         self.behind: Record | None = None  # the backup that it goes on from
         self._known = Placement.of(cluster)  # by that backup
         self.copied_ms = 0  # everything that was written before is copied
+        self._known_since = 0  # the number of the first backup that knew the same
+        self._copied: Copied | None = None  # what is to be noted
+        self._noted: Copied | None = None
         self.ended: dict[Lane, MetasrvError] = {}  # those that cannot be copied further before the next backup, and why
 
     def go_on_from(self, record: Record, known: Placement) -> None:
         """It copies on where it was, also what the files have meanwhile: who wants a moment in between needs that."""
         if self.behind is None:  # it did not know the lanes so far
             self.copied_ms = record.began_ms
+        if self.behind is None or known != self._known:
+            self._known_since = record.number
         self.behind, self._known = record, known
         named = {lane: at for lane, at in self._next.items() if lane in self._entered} | dict(record.log)
         self._entered = set()
@@ -93,8 +111,29 @@ class Archive:
             return
         if not ended and self._known.holds(Placement.of(self._cluster)):
             self.copied_ms = began_ms
+            if len(self._known.owners) >= self.behind.regions:  # else one opens, in a lane that may be unknown
+                self._copied = Copied(self._sure_ms(self.behind), self._known_since, tuple(self._next.items()))
         elif all(isinstance(why, NotInStore) for why in ended.values()):  # nothing failed, and only the backup is sure
             self.copied_ms = max(self.copied_ms, self.behind.began_ms)
+
+    def _sure_ms(self, behind: Record) -> int:
+        """No later than the routes are known for; and by the clocks of the datanodes, where all of these are behind."""
+        routes_ms = self._clock.wall_ms() - self._cluster.routes_age_ms()
+        ahead_ms = max(0, -behind.clocks.most) if behind.clocks is not None else 0
+        return int(max(0, min(self.copied_ms, routes_ms) - ahead_ms))
+
+    async def note_copied(self) -> None:
+        """Write down how far everything is copied, if that is news. Raises StoreUnavailable, Refused.
+
+        It takes the place of the last note, unless that speaks of backups with other tables or owners.
+        """
+        note, before = self._copied, self._noted
+        if note is None or (before is not None and before.key == note.key):
+            return
+        await self._shelf.store.put(note.key, encode(note))
+        self._noted = note
+        if before is not None and before.first == note.first:
+            await self._shelf.store.delete([before.key])
 
     async def _note_moves(self) -> None:
         """Where the log of regions goes on that have another owner than the last time, or had before their drop."""
@@ -250,8 +289,33 @@ class KeptLog:
         if start != end and (start < last.wanted or at_gap):
             raise Trimmed(f"what lane {lane} had at position {start} is gone from the backups, or was altered")
 
+    async def kept_ms(self, record: Record, clock: Clock) -> int:
+        """Everything that was acknowledged before this moment comes back with that backup, but for what that lacks.
+
+        To be asked first: pieces are listed once, and those that a later note counts on would be missed.
+        """
+        note = await self._note(record, clock)
+        if note is None:
+            return record.began_ms
+        ends = dict(note.ends)
+        for lane, start in record.log:
+            if lane not in ends or not reaches(await self._pieces(lane), start, ends[lane]):
+                return record.began_ms
+        return max(record.began_ms, min(note.until_ms, self._to_ms or note.until_ms))
+
+    async def _note(self, record: Record, clock: Clock) -> Copied | None:
+        """None, too, where it cannot be read: no row needs it, so it must not stop a restore."""
+        while key := note_for(record.number, await self._shelf.keys(COPIED), clock.wall_ms()):
+            (body,) = await self._shelf.store.get_many([key])
+            if body is not None:  # else a newer one took its place
+                try:
+                    return decode(body, Copied, key)
+                except Damaged:
+                    return None
+        return None
+
     async def newest_ms(self, record: Record) -> int:
-        """When the last commit behind this backup was that comes back; 0 where there is none behind it."""
+        """When the last commit of any lane was that comes back behind this backup; 0 where there is none."""
         found, starts = [0], dict(record.log)
         for move in chain.from_iterable((await self._moved()).values()):
             for stay in move.stays:
@@ -292,3 +356,14 @@ class KeptLog:
         if not any(piece.end >= end for piece in reversed(known)):
             found = map(piece_of, await self._shelf.keys(f"{LOG}{lane}/"))
             self._seen[lane] = sorted({*self._seen[lane], *(piece for piece in found if piece.start < end)})
+
+
+async def all_kept_ms(shelf: Shelf, clock: Clock) -> int:
+    """Everything that was acknowledged before this moment would come back, if all else were lost now.
+
+    It goes by the last backup without an incomplete region, where there is one.
+    """
+    record = await shelf.record()
+    if record.incomplete:
+        record = next((one for one in reversed(await shelf.records()) if not one.incomplete), record)
+    return await KeptLog(shelf).kept_ms(record, clock)

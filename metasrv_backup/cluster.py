@@ -141,6 +141,10 @@ class RunningCluster:
         """As the port has it."""
         return {table.table_id: table.schema.version for table in self._routes.tables()}
 
+    def routes_age_ms(self) -> float:
+        """As the port has it."""
+        return self._clock.now_ms() - self._routes.led_ms
+
     async def changed(self, within_ms: float) -> None:
         """As the port has it."""
         await self._routes.changed(within_ms)

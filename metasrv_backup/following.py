@@ -16,7 +16,7 @@ from metasrv_backup.traffic import together
 THIN_MS = 600_000  # to look what may go takes a look at every backup
 OTHERS_MAX = 3  # a nightly backup comes in between once
 REST_MS = 1_000  # after a backup, also where a region has moved since
-LOG_MS, NOTE_MS = 1_000, 5_000  # between two looks at the log; between two words to metasrv about it
+LOG_MS, NOTE_MS = 1_000, 5_000  # between two looks at the log; between two words about it, to metasrv and beside it
 
 
 class Following:
@@ -36,7 +36,7 @@ class Following:
 
         What the first one raises ends it, and later a BadInput: somebody has to begin anew, with other settings.
         """
-        await together((self._backups(rule, every_ms), self._log(), self._notes()))
+        await together((self._backups(rule, every_ms), self._log(), self._notes(), self._notes_beside()))
 
     async def _backups(self, rule: Rule, every_ms: float) -> None:
         first, thin_ms = True, self._clock.now_ms()
@@ -108,3 +108,16 @@ class Following:
             if behind is not None and copied_ms > noted_ms:
                 await self._cluster.note_log(behind, copied_ms)
                 noted_ms = copied_ms
+
+    async def _notes_beside(self) -> None:
+        """In a loop of its own: a store that is waited for must not keep the word from metasrv, nor the reverse."""
+        failed = False
+        while True:
+            await self._clock.sleep(NOTE_MS)
+            try:
+                await self._archive.note_copied()
+                failed = False
+            except MetasrvError as error:
+                if not failed:
+                    self._told(f"how far the log is copied is not noted, so a proof may count too much loss: {error}")
+                failed = True

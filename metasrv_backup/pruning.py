@@ -7,7 +7,7 @@ is interrupted in between leaves what nobody needs: the next time it goes.
 from collections.abc import Collection
 
 from metasrv_backup.core.behind import LOG, piece_of
-from metasrv_backup.core.documents import CONTENTS, MOVES, RECORDS, Record, number_of
+from metasrv_backup.core.documents import CONTENTS, COPIED, MOVES, RECORDS, Record, number_of
 from metasrv_backup.core.keeping import believed, unneeded
 from metasrv_backup.shelf import Shelf
 
@@ -33,7 +33,8 @@ async def prune(shelf: Shelf, going: Collection[Record], now_ms: int) -> int:
     since_ms = timed[-1].began_ms - LOG_KEPT_MS if timed else 0
     log = [key for key in await shelf.keys(LOG) if piece_of(key).copied_ms < since_ms]
     moves = [key for key in await shelf.keys(MOVES) if number_of(key) < since_ms]
-    for keys in (files, contents, records, lists, log, moves):
+    notes = [key for key in await shelf.keys(COPIED) if number_of(key) < since_ms]
+    for keys in (files, contents, records, lists, log, moves, notes):
         for at in range(0, len(keys), KEYS_AT_ONCE):
             await shelf.store.delete(keys[at : at + KEYS_AT_ONCE])
     return len(files)

@@ -10,6 +10,7 @@ from groundwork.core.errors import BadInput, Damaged, NewerFormat, NotFound, Ref
 from metasrv_backup.core.behind import LOG
 from metasrv_backup.core.documents import (
     CONTENTS,
+    COPIED,
     FILES,
     MOVES,
     PROOFS,
@@ -34,7 +35,7 @@ AT_ONCE = 100
 SPARES, SPARE_BYTES = tuple(f"{SPARE}{n}" for n in range(4)), 256 << 10
 _OURS = re.compile(
     rf"{FILES}.+\.\d{{10}}\.[0-9a-f]{{64}}|{RECORDS}\d{{10}}|({CONTENTS}|{STAYING}|{MOVES})\d+-[0-9a-f]+"
-    rf"|{LOG}[^/]+/[0-9a-f]+/\d+/\d+-\d+-\d+-\d+"
+    rf"|{LOG}[^/]+/[0-9a-f]+/\d+/\d+-\d+-\d+-\d+|{COPIED}\d+-\d+"
 )
 
 

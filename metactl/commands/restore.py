@@ -85,7 +85,7 @@ def restore(ctx: click.Context, place: str, number: int | None, to_ms: int | Non
             line.tell(f"{now.tables:,} of {now.of_tables:,} tables serve; {done} of {all_of}")
 
         shelf = await world.shelf(place, endpoint)
-        record, as_of_ms, log = await _chosen(world, shelf, number, to_ms)
+        record, as_of_ms, newest_ms, log = await _chosen(world, shelf, number, to_ms)
         contents = await shelf.contents(record)
         if database:
             contents = of_database(contents, database, new_name)
@@ -100,8 +100,8 @@ def restore(ctx: click.Context, place: str, number: int | None, to_ms: int | Non
             if not goes_on:
                 _check_room(wanted, await world.workers.run(there.room))
             behind = ", and the log behind them" if log else ""
-            said = f"{_described(wanted)}{behind}, {_as_of(record, as_of_ms, to_ms)}, into cluster {there.cluster_id}"
-            click.echo(f"plan: {said}", err=settings(ctx).output == "json")
+            said = f"{_described(wanted)}{behind}, {_as_of(record, as_of_ms, newest_ms, to_ms)}"
+            click.echo(f"plan: {said}, into cluster {there.cluster_id}", err=settings(ctx).output == "json")
             if log:
                 click.echo(_catalog_of(record), err=settings(ctx).output == "json")
             if goes_on:  # a trial would copy what is there already once more, and room may be what it ran out of
@@ -132,15 +132,18 @@ def _described(wanted: "Sequence[Return]") -> str:
     return f"{what} with up to {counted(rows, 'row')}, {render.bytes_text(size)}"
 
 
-def _as_of(record: "Record", as_of_ms: int, to_ms: int | None) -> str:
-    """The moment that comes back, how far it is from the one that was asked for, and how well that is known."""
+def _as_of(record: "Record", as_of_ms: int, newest_ms: int, to_ms: int | None) -> str:
+    """The moment that comes back, how far it is from the one that was asked for, and how well that is known.
+
+    Later rows are named, too: one of them may be the very deletion that is to be undone.
+    """
     from metasrv_backup.core.returning import moment
 
     said = f"as they were at {moment(as_of_ms)} UTC"
-    if to_ms is None:
-        return said
-    apart = f"up to {record.clocks.apart_ms:,} ms" if record.clocks is not None else "nobody knows how much"
-    return f"{said} ({(to_ms - as_of_ms) / 1000:,.1f} s before {moment(to_ms)}; clocks differed by {apart})"
+    if to_ms is not None:
+        apart = f"up to {record.clocks.apart_ms:,} ms" if record.clocks is not None else "nobody knows how much"
+        said += f" ({(to_ms - as_of_ms) / 1000:,.1f} s before {moment(to_ms)}; clocks differed by {apart})"
+    return f"{said}, with some later rows up to {moment(newest_ms)} UTC" if newest_ms > as_of_ms else said
 
 
 def _catalog_of(record: "Record") -> str:
@@ -189,22 +192,26 @@ async def _check_files(shelf: "Shelf", record: "Record", wanted: "Sequence[Retur
 
 async def _chosen(
     world: "World", shelf: "Shelf", number: int | None, to_ms: int | None
-) -> "tuple[Record, int, KeptLogs | None]":
-    """A backup, the moment that comes back, and the log behind it: none of one that was named by its number."""
+) -> "tuple[Record, int, int, KeptLogs | None]":
+    """A backup, the moment up to which everything comes back, that of the last write that does, and the log behind it.
+
+    One that was named by its number has no log.
+    """
     from metactl.backups import KeptLogs
     from metasrv_backup.archive import KeptLog
     from metasrv_backup.core.returning import complete_at
 
     if number is not None:
         record = await shelf.record(number)
-        return record, record.began_ms, None
+        return record, record.began_ms, 0, None
     record = await shelf.record()
     if to_ms is not None:
         record = complete_at(await shelf.records(), to_ms, world.clock.wall_ms())
     log = KeptLog(shelf, to_ms)
+    kept_ms = await log.kept_ms(record, world.clock)
     newest_ms = await log.newest_ms(record)
     logs = KeptLogs(log, world.workers) if newest_ms else None
-    return record, max(record.began_ms, newest_ms), logs
+    return record, kept_ms, newest_ms, logs
 
 
 class _Proof(click.Command):
@@ -250,13 +257,12 @@ def proof(ctx: click.Context, place: str, number: int | None, endpoint: str, sit
 
 async def _of_backup(ctx: click.Context, world: "World", shelf: "Shelf", number: int | None) -> None:
     from metactl.proving import prove
-    from metasrv_backup.archive import KeptLog
+    from metasrv_backup.archive import all_kept_ms
     from metasrv_backup.core.keeping import to_prove
     from metasrv_backup.core.pages import of_backup
 
-    newest = await shelf.record()
+    kept_ms = await all_kept_ms(shelf, world.clock)
     record = await shelf.record(number) if number is not None else to_prove(await shelf.records())
-    kept_ms = max(newest.began_ms, await KeptLog(shelf).newest_ms(newest))
     line = Line()
     found = await prove(
         shelf, record, await shelf.contents(record), kept_ms, world.clock, world.workers,

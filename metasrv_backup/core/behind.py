@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from groundwork.core.ids import Count, Lane, generation_of
 from groundwork.core.manifest import Manifest, Stay
-from metasrv_backup.core.documents import KeptRegion, Move
+from metasrv_backup.core.documents import KeptRegion, Move, number_of
 
 LOG = "log/"
 
@@ -51,6 +51,17 @@ def without_gaps(pieces: Iterable[Piece], start: int) -> list[Piece]:
         found.append(piece)
         start = piece.end
     return found
+
+
+def reaches(pieces: Iterable[Piece], start: int, end: int) -> bool:
+    """Whether those of one lane have all positions of [start, end)."""
+    return end <= max((piece.end for piece in without_gaps(pieces, start)), default=start)
+
+
+def note_for(number: int, keys: Iterable[str], now_ms: int) -> str | None:
+    """Of these keys of `Copied`, the latest that speaks of that backup. A moment that is still to come says nothing."""
+    fitting = (key for key in keys if int(key.rpartition("-")[2]) <= number and number_of(key) <= now_ms)
+    return max(fitting, key=number_of, default=None)
 
 
 def last_of(pieces: Iterable[Piece], to_ms: int | None) -> Piece | None:

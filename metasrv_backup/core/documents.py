@@ -8,6 +8,7 @@
     spare/3                            on a disk: bytes without a meaning, which make room for such a list
     log/dn-1/...                       what came behind the files of the last backups: see behind.py
     moves/1766178943000-6f1a...        regions that got another owner by that moment, and where their log goes on
+    copied/1766178943000-0000000012    all of the log up to that moment is copied, behind backup 12 and later ones
     proofs/0000000012-17660...         backup 12 was opened and read at that moment, and what was found
     proofs/sites-17660...              the live cluster was read as it would be without each site, and what was found
 
@@ -32,7 +33,7 @@ from groundwork.core.table import Table
 
 FORMAT_VERSION = 1
 RECORDS, CONTENTS, FILES, STAYING, PROOFS = "backups/", "contents/", "files/", "staying/", "proofs/"
-MOVES, SPARE = "moves/", "spare/"
+MOVES, COPIED, SPARE = "moves/", "copied/", "spare/"
 Digest = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$")]
 T = TypeVar("T")
 
@@ -163,6 +164,19 @@ class Moves(Struct, frozen=True, forbid_unknown_fields=True):
     regions: tuple[Move, ...]
 
 
+class Copied(Struct, frozen=True, forbid_unknown_fields=True):
+    """A follower's note of how far all of the log is copied. Nothing else tells an idle lane from a lost one."""
+
+    until_ms: Count  # everything that was acknowledged before is copied
+    first: Count  # since this backup began, no region got an owner, and no table was made or altered
+    ends: tuple[tuple[Lane, Count], ...]  # each lane has all of that below this position
+
+    @property
+    def key(self) -> str:
+        """Its name in the store of backups."""
+        return f"{COPIED}{self.until_ms}-{self.first:010d}"
+
+
 class ProvenTable(Struct, frozen=True):
     """What was read of a table."""
 
@@ -266,7 +280,7 @@ class _Format(Struct):
     format: int
 
 
-def encode(document: Record | Contents | Staying | Moves | Proof | Losses) -> bytes:
+def encode(document: Record | Contents | Staying | Moves | Copied | Proof | Losses) -> bytes:
     """With its version, and a checksum."""
     raw = msgspec.json.encode(document)
     return msgspec.json.encode(_Document(FORMAT_VERSION, f"{crc32(raw):08x}", msgspec.Raw(raw)))

@@ -85,6 +85,10 @@ class Cluster(Protocol):
         """The tables, with the versions of their schemas. It may be a little old."""
         ...
 
+    def routes_age_ms(self) -> float:
+        """How old those two may be: the time since the leader of metasrv was last heard of. It may be infinite."""
+        ...
+
     async def changed(self, within_ms: float) -> None:
         """Until any region or owner changes, at most so long."""
         ...

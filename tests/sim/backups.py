@@ -7,6 +7,7 @@ It runs on a machine of its own, which dies before any effect on a store or the 
 import asyncio
 import random
 import traceback
+from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
@@ -39,6 +40,7 @@ if TYPE_CHECKING:
 
 READY_MS = 600_000
 REST_MS, LOG_MS = 500, 100
+ROUNDS_KEPT = 50
 RESTORE_STEPS = 100  # effects on stores and the network, about
 AGAIN = "cpu_again"
 Rows = dict[str, set[int]]
@@ -136,6 +138,7 @@ class _Program:
         self._shelf = Shelf(PatientStore(backups._seen(backups._bucket, process), self._clock, _nothing), "backups")
         traffic = Traffic(self._clock)
         self._archive = Archive(cluster, self._source, self._lanes, self._shelf, traffic, self._clock)
+        self._told = deque[tuple[int, Rows]](maxlen=ROUNDS_KEPT)  # when each round of copying began, and what was told
 
     async def take(self) -> None:
         """A backup; and now and then one comes back, under another name."""
@@ -157,25 +160,30 @@ class _Program:
     async def copy(self) -> None:
         """The log behind the last one, and what both have together: all that is called copied.
 
-        That is asked only where its routes are current, and all regions serve.
+        That is asked only where its routes are current, and all regions serve. What a plan promises is always asked.
         """
         told, began_ms = self._of.told(), self._clock.wall_ms()
+        self._told.append((began_ms, told))
         await self._archive.copy()
         is_current = self._cluster.owners() == self._of.world.checks.agreement.epochs()
         is_copied = is_current and self._archive.copied_ms >= began_ms
         record = self._archive.behind
         if record is None:
             return
+        if is_copied:
+            await self._archive.note_copied()
         contents = await self._shelf.contents(record)
         rows = self._of.kept(contents)
         before = sum(map(len, rows.values()))
         to_ms = self._of.moment()
-        logs = KeptLogs(KeptLog(self._shelf, to_ms), self._workers)
+        log = KeptLog(self._shelf, to_ms)
+        kept_ms, logs = await log.kept_ms(record, self._clock), KeptLogs(log, self._workers)
         manifests = [region.manifest for region in contents.regions if not region.lacks]
         async for logged in logs.flushed(await logs.behind(record, manifests)):
             _read(logged.manifest, logged.bodies, rows)
         self._of.logged += sum(map(len, rows.values())) - before
-        least = told if is_copied and to_ms is None and not record.incomplete else {}
+        promised = next((then for at_ms, then in reversed(self._told) if at_ms < kept_ms), {})
+        least = (told if is_copied else promised) if to_ms is None and not record.incomplete else {}
         self._of.check(f"the log behind backup {record.number} up to {to_ms or 'its end'}", rows, least)
 
     async def _restore(self, number: int, to_ms: int | None, least: Rows) -> None:

@@ -68,6 +68,7 @@ SUBJECTS: dict[str, tuple[int, typing.Sequence[Any]]] = {
         [documents.Record, documents.Contents, documents.Staying, documents.Proof, documents.Losses],
     ),
     "moves behind backups": (documents.FORMAT_VERSION, [documents.Moves]),
+    "notes of the copied log": (documents.FORMAT_VERSION, [documents.Copied]),
 }
 
 

@@ -84,6 +84,10 @@ class Target:
         """Nobody asks."""
         return {}
 
+    def routes_age_ms(self) -> float:
+        """Nobody asks."""
+        return 0.0
+
     async def changed(self, within_ms: float) -> None:
         """Nobody asks."""
 

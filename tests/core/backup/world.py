@@ -29,7 +29,7 @@ from groundwork.core.manifest import (
     sst_key,
 )
 from groundwork.core.table import Column, ColumnRole, Schema, Table
-from metasrv_backup.core.documents import Contents, File, Record, Sum
+from metasrv_backup.core.documents import Clocks, Contents, File, Record, Sum
 from metasrv_backup.core.keeping import Rule, staying
 from metasrv_backup.core.ports import Catalog, Held, Logged, Settled
 from metasrv_backup.patience import PatientStore
@@ -159,6 +159,8 @@ class World:
         self.tables = {1: table(1, "lasting", regions), 2: table(2, "dropped", regions)}
         self.stale = dict(self.tables)  # as a replica that is behind has them
         self.noted = 0
+        self.clocks: Clocks | None = None  # those of the datanodes
+        self.cut_off_ms = float("inf")  # from then on, backups do not hear metasrv
         self.flushes: set[asyncio.Task[bool]] = set()
         self.regions = {
             region_id(one.table_id, n): Region(self, region_id(one.table_id, n), one)
@@ -179,7 +181,7 @@ class World:
         }  # fmt: skip
         versions = {r.region: r.manifest.version for r in regions if r.manifest and r.reached}
         await asyncio.sleep(self.random.choice((0, 0.02, 0.1)))
-        return Held(found, {}, versions)
+        return Held(found, {}, versions, self.clocks)
 
     def owners(self) -> dict[int, int]:
         """All that have one."""
@@ -188,6 +190,10 @@ class World:
     def versions(self) -> dict[int, int]:
         """Of all tables."""
         return {table_id: one.schema.version for table_id, one in self.tables.items()}
+
+    def routes_age_ms(self) -> float:
+        """They are current, unless it is cut off."""
+        return max(0.0, self.clock.now_ms() - self.cut_off_ms)
 
     async def changed(self, within_ms: float) -> None:
         """It looks again soon."""

@@ -37,6 +37,10 @@ class Routes:
         """The table is there while it has regions."""
         return {TABLE: self.version} if self.epochs else {}
 
+    def routes_age_ms(self) -> float:
+        """They are current."""
+        return 0.0
+
 
 class Kept:
     """A backup of two regions of one datanode, and its log behind that."""

@@ -58,11 +58,12 @@ class Placement(NamedTuple):
 
     def includes(self, later: "Placement") -> bool:
         """Whether no region has got an owner since, and no table was made or altered."""
-        return later.owners.items() <= self.owners.items() and later.versions.items() <= self.versions.items()
+        no_new_owner = later.owners is self.owners or later.owners.items() <= self.owners.items()
+        return no_new_owner and later.versions.items() <= self.versions.items()
 
     def holds(self, later: "Placement") -> bool:
         """Whether no region is on its way to an owner, either: it takes writes there before it counts as serving."""
-        away = self.owners.keys() - later.owners.keys()
+        away = () if later.owners is self.owners else self.owners.keys() - later.owners.keys()
         return self.includes(later) and not any(table_of(region) in later.versions for region in away)
 
 
@@ -76,6 +77,7 @@ class Archive:
         self._cluster, self._source = cluster, source
         self._logs, self._shelf, self._traffic, self._clock = logs, shelf, traffic, clock
         self._owners = dict(cluster.owners())
+        self._looked_at: Placement | None = None  # its moves are noted
         self._first: dict[Lane, int] = {}  # where the copy of each lane begins
         self._next: dict[Lane, int] = {}
         self._leaving: set[Lane] = set()  # the last backup does not name them: they are copied up to the next one
@@ -137,9 +139,10 @@ class Archive:
 
     async def _note_moves(self) -> None:
         """Where the log of regions goes on that have another owner than the last time, or had before their drop."""
-        owners = self._cluster.owners()
+        owners, tables = now = Placement.of(self._cluster)
+        if now == self._looked_at:
+            return
         moved = [region for region, epoch in owners.items() if self._owners.get(region, epoch) != epoch]
-        tables = self._cluster.versions()
         dropped = [region for region in self._owners.keys() - owners.keys() if table_of(region) not in tables]
         found = await together(self._move(region, owners.get(region, 0)) for region in (*moved, *dropped))
         moves = [move for move in found if move is not None and move.epoch != self._owners[move.region]]
@@ -153,6 +156,7 @@ class Archive:
         self._owners |= owners
         for region in dropped:
             del self._owners[region]
+        self._looked_at = now
 
     def _enter(self, lane: Lane, start: int) -> None:
         """The log of a region goes on there."""

@@ -134,7 +134,7 @@ class RunningCluster:
             regions = (region for table in self._routes.tables() for region in table.region_ids)
             routes = filter(None, map(self._routes.route, regions))
             serving = {route.region_id: route.epoch for route in routes if route.phase is Phase.SERVING}
-            self._owners = (revision, serving)
+            self._owners = (revision, self._owners[1] if serving == self._owners[1] else serving)
         return self._owners[1]
 
     def versions(self) -> Mapping[int, int]:

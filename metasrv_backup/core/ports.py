@@ -78,7 +78,10 @@ class Cluster(Protocol):
         ...
 
     def owners(self) -> Mapping[int, int]:
-        """The regions that are served, with the epochs of their owners. It may be a little old."""
+        """The regions that are served, with the epochs of their owners. It may be a little old.
+
+        While they stay the same, it should be the very same object: then nobody has to compare them.
+        """
         ...
 
     def versions(self) -> Mapping[int, int]:

@@ -27,7 +27,7 @@ class Listener:
         self._listen()
 
     @classmethod
-    def of_protocol(cls, bound: socket.socket, protocol: Callable[[], asyncio.Protocol]) -> "Listener":
+    def of_protocol(cls, bound: socket.socket, protocol: Callable[[], asyncio.BaseProtocol]) -> "Listener":
         """One that gives each connection to a new protocol."""
         return cls(bound, partial(_connect, protocol))
 
@@ -59,7 +59,7 @@ class Listener:
         await asyncio.gather(*self.beginning)
 
 
-async def _connect(protocol: Callable[[], asyncio.Protocol], connection: socket.socket) -> None:
+async def _connect(protocol: Callable[[], asyncio.BaseProtocol], connection: socket.socket) -> None:
     try:
         await asyncio.get_running_loop().connect_accepted_socket(protocol, connection)
     except OSError as error:

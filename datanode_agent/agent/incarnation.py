@@ -165,7 +165,8 @@ class Incarnation:
         keeper = self.lease.keeper
         if not told.revision:
             self._engine.learn(told.tables)  # ahead of the orders that need them
-            self.lease.announced(ORDERS_SILENT_MS_MAX)
+            if not self._orders.was_let_down:  # a path may pass small messages, and lose all large ones
+                self.lease.announced(ORDERS_SILENT_MS_MAX)
             return
         if told.revision < keeper.applied_revision:
             log.debug("orders_behind", revision=told.revision, applied=keeper.applied_revision)

@@ -118,6 +118,7 @@ class OrderSubscription:
         self._switching = False
         self._revision = 0  # up to which orders have come; the next stream goes on from there
         self.announced = False  # the replica in use has said that orders are on their way
+        self.was_let_down = False  # a stream broke after it had said so, and no orders have come since
 
     def switch(self, why: str) -> None:
         """Leave the replica in use for the one of choice now."""
@@ -138,6 +139,7 @@ class OrderSubscription:
                     self._link.chooser.answered()
                     self._apply(told)
                     self._revision, self.announced = max(self._revision, told.revision), not told.revision
+                    self.was_let_down &= self.announced
             except MetasrvError as error:
                 why = str(error)
                 if isinstance(error, Refused) and error.kind == "superseded":
@@ -152,6 +154,7 @@ class OrderSubscription:
             raise_if_cancelled()
             if self._switching:
                 continue
+            self.was_let_down |= self.announced
             wait_ms = self._link.chooser.failed(stream.replica)
             log.info("orders_broke", replica=stream.replica, why=why, next=self._link.chooser.current)
             await self._clock.sleep(wait_ms)

@@ -1,8 +1,16 @@
 """P3 in a large cluster, where a snapshot of orders may wait for hundreds of others."""
 
+import asyncio
 import contextlib
 from collections.abc import AsyncIterator
 
+import pytest
+
+from datanode_agent.agent.metasrv_link import ORDERS_SILENT_MS_MAX
+from groundwork.protos.metasrv.v1 import nodes_pb2
+from metasrv.api.feeds import Feed
+from metasrv.api.order_writer import OrderWriter
+from metasrv.api.state_feeds import Key
 from tests.sim.traps.stage import BEAT_S, HAND_OFF_S, LEASE_S, Stage
 from tests.sim.traps.told import told
 
@@ -51,3 +59,22 @@ async def test_a_datanode_that_waits_for_its_snapshot_keeps_its_regions(stage: S
         assert regions and stage.regions_on(owner).keys() == regions, [e.sentence for e in stage.events()]
     await stage.until(lambda: all(map(stage.serves, regions)), HAND_OFF_S, "its regions serve")
     assert stage.state.nodes[owner.name].incarnation == incarnation
+
+
+@told(keys=2)
+async def test_t21_a_datanode_whose_announced_orders_never_come_is_failed_over(stage: Stage) -> None:
+    """T21: its path passes small messages and loses large ones. Each new stream announces the orders once more."""
+    owner, replies = stage.an_owner(), OrderWriter.replies
+    regions = stage.regions_on(owner)
+
+    async def only_small(writer: OrderWriter, feed: Feed[Key]) -> AsyncIterator[nodes_pb2.OrdersReply]:
+        async for reply in replies(writer, feed):
+            if reply.revision and writer._node_id == owner.name:
+                await asyncio.Event().wait()
+            yield reply
+
+    with pytest.MonkeyPatch.context() as path:
+        path.setattr(OrderWriter, "replies", only_small)
+        stage.kill(owner, again=True)
+        within_s = 2 + ORDERS_SILENT_MS_MAX / 1000 + 4 * BEAT_S + HAND_OFF_S
+        await stage.until(lambda: all(stage.serves(r, but=[owner]) for r in regions), within_s, "others serve")

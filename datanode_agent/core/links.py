@@ -2,6 +2,7 @@
 
 BACKOFF_MS_FIRST = 50.0
 BACKOFF_MS_MAX = 2_000.0
+PATIENCES_MAX = 8  # the longest wait for orders, in units of the first
 
 
 class ReplicaChooser:
@@ -47,10 +48,13 @@ class ReplicaChooser:
 
 
 class StallWatch:
-    """Notices that a grant named a revision whose orders do not arrive, although the stream looks alive."""
+    """Notices that a grant named a revision whose orders do not arrive, although the stream looks alive.
+
+    Each further stream gets twice the time of the one before: a busy replica may need longer than the first had.
+    """
 
     def __init__(self, patience_ms: float) -> None:
-        self._patience_ms = patience_ms
+        self._first_ms = self._patience_ms = patience_ms
         self._awaited: int | None = None
         self._since_ms = 0.0
 
@@ -60,11 +64,11 @@ class StallWatch:
             self._awaited = None
             return False
         if self._awaited is None:
-            self._awaited, self._since_ms = awaited_revision, now_ms
+            self._awaited, self._since_ms, self._patience_ms = awaited_revision, now_ms, self._first_ms
             return False
         if now_ms - self._since_ms < self._patience_ms:
             return False
-        self._since_ms = now_ms
+        self._since_ms, self._patience_ms = now_ms, min(2 * self._patience_ms, PATIENCES_MAX * self._first_ms)
         return True
 
     def applied(self, revision: int) -> None:

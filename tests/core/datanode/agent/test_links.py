@@ -49,7 +49,15 @@ def test_a_stream_that_does_not_bring_a_granted_revision_is_stalled() -> None:
     assert not watch.stalled(7, 499.0)
     assert watch.stalled(8, 500.0)
     assert not watch.stalled(8, 600.0)
-    assert watch.stalled(8, 1_000.0)
+    assert watch.stalled(8, 1_500.0)
+
+
+def test_each_further_stream_gets_more_time() -> None:
+    """A busy replica needed more than a beat to take a connection. Each stream was given up before it had begun."""
+    watch = StallWatch(500.0)
+    assert [at_ms for at_ms in range(0, 12_000, 100) if watch.stalled(7, at_ms)] == [500, 1_500, 3_500, 7_500, 11_500]
+    watch.applied(7)
+    assert [at_ms for at_ms in range(20_000, 21_000, 100) if watch.stalled(8, at_ms)] == [20_500]
 
 
 def test_orders_that_arrive_end_the_wait() -> None:

@@ -7,36 +7,31 @@ clients have given up, and these try again.
 import asyncio
 import socket
 from collections.abc import Callable, Coroutine
-from functools import partial
 
 import structlog
 
 log = structlog.get_logger()
-ACCEPTED_IN_A_TURN = 32
+ACCEPTED_IN_A_TURN = 256  # a full backlog must be accepted well before its clients give up
 ACCEPT_AGAIN_S = 0.1
+Begin = Callable[[socket.socket], Coroutine[None, None, None]]
 
 
 class Listener:
     """Accepts on a socket that listens, from now on until close(). `begin` gets each connection, in a task."""
 
-    def __init__(self, bound: socket.socket, begin: Callable[[socket.socket], Coroutine[None, None, None]]) -> None:
-        self._loop, self._bound, self._begin = asyncio.get_running_loop(), bound, begin
+    def __init__(self, bound: socket.socket, begin: Begin, in_a_turn: int = ACCEPTED_IN_A_TURN) -> None:
+        self._loop, self._bound, self._begin, self._in_a_turn = asyncio.get_running_loop(), bound, begin, in_a_turn
         self.beginning: dict[asyncio.Task[None], socket.socket] = {}
         self._is_closed = False
         bound.setblocking(False)
         self._listen()
-
-    @classmethod
-    def of_protocol(cls, bound: socket.socket, protocol: Callable[[], asyncio.BaseProtocol]) -> "Listener":
-        """One that gives each connection to a new protocol."""
-        return cls(bound, partial(_connect, protocol))
 
     def _listen(self) -> None:
         if not self._is_closed:
             self._loop.add_reader(self._bound.fileno(), self._accept)
 
     def _accept(self) -> None:
-        for _ in range(ACCEPTED_IN_A_TURN):
+        for _ in range(self._in_a_turn):
             try:
                 connection, _ = self._bound.accept()
             except (BlockingIOError, ConnectionAbortedError):
@@ -59,9 +54,14 @@ class Listener:
         await asyncio.gather(*self.beginning)
 
 
-async def _connect(protocol: Callable[[], asyncio.BaseProtocol], connection: socket.socket) -> None:
-    try:
-        await asyncio.get_running_loop().connect_accepted_socket(protocol, connection)
-    except OSError as error:
-        log.debug("connection_not_begun", reason=str(error))
-        connection.close()
+def with_protocol(protocol: Callable[[], asyncio.BaseProtocol]) -> Begin:
+    """For a Listener: each connection is given to a new protocol."""
+
+    async def begin(connection: socket.socket) -> None:
+        try:
+            await asyncio.get_running_loop().connect_accepted_socket(protocol, connection)
+        except OSError as error:
+            log.debug("connection_not_begun", reason=str(error))
+            connection.close()
+
+    return begin

@@ -21,7 +21,7 @@ from groundwork.runtime import rpc
 from groundwork.runtime.certificates import Files, server_context
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.handshakes import Handshakes
-from groundwork.runtime.listener import Listener
+from groundwork.runtime.listener import Listener, with_protocol
 from groundwork.runtime.served_calls import CallDetails, answers, not_known
 from groundwork.runtime.streams import CONNECT_S, MARK, Accept, Receive, Stream, TcpStream, encrypted
 
@@ -118,7 +118,7 @@ class SharedServer(grpc.aio.Server):
             self.add_streams(method, answers(await self._guarded(method, handler)))
         if self._bound is not None:
             self._handshakes = None if self._tls is None else Handshakes()
-            self._listening = Listener.of_protocol(self._bound, lambda: _Newcomer(self))
+            self._listening = Listener(self._bound, with_protocol(lambda: _Newcomer(self)))
 
     async def _guarded(self, method: str, handler: "grpc.RpcMethodHandler[Any, Any]") -> Any:
         """Behind all interceptors, as gRPC puts it there."""

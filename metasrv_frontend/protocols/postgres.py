@@ -14,7 +14,7 @@ import structlog
 from groundwork.core.errors import BadInput, MetasrvError
 from groundwork.core.ports import Clock
 from groundwork.core.table import DATABASE
-from groundwork.runtime.listener import Listener
+from groundwork.runtime.listener import Listener, with_protocol
 from groundwork.runtime.rpc import is_loopback
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.postgres import messages
@@ -29,6 +29,7 @@ from metasrv_frontend.query import Queries
 from metasrv_frontend.users import Users
 
 log = structlog.get_logger()
+LOGIN_TURNS = 20  # of the event loop, which a login may take
 STARTUP_BYTES_MAX = 10_000
 ENCRYPTIONS_ASKED_MAX = 2  # TLS and GSS, each once
 
@@ -62,7 +63,8 @@ class PostgresServer:
         except OSError as error:
             why = f"cannot listen on {self._config.postgres_listen}: {error.strerror}"
             raise BadInput("postgres_listen", why) from error
-        self._listener = Listener.of_protocol(bound, lambda: Stream.protocol(self._accept))
+        in_a_turn = max(1, self._config.postgres_logins_max // LOGIN_TURNS)  # more would push each other out
+        self._listener = Listener(bound, with_protocol(lambda: Stream.protocol(self._accept)), in_a_turn)
 
     @property
     def busy(self) -> bool:

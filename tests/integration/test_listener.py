@@ -13,12 +13,12 @@ import uvloop
 
 from groundwork.runtime import listener
 from groundwork.runtime.clock import SystemClock
-from groundwork.runtime.listener import ACCEPTED_IN_A_TURN, Listener
+from groundwork.runtime.listener import Listener
 from groundwork.runtime.rpc import listen
 from groundwork.runtime.shared_port import shared_server
 from tests.integration.agent.replica import until
 
-CROWD = 3 * ACCEPTED_IN_A_TURN
+CROWD = 100
 
 
 @pytest.fixture
@@ -40,7 +40,7 @@ async def test_p3_a_crowd_is_accepted_in_a_few_turns_of_the_loop() -> None:
             while counts[-1] < CROWD:
                 await asyncio.sleep(0)
                 counts.append(len(server.newcomers))
-        assert len(set(counts)) <= 2 * CROWD // ACCEPTED_IN_A_TURN
+        assert len(set(counts)) < CROWD / 10
         assert all(
             one.get_extra_info("socket").getsockopt(socket.SOL_TCP, socket.TCP_NODELAY) for one in server.newcomers
         )

@@ -6,6 +6,7 @@ them in by the port that gRPC has.
 """
 
 import asyncio
+import math
 import ssl
 import struct
 from collections.abc import Callable, Mapping
@@ -78,7 +79,8 @@ class TcpStream(asyncio.Protocol):
         self._news = asyncio.Event()
         self.is_over = False
         self._silent = 0
-        self._spoke = False
+        self._loop = asyncio.get_running_loop()
+        self._spoke_s = -math.inf
         self._phase_s = 0.0
         self._timer: asyncio.TimerHandle | None = None
 
@@ -181,7 +183,7 @@ class TcpStream(asyncio.Protocol):
         return self._transport.get_write_buffer_size()
 
     def send(self, *parts: bytes | memoryview) -> None:
-        self._spoke = True
+        self._spoke_s = self._loop.time()
         if self._transport.is_closing():
             return
         size = sum(map(len, parts))
@@ -201,11 +203,10 @@ class TcpStream(asyncio.Protocol):
             self.abort()
             return
         self._silent += 1
-        if not self._spoke:
+        now_s = self._loop.time()
+        if now_s - self._spoke_s > ALIVE_S / 2:  # by the next look it would be too close to the other end's limit
             self._transport.write(_LENGTH.pack(0))
-        self._spoke = False
-        loop = asyncio.get_running_loop()
-        self._timer = loop.call_later(rest(ALIVE_S, loop.time() + self._phase_s), self._stay_alive)
+        self._timer = self._loop.call_later(rest(ALIVE_S, now_s + self._phase_s), self._stay_alive)
 
 
 async def connect(

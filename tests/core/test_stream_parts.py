@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from groundwork.runtime.streams import COPIED_BYTES, TcpStream
+from groundwork.runtime.streams import ALIVE_S, COPIED_BYTES, SILENT_MAX, TcpStream
+from tests.sim.clock import run_sim
 
 
 class Wire(asyncio.Transport):
@@ -42,3 +43,22 @@ async def test_messages_are_whole_wherever_their_bytes_are_cut(seed: int) -> Non
         stream.data_received(bytes(wire.written[start:end]))
     stream.connection_lost(None)
     assert heard == [*messages, None]
+
+
+@pytest.mark.parametrize("tenths", range(1, 20, 3))
+def test_a_quiet_stream_speaks_long_before_the_other_end_gives_up(tenths: int) -> None:
+    """After a message just behind its own look, it was silent for almost all of that time."""
+
+    async def story() -> None:
+        loop, wire, stream = asyncio.get_running_loop(), Wire(), TcpStream()
+        stream.begin(wire, lambda _: lambda _: None)
+        await asyncio.sleep(tenths / 10)
+        stream.send(b"last")
+        began_s, before = loop.time(), len(wire.written)
+        while len(wire.written) == before:
+            stream.data_received(bytes(4))
+            await asyncio.sleep(0.01)
+        assert loop.time() - began_s <= (SILENT_MAX - 0.45) * ALIVE_S
+        stream.connection_lost(None)
+
+    run_sim(story())

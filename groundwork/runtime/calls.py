@@ -138,7 +138,7 @@ class _Method:
     ) -> None:
         self._server, self._method, self._serialize, self._deserialize = server, method, serialize, deserialize
         self._connection: _Connection | None = None
-        self._dialling = asyncio.Lock()
+        self._dialled: asyncio.Future[str] | None = None  # while one call connects: why that failed, if it did
         self._number = 0
 
     async def __call__(self, request: Any, *, timeout: float | None = None, metadata: Metadata = ()) -> Any:
@@ -173,12 +173,27 @@ class _Method:
             self._connection.stream.abort()
 
     async def _connected(self) -> _Connection:
-        async with self._dialling:
-            if self._connection is None or self._connection.is_over:
-                made = _Connection()
-                made.begin(await self._server.connect(self._method, made.heard))
-                self._connection = made
-            return self._connection
+        """One call connects, and all others share its outcome at once. A lock would let one go on in each turn."""
+        while self._connection is None or self._connection.is_over:
+            if self._dialled is None:
+                return await self._dial()
+            if why := await asyncio.shield(self._dialled):
+                raise ConnectionError(why)
+        return self._connection
+
+    async def _dial(self) -> _Connection:
+        dialled = self._dialled = asyncio.get_running_loop().create_future()
+        made, why = _Connection(), ""
+        try:
+            made.begin(await self._server.connect(self._method, made.heard))
+            self._connection = made
+        except ConnectionError as error:
+            why = str(error)
+            raise
+        finally:
+            self._dialled = None
+            dialled.set_result(why)
+        return made
 
 
 class _Line:

@@ -11,7 +11,7 @@ import grpc.aio
 import pytest
 
 from groundwork.protos.sitestore.v1.sitestore_pb2 import StatusReply
-from groundwork.runtime import calls, certificates, served_calls
+from groundwork.runtime import called_server, calls, certificates, served_calls
 from groundwork.runtime.calls import plain_calls
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.rpc import aio_channel, aio_server, listen
@@ -48,6 +48,31 @@ async def test_answers_and_refusals_arrive(home: Any) -> None:
             await ask(b"fail", timeout=30)
         assert failed.value.code() is grpc.StatusCode.UNKNOWN
         await channel.close()
+
+
+async def test_calls_that_wait_for_one_connection_share_what_comes_of_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each of them dialled a dead server in its turn. One that gives up while it dials leaves that to the next."""
+    dialled, connect = [], called_server.connect
+
+    async def counted(*given: Any) -> Any:
+        dialled.append(given)
+        return await connect(*given)
+
+    monkeypatch.setattr(called_server, "connect", counted)
+    async with Served().serve() as (address, _):
+        channel = plain_calls(address, None)
+        ask = channel.unary_unary("/Test/Ask", bytes, bytes)
+        first, *others = (asyncio.ensure_future(ask(b"one", timeout=30)) for _ in range(50))
+        await asyncio.sleep(0)
+        first.cancel()
+        assert (await asyncio.gather(*others), len(dialled)) == ([b"one"] * 49, 2)
+        await channel.close()
+    ask = plain_calls(address, None).unary_unary("/Test/Ask", bytes, bytes)
+    failed = await asyncio.gather(*(ask(b"one", timeout=30) for _ in range(50)), return_exceptions=True)
+    assert [error.code() for error in failed if isinstance(error, grpc.aio.AioRpcError)] == [
+        grpc.StatusCode.UNAVAILABLE
+    ] * 50
+    assert len(dialled) == 3
 
 
 async def test_an_answer_that_cannot_be_read_is_a_failed_call() -> None:

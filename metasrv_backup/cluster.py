@@ -143,7 +143,7 @@ class RunningCluster:
 
     def routes_age_ms(self) -> float:
         """As the port has it."""
-        return self._clock.now_ms() - self._routes.led_ms
+        return self._clock.now_ms() - self._routes.complete_ms
 
     async def changed(self, within_ms: float) -> None:
         """As the port has it."""

@@ -68,6 +68,7 @@ class RouteClient(CatalogClient):
         self._behind = 0  # how often in a row a replica that hears the leader was behind what is held
         self._news: dict[asyncio.Event, None] = {}  # in the order of the calls
         self.led_ms = float("-inf")  # when a replica that hears the leader, or leads, was last heard to do so
+        self.complete_ms = float("-inf")  # no change that was committed before then is missing here
         self._current_ms = float("-inf")  # when the last whole event came from such a replica
         self._catch_up_ms: float | None = None  # until when the end of the present silence is waited for
         self.closed = False  # the cluster was given up, and goes on elsewhere: no region gets an owner here
@@ -262,7 +263,7 @@ class RouteClient(CatalogClient):
 
     async def _watch_one(self, address: str, anew: bool) -> bool:
         """Watch one replica until its stream breaks or stalls; whether it sent anything that counts."""
-        heard = False
+        heard = had_more = False
         began_ms, self._said_end_s = self._clock.now_ms(), int(self._ends_s())
         revision = 0 if anew else self.cache.revision
         request = routes_pb2.WatchRequest(
@@ -283,6 +284,8 @@ class RouteClient(CatalogClient):
                 self._tell(self.cache.apply_event(event))
                 if not event.more:
                     self.closed = event.closed
+                    if not (event.snapshot or event.tables or event.routes or event.dropped_table_ids or had_more):
+                        self.complete_ms = max(self.complete_ms, now_ms - event.led_ago_ms)  # more may follow news
                     if event.led_ago_ms <= STALL_MS:
                         self._current_ms, self._catch_up_ms = now_ms, None
                     if event.wall_ms:  # a replica of the release before does not say it
@@ -293,6 +296,7 @@ class RouteClient(CatalogClient):
                     if min(event.led_ago_ms, now_ms - began_ms) > STALL_MS:
                         log.info("routes_watch_cut_off", address=address, led_ago_ms=event.led_ago_ms)
                         return heard  # nothing new comes from there, and perhaps from the next one
+                had_more = event.more
         except TimeoutError:
             self._last_failure = f"; the last was {address}: silent for {STALL_MS:,} ms"
             log.warning("routes_watch_stalled", address=address, silent_ms=STALL_MS)

@@ -89,7 +89,7 @@ class Cluster(Protocol):
         ...
 
     def routes_age_ms(self) -> float:
-        """How old those two may be: the time since the leader of metasrv was last heard of. It may be infinite."""
+        """How old those two may be: the time since they were last known to lack nothing. It may be infinite."""
         ...
 
     async def changed(self, within_ms: float) -> None:

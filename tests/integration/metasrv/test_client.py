@@ -1,6 +1,7 @@
 """The route client against replicas that die, lag or stall."""
 
 import contextlib
+from itertools import pairwise
 from pathlib import Path
 
 import grpc
@@ -58,6 +59,27 @@ async def test_the_watch_goes_to_another_replica(tmp_path: Path) -> None:
 
         await eventually(dropped)
         assert node.sender.incarnation
+
+
+async def test_news_does_not_say_that_nothing_is_missing(tmp_path: Path) -> None:
+    """A backup that had heard one slice of what it had missed noted that all of the log was copied."""
+    async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1"):
+        seen: list[tuple[float, bool]] = []
+        apply_event = routes.cache.apply_event
+
+        def watched(event: routes_pb2.RoutesEvent) -> set[int]:
+            seen.append((routes.complete_ms, bool(event.routes)))
+            return apply_event(event)
+
+        routes.cache.apply_event = watched  # type: ignore[method-assign]
+        await routes.create_table("cpu", CPU)
+        created_ms = routes.calls.clock.now_ms()
+
+        async def is_complete() -> bool:
+            return routes.complete_ms > created_ms and any(has_routes for _, has_routes in seen[:-1])
+
+        await eventually(is_complete)
+        assert all(after == before for (before, has_routes), (after, _) in pairwise(seen) if has_routes)
 
 
 async def test_a_table_belongs_to_a_database(tmp_path: Path) -> None:

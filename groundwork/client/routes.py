@@ -284,8 +284,9 @@ class RouteClient(CatalogClient):
                 self._tell(self.cache.apply_event(event))
                 if not event.more:
                     self.closed = event.closed
+                    # Only an empty event says that nothing is missing: behind any other, newer changes may wait.
                     if not (event.snapshot or event.tables or event.routes or event.dropped_table_ids or had_more):
-                        self.complete_ms = max(self.complete_ms, now_ms - event.led_ago_ms)  # more may follow news
+                        self.complete_ms = max(self.complete_ms, now_ms - event.led_ago_ms)
                     if event.led_ago_ms <= STALL_MS:
                         self._current_ms, self._catch_up_ms = now_ms, None
                     if event.wall_ms:  # a replica of the release before does not say it

@@ -22,7 +22,7 @@ MARK = b"\0"  # what a connection begins with, there and back: neither HTTP/2 no
 CONNECT_S = HANDSHAKE_S = 2.0
 ALIVE_S = 2.0
 SILENT_MAX = 2  # after so many times ALIVE_S without a word the other end is gone
-AT_ONCE, PHASES = 128, 20  # streams that say so at one instant, and instants within ALIVE_S
+AT_ONCE, PHASES = 128, 20  # streams that send their signs of life together, and such groups within ALIVE_S
 STRANGER_BYTES_MAX = 4 << 10
 EARLY_BYTES_MAX = 512 << 10  # more than one look at the socket brings, behind the last word of a handshake
 COPIED_BYTES = 64 << 10  # to put a smaller message together costs less than to send its parts

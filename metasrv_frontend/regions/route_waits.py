@@ -1,7 +1,7 @@
 """Waiting for newer routes, for many regions at once.
 
 After a node is lost thousands of regions wait together. They share one pass over the route cache for each piece of
-news, and one question to metasrv for all of them in case that the watch is cut off.
+news, and their questions to metasrv, which are asked in case the watch is cut off.
 """
 
 import asyncio
@@ -17,6 +17,7 @@ from groundwork.core.routes import Route
 log = structlog.get_logger()
 LOOK_MS = 100
 ASK_MS = 500
+SAMPLE_REGIONS_MAX = 32
 ASK_REGIONS_MAX = 1_000
 T = TypeVar("T")
 
@@ -37,6 +38,7 @@ class RouteWaits:
         self._waits: dict[asyncio.Future[Any], _Wait] = {}  # in the order of the calls
         self._looking: asyncio.Task[None] | None = None
         self._asking: asyncio.Task[None] | None = None
+        self._samples = 0  # so that each has other regions than the one before
 
     async def newer(self, region_id: int, than_epoch: int, within_ms: float) -> Route | None:
         """The region's route once it has an owner under an epoch above `than_epoch`.
@@ -93,14 +95,28 @@ class RouteWaits:
                 self._asking = asyncio.create_task(self._ask(), name="route-ask")
 
     async def _ask(self) -> None:
-        regions = sorted({wait.region_id for wait in self._waits.values()})[:ASK_REGIONS_MAX]
-        if not regions:
-            return
+        """Ask for a few regions, and for the others only where that brought news: mostly the watch lacks nothing."""
         self._routes.calls.prefer_next()
-        try:
-            await self._routes.refresh(region_ids=regions, deadline_ms=ASK_MS)
-        except MetasrvError as error:
-            log.info("routes_not_refreshed", regions=len(regions), reason=str(error))
+        asked, waiting = set[int](), self._waiting()
+        step = len(waiting) // SAMPLE_REGIONS_MAX + 1
+        self._samples += 1
+        regions = sorted(waiting)[self._samples % step :: step]
+        while regions:
+            try:
+                await self._routes.refresh(region_ids=regions, deadline_ms=ASK_MS)
+            except MetasrvError as error:
+                log.info("routes_not_refreshed", regions=len(regions), reason=str(error))
+                return
+            if not any(self._newer_now(region_id, waiting[region_id]) for region_id in regions):
+                return
+            asked.update(regions)
+            waiting = self._waiting()
+            regions = sorted(waiting.keys() - asked)[:ASK_REGIONS_MAX]
+
+    def _waiting(self) -> dict[int, int]:
+        """The regions that have no newer route yet, each with an epoch that it has to pass."""
+        waits = (wait for wait in self._waits.values() if self._newer_now(wait.region_id, wait.than_epoch) is None)
+        return {wait.region_id: wait.than_epoch for wait in waits}
 
 
 def _end(future: "asyncio.Future[T]", result: T) -> None:

@@ -5,6 +5,7 @@ The reader computes what it sends from the state as it is then, so it can only b
 """
 
 import asyncio
+from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Generic, TypeVar
@@ -15,6 +16,7 @@ from groundwork.runtime.clock import rest
 K = TypeVar("K")
 KEYS_MAX = 20_000
 QUIET_S = 1.0  # an empty message at least so often, so that a reader can tell a dead stream from a quiet one
+HURRY = 5  # times as many turns are given once a reader has waited so long, or it would give up and begin again
 
 
 async def woken(event: asyncio.Event, within_s: float) -> None:
@@ -34,13 +36,28 @@ class Slices:
 
     def __init__(self, in_a_turn: int = 1, allowed: asyncio.Event | None = None) -> None:
         """Nobody gets a turn while `allowed` is not set."""
-        self._turn, self._allowed = asyncio.Semaphore(in_a_turn), allowed
+        self._in_a_turn, self._allowed = in_a_turn, allowed
+        self._waiting: deque[tuple[float, asyncio.Future[None]]] = deque()  # each with the time since when
+        self._admitting: asyncio.Task[None] | None = None
 
     async def next(self) -> None:
         """Wait for a turn."""
-        async with self._turn:
+        loop = asyncio.get_running_loop()
+        turn = loop.create_future()
+        self._waiting.append((loop.time(), turn))
+        if self._admitting is None or self._admitting.done():
+            self._admitting = loop.create_task(self._admit(), name="slices")
+        await turn
+
+    async def _admit(self) -> None:
+        while self._waiting:
             if self._allowed is not None:
                 await self._allowed.wait()
+            is_overdue = asyncio.get_running_loop().time() - self._waiting[0][0] > QUIET_S
+            for _ in range(min(len(self._waiting), self._in_a_turn * (HURRY if is_overdue else 1))):
+                _, turn = self._waiting.popleft()
+                if not turn.done():
+                    turn.set_result(None)
             await asyncio.sleep(0)
 
 

@@ -48,6 +48,10 @@ class SimLoop(asyncio.SelectorEventLoop):
         """Virtual seconds."""
         return self._virtual.waited_s
 
+    def work(self, for_s: float) -> None:
+        """Let time pass within this turn, as on a busy loop."""
+        self._virtual.waited_s += for_s
+
 
 def run_sim(main: Coroutine[Any, Any, T]) -> T:
     """Run `main` to its end on a fresh loop with virtual time."""

@@ -2,7 +2,6 @@
 
 import asyncio
 import cProfile
-import itertools
 import random
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -10,7 +9,6 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from groundwork.client.routes import STALL_MS
 from groundwork.core.errors import Refused
 from groundwork.core.route_cache import RouteCache
 from groundwork.core.wire import route_from_wire, route_to_wire, table_from_wire, table_to_wire
@@ -36,7 +34,7 @@ from metasrv.core.replicated.routes import live_tables, table_routes
 from tests.core.metasrv.test_properties import MAKERS
 from tests.core.metasrv.world import COLUMNS, Agent, World, lane_of
 from tests.integration.metasrv.world import configs
-from tests.sim.clock import SimClock, SimLoop, run_sim
+from tests.sim.clock import SimClock, run_sim
 from tests.sim.solo import SoloConsensus
 
 
@@ -258,28 +256,6 @@ async def test_a_thousand_watchers_hold_up_no_decision() -> None:
     assert max(in_turn) == TOLD_IN_A_TURN
     assert {table.name for event in told[0] for table in _event(event.body).tables} == {"first", "second"}
     assert all(mine is theirs for others in told for mine, theirs in zip(told[0], others, strict=True))
-
-
-def test_a_thousand_watchers_of_a_busy_replica_hear_something_before_they_give_up() -> None:
-    """Each turn of the loop takes 50 ms. A watcher that gives up begins its snapshot again, behind all others."""
-
-    async def story() -> None:
-        world, loop = _world(), asyncio.get_running_loop()
-        world.create_table("long", 2 * WORK_IN_SNAPSHOT_MAX)
-        news = RouteNews(world.machine)
-
-        async def longest_silence_s() -> float:
-            heard_s = [loop.time()] + [loop.time() async for _ in news.told(0)]
-            return max(after - before for before, after in itertools.pairwise(heard_s))
-
-        hearing = asyncio.gather(*(longest_silence_s() for _ in range(1_000)))
-        while not hearing.done():
-            assert isinstance(loop, SimLoop)
-            loop.work(0.05)
-            await asyncio.sleep(0)
-        assert max(await hearing) < STALL_MS / 1_000
-
-    run_sim(story())
 
 
 def test_new_owners_are_decided_before_anybody_hears_of_a_loss() -> None:

@@ -156,10 +156,12 @@ class Agreement:
         that confirms it: no other leader can have had one before the question. Else a majority is asked.
         """
         revision, leadership = self._machine.names.revision, self._consensus.leadership()
+        if not leadership.is_leader:
+            return None  # it may lead by the time it is confirmed, and have applied more by then
         confirming = asyncio.create_task(self._consensus.confirm())  # the others hear with it of what is committed
         self._confirming.add(confirming)
         confirming.add_done_callback(self._confirmed)
-        if leadership.is_leader and leadership.term == followed_in:
+        if leadership.term == followed_in:
             return revision
         try:
             await confirming

@@ -17,7 +17,7 @@ from groundwork.runtime.rpc import aio_channel
 from sitestore.agreement import Agreement
 from sitestore.api import Sites
 from sitestore.bodies import Bodies
-from sitestore.core.commands import Create, Outcome
+from sitestore.core.commands import Create, Outcome, encode
 from sitestore.machine import Machine
 from tests.sim.solo import SoloConsensus
 
@@ -68,6 +68,23 @@ async def test_a_site_that_asks_confirms_its_leader(
     await asyncio.gather(reads, return_exceptions=not answered)
     await channel.close()
     await server.stop(0)
+    bodies.close()
+
+
+async def test_p1_a_site_that_is_about_to_lead_does_not_answer_for_the_time_before(tmp_path: Path) -> None:
+    """P1: it applies what its predecessor acknowledged just after the question came. A sealer would miss that."""
+    bodies = Bodies(tmp_path, Disk(), ThreadPoolExecutor(1))
+    machine = Machine(bodies)
+    consensus = SoloConsensus(machine, "store-2")
+    consensus.set_leader(False, "store-1")
+    await consensus.start()
+    asking = asyncio.create_task(Agreement(consensus, machine, {}, "").latest())
+    await asyncio.sleep(0)
+
+    machine.apply(2, encode(Create("acknowledged", b"x")))
+    consensus.set_leader(True)
+
+    assert await asking in (None, machine.names.revision)
     bodies.close()
 
 

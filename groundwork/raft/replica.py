@@ -65,7 +65,7 @@ class Replica:
         self.signs = Signs(self.core, self.journal, self._filters, self._ballot, send)
         path = self._storage.snapshot_path
         self._sender = SnapshotSender(config, self.core, self._filters, path, disk)
-        self._receiver = SnapshotReceiver(config, self.core, self._filters, self.journal, path, disk, self._install)
+        self._receiver = SnapshotReceiver(config, self.core, self._filters, self._storage, machine, self._installed)
         self._compaction = Compaction(config, self.core, self.journal, machine, path, disk, snapshot)
         self.questions = Questions(config.others, config.quorum, config.heartbeat_ms / 1000)
         self._inbox: deque[tuple[str, pb.Message]] = deque()
@@ -93,6 +93,8 @@ class Replica:
 
     def receive(self, peer: str, messages: Sequence[pb.Message]) -> bool:
         """Messages from `peer`, in order, for the next turn; whether that should be now. Signs of life need none."""
+        if self._hangs:  # all that the others write meanwhile would pile up here
+            return False
         at_rest = not (self._inbox or self._filters.out or self.journal.dirty or self._full)
         if at_rest and self.signs.repeated(peer, messages):
             return False
@@ -217,7 +219,7 @@ class Replica:
 
     def hang(self) -> None:
         """A sync takes so long that others may lead by now: this replica hears nothing of them until it is done."""
-        self._hangs = True
+        self._hangs = self._news = True
         self._fail()
 
     def finish(self) -> None:
@@ -343,14 +345,9 @@ class Replica:
         if peer in self._filters.away and (served or self._sender.index_for(peer) < self.journal.first_index):
             self._sender.end(peer)
 
-    def _install(self, info: SnapshotInfo) -> None:
-        dropped = self.journal.commands(self.core.raftLastApplied)
-        self._machine.restore(slices(self._storage.snapshot_path), dropped)
-        self.journal.reset(info.index, info.term)
-        self.core.installed(info.index)
+    def _installed(self, info: SnapshotInfo) -> None:
         self._compaction.installed(info)
         self._fail()
-        log.info("snapshot_installed", index=info.index, size_bytes=info.size_bytes)
 
     # ---------------------------------------------------------------- endings
 

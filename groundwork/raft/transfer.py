@@ -1,25 +1,28 @@
 """Snapshots on their way from a leader to a follower whose next entry has been cut from the leader's journal.
 
 The leader hides the follower from the core meanwhile, sends chunks within a window of unacknowledged bytes, and asks
-again when it hears nothing. The follower writes to a file of its own, verifies the whole, renames it, and only then
-restores it. A snapshot that covers no more than what the follower holds anyway is never installed (E14).
+again when it hears nothing. The follower writes to a file of its own, verifies the whole, restores it, and then
+renames it. A snapshot that covers no more than what the follower holds anyway is never installed (E14).
 """
 
 import os
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 import structlog
 
+from groundwork.core.consensus import StateMachine
 from groundwork.core.errors import Damaged, ForeignCluster
 from groundwork.protos.raft.v1 import raft_pb2 as pb
 from groundwork.raft.config import RaftConfig
 from groundwork.raft.core import Core
 from groundwork.raft.filters import Filters
-from groundwork.raft.journal import Journal
+from groundwork.raft.journal import DiskFull
 from groundwork.raft.library import now_s
-from groundwork.raft.snapshot import SnapshotInfo, inspect
+from groundwork.raft.snapshot import SnapshotInfo, inspect, slices
+from groundwork.raft.storage import Storage
 from groundwork.runtime.disk import FULL, Disk
 
 log = structlog.get_logger()
@@ -129,22 +132,21 @@ class _Incoming:
 
 
 class SnapshotReceiver:
-    """The follower's side. `install` restores a verified file that is in place, and starts the journal over."""
+    """The follower's side. `installed` is called when a snapshot has taken the place of the state and the journal."""
 
     def __init__(
         self,
         config: RaftConfig,
         core: Core,
         filters: Filters,
-        journal: Journal,
-        path: Path,
-        disk: Disk,
-        install: Callable[[SnapshotInfo], None],
+        storage: Storage,
+        machine: StateMachine,
+        installed: Callable[[SnapshotInfo], None],
     ) -> None:
         self._cluster_id = config.cluster_id
-        self._core, self._filters, self._journal = core, filters, journal
-        self._path, self._part = path, path.with_name(path.name + ".part")
-        self._disk, self._install = disk, install
+        self._core, self._filters, self._journal = core, filters, storage.journal
+        self._path, self._part = storage.snapshot_path, storage.snapshot_path.with_suffix(".part")
+        self._disk, self._machine, self._installed = storage.disk, machine, installed
         self._sync_bytes = config.limits.chunk_bytes * config.limits.chunks_in_flight_max
         self._incoming: _Incoming | None = None
         self._descriptor = -1
@@ -209,7 +211,17 @@ class SnapshotReceiver:
             return
         self._disk.close(self._descriptor)
         self._descriptor = -1
-        self._disk.replace(self._part, self._path)
         self.close()
         self._install(info)
         self._core.reply_reset(peer, info.index + 1, holds=True)
+
+    def _install(self, info: SnapshotInfo) -> None:
+        self._machine.restore(slices(self._part), self._journal.commands(self._core.raftLastApplied))
+        # Once the snapshot has its name, a start drops those commands unseen. So it gets its name only now.
+        self._disk.replace(self._part, self._path)
+        self._journal.reset(info.index, info.term)
+        with suppress(DiskFull):  # then the old file stays in use
+            self._journal.rewrite()
+        self._core.installed(info.index)
+        self._installed(info)
+        log.info("snapshot_installed", index=info.index, size_bytes=info.size_bytes)

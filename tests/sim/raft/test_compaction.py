@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from groundwork.core.consensus import Applied
+from tests.sim.raft.crashing_disk import PowerLost
 from tests.sim.raft.trio import A, B, C, Trio
 
 
@@ -200,3 +201,74 @@ def test_a_follower_far_behind_is_not_flooded(told: list[Trio], tmp_path: Path) 
             trio.deliver(*pair)
     assert trio.machines[C].commands == trio.machines[A].commands
     assert most <= 3 * (4000 + 3000), "a window, a message over it, and the turns between two deliveries"
+
+
+def test_a_follower_whose_disk_hangs_does_not_collect_what_the_others_write(told: list[Trio], tmp_path: Path) -> None:
+    """It would fill its memory, and in the end be too much for one frame of the journal. It catches up afterwards."""
+    trio = Trio(tmp_path)
+    told.append(trio)
+    trio.elect(A)
+    trio.propose(A, b"first")
+    trio.pump(A, B, seconds=0.1)
+    trio.deliver(A, C, turn=False)
+    follower = trio.replicas[C]
+    follower.begin()
+    follower.hang()
+    before = follower.journal.last_index
+    trio.propose(A, b"meanwhile")
+    trio.pump(A, B, seconds=3)
+    assert any(b"meanwhile" in message.SerializeToString() for message in trio.deliver(A, C, turn=False))
+    follower.sync()
+    follower.finish()
+    assert follower.busy
+    follower.turn()
+    assert follower.journal.last_index == before
+    trio.pump(seconds=3)
+    assert trio.machines[C].commands == trio.machines[A].commands
+
+
+def _left_behind(trio: Trio) -> None:
+    """C has one command in its journal that it has not applied, and needs a snapshot for the others."""
+    trio.propose(A, b"in its journal" + bytes(10_000))
+    trio.replicas[A].turn()
+    trio.deliver(A, C)
+    trio.crash(C)
+    trio.propose(A, *(b"%d" % number for number in range(50)))
+    trio.pump(A, B, seconds=2)
+    trio.boot(C)
+
+
+def test_a_snapshot_that_is_received_leaves_nothing_of_the_old_journal(told: list[Trio], tmp_path: Path) -> None:
+    """A follower behind a bad link may never take a snapshot of its own, which is when others cut theirs."""
+    trio = Trio(tmp_path, journal_entries_max=20, journal_tail_entries=0)
+    told.append(trio)
+    trio.elect(A)
+    trio.pump()
+    _left_behind(trio)
+    assert b"in its journal" in (tmp_path / C / "journal").read_bytes()
+    trio.pump(seconds=3)
+    assert trio.machines[C].commands == trio.machines[A].commands
+    assert b"in its journal" not in (tmp_path / C / "journal").read_bytes()
+
+
+def test_p1_a_follower_that_is_killed_while_it_restores_keeps_its_journal(
+    told: list[Trio], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """P1: a store saves the bodies of its journal when it restores a snapshot. Others count on that copy."""
+    trio = Trio(tmp_path, journal_entries_max=20, journal_tail_entries=0)
+    told.append(trio)
+    trio.elect(A)
+    trio.pump()
+    _left_behind(trio)
+
+    def killed(*_: object) -> None:
+        raise PowerLost
+
+    monkeypatch.setattr(trio.machines[C], "restore", killed)
+    with pytest.raises(PowerLost):
+        trio.pump(seconds=3)
+    trio.crash(C)
+    trio.boot(C)
+    trio.pump(seconds=3)
+    assert trio.machines[C].commands == trio.machines[A].commands
+    assert any(command.startswith(b"in its journal") for command in trio.machines[C].dropped)

@@ -214,7 +214,8 @@ class Bodies:
                 return (self._large / body.file).stat().st_size == body.size
             except OSError:
                 return False
-        return body.is_inline or self._found(body, 0) is not None
+        # One that found no room may be there from an earlier start. It holds up the log until it is written again.
+        return body.is_inline or (body.at not in self._no_room and self._found(body, 0) is not None)
 
     def has_part_of(self, body: Body) -> bool:
         """Whether any piece of a large one may be on this disk."""

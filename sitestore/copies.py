@@ -274,12 +274,14 @@ class Copies:
             self._sources.spare(self._consensus.leadership().leader_id)
             self._put_off.intersection_update(self._machine.unseen.values())
             left_out = () if self._bodies.has_room() else self._put_off
-            unseen = [one for one in self._machine.unseen.items() if one[1] not in left_out]
+            before = list(self._machine.unseen.items())
+            unseen = [one for one in before if one[1] not in left_out]
             # Manifests and logs first: should the other sites be lost now, no region could be opened without its own.
             unseen.sort(key=lambda one: bool(one[1].file))
             for at in range(0, len(unseen), SYNCED_AT_ONCE):
                 await self._find_all(unseen[at : at + SYNCED_AT_ONCE])
-            if self._machine.unseen:
+            # What came meanwhile does not wait: a witness keeps everything for as long as this site lacks anything.
+            if any(self._machine.unseen.get(key) == body for key, body in before):
                 await asyncio.sleep(RETRY_S)
                 self._machine.has_unseen.set()
 

@@ -92,6 +92,20 @@ def test_a_full_disk_keeps_the_log_from_being_cut(tmp_path: Path) -> None:
     bodies.close()
 
 
+async def test_a_start_on_a_full_disk_does_not_hold_up_the_log_for_ever(tmp_path: Path) -> None:
+    """It writes the bodies of its log again. On btrfs or ZFS that needs room, although they are there already."""
+    disk, workers = CrashingDisk(random.Random(1)), ThreadWorkers("disk", 1)
+    for disk.full in (False, True):
+        machine = Machine(bodies := Bodies(tmp_path, disk, ThreadPoolExecutor(1)))
+        machine.apply(2, encode(Create("k", BODY)))
+    assert bodies.waits_for_room
+    disk.full = False
+    await Copies(machine, bodies, workers, {}, None, None, "")._find_all([*machine.unseen.items()])  # type: ignore[arg-type]
+    assert (machine.unseen, bodies.waits_for_room) == ({}, False)
+    workers.close()
+    bodies.close()
+
+
 def test_a_witness_gives_up_what_it_found_no_room_for(tmp_path: Path) -> None:
     """Both others have it: the witness neither writes it once there is room, nor keeps its log for it."""
     disk = CrashingDisk(random.Random(1))

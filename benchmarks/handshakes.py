@@ -84,13 +84,13 @@ def _connect(port: int, clients: list[Client]) -> int:
     return done
 
 
-def connect_all(port: int, tls: TlsConfig, count: int) -> tuple[float, int]:
-    """Clients that are turned away try again. The seconds and the tries that the last of them needed."""
-    shared, began = context(tls, is_server=False), time.perf_counter()
+def connect_all(port: int, tls: TlsConfig, count: int) -> tuple[float, int, float]:
+    """Clients that are turned away try again. The seconds and tries of the last one, and the processor time of all."""
+    shared, began, used_s = context(tls, is_server=False), time.perf_counter(), time.process_time()
     for tries in range(1, TRIES_MAX + 1):
         count -= _connect(port, [Client(shared) for _ in range(count)])
         if not count:
-            return time.perf_counter() - began, tries
+            return time.perf_counter() - began, tries, time.process_time() - used_s
     raise SystemExit(f"{count} clients did not get through in {TRIES_MAX} tries")
 
 
@@ -99,7 +99,7 @@ async def measure(authority: Authority, count: int) -> None:
     server = SharedServer((), tls)
     port = listen(server, "127.0.0.1:0", tls)
     await server.start()
-    longest_s = 0.0
+    longest_s, used_s = 0.0, time.process_time()
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as others:
         connecting = others.submit(connect_all, port, authority.issue("client"), count)
         while not connecting.done():
@@ -107,8 +107,9 @@ async def measure(authority: Authority, count: int) -> None:
             await asyncio.sleep(0.001)
             longest_s = max(longest_s, time.perf_counter() - began)
     await server.stop(None)
-    took_s, tries = connecting.result()
+    took_s, tries, theirs_s = connecting.result()
     print(f"{count:,} clients connected in {took_s:.1f} s, with up to {tries} tries each")
+    print(f"processor time: {time.process_time() - used_s:.1f} s in the server, and {theirs_s:.1f} s in the clients")
     print(f"meanwhile a timer of 1 ms took up to {longest_s * 1000:,.0f} ms in the server")
 
 

@@ -40,6 +40,7 @@ from metasrv.core.replicated.state import HOPELESS, ClusterState
 
 RETRY_MS = 1_000
 RETRY_MS_MAX = 60_000
+DOUBLINGS_MAX = 16  # a float overflows at 1,024 of them, and a region may fail more often
 MOVE_AGAIN_MS = 5_000
 TRIM_LANES_MAX = 64  # in trim_every_ms
 TRIM_REGIONS_MAX = 500  # a step begins no further lane after so many regions, so that it stays short
@@ -277,7 +278,7 @@ def wait_ms(region: RegionRecord, failure: Failure) -> float:
     """How long a region that failed to open waits before it is tried again."""
     if failure.times == 1 and _left_its_lane(region):
         return 0.0
-    return min(RETRY_MS_MAX, RETRY_MS * 2.0 ** (failure.times - 1))
+    return min(RETRY_MS_MAX, RETRY_MS * 2.0 ** min(failure.times - 1, DOUBLINGS_MAX))
 
 
 def _needs_lane_end(region: RegionRecord, failure: Failure) -> bool:

@@ -3,8 +3,9 @@
 from groundwork.core.ids import Lane
 from groundwork.core.reports import RegionFailed
 from metasrv.core import commands as c
+from metasrv.core.procedures import RETRY_MS_MAX
 from metasrv.core.replicated.records import Config
-from tests.core.metasrv.world import World
+from tests.core.metasrv.world import World, three_nodes
 
 
 def test_a_region_goes_to_another_lane_of_a_full_datanode() -> None:
@@ -39,3 +40,20 @@ def test_regions_are_opened_again_in_commands_of_a_bounded_size() -> None:
     assert max(map(len, again)) == 2
     assert len({r for regions in again for r in regions}) == 5
     assert world.all_serve()
+
+
+def test_a_region_that_has_failed_for_days_is_still_tried_once_a_minute() -> None:
+    """The doubling of its wait overflowed after 17 hours. The count is replicated, so that ended every leader."""
+    world = three_nodes()
+    state = world.machine.state
+    [(region_id, region)] = state.regions.items()
+    lane = region.lane
+    world.agents[lane.node_id].obeys = False
+    for _ in range(2_000):
+        world.propose(c.Reopen(region_ids=(region_id,)))
+        failed = RegionFailed(lane.node_id, lane.incarnation, region_id, state.regions[region_id].epoch, "internal")
+        assert not world.propose(c.Reports(items=(failed,))).rejected
+    assert state.failures[region_id].times == 2_000
+    first = len(world.log)
+    world.run(RETRY_MS_MAX + 1_000)
+    assert [event.kind for event in world.log[first:]] == ["reopen"]

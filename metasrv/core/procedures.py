@@ -212,7 +212,7 @@ class Procedures:
         said = f"({failure.kind}, {failure.times} times)"
         why = f"region {region_text(region_id)} cannot be opened in lane {region.lane} {said}"
         plan = plan_failover(state, inventory, (), [region.lane], why, wall_ms, self._standbys)
-        if plan.unplaced or plan.command is None:
+        if not plan.helps:
             return None
         return Decision("failover", plan.sentence, plan.command)
 

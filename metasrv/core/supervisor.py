@@ -35,6 +35,7 @@ class Supervisor:
         self._doubted: frozenset[str] = frozenset()  # losses that were put to the other replicas, and stood
         self._asking: frozenset[str] = frozenset()
         self._said: dict[str, str] = {}
+        self._keeping: set[str] = set()  # unwell datanodes of which it has said why they keep their regions
         self._stuck: object = None  # what the last plan that changed nothing was made from
         self._config = Config()
         self._config_since_ms = float("inf")  # when this leader first saw it
@@ -212,7 +213,8 @@ class Supervisor:
             return out
         why = _why(state, inventory, ended, unwell, hung)
         plan = plan_failover(state, inventory, [*ended, *unwell], hung, why, wall_ms, self._standbys)
-        if plan.unplaced and (unwell or hung):  # it lives: leave it what nobody else has room for
+        if not plan.helps and (unwell or hung):  # it lives: leave it what nobody else has room for
+            out += self._kept(state, inventory, unwell, hung, plan.why_unplaced)
             only = _why(state, inventory, ended, (), ())
             plan = plan_failover(state, inventory, ended, (), only, wall_ms, self._standbys)
         if ended and not plan.steps and any(state.node_region_count(e.node_id) for e in ended):
@@ -227,6 +229,15 @@ class Supervisor:
             said = f"not every lost region has a new owner: {plan.why_unplaced}"
             out.append(self._not("nowhere", "", said))
         return out
+
+    def _kept(
+        self, state: ClusterState, inventory: Inventory, unwell: Sequence[Ended], hung: Sequence[Lane], why: str
+    ) -> list[Decision]:
+        """Why each of these datanodes keeps its regions, unless that was said."""
+        names = sorted({one.node_id for one in (*unwell, *hung)} - self._keeping)
+        self._keeping.update(names)
+        said = f"it keeps its regions, since they would have no owner ({why})"
+        return [self._not("kept", name, f"{name} is unwell: {inventory[name].trouble}; {said}") for name in names]
 
     def _unwell(
         self, now_ms: float, wall_ms: int, state: ClusterState, inventory: Inventory
@@ -249,6 +260,7 @@ class Supervisor:
         ]
         if not sick and not hung:
             self._said.pop("unwell", None)
+            self._keeping.clear()
         if not ill:
             return [], [], []
         up = sum(n.status is NodeStatus.UP for n in state.nodes.values())

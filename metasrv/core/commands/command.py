@@ -71,6 +71,12 @@ class Plan(Struct, frozen=True):
     unplaced: int = 0
     why_unplaced: str = ""
     transfer_to: str = ""  # the replica that is to lead
+    held: int = 0  # of the unplaced: those that only wait for the end of a pause
+
+    @property
+    def helps(self) -> bool:
+        """Whether a failover is worth ending lanes that live: it moves regions, and none is left for lack of room."""
+        return bool(self.steps) and self.unplaced == self.held
 
 
 class Caller(Struct, frozen=True):

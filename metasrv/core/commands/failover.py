@@ -121,7 +121,7 @@ def plan_failover(
     drained = Capacity(state, inventory, ending, {e.node_id for e in ended}, drained=True) if state.drains else None
     moves: list[Move] = []
     reasons: dict[str, int] = {}
-    budget, later = state.config.failover_regions_max, 0
+    budget, later, held = state.config.failover_regions_max, 0, 0
     short = pool.free() < sum(state.owned(lane) for lane in sources)
     groups = _groups(state, sources, wall_ms, short)
     homes = set(drained.nodes() if drained and short else ())  # their regions leave scarce room to the others
@@ -137,18 +137,21 @@ def plan_failover(
         if placed < group.count:
             reason = group.paused or _why_no_room(pool, drained)
             reasons[reason] = reasons.get(reason, 0) + group.count - placed
+            # A paused datanode keeps a lane that hangs, unless its regions fit into its other lanes.
+            if group.paused and not (group.source in lanes and pause_of(state, wall_ms, group.source.node_id)):
+                held += group.count - placed
         budget -= placed
     placed = sum(_count(state, m) for m in moves)
     unplaced = sum(reasons.values())
     why_unplaced = "; ".join(f"{regions_said(n)} waiting: {reason}" for reason, n in reasons.items())
     sentence = _failover_sentence(state, why, moves, placed, later, why_unplaced)
     if not (moves or ending or ended):
-        return Plan(sentence, None, (), unplaced, why_unplaced)
+        return Plan(sentence, None, (), unplaced, why_unplaced, held=held)
     command = Failover(ended=tuple(ended), lanes=tuple(lanes), moves=tuple(moves), sentence=sentence)
     faults = check_failover(state, command, unplaced + later)
     require(not faults, f"the failover plan breaks its own rules: {faults[:3]}")
     steps = tuple(PlanStep(0, m.source.node_id, m.target.node_id, why, _count(state, m)) for m in moves)
-    return Plan(sentence, command, steps, unplaced, why_unplaced)
+    return Plan(sentence, command, steps, unplaced, why_unplaced, held=held)
 
 
 def _count(state: ClusterState, move: Move) -> int:

@@ -1,0 +1,91 @@
+"""A datanode lives and does no work, while something else goes on: a pause, or a lack of room."""
+
+import pytest
+
+from groundwork.core.ids import table_of
+from groundwork.core.reports import RegionFailed
+from metasrv.core import commands as c
+from metasrv.core.explain import explain_node
+from metasrv.core.replicated.records import Config, NodeStatus
+from tests.core.metasrv.world import World, lane_of
+
+
+def _cluster(capacity: int = 1_000) -> World:
+    world = World(config=Config(settle_ms=10_000_000))
+    for n in range(3):
+        world.add(f"dn-{n + 1}", f"site-{n + 1}/zone-a", lanes=2, capacity=capacity)
+    world.run(600)
+    world.create_table("cpu", 9)
+    world.create_table("mem", 3)
+    world.run(300)
+    return world
+
+
+def _pause(world: World, scope: str) -> None:
+    assert not world.propose(c.Pause(scope=scope, who="ops", for_ms=3_600_000, wall_ms=world.wall)).refused
+
+
+@pytest.mark.parametrize("fault", ["all lanes hang", "one lane hangs", "one lane is over"])
+def test_the_maintenance_of_one_datanode_holds_up_no_failover_of_another(fault: str) -> None:
+    """The regions of dn-3 wait under its pause. That was taken for a lack of room, and dn-1 kept its own."""
+    world = _cluster()
+    state, agent, lane = world.machine.state, world.agents["dn-1"], lane_of(world, "dn-1")
+    _pause(world, "node/dn-3")
+    world.agents["dn-3"].running = False
+    world.propose(c.Release(node_id="dn-3", incarnation=world.agents["dn-3"].incarnation))
+    regions = state.regions_of(lane)
+    if fault == "all lanes hang":
+        agent.append_age_ms = 60_000
+    elif fault == "one lane hangs":
+        agent.lane_age_ms[0] = 60_000
+    else:
+        failed = RegionFailed("dn-1", agent.incarnation, regions[0], state.regions[regions[0]].epoch, "lane_over")
+        world.propose(c.Reports(items=(failed,)))
+    world.run(2_000)
+    assert state.is_over(lane)
+    assert regions
+    assert not any(state.is_over(state.regions[region_id].lane) for region_id in regions)
+    assert state.regions_left_on("dn-3") == 4
+
+
+def test_only_the_regions_of_a_paused_table_stay_behind() -> None:
+    """The others go, as they do from a datanode that is dead."""
+    world = _cluster()
+    _pause(world, "table/mem")
+    world.agents["dn-1"].append_age_ms = 60_000
+    world.run(2_000)
+    state = world.machine.state
+    left = [table_of(region_id) for region_id, region in state.regions.items() if region.lane.node_id == "dn-1"]
+    assert [state.tables[table_id].name for table_id in left] == ["mem"]
+
+
+def test_it_is_not_ended_where_all_its_regions_are_paused() -> None:
+    """Nothing would move, and it still answers reads."""
+    world = _cluster()
+    for table in ("cpu", "mem"):
+        _pause(world, f"table/{table}")
+    world.agents["dn-1"].append_age_ms = 60_000
+    world.run(2_000)
+    assert world.machine.state.nodes["dn-1"].status is NodeStatus.UP
+
+
+def test_a_paused_datanode_loses_a_lane_only_where_it_has_another_for_its_regions() -> None:
+    """That dn-2 could be failed over at the same time changes nothing."""
+    world = _cluster()
+    _pause(world, "node/dn-1")
+    state, lane = world.machine.state, lane_of(world, "dn-1")
+    other = state.open_lanes("dn-1")[1]
+    inventory, unwell = world.book.inventory(state, world.now_ms), [c.Ended("dn-2", world.agents["dn-2"].incarnation)]
+    assert c.plan_failover(state, inventory, unwell, [lane], wall_ms=world.wall).helps
+    assert not c.plan_failover(state, inventory, unwell, [lane, other], wall_ms=world.wall).helps
+
+
+def test_p6_it_is_said_once_why_it_keeps_its_regions() -> None:
+    """P6: a decision against a failover can be explained, too."""
+    world = _cluster(capacity=4)
+    world.agents["dn-1"].append_age_ms = 60_000
+    world.run(5_000)
+    [said] = [event.sentence for event in world.log if event.kind == "not_failed_over"]
+    assert said.startswith("dn-1 is unwell: no append on any lane became durable for 60,000 ms; it keeps its regions")
+    assert "have no room left" in said
+    assert said in explain_node(world.machine.state, "dn-1")[-1]

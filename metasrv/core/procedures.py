@@ -8,7 +8,7 @@ from when it first saw the step; a new leader counts anew.
 """
 
 from collections import deque
-from collections.abc import Container, Hashable, Mapping
+from collections.abc import Collection, Container, Hashable, Mapping
 from heapq import nsmallest
 
 from msgspec import Struct
@@ -31,6 +31,7 @@ from metasrv.core.commands import (
 )
 from metasrv.core.commands.drain import stuck_said
 from metasrv.core.decisions import Decision
+from metasrv.core.failed_targets import FailedTargets
 from metasrv.core.inventory import Inventory
 from metasrv.core.leases import LeaseBook
 from metasrv.core.placement import Capacity, pause_of, paused_tables
@@ -64,6 +65,7 @@ class Procedures:
         self._lane_ended_ms: float | None = None
         self._even = (-1, -1, 0.0)  # what there was when nothing had to be evened out, and when to look again
         self._told: dict[int, tuple[float, Lane]] = {}  # regions that were told to move lately: when, and from where
+        self._targets = FailedTargets()
 
     def step(self, now_ms: float, wall_ms: int, state: ClusterState, book: LeaseBook) -> list[Decision]:
         """What to propose now. Call after Supervisor.step, under the same rules."""
@@ -73,15 +75,17 @@ class Procedures:
         seen, self._first_seen = self._first_seen, {}
         out = self._deadlines(now_ms, state, inventory, seen)
         out += self._failed(now_ms, wall_ms, state, inventory, seen)
+        avoided = self._targets.avoided(now_ms, state)
         if not out:
-            out += self._drains(now_ms, wall_ms, state, inventory)
+            out += self._drains(now_ms, wall_ms, state, inventory, avoided)
         if not out and not self._is_even(now_ms, state, inventory):
             tried = self._told_lately(now_ms)
-            plan = plan_rebalance(state, inventory, set(tried))
+            plan = plan_rebalance(state, inventory, set(tried), avoided)
             if plan is not None:
                 out.append(Decision("migration", plan.sentence, plan.command))
             self._note_moves(now_ms, state, out)
-            self._even = (-1 if out else inventory.changes, -1 if tried else state.revision, now_ms + MOVE_AGAIN_MS)
+            revision = -1 if tried or avoided else state.revision
+            self._even = (-1 if out else inventory.changes, revision, now_ms + MOVE_AGAIN_MS)
         return out + self._trims(now_ms, state) + (_left_behind(state) if self._alone else [])
 
     def _since(self, seen: dict[Hashable, float], key: Hashable, now_ms: float) -> float:
@@ -130,10 +134,13 @@ class Procedures:
     def _note_moves(self, now_ms: float, state: ClusterState, decisions: list[Decision]) -> None:
         for decision in decisions:
             if isinstance(decision.command, StartMigration):
+                self._targets.began(decision.command, state)
                 for move in decision.command.moves:
                     self._told[move.region_id] = now_ms, state.regions[move.region_id].lane
 
-    def _drains(self, now_ms: float, wall_ms: int, state: ClusterState, inventory: Inventory) -> list[Decision]:
+    def _drains(
+        self, now_ms: float, wall_ms: int, state: ClusterState, inventory: Inventory, avoided: Collection[str]
+    ) -> list[Decision]:
         room = state.config.moves_max - len(state.migrations)
         out: list[Decision] = []
         if room <= 0 or not state.drains:
@@ -145,7 +152,7 @@ class Procedures:
                 continue
             moves = []
             for region_id in self._movable(state, node_id, room, tried, paused):
-                pool = pool or Capacity(state, inventory)
+                pool = pool or Capacity(state, inventory, without_nodes=avoided)
                 target = pool.take(1)
                 if target is not None:
                     moves.append(Placement(region_id, target))

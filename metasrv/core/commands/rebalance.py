@@ -89,9 +89,11 @@ class Rebalance(Command, frozen=True, kw_only=True):
         return 0
 
 
-def plan_rebalance(state: ClusterState, inventory: Inventory, tried: Collection[int] = ()) -> Plan | None:
-    """At most one batch of moves, from one datanode to another that has settled. `tried`: not these regions."""
-    settled = {n for n, view in inventory.items() if view.settled and not view.doubtful}
+def plan_rebalance(
+    state: ClusterState, inventory: Inventory, tried: Collection[int] = (), avoided: Collection[str] = ()
+) -> Plan | None:
+    """At most one batch of moves to a datanode that has settled. It leaves out `tried` regions and `avoided` nodes."""
+    settled = {n for n, view in inventory.items() if view.settled and not view.doubtful and n not in avoided}
     if not settled or why_not(state):
         return None
     pool = Capacity(state, inventory)

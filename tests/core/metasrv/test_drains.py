@@ -5,6 +5,7 @@ import pytest
 from groundwork.core.errors import Refused
 from groundwork.core.reports import RegionFailed
 from metasrv.core import commands as c
+from metasrv.core.failed_targets import BACKOFF_MS_MAX
 from metasrv.core.procedures import running
 from metasrv.core.replicated.records import Config
 from tests.core.metasrv.world import World
@@ -191,3 +192,28 @@ def test_a_drain_says_that_it_leaves_a_region_with_a_loss(kind: str) -> None:
     _drain(world, "dn-1")
     world.run(1_000)
     assert [p.state for p in running(state)] == [f"1 region to go; {plan.why_unplaced}"]
+
+
+def test_a_drain_passes_over_a_datanode_that_refuses_regions() -> None:
+    """That one stays the emptiest, so it was chosen for ever."""
+    world = _three_nodes("cpu", "mem", "disk")
+    world.add("dn-4", "site-1/zone-a").refuses_moves = True
+    world.run(600)
+    _drain(world, "dn-1")
+    world.run(30_000)
+    assert (_left(world, "dn-1"), _left(world, "dn-4")) == (0, 0)
+
+
+def test_a_datanode_that_refuses_its_share_is_asked_ever_more_rarely_and_gets_it_in_the_end() -> None:
+    """Thousands of cancelled moves a minute pushed all else out of the audit trail."""
+    world = World(config=Config(settle_ms=1_000))
+    world.add("dn-1", "site-1/zone-a")
+    world.run(600)
+    world.create_table("cpu", 40)
+    late = world.add("dn-2", "site-2/zone-a")
+    late.refuses_moves = True
+    world.run(2 * BACKOFF_MS_MAX)
+    assert sum(event.kind == "migration" for event in world.log) <= 8
+    late.refuses_moves = False
+    world.run(BACKOFF_MS_MAX + 10_000)
+    assert _left(world, "dn-2") >= 19

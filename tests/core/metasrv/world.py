@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from groundwork.core.heartbeat import Grant, Heartbeat, LaneHealth, LeaseRefusal
 from groundwork.core.ids import Lane
 from groundwork.core.orders import Order, OrderKind
-from groundwork.core.reports import Closed, Prepared, Report, Serving, Stopped
+from groundwork.core.reports import Closed, Prepared, RegionFailed, Report, Serving, Stopped
 from groundwork.core.routes import Phase
 from groundwork.core.table import Column, ColumnRole
 from metasrv.core import commands as c
@@ -40,6 +40,7 @@ class Agent:
         self.running = True
         self.obeys = self.hears = True
         self.open_ms = 50
+        self.refuses_moves = False
         self.cut: set[str] = set()  # replicas that do not hear it
         self.append_age_ms = self.probe_age_ms = 0
         self.lane_age_ms: dict[int, int] = {}
@@ -106,6 +107,8 @@ class Agent:
             return None
         self.done.add((*key, order.kind))
         me, region, epoch = (self.node_id, self.incarnation), order.region_id, order.epoch
+        if order.kind is OrderKind.PREPARE and self.refuses_moves:
+            return RegionFailed(*me, region, epoch, "memory_budget")
         if order.kind is OrderKind.PREPARE:
             return Prepared(*me, region, epoch, order.attempt)
         if order.kind is OrderKind.STOP:

@@ -70,6 +70,6 @@ def refresh_gauges(parts: Parts) -> None:
         inventory = parts.book.inventory(state, parts.clock.now_ms())
         alive = [n.node_id for n in state.nodes.values() if n.status <= NodeStatus.SUSPECT]
         silent_ms = max((inventory.silent_ms(node_id) for node_id in alive), default=0.0)
-        unwell = sum(not view.well for view in inventory.values())
+        unwell = sum(bool(inventory[node_id].trouble) for node_id in alive)
     metrics.silent_s.set(silent_ms / 1000)
     metrics.unwell.set(unwell)

@@ -43,7 +43,7 @@ def explain_node(
                 f"Were it lost now, replaying its lanes would take about {beat.replay_ms:,} ms;"
                 f" it flushes so that this stays below {beat.replay_objective_ms:,} ms."
             )
-        if inventory and inventory[node_id].why_unwell:
+        if inventory and inventory[node_id].why_unwell and node.status <= NodeStatus.SUSPECT:
             now.append(f"It is unwell: {inventory[node_id].why_unwell}.")
         if node.status <= NodeStatus.SUSPECT:
             now += _hindered(beat)

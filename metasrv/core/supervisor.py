@@ -234,7 +234,7 @@ class Supervisor:
         self, state: ClusterState, inventory: Inventory, unwell: Sequence[Ended], hung: Sequence[Lane], why: str
     ) -> list[Decision]:
         """Why each of these datanodes keeps its regions, unless that was said."""
-        names = sorted({one.node_id for one in (*unwell, *hung)} - self._keeping)
+        names = sorted(({end.node_id for end in unwell} | {lane.node_id for lane in hung}) - self._keeping)
         self._keeping.update(names)
         said = f"it keeps its regions, since they would have no owner ({why})"
         return [self._not("kept", name, f"{name} is unwell: {inventory[name].trouble}; {said}") for name in names]

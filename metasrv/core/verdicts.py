@@ -33,10 +33,20 @@ def of_node(state: ClusterState, node: NodeRecord, inventory: Inventory | None) 
         return f"{name} works only in part: {view.trouble}."
     if left:
         return f"{name} is there, and nobody has {regions_said(left)} that it had before."
+    if failed := [r for r in state.failures if state.regions[r].lane.node_id == name and _has_failed(state, r)]:
+        some, first = regions_said(len(failed)), region_text(min(failed))
+        return f"{name} takes no writes for {some}: `metactl explain {first}` says why."
     if name in state.drains:
         left = state.node_region_count(name)
         return f"{name} is drained: {f'{regions_said(left)} to go' if left else 'it has no regions, and gets none'}."
     return f"{name} is well, and has {regions}."
+
+
+def _has_failed(state: ClusterState, region_id: int) -> bool:
+    """Whether its owner could not open it, or serves reads only. After an acceptance it is being opened anew."""
+    is_opening = state.phase_of(state.regions[region_id]) is Phase.OPENING
+    failure = state.failures.get(region_id)
+    return state.is_undecided(region_id) or (is_opening and failure is not None and not failure.accepted)
 
 
 def _is_overdue(state: ClusterState, node_id: str, inventory: Inventory | None) -> bool:
@@ -73,6 +83,10 @@ def of_region(state: ClusterState, region_id: int, region: RegionRecord, invento
     match state.phase_of(region):
         case Phase.LOST:
             return f"{name} takes no reads and no writes: {owner} is gone, and no other datanode has it yet."
+        case Phase.OPENING if state.is_undecided(region_id):
+            return f"{name} stays closed, since a part of it is damaged or gone: an operator has to decide."
+        case Phase.OPENING if _has_failed(state, region_id):
+            return f"{name} takes no reads and no writes: {owner} could not open it, and tries again."
         case Phase.OPENING:
             return f"{name} takes no writes yet: {owner} opens it."
         case Phase.STOPPING:

@@ -3,6 +3,7 @@
 from groundwork.core.ids import Lane
 from groundwork.core.reports import RegionFailed
 from metasrv.core import commands as c
+from metasrv.core.explain import explain_node, explain_region
 from metasrv.core.procedures import RETRY_MS_MAX
 from metasrv.core.replicated.records import Config
 from tests.core.metasrv.world import World, three_nodes
@@ -57,3 +58,16 @@ def test_a_region_that_has_failed_for_days_is_still_tried_once_a_minute() -> Non
     first = len(world.log)
     world.run(RETRY_MS_MAX + 1_000)
     assert [event.kind for event in world.log[first:]] == ["reopen"]
+
+
+def test_p6_the_first_sentence_of_an_explanation_says_that_a_region_has_failed() -> None:
+    """P6: it said that the datanode is well, and that it opens the region. So an operator would have waited."""
+    world = three_nodes()
+    state = world.machine.state
+    [(region_id, region)] = state.regions.items()
+    failed = RegionFailed("dn-1", region.lane.incarnation, region_id, region.epoch, "internal")
+    world.propose(c.Reports(items=(failed,)))
+    assert explain_node(state, "dn-1")[0] == "dn-1 takes no writes for 1 region: `metactl explain 1.0` says why."
+    assert explain_region(state, region_id)[0].endswith("dn-1 could not open it, and tries again.")
+    world.run(2_000)
+    assert explain_node(state, "dn-1")[0] == "dn-1 is well, and has 1 region."

@@ -8,10 +8,9 @@ late owner must meet them.
 import structlog
 
 from datanode_agent.engine.context import Context
-from datanode_agent.engine.flushing import epoch_of
 from datanode_agent.engine.manifests import MANIFESTS_KEPT_MIN, Manifests
 from groundwork.core.errors import AlreadyExists, Damaged, StoreUnavailable
-from groundwork.core.manifest import DROPS_FOLDER, drop_marker_key, region_of_drop, sst_folder
+from groundwork.core.manifest import DROPS_FOLDER, drop_marker_key, region_of_drop, sst_folder, ssts_below
 from groundwork.runtime.retry import while_unavailable
 
 log = structlog.get_logger()
@@ -78,7 +77,7 @@ class Dropped:
         if newest is None or not newest.tombstone:
             log.error("drop_without_tombstone", region_id=region_id, means="nothing of it is deleted")
             return
-        ssts = [key for key in await self._context.store.list(sst_folder(region_id)) if epoch_of(key) < newest.epoch]
+        ssts = ssts_below(await self._context.store.list(sst_folder(region_id)), newest.epoch)
         if ssts:
             await self._context.store.delete(ssts)
         manifests = await self._manifests.clean(region_id, newest.version, MANIFESTS_KEPT_MIN)

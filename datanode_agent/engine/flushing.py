@@ -34,7 +34,7 @@ from datanode_agent.engine.region import COMPLETE, OWNS, Region
 from datanode_agent.engine.sst import SstWriter, by_window, write_sst
 from datanode_agent.engine.waiting import outcome_seen
 from groundwork.core.errors import AlreadyExists, Damaged, MetasrvError, NotFound
-from groundwork.core.manifest import Manifest, Sst, compacted, flushed, sst_folder, sst_key
+from groundwork.core.manifest import Manifest, Sst, compacted, flushed, sst_folder, sst_key, ssts_below
 from groundwork.core.table import TIME_MAX, TIME_MIN, Schema, Table
 from groundwork.runtime.retry import while_unavailable
 from groundwork.runtime.spool import Spool
@@ -234,8 +234,9 @@ class Flusher:
 
         Raises Fenced, Damaged, StoreUnavailable, NotFound where a file is gone.
         """
-        if not self._mergeable(region, files_max):
-            return False
+        return bool(self._mergeable(region, files_max)) and await self._to_its_end(self._compact(region, files_max))
+
+    async def _compact(self, region: Region, files_max: int | None) -> bool:
         async with self._merges, self._slots:
             chosen = self._mergeable(region, files_max)  # it may have left while this waited
             if not chosen:
@@ -349,8 +350,7 @@ class Flusher:
         if due:
             await self._context.store.delete([key for _, key in due])
             region.doomed = [d for d in region.doomed if d not in due]
-        kept = self._context.config.manifests_kept
-        if manifest.version // kept > region.cleaned_version // kept:
+        if _has_old_manifests(region, manifest):
             await self._manifests.clean(region.region_id, manifest.version)
             region.cleaned_version = manifest.version
         if not region.stays_in(stay.key) or region.manifest is None:
@@ -361,9 +361,8 @@ class Flusher:
     async def _sweep(self, region: Region, manifest: Manifest, claim_epoch: int) -> None:
         """Once per claim: unreferenced files of an epoch below it. None of them can be named by anybody again."""
         named = {s.key for s in manifest.ssts} | {key for _, key in region.doomed} | set(region.readers)
-        folder = sst_folder(region.region_id)
-        keys = await self._context.store.list(folder)
-        old = [k for k in keys if k not in named and epoch_of(k) < claim_epoch]
+        keys = await self._context.store.list(sst_folder(region.region_id))
+        old = [key for key in ssts_below(keys, claim_epoch) if key not in named]
         if old:
             await self._context.store.delete(old)
             log.info("orphans_deleted", region_id=region.region_id, files=len(old))
@@ -373,7 +372,14 @@ class Flusher:
 def deletes(region: Region, now_ms: float) -> bool:
     """Whether clean-up has something to do. Where the store did not let it, it waits before it tries again."""
     waited = now_ms - region.cleaned_ms >= region.context.config.retry_ms_max
-    return waited and (_sweeps(region, now_ms) or bool(_deletable(region, now_ms)))
+    # Old manifests of a region that has just come wait for its sweep: a takeover has no requests to spare.
+    piled_up = region.swept_epoch == region.stay.epoch and _has_old_manifests(region, region.manifest)
+    return waited and (piled_up or _sweeps(region, now_ms) or bool(_deletable(region, now_ms)))
+
+
+def _has_old_manifests(region: Region, newest: Manifest | None) -> bool:
+    kept = region.context.config.manifests_kept
+    return newest is not None and newest.version // kept > region.cleaned_version // kept
 
 
 def _deletable(region: Region, now_ms: float) -> list[tuple[float, str]]:
@@ -386,8 +392,3 @@ def _sweeps(region: Region, now_ms: float) -> bool:
     """Whether it is time to look for what owners before this claim left behind."""
     grace_ms = region.context.config.delete_grace_ms
     return region.swept_epoch != region.stay.epoch and now_ms - region.claimed_ms >= grace_ms
-
-
-def epoch_of(key: str) -> int:
-    """The epoch that an SST's name carries."""
-    return int(key.rpartition("/")[2].partition("-")[0], 16)

@@ -4,6 +4,7 @@ import functools
 from collections.abc import Callable
 
 import structlog
+from msgspec.structs import replace
 
 from datanode_agent.core.region_state import RegionState
 from datanode_agent.engine.context import Context
@@ -16,7 +17,7 @@ from datanode_agent.engine.warm import Warm
 from groundwork.core.entry import Entry, EntryKind
 from groundwork.core.errors import StoreUnavailable, Trimmed
 from groundwork.core.ids import Lane, table_of
-from groundwork.core.manifest import Manifest, StayKey, Stop, drop
+from groundwork.core.manifest import Manifest, Stay, StayKey, Stop, drop
 from groundwork.core.orders import Order
 from groundwork.core.reports import Prepared, Stopped
 from groundwork.core.table import Schema, Table
@@ -78,7 +79,8 @@ class Handover:
             else:
                 tail.join(region.region_id, self._begin(warm, stay.key, stay.covered, stay.covered), lag_ms)
             own = warm[stay.key]
-            own.end_at_manifest = None
+            own.end_at_manifest, look_ms = None, min(LOOK_AGAIN_MS, config.flush_age_ms)
+            due_ms = self._context.clock.now_ms() + look_ms  # it stands, however often other regions lose the tail
             while not tail.lost(region.region_id):
                 if not tail.caught_up(region.region_id):
                     await tail.progress.wait()
@@ -88,10 +90,11 @@ class Handover:
                 if not reported:
                     reported = True
                     caught_up(warm[stay.key])
-                look_ms = min(LOOK_AGAIN_MS, config.flush_age_ms)
-                broke = await tail.broke.within(self._context.clock, look_ms)
-                if not broke and any(held.rows for held in warm.values()):  # also those of former owners
+                if await tail.broke.within(self._context.clock, due_ms - self._context.clock.now_ms()):
+                    continue
+                if any(held.rows for held in warm.values()):  # also those of former owners
                     break
+                due_ms = self._context.clock.now_ms() + look_ms
             else:
                 trimmed_at = manifest.version
 
@@ -155,31 +158,38 @@ class Handover:
 
     # ---------------------------------------------------------------- drop
 
-    async def drop(self, region: Region, order: Order) -> None:
-        """Write the tombstone. Raises OpenFailed. A zombie's lane is sealed first, so that none acks behind it."""
-        ends = {(e.lane, e.stay_epoch) for e in order.ends}
+    async def drop(self, region: Region, order: Order) -> tuple[Stay, ...]:
+        """Write the tombstone, and return the stays that it ended, each covered to its end. Raises OpenFailed.
+
+        A zombie's lane is sealed first, so that none acks behind it.
+        """
         nonce = f"drop-{self._context.incarnation:x}-{order.epoch:x}"
         table = self._context.table(region.region_id) or Table(table_of(region.region_id), "", Schema(0, ()))
         for _ in range(CLAIM_ATTEMPTS_MAX):
             current = await self._manifests.newest(region.region_id)
             if current is not None and current.tombstone:
-                return
-            for stay in current.stays if current else ():
-                mine = (stay.lane.node_id, stay.lane.incarnation) == (self._context.node_id, self._context.incarnation)
-                if stay.end is not None or stay.key in ends or mine:
-                    continue
-                if stay.lane not in order.over:
-                    raise OpenFailed(
-                        "lane_not_over",
-                        f"the stay in lane {stay.lane} is open and the lane is not committed as over",
-                        stay.key,
-                    )
-                await self._replays.of(stay.lane, region.region_id).seal()
+                return ()
+            ended = [(stay, await self._end_of(stay, order)) for stay in (current.stays if current else ())]
             following = drop(current, order.epoch, self._context.node_id, nonce, region.region_id, table)
             if isinstance(following, Stop):
                 raise OpenFailed(following.kind, following.reason, following.stay)
             written = await self._manifests.put(following)
             if written is not None and await self._manifests.counts(written):
                 log.info("region_dropped", region_id=region.region_id, epoch=order.epoch, state=RegionState.DROPPING)
-                return
+                return tuple(replace(stay, end=end, covered=end) for stay, end in ended if end > stay.covered)
         raise OpenFailed("store_unavailable", f"the drop was overtaken {CLAIM_ATTEMPTS_MAX} times")
+
+    async def _end_of(self, stay: Stay, order: Order) -> int:
+        """Where a stay of a region that is dropped ends. Raises OpenFailed."""
+        if stay.end is not None:
+            return stay.end
+        for end in order.ends:
+            if (end.lane, end.stay_epoch) == stay.key:
+                return end.position
+        if (stay.lane.node_id, stay.lane.incarnation) == (self._context.node_id, self._context.incarnation):
+            return self._context.lanes[stay.lane.index].end
+        if stay.lane not in order.over:
+            raise OpenFailed(
+                "lane_not_over", f"the stay in lane {stay.lane} is open and the lane is not committed as over", stay.key
+            )
+        return await self._replays.of(stay.lane, order.region_id).seal()

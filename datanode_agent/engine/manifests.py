@@ -20,6 +20,7 @@ from groundwork.core.manifest import (
     encode_manifest,
     manifest_folder,
     manifest_key,
+    manifests_among,
     version_of,
 )
 from groundwork.objects.manifests import newest_manifest
@@ -72,7 +73,7 @@ class Manifests:
         """Whether a version that was just created counts. Waits for as long as the store is unavailable."""
         region_id, version = manifest.region, manifest.version
         above = partial(self._context.store.list, manifest_folder(region_id), manifest_key(region_id, version))
-        return not await self._patiently(above, "manifest_check_waits", region_id, version)
+        return not manifests_among(await self._patiently(above, "manifest_check_waits", region_id, version))
 
     def _patiently(self, attempt: Callable[[], Awaitable[T]], event: str, region_id: int, version: int) -> Awaitable[T]:
         def note(why: str) -> None:
@@ -100,7 +101,7 @@ class Manifests:
     async def clean(self, region_id: int, newest: int, kept: int = 0) -> int:
         """Delete old versions, oldest first and one at a time, never the newest two; how many went."""
         kept = max(MANIFESTS_KEPT_MIN, kept or self._context.config.manifests_kept)
-        keys = await self._context.store.list(manifest_folder(region_id))
+        keys = manifests_among(await self._context.store.list(manifest_folder(region_id)))
         old = [key for key in keys if version_of(key) <= newest - kept]
         for key in old:
             await self._context.store.delete([key])

@@ -31,7 +31,7 @@ from groundwork.core.entry import Entry, EntryKind
 from groundwork.core.errors import Damaged, LaneError, StoreUnavailable
 from groundwork.core.manifest import StayKey
 from groundwork.core.orders import Order, OrderKind, Orders
-from groundwork.core.reports import Closed, RegionFailed, Serving
+from groundwork.core.reports import Closed, Covered, RegionFailed, Serving
 from groundwork.runtime.free_memory import rest_collector
 
 log = structlog.get_logger()
@@ -255,6 +255,8 @@ class OrderExecutor:
         )  # fmt: skip
         took_ms = (int(opened.seal_ms), int(opened.claim_ms), int(opened.replay_ms))
         self._context.report(Serving(*region.who, region.epoch, opened.replayed_entries, *took_ms))
+        if (order.ends or order.over) and region.manifest is not None and len(region.manifest.stays) == 1:
+            region.report_covered()  # it brought no rows, so no flush may come that lets its former lanes be trimmed
 
     async def _prepare(self, region: Region, order: Order) -> None:
         await self._handover.prepare(region, order, self._warm.of(region.region_id))
@@ -267,8 +269,10 @@ class OrderExecutor:
 
     async def _drop(self, region: Region, order: Order) -> None:
         self._opener.announce(region.region_id, order)
-        await self._handover.drop(region, order)
+        left = await self._handover.drop(region, order)
         await self.dropped.note(region.region_id)
+        if left:  # or its last rows would stay in the lanes
+            self._context.report(Covered(*region.who, order.epoch, left))
         region.step(Trigger.DROPPED)
         self._regions.pop(region.region_id, None)
         self._departed.remember(region.region_id, order.epoch)

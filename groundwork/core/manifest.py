@@ -12,6 +12,7 @@ The rules by which one version follows another are pure functions here (docs/reg
 Each version is created by put-if-absent under exactly the next number; the nonce says afterwards whose it is.
 """
 
+import re
 from collections.abc import Collection, Iterable, Mapping
 from functools import lru_cache
 from itertools import dropwhile
@@ -27,6 +28,8 @@ from groundwork.core.table import Schema, Table
 
 FORMAT_VERSION = 1
 TABLES_KEPT = 32  # so many decoded tables are cached
+_MANIFEST = re.compile(r"/manifest/[0-9]{20}$")
+_SST = re.compile(r"/sst/([0-9a-f]{16})-[^/]+\.parquet$")
 RowOrder = tuple[int, int]  # (epoch, sequence) of a row: the last write wins by it
 StayKey = tuple[Lane, int]  # a stay is named by its lane and the epoch of the claim that began it
 
@@ -125,6 +128,11 @@ def version_of(key: str) -> int:
     return int(key.rpartition("/")[2])
 
 
+def manifests_among(keys: Iterable[str]) -> list[str]:
+    """Of a listing. What a person has left in the folder, such as a copy, is neither read nor deleted."""
+    return [key for key in keys if _MANIFEST.search(key)]
+
+
 def sst_folder(region: int) -> str:
     return f"regions/{table_of(region)}/{partition_of(region):06d}/sst/"
 
@@ -132,6 +140,11 @@ def sst_folder(region: int) -> str:
 def sst_key(region: int, epoch: int, uid: str) -> str:
     """The object of one SST: it names the epoch, since an owner may only clean up below its own claim."""
     return f"{sst_folder(region)}{epoch:016x}-{uid}.parquet"
+
+
+def ssts_below(keys: Iterable[str], epoch: int) -> list[str]:
+    """Those of a listing that are SSTs, and were written under a lower epoch."""
+    return [key for key in keys if (sst := _SST.search(key)) and int(sst[1], 16) < epoch]
 
 
 DROPS_FOLDER = "drops/"

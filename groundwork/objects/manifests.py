@@ -4,7 +4,14 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from groundwork.core.errors import NotFound
-from groundwork.core.manifest import Manifest, decode_manifest, manifest_folder, manifest_key, version_of
+from groundwork.core.manifest import (
+    Manifest,
+    decode_manifest,
+    manifest_folder,
+    manifest_key,
+    manifests_among,
+    version_of,
+)
 
 
 class Readable(Protocol):
@@ -26,7 +33,7 @@ class Readable(Protocol):
 async def last_manifests(store: Readable, region_id: int, count: int) -> list[Manifest]:
     """So many of the last versions, oldest first, as far as they are there. Raises as newest_manifest() does."""
     while True:
-        keys = (await store.list(manifest_folder(region_id)))[-count:]
+        keys = manifests_among(await store.list(manifest_folder(region_id)))[-count:]
         bodies = await store.get_many(keys)
         if None not in bodies:  # else clean-up went by
             found = zip(keys, bodies, strict=True)
@@ -41,7 +48,7 @@ async def newest_manifest(store: Readable, region_id: int, at_least: int = 0) ->
     """
     after = manifest_key(region_id, at_least - 1) if at_least else ""
     while True:
-        keys = await store.list(manifest_folder(region_id), after)
+        keys = manifests_among(await store.list(manifest_folder(region_id), after))
         if not keys:
             return None
         version = version_of(keys[-1])

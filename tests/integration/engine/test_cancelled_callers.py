@@ -48,6 +48,27 @@ async def test_a_caller_that_gives_up_a_flush_fences_no_region(bucket: Bucket) -
     await a.kill()
 
 
+async def test_a_caller_that_gives_up_a_merge_fences_no_region(bucket: Bucket) -> None:
+    """The deadline of `ADMIN compact_table` passes while the manifest is put. The next flush met it as another's."""
+    gate = Slow("create", "/manifest/")
+    a = await Node(bucket, "a", 1, gate=gate).start()
+    await a.open(10)
+    for value in (1.0, 2.0):
+        await a.put(10, [("h1", 1, value)])
+        await a.engine.flush([R])
+    gate.open.clear()
+    asked = asyncio.create_task(a.engine.flush([R], merge=True))
+    await gate.reached.wait()
+    asked.cancel()
+    await asyncio.gather(asked, return_exceptions=True)
+    gate.open.set()
+    await a.put(10, [("h2", 2, 3.0)])
+    [outcome] = await a.engine.flush([R])
+    assert outcome.outcome == pb.DONE and a.state() == "serving", outcome
+    assert await a.rows(10) == [("h1", 1, 2.0), ("h2", 2, 3.0)]
+    await a.kill()
+
+
 async def test_a_caller_that_gives_up_a_widening_write_fences_no_region(bucket: Bucket) -> None:
     """The first write in a newer schema is cancelled while the manifest's put lands: the region serves on."""
     gate = Slow("create", "/manifest/")

@@ -11,7 +11,7 @@ from groundwork.core.ids import Lane, region_id
 from groundwork.core.orders import OrderKind
 from groundwork.core.reports import Prepared, Serving
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
-from tests.integration.engine.cluster import QUIET, TABLE, Node, R, order
+from tests.integration.engine.cluster import QUIET, TABLE, Node, R, order, region_write
 from tests.integration.engine.test_read_ahead import COUNT, REGIONS, Asked, loaded
 from tests.sim.objects import Bucket
 
@@ -125,3 +125,29 @@ async def test_a_standby_gives_way_to_a_planned_move(bucket: Bucket, whose: str)
     assert isinstance(b.reports[0], Prepared), b.reports
     for node in (a, b, c):
         await node.kill()
+
+
+@pytest.mark.slow
+async def test_a_standby_that_was_full_once_has_room_again(bucket: Bucket) -> None:
+    """Each region that it gave up put off the others' look at what was flushed. So it stayed full of such rows."""
+    regions = [region_id(TABLE, number) for number in range(12)]
+    a = await Node(bucket, "a", 1).start()
+    a.tell(*(order(OrderKind.OPEN, 10, region) for region in regions), regions=len(regions))
+    await a.until(lambda: a.engine.serving() == len(regions))
+    writes = [region_write(10, MANY_ROWS[:100], region) for region in regions]
+    await a.engine.write(writes, 5_000)
+    budget = 12 * a.memory_bytes  # for the writes of a minute
+    b = await Node(bucket, "b", 2, replace(QUIET, memory_budget_bytes=budget)).start()
+    held = []
+    for second in range(300):
+        b.engine.read_ahead([Expected(a.lane, tuple(regions))])
+        if second % 5 == 0 or (65 <= second < 90 and second % 5 < 3):
+            await a.engine.write(writes, 5_000)
+        if second % 10 == 0:
+            await a.engine.flush([])
+        await asyncio.sleep(1)
+        held.append(b.memory_bytes / budget)
+    assert max(held[:120]) > 0.9
+    assert max(held[-100:]) < 0.75
+    await a.kill()
+    await b.kill()

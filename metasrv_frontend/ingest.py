@@ -2,7 +2,7 @@
 
 import asyncio
 import functools
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, NamedTuple, TypeVar
 from weakref import WeakValueDictionary
 
@@ -10,14 +10,14 @@ import structlog
 from zlib_ng.zlib_ng import crc32
 
 from groundwork.client.routes import RouteClient
-from groundwork.core.errors import MetasrvError, Refused
+from groundwork.core.errors import BadInput, MetasrvError, Refused
 from groundwork.core.ids import region_text
 from groundwork.core.ports import Clock, Workers
-from groundwork.core.table import DATABASE, Table
+from groundwork.core.table import DATABASE, Column, Table
 from groundwork.runtime.free_memory import AfterWork
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.budget import ByteBudget, Share
-from metasrv_frontend.core.fitting import columns_for, fits, fitting, new_columns, time_column
+from metasrv_frontend.core.fitting import columns_for, fits, fitting, new_columns, not_needing, time_column
 from metasrv_frontend.core.line_protocol import parse_lines
 from metasrv_frontend.core.refusals import Refusals
 from metasrv_frontend.core.rows import Piece, pieces_of_rows
@@ -58,6 +58,14 @@ class Intake(NamedTuple):
     share: Share
     refusals: Refusals
     database: str = DATABASE
+
+
+class _NoPlace(NamedTuple):
+    """metasrv refuses to give a table these columns; without any, to make it."""
+
+    table: str
+    why: str
+    columns: Sequence[Column] = ()
 
 
 class Ingest:
@@ -166,47 +174,76 @@ class Ingest:
             if not tables:
                 return fitted
             for start in range(0, len(changes), CHANGES_AT_ONCE):
-                await _side_by_side([change() for change in changes[start : start + CHANGES_AT_ONCE]])
+                found = await _side_by_side([change() for change in changes[start : start + CHANGES_AT_ONCE]])
+                for name, why, columns in filter(None, found):
+                    refuse = functools.partial(not_needing, tables[name], columns, why, intake.refusals)
+                    tables[name] = await self.worked(intake.size, refuse)
         raise Refused("busy", f"table {min(tables)!r} was changed {SCHEMA_ROUNDS_MAX} times meanwhile; send it again")
 
-    async def _change(self, rows: TableRows, table: Table | None, intake: Intake) -> None:
+    async def _change(self, rows: TableRows, table: Table | None, intake: Intake) -> _NoPlace | None:
         """Have a table made for the rows, or widened, unless it is no longer as the rows were judged by."""
         name, database = rows.name, intake.database
         async with self._locks.setdefault((database, name), asyncio.Lock()):
             if self._routes.table(name, database) != table:
-                return
-            left_ms = max(1.0, intake.until_ms - self._clock.now_ms())
-            try:
-                if table is None:
-                    columns = columns_for(rows, self._time)
-                    await self._routes.create_table(
-                        name,
-                        columns,
-                        partitions=self._partitions if rows.tags else 1,  # without tags there is nothing to part it by
-                        if_not_exists=True,
-                        database=database,
-                        merge_mode="last_non_null",
-                        deadline_ms=left_ms,
-                    )
-                    log.info("table_created", table=name, columns=len(columns))
-                else:
-                    added = new_columns(rows, table.schema.columns)
-                    await self._routes.widen_table(name, added, database=database, deadline_ms=left_ms)
-                    log.info("table_widened", table=name, columns=[c.name for c in added])
-            except Refused as refused:
-                if refused.kind == "no_database":
-                    await self._routes.create_database(database, if_not_exists=True, deadline_ms=left_ms)
-                elif refused.kind in ("not_found", "exists"):  # dropped or made meanwhile: look again
-                    await self._routes.refresh(name, database=database, deadline_ms=left_ms)
-                else:
-                    raise
+                return None
+            added = () if table is None else new_columns(rows, table.schema.columns)
+            not_widened = await self._widen(name, added, intake) if added else ""
+            if not_widened is None:
+                return None
+            # It may have been changed or dropped meanwhile. The leader answers with the table as it is, or makes it.
+            if not_made := await self._create(rows, intake):
+                return _NoPlace(name, not_made)
+            found = self._routes.table(name, database)
+            if found is not None and (table is None or found.table_id != table.table_id):
+                log.info("table_created", table=name, columns=len(found.schema.columns))
+            is_the_same = found == table
+            return _NoPlace(name, not_widened, added) if not_widened and is_the_same else None
+
+    async def _widen(self, name: str, added: Sequence[Column], intake: Intake) -> str | None:
+        """None where it is done. Else why metasrv refuses it; "" where the table is gone."""
+        try:
+            await self._routes.widen_table(name, added, database=intake.database, deadline_ms=self._left_ms(intake))
+        except (BadInput, Refused) as error:
+            return _refusal(error)
+        log.info("table_widened", table=name, columns=[c.name for c in added])
+        return None
+
+    async def _create(self, rows: TableRows, intake: Intake) -> str:
+        """Why metasrv refuses it; "" where the table is there now, or may be after another round."""
+        try:
+            await self._routes.create_table(
+                rows.name,
+                columns_for(rows, self._time),
+                partitions=self._partitions if rows.tags else 1,  # without tags there is nothing to part it by
+                if_not_exists=True,
+                database=intake.database,
+                merge_mode="last_non_null",
+                deadline_ms=self._left_ms(intake),
+            )
+        except (BadInput, Refused) as error:
+            if not (isinstance(error, Refused) and error.kind == "no_database"):
+                return _refusal(error)
+            await self._routes.create_database(intake.database, if_not_exists=True, deadline_ms=self._left_ms(intake))
+        return ""
+
+    def _left_ms(self, intake: Intake) -> float:
+        return max(1.0, intake.until_ms - self._clock.now_ms())
 
 
-async def _side_by_side(calls: list[Coroutine[Any, Any, None]]) -> None:
+def _refusal(error: BadInput | Refused) -> str:
+    """What speaks against the rows themselves; "" where their table went away. Any other error is raised again."""
+    if isinstance(error, BadInput) or error.kind == "conflict":
+        return str(error)
+    if error.kind == "not_found":
+        return ""
+    raise error
+
+
+async def _side_by_side(calls: list[Coroutine[Any, Any, T]]) -> list[T]:
     """Until all are done; the first that fails ends the others."""
     tasks = [asyncio.ensure_future(call) for call in calls]
     try:
-        await asyncio.gather(*tasks)
+        return await asyncio.gather(*tasks)
     finally:
         for task in tasks:
             task.cancel()

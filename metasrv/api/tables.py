@@ -117,6 +117,7 @@ class Catalog(CatalogServicer):
             return self._existing(held, request)
         if state.databases[database].view(request.name):
             raise Refused("conflict", f"{request.name!r} is a view of {database}: give the table another name")
+        self._check_not_dropping(request.name, database)
         columns = _columns(request.columns, version=1)
         check_columns(columns)
         partitions = request.partitions or 1

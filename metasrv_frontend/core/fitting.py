@@ -73,6 +73,19 @@ def fitting(rows: TableRows, columns: Sequence[Column], refusals: Refusals) -> T
     return _without(rows, unfit, refusals)
 
 
+def not_needing(rows: TableRows, columns: Sequence[Column], reason: str, refusals: Refusals) -> TableRows:
+    """The rows that need none of these columns, which their table was refused. Without columns there is no table.
+
+    Where tags are among them, only the rows with these go at first: the fields alone may be allowed.
+    """
+    needing: Iterable[int] = range(len(rows.row_series))
+    if tags := [rows.tags[c.name] for c in columns if c.role is ColumnRole.TAG]:
+        needing = (row for row, series in enumerate(rows.row_series) if any(values[series] for values in tags))
+    elif fields := [rows.fields[c.name].values for c in columns]:
+        needing = (row for row in range(len(rows.row_series)) if any(values[row] is not None for values in fields))
+    return _without(rows, dict.fromkeys(needing, reason), refusals)
+
+
 def _without(rows: TableRows, unfit: dict[int, str], refusals: Refusals) -> TableRows:
     for row in sorted(unfit):
         refusals.add(rows.lines[row], f"table {rows.name!r}: {unfit[row]}")

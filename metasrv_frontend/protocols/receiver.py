@@ -104,7 +104,7 @@ def _status(error: MetasrvError) -> tuple[int, str]:
         case BadInput():
             return 400, "invalid"
         case Refused():
-            return (503, "unavailable") if error.kind in ("busy", "no_leader", "no_node") else (400, "conflict")
+            return (503, "unavailable") if error.kind in ("busy", "no_capacity") else (400, "conflict")
         case NotWritten() | TooSlow() | Overloaded() | ConsensusError() | ForeignCluster():
             return 503, "unavailable"
         case _:

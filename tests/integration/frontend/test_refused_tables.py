@@ -1,0 +1,76 @@
+"""metasrv refuses to make or widen one table of a body. Clients drop what gets 400, so all others must be written."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+from groundwork.client.routes import RouteClient
+from groundwork.core.table import Column, ColumnRole
+from metasrv.core import commands
+from tests.integration.agent.harness import CLUSTER_ID
+from tests.integration.frontend.harness import SHORT, World, cluster, world
+
+
+@asynccontextmanager
+async def _behind_its_back(w: World) -> AsyncIterator[RouteClient]:
+    """Another client of metasrv. The frontend hears nothing of what that one changes."""
+    watch, other = w.frontend.routes._task, RouteClient([w.replica.address], CLUSTER_ID)
+    assert watch is not None
+    watch.cancel()
+    await asyncio.wait([watch])
+    try:
+        yield other
+    finally:
+        await other.stop()
+
+
+async def test_a_table_that_was_changed_meanwhile_costs_only_the_lines_that_do_not_fit_it(tmp_path: Path) -> None:
+    """Two agents bring the same new field with two types, or a table gets another name. The whole body was dropped."""
+    async with cluster(tmp_path) as c:
+        w = c.world
+        assert (await w.write("good v=0 0\nrace v=0 0\nold v=0 0")).status_code == 204
+        async with _behind_its_back(w) as other:
+            await other.widen_table("race", [Column("f", "int64", ColumnRole.FIELD)])
+            await other.rename_table("old", "aside")
+            answer = await w.write('good v=1 1\nrace f="text" 1\nrace g=2 2\nold w=3 3')
+            assert answer.status_code == 400
+            assert "not written: 1 (line 2: table 'race': field type conflict" in answer.json()["message"]
+            assert await w.rows("SELECT max(v) FROM good") == [[1]]
+            assert await w.rows("SELECT max(g) FROM race") == [[2]]
+            assert await w.rows("SELECT w FROM old") == [[3]]
+
+
+async def test_a_table_that_cannot_be_made_or_get_a_tag_costs_only_the_lines_that_need_that(tmp_path: Path) -> None:
+    """One measurement with the name of a view cost an agent all its metrics, each time."""
+    async with cluster(tmp_path) as c:
+        w = c.world
+        time = Column("ts", "timestamp_ns", ColumnRole.TIME)
+        await w.frontend.routes.create_table("plain", [time, Column("v", "float64", ColumnRole.FIELD)], partitions=2)
+        assert (await w.sql("CREATE VIEW seen AS SELECT * FROM plain")).status_code == 200
+        answer = await w.write("good v=1 1\nseen v=2 2\nplain,host=a v=3 3\nplain w=4 4")
+        assert answer.status_code == 400
+        assert "not written: 2 (line 2: table 'seen': 'seen' is a view" in answer.json()["message"]
+        assert "a tag would move its rows" in answer.text
+        assert await w.rows("SELECT v FROM good") == [[1]]
+        assert await w.rows("SELECT w FROM plain") == [[4]]
+
+
+async def test_a_new_table_is_sent_again_while_no_datanode_takes_regions() -> None:
+    """In an outage a body with one new measurement got 400, and its client dropped it."""
+    async with world() as w:
+        incarnation = w.replica.machine.state.nodes["dn-1"].incarnation
+        await w.replica.proposer.commit(commands.Release(node_id="dn-1", incarnation=incarnation))
+        answer = await w.write("new v=1 1")
+        assert (answer.status_code, answer.headers["Retry-After"]) == (503, "1")
+        assert "no datanode is up" in answer.text
+
+
+async def test_who_waits_for_the_name_of_a_dropped_table_is_told_where_to_look() -> None:
+    """Its datanode is away, and does not confirm the drop."""
+    async with world() as w:
+        await w.frontend.routes.create_table("junk", [Column("ts", "timestamp_ns", ColumnRole.TIME)])
+        assert (await w.sql("DROP TABLE junk")).status_code == 200
+        answer = await w.write("junk v=1 1", headers=SHORT)
+        assert answer.status_code == 503
+        assert "`metactl doctor` says which datanode is away" in answer.text

@@ -127,6 +127,7 @@ class Selection:
         fields = [_column(field, table) for _, field in self._calls] or [sql for _, sql in columns]
         there = " OR ".join(f"{sql} IS NOT NULL" for sql in fields if sql not in of_tags) or "FALSE"
         condition = f"({condition}) AND ({there})" if condition else there
+        condition = _within_its_years(condition, table, since, until)
         if step_ns and not until:  # steps end now, whatever is stored of the future
             condition = f"({condition}) AND {quoted(schema.time.name)} <= now()"
         named = [f"{sql} AS {quoted(name)}" for name, sql in columns]
@@ -308,6 +309,14 @@ def _calls_in(tokens: Sequence[Token]) -> list[tuple[str, str]]:
 
 def _column(name: str, table: Table) -> str:
     return quoted(name) if table.schema.column(name) else "CAST(NULL AS DOUBLE)"
+
+
+def _within_its_years(condition: str, table: Table, since: str, until: str) -> str:
+    """InfluxQL counts nanoseconds. A table with a coarser unit may have other times, which would wrap around."""
+    if TIME_UNITS_NS[table.schema.time.type] == 1 or (since and until):
+        return condition
+    time = quoted(table.schema.time.name)
+    return f"({condition}) AND {time} >= TIMESTAMP '1677-09-22 00:00:00' AND {time} < TIMESTAMP '2262-04-11 00:00:00'"
 
 
 def _time(table: Table, step_ns: int, offset_ns: int) -> str:

@@ -169,3 +169,15 @@ async def test_what_is_refused(tmp_path: Path) -> None:
             assert why in await ask(w, q, **db), q
         refused = await w.http.get("/query", params={"q": "GRANT ALL TO x"})
         assert (refused.status_code, "ask in SQL" in refused.json()["error"]) == (400, True)
+
+
+async def test_rows_of_years_that_nanoseconds_cannot_count_are_left_out(tmp_path: Path) -> None:
+    """A table of SQL may have them. They were shown under times of other centuries."""
+    async with cluster(tmp_path) as c:
+        made = """CREATE TABLE t (ts TIMESTAMP TIME INDEX, v DOUBLE);
+            INSERT INTO t VALUES ('1500-01-01 00:00:00', 1), ('2020-01-01 00:00:00', 2), ('9999-12-31 00:00:00', 4)"""
+        assert (await c.world.sql(made)).status_code == 200
+        [series] = await ask(c.world, "SELECT v FROM t")
+        assert series["values"] == [["2020-01-01T00:00:00Z", 2]]
+        [series] = await ask(c.world, "SELECT sum(v) FROM t WHERE time > 0 GROUP BY time(1d) fill(none)")
+        assert series["values"] == [["2020-01-01T00:00:00Z", 2]]

@@ -4,7 +4,7 @@ from collections.abc import Callable, Collection
 
 from groundwork.core.errors import BadInput
 from groundwork.core.ids import parse_region, region_id, region_ids
-from groundwork.core.table import DATABASE
+from groundwork.core.table import DATABASE, title_of
 from groundwork.protos.metasrv.v1.types_pb2 import Table
 from metasrv.core.replicated.audit import listed
 
@@ -12,8 +12,14 @@ Tables = Callable[[], Collection[Table]]
 
 
 def title(table: Table) -> str:
-    """What people call a table: NAME, or DATABASE/NAME outside of public."""
-    return table.name if table.database in ("", DATABASE) else f"{table.database}/{table.name}"
+    """What people call it."""
+    return title_of(table.database or DATABASE, table.name)
+
+
+def by_name(tables: Collection[Table]) -> dict[str, Table]:
+    """By their titles. A table of public with a slash in its name may go without `public/` where that is clear."""
+    plain = {table.name: table for table in tables if table.database in ("", DATABASE)}
+    return plain | {title(table): table for table in tables}
 
 
 def named(text: str, tables: Tables) -> list[int]:
@@ -21,11 +27,11 @@ def named(text: str, tables: Tables) -> list[int]:
     found = parse_region(text)
     if isinstance(found, int):
         return [found]
-    known = {title(table): table for table in tables()}
+    known = by_name(tables())
     if text in known:
         return list(region_ids(known[text].table_id, known[text].partitions))
     if found is None or found.table not in known:
-        there = listed(sorted(known)) or "none"
+        there = listed(sorted(set(map(title, known.values())))) or "none"
         raise BadInput("region", f"{text!r} is neither TABLE.PARTITION, such as 1.0 or cpu.0, nor a table ({there})")
     table = known[found.table]
     if why := found.why_not(table.partitions):

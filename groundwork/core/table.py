@@ -248,3 +248,8 @@ def widens(old: ColumnType, new: ColumnType) -> bool:
     if before is None or after is None or old == new:
         return False
     return after[1] >= before[1] and after[0] - after[1] >= before[0] - before[1]
+
+
+def title_of(database: str, name: str) -> str:
+    """What people call a table: NAME, or DATABASE/NAME outside of public. A name with a slash always has the latter."""
+    return name if database == DATABASE and "/" not in name else f"{database}/{name}"

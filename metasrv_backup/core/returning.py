@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from groundwork.core.errors import BadInput
 from groundwork.core.ids import partition_of, region_id
 from groundwork.core.manifest import Manifest, Sst, sst_folder
-from groundwork.core.table import DATABASE, INFORMATION_SCHEMA, NAME_BYTES_MAX, Table
+from groundwork.core.table import DATABASE, INFORMATION_SCHEMA, NAME_BYTES_MAX, Table, title_of
 from metasrv_backup.core.documents import Contents, File, KeptRegion, Record
 
 OLDER = "If it was dropped before this one, name an older backup, by its number or by --to"
@@ -47,8 +47,8 @@ class Return(NamedTuple):
 
 
 def title(table: Table) -> str:
-    """As people name it: NAME, or DATABASE/NAME outside of public."""
-    return table.name if table.database == DATABASE else f"{table.database}/{table.name}"
+    """As people name it."""
+    return title_of(table.database, table.name)
 
 
 def of_database(contents: Contents, name: str, new_name: str = "") -> Contents:
@@ -76,7 +76,9 @@ def returns(contents: Contents, names: Sequence[str] = (), new_name: str = "") -
     """
     regions = {region.manifest.region: region for region in contents.regions}
     found = [Return(table, tuple(regions[region] for region in table.region_ids)) for table in contents.tables]
-    absent = sorted(set(names) - {title(one.table) for one in found})
+    titles = {title(one.table) for one in found}
+    names = [name if name in titles else title_of(DATABASE, name.removeprefix(f"{DATABASE}/")) for name in names]
+    absent = sorted(set(names) - titles)
     if absent:
         said = f"the backup has no table {absent[0]!r}; `metactl backup show` lists those that it has. {OLDER}"
         raise BadInput("--table", said)

@@ -170,9 +170,13 @@ def test_those_tables_come_back_that_were_named() -> None:
         assert found() == found("lasting", "other") == ["lasting", "other"]
         assert found("lasting") == ["lasting"]
         assert found("lasting", new_name="logs/before") == ["logs/before"]
-        assert found("lasting", new_name="public/http/requests") == ["http/requests"]
+        assert found("lasting", new_name="public/http/requests") == ["public/http/requests"]
         with pytest.raises(BadInput, match="no table 'lost'"):
             found("lasting", "lost")
+        contents = replace(kept, tables=(replace(lasting, name="x/y"),))
+        assert found("x/y") == found("public/x/y") == ["public/x/y"]
+        contents = replace(kept, tables=(*contents.tables, replace(lasting, database="x", name="y")))
+        assert (found("x/y"), found("public/x/y")) == (["x/y"], ["public/x/y"])
 
     run_sim(main())
 

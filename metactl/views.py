@@ -10,6 +10,7 @@ from groundwork.core.words import counted
 from groundwork.protos.metasrv.v1 import admin_pb2, catalog_pb2, routes_pb2, types_pb2
 from metactl import regions
 from metactl.render import bytes_text, grid, show_region, styled
+from metasrv.core.cures import NO_STATE
 from metasrv.core.findings import CLUSTER_GIVEN_UP
 from metasrv.core.stores import Found, told
 
@@ -27,6 +28,8 @@ def status(reply: admin_pb2.StatusReply, now_s: float) -> list[Group | str]:
         f" ({phases or 'none'}), "
         f"lease {reply.lease_ms} ms, term {reply.term}, revision {reply.revision}, feature level {reply.feature_level}"
     )
+    if not reply.revision:
+        title = f"cluster {reply.cluster_id}: {NO_STATE}"
     datanodes = [
         (n.node_id, n.locality, n.address, styled(n.status), _silent(n), f"{n.regions}/{n.capacity_regions}")
         for n in _sorted(reply)
@@ -38,11 +41,11 @@ def status(reply: admin_pb2.StatusReply, now_s: float) -> list[Group | str]:
         found.append("no replica of metasrv leads: `metactl doctor`")
     elif not all(r.reachable for r in reply.replicas):
         found.append("not every replica of metasrv answers: `metactl doctor`")
-    found += [
-        grid(title, ["replica", "locality", "address", "role", "answers", "revision", "level"], replicas, ["revision"]),
-        grid("datanodes", ["datanode", "locality", "address", "status", "silent", "regions"], datanodes,
-             ["silent", "regions"]),
-    ]  # fmt: skip
+    columns = ["replica", "locality", "address", "role", "answers", "revision", "level"]
+    found.append(grid(title, columns, replicas, ["revision"]))
+    if reply.revision:
+        columns = ["datanode", "locality", "address", "status", "silent", "regions"]
+        found.append(grid("datanodes", columns, datanodes, ["silent", "regions"]))
     if reply.backups:
         ago = [
             (b.kind, b.number, b.incomplete, when(b.ended_wall_ms)[:19], f"{b.took_ms / 1000:,.1f} s",

@@ -18,10 +18,11 @@ from groundwork.runtime.accounts import who
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.confirming import confirm
 from metactl import render, stores, views
-from metactl.asking import Metasrv
+from metactl.asking import Metasrv, Unreachable
 from metactl.context import connected, console, settings
-from metactl.regions import named, title
+from metactl.regions import by_name, named
 from metasrv.core.commands import cut
+from metasrv.core.cures import NO_STATE
 from metasrv.core.replicated.audit import regions_said
 from metasrv.core.stores import FOR_OPERATORS, explained, summary, told
 
@@ -84,6 +85,8 @@ def nodes(ctx: click.Context, watch: bool) -> None:
 
     def ask(client: Metasrv) -> Answer:
         reply = client.status()
+        if not reply.revision:
+            raise Unreachable(NO_STATE)
         return reply, [views.nodes(reply)]
 
     _look(ctx, ask, watch)
@@ -156,7 +159,7 @@ def _explained(client: Metasrv, subject: str, tls: TlsConfig | None) -> admin_pb
         except Refused as error:
             if error.kind != "not_found":
                 raise
-            if subject not in map(title, client.tables()):
+            if subject not in by_name(client.tables()):
                 addresses = list(client.status().stores)
                 sentences = explained(subject, stores.statuses(addresses, tls)) if addresses else []
                 if not sentences:

@@ -57,6 +57,7 @@ class Admin(AdminServicer):
         self._book, self._feeds, self._peers, self._metrics = parts.book, parts.feeds, parts.peers, parts.metrics
         self._status, self._summary, self._given_up = status, summary, parts.given_up
         self._refusals, self._one_act = Refusals(parts), asyncio.Lock()
+        self._require_state = parts.require_state
         self._veto = Veto(parts.config.veto, parts.clock) if parts.config.veto else None
 
     async def Status(self, request: admin_pb2.StatusRequest, context: Any) -> admin_pb2.StatusReply:
@@ -76,6 +77,7 @@ class Admin(AdminServicer):
 
     async def Procedures(self, request: admin_pb2.ProceduresRequest, context: Any) -> admin_pb2.ProceduresReply:
         """Those in flight, and on request those that ended."""
+        self._require_state()
         state = self._machine.state
         views = procedures.running(state) + (procedures.ended(state) if request.all else [])
         return admin_pb2.ProceduresReply(procedures=[procedure_to_wire(v) for v in views])
@@ -97,6 +99,8 @@ class Admin(AdminServicer):
 
     async def Events(self, request: admin_pb2.EventsRequest, context: Any) -> AsyncIterator[admin_pb2.Event]:
         """The audit trail after from_revision, or what operators did; with `follow` as it grows."""
+        if not request.follow:
+            self._require_state()
         async for event in self.events(request.from_revision, request.follow, request.acts, request.generation):
             yield event
 
@@ -200,6 +204,7 @@ class Admin(AdminServicer):
         return plan_to_wire(plan, True, _begun(asked, outcome.value), outcome.revision)
 
     async def _explain(self, request: admin_pb2.ExplainRequest) -> admin_pb2.ExplainReply:
+        self._require_state()
         state = self._machine.state
         leads = self._proposer.consensus.leadership().is_leader
         inventory = self._book.inventory(state, self._proposer.clock.now_ms()) if leads else None

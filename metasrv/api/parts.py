@@ -3,6 +3,7 @@
 import asyncio
 
 from groundwork.core.consensus import Consensus
+from groundwork.core.errors import Unknown
 from groundwork.core.ports import Clock
 from metasrv.api.forward import Forwarder, Peers
 from metasrv.api.frontends import Frontends
@@ -10,6 +11,7 @@ from metasrv.api.metrics import Metrics
 from metasrv.api.propose import Proposer
 from metasrv.api.state_feeds import StateFeeds
 from metasrv.config import MetasrvConfig
+from metasrv.core.cures import NO_STATE
 from metasrv.core.leases import LeaseBook
 from metasrv.core.machine import Machine
 
@@ -30,3 +32,8 @@ class Parts:
         self.frontends = Frontends()
         self.poke = asyncio.Event()  # wakes the leader's loop: there may be something to decide
         self.given_up = asyncio.Event()  # the metadata that were exported are in the object store
+
+    def require_state(self) -> None:
+        """Raise Unknown while the state is empty, as after a power cut. "There is no table" would be wrong (T22)."""
+        if not self.machine.state.cluster_id:
+            raise Unknown(NO_STATE)

@@ -27,6 +27,7 @@ class Routes(RoutesServicer):
         self._machine, self._consensus, self._forwarder = parts.machine, parts.consensus, parts.forwarder
         self._feeds, self._news, self._metrics = parts.feeds, parts.feeds.routes, parts.metrics
         self._clock, self._frontends = parts.clock, parts.frontends
+        self._require_state = parts.require_state
         self._arrivals = Slices(TOLD_IN_A_TURN)  # all watchers of a replica that was lost come at once
 
     async def Get(self, request: routes_pb2.RoutesRequest, context: Any) -> routes_pb2.RoutesReply:
@@ -108,11 +109,6 @@ class Routes(RoutesServicer):
         if self._consensus.leadership().is_leader:
             return 0
         return int(min(self._consensus.led_ago_ms().values(), default=NEVER_MS))
-
-    def _require_state(self) -> None:
-        """An empty state is not an answer: "no such table" would be wrong (T22)."""
-        if not self._machine.state.cluster_id:
-            raise Unknown("this replica has no state yet: it waits for the other replicas, or for the object store")
 
     async def _catch_up(self, generation: int, revision: int) -> None:
         """A watcher must not see this replica's older state: wait a moment for it to catch up."""

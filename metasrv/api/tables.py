@@ -55,6 +55,7 @@ class Catalog(CatalogServicer):
     def __init__(self, parts: Parts) -> None:
         self._machine, self._proposer = parts.machine, parts.proposer
         self._forwarder, self._book, self._peers = parts.forwarder, parts.book, parts.peers
+        self._require_state = parts.require_state
         self._planned: Counter[Lane] = Counter()  # regions of the tables that are being made
 
     async def CreateTable(self, request: catalog_pb2.CreateTableRequest, context: Any) -> catalog_pb2.TableReply:
@@ -84,6 +85,7 @@ class Catalog(CatalogServicer):
 
     async def ListTables(self, request: catalog_pb2.ListTablesRequest, context: Any) -> catalog_pb2.ListTablesReply:
         """All tables, or a part of those that the caller lacks."""
+        self._require_state()
         state, known = self._machine.state, dict(request.known)
         reply, databases = catalog_pb2.ListTablesReply(revision=state.revision), databases_told(state)
         reply.closed = bool(state.closed)

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from groundwork.protos.metasrv.v1 import admin_pb2
 
 DEV_STATE_FILE = "cluster.json"  # `metactl dev up` keeps it beside the data_dir of each replica
+NO_STATE = "this replica has no state yet: it waits for the other replicas, or for the object store"
 WHY_SILENT = (
     "A replica that starts is silent while it waits for etcd or the object store: "
     "`systemctl status metasrv` on its host, or its log, says for what"

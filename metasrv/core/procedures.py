@@ -349,7 +349,8 @@ def ended(state: ClusterState) -> list[ProcedureView]:
         kind = _ENDED.get(e.kind)
         if kind:
             how = "cancelled" if e.kind == "cancel" else "committed" if e.kind in ("failover", "handover") else "done"
-            nodes = (*e.node_ids, "", "")
+            # Other events name all whom they concern, in no order. Their sentences say more.
+            nodes = (*(e.node_ids if e.kind in ("handover", "undrain") else ()), "", "")
             number = int(e.fields.get("attempt", e.token))
             region_id = e.region_ids[0] if len(e.region_ids) == 1 else 0
             began_ms = began.get(str(number), e.wall_ms)

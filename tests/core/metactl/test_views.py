@@ -17,6 +17,7 @@ from metasrv_backup.core.returning import Return
 
 TOKEN, NOW_MS = 1 << 40 | 7, 1_797_000_000_000
 STATUS = admin_pb2.StatusReply(
+    revision=1_234_567,
     leader_id="metasrv-1",
     replicas=[admin_pb2.Replica(node_id=f"metasrv-{n}", locality=f"site-{n}/zone-a", address=f"s{n}.example.net:4001",
                                 leader=n == 1, reachable=True, answer_ms=123, applied_revision=123_456,

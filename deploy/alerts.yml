@@ -132,7 +132,7 @@ groups:
         labels: {severity: warning}
         annotations:
           means: This replica, or store, runs and is no part of a majority. No other site may be lost now.
-          look: Its disk hangs, or it is new or an older copy. Such a disk counts again when both other sites have filled it.
+          look: It is cut off from the leader, or its disk hangs, is new or is an older copy. Such a disk counts again when both other sites have filled it.
           do: |-
             metactl doctor                        # which of these it is, and who is away
             dmesg --level=err,warn | tail         # on its host, where the disk hangs

@@ -35,7 +35,9 @@ class RaftMetrics:
             "metasrv_raft_disk_full", "1 while the Raft log cannot be written, else 0", registry=registry
         )
         self.no_vote = Gauge(
-            "metasrv_raft_no_vote", "1 while its disk is new, set back, full or hangs, else 0", registry=registry
+            "metasrv_raft_no_vote",
+            "1 while it hears no leader, or its disk is new, set back, full or hangs; else 0",
+            registry=registry,
         )
         self._stall_max_s = 0.0
         self._standing = (0, False)

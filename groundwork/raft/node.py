@@ -319,7 +319,7 @@ class EmbeddedRaft:
     def _notify(self, leadership: Leadership) -> None:
         if leadership != self._leadership:
             self._leadership = leadership
-            self._metrics.no_vote.set(bool(leadership.why_none))
+            self._metrics.no_vote.set(bool(leadership.why_none) or leadership.leader_id is None)
             log.debug("leadership_changed", **leadership._asdict())
             for callback in self._callbacks:
                 callback(leadership)

@@ -74,7 +74,7 @@ class Replica:
         self._full_until_s: float | None = None
         self._no_space: DiskFull | None = None
         self._served_s = now_s()
-        # The news are in the inbox. Whoever reads wants the followers told what is committed.
+        # With news a turn is wanted at once. Whoever reads wants the followers told what is committed.
         self._hangs = self._news = self.paused = self._reads = self._led = False
         metrics.follow(lambda: self.core.raftLastApplied, lambda: self.journal.size_bytes)
 
@@ -179,6 +179,8 @@ class Replica:
                 self._handle(peer, message)
             except BadInput as error:
                 log.warning("raft_message_refused", peer=peer, reason=str(error))
+        if self._hangs and self.core.leads:  # what it heard last is from before, and it has missed any election since
+            self.core.step_down()
         self._news, more = False, self._filters.begin_turn()
         question = self._ballot.before_tick(self.core)
         if question is not None:

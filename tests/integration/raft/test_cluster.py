@@ -119,6 +119,9 @@ def test_a_lost_disk_and_a_damaged_one_rejoin(tmp_path: Path) -> None:
         assert cluster.nodes["metasrv-3"].counts()
         await until(lambda: _no_vote(cluster, "metasrv-3") == 0, "Prometheus would see that it has a vote")
         assert len(await cluster.same_everywhere()) == 21
+        for name in ("metasrv-1", "metasrv-2"):
+            await cluster.stop(name)
+        await until(lambda: _no_vote(cluster, "metasrv-3") == 1, "Prometheus would see that it is cut off")
 
     run(tmp_path, story)
 

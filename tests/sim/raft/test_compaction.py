@@ -227,6 +227,26 @@ def test_a_follower_whose_disk_hangs_does_not_collect_what_the_others_write(told
     assert trio.machines[C].commands == trio.machines[A].commands
 
 
+def test_a_leader_whose_disk_has_hung_leads_no_more(told: list[Trio], tmp_path: Path) -> None:
+    """The answers that came just before would make it believe so, although it has heard nothing since."""
+    trio = Trio(tmp_path)
+    told.append(trio)
+    leader = trio.elect(A)
+    trio.propose(A, b"last")
+    leader.begin()
+    for follower in (B, C):
+        trio.deliver(A, follower)
+        trio.deliver(follower, A, turn=False)
+    leader.hang()
+    trio.elect(B, B, C)
+    leader.sync()
+    leader.finish()
+    leader.turn()
+    assert not leader.leadership().is_leader
+    trio.pump()
+    assert leader.leadership().leader_id == B
+
+
 def _left_behind(trio: Trio) -> None:
     """C has one command in its journal that it has not applied, and needs a snapshot for the others."""
     trio.propose(A, b"in its journal" + bytes(10_000))

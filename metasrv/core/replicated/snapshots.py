@@ -112,17 +112,25 @@ def _slices(
         for some in _cut(items):
             yield _ENCODER.encode((name, some))
             count += 1
+    for batch in _batches(regions):
+        whole = _ENCODER.encode(("regions", batch))
+        # A region has one more stay for each time that it failed to open. Only then are they encoded one by one.
+        cut = (_ENCODER.encode(("regions", some)) for some in _cut(batch))
+        for piece in (whole,) if len(whole) <= SLICE_FULL_BYTES else cut:
+            yield piece
+            count += 1
+    yield _ENCODER.encode(("end", count))
+
+
+def _batches(shards: list[dict[int, RegionRecord]]) -> Iterator[list[tuple[int, RegionRecord]]]:
     batch: list[tuple[int, RegionRecord]] = []
-    for shard in filter(None, regions):
+    for shard in filter(None, shards):
         batch.extend(shard.items())
         if len(batch) >= SLICE_ITEMS_MAX:
-            yield _ENCODER.encode(("regions", batch))
+            yield batch
             batch = []
-            count += 1
     if batch:
-        yield _ENCODER.encode(("regions", batch))
-        count += 1
-    yield _ENCODER.encode(("end", count))
+        yield batch
 
 
 def _cut(items: list[Any]) -> Iterator[list[msgspec.Raw]]:

@@ -1,6 +1,10 @@
 """A cluster that runs for years: what is kept of the past is bounded, and snapshots come in short slices."""
 
+from msgspec.structs import replace
+
+from groundwork.core.database import View
 from groundwork.core.table import COLUMNS_MAX, Column, ColumnRole
+from metasrv.api.databases import why_not
 from metasrv.core import commands as c
 from metasrv.core.machine import CHANGES_MAX, Machine
 from metasrv.core.replicated.audit import EVENT_REGIONS_MAX, AuditEvent
@@ -43,6 +47,32 @@ def test_long_events_make_no_long_slices() -> None:
     assert max(map(len, slices)) < SLICE_BYTES < sum(map(len, slices))
     machine.restore(slices)
     assert list(machine.state.audit) == events
+
+
+def test_regions_that_have_failed_for_days_make_no_long_slices() -> None:
+    """P7: each attempt to open one adds a stay. A thousand such regions ended every replica after two days."""
+    world = three_nodes()
+    world.create_table("many", 100)
+    machine = world.machine
+    for region_id, region in list(machine.state.regions.items()):
+        machine.state.regions[region_id] = replace(region, stays=region.stays * 2_000)
+    regions, slices = dict(machine.state.regions.items()), list(machine.snapshot())
+    assert max(map(len, slices)) < SLICE_BYTES < sum(map(len, slices))
+    machine.restore(slices)
+    assert dict(machine.state.regions.items()) == regions
+
+
+def test_the_columns_of_views_count_towards_their_limit() -> None:
+    """P7: only their names did. Some hundred views of a wide table made a slice that ended every replica."""
+    world = World()
+    columns = tuple(Column(f"{n}", "int64", ColumnRole.FIELD, comment="x" * 900) for n in range(COLUMNS_MAX))
+    views = (c.CreateView(view=View(f"v{n}", "SELECT * FROM wide", columns)) for n in range(12))
+    for command in views:
+        if refused := why_not(world.machine.state, command):
+            break
+        assert not world.propose(command).refused
+    assert "all views together" in str(refused)
+    assert why_not(world.machine.state, c.CreateView(view=View("v0", "SELECT 1", columns), replace=True)) is None
 
 
 def test_an_event_names_a_few_of_many_regions() -> None:

@@ -232,7 +232,7 @@ class Ingest:
 
 def _refusal(error: BadInput | Refused) -> str:
     """What speaks against the rows themselves; "" where their table went away. Any other error is raised again."""
-    if isinstance(error, BadInput) or error.kind == "conflict":
+    if isinstance(error, BadInput) or error.kind in ("conflict", "no_capacity"):
         return str(error)
     if error.kind == "not_found":
         return ""

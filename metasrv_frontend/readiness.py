@@ -26,6 +26,8 @@ class Readiness:
     def why_not(self) -> str:
         """Why a balancer should send requests elsewhere; an empty string when it should not."""
         now_ms = self._clock.now_ms()
+        if self._routes.closed:
+            return "the cluster was given up by `metactl meta export`, and goes on elsewhere"
         if now_ms - self._routes.led_ms > METASRV_SILENT_MS_MAX:
             return (
                 f"no metasrv replica that hears the leader was heard for {METASRV_SILENT_MS_MAX} ms: "

@@ -182,7 +182,9 @@ class CatalogClient:
     async def drop_database(self, name: str, *, if_exists: bool = False, deadline_ms: float = DEADLINE_MS) -> None:
         """Drop a database with all tables in it, for good. Raises Refused("not_found") unless `if_exists`."""
         change = _DatabaseChange(drop=_DatabaseChange.Drop())
+        gone = [table.table_id for table in self.cache.tables(name)]
         await self._change_database(name, change, if_exists, deadline_ms)
+        self._tell(self.cache.apply_event(routes_pb2.RoutesEvent(dropped_table_ids=gone)))
 
     async def create_view(
         self,

@@ -207,6 +207,8 @@ class RouteClient(CatalogClient):
             if refused.kind == "not_found":
                 return None
             raise
+        if table and reply.revision < self.cache.revision:  # the watch knows better, and would not tell of a drop again
+            return self.table(table, database)
         self._tell(self.cache.merge(reply.revision, [reply.table] if reply.HasField("table") else [], reply.routes))
         return self.table(table, database) if table else None
 

@@ -16,7 +16,7 @@ from groundwork.runtime.clock import rest
 K = TypeVar("K")
 KEYS_MAX = 20_000
 QUIET_S = 1.0  # an empty message at least so often, so that a reader can tell a dead stream from a quiet one
-HURRY = 5  # times as many turns are given once a reader has waited so long, or it would give up and begin again
+HURRY = 5  # times as many readers get a turn once one has waited for QUIET_S, or it would give up and begin again
 
 
 async def woken(event: asyncio.Event, within_s: float) -> None:

@@ -65,8 +65,12 @@ class Proposer:
         return outcome
 
     async def commit(self, command: Command, deadline_ms: float = PROPOSE_DEADLINE_MS) -> Outcome:
-        """As propose, but a refusal raises Refused("conflict")."""
+        """As propose, but a refusal is raised."""
         outcome = await self.propose(command, deadline_ms)
         if outcome.refused:
-            raise Refused("conflict", outcome.refused)
+            raise self.refusal(outcome)
         return outcome
+
+    def refusal(self, outcome: Outcome) -> Refused:
+        """A cluster that was given up refuses everything, also what its successor will take."""
+        return Refused("closed" if self._machine.state.closed else "conflict", outcome.refused)

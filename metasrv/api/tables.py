@@ -39,7 +39,7 @@ from metasrv.core.commands import (
     WidenTable,
     plan_table,
 )
-from metasrv.core.placement import silent_for_now
+from metasrv.core.placement import Capacity, silent_for_now
 from metasrv.core.replicated.records import TableRecord
 from metasrv.core.replicated.routes import live_tables, table_routes
 
@@ -131,7 +131,7 @@ class Catalog(CatalogServicer):
             unheard = silent_for_now(state, inventory)
             if unheard:  # as after a restart of all replicas: whoever asks waits for them, within its deadline
                 raise Unknown(f"{error}; not heard for a moment, and not given up: {', '.join(unheard[:5])}") from error
-            raise Refused("no_capacity", str(error)) from error
+            raise Refused("no_capacity" if Capacity(state, inventory).nodes() else "no_node", str(error)) from error
         command = CreateTable(
             request_id=request.request_id,
             name=request.name,
@@ -228,7 +228,7 @@ class Catalog(CatalogServicer):
             self._check_not_dropping(request.create_view.view.name, request.name)
             outcome = await self._proposer.propose(self._signed(command, request.who))
             if outcome.refused:  # perhaps somebody else was quicker
-                refused = why_not(self._machine.state, command) or Refused("conflict", outcome.refused)
+                refused = why_not(self._machine.state, command) or self._proposer.refusal(outcome)
         if refused is not None:
             repeated = request.quietly or request.request_id in self._machine.state.answers
             if refused.kind not in ("exists", "not_found") or not repeated:

@@ -36,10 +36,14 @@ class ByteBudget:
             share.give_back(share.held)
 
     def take(self, size: int, own: int) -> None:
-        """Count in, for a request that holds `own` already: one alone is never turned away. Raises Overloaded."""
+        """Count in, for a request that holds `own` already. Raises Overloaded.
+
+        It is never turned away while the others hold little: one that is larger than the budget would never get in.
+        """
         beyond = BEYOND * self._bytes_max if own + size <= SMALL * self._bytes_max else 0
-        if self.held > own and self.held + size > self._bytes_max + beyond:
-            raise Overloaded(f"{self.held} bytes are held, of at most {self._bytes_max} ({self._setting}); ask again")
+        if self.held - own > BEYOND * self._bytes_max and self.held + size > self._bytes_max + beyond:
+            wanted = f"{self.held} bytes are held and {size} more are needed"
+            raise Overloaded(f"{wanted}, of at most {self._bytes_max} ({self._setting}); ask again")
         self.held += size
 
 

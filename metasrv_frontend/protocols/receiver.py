@@ -26,6 +26,7 @@ from metasrv_frontend.traces import Traces, step
 
 log = structlog.get_logger()
 RETRY_AFTER_S = "1"
+PASSING = ("busy", "closed", "no_node", "permission_denied")  # refusals of metasrv that say nothing against the rows
 
 
 class Outcome(NamedTuple):
@@ -104,7 +105,7 @@ def _status(error: MetasrvError) -> tuple[int, str]:
         case BadInput():
             return 400, "invalid"
         case Refused():
-            return (503, "unavailable") if error.kind in ("busy", "no_capacity") else (400, "conflict")
+            return (503, "unavailable") if error.kind in PASSING else (400, "conflict")
         case NotWritten() | TooSlow() | Overloaded() | ConsensusError() | ForeignCluster():
             return 503, "unavailable"
         case _:

@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 import grpc
 import grpc.aio
 
+from groundwork.core.errors import BadInput, Unknown
 from groundwork.core.large_writes import LARGE_BYTES, encode_large
 from groundwork.core.routes import Phase, Route
 from groundwork.protos.datanode.v1 import datanode_pb2, datanode_pb2_grpc
@@ -207,7 +208,11 @@ class Datanodes:
         A region that `moves` travels alone: only then does its old owner wait until it can name the new one.
         """
         item = _Item(piece, route.epoch, _now_ms() + within_ms, asyncio.get_running_loop().create_future())
-        link = self._link(route)
+        try:
+            link = self._link(route)
+        except Unknown as error:
+            item.answer.set_result(FailedAttempt("UNREACHABLE", Then.NEWER_ROUTE, str(error)))
+            return item.answer
         if moves or route.phase is Phase.STOPPING or len(piece.batch) >= LARGE_BYTES:
             link.submit(item, link.alone)
         else:
@@ -253,7 +258,10 @@ class Datanodes:
             self._forget([w for w, old in self._links.items() if w[1] == route.node_id and old.idle])
             channel = self._channels.get(route.address)
             if channel is None:
-                channel = self._channels[route.address] = aio_channel(route.address, self._tls)
+                try:
+                    channel = self._channels[route.address] = aio_channel(route.address, self._tls)
+                except BadInput as error:  # as while the certificate of this frontend is being replaced
+                    raise Unknown(f"{route.node_id} cannot be called just now: {error}") from error
             target = datanode_pb2.Target(
                 cluster_id=self._cluster_id, node_id=route.node_id, incarnation=route.incarnation
             )

@@ -92,6 +92,16 @@ def test_all_queries_together_hold_no_more_than_their_pool() -> None:
     assert pool.held == 0
 
 
+def test_a_request_that_is_larger_than_the_budget_gets_in_beside_small_ones() -> None:
+    """A busy frontend is never without those. Its client sent it again and again, and nothing else."""
+    pool = ByteBudget(1 << 20, "in_flight_bytes_max")
+    with pool.share() as small, pool.share() as large, pool.share() as second:
+        small.take(100)
+        large.take(2 << 20)
+        with pytest.raises(Overloaded):
+            second.take(2 << 20)
+
+
 def test_four_heavy_queries_do_not_stop_a_light_one() -> None:
     """What holds little finds room beside those that hold all there is, up to a bound."""
     pool = ByteBudget(1 << 20, "queries_bytes_max")

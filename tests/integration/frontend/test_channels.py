@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator
+from pathlib import Path
 
 import grpc
 import pyarrow as pa
@@ -14,8 +15,10 @@ from groundwork.core.wire import table_to_wire
 from groundwork.protos.datanode.v1 import datanode_pb2, datanode_pb2_grpc
 from groundwork.protos.metasrv.v1 import types_pb2
 from groundwork.runtime.clock import SystemClock
+from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.rpc import aio_server
 from metasrv_frontend.core.budget import ByteBudget
+from metasrv_frontend.core.outcomes import Then
 from metasrv_frontend.core.pushdown import Read, everything_of
 from metasrv_frontend.core.rows import Piece
 from metasrv_frontend.metrics import Metrics
@@ -106,3 +109,12 @@ async def test_p1_what_is_sent_after_a_connection_broke_takes_the_place_of_what_
     assert len({request.sender for request in node.heard} - {0}) == 1
     await nodes.stop()
     await server.stop(0)
+
+
+async def test_a_write_is_tried_again_while_the_certificate_cannot_be_used(tmp_path: Path) -> None:
+    """Its files are half replaced when a datanode is called for the first time. The request ended with a bare 500."""
+    nodes = Datanodes(CLUSTER_ID, TlsConfig(*(str(tmp_path / name) for name in ("fe.pem", "fe.key", "authority.pem"))))
+    route = Route(R, "dn-1", 1, "127.0.0.1:1", 1, Phase.SERVING, "")
+    failed = await nodes.write(route, Piece(R, 1, 1, b""), 1_000, retried=False)
+    assert failed is not None
+    assert (failed.code, failed.then) == ("UNREACHABLE", Then.NEWER_ROUTE)

@@ -5,10 +5,14 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from groundwork.client.routes import RouteClient
+from groundwork.core.reports import Closed
 from groundwork.core.table import Column, ColumnRole
 from metasrv.core import commands
 from tests.integration.agent.harness import CLUSTER_ID
+from tests.integration.agent.replica import replica, until
 from tests.integration.frontend.harness import SHORT, World, cluster, world
 
 
@@ -74,3 +78,65 @@ async def test_who_waits_for_the_name_of_a_dropped_table_is_told_where_to_look()
         answer = await w.write("junk v=1 1", headers=SHORT)
         assert answer.status_code == 503
         assert "`metactl doctor` says which datanode is away" in answer.text
+
+
+async def test_a_new_table_in_a_full_cluster_costs_only_its_lines(tmp_path: Path) -> None:
+    """That lasts until an operator acts. A client that sent the body again and again would send nothing else."""
+    async with cluster(tmp_path) as c:
+        w, state = c.world, c.world.replica.machine.state
+        assert (await w.write("good v=0 0")).status_code == 204
+        state.nodes["dn-1"] = replace(state.nodes["dn-1"], capacity_regions=1)
+        answer = await w.write("good v=1 1\nnew v=1 1")
+        assert answer.status_code == 400
+        assert "room for 0 more regions" in answer.text
+        assert await w.rows("SELECT max(v) FROM good") == [[1]]
+
+
+async def test_a_cluster_that_was_given_up_has_all_rows_sent_again() -> None:
+    """Its successor will take them. Those that needed a column or a database got 400, and the frontend was ready."""
+    async with world() as w:
+        await w.frontend.routes.create_table("cpu", [Column("ts", "timestamp_ns", ColumnRole.TIME)])
+        await w.replica.proposer.commit(commands.Close(closed=True))
+        assert (await w.write("cpu v=1 1")).status_code == 503
+        assert (await w.write("cpu v=1 1", params={"db": "new"})).status_code == 503
+        await until(lambda: w.frontend.routes.closed, w.replica.clock, "the frontend hears of it")
+        assert (await w.http.get("/ready")).status_code == 503
+
+
+async def test_a_database_that_it_has_dropped_itself_takes_no_more_rows() -> None:
+    """Its tables stayed in the cache until the watch told of them. A datanode that was as late acknowledged rows."""
+    async with world() as w:
+        routes = w.frontend.routes
+        await routes.create_database("lab")
+        await routes.create_table("cpu", [Column("ts", "timestamp_ns", ColumnRole.TIME)], database="lab")
+        async with _behind_its_back(w):
+            await routes.drop_database("lab")
+            assert routes.table("cpu", "lab") is None
+
+
+@asynccontextmanager
+async def client(addresses: list[str]) -> AsyncIterator[RouteClient]:
+    """One that has its routes, from the first replica."""
+    routes = RouteClient(addresses, CLUSTER_ID)
+    await routes.start()
+    try:
+        await routes.ready()
+        yield routes
+    finally:
+        await routes.stop()
+
+
+async def test_t22_a_replica_that_is_behind_brings_no_dropped_table_back() -> None:
+    """T22: the watch never tells that drop again, so each write of that name got 503 until the frontend restarted."""
+    async with replica() as leader, replica() as behind:
+        incarnation = await leader.register("dn-1")
+        async with client([leader.address]) as other:
+            await other.create_table("cpu", [Column("ts", "timestamp_ns", ColumnRole.TIME)])
+            behind.machine.restore(list(leader.machine.snapshot()))
+            await other.drop_table("cpu")
+        [(region_id, region)] = leader.machine.state.regions.items()
+        await leader.proposer.commit(commands.Reports(items=(Closed("dn-1", incarnation, region_id, region.epoch),)))
+        async with client([leader.address, behind.address]) as routes:
+            routes.calls.prefer(behind.address)
+            assert await routes.refresh("cpu") is None
+            assert routes.table("cpu") is None

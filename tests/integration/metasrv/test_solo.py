@@ -157,7 +157,7 @@ async def test_no_datanode_means_no_table(tmp_path: Path) -> None:
     async with solo(tmp_path) as (_, routes):
         with pytest.raises(Refused) as refused:
             await routes.create_table("cpu", CPU)
-        assert refused.value.kind == "no_capacity"
+        assert refused.value.kind == "no_node"
 
 
 async def test_a_witnessed_death_moves_regions_at_once(tmp_path: Path) -> None:

@@ -254,7 +254,10 @@ class Agent:
         except ForeignCluster as error:
             self._folder.forget()
             raise ForeignCluster(f"cluster_id: {error}: correct cluster_id or metasrv") from error
-        self._folder.registered(reply.incarnation)
+        try:
+            self._folder.registered(reply.incarnation)
+        except BadInput as error:  # if it ended here, it would take its regions back at each start, and serve none
+            log.warning("registration_not_written", why=str(error), means="after a crash its regions may wait a lease")
         self._metrics.registrations.inc()
         self._metrics.incarnation.set(reply.incarnation)
         log.info("registered", incarnation=reply.incarnation, lease_ms=reply.lease_ms, beat_ms=reply.beat_ms)

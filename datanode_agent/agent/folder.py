@@ -45,9 +45,9 @@ class DataFolder(LockedFolder):
         return held.incarnation
 
     def registered(self, incarnation: int) -> None:
-        """Remember the registration in force. Raises BadInput."""
-        self.write(self._registration, _Registration(FORMAT, VERSION, incarnation))
+        """Remember the registration in force. Raises BadInput where that is only in memory."""
         self._in_force[:] = incarnation.to_bytes(8)
+        self.write(self._registration, _Registration(FORMAT, VERSION, incarnation))
 
     def released(self) -> None:
         """Forget it: metasrv knows that it is over."""

@@ -34,7 +34,7 @@ from datanode_agent.engine.region import COMPLETE, OWNS, Region
 from datanode_agent.engine.sst import SstWriter, by_window, write_sst
 from datanode_agent.engine.waiting import outcome_seen
 from groundwork.core.errors import AlreadyExists, Damaged, MetasrvError, NotFound
-from groundwork.core.manifest import Manifest, Sst, compacted, flushed, sst_folder, sst_key, ssts_below
+from groundwork.core.manifest import Manifest, Sst, StayKey, compacted, flushed, sst_folder, sst_key, ssts_below
 from groundwork.core.table import TIME_MAX, TIME_MIN, Schema, Table
 from groundwork.runtime.retry import while_unavailable
 from groundwork.runtime.spool import Spool
@@ -234,9 +234,8 @@ class Flusher:
 
         Raises Fenced, Damaged, StoreUnavailable, NotFound where a file is gone.
         """
-        return bool(self._mergeable(region, files_max)) and await self._to_its_end(self._compact(region, files_max))
-
-    async def _compact(self, region: Region, files_max: int | None) -> bool:
+        if not self._mergeable(region, files_max):
+            return False
         async with self._merges, self._slots:
             chosen = self._mergeable(region, files_max)  # it may have left while this waited
             if not chosen:
@@ -253,19 +252,21 @@ class Flusher:
                 if region.stays_in(stay):
                     raise
                 return False  # its next owner may delete them
-            added = await self._put_all(made)
-            async with region.committing:
-                manifest = region.manifest
-                if region.state not in OWNS or manifest is None:
-                    return False
-                if not region.stays_in(stay):
-                    return False  # it left and is back: the clean-up of its new stay may delete what an older one made
-                if not keys <= {s.key for s in manifest.ssts}:  # expired, or merged, meanwhile
-                    region.doomed += [(self._context.clock.now_ms(), s.key) for s in added]
-                    return False
-                await self._replace(region, manifest, keys, added)
+            return await self._to_its_end(self._commit_merge(region, stay, keys, await self._put_all(made)))
+
+    async def _commit_merge(self, region: Region, stay: StayKey, keys: set[str], added: tuple[Sst, ...]) -> bool:
+        async with region.committing:
+            manifest = region.manifest
+            if region.state not in OWNS or manifest is None:
+                return False
+            if not region.stays_in(stay):
+                return False  # it left and is back: the clean-up of its new stay may delete what an older one made
+            if not keys <= {s.key for s in manifest.ssts}:  # expired, or merged, meanwhile
+                region.doomed += [(self._context.clock.now_ms(), s.key) for s in added]
+                return False
+            await self._replace(region, manifest, keys, added)
         self._context.metrics.compactions.inc()
-        log.info("region_compacted", region_id=region.region_id, files=len(chosen), bytes=sum(s.bytes for s in added))
+        log.info("region_compacted", region_id=region.region_id, files=len(keys), bytes=sum(s.bytes for s in added))
         return True
 
     async def _merge(self, ssts: Sequence[Sst], target: Target) -> Sequence[tuple[memoryview, Sst]]:

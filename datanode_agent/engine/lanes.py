@@ -127,6 +127,10 @@ class OwnLane:
         self.proven_ms = now_ms
         return True
 
+    def hangs_since(self, since_ms: float) -> bool:
+        """Whether an append waits or has failed, and nothing has shown since then that the lane works."""
+        return bool(self.appends_waiting or self._failed) and self.proven_ms < since_ms
+
     def sink(self, position: int, entries: Sequence[bytes | memoryview]) -> None:
         """The Sink port: entries that became durable, in lane order."""
         size = 0

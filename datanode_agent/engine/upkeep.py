@@ -13,6 +13,7 @@ from datanode_agent.core import flush_policy
 from datanode_agent.core.region_state import RegionState
 from datanode_agent.engine.context import Context
 from datanode_agent.engine.flushing import Flusher, NotOwned, deletes
+from datanode_agent.engine.lanes import OwnLane
 from datanode_agent.engine.manifests import Fenced
 from datanode_agent.engine.region import TAKES_WRITES, Region
 from datanode_agent.engine.waiting import Changed
@@ -230,11 +231,21 @@ class Upkeep:
         while True:
             await self._context.clock.sleep(self._rest_ms(every_ms))
             idle_ms = every_ms if self._is_lately(self._context.doubted_ms) else self._context.config.idle_ms
+            spared = self._spared()
             for lane in self._context.lanes.values():
-                if not lane.is_open or lane.rests(idle_ms):
+                if not lane.is_open or lane.rests(math.inf if lane in spared else idle_ms):
                     continue
                 if self._context.clock.now_ms() - lane.proven_ms >= every_ms:
                     self.spawn(lane.canary(), f"canary {lane.index}")
+
+    def _spared(self) -> list[OwnLane]:
+        """Lanes that need no proof while all is well. They have no regions, so nothing would trim them."""
+        lanes = [lane for lane in self._context.lanes.values() if lane.is_open and not lane.sealed]
+        asked = [lane for lane in lanes if lane.receivers] or lanes[:1]
+        late_ms = self._context.clock.now_ms() - 2 * self._context.config.canary_ms
+        if self._is_lately(self._context.doubted_ms) or any(lane.hangs_since(late_ms) for lane in asked):
+            return []
+        return [lane for lane in lanes if lane not in asked]
 
     def _rest_ms(self, every_ms: float) -> float:
         return rest(every_ms, self._context.clock.now_ms())

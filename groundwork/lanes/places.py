@@ -5,6 +5,7 @@ lanes/{lane}/trim/{below:020d}    trim markers: the highest counts, so the trim 
 lanes/{lane}/segments/...         see segments.py
 """
 
+import re
 import secrets
 from collections.abc import Callable, Coroutine
 from typing import NamedTuple, TypeVar
@@ -21,6 +22,8 @@ log = structlog.get_logger()
 T = TypeVar("T")
 BACKOFF_MS, BACKOFF_MS_MAX = 20.0, 1_000.0
 _ON_WORKERS_BYTES = 128 << 10
+_MARKER = re.compile(r"/trim/([0-9]{20})$")  # other names are those of files that a person has left
+_SEGMENT = re.compile(r"/segments/([0-9]{20})-([0-9]{20})$")
 
 
 class SegmentSize(NamedTuple):
@@ -83,7 +86,7 @@ class LaneStore:
     async def marker(self, lane: Lane) -> int:
         """The trim point: the first seq kept, 0 where nothing was ever trimmed."""
         names = await self.store.list(f"lanes/{lane}/trim/")
-        return max((int(name.rpartition("/")[2]) for name in names), default=0)
+        return max((int(found[1]) for name in names if (found := _MARKER.search(name))), default=0)
 
     @staticmethod
     def segment_key(lane: Lane, segment: Segment) -> str:
@@ -92,7 +95,7 @@ class LaneStore:
     async def segments(self, lane: Lane) -> list[Segment]:
         """Those that exist, by their start."""
         names = await self.store.list(f"lanes/{lane}/segments/")
-        return [Segment(*map(int, name.rpartition("/")[2].split("-"))) for name in names]
+        return [Segment(int(found[1]), int(found[2])) for name in names if (found := _SEGMENT.search(name))]
 
     async def seqs(self, lane: Lane, start: int) -> list[int]:
         """The seqs that exist at or above `start`, in order."""

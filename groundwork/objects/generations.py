@@ -41,7 +41,7 @@ def key_of(generation: int) -> str:
 
 async def newest(store: Readable, cluster_id: str) -> int:
     """The highest generation that has begun; 0 for none. Raises ForeignCluster where another cluster lives here."""
-    keys = await store.list(PREFIX)
+    keys = [key for key in await store.list(PREFIX) if key.removeprefix(PREFIX).isdecimal()]  # not a person's copies
     return (await _read(store, keys[-1], cluster_id)).generation if keys else 0
 
 

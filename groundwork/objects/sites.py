@@ -316,6 +316,8 @@ class SitesStore:
 
     async def _hangs(self, site: _Site) -> bool:
         """Whether it has passed no ping when another store is known to work. A large body may just take long."""
+        for other in self._sites:  # after a restart of theirs they are not connected, and nobody has needed them since
+            other.channel.get_state(try_to_connect=True)
         asked = [ping := asyncio.create_task(site.answers(pb.GetRequest(ping=True)))]
         try:
             await asyncio.wait(asked, timeout=PING_S)

@@ -127,3 +127,29 @@ async def test_old_manifests_go_although_no_merge_succeeds(bucket: Bucket, monke
     assert a.info().sst_files == 20
     assert sum(key.startswith(manifest_folder(R)) for key in bucket.objects) <= 2 * TIDY.manifests_kept
     await a.kill()
+
+
+async def test_a_lane_without_regions_does_not_fill_with_proofs_of_work(bucket: Bucket) -> None:
+    """Nothing ever trims it. With one every 90 s it had 350,000 objects after a year."""
+    a = await Node(bucket, "a", 1, replace(QUIET, canary_ms=500, idle_ms=1_000)).start(lanes=2)
+    used, empty = Lane("a", 1, 1), a.lane
+    await asyncio.sleep(10)
+    assert (_last_position(bucket, empty) > 3, _last_position(bucket, used)) == (True, 0), "one lane proves the log"
+    await a.open(10, lane_index=1)
+    before = _last_position(bucket, empty)
+    await asyncio.sleep(10)
+    assert (_last_position(bucket, empty), _last_position(bucket, used) > 3) == (before, True)
+    await a.kill()
+
+
+@pytest.mark.parametrize("folder", ["", "trim/", "segments/"])
+async def test_a_file_that_a_person_left_in_a_lane_holds_up_no_failover(bucket: Bucket, folder: str) -> None:
+    """Its name could not be read, so no datanode could seal that lane."""
+    a, b = await Node(bucket, "a", 1).start(), await Node(bucket, "b", 2).start()
+    await a.open(10)
+    await a.put(10, ROW)
+    bucket.objects[f"lanes/{a.lane}/{folder}Thumbs.db"] = b"mine"
+    await a.kill()
+    await b.open(20, over=[a.lane])
+    assert await b.rows(20) == ROW
+    await b.kill()

@@ -1,6 +1,7 @@
 """A store whose disk hangs still runs, and answers whatever needs no disk."""
 
 import asyncio
+import socket
 import threading
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -8,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from groundwork.core.errors import StoreUnavailable
-from groundwork.objects.sites import TIMEOUT_S, SitesStore
+from groundwork.objects.sites import TIMEOUT_S, SitesStore, _Site
 from metasrv.core.stores import told
 from tests.integration.raft.cluster import until
 from tests.stores import NAMES, Stores
@@ -55,3 +56,21 @@ async def test_a_client_leaves_a_store_whose_disk_hangs_until_it_works(
             while await store._choose() is not own:
                 await store.list("")
         await store.create("here-again", LARGE)
+
+
+@pytest.mark.slow
+async def test_a_client_leaves_a_silent_store_although_it_is_not_connected_to_the_others(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """They have started again since it last needed them. It took that for a sign that they are away, and waited on."""
+    monkeypatch.setattr("groundwork.objects.sites.PING_S", 2.0)  # time to connect, however busy this machine is
+    stores = Stores(tmp_path)
+    await stores.start()
+    async with AsyncExitStack() as stack:
+        stack.push_async_callback(stores.stop)
+        silent = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+        addresses = [f"127.0.0.1:{silent.getsockname()[1]}", stores.configs["store-2"].listen]
+        store = SitesStore(addresses, None)
+        stack.push_async_callback(store.close)
+        store._sites = [_Site(address, None) for address in addresses]
+        assert await store._hangs(store._sites[0])

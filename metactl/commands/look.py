@@ -153,6 +153,11 @@ def explain(ctx: click.Context, subject: str) -> None:
 
 def _explained(client: Metasrv, subject: str, tls: TlsConfig | None) -> admin_pb2.ExplainReply:
     """Of a table, how many of its regions serve, and why the first that does not is as it is."""
+    now = client.status()
+    if not now.revision:  # as after a power cut, when the stores may be what it waits for
+        if sentences := _of_store(subject, now, tls):
+            return admin_pb2.ExplainReply(sentences=sentences)
+        raise Unreachable(NO_STATE)
     if "." not in subject and not subject.isdecimal():
         try:
             return client.explain(node_id=subject)
@@ -160,14 +165,11 @@ def _explained(client: Metasrv, subject: str, tls: TlsConfig | None) -> admin_pb
             if error.kind != "not_found":
                 raise
             if subject not in by_name(client.tables()):
-                addresses = list(client.status().stores)
-                sentences = explained(subject, stores.statuses(addresses, tls)) if addresses else []
-                if not sentences:
+                if not (sentences := _of_store(subject, now, tls)):
                     raise
                 return admin_pb2.ExplainReply(sentences=sentences)
     regions = named(subject, client.tables)
     routes = client.routes(region_ids=regions).routes if len(regions) > 1 else ()
-    now = client.status()
     heard = now.nodes if now.leader_id else ()  # only a leader knows who is silent
     silent = {node.node_id for node in heard if node.status == "suspect" or node.silent_ms >= now.lease_ms}
     out = silent | {node.node_id for node in heard if node.status == "unwell"}
@@ -181,6 +183,11 @@ def _explained(client: Metasrv, subject: str, tls: TlsConfig | None) -> admin_pb
         return admin_pb2.ExplainReply(sentences=[told])
     reply = client.explain(region_id=(away or regions)[0])
     return admin_pb2.ExplainReply(sentences=[*([told] if away else []), *reply.sentences])
+
+
+def _of_store(subject: str, now: admin_pb2.StatusReply, tls: TlsConfig | None) -> list[str]:
+    """Nothing where no store has that name."""
+    return explained(subject, stores.statuses(list(now.stores), tls)) if now.stores else []
 
 
 @click.command()
@@ -204,7 +211,9 @@ def events(ctx: click.Context, since: int, follow: bool, kinds: tuple[str, ...])
 
 def tell_unseen(client: Metasrv, kinds: tuple[str, ...], acts: bool = False) -> None:
     """Say on stderr of which kinds metasrv has no event: whoever mistypes one would wait for ever."""
-    seen = {event.kind for event in client.events(acts=acts)} if kinds else set()
+    if not kinds or not client.status().revision:  # a replica without state knows no events yet
+        return
+    seen = {event.kind for event in client.events(acts=acts)}
     if unseen := [kind for kind in kinds if kind not in seen]:
         there = ", ".join(sorted(seen)) or "none at all"
         click.echo(f"so far there is none of the kind {' or '.join(unseen)}; there are {there}", err=True)

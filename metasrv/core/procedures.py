@@ -7,7 +7,7 @@ Nothing here is needed for safety: each step is a command that the machine judge
 from when it first saw the step; a new leader counts anew.
 """
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Collection, Container, Hashable, Mapping
 from heapq import nsmallest
 
@@ -150,10 +150,13 @@ class Procedures:
         for node_id, drain in sorted(state.drains.items()):
             if room <= 0 or not state.node_region_count(node_id) or pause_of(state, wall_ms, node_id):
                 continue
-            moves = []
+            moves: list[Placement] = []
             for region_id in self._movable(state, node_id, room, tried, paused):
                 pool = pool or Capacity(state, inventory, without_nodes=avoided)
                 target = pool.take(1)
+                if target is None and drain.by_node and avoided:  # it stops, and has no time to wait for them
+                    pool, avoided = Capacity(state, inventory, planned=Counter(move.target for move in moves)), ()
+                    target = pool.take(1)
                 if target is not None:
                     moves.append(Placement(region_id, target))
             if moves:
@@ -219,7 +222,7 @@ class Procedures:
         said = f"({failure.kind}, {failure.times} times)"
         why = f"region {region_text(region_id)} cannot be opened in lane {region.lane} {said}"
         plan = plan_failover(state, inventory, (), [region.lane], why, wall_ms, self._standbys)
-        if not plan.helps:
+        if region.lane.node_id not in plan.relieved:
             return None
         return Decision("failover", plan.sentence, plan.command)
 

@@ -213,10 +213,13 @@ class Supervisor:
             return out
         why = _why(state, inventory, ended, unwell, hung)
         plan = plan_failover(state, inventory, [*ended, *unwell], hung, why, wall_ms, self._standbys)
-        if not plan.helps and (unwell or hung):  # it lives: leave it what nobody else has room for
-            out += self._kept(state, inventory, unwell, hung, plan.why_unplaced)
-            only = _why(state, inventory, ended, (), ())
-            plan = plan_failover(state, inventory, ended, (), only, wall_ms, self._standbys)
+        # These live: each keeps what nobody else would get.
+        if keeping := ({end.node_id for end in unwell} | {lane.node_id for lane in hung}) - plan.relieved:
+            out += self._kept(inventory, keeping, plan.why_unplaced)
+            unwell = [end for end in unwell if end.node_id not in keeping]
+            hung = [lane for lane in hung if lane.node_id not in keeping]
+            only = _why(state, inventory, ended, unwell, hung)
+            plan = plan_failover(state, inventory, [*ended, *unwell], hung, only, wall_ms, self._standbys)
         if ended and not plan.steps and any(state.node_region_count(e.node_id) for e in ended):
             self._stuck = made_from
             said = f"{why}: it is not failed over; {plan.why_unplaced}"
@@ -230,11 +233,9 @@ class Supervisor:
             out.append(self._not("nowhere", "", said))
         return out
 
-    def _kept(
-        self, state: ClusterState, inventory: Inventory, unwell: Sequence[Ended], hung: Sequence[Lane], why: str
-    ) -> list[Decision]:
-        """Why each of these datanodes keeps its regions, unless that was said."""
-        names = sorted(({end.node_id for end in unwell} | {lane.node_id for lane in hung}) - self._keeping)
+    def _kept(self, inventory: Inventory, keeping: set[str], why: str) -> list[Decision]:
+        """Why each of these datanodes keeps its regions, unless that was said. Without a reason its turn comes next."""
+        names = sorted(keeping - self._keeping) if why else []
         self._keeping.update(names)
         said = f"it keeps its regions, since they would have no owner ({why})"
         return [self._not("kept", name, f"{name} is unwell: {inventory[name].trouble}; {said}") for name in names]

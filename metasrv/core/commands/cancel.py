@@ -41,7 +41,7 @@ class CancelMigration(Command, frozen=True, kw_only=True):
         """Either this commits for a region, or its hand-over: each ends the attempt for the other. Value: how many."""
         state = tx.state
         mine = [r for r, m in state.migrations.items() if m.attempt == self.attempt]
-        chosen = sorted(r for r in mine if self.region_ids is None or r in self.region_ids)
+        chosen = sorted(mine if self.region_ids is None else set(mine).intersection(self.region_ids))
         if not chosen:
             mark("cancel_after_hand_over")
             raise CommandRefused(

@@ -74,9 +74,9 @@ class Plan(Struct, frozen=True):
     held: int = 0  # of the unplaced: those that only wait for the end of a pause
 
     @property
-    def helps(self) -> bool:
-        """Whether a failover is worth ending lanes that live: it moves regions, and none is left for lack of room."""
-        return bool(self.steps) and self.unplaced == self.held
+    def relieved(self) -> set[str]:
+        """The datanodes whose living lanes a failover may end: it moves regions of theirs, and lacks room for none."""
+        return {step.from_node for step in self.steps} if self.unplaced == self.held else set()
 
 
 class Caller(Struct, frozen=True):

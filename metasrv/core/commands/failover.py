@@ -137,9 +137,7 @@ def plan_failover(
         if placed < group.count:
             reason = group.paused or _why_no_room(pool, drained)
             reasons[reason] = reasons.get(reason, 0) + group.count - placed
-            # A paused datanode keeps a lane that hangs, unless its regions fit into its other lanes.
-            if group.paused and not (group.source in lanes and pause_of(state, wall_ms, group.source.node_id)):
-                held += group.count - placed
+            held += group.count - placed if group.paused else 0
         budget -= placed
     placed = sum(_count(state, m) for m in moves)
     unplaced = sum(reasons.values())

@@ -37,7 +37,8 @@ class PauseRequest(Request, frozen=True):
             "node": set(state.nodes),
             "table": {table.title for table in state.tables.values()},
         }
-        if self.scope != "cluster" and name not in known.get(kind, ()):
+        is_plain = kind == "table" and state.table_named(name) is not None  # a name with a slash, without `public/`
+        if self.scope != "cluster" and name not in known.get(kind, ()) and not is_plain:
             there = listed(sorted(known[kind])) if kind in known else SCOPES
             raise BadInput("scope", f"{self.scope!r} does not exist; there is {there or 'none'}")
         if not 0 < self.for_ms <= PAUSE_MS_MAX:

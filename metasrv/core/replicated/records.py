@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from groundwork.core.ids import Count, Lane, Token
 from groundwork.core.orders import StayEnd
 from groundwork.core.routes import Phase
-from groundwork.core.table import DATABASE, Table
+from groundwork.core.table import Table, title_of
 
 LANES_MAX = 64
 
@@ -85,7 +85,7 @@ class TableRecord(Table, frozen=True, gc=False):
     @property
     def title(self) -> str:
         """What people call it: names may have dots in them."""
-        return self.name if self.database == DATABASE else f"{self.database}/{self.name}"
+        return title_of(self.database, self.name)
 
 
 class MigrationRecord(Struct, frozen=True, array_like=True, gc=False):

@@ -172,7 +172,7 @@ class ClusterState:
         """Lanes of lower ones are left alone for now; 0 where there are none such.
 
         A generation that began from an older state, or on an older object store, does not know what regions need of
-        the lanes before it. They need nothing there once each has flushed: then none has a stay in such a lane.
+        the lanes before it. They need nothing there once none of them has a stay in such a lane any more.
         """
         if self.generation <= 1:
             return 0

@@ -217,3 +217,26 @@ def test_a_datanode_that_refuses_its_share_is_asked_ever_more_rarely_and_gets_it
     late.refuses_moves = False
     world.run(BACKOFF_MS_MAX + 10_000)
     assert _left(world, "dn-2") >= 19
+
+
+@pytest.mark.parametrize("story", ["it starts again", "the other one stops"])
+def test_a_drain_does_not_wait_for_the_end_of_a_backoff_where_it_cannot_or_need_not(story: str) -> None:
+    """A datanode that stops has a minute to hand its regions over. One that has started again is another one."""
+    world = World(config=Config(settle_ms=1_000))
+    world.add("dn-1", "site-1/zone-a")
+    world.run(600)
+    world.create_table("cpu", 8)
+    late = world.add("dn-2", "site-2/zone-a")
+    late.refuses_moves = True
+    while sum(event.kind == "migration" for event in world.log) < 6:
+        world.run(500)
+    world.run(500)  # the sixth has failed, too: half a minute would pass until the next
+    late.refuses_moves = False
+    if story == "it starts again":
+        late.register()
+        world.run(600)
+    plan = world.plan(c.DrainRequest("dn-1"), node_id="" if story == "it starts again" else "dn-1")
+    assert plan.command is not None
+    world.propose(plan.command)
+    world.run(6_000)
+    assert _left(world, "dn-1") == 0

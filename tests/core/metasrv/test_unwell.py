@@ -60,24 +60,18 @@ def test_only_the_regions_of_a_paused_table_stay_behind() -> None:
 
 
 def test_it_is_not_ended_where_all_its_regions_are_paused() -> None:
-    """Nothing would move, and it still answers reads."""
+    """Nothing of it would move, and it still answers reads. That another one is failed over changes nothing."""
     world = _cluster()
+    state = world.machine.state
     for table in ("cpu", "mem"):
         _pause(world, f"table/{table}")
     world.agents["dn-1"].append_age_ms = 60_000
     world.run(2_000)
-    assert world.machine.state.nodes["dn-1"].status is NodeStatus.UP
-
-
-def test_a_paused_datanode_loses_a_lane_only_where_it_has_another_for_its_regions() -> None:
-    """That dn-2 could be failed over at the same time changes nothing."""
-    world = _cluster()
-    _pause(world, "node/dn-1")
-    state, lane = world.machine.state, lane_of(world, "dn-1")
-    other = state.open_lanes("dn-1")[1]
-    inventory, unwell = world.book.inventory(state, world.now_ms), [c.Ended("dn-2", world.agents["dn-2"].incarnation)]
-    assert c.plan_failover(state, inventory, unwell, [lane], wall_ms=world.wall).helps
-    assert not c.plan_failover(state, inventory, unwell, [lane, other], wall_ms=world.wall).helps
+    world.create_table("disk", 2)
+    world.run(300)
+    world.agents["dn-2"].running = False
+    world.run(5_000)
+    assert (state.nodes["dn-1"].status, state.nodes["dn-2"].status) == (NodeStatus.UP, NodeStatus.LOST)
 
 
 def test_p6_it_is_said_once_why_it_keeps_its_regions() -> None:

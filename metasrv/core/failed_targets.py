@@ -1,4 +1,4 @@
-"""Datanodes to which moves have failed get no further ones for a while, and that while doubles.
+"""Datanodes to which moves have failed get no further moves for some time. That time doubles with each failure.
 
 A datanode that refuses regions stays the emptiest one. Drains and rebalancing would otherwise choose it for ever.
 """

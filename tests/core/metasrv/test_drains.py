@@ -8,7 +8,7 @@ from metasrv.core import commands as c
 from metasrv.core.failed_targets import BACKOFF_MS_MAX
 from metasrv.core.procedures import running
 from metasrv.core.replicated.records import Config
-from tests.core.metasrv.world import World
+from tests.core.metasrv.world import Agent, World
 
 
 def _three_nodes(*tables: str, capacity: int = 1_000) -> World:
@@ -204,14 +204,20 @@ def test_a_drain_passes_over_a_datanode_that_refuses_regions() -> None:
     assert (_left(world, "dn-1"), _left(world, "dn-4")) == (0, 0)
 
 
-def test_a_datanode_that_refuses_its_share_is_asked_ever_more_rarely_and_gets_it_in_the_end() -> None:
-    """Thousands of cancelled moves a minute pushed all else out of the audit trail."""
+def _with_one_that_refuses(regions: int) -> tuple[World, Agent]:
+    """dn-1 has all regions. dn-2 has just come, and refuses its share."""
     world = World(config=Config(settle_ms=1_000))
     world.add("dn-1", "site-1/zone-a")
     world.run(600)
-    world.create_table("cpu", 40)
+    world.create_table("cpu", regions)
     late = world.add("dn-2", "site-2/zone-a")
     late.refuses_moves = True
+    return world, late
+
+
+def test_a_datanode_that_refuses_its_share_is_asked_ever_more_rarely_and_gets_it_in_the_end() -> None:
+    """Thousands of cancelled moves a minute pushed all else out of the audit trail."""
+    world, late = _with_one_that_refuses(40)
     world.run(2 * BACKOFF_MS_MAX)
     assert sum(event.kind == "migration" for event in world.log) <= 8
     late.refuses_moves = False
@@ -222,12 +228,7 @@ def test_a_datanode_that_refuses_its_share_is_asked_ever_more_rarely_and_gets_it
 @pytest.mark.parametrize("story", ["it starts again", "the other one stops"])
 def test_a_drain_does_not_wait_for_the_end_of_a_backoff_where_it_cannot_or_need_not(story: str) -> None:
     """A datanode that stops has a minute to hand its regions over. One that has started again is another one."""
-    world = World(config=Config(settle_ms=1_000))
-    world.add("dn-1", "site-1/zone-a")
-    world.run(600)
-    world.create_table("cpu", 8)
-    late = world.add("dn-2", "site-2/zone-a")
-    late.refuses_moves = True
+    world, late = _with_one_that_refuses(8)
     while sum(event.kind == "migration" for event in world.log) < 6:
         world.run(500)
     world.run(500)  # the sixth has failed, too: half a minute would pass until the next

@@ -200,6 +200,17 @@ groups:
             metactl doctor                        # what that costs now
             systemctl --failed                    # on its host
           runbook_url: http://localhost:8000/docs/alerts.html#processdown
+      - alert: NoBackupYet
+        expr: max(metasrv_regions{phase="serving"}) > 0 unless count(metasrv_backup_age_seconds{kind="backup"})
+        for: 2d
+        labels: {severity: warning}
+        annotations:
+          means: There have been tables for two days, and never a backup. A table that is dropped is gone for ever.
+          look: Whether backups are scheduled on some host, and what the last attempt said.
+          do: |-
+            metactl backup schedule nightly PLACE # on the host that is to take them
+            journalctl -u metasrv-backup -n 20
+          runbook_url: http://localhost:8000/docs/alerts.html#nobackupyet
       - alert: BackupTooOld
         expr: max(metasrv_backup_age_seconds{kind="backup"}) > 2 * 86400
         labels: {severity: warning}
@@ -244,6 +255,17 @@ groups:
             metactl backup show PLACE             # each of them, with the reason
             metactl explain REGION                # what may be done about it
           runbook_url: http://localhost:8000/docs/alerts.html#backupincomplete
+      - alert: NoProofYet
+        expr: count(metasrv_backup_age_seconds{kind="backup"}) unless count(metasrv_backup_age_seconds{kind="proof"})
+        for: 8d
+        labels: {severity: warning}
+        annotations:
+          means: There have been backups for a week, and none was ever opened and proven.
+          look: Whether proofs are scheduled on the host that takes backups, and what the last attempt said.
+          do: |-
+            metactl proof PLACE                   # proves the last backup now
+            metactl proof schedule                # how it stands
+          runbook_url: http://localhost:8000/docs/alerts.html#noproofyet
       - alert: ProofTooOld
         expr: max(metasrv_backup_age_seconds{kind=~"proof|sites"}) > 8 * 86400
         labels: {severity: warning}
@@ -301,7 +323,10 @@ groups:
             metactl stores                        # what each lacks; it should become less
           runbook_url: http://localhost:8000/docs/alerts.html#onecopyonly
       - alert: StoreDiskNearlyFull
-        expr: sitestore_free_bytes < 4 * 1024 * 1024 * 1024
+        # A witness keeps next to nothing while both other sites are there, so its disk may be small.
+        expr: >-
+          sitestore_free_bytes < sitestore_reserve_bytes
+          or (sitestore_free_bytes < 4 * 1024 * 1024 * 1024 unless (sitestore_witness == 1 and sitestore_sites_away == 0))
         for: 1m
         labels: {severity: critical}
         annotations:

@@ -21,6 +21,8 @@ class Metrics:
         )
         self.one_copy = gauge("sitestore_one_copy_objects", "Objects that may be on the disk of one site only")
         self.free = gauge("sitestore_free_bytes", "Room that is left on this site's disk")
+        self.reserve = gauge("sitestore_reserve_bytes", "Room that this site keeps free: with less it takes no files")
+        self.witness = gauge("sitestore_witness", "1 on the witness of a pair, else 0")
         self.away = gauge("sitestore_sites_away", "Other sites that do not answer this one")
 
     def refresh(self, status: pb.StatusReply, away: int, one_copy: int) -> None:
@@ -29,5 +31,7 @@ class Metrics:
         self.bytes.set(status.bytes)
         self.lacking.set(status.lacking)
         self.free.set(status.free_bytes)
+        self.reserve.set(status.reserve_bytes)
+        self.witness.set(status.witness)
         self.away.set(away)
         self.one_copy.set(one_copy)

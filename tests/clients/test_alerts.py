@@ -34,6 +34,8 @@ WRONG = {
     "CertificateEnds": ({"metasrv_certificate_end_timestamp_seconds": 0}, 1),
     "UsersNotRead": ({"frontend_users_stale": 1}, 2),
     "ProcessDown": ({'up{job="metasrv"}': 0}, 2),
+    "NoBackupYet": ({'metasrv_regions{phase="serving"}': 3}, 2 * DAY + 1),
+    "NoProofYet": ({'metasrv_backup_age_seconds{kind="backup"}': 3_600}, 8 * DAY + 1),
     "BackupTooOld": ({'metasrv_backup_age_seconds{kind="backup"}': 180_000}, 1),
     "BackupsStopped": ({'metasrv_backup_age_seconds{kind="backup"}': 12 * "9 0 " + "90"}, 30),
     "LogNotCopied": (
@@ -49,7 +51,12 @@ WRONG = {
     "StoreDiskNearlyFull": ({"sitestore_free_bytes": 1_000_000}, 2),
 }
 # A datanode whose death was witnessed stays `released` when it is failed over.
-ALSO_WRONG = {"DatanodeAway": ({'metasrv_nodes{status="released"}': 1}, 11)}
+ALSO_WRONG = {
+    "DatanodeAway": ({'metasrv_nodes{status="released"}': 1}, 11),
+    "StoreDiskNearlyFull": ({"sitestore_free_bytes": 9 << 30, "sitestore_reserve_bytes": 10 << 30}, 2),
+}
+SMALL_WITNESS = {"sitestore_free_bytes": 2 << 30, "sitestore_reserve_bytes": 1 << 30, "sitestore_witness": 1}
+NOTHING_WRONG = (SMALL_WITNESS | {"sitestore_sites_away": 0}, 2)
 CARRIED = {"ProcessDown": {"job": "metasrv"}}  # labels that an alert has from what is wrong
 
 
@@ -60,7 +67,7 @@ def test_each_alert_is_raised(tmp_path: Path) -> None:
     cases: dict[str, list[object]] = {"1m": [], "30m": []}  # by how often rules are computed: days of minutes take long
     causes = [(rule, WRONG[rule["alert"]]) for rule in every]
     causes += [(rule, ALSO_WRONG[rule["alert"]]) for rule in every if rule["alert"] in ALSO_WRONG]
-    for rule, (wrong, minutes) in causes:
+    for rule, (wrong, minutes) in [*causes, ({"alert": "none", "labels": {}, "annotations": {}}, NOTHING_WRONG)]:
         series = (WELL if wrong else {}) | wrong
         expected = {
             "exp_labels": rule["labels"] | CARRIED.get(rule["alert"], {}),

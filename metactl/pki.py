@@ -35,7 +35,7 @@ class Authority:
         """Raises BadInput where none can be read there."""
         self._folder = folder
         try:
-            self._certificate = _read(folder / f"{AUTHORITY}.pem")
+            trusted = x509.load_pem_x509_certificates((folder / f"{AUTHORITY}.pem").read_bytes())
             key = serialization.load_pem_private_key((folder / f"{AUTHORITY}.key").read_bytes(), None)
         except FileNotFoundError as error:
             raise BadInput(
@@ -47,7 +47,13 @@ class Authority:
         if not isinstance(key, ec.EllipticCurvePrivateKey):
             raise BadInput("--folder", f"the key of the authority in {folder} is not on an elliptic curve: sign by the "
                            "program that made it, or make another authority by `metactl pki authority`")  # fmt: skip
-        self._key = key
+        own = [one for one in trusted if one.public_key() == key.public_key()]
+        if not own:
+            raise BadInput(
+                "--folder", f"{AUTHORITY}.key in {folder} does not belong to {AUTHORITY}.pem there, so nobody would "
+                "accept what it signs: name the folder of the authority that the cluster has now"
+            )  # fmt: skip
+        self._key, self._certificate = key, own[0]
 
     @classmethod
     def begin(cls, folder: Path) -> "Authority":
@@ -99,13 +105,17 @@ class Authority:
         for name in names:
             self._said(name)
 
-    def renew(self, names: Iterable[str], days: int) -> list[TlsConfig]:
+    def renew(self, names: Iterable[str], days: int | None) -> list[TlsConfig]:
         """For each a new key, and a certificate that says what the old one says, in the place of both.
 
-        Raises BadInput, and has renewed none then.
+        Without `days` it is good for as long as the old one was. Raises BadInput, and has renewed none then.
         """
         said = {name: self._said(name) for name in names}
-        return [self._issue(name, what, days) for name, what in said.items()]
+        return [self._issue(name, what, days or self._days_of(name)) for name, what in said.items()]
+
+    def _days_of(self, name: str) -> int:
+        old = _read(self._folder / f"{name}.pem")
+        return max(1, round((old.not_valid_after_utc - old.not_valid_before_utc) / datetime.timedelta(days=1)))
 
     def _said(self, name: str) -> x509.SubjectAlternativeName:
         path = self._folder / f"{name}.pem"

@@ -19,7 +19,7 @@ _OF_STORES = "/sitestore.v1.Sites/"
 class Callers(CheckedCalls):
     """Stores may ask each other. Datanodes and metasrv may read and write, and frontends do so with the files of COPY.
 
-    Readers may look, and operators and administrators also move leadership.
+    Readers may look, as may metasrv for its dashboard. Operators and administrators may also move leadership.
     """
 
     def __init__(self, cluster_id: str, group_id: str, peers: Collection[str], access: Access) -> None:
@@ -28,7 +28,7 @@ class Callers(CheckedCalls):
         self._peers, self._nodes = frozenset(peers), frozenset(access.nodes)
         self._frontends = frozenset(access.frontends)
         self._operators = frozenset(access.operators + access.administrators)
-        self._readers = self._operators | frozenset(access.readers)
+        self._readers = self._operators | self._nodes | frozenset(access.readers)
 
     def check(self, method: str, request: Any, context: Any) -> None:
         """Raise PermissionDenied for who may not, ForeignCluster for a store or a client of another cluster."""

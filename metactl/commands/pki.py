@@ -13,16 +13,14 @@ from groundwork.runtime.host_audit import audited
 from metactl.access_token import VARIABLE
 from metactl.commands.operate import DURATION
 
-DAYS = 825
+DAYS, DAYS_RANGE = 825, click.IntRange(1, 36_500)
 TOKEN_DAYS_MAX = 90  # nobody can take one back
 HOSTS_FOLDER = "/etc/metasrv/tls"
 folder_option = click.option(
     "--folder", type=click.Path(file_okay=False, path_type=Path), default="tls", show_default=True,
     help="Where the authority and all that it signs are.",
 )  # fmt: skip
-days_option = click.option(
-    "--days", type=click.IntRange(1, 36_500), default=DAYS, show_default=True, help="How long it is good."
-)
+days_option = click.option("--days", type=DAYS_RANGE, default=DAYS, show_default=True, help="How long it is good.")
 
 
 @click.group()
@@ -111,9 +109,9 @@ def token(name: str, role: Role, folder: Path, for_ms: int) -> None:
 @pki.command()
 @click.argument("names", nargs=-1, metavar="[NAME]...")
 @folder_option
-@days_option
+@click.option("--days", type=DAYS_RANGE, help="How long it is good. [default: as long as the old one was]")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
-def renew(names: tuple[str, ...], folder: Path, days: int, yes: bool) -> None:
+def renew(names: tuple[str, ...], folder: Path, days: int | None, yes: bool) -> None:
     """Sign anew for each NAME, or for all: a new key and certificate in the place of the old ones."""
     from metactl.pki import Authority
 

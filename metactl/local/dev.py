@@ -30,6 +30,7 @@ from metactl.local.shared import check_log, cluster_in, needs_its_cluster
 from metasrv.core.cures import DEV_STATE_FILE
 
 DEFAULT = Path(".metasrv-dev")
+UP_LOG = "up.log"
 UP_DEADLINE_S = 90.0
 DOWN_DEADLINE_S = 20.0
 POLL_S = 0.1
@@ -56,11 +57,14 @@ class LocalCluster(msgspec.Struct, frozen=True):
     def runs(self) -> bool:
         """Whether that very supervisor process is alive (a pid may have been given to another since)."""
         try:
-            return (
-                self.supervisor_pid > 0 and psutil.Process(self.supervisor_pid).create_time() == self.supervisor_since
-            )
+            return self.supervisor_pid > 0 and _since_boot_s(self.supervisor_pid) == self.supervisor_since
         except psutil.Error:
             return False
+
+
+def _since_boot_s(pid: int) -> float:
+    """When a process began. As a time of day that would change whenever the clock is set."""
+    return round(psutil.Process(pid).create_time() - psutil.boot_time(), 2)
 
 
 def read_state(folder: Path) -> LocalCluster | None:
@@ -77,6 +81,16 @@ def read_state(folder: Path) -> LocalCluster | None:
     return state
 
 
+def _claim(folder: Path) -> LocalCluster | None:
+    """What was there before a start. Raises BadInput where that runs, or has files that --wipe must not get."""
+    before = read_state(folder)
+    if before is not None and before.runs:
+        raise BadInput("--dir", f"a cluster runs in {folder} already: metactl dev down --dir {folder} ends it")
+    if before is None and any(path.name not in (UP_LOG, f"{DEV_STATE_FILE}.new") for path in folder.iterdir()):
+        raise BadInput("--dir", f"{folder} has files of something else, which --wipe would delete: name a new folder")
+    return before
+
+
 def _write_state(folder: Path, state: LocalCluster) -> None:
     temporary = folder / f"{DEV_STATE_FILE}.new"
     temporary.write_bytes(msgspec.json.encode(state))
@@ -88,9 +102,7 @@ def _layout(
     kafka: KafkaConfig | None, etcd: EtcdConfig | None, standalone: Path | None,
 ) -> tuple[Layout, LocalCluster]:  # fmt: skip
     """The layout of before where its ports are free, else a new one for the same cluster. Raises BadInput."""
-    before = read_state(folder)
-    if before is not None and before.runs:
-        raise BadInput("--dir", f"a cluster runs in {folder} already: metactl dev status, metactl dev down")
+    before = _claim(folder)
     if before is not None and stores not in (None, before.stores):
         raise BadInput(
             "--layout", f"the data in {folder} is of --layout={before.stores}: leave it out, or name another --dir"
@@ -162,8 +174,7 @@ def run(folder: Path, timing: LocalTiming, console: Console, objects: ObjectStor
     ended = threading.Event()
     try:
         layout, state = _layout(folder, timing, ports, objects, stores, kafka, etcd, standalone)
-        since = psutil.Process().create_time()
-        state = msgspec.structs.replace(state, supervisor_pid=os.getpid(), supervisor_since=since)
+        state = msgspec.structs.replace(state, supervisor_pid=os.getpid(), supervisor_since=_since_boot_s(os.getpid()))
         with Cluster(layout) as cluster:
             _write_state(folder, state)
             console.print(f"starting {layout.said} in {folder}", markup=False)
@@ -211,7 +222,7 @@ def tell(layout: Layout, console: Console) -> None:
         *how_to_talk(first.http, first.listen, layout.of("metasrv")[-1].http),
         f"change: {me} migrate 1.0 --to dn-3 --dry-run; {me} drain dn-1 --dry-run",
         f"lose:   {me} dev stop site-1 --kill{where}; {me} explain dn-1; {me} dev start site-1{where}",
-        f"end:    {me} dev down",
+        f"end:    {me} dev down{where}",
         f"elsewhere: METASRV_ADDR={','.join(layout.metasrv_addresses)} {me} status",
         "",
     ]
@@ -242,11 +253,9 @@ def process_of(pid: int) -> psutil.Process:
 def detach(folder: Path, options: Sequence[str], console: Console) -> None:
     """Run `dev up` with these options as a process of its own, and return when its cluster is ready."""
     folder.mkdir(parents=True, exist_ok=True)
-    before = read_state(folder)
-    if before is not None and before.runs:
-        raise BadInput("--dir", f"a cluster runs in {folder} already: metactl dev status, metactl dev down")
+    _claim(folder)
     command = [sys.executable, "-m", "metactl.main", "dev", "up", "--dir", str(folder), *options]
-    log_path = folder / "up.log"
+    log_path = folder / UP_LOG
     with log_path.open("wb") as log:
         process = subprocess.Popen(
             command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
@@ -308,7 +317,10 @@ def down(folder: Path, wipe: bool, console: Console) -> None:
     Raises BadInput as `may_wipe` does: a standalone may have moved in since that was asked.
     """
     state = read_state(folder)
-    if state is not None and state.runs:
+    if state is None:
+        console.print(f"there is no cluster in {folder}: --dir names another folder", markup=False)
+        return
+    if state.runs:
         process = psutil.Process(state.supervisor_pid)
         process.terminate()
         try:

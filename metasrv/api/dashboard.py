@@ -84,17 +84,21 @@ class Summary:
         return msgspec.json.encode(seen)
 
     async def _ask_stores(self) -> dict[str, sitestore_pb2.StatusReply | None]:
-        """What each store of the sites says of itself. Under TLS it says that to operators only, and is not asked."""
+        """What each store of the sites says of itself. Nothing, where one of them says that to operators only."""
+        refused = False
 
         async def ask(address: str) -> sitestore_pb2.StatusReply | None:
+            nonlocal refused
             request = sitestore_pb2.StatusRequest()
             try:
                 return await OperatorsStub(self._stores.channel(address)).Status(request, timeout=PEER_TIMEOUT_S)
-            except grpc.aio.AioRpcError:
+            except grpc.aio.AioRpcError as error:
+                refused |= error.code() is grpc.StatusCode.PERMISSION_DENIED  # as a store of 0.5 does
                 return None  # not to answer is an answer here: the page says so
 
-        addresses = [] if self._tls else sorted(self._stores.addresses)
-        return dict(zip(addresses, await asyncio.gather(*map(ask, addresses)), strict=True))
+        addresses = sorted(self._stores.addresses)
+        replies = await asyncio.gather(*map(ask, addresses))
+        return {} if refused else dict(zip(addresses, replies, strict=True))
 
     def _look_at_certificates(self, status: admin_pb2.StatusReply) -> None:
         """Those of datanodes and stores, which do not say it themselves. Nobody waits for it: a later page has it."""

@@ -29,6 +29,7 @@ SENTENCE_CHARS_MAX = 600  # of an event, which may name a thousand columns
 FAILOVERS_MS = 15 * 60_000  # for how long one is shown among what happens now; and until who was lost is back
 DECISIVE = frozenset({"not_failed_over", "failover", "release", "suspect"})
 OF_FAILOVERS = DECISIVE | {"serving"}
+STORES_NOT_SEEN = "nothing to mend here, but the stores do not tell this page how they are"
 
 
 class SeenNode(Struct, frozen=True):
@@ -181,7 +182,7 @@ def overview(
         leader_id=status.leader_id,
         as_leader=as_leader,
         lease_ms=status.lease_ms,
-        well="" if found else well(status),
+        well="" if found else STORES_NOT_SEEN if status.stores and not stores else well(status),
         findings_all=len(found),
         findings=found[:FINDINGS_MAX],
         replicas=[

@@ -5,6 +5,7 @@ const STEPS_MAX = 20;
 const dialog = document.body.appendChild(h("dialog", { "aria-labelledby": "act" }));
 let turn = 0; // of those who opened the dialog: an answer for one who left it is not shown
 const region = (id) => `${Math.floor(id / 2 ** 32)}.${id % 2 ** 32}`;
+const lasting = (plan) => plan.summary.replace(/[\d,.]+ s\b/g, ""); // that seconds pass changes no plan
 
 function button(label, act) {
   const made = h("button", { type: "button" }, label);
@@ -40,18 +41,25 @@ export function carryOut({ label, name, given, asks }, ask) {
     });
     return made;
   };
-  const act = async () => {
+  let sent = false; // then it may be done already, and its plan is gone
+  const act = async (shown) => {
     dialog.querySelector(".choices button").textContent = "Close"; // it cannot be left undone any more
+    const now = sent ? shown : await send(true);
+    if (lasting(now) !== lasting(shown)) return offer(now, "The plan has changed meanwhile, and nothing was done.");
+    sent = true;
     const done = await send(false);
     if (stays()) show(label, [h("p", null, `${done.committed ? "Committed" : "Nothing to do"}: ${done.summary}`)], "Close");
   };
   const plan = async () => {
     for (const { name: field, value } of dialog.querySelectorAll("input")) given[field] = field === "region_ids" ? value.trim().split(/[\s,]+/) : value;
-    const found = await send(true);
+    offer(await send(true));
+  };
+  const offer = (found, warning) => {
     if (!stays()) return;
     const steps = found.steps.slice(0, STEPS_MAX).map((one) => h("li", null, `region ${region(one.region_id)}: ${one.from_node} → ${one.to_node}`));
     const more = found.steps.length - steps.length;
-    show(label, [h("p", { class: "plan" }, found.summary), h("ul", null, steps, more > 0 && h("li", null, `and ${more} more`))], "Leave it", step("Do it", act));
+    const content = [h("p", { class: "plan" }, found.summary), h("ul", null, steps, more > 0 && h("li", null, `and ${more} more`))];
+    show(label, warning ? [h("p", { role: "alert" }, warning), ...content] : content, "Leave it", step("Do it", () => act(found)));
   };
   const inputs = asks.map(([field, what, value]) => h("label", null, what, h("input", { name: field, value, autocomplete: "off" })));
   const first = step("Show the plan", plan);

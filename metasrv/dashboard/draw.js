@@ -68,7 +68,9 @@ export function unanswered(seen, forMs, why) {
     others.length > 0 && `Open this page at another replica: ${others.map((o) => `${o.node_id} (on ${o.address.replace(/:\d+$/, "")})`).join(", ")}.`);
 }
 
-export const overview = (seen) => [verdict(seen), now(seen), sites(seen), tables(seen), safety(seen), events(seen)];
+// A replica that has applied nothing, as the first one after a power cut, must not show an empty cluster.
+export const overview = (seen) => [verdict(seen), ...(seen.revision ? [now(seen), sites(seen), tables(seen), safety(seen), events(seen)]
+  : [h("p", { class: "banner" }, `${seen.replica_id} has no state yet: it waits for the other replicas, or for the object store.`)])];
 
 function verdict(seen) {
   const level = seen.findings[0]?.level ?? "well";

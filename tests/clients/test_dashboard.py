@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from groundwork.client.routes import RouteClient
+from groundwork.core.consensus import StateMachine
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.http import HttpServer
 from metactl.commands.dashboard_server import Dashboard
@@ -16,9 +18,10 @@ from metactl.local.cluster import Cluster
 from metactl.local.layout import LocalTiming, plan_layout, ports_needed
 from metasrv.core.replicated.state import ClusterState
 from tests.clients.browser import Browser, browser
-from tests.integration.metasrv.world import CPU, beating, datanode, solo
+from tests.integration.metasrv.world import CPU, beating, configs, datanode, replica, solo
 from tests.ports import free_ports
 from tests.services import ASKED_FOR
+from tests.sim.solo import SoloConsensus
 
 pytestmark = pytest.mark.skipif("chromium" not in ASKED_FOR, reason="make test-clients runs this, with chromium")
 PICTURE = Path(__file__).parents[2] / "docs" / "dashboard.webp"
@@ -193,6 +196,18 @@ def _reads(page: Browser, words: str) -> None:
 
 
 @asynccontextmanager
+async def _served(routes: RouteClient) -> AsyncIterator[str]:
+    """Where `metactl dashboard` listens."""
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    server = HttpServer(Dashboard(routes.calls, "somebody", "secret").app(), address)
+    await server.start()
+    try:
+        yield address
+    finally:
+        await server.stop()
+
+
+@asynccontextmanager
 async def _operators_page(folder: Path) -> AsyncIterator[tuple[str, ClusterState]]:
     """The address that `metactl dashboard` prints, for two datanodes and a table of one region, and the state."""
     async with (
@@ -205,13 +220,8 @@ async def _operators_page(folder: Path) -> AsyncIterator[tuple[str, ClusterState
         [region_id] = (await routes.create_table("cpu", CPU)).region_ids
         region = state.regions[region_id]
         await (one if region.lane.node_id == "dn-1" else two).serve(region_id, epoch=region.epoch)
-        address = f"127.0.0.1:{free_ports(1)[0]}"
-        server = HttpServer(Dashboard(routes.calls, "somebody", "secret").app(), address)
-        await server.start()
-        try:
+        async with _served(routes) as address:
             yield f"http://{address}/#key=secret", state
-        finally:
-            await server.stop()
 
 
 async def test_a_datanode_is_drained_by_clicks(tmp_path: Path) -> None:
@@ -260,6 +270,56 @@ async def test_what_was_sent_cannot_be_left_any_more(tmp_path: Path) -> None:
 
     async with _operators_page(tmp_path) as (address, _):
         await asyncio.to_thread(look, address)
+
+
+async def test_a_plan_that_has_changed_is_shown_again(tmp_path: Path) -> None:
+    """Somebody else drains the target while he reads. His click moved the region to a datanode that he never saw."""
+    loop = asyncio.get_running_loop()
+
+    def look(address: str) -> None:
+        with browser(tmp_path) as page:
+            page.open(f"http://{address}/#key=secret")
+            page.wait("!!document.querySelector('#sites')")
+            page.run("location.hash = '1.0'")
+            _choose(page, "Move it")
+            _reads(page, "dn-1 → dn-2")
+            drain = routes.calls.operate("drain", {"node_id": "dn-2"}, "somebody else", 20_000)
+            asyncio.run_coroutine_threadsafe(drain, loop).result()
+            _choose(page, "Do it")
+            _reads(page, "The plan has changed")
+            _reads(page, "dn-1 → dn-3")
+            assert not state.migrations
+            _choose(page, "Do it")
+            _reads(page, "Committed")
+
+    async with solo(tmp_path, lease_ms=60_000) as (service, routes), datanode(service.config.listen, "dn-1") as one:
+        at, state = service.config.listen, service.machine.state
+        [region_id] = (await routes.create_table("cpu", CPU)).region_ids
+        await one.serve(region_id, epoch=state.regions[region_id].epoch)
+        async with datanode(at, "dn-2") as two, datanode(at, "dn-3") as three, beating(one, two, three):
+            async with _served(routes) as address:
+                await asyncio.to_thread(look, address)
+            assert state.migrations[region_id].target.node_id == "dn-3"
+
+
+async def test_a_replica_without_state_shows_no_empty_cluster(tmp_path: Path) -> None:
+    """As the first one that is back after a power cut."""
+
+    def without_a_leader(machine: StateMachine, *_: object) -> SoloConsensus:
+        consensus = SoloConsensus(machine, config.node_id)
+        consensus.set_leader(True)  # it has had a term, so it does not take one at its start
+        consensus.set_leader(False)
+        return consensus
+
+    def look() -> None:
+        with browser(tmp_path) as page:
+            page.open(f"http://{config.http_listen}/")
+            page.wait("document.body?.innerText.includes('has no state yet')")
+            assert "no table" not in page.text()
+
+    config = configs(tmp_path, 3)[0]
+    async with replica(config, without_a_leader):
+        await asyncio.to_thread(look)
 
 
 async def test_from_a_table_to_its_region_and_what_is_done_there(tmp_path: Path) -> None:

@@ -99,9 +99,37 @@ def test_nothing_is_overwritten_but_by_renewal(tmp_path: Path) -> None:
     assert {path: path.read_bytes() for path in tmp_path.iterdir()} == before
     _pki(tmp_path, "renew", "--yes")
     _check(tmp_path, "dn-1", "dn-1", "s1.example.net")
-    left = _certificate(tmp_path, "dn-1").not_valid_after_utc - datetime.datetime.now(datetime.UTC)
-    assert left > datetime.timedelta(days=800)
     assert {path.name for path, was in before.items() if path.read_bytes() != was} == {"dn-1.key", "dn-1.pem"}
+
+
+def test_a_renewed_certificate_is_good_for_as_long_as_the_old_one_was(tmp_path: Path) -> None:
+    """None can be revoked, so one that was made short on purpose must stay so."""
+
+    def days_left(name: str) -> int:
+        left = _certificate(tmp_path, name).not_valid_after_utc - datetime.datetime.now(datetime.UTC)
+        return round(left / datetime.timedelta(days=1))
+
+    _pki(tmp_path, "authority")
+    _pki(tmp_path, "host", "s1.example.net", "dn-1")
+    _pki(tmp_path, "person", "on-call", "operator", "--days=90")
+    _pki(tmp_path, "renew", "--yes")
+    assert (days_left("dn-1"), days_left("on-call")) == (825, 90)
+    _pki(tmp_path, "renew", "on-call", "--days=200", "--yes")
+    assert days_left("on-call") == 200
+
+
+def test_nothing_is_signed_by_the_key_of_another_authority(tmp_path: Path) -> None:
+    """While the authority changes, its file has two certificates; afterwards it has the new one, beside the old key."""
+    old, new = tmp_path / "old", tmp_path / "new"
+    for folder in (old, new):
+        _pki(folder, "authority")
+    ours, theirs = ((folder / "authority.pem").read_bytes() for folder in (old, new))
+    (old / "authority.pem").write_bytes(theirs + ours)
+    _pki(old, "person", "on-call", "operator")
+    _certificate(old, "on-call").verify_directly_issued_by(x509.load_pem_x509_certificate(ours))
+    (old / "authority.pem").write_bytes(theirs)
+    with pytest.raises(BadInput, match=r"does not belong to authority\.pem"):
+        _pki(old, "renew", "--yes")
 
 
 def test_nobody_gets_a_name_that_another_certificate_has_as_its_host(tmp_path: Path) -> None:

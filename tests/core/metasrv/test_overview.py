@@ -103,6 +103,13 @@ def test_a_large_cluster_is_still_one_page() -> None:
     assert all(site.datanodes > len(site.nodes) > 0 for site in seen.sites)
 
 
+def test_it_does_not_vouch_for_stores_that_do_not_tell() -> None:
+    """Those of 0.5 tell only operators."""
+    status = StatusReply(leader_id="metasrv-1", stores=["s1", "s2", "s3"])
+    seen = overview(status, three_nodes().machine.state, Spread(), "metasrv-1", True, 0)
+    assert "the stores do not tell" in seen.well
+
+
 def test_a_witness_is_shown_as_one() -> None:
     """It counts all objects, and has hardly any."""
     stores = {"s1": None, "s2": sitestore_pb2.StatusReply(), "s3": sitestore_pb2.StatusReply(witness=True)}

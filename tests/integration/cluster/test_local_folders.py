@@ -8,6 +8,7 @@ from contextlib import closing
 from pathlib import Path
 
 import msgspec
+import psutil
 import pytest
 from rich.console import Console
 
@@ -19,7 +20,7 @@ from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import ObjectStoreConfig
 from groundwork.runtime.workers import ThreadWorkers
 from metactl.context import SavedContext
-from metactl.local.dev import LocalCluster, down, may_wipe
+from metactl.local.dev import LocalCluster, _since_boot_s, down, may_wipe
 from metactl.local.growing import settings_of
 from metactl.local.layout import LocalTiming
 from metactl.local.moving import SETTINGS, name_store
@@ -128,6 +129,26 @@ def test_a_folder_that_cannot_be_made_is_one_line(tmp_path: Path, arguments: tup
     assert done.returncode == 2
     assert done.stderr.startswith("error: /proc/data: ")
     assert "name another place" in done.stderr
+
+
+@pytest.mark.parametrize("how", [(), ("--detach",)])
+def test_no_cluster_begins_among_the_files_of_something_else(tmp_path: Path, how: tuple[str, ...]) -> None:
+    """`dev down --wipe` deleted them with it. And `dev down` does not say "down" of a folder without a cluster."""
+    (tmp_path / "here").mkdir()
+    (tmp_path / "here" / "notes.txt").touch()
+    refused = in_process(tmp_path, "dev", "up", *how, "--dir", "here")
+    assert (refused.returncode, "has files of something else" in refused.stderr) == (2, True)
+    assert "there is no cluster in" in in_process(tmp_path, "dev", "down", "--wipe", "--yes", "--dir", "here").stdout
+    assert [path.name for path in (tmp_path / "here").iterdir()] == ["notes.txt"]
+
+
+def test_a_cluster_still_runs_when_the_clock_is_set(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Linux then says another time of its boot. `dev down` ended nothing, and --wipe went on under its processes."""
+    state = LocalCluster(1, "c" * 32, [], LocalTiming(), os.getpid(), _since_boot_s(os.getpid()))
+    later = psutil.boot_time() + 3_600
+    monkeypatch.setattr("psutil._pslinux.boot_time", lambda: later)
+    assert state.runs
+    assert not msgspec.structs.replace(state, supervisor_since=state.supervisor_since - 1).runs
 
 
 def test_settings_are_written_all_or_none(tmp_path: Path) -> None:

@@ -165,6 +165,9 @@ async def test_a_log_that_is_kept_elsewhere_is_not_an_empty_one(bucket: Bucket) 
     [found] = [found async for found in logs.flushed([manifest])]
     assert found.bodies and not found.lacks
     await a.kill()
+    del bucket.objects[f"lanes/{a.lane}/{0:020d}"]
+    [found] = [found async for found in logs.flushed([manifest])]
+    assert "the first object of lane" in found.lacks
     for key in [key for key in bucket.objects if key.startswith("lanes/")]:
         del bucket.objects[key]
     [found] = [found async for found in logs.flushed([manifest])]

@@ -25,6 +25,7 @@ from tests.authority import Authority
 from tests.integration.metasrv.world import CLUSTER, CPU, beating, configs, datanode, eventually, replica, solo
 from tests.sim.clock import SimClock, run_sim
 from tests.sim.solo import SoloConsensus
+from tests.stores import Stores
 
 
 def _http(address: str) -> httpx.AsyncClient:
@@ -219,3 +220,27 @@ async def test_it_says_whose_certificate_ends_soon(tmp_path: Path) -> None:
 
         whose = ("metasrv-1", "dn-1", f"the store {at}")
         assert await eventually(told) == {f"the certificate of {name}" for name in whose}
+
+
+async def test_it_names_a_store_that_is_away_under_tls_too(tmp_path: Path) -> None:
+    """It asked no store then, and said that any one site may be lost while two of them were dead."""
+    authority = Authority(tmp_path)
+    stores = Stores(tmp_path, tls=authority.issue)
+    await stores.start()
+    objects = ObjectStoreConfig(sites=tuple(store.listen for store in stores.configs.values()))
+    config = msgspec.structs.replace(configs(tmp_path, 1)[0], tls=authority.issue("metasrv-1"), object_store=objects)
+    machine = Machine()
+    parts = Parts(config, SystemClock(), machine, SoloConsensus(machine), Metrics())
+    summary = Summary(parts, StatusFace(parts))
+
+    async def of_stores() -> list[str]:
+        seen = json.loads(await summary.make())
+        answering = [store["node_id"] for store in seen["stores"] if store["answers"]]
+        found = [one["what"] for one in seen["findings"] if one["what"].startswith("of the stores")]
+        return found if sorted(answering) == ["store-1", "store-3"] else []
+
+    await stores.stop("store-2")
+    [said] = await eventually(of_stores)
+    assert "may be lost" not in said.replace("no other site may be lost", "")
+    await parts.stores.close()
+    await stores.stop()

@@ -19,6 +19,7 @@ from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import ObjectsStub, Sites
 from groundwork.raft import RaftLimits
 from groundwork.raft.again import begin_again
 from groundwork.runtime.rpc import aio_channel
+from metactl.asking import Unreachable
 from metactl.stores import lead, statuses
 from metasrv.core.stores import told
 from tests.authority import Authority
@@ -363,7 +364,9 @@ async def test_certificates_say_who_may_ask_for_what(tmp_path: Path) -> None:
     await asyncio.to_thread(lead, addresses, operator, "store-3")
     await until(lambda: stores.running["store-1"].status().leader_id == "store-3", "store-3 leads")
     with pytest.raises(BadInput, match=r"access\.operators"):
-        await asyncio.to_thread(statuses, addresses, datanode)
+        await asyncio.to_thread(statuses, addresses, authority.issue("fe-1"))
+    with pytest.raises(Unreachable, match=r"access\.operators"):
+        await asyncio.to_thread(lead, addresses, datanode, "store-1")
     async with aio_channel(addresses[0], datanode) as channel:
         with pytest.raises(grpc.aio.AioRpcError, match="not that of a store"):
             await SitesStub(channel).Propose(

@@ -5,10 +5,10 @@ import asyncio
 import structlog
 from msgspec.structs import replace
 
-from groundwork.core.errors import BadInput, Damaged
+from groundwork.core.errors import BadInput, Damaged, StoreUnavailable
 from groundwork.core.ids import first_token, generation_of, region_text, table_of
 from groundwork.core.manifest import Manifest
-from groundwork.core.ports import ObjectStore
+from groundwork.core.ports import Clock, ObjectStore
 from groundwork.core.table import Table
 from groundwork.objects import generations
 from groundwork.objects.manifests import newest_manifest
@@ -23,6 +23,7 @@ from metasrv.core.machine import Machine
 
 log = structlog.get_logger()
 READS_AT_ONCE = 128
+ASK_AGAIN_MS = 500
 CHECK_TTL = (
     "Rows may expire by a former time to live: if one was raised, check it by SHOW CREATE DATABASE and "
     "SHOW CREATE TABLE while the datanodes are stopped."
@@ -51,6 +52,47 @@ def check_not_over(config: MetasrvConfig, begun: int) -> None:
             "and type that again. It finishes what was interrupted, and says what is left to do",
         )
     generations.check_not_over(begun, config.generation)
+
+
+class GenerationWatch:
+    """Ends a replica whose cluster went on without it: two that were given up would be a majority of their own.
+
+    It asks the object store at the start, and whenever the replica is elected: each time until there is an answer.
+    """
+
+    def __init__(self, config: MetasrvConfig, store: ObjectStore, clock: Clock) -> None:
+        self._config, self._store, self._clock = config, store, clock
+        self._in_doubt = asyncio.Event()
+        self._told = False
+
+    def doubt(self) -> None:
+        """Have it asked again."""
+        self._in_doubt.set()
+
+    async def look(self) -> None:
+        """Ask once. Raises BadInput, ForeignCluster, Damaged."""
+        self._in_doubt.clear()
+        try:
+            begun = await generations.newest(self._store, self._config.cluster_id)
+        except StoreUnavailable as error:
+            if not self._told:
+                log.warning("object_store_unavailable", reason=str(error), means="it is asked until it answers")
+            self._told = True
+            self.doubt()
+            return
+        self._told = False
+        if self._config.state != "store":  # there the log says who goes on
+            check_not_over(self._config, begun)
+
+    async def run(self) -> None:
+        """Returns never. Raises BadInput, ForeignCluster."""
+        while True:
+            await self._in_doubt.wait()
+            try:
+                await self.look()
+            except Damaged as error:  # else it would end one leader after the other
+                log.warning("generation_not_known", reason=str(error), means="no replica starts until that is mended")
+            await self._clock.sleep(ASK_AGAIN_MS)
 
 
 def next_generation(config: MetasrvConfig) -> int:

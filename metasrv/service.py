@@ -27,7 +27,7 @@ from groundwork.runtime.http import HttpListener
 from groundwork.runtime.pages import served_under
 from groundwork.runtime.rpc import listen
 from groundwork.runtime.shared_port import SharedServer, shared_server
-from metasrv.again import check_not_over, make_lost_changes
+from metasrv.again import GenerationWatch, make_lost_changes
 from metasrv.api.gauges import count_outcomes
 from metasrv.api.interceptor import Guard
 from metasrv.api.metrics import Metrics
@@ -72,6 +72,7 @@ class Service:
         self.metrics = Metrics()
         self.machine = Machine()
         self._store = store
+        self._generation = GenerationWatch(config, store, clock)
         check_says_role(config.tls, config.access)
         self._guard = Guard(
             config.cluster_id,
@@ -96,12 +97,7 @@ class Service:
 
     async def start(self) -> None:
         """Recover, listen, and begin. Raises BadInput, Damaged, ForeignCluster: one line for the operator each."""
-        try:
-            begun = await generations.newest(self._store, self.config.cluster_id)
-            if self.config.state != "store":  # there the log says who goes on
-                check_not_over(self.config, begun)
-        except StoreUnavailable as error:
-            log.warning("object_store_unavailable", reason=str(error), means="checked again before a bootstrap")
+        await self._generation.look()
         self._faces.add_to(self._server, self._guard)
         listen(self._server, self.config.listen, self.config.tls)
         self.machine.subscribe(self._applied)
@@ -117,6 +113,7 @@ class Service:
         self._tasks = [
             asyncio.create_task(self._run(), name="leader-loop"),
             asyncio.create_task(self._stay_awake(), name="awake"),
+            asyncio.create_task(self._generation.run(), name="generation"),
         ]
         log.info("started", listen=self.config.listen, http=self.config.http_listen, replicas=len(self.config.peers))
 
@@ -182,6 +179,8 @@ class Service:
     def _leadership_changed(self, leadership: Leadership) -> None:
         self.book.led_by(leadership.leader_id)
         log.info("leadership", term=leadership.term, leader_id=leadership.leader_id, mine=leadership.is_leader)
+        if leadership.is_leader and self.config.state == "replicas":
+            self._generation.doubt()
         self._poke.set()
 
     # ---------------------------------------------------------------- the loop

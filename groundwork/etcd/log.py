@@ -141,7 +141,6 @@ class Tenure:
     def __init__(self, etcd: Client, read: EtcdLog, term: int) -> None:
         self.term = term
         self._etcd, self._log = etcd, read
-        self._outdated = 0  # the revision of etcd at the snapshot before the next
 
     async def _do(self, *operations: pb.RequestOp) -> int:
         """All of these, while the term lasts. The revision of etcd then."""
@@ -190,21 +189,21 @@ class Tenure:
         async for piece in _pieces_of(slices):
             await self._do(put(f"{read.pieces(at)}{count:08x}", piece))
             count += 1
-        done = await self._do(
+        before = (await self._etcd.do(get(f"{read.prefix}snapshot"))).responses[0].response_range.kvs
+        await self._do(
             put(f"{read.prefix}snapshot", msgspec.msgpack.encode(Snapshot(VERSION, at, revision, count))),
             delete(read.record(0), read.record(at + 1)),
             delete(read.pieces(0), read.pieces(at)),
         )
         read.kept = kept
         log.info("metadata_snapshot", at=at, pieces=count)
-        await self._forget(done)
+        if before:
+            await self._forget(before[0].mod_revision)
 
-    async def _forget(self, done: int) -> None:
+    async def _forget(self, outdated: int) -> None:
         """Else etcd keeps all that was ever deleted. A replica that reads from the last snapshot is not disturbed."""
-        outdated, self._outdated = self._outdated, done
         try:
-            if outdated:
-                await self._etcd.forget(outdated)
+            await self._etcd.forget(outdated)
         except StoreUnavailable as error:
             log.info("etcd_history_not_compacted", reason=str(error), means="somebody else did it, or the next time")
 

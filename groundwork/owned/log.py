@@ -136,19 +136,22 @@ class OwnedLog:
 
         Raises ForeignCluster, BadInput, Damaged.
         """
+        await self._take(Kind.MARK)
+
+    async def _check_ours(self) -> None:
         held = await self._patiently(lambda: cluster_of(self._store, self._cluster_id))
         if held != self._cluster_id:
             raise ForeignCluster(
                 f"cluster_id: the object store belongs to cluster {held}, this is {self._cluster_id}: "
                 "correct cluster_id, or use an object store (or prefix) of its own"
             )
-        await self._take(Kind.MARK)
 
     async def end(self, replica_id: str, replicas: Collection[str]) -> None:
         """Bring the machine to where the log ends, and let nobody write there again: replicas go on from there.
 
         Not before all of them have come: else the owner would be out, and nobody in its place.
         """
+        await self._check_ours()
         await _come(self._store, self._clock, replica_id, replicas)
         told, missing = set[str](), set(replicas)
         while missing:
@@ -216,6 +219,7 @@ class OwnedLog:
         log.info("state_is_in_the_store", means="a standalone may start there", revision=revision)
 
     async def _take(self, kind: Kind) -> None:
+        await self._check_ours()
         while not await self._try_to_take(kind):
             log.info("metadata_read_again", reason="a newer snapshot has come while it was read")
 

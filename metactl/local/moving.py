@@ -12,6 +12,7 @@ import functools
 import os
 import re
 import time
+import tomllib
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Sequence
 from pathlib import Path
@@ -46,7 +47,8 @@ REST = 10  # while it waits, it copies for one part of its time in so many
 COMPARED_BYTES = 1 << 20
 LAST = ("cluster/", FIRST)  # without them nobody starts on a half of it
 OWN = (MOVING, COME, "probes/")  # of the new store: the mark, and what the programs that wait for it put there
-_SECTION = re.compile(r"\[object_store\]\n(?:[^\[\n][^\n]*\n)*")
+# From its name to its last setting, with the comments and empty lines between them.
+_SECTION = re.compile(r"^ *\[object_store\].*(?:(?:\n *(?:#.*)?$)*\n *[^\[#\s].*)*\n?", re.MULTILINE)
 Say = Callable[[str], None]
 
 
@@ -96,10 +98,23 @@ def _replace_section(file: Path, section: str) -> None:
         owner = os.fstat(old.fileno())
         with contextlib.suppress(PermissionError):  # then it stays with the owner of the folder, who has made it
             os.chown(written.fileno(), owner.st_uid, owner.st_gid)  # the account of the service goes on reading it
-        written.write(_SECTION.sub(lambda _: section, old.read()))
+        written.write(_with_section(file, old.read(), section))
         written.flush()
         Disk().sync(written.fileno())
     Disk().replace(new, file)
+
+
+def _with_section(file: Path, text: str, section: str) -> str:
+    """These settings with another store. Raises BadInput unless they then say just that: else rows go to the old."""
+    new = _SECTION.sub(lambda _: section, text)
+    with contextlib.suppress(tomllib.TOMLDecodeError):
+        before = tomllib.loads(text)
+        if tomllib.loads(new) == before | (tomllib.loads(section) if "object_store" in before else {}):
+            return new
+    raise BadInput(
+        str(file), "the data are moved, and it cannot say so: write its store as one section [object_store], and type "
+        "the same again"
+    )  # fmt: skip
 
 
 def _check_ended(log: OwnedLog) -> None:

@@ -20,12 +20,15 @@ from rich.console import Console
 
 import datanode_agent.config
 import metasrv.config
+from datanode_agent.logs import open_kafka
 from datanode_agent.service import Agent
 from groundwork.core.errors import BadInput
 from groundwork.core.words import counted
+from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import KafkaConfig, ObjectStoreConfig, load_config
 from groundwork.runtime.disk import Disk, make_folder
 from groundwork.runtime.process import Program, Serving, begin, run
+from groundwork.runtime.rpc import check_free
 from metactl.context import SavedContext, write_context
 from metactl.local.layout import Toml, how_to_talk, section_of, to_toml
 from metactl.local.moving import SETTINGS, move
@@ -128,6 +131,8 @@ def _run(
         raise BadInput("--log", f"{folder} has its settings already, and its log beside the objects: a backup that is"
                        " restored into a new standalone moves it")  # fmt: skip
     frontend = check_config(with_users(load_config(files[2], FrontendConfig), folder / "users", users))
+    if datanode.kafka is not None:  # whoever is refused only after he has taken over leaves nobody who serves
+        uvloop.run(open_kafka(datanode, datanode.kafka, SystemClock()))
 
     def greet() -> None:
         write_context(SavedContext(replica.cluster_id, [replica.listen], str(folder.resolve())))
@@ -136,6 +141,9 @@ def _run(
 
     def program() -> Program:
         metadata = Replica(replica)
+        doors = (frontend.http_listen, frontend.postgres_listen, frontend.flight_listen)
+        for address in filter(None, (replica.http_listen, datanode.listen, datanode.http_listen, *doors)):
+            check_free(address)
         agent = Agent(datanode, takeover=True)  # whoever has the metadata has all: the one before it has lost it
         return Standalone((metadata, agent, Serving(Frontend(frontend))), metadata.opening, say)
 

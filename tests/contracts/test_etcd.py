@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from groundwork.core.consensus import Leadership
-from groundwork.core.errors import BadInput, Damaged, Unknown
+from groundwork.core.errors import BadInput, Damaged, StoreUnavailable, Unknown
 from groundwork.etcd import EtcdConsensus
 from groundwork.etcd import log as logs
 from groundwork.etcd.client import REQUEST_S, Client, delete, get, put
@@ -154,6 +154,24 @@ async def test_a_replica_begins_with_a_snapshot(config: EtcdConfig, monkeypatch:
     assert second.ledger.commands == commands
     for replica in (first, second):
         await replica.node.stop()
+
+
+async def test_history_goes_also_where_no_leader_takes_two_snapshots(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Else etcd grows until its quota ends all changes."""
+    monkeypatch.setattr(logs, "RECORDS_MAX", 20)
+    with etcd_server(tmp_path) as address:
+        config = EtcdConfig((address,))
+        for term in range(6):
+            replica = Replica(config, "metasrv-1")
+            await replica.node.start()
+            for number in range(15):
+                await propose_somewhere([replica.node], b"%d.%d" % (term, number), REPEATED)
+            await replica.node.stop()
+        async with Client(config, address) as etcd:
+            with pytest.raises(StoreUnavailable, match="compacted"):
+                await etcd.do(get(config.prefix, revision=2))
 
 
 async def test_a_large_state_is_read_over_a_slow_link(config: EtcdConfig) -> None:

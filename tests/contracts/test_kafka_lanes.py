@@ -98,6 +98,25 @@ def test_a_writer_in_a_tight_loop_is_out(kafka: KafkaConfig, monkeypatch: pytest
     run_with_client(main())
 
 
+def test_a_lane_that_was_long_unused_takes_its_first_write(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Brokers end a transaction that takes long, and its writer with it. The first one has only the OPEN mark."""
+    monkeypatch.setattr("groundwork.lanes.kafka.brokers.TRANSACTION_MS", 5_000)
+    monkeypatch.setattr(writing, "COMMIT_MS", 200.0)
+
+    async def main(address: str) -> None:
+        log = log_of(KafkaConfig((address,), replication_factor=1, min_insync_replicas=1), secrets.token_hex(16))
+        writer = await log.open_writer(LANE, lambda *_: None)
+        writer.admit()
+        try:
+            await asyncio.sleep(8)  # the time is what is tried
+            assert await writer.append(b"row") > 0
+        finally:
+            await writer.close()
+
+    with kafka_broker(tmp_path, more="transaction.abort.timed.out.transaction.cleanup.interval.ms=500") as address:
+        run_with_client(main(address))
+
+
 async def test_a_topic_that_was_made_again_is_not_the_log(kafka: KafkaConfig) -> None:
     """P1: it has only the record that the writer sent next. Its end is 0, with which no region opens."""
     log = log_of(kafka, secrets.token_hex(16))

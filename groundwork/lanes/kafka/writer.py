@@ -94,7 +94,7 @@ class KafkaWriter:
         self._appends.durable(batch, position)
 
     async def _commit_now_and_then(self) -> None:
-        committed = 0
+        committed = -1  # the OPEN mark is in the first transaction, also where no record follows
         while True:
             await self._clock.sleep(COMMIT_MS)
             if self._records == committed:

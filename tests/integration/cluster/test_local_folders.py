@@ -12,6 +12,7 @@ import psutil
 import pytest
 from rich.console import Console
 
+from datanode_agent.config import load as load_datanode
 from groundwork.core.errors import BadInput
 from groundwork.objects import open_object_store
 from groundwork.owned import OwnedLog
@@ -191,6 +192,19 @@ def test_settings_never_belong_to_who_moved_them(tmp_path: Path, monkeypatch: py
     with pytest.raises(KeyboardInterrupt):
         name_store(files, ObjectStoreConfig(directory="/elsewhere"))
     assert [file.stat().st_ino for file in files] == before
+
+
+def test_p1_settings_that_somebody_has_edited_name_the_new_store_too(tmp_path: Path) -> None:
+    """P1: a comment behind the name of the section left the datanode on the old store, which was then deleted."""
+    write_settings(tmp_path, 4000)
+    files, new = [tmp_path / name for name in SETTINGS], ObjectStoreConfig(directory="/elsewhere")
+    as_written = files[1].read_text()
+    files[1].write_text(as_written.replace("[object_store]\n", "[object_store]  # for now\n\n# on this disk\n"))
+    name_store(files, new)
+    assert load_datanode(files[1]).object_store == new
+    files[1].write_text(as_written.replace("[object_store]", '["object_store"]'))
+    with pytest.raises(BadInput, match="write its store as one section"):
+        name_store(files, new)
 
 
 def test_settings_are_not_written_through_a_link(tmp_path: Path) -> None:

@@ -2,6 +2,7 @@
 
 import asyncio
 import shutil
+import socket
 from pathlib import Path
 from typing import Any
 
@@ -40,6 +41,19 @@ def test_p1_not_on_a_store_that_is_not_mounted(tmp_path: Path) -> None:
     done = metactl(tmp_path, "standalone", "--data", "data", timeout_s=20)
     assert (done.returncode, f"{store} has no metadata/log/" in done.stderr) == (2, True), done.stderr
     assert not (store / "metadata").exists()
+
+
+@pytest.mark.parametrize("lacks", ["its brokers", "a port"])
+def test_who_cannot_serve_does_not_take_over(tmp_path: Path, lacks: str) -> None:
+    """It ended the standalone that ran elsewhere, and then itself: nobody served."""
+    store = tmp_path / "shared"
+    kafka = KafkaConfig((f"127.0.0.1:{free_ports(1)[0]}",)) if lacks == "its brokers" else None
+    address, _ = prepared(tmp_path / "data", ObjectStoreConfig(directory=str(store)), kafka)
+    before = sorted(store.glob("metadata/log/*"))
+    with socket.create_server(("127.0.0.1", 0 if kafka else int(address.rpartition(":")[2]))):
+        done = metactl(tmp_path, "standalone", "--data", "data", timeout_s=60)
+    assert (done.returncode, ("kafka" if kafka else address) in done.stderr) == (2, True), done.stderr
+    assert before and sorted(store.glob("metadata/log/*")) == before
 
 
 def test_p1_not_in_a_copy_whose_settings_name_the_original(tmp_path: Path) -> None:

@@ -1,16 +1,20 @@
 """The cluster begins again from an older state, while clients and regions know a newer one."""
 
+import asyncio
 from pathlib import Path
 from typing import Any
 
 import grpc.aio
+import msgspec
 import pytest
 from msgspec.structs import replace
 
 from groundwork.core.consensus import StateMachine
+from groundwork.core.errors import BadInput
 from groundwork.core.ids import first_token
 from groundwork.core.manifest import Manifest, encode_manifest, manifest_key
 from groundwork.core.table import Column, ColumnRole
+from groundwork.objects import generations
 from metasrv.core import commands
 from metasrv.service import ConsensusFactory, Service
 from tests.integration.metasrv.world import CLUSTER, CPU, client, configs, datanode, eventually, replica
@@ -128,3 +132,33 @@ async def test_p1_a_database_keeps_a_time_to_live_that_was_raised(tmp_path: Path
             await routes.create_table("later", CPU)
         kept = {table.name: (table.ttl_ms, table.own_ttl) for table in service.machine.state.tables.values()}
     assert kept == dict.fromkeys(("knows", "unaware", "later"), (9_000, False))
+
+
+@pytest.mark.parametrize("when", ["the store answers", "it is elected"])
+async def test_p2_a_replica_that_was_given_up_ends(tmp_path: Path, when: str) -> None:
+    """P2: two of them, which had started while the store was away, made tables and took rows beside the cluster."""
+    config, markers = configs(tmp_path, 1)[0], tmp_path / "objects" / generations.PREFIX
+    async with replica(config) as service, client([config.listen]) as routes:
+        await routes.ready()
+        state, revision = list(service.machine.snapshot()), service.machine.state.revision
+
+    def as_it_was(machine: StateMachine, *_: Any) -> SoloConsensus:
+        machine.restore(state)
+        follower = SoloConsensus(machine, first_revision=revision + 1)
+        follower.set_leader(True)  # it has had a term, so it does not take one at its start
+        follower.set_leader(False)
+        return follower
+
+    markers.rename(tmp_path / "aside")
+    if when == "the store answers":
+        markers.symlink_to(markers)  # to list it fails
+    second = generations.Marker(generations.FORMAT, generations.VERSION, CLUSTER, 2, "metasrv-2")
+    (tmp_path / "aside" / Path(generations.key_of(2)).name).write_bytes(msgspec.json.encode(second))
+    async with replica(config, as_it_was) as service:
+        markers.unlink(missing_ok=True)
+        (tmp_path / "aside").rename(markers)
+        if when == "it is elected":
+            assert isinstance(service.consensus, SoloConsensus)
+            service.consensus.set_leader(True)
+        with pytest.raises(BadInput, match="2 has begun"):
+            await asyncio.wait_for(service.failed(), 20)

@@ -285,3 +285,17 @@ async def test_p1_no_cluster_begins_in_a_store_that_a_standalone_has_left(tmp_pa
         await mover.finish()
     with pytest.raises(BadInput, match="all of it is in another store"):
         await _start(configured(tmp_path, "metasrv-1", 1))
+
+
+def test_p1_nobody_of_another_cluster_ends_the_log(tmp_path: Path) -> None:
+    """P1: by a wrong cluster_id an import, or three replicas, were refused only then, and nobody could go on."""
+    export(tmp_path)
+    before = sorted(tmp_path.glob("objects/**/*"))
+    stranger = replace(configured(tmp_path, "metasrv-1", 2), cluster_id="f" * 32)
+    with pytest.raises(ForeignCluster, match="correct cluster_id"):
+        move_in(stranger)
+    with closing(ThreadWorkers("store", 1)) as workers, pytest.raises(ForeignCluster, match="correct cluster_id"):
+        store = open_object_store(stranger.object_store, workers)
+        log = OwnedLog(store, SystemClock(), Machine(), stranger.cluster_id, "a replica")
+        asyncio.run(log.end("metasrv-1", ["metasrv-1"]))
+    assert before and sorted(tmp_path.glob("objects/**/*")) == before

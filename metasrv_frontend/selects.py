@@ -22,7 +22,7 @@ from metasrv_frontend.core.postgres.catalog_sql import with_session
 from metasrv_frontend.core.postgres.settings import session_words
 from metasrv_frontend.core.pushdown import Planned, Read, Split, reads_of
 from metasrv_frontend.core.results import Code, NoSuchTable, QueryFailed, arrow_stream
-from metasrv_frontend.core.session import Session, TableName
+from metasrv_frontend.core.session import UTC, Session, TableName
 from metasrv_frontend.core.sql.aligned import Aligned
 from metasrv_frontend.core.sql.decimal_bounds import with_exact_numbers
 from metasrv_frontend.core.sql.finer_bounds import with_exact_bounds
@@ -30,6 +30,7 @@ from metasrv_frontend.core.sql.meanings import with_unique_names, with_usual_mea
 from metasrv_frontend.core.sql.spellings import with_engine_names
 from metasrv_frontend.core.sql.text import Statement, statements
 from metasrv_frontend.core.sql.whole_times import times_of, with_days, with_whole_times
+from metasrv_frontend.core.sql.zones import with_times_of_the_zone
 from metasrv_frontend.core.users import ANYBODY, User
 from metasrv_frontend.flow import Flow
 from metasrv_frontend.ingest import Ingest
@@ -362,7 +363,8 @@ def _check_same(table: Table, query: Query) -> None:
 def _with_exact_bounds(query: Query) -> Query:
     def exact(sql: str) -> str:
         sql = with_usual_meanings(sql, query.tables)
-        return with_exact_numbers(with_exact_bounds(sql, query.tables), query.tables)
+        sql = with_exact_numbers(with_exact_bounds(sql, query.tables), query.tables)
+        return sql if query.session.zone == UTC else with_times_of_the_zone(sql, query.tables)
 
     return replace(query, sql=exact(query.sql), views=tuple(view._replace(sql=exact(view.sql)) for view in query.views))
 

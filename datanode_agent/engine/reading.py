@@ -138,7 +138,7 @@ class Fetched:
                 self._opened = pq.ParquetFile(
                     self._file.opened(), metadata=self._footer, read_dictionary=tags, pre_buffer=False
                 )
-            columns = [name for name in wanted.columns if name in present]
+            columns = [name for name in wanted.columns if name in present] or [wanted.schema.time.name]
             table: Any = self._opened.read_row_groups(self._steps.popleft(), columns=columns, use_threads=False)
         except (pa.ArrowInvalid, OSError) as error:
             raise Damaged(f"{self._key} is not a readable SST: {error}") from error
@@ -256,6 +256,7 @@ def _runs(footer: pq.FileMetaData, wanted: Wanted) -> Iterator[_Run]:
     """Those that may have some of the rows, with the columns that are wanted of them."""
     places = {name: place for place, name in enumerate(footer.schema.names)}
     columns = sorted(places[name] for name in wanted.columns if name in places)
+    columns = columns or [places[wanted.schema.time.name]]  # it is older than those: its rows count all the same
     # Tags of these types are spelled out when they are read, and the file does not say how long that makes them.
     spelled = any(tag.type in ("binary", "json") and tag.name in wanted.columns for tag in wanted.schema.tags)
     run, room, fetch_bytes = _Run([], []), 0, wanted.step_bytes // FETCH_SHARE

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from metasrv_frontend.core.postgres.messages import BadMessage, Message, read_message
 
 MESSAGE_BYTES_MAX = 8 << 20  # a statement of 1 MiB, and its values
+MESSAGES_A_TURN = 64
 UNSENT_BYTES = 256 << 10  # from which a writer waits
 
 
@@ -48,7 +49,7 @@ class Stream:
         self._reader = reader
         self._writer = writer
         self._taken = 0
-        self._unsent = 0
+        self._unsent = self._messages = 0
         self.gone = protocol.gone  # done when the client has gone
         self.address = str((writer.get_extra_info("peername") or [""])[0])
         self.encrypted = False
@@ -63,7 +64,14 @@ class Stream:
         return await self._body(bytes_max)
 
     async def next(self, bytes_max: int = MESSAGE_BYTES_MAX) -> Message:
-        """The next message. Raises Left, BadMessage."""
+        """The next message. Raises Left, BadMessage.
+
+        A client may send thousands without reading. Then others get their turn, and its answers do not pile up.
+        """
+        self._messages += 1
+        if self._unsent >= UNSENT_BYTES or self._messages % MESSAGES_A_TURN == 0:
+            await self.pace()
+            await asyncio.sleep(0)
         return read_message(await self._exactly(1), await self._body(bytes_max))
 
     async def encrypt(self, context: ssl.SSLContext) -> None:

@@ -17,7 +17,10 @@ _NAMED = {
     "decimal": NUMERIC, "bool": BOOL, "boolean": BOOL, "date": DATE, "timestamp": TIMESTAMP,
     "timestamptz": TIMESTAMPTZ,
 }  # fmt: skip
-_COMPARING = frozenset({"=", "<", ">", "<=", ">=", "<>", "!=", "between", "in", "+", "-", "*", "/"})
+_RECKONING = frozenset({"+", "-", "*", "/"})
+_COMPARING = _RECKONING | {"=", "<", ">", "<=", ">=", "<>", "!=", "between", "in"}
+_WIDEST_FIRST = (FLOAT8, FLOAT4, NUMERIC, INT8, INT4, INT2)
+TERMS_MAX = 10  # on either side of a column
 
 
 def parameter_types(sql: str, count: int, columns: Mapping[str, int]) -> list[int]:
@@ -26,12 +29,12 @@ def parameter_types(sql: str, count: int, columns: Mapping[str, int]) -> list[in
     words = ["", *(word.strip('"') for word in words), "", "", ""]
     inserted = _inserted(words)
     found = [0] * count
-    subject = ""  # the column on the left of the last comparison
+    subject = 0  # the type of what is on the left of the last comparison
     for at, word in enumerate(words):
         if word in _COMPARING and words[at - 1] in columns:
-            subject = words[at - 1]
+            subject = _of_term(words, at - 1, columns)
         elif word in ("or", "where", "having", "select", ")"):
-            subject = ""
+            subject = 0
         place = int(word[1:]) if word[:1] == "$" and word[1:].isdecimal() and len(word) < 7 else 0
         if not 0 < place <= count or found[place - 1]:
             continue
@@ -42,10 +45,21 @@ def parameter_types(sql: str, count: int, columns: Mapping[str, int]) -> list[in
         elif at in inserted:
             found[place - 1] = columns.get(inserted[at], 0)
         elif words[at + 1] in _COMPARING and words[at + 2] in columns:
-            found[place - 1] = columns[words[at + 2]]
+            found[place - 1] = _of_term(words, at + 2, columns)
         else:
-            found[place - 1] = columns.get(subject, 0)
+            found[place - 1] = subject
     return [kind or TEXT for kind in found]
+
+
+def _of_term(words: list[str], at: int, columns: Mapping[str, int]) -> int:
+    """The type of the column at this place; of a number, the widest of those that it is reckoned with."""
+    kinds = [columns[words[at]]]
+    for step in (-2, 2):
+        for place in range(at + step, at + step * TERMS_MAX, step):
+            if not 0 < place < len(words) or words[place - step // 2] not in _RECKONING:
+                break
+            kinds.append(FLOAT8 if "." in words[place] and words[place][0].isdigit() else columns.get(words[place], 0))
+    return next(kind for kind in _WIDEST_FIRST if kind in kinds) if kinds[0] in _WIDEST_FIRST else kinds[0]
 
 
 def _inserted(words: list[str]) -> dict[int, str]:

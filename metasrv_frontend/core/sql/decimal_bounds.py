@@ -3,6 +3,8 @@
 The engine reads a number with a point as a float, and beside a decimal it makes a decimal of that float: of `8.2`,
 8.199999999999999. So the number is said as a decimal, where what it is compared with is one. Whether it is, the engine
 works out while it plans: what is left is a plain comparison.
+
+It also leaves out the cast of a decimal that is compared, though that drops digits. With a zero added it keeps it.
 """
 
 import re
@@ -13,18 +15,29 @@ from functools import partial
 from sqlglot import exp
 
 from groundwork.core.table import DECIMAL_DIGITS_MAX, Table, decimal_digits
-from metasrv_frontend.core.sql.finer_bounds import with_comparisons
+from metasrv_frontend.core.sql.finer_bounds import changed, comparisons, tree_of, with_comparisons
 
 _MAY_BE_FLOAT = re.compile(r"\d[.eE]|\.\d|\d{20}")
+_MAY_CAST = re.compile(r"::|cast", re.IGNORECASE)
 _NUMBER = re.compile(r"(?:\d++\.?\d*+|\.\d++)(?:[eE][+-]?\d\d?)?")
 
 
 def with_exact_numbers(sql: str, tables: Iterable[Table]) -> str:
     """The same query over these tables. It stays as it is where they have no decimals. Raises Unsupported."""
     names = {one.name.lower() for table in tables for one in table.schema.columns if decimal_digits(one.type)}
+    if names and _MAY_CAST.search(sql) and (tree := tree_of(sql)):
+        sides = (side for compared in comparisons(tree) for side in compared.iter_expressions())
+        ends = (side.meta["place"][1] for side in sides if "place" in side.meta and _is_cut(side.unnest(), names))
+        sql = changed(sql, [(end, end, " + 0 ") for end in ends])
     if not names or not _MAY_BE_FLOAT.search(sql):
         return sql
     return with_comparisons(sql, partial(_exact, sql, names))
+
+
+def _is_cut(side: exp.Expr, names: Set[str]) -> bool:
+    """Whether it may be a decimal that is cast to fewer digits."""
+    is_cast = isinstance(side, exp.Cast) and side.to.is_type("decimal", *exp.DataType.INTEGER_TYPES)
+    return is_cast and any(column.name.lower() in names for column in side.find_all(exp.Column))
 
 
 def _exact(sql: str, names: Set[str], compared: exp.Expr) -> tuple[int, int, str] | None:

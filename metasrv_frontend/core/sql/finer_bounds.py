@@ -84,10 +84,15 @@ def with_exact_bounds(sql: str, tables: Iterable[Table]) -> str:
 def with_comparisons(sql: str, anew: Callable[[exp.Expr], Change | None]) -> str:
     """The query with what `anew` says of each comparison: from where to where it is, and what stands there instead."""
     changes, size, tree = [], 0, tree_of(sql)
-    for start, stop, put in filter(None, map(anew, tree.find_all(*_FORMS, exp.Between, exp.In) if tree else ())):
+    for start, stop, put in filter(None, map(anew, comparisons(tree) if tree else ())):
         changes.append((start, stop, f"({put})"))
         _check_size(size := size + len(put))
     return changed(sql, changes)
+
+
+def comparisons(tree: exp.Expr) -> Iterable[exp.Expr]:
+    """All that it has, the outer ones first."""
+    return tree.find_all(*_FORMS, exp.Between, exp.In)
 
 
 def tree_of(sql: str) -> exp.Expr | None:

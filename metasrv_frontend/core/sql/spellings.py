@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Callable, Sequence
+from decimal import Decimal
 
 from sqlglot import Token, TokenType
 
@@ -15,6 +16,7 @@ from metasrv_frontend.core.sql.text import Statement
 MONDAY = "TIMESTAMP '2000-01-03'"
 _WIDTH_WORDS = 6  # INTERVAL '1 month' has two
 _NAMES = frozenset({TokenType.STRING, TokenType.IDENTIFIER})
+_FLOAT = re.compile(r"(?:\d*+\.\d*+|\d{19,}+|\d++(?=[eE]))(?:[eE][+-]?\d\d?)?")
 _ARRAY = re.compile(r'\{(?:(?:"(?:[^"\\]|\\.)*+"|[^",{}\\]++)(?:,(?!\})|(?=\})))*+\}', re.DOTALL)
 _ELEMENT = re.compile(r'"((?:[^"\\]|\\.)*+)"|([^",{}\\]++)', re.DOTALL)
 # The parts of a time as PostgreSQL's to_char names them, the longer ones first, and as the engine does.
@@ -47,6 +49,8 @@ def with_engine_names(statement: Statement) -> str:
             changes.append((word.end + 1, word.end + 1, " 1"))
         if word.text.lower() == "at" and _is_now_in_zone(words, place):  # else it is taken for that zone's time of day
             changes.append((word.start, word.start, " AT TIME ZONE 'UTC' "))
+        if word.token_type is TokenType.NUMBER and _FLOAT.fullmatch(word.text):
+            changes += _as_text(words, place)
         inside = brackets.get(place + 1)
         change = _CHANGES.get(word.text.lower()) if word.token_type not in _NAMES else None
         if change is not None and inside is not None and inside.end > 0:
@@ -62,6 +66,24 @@ def _is_now_in_zone(words: Sequence[Token], at: int) -> bool:
     """Whether this is the AT of `now() AT TIME ZONE`."""
     around = " ".join(word.text.lower() for word in words[max(0, at - 3) : at + 3])
     return around.endswith(("now ( ) at time zone", "current_timestamp at time zone"))
+
+
+def _as_text(words: Sequence[Token], at: int) -> list[Change]:
+    """A number that is cast to a decimal would be a float first. As text it keeps all its digits."""
+
+    def kinds(start: int, count: int) -> list[TokenType]:
+        return [word.token_type for word in words[max(0, start) : start + count]]
+
+    first = at - 1 if kinds(at - 2, 2) == [TokenType.L_PAREN, TokenType.DASH] else at
+    opened = kinds(first - 1, 1) == [TokenType.L_PAREN]
+    around = opened and kinds(at + 1, 1) == [TokenType.R_PAREN] and kinds(first - 2, 1) != [TokenType.VAR]  # no call
+    if first < at and not around and kinds(at + 1, 1) == [TokenType.DCOLON]:
+        first = at
+    behind = kinds(at + 1 + around, 2)
+    is_all = kinds(first - 1 - around, 1) == [TokenType.L_PAREN]
+    if behind == [TokenType.DCOLON, TokenType.DECIMAL] or (is_all and behind == [TokenType.ALIAS, TokenType.DECIMAL]):
+        return [(words[first].start, words[at].end + 1, f" '{'-' * (at - first)}{Decimal(words[at].text):f}'")]
+    return []
 
 
 def _brackets(words: Sequence[Token]) -> dict[int, _Bracket]:
@@ -113,7 +135,7 @@ def _by_time(words: Sequence[Token], place: int, inside: _Bracket) -> list[Chang
     if len(inside.commas) != 1:
         return []
     name, comma = words[place], words[inside.commas[0]]
-    return [(name.end + 1, name.end + 1, "_value"), (comma.start, comma.end + 1, " ORDER BY")]
+    return [(name.end + 1, name.end + 1, "_value"), (comma.start, comma.end + 1, " ORDER BY ")]
 
 
 def _from_unixtime(words: Sequence[Token], place: int, inside: _Bracket) -> list[Change]:

@@ -127,6 +127,7 @@ def test_a_date_fits_a_column_of_dates_and_one_of_times() -> None:
         ('SELECT * FROM t WHERE "n" IN ($1, $2) AND lower(tag) = $3', [20, 20, 25]),
         ("INSERT INTO t (tag, v) VALUES ($1, $2), ($3, $4)", [25, 701, 25, 701]),
         ("INSERT INTO t VALUES ($1)", [25]),
+        ("SELECT * FROM t WHERE v / n > $1 OR $2 < n * v OR n / 2.0 = $3 OR n + 1 > $4", [701, 701, 701, 20]),
     ],
 )
 def test_types_of_parameters(sql: str, types: list[int]) -> None:

@@ -1,6 +1,7 @@
 """Rows reach a client of PostgreSQL while their query runs, and all of them may be larger than a query may hold."""
 
 import asyncio
+import tracemalloc
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -123,3 +124,24 @@ async def test_rows_in_steps_are_held_for_the_client() -> None:
             async with client.transaction():
                 await (await client.cursor(WIDE.format(ROWS))).fetch(10)
         await client.close()
+
+
+async def test_answers_do_not_pile_up_for_a_client_that_does_not_read() -> None:
+    """Each of its messages has seven bytes, and an answer of 100 kB. They held the event loop, and filled the memory."""
+    async with connected() as (_, client, port):
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        hello = (3 << 16).to_bytes(4) + b"user\0ann\0\0"
+        writer.write((len(hello) + 4).to_bytes(4) + hello)
+        await kinds(reader)
+        made = said(b"P", b'\0SELECT 1 AS "%b"\0\0\0' % (b"x" * 100_000)) + said(b"B", bytes(8))
+        writer.write(made + said(b"D", b"P\0") + said(b"H", b""))
+        await reader.readexactly(100_000)
+        tracemalloc.start()
+        try:
+            writer.write(said(b"D", b"P\0") * 500)
+            for _ in range(10):  # it answered all of them meanwhile
+                await client.execute("SELECT 1")
+            assert tracemalloc.get_traced_memory()[1] < 25 << 20
+        finally:
+            tracemalloc.stop()
+            writer.transport.abort()

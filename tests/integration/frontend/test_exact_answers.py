@@ -1,0 +1,70 @@
+"""Answers that the engine alone would get wrong without a word, and by which a DELETE would take other rows."""
+
+from pathlib import Path
+
+from tests.integration.frontend.harness import cluster
+
+TABLE = "CREATE TABLE t (host STRING PRIMARY KEY, ts TIMESTAMP TIME INDEX, n BIGINT, day DATE, price DECIMAL(38, 18))"
+NEW_YORK = "SET time_zone = 'America/New_York'; "
+
+
+async def test_a_day_begins_at_midnight_of_the_session(tmp_path: Path) -> None:
+    """In New York, ten in the evening of May 31 is June 1 in UTC."""
+    async with cluster(tmp_path) as c:
+        await c.world.sql(f"{NEW_YORK}{TABLE}; INSERT INTO t (ts, day) VALUES ('2024-05-31 22:00:00', '2024-06-01')")
+        for condition in (
+            "ts < DATE '2024-06-01'", "day > ts", "ts < ts::date + 1", "date_trunc('day', ts) = ts::date",
+            "ts BETWEEN day - INTERVAL '1 day' AND make_date(2024, 6, 1)", "ts < (SELECT max(day) FROM t)",
+            "ts < DATE '9999-12-31'", "day = '2024-06-01'", "day - 1 IN (ts::date, current_date)",
+        ):  # fmt: skip
+            assert await c.world.rows(f"{NEW_YORK}SELECT count(*) FROM t WHERE {condition}") == [[1]], condition
+        delete = "DELETE FROM t WHERE ts >= DATE '2024-06-01'; SELECT count(*) FROM t"
+        assert await c.world.rows(NEW_YORK + delete) == [[1]]
+        assert await c.world.rows(delete) == [[0]]
+
+
+async def test_seconds_since_1970_are_the_same_in_every_zone(tmp_path: Path) -> None:
+    """Written or stored, whole or not. Text is a time of the session's."""
+    async with cluster(tmp_path) as c:
+        await c.world.sql(f"{NEW_YORK}{TABLE}; INSERT INTO t (ts, n) VALUES (to_timestamp(1717236000), 1717236000)")
+        assert await c.world.rows("SELECT ts FROM t") == [[1_717_236_000_000]]
+        for given in ("1717236000", "1717236000.0", "n", "n / 1.0", "'2024-06-01 06:00:00'", "ts"):
+            asked = f"{NEW_YORK}SELECT count(*) FROM t WHERE ts = to_timestamp({given})"
+            assert await c.world.rows(asked) == [[1]], given
+
+
+async def test_a_number_that_is_cast_to_a_decimal_keeps_its_digits(tmp_path: Path) -> None:
+    """So SQLAlchemy writes each value for such a column. By way of a float it was 1234567.889999999868600320."""
+    async with cluster(tmp_path) as c:
+        await c.world.sql(TABLE)
+        kind = "numeric(38, 18)"
+        for sign, value in (
+            ("", f"1234567.89::{kind}"), ("", f"CAST(1.23456789e6 AS {kind})"), ("-", f"(-1234567.89)::{kind}"),
+            ("-", f"-1234567.89::{kind}"), ("-", f"CAST((-1234567.89) AS {kind})"),
+            ("-", f"CAST(-1234567.89 AS {kind})"),
+        ):  # fmt: skip
+            found = await c.world.rows(f"INSERT INTO t (ts, price) VALUES (1, {value}); SELECT price FROM t")
+            assert found == [[f"{sign}1234567.890000000000000000"]], value
+        others = "SELECT abs(-1.5)::numeric(2, 1), CAST(3 - 1.5 AS numeric(2, 1)), CAST(-1.5 * 2 AS numeric(2, 1))"
+        assert await c.world.rows(others) == [["1.5", "1.5", "-3.0"]]
+
+
+async def test_a_decimal_is_compared_as_it_is_cast(tmp_path: Path) -> None:
+    """The engine left the cast out."""
+    async with cluster(tmp_path) as c:
+        await c.world.sql(f"{TABLE}; INSERT INTO t (ts, price) VALUES (1, 8.2)")
+        for condition in ("price::int = 8", "NOT CAST(price AS decimal(10, 0)) > 8", "price::bigint IN (7, 8)"):
+            assert await c.world.rows(f"SELECT count(*) FROM t WHERE {condition}") == [[1]], condition
+
+
+async def test_the_last_value_by_a_tag_that_older_files_lack(tmp_path: Path) -> None:
+    """Their rows are a group of their own. The question failed until those files were merged."""
+    async with cluster(tmp_path) as c:
+        for statement in (
+            TABLE, "INSERT INTO t (host, ts, n) VALUES ('a', 1, 1)", "ADMIN flush_table('t')",
+            "ALTER TABLE t ADD COLUMN site STRING PRIMARY KEY",
+            "INSERT INTO t (host, site, ts, n) VALUES ('a', 'x', 86400000, 2)",
+        ):  # fmt: skip
+            assert (await c.world.sql(statement)).status_code == 200
+        found = await c.world.rows("SELECT site, last(n,ts) FROM t GROUP BY site ORDER BY site")
+        assert found == [["x", 2], [None, 1]]

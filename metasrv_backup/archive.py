@@ -37,6 +37,7 @@ from metasrv_backup.patience import PatientStore
 from metasrv_backup.shelf import Shelf
 from metasrv_backup.traffic import Traffic, together
 
+READ_BYTES_MAX = 128 << 20  # of the copied log, that a restore holds
 PIECE_BYTES = 8 << 20
 VERSIONS_MAX = 16  # of a manifest, in which a move is looked for
 
@@ -245,6 +246,7 @@ class KeptLog:
         self._shelf, self._to_ms = shelf, to_ms
         self._moves: dict[int, list[Move]] | None = None
         self._seen: dict[Lane, list[Piece]] = {}
+        self._read, self._read_bytes = dict[str, bytes](), 0  # pieces by their keys: each table asks for the same
 
     async def behind(self, record: Record, manifests: Iterable[Manifest]) -> list[Manifest]:
         """Those of a backup that go on behind it, each with the stays that come back."""
@@ -345,7 +347,12 @@ class KeptLog:
 
     async def _commits(self, piece: Piece) -> list[LaneObject]:
         """Up to the first that is not whole."""
-        (raw,) = await self._shelf.store.get_many([piece.key])
+        raw = self._read.get(piece.key)
+        if raw is None:
+            (raw,) = await self._shelf.store.get_many([piece.key])
+            if raw and piece.key not in self._read and self._read_bytes + len(raw) <= READ_BYTES_MAX:
+                self._read[piece.key] = raw
+                self._read_bytes += len(raw)
         return [found for found in decode_segment(raw or b"", piece.lane, piece.start) if found is not None]
 
     async def _pieces(self, lane: Lane) -> list[Piece]:

@@ -39,7 +39,7 @@ class Following:
         await together((self._backups(rule, every_ms), self._log(), self._notes(), self._notes_beside()))
 
     async def _backups(self, rule: Rule, every_ms: float) -> None:
-        first, thin_ms = True, self._clock.now_ms()
+        first, thin_ms, before_ms = True, self._clock.now_ms(), 0.0
         while True:
             began_ms, known = self._clock.now_ms(), Placement.of(self._cluster)
             taking = self._begin(first)
@@ -54,12 +54,16 @@ class Following:
                 if first or isinstance(error, BadInput):
                     raise
                 self._told(f"this backup failed, and the next one comes: {error}")
+            # Where rounds take long, it rests as long as they take: else the nightly backup would never come first.
+            took_ms = self._clock.now_ms() - began_ms
+            until_ms, before_ms = began_ms + max(every_ms, took_ms + min(took_ms, before_ms)), took_ms
             if self._clock.now_ms() >= thin_ms:  # also where it failed: it may be the room that is missing
                 await self._thin(rule)
                 thin_ms = self._clock.now_ms() + THIN_MS
-            await self._rest(began_ms, began_ms + every_ms, known)
+            await self._rest(began_ms, until_ms, known)
 
     async def _thin(self, rule: Rule) -> None:
+        self._shelf.forget()
         try:
             records, now_ms = await self._shelf.records(), self._clock.wall_ms()
             numbers = staying(records, rule, now_ms)

@@ -4,15 +4,22 @@ First a list says which ones stay, then it is looked which files these need, and
 is interrupted in between leaves what nobody needs: the next time it goes.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 
 from metasrv_backup.core.behind import LOG, piece_of
 from metasrv_backup.core.documents import CONTENTS, COPIED, MOVES, RECORDS, Record, number_of
-from metasrv_backup.core.keeping import believed, unneeded
+from metasrv_backup.core.keeping import HOUR_MS, Needs, before_last_hour, believed
 from metasrv_backup.shelf import Shelf
 
 KEYS_AT_ONCE = 1_000
-LOG_KEPT_MS = 3_600_000  # as long as every backup of `follow` stays
+
+
+async def needs_of(shelf: Shelf, records: Iterable[Record]) -> Needs:
+    """Raises Damaged where one of them cannot be read."""
+    needs = Needs()
+    for record in records:
+        needs.add(record.contents, await shelf.contents(record))
+    return needs
 
 
 async def prune(shelf: Shelf, going: Collection[Record], now_ms: int) -> int:
@@ -20,17 +27,18 @@ async def prune(shelf: Shelf, going: Collection[Record], now_ms: int) -> int:
     lists = await shelf.give_up({record.number for record in going})
     remaining = await shelf.records()
     newest = remaining[-1].number
-    needed = {record.contents: await shelf.contents(record) for record in remaining}
-    files = unneeded(await shelf.files(), needed.values(), newest)
-    names = {*needed, *(contents.base for contents in needed.values())}
+    needs = await needs_of(shelf, remaining)
+    files = needs.unneeded(await shelf.files(), newest)
     contents = [
         key for key in await shelf.keys(CONTENTS)
-        if key.removeprefix(CONTENTS) not in names and number_of(key) <= newest
+        if key.removeprefix(CONTENTS) not in needs.contents and number_of(key) <= newest
     ]  # fmt: skip
     numbers = {record.number for record in remaining}
     records = [key for key in await shelf.keys(RECORDS) if number_of(key) not in numbers and number_of(key) <= newest]
     timed = believed(remaining, now_ms)
-    since_ms = timed[-1].began_ms - LOG_KEPT_MS if timed else 0
+    since_ms = timed[-1].began_ms - HOUR_MS if timed else 0
+    if timed and (first := before_last_hour(timed)):
+        since_ms = first.began_ms
     log = [key for key in await shelf.keys(LOG) if piece_of(key).copied_ms < since_ms]
     moves = [key for key in await shelf.keys(MOVES) if number_of(key) < since_ms]
     notes = [key for key in await shelf.keys(COPIED) if number_of(key) < since_ms]

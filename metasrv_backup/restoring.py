@@ -30,6 +30,8 @@ from metasrv_backup.trial import TRIALS
 
 MARKS = "restores/"
 TABLES_AT_ONCE = 8
+NAMES_MAX = 20
+MAKE_WAY = "stop whoever writes there, rename or drop what he has made, and type the same again: it goes on"
 
 
 class Restored(NamedTuple):
@@ -74,7 +76,9 @@ class Restoring:
                 " again, or drop what came back of it. Where backups are still taken, give a number or --to",
             )
         others = sorted(title(table) for table_id, table in catalog.tables.items() if table_id not in own)
-        if whole and others:
+        lacking = {title(one.table) for one in wanted} - set(map(title, catalog.tables.values()))
+        unfinished = bool(own and (lacking or own - catalog.tables.keys()))  # else it ended while its marks went
+        if whole and others and not unfinished:
             raise Refused(
                 "not_empty",
                 f"the cluster has tables already ({len(others):,}, such as {others[0]}), and a whole backup is restored"
@@ -90,7 +94,8 @@ class Restoring:
         coming = {(database.name, view.name) for database in databases for view in database.views}
         taken += (f"table {title(one)}" for one in catalog.tables.values() if (one.database, one.name) in coming)
         if taken:
-            raise Refused("exists", f"there is a {taken[0]} already: have it come back under another name, by --as")
+            then = MAKE_WAY if unfinished else "have it come back under another name, by --as"
+            raise Refused("exists", f"there is a {taken[0]} already: {then}")
         return bool(own)
 
     async def run(self, wanted: Sequence[Return], databases: Sequence[Database]) -> None:
@@ -108,6 +113,7 @@ class Restoring:
                 await self._cluster.add_database(database)
                 ttls[database.name] = database.ttl_ms
         waiting, damaged = (one.under(ttls.get(one.table.database, 0)) for one in wanted), list[str]()
+        taken = list[str]()
 
         async def work() -> None:
             for one in waiting:
@@ -115,6 +121,10 @@ class Restoring:
                     await self._table(one, self._mark(one))
                 except Damaged as error:
                     damaged.append(f"{title(one.table)}: {error}")
+                except Refused as error:
+                    if error.kind != "exists":
+                        raise
+                    taken.append(title(one.table))
                 self._progress = self._progress._replace(tables=self._progress.tables + 1)
                 self._told(self._progress)
 
@@ -125,6 +135,12 @@ class Restoring:
                 f"the restore of backup {self._record.number} is not finished: {error}. The tables that are back are"
                 " whole, and the others are not there yet. Mend that, and type the same again: it goes on"
             ) from error
+        if taken:
+            raise Refused(
+                "exists",
+                f"{len(taken):,} of {len(wanted):,} tables are not back, since somebody made tables of their names"
+                f" meanwhile ({', '.join(sorted(taken)[:NAMES_MAX])}): {MAKE_WAY}",
+            )
         for database in databases:
             for view in database.views:
                 await self._cluster.add_view(database.name, view)

@@ -33,6 +33,7 @@ from metasrv_backup.patience import PatientStore
 AT_ONCE = 100
 # Several, since another writer may take the room of one before a list does.
 SPARES, SPARE_BYTES = tuple(f"{SPARE}{n}" for n in range(4)), 256 << 10
+_NOTHING = ("", Contents((), (), ()))
 _OURS = re.compile(
     rf"{FILES}.+\.\d{{10}}\.[0-9a-f]{{64}}|{RECORDS}\d{{10}}|({CONTENTS}|{STAYING}|{MOVES})\d+-[0-9a-f]+"
     rf"|{LOG}[^/]+/[0-9a-f]+/\d+/\d+-\d+-\d+-\d+|{COPIED}\d+-\d+"
@@ -46,7 +47,11 @@ class Shelf:
         """`name` is for people."""
         self.store, self.name = store, name
         self._spares = SPARES if on_a_disk else ()
-        self._last = self._base = ("", Contents((), (), ()))  # contents that were read or written last, by name
+        self._last = self._base = _NOTHING  # contents that were read or written last, by name
+
+    def forget(self) -> None:
+        """Read all contents anew: nothing must be built for ever on what is whole in memory only."""
+        self._last = self._base = _NOTHING
 
     async def keys(self, prefix: str) -> list[str]:
         """Sorted, and without what others have put there, as programs do on a share: that is left alone."""

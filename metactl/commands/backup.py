@@ -296,6 +296,7 @@ def verify(ctx: click.Context, place: str, number: int | None, endpoint: str, ra
         )  # fmt: skip
         line.end()
         if found:
+            await shelf.record(record.number)  # raises where it was pruned meanwhile, which is no damage
             lost = "; ".join(f"{name}: {', '.join(files)}" for name, files in found.items())
             raise Damaged(
                 f"backup {record.number} cannot bring back {len(found)} of {record.tables} tables: {lost}."
@@ -324,9 +325,8 @@ def prune(ctx: click.Context, place: str, last: int, days: int, weeks: int, mont
     """Give up old backups by a rule, with the files that no other one needs."""
 
     async def work(world: "World") -> None:
-        from metasrv_backup.core.documents import Contents
-        from metasrv_backup.core.keeping import Rule, freed, staying
-        from metasrv_backup.pruning import prune
+        from metasrv_backup.core.keeping import Needs, Rule, staying
+        from metasrv_backup.pruning import needs_of, prune
 
         shelf = await world.shelf(place, endpoint, changes=not dry_run)
         records = await shelf.records()
@@ -334,17 +334,17 @@ def prune(ctx: click.Context, place: str, last: int, days: int, weeks: int, mont
             raise BadInput("backup", f"there is none in {place}")
         numbers = staying(records, Rule(last, days, weeks, months, recent), world.clock.wall_ms())
         going = [record for record in records if record.number not in numbers]
-        gone = list[Contents]()
+        gone = Needs()
         for record in going:
             try:
-                gone.append(await shelf.contents(record))
+                gone.add(record.contents, await shelf.contents(record))
             except Damaged:
                 click.echo(f"backup {record.number} cannot be read: it can go all the same", err=True)
-        size = freed(gone, [await shelf.contents(record) for record in records if record.number in numbers])
+        size = gone.beyond(await needs_of(shelf, (record for record in records if record.number in numbers)))
         said = ", ".join(str(record.number) for record in going) or "none"
         plan = f"backups that go: {said}; {len(numbers)} stay; {render.bytes_text(size)} become free"
         click.echo(f"plan: {plan}")
-        click.echo("also to go: files that no backup needs, and log copied over an hour before the last backup")
+        click.echo("also to go: files that no backup needs, and log that no moment of the last hour needs")
         if not dry_run:
             confirm(yes)
             with audited(plan):

@@ -1,13 +1,12 @@
 """Which backups stay, and which files may go with the others."""
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
-from itertools import chain
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from metasrv_backup.core.documents import Contents, File, Record, file_of
+from metasrv_backup.core.documents import Contents, File, KeptRegion, Record, file_of
 
 HOUR_MS = 3_600_000
 
@@ -16,6 +15,7 @@ class Rule(NamedTuple):
     """How many stay: the last ones, and of so many days, weeks and months that have any the last one each (UTC).
 
     `recent`: and all of the hour before the newest one, and the last one of each hour of the day before it.
+    So do the one on which that hour builds, and the one that a proof would open.
     """
 
     last: int
@@ -65,30 +65,44 @@ def _by_time(records: Sequence[Record], rule: Rule) -> set[int]:
         day = [record for record in records if newest_ms - record.began_ms < 24 * HOUR_MS]
         found.update({record.began_ms // HOUR_MS: record.number for record in day}.values())
         found.update(record.number for record in day if newest_ms - record.began_ms < HOUR_MS)
+        found.update(record.number for record in (before_last_hour(records), to_prove(records)) if record)
     return found
 
 
-def unneeded(keys: Iterable[str], remaining: Iterable[Contents], newest: int) -> list[str]:
-    """The files that no remaining backup names, and that no later one can: it names those of the one before it.
+def before_last_hour(records: Sequence[Record]) -> Record | None:
+    """The last one that was complete an hour before the newest began: the first moments of that hour build on it.
 
-    What was copied for a backup above the newest is that of one which is being taken.
+    None that is more than a day older, so that the log behind it has a limit.
     """
-    named = _named(remaining)
-    return [key for key in keys if key not in named and file_of(key).copy.backup <= newest]
+    newest_ms = records[-1].began_ms
+    return next((one for one in reversed(records) if HOUR_MS <= newest_ms - one.complete_ms <= 24 * HOUR_MS), None)
 
 
-def _named(all_of: Iterable[Contents]) -> set[str]:
-    """The keys of their files. Neighbours share most of their regions: each is looked at once."""
-    regions = {id(region): region for region in chain.from_iterable(contents.regions for contents in all_of)}
-    return {File(*pair).key for region in regions.values() for pair in region.files()}
+class Needs:
+    """What some backups need. They are looked at one after the other: together they may not fit into memory."""
 
+    def __init__(self) -> None:
+        self.files = dict[str, int]()  # their bytes, by their keys
+        self.contents = set[str]()
+        self._last = dict[int, KeptRegion]()
 
-def freed(going: Iterable[Contents], remaining: Collection[Contents]) -> int:
-    """The bytes of the files that only the first ones name."""
-    named = _named(remaining)
-    sizes = {
-        File(*pair).key: sst.bytes
-        for contents in going for region in contents.regions
-        for pair, sst in zip(region.files(), region.manifest.ssts, strict=True)
-    }  # fmt: skip
-    return sum(size for key, size in sizes.items() if key not in named)
+    def add(self, name: str, contents: Contents) -> None:
+        """Neighbours share most of their regions: each is looked at once."""
+        self.contents.update((name, contents.base))
+        for region in contents.regions:
+            if self._last.get(region.manifest.region) is not region:
+                keys = (File(*pair).key for pair in region.files())
+                self.files.update(zip(keys, (sst.bytes for sst in region.manifest.ssts), strict=True))
+        self._last = {region.manifest.region: region for region in contents.regions}
+
+    def unneeded(self, keys: Iterable[str], newest: int) -> list[str]:
+        """The files that none of them names, and that no later one can: it names those of the one before it.
+
+        What was copied for a backup above the newest is that of one which is being taken.
+        """
+        named = self.files
+        return [key for key in keys if key not in named and file_of(key).copy.backup <= newest]
+
+    def beyond(self, others: "Needs") -> int:
+        """The bytes of the files that the others do not need."""
+        return sum(size for key, size in self.files.items() if key not in others.files)

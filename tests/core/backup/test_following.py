@@ -21,7 +21,7 @@ from tests.sim.objects import Gate
 from tests.sim.workers import InlineWorkers
 
 EVERY_MS = 600_000
-FILES_MAX = 7
+FILES_MAX = 8
 
 
 def test_a_round_costs_what_changed() -> None:
@@ -82,6 +82,7 @@ def test_a_new_owner_is_not_waited_for() -> None:
         assert len(told) == 2
         assert len([key for key in world.backups.objects if key.startswith(MOVES)]) == 1
         work.cancel()
+        await world.take()  # the last hour will build on this one
         await asyncio.sleep(4_000)
         now_ms = world.clock.wall_ms()
         await asyncio.sleep(1)

@@ -209,8 +209,9 @@ def test_one_of_two_followers_is_enough() -> None:
         assert await world.lost_ms() <= LATE_MS
         first.cancel()
         assert 2 <= len(world.notes()) <= 4
-        await asyncio.sleep(2 * 3600)
-        await world.take()
+        for _ in range(2):
+            await asyncio.sleep(2 * 3600)
+            await world.take()
         await prune(world.shelf(), (), world.clock.wall_ms())
         assert not world.notes()
 

@@ -127,3 +127,25 @@ def test_tables_of_a_restore_of_an_older_backup_are_called_that() -> None:
                 await target.restore(newer, await world.shelf().contents(newer), whole=whole)
 
     run_sim(main())
+
+
+def test_a_table_that_a_client_makes_meanwhile_keeps_no_other_away() -> None:
+    """A collector never stops writing. Once its table is out of the way, the restore goes on beside its other ones."""
+
+    async def main() -> None:
+        world = World(1)
+        record = await _backup(world)
+        contents, target = await world.shelf().contents(record), Target(world)
+        restoring, first = asyncio.create_task(target.restore(record, contents)), contents.tables[0]
+        await asyncio.sleep(0.015)  # it has looked at the tables that are there
+        target.tables[100] = replace(first, table_id=100)
+        with pytest.raises(Refused, match=rf"1 of 2 tables are not back.*\({first.name}\): stop whoever writes"):
+            await restoring
+        assert len(target.tables) == 2
+        with pytest.raises(Refused, match=f"there is a table {first.name} already: stop whoever writes"):
+            await target.restore(record, contents)
+        target.tables[100] = replace(first, table_id=100, name="new")
+        await target.restore(record, contents)
+        assert sorted(table.name for table in target.tables.values()) == ["dropped", "lasting", "new"]
+
+    run_sim(main())

@@ -172,8 +172,15 @@ async def test_a_moment_within_a_gap_is_told(bucket: Bucket) -> None:
     assert (await kept.rows(moments[2], lacks="is gone from the backups"))[S] == [3.0, 4.0]
 
 
-async def test_a_log_that_is_pruned_during_a_restore_is_told(bucket: Bucket) -> None:
-    """P1: the plan named a moment behind the backup, and the log is read only when all files are copied."""
+@pytest.mark.parametrize("fits", [False, True])
+async def test_a_log_that_is_pruned_during_a_restore_is_told(
+    bucket: Bucket, monkeypatch: pytest.MonkeyPatch, fits: bool
+) -> None:
+    """P1: the plan named a moment behind the backup, and the log is read only when all files are copied.
+
+    What was read before, and fits into memory, is not read again.
+    """
+    monkeypatch.setattr("metasrv_backup.archive.READ_BYTES_MAX", 1 << 20 if fits else 0)
     kept = await _kept(bucket)
     await kept.node.put(5, [("h", 3, 3.0)], S)
     await kept.archive.copy()
@@ -185,7 +192,7 @@ async def test_a_log_that_is_pruned_during_a_restore_is_told(bucket: Bucket) -> 
     lacks = {
         one.manifest.region: one.lacks async for one in logs.flushed(await logs.behind(kept.record, kept.manifests))
     }
-    assert "is gone from the backups" in lacks[S]
+    assert not lacks[S] if fits else "is gone from the backups" in lacks[S]
 
 
 async def test_a_region_that_moved_comes_back_to_its_end(bucket: Bucket) -> None:

@@ -127,7 +127,7 @@ async def test_rows_in_steps_are_held_for_the_client() -> None:
 
 
 async def test_answers_do_not_pile_up_for_a_client_that_does_not_read() -> None:
-    """Each of its messages has seven bytes, and an answer of 100 kB. They held the event loop, and filled the memory."""
+    """Each of its messages has seven bytes, and an answer of 100 kB. They held the event loop and filled the memory."""
     async with connected() as (_, client, port):
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         hello = (3 << 16).to_bytes(4) + b"user\0ann\0\0"
@@ -139,8 +139,9 @@ async def test_answers_do_not_pile_up_for_a_client_that_does_not_read() -> None:
         tracemalloc.start()
         try:
             writer.write(said(b"D", b"P\0") * 500)
-            for _ in range(10):  # it answered all of them meanwhile
-                await client.execute("SELECT 1")
+            await client.execute("SELECT 1")  # they have arrived
+            for _ in range(1_000):  # more turns of the event loop than it takes to answer all
+                await asyncio.sleep(0)
             assert tracemalloc.get_traced_memory()[1] < 25 << 20
         finally:
             tracemalloc.stop()

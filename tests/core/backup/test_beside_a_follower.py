@@ -1,0 +1,100 @@
+"""What a follower leaves to others: the nightly backup, a proof, and a restore to a moment of the last hour."""
+
+import asyncio
+
+import pytest
+
+from metasrv_backup.core.documents import CONTENTS, Record
+from metasrv_backup.core.keeping import HOUR_MS, to_prove
+from metasrv_backup.following import THIN_MS
+from metasrv_backup.pruning import prune
+from tests.core.backup.test_following import _follow
+from tests.core.backup.world import World
+from tests.sim.clock import run_sim
+
+
+async def _written(world: World) -> None:
+    for region in world.regions.values():
+        await region.move()
+        region.write()
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_the_nightly_backup_finishes_beside_a_follower_that_is_late(seed: int) -> None:
+    """Its rounds take longer than `--every`. It never rested then, and came first each time."""
+
+    async def main() -> None:
+        world, told = World(seed, regions=20), list[Record | str]()
+        await _written(world)
+
+        async def write() -> None:
+            while True:
+                for region in world.regions.values():
+                    region.write()
+                await asyncio.sleep(1)
+
+        world.faults.latency_ms = (100, 300)
+        work = [asyncio.create_task(write()), _follow(world, told, every_ms=10_000)]
+        await asyncio.sleep(60)
+        assert (await world.taking(world.shelf()).run()).summed
+        assert min(one.ended_ms - one.began_ms for one in told if isinstance(one, Record)) > 10_000
+        for task in work:
+            task.cancel()
+
+    run_sim(main())
+
+
+def test_the_backup_with_checksums_is_there_for_its_proof() -> None:
+    """It went after an hour, like any other that is not the last one of its hour."""
+
+    async def main() -> None:
+        world = World(1)
+        await _written(world)
+        await asyncio.sleep((HOUR_MS - world.clock.wall_ms() % HOUR_MS) / 1000)
+        work = _follow(world, [])
+        await asyncio.sleep(60)
+        nightly = await world.take()
+        await asyncio.sleep(1.5 * HOUR_MS / 1000)
+        work.cancel()
+        assert to_prove(await world.shelf().records()) == nightly
+
+    run_sim(main())
+
+
+def test_nothing_is_built_for_ever_on_contents_that_are_damaged() -> None:
+    """They were whole in its memory: it said of one backup after the other that it was done, and none could be read."""
+
+    async def main() -> None:
+        world = World(1, regions=4)
+        await _written(world)
+        for region in world.regions.values():
+            await region.flush()
+        work, one = _follow(world, [], every_ms=60_000), next(iter(world.regions.values()))
+        await asyncio.sleep(5)
+        world.backups.objects[min(key for key in world.backups.objects if key.startswith(CONTENTS))] = b"{}"
+        for _ in range(THIN_MS // 60_000 + 3):
+            one.write()
+            await asyncio.sleep(60)
+        work.cancel()
+        shelf = world.shelf()
+        assert (await shelf.contents(await shelf.record())).regions
+
+    run_sim(main())
+
+
+def test_the_log_stays_from_the_backup_on_which_the_last_hour_builds() -> None:
+    """With a backup every two hours, a moment five minutes ago needs the log of all of them. Half of it was deleted."""
+
+    async def main() -> None:
+        world, pieces = World(1), list[str]()
+        await _written(world)
+        for _ in range(2):
+            await world.take()
+            pieces.append(f"log/dn-1/1/0/{len(pieces)}-{len(pieces) + 1}-{world.clock.wall_ms()}-1")
+            world.backups.objects[pieces[-1]] = b""
+            await asyncio.sleep(2 * HOUR_MS / 1000)
+        await world.take()
+        await prune(world.shelf(), (), world.clock.wall_ms())
+        assert [key in world.backups.objects for key in pieces] == [False, True]
+
+    run_sim(main())

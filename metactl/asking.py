@@ -6,6 +6,7 @@ A request that changes something carries a request id that stays the same over a
 import asyncio
 import concurrent.futures
 import functools
+import sys
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
 from pathlib import Path
@@ -44,6 +45,11 @@ class ReplicaStubs:
         self.admin = admin_pb2_grpc.AdminStub(channel)
         self.catalog = catalog_pb2_grpc.CatalogStub(channel)
         self.routes = routes_pb2_grpc.RoutesStub(channel)
+
+
+def tell_missed(revision: int) -> None:
+    """Say that events may be gone."""
+    print(f"some events after revision {revision} may be missing: metasrv keeps the last 10,000", file=sys.stderr)
 
 
 class Metasrv:
@@ -113,7 +119,7 @@ class Metasrv:
         """What happened after a revision, or what operators did; with `follow` until close()."""
         if follow:
             self.status()  # where nobody answers from the start that is said, and not waited for in silence
-        found = self._calls.events(from_revision, follow=follow, acts=acts, generation=generation)
+        found = self._calls.events(from_revision, follow=follow, acts=acts, generation=generation, missed=tell_missed)
         while (event := self._run(_next(found))) is not None:
             yield event
 

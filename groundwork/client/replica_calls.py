@@ -31,6 +31,7 @@ ALONE_MS = 3_000  # of an attempt beside which no other may run: the next replic
 RETRY_MS_MIN = 25
 RETRY_MS_MAX = 1_000
 EVENTS_MS_MAX = 10_000
+FOLLOW_MS = 5_000
 PARTS_MAX = 1_000  # of a list of tables, each of some megabytes
 
 # Which method of which stub, given a channel: lambda channel: CatalogStub(channel).CreateTable
@@ -170,12 +171,15 @@ class ReplicaCalls:
         raise Unknown(f"the list of tables has not ended after {PARTS_MAX:,} parts: they change faster than they come")
 
     async def events(
-        self, from_revision: int = 0, *, follow: bool = False, acts: bool = False, generation: int = 0
-    ) -> AsyncIterator[admin_pb2.Event]:
+        self, from_revision: int = 0, *, follow: bool = False, acts: bool = False, generation: int = 0,
+        missed: Callable[[int], None] = lambda _: None,
+    ) -> AsyncIterator[admin_pb2.Event]:  # fmt: skip
         """What happened after a revision, or what operators did, going on at another replica when a stream breaks.
 
         A generation above `generation` is told from its beginning, since it may use revisions again.
-        With `follow` it ends only when these calls are closed. Raises as call() does.
+        With `follow` it ends only when these calls are closed. It turns to the next replica every few seconds then: one
+        that is cut off is silent, like one that has nothing to tell. `missed` hears a revision behind which events may
+        be gone, since they were taken too slowly. Raises as call() does.
         """
         turn = broken = told = 0  # `told` are the events of that revision which were heard: one may have many
         while not self.closed:
@@ -186,7 +190,7 @@ class ReplicaCalls:
             address = self.addresses[turn % len(self.addresses)]
             turn += 1
             stream = admin_pb2_grpc.AdminStub(self.channel(address)).Events(
-                request, timeout=None if follow else EVENTS_MS_MAX / 1000
+                request, timeout=(FOLLOW_MS if follow else EVENTS_MS_MAX) / 1000
             )
             try:
                 async for event in stream:
@@ -196,7 +200,9 @@ class ReplicaCalls:
                     if skipped and event.revision == from_revision:
                         skipped -= 1
                         continue
-                    broken = 0
+                    if skipped:
+                        missed(from_revision)
+                    broken = skipped = 0
                     told = told + 1 if event.revision == from_revision else 1
                     from_revision = event.revision
                     yield event

@@ -162,7 +162,7 @@ class RouteClient(CatalogClient):
     async def wait_newer(self, region_id: int, than_epoch: int, deadline_ms: float = DEADLINE_MS) -> Route:
         """The region's route once it has an owner under an epoch above `than_epoch`.
 
-        Raises Unknown at the deadline, Refused("not_found") when the region's table is dropped meanwhile.
+        Raises Unknown at the deadline, also where the region's table is dropped meanwhile.
         """
         until = self._clock.now_ms() + deadline_ms
         news = asyncio.Event()

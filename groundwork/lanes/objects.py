@@ -11,7 +11,7 @@ import structlog
 
 from groundwork.core import probes as marks
 from groundwork.core.check import require
-from groundwork.core.errors import Damaged, Sealed
+from groundwork.core.errors import Damaged, Sealed, StoreUnavailable
 from groundwork.core.ids import Lane
 from groundwork.core.ports import Chunk, Clock, ObjectStore, Sink, Workers
 from groundwork.lanes.format import ObjectKind, decode_object, encode_object
@@ -68,6 +68,10 @@ class ObjectsLog:
                 found = await places.settle(places.key(lane, at), body, until_ms)
                 if found is None or decode_object(found, lane, at).kind is ObjectKind.SEAL:
                     seal = at
+                elif at == 0:  # it was opened just now, or the listing was wrong: then trimmed places seem to be free
+                    at, seal = await self._find_end(lane, until_ms)
+                    if at == 0:
+                        raise StoreUnavailable(f"the store lists nothing of lane {lane}, and has its first object")
                 else:
                     marks.mark("seal_beaten_by_writer")
                     # The writer was faster, or the name holds something damaged: it stays taken.

@@ -198,6 +198,7 @@ def _of_store(subject: str, now: admin_pb2.StatusReply, tls: TlsConfig | None) -
 def events(ctx: click.Context, since: int, follow: bool, kinds: tuple[str, ...]) -> None:
     """What happened and was decided, in order."""
     with connected(ctx) as client:
+        _tell_if_alone(client)
         tell_unseen(client, kinds)
         for event in client.events(since, follow):
             if kinds and event.kind not in kinds:
@@ -207,6 +208,11 @@ def events(ctx: click.Context, since: int, follow: bool, kinds: tuple[str, ...])
             else:
                 said = render.harmless(event.sentence)
                 click.echo(f"{views.when(event.wall_ms)}  r{event.revision:<6} {event.kind:<12} {said}")
+
+
+def _tell_if_alone(client: Metasrv) -> None:
+    if not client.status().leader_id:
+        click.echo("the replica that answers hears no leader: what happened last may be missing", err=True)
 
 
 def tell_unseen(client: Metasrv, kinds: tuple[str, ...], acts: bool = False) -> None:
@@ -221,18 +227,22 @@ def tell_unseen(client: Metasrv, kinds: tuple[str, ...], acts: bool = False) -> 
 
 @click.command()
 @since_option
+@click.option("--generation", type=click.IntRange(1), default=1, help="Of that revision, where its line names one.")
 @click.option("-f", "--follow", is_flag=True, help="Go on as they happen, until Ctrl-C.")
 @click.pass_context
-def audit(ctx: click.Context, since: int, follow: bool) -> None:
+def audit(ctx: click.Context, since: int, generation: int, follow: bool) -> None:
     """What operators did: who, what, when, the plan and the outcome. One JSON object a line."""
     with connected(ctx) as client:
-        for act in client.events(since, follow, acts=True):
+        _tell_if_alone(client)
+        for act in client.events(since, follow, acts=True, generation=generation):
             said = dict(act.fields)
             at = datetime.fromtimestamp(act.wall_ms / 1000, UTC).isoformat(timespec="milliseconds")
             told = {
                 "revision": act.revision, "at": at, "who": said["who"], "what": act.kind,
                 "arguments": _arguments(said["arguments"]), "plan": act.sentence, "outcome": said["outcome"],
             }  # fmt: skip
+            if act.generation > 1:
+                told["generation"] = act.generation
             if act.kind in ("migrate", "drain", "rebalance") and "token" in said:  # `procedures --all` has its end
                 told["procedure"] = f"{int(said['token']):#x}"
             click.echo(json.dumps(told, ensure_ascii=False))

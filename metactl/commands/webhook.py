@@ -19,7 +19,7 @@ from groundwork.core.spans import export_request
 from groundwork.core.words import counted
 from groundwork.protos.metasrv.v1 import admin_pb2
 from groundwork.runtime.webhooks import Endpoint, Receiver
-from metactl.asking import Metasrv
+from metactl.asking import Metasrv, tell_missed
 from metactl.commands.look import tell_unseen
 from metactl.context import connected
 from metactl.traces import Failovers
@@ -79,11 +79,12 @@ def webhook(
         _note(state, Place(0, 0, 0))
     with connected(ctx) as client:
         tell_unseen(client, kinds, acts)
+        cluster_id = client.sender.cluster_id or client.status().cluster_id
         for at, event in _since(client, done, max(0, done.revision - 1), follow, acts):
             if at <= done:
                 continue
             if not kinds or event.kind in kinds:
-                whose = (client.sender.cluster_id or "metasrv") + (f"-g{at.generation}" if at.generation > 1 else "")
+                whose = cluster_id + (f"-g{at.generation}" if at.generation > 1 else "")
                 event_id = f"{whose}-{at.revision}-{'act' if acts else at.number}"  # a revision has one act at most
                 convince(receiver.host, event_id, partial(_signed, receiver, event_id, _body(event)))
             _note(state, done := at)
@@ -100,7 +101,7 @@ def _since(
         click.echo(f"{said}. If the cluster was restored, or is another one, delete that file", err=True)
     for event in client.events(revision, follow, acts, done.generation):
         if not at.revision and event.revision > last > 0:  # the one that was taken last is not kept any more
-            click.echo(f"some events after revision {last} may be missing: metasrv keeps the last 10,000", err=True)
+            tell_missed(last)
         first = Place(event.generation or at.generation or done.generation, event.revision, 1)
         at = first if first > at else first._replace(number=at.number + 1)
         yield at, event
@@ -111,9 +112,9 @@ def _signed(receiver: Receiver, event_id: str, body: bytes) -> tuple[int, str]:
 
 
 def _done(state: Path) -> Place:
-    """That of the last event that was taken. Raises BadInput."""
+    """That of the last event that was taken; none where a power cut has left the file empty. Raises BadInput."""
     try:
-        revision, *rest = map(int, state.read_text().split()) if state.exists() else [0]
+        revision, *rest = map(int, (state.read_text().split() if state.exists() else []) or ["0"])
     except ValueError as error:
         raise BadInput("--state", f"{state} has no revision in it: name a file of its own") from error
     return Place(rest[1] if len(rest) > 1 else 1, revision, rest[0] if rest else math.inf)
@@ -144,7 +145,7 @@ def trace(ctx: click.Context, url: str, state: Path, follow: bool) -> None:
     collector, done, sent = Endpoint(url, ATTEMPT_S), _done(state), 0
     try:
         with connected(ctx) as client:
-            failovers = Failovers(client.sender.cluster_id)
+            failovers = Failovers(client.sender.cluster_id or client.status().cluster_id)
             for at, event in _since(client, done, 0, follow):  # those of before are needed, too: a failover has many
                 spans = failovers.take(event)
                 if spans and at > done:

@@ -57,7 +57,8 @@ class LocalCluster(msgspec.Struct, frozen=True):
     def runs(self) -> bool:
         """Whether that very supervisor process is alive (a pid may have been given to another since)."""
         try:
-            return self.supervisor_pid > 0 and _since_boot_s(self.supervisor_pid) == self.supervisor_since
+            pid = self.supervisor_pid  # that of 0.5 has written down the time of day
+            return pid > 0 and self.supervisor_since in (_since_boot_s(pid), psutil.Process(pid).create_time())
         except psutil.Error:
             return False
 

@@ -48,7 +48,7 @@ COMPARED_BYTES = 1 << 20
 LAST = ("cluster/", FIRST)  # without them nobody starts on a half of it
 OWN = (MOVING, COME, "probes/")  # of the new store: the mark, and what the programs that wait for it put there
 # From its name to its last setting, with the comments and empty lines between them.
-_SECTION = re.compile(r"^ *\[object_store\].*(?:(?:\n *(?:#.*)?$)*\n *[^\[#\s].*)*\n?", re.MULTILINE)
+_SECTION = re.compile(r"^[ \t]*\[object_store\].*(?:(?:\n[ \t]*(?:#.*)?$)*\n[ \t]*[^\[#\s].*)*\n?", re.MULTILINE)
 Say = Callable[[str], None]
 
 

@@ -10,7 +10,7 @@ from starlette.responses import Response, StreamingResponse
 from starlette.routing import Route
 
 from groundwork.core.documents import document
-from groundwork.core.errors import BadInput, MetasrvError, Refused
+from groundwork.core.errors import BadInput, MetasrvError, Refused, Unknown
 from groundwork.core.ids import RegionName, parse_region, region_ids, region_text, token_text
 from groundwork.protos.metasrv.v1 import admin_pb2, routes_pb2, types_pb2
 from groundwork.runtime.token_names import check_not_ended, has_ended
@@ -103,7 +103,9 @@ class HttpApi:
 
     async def _region_route(self, request: Request) -> Response:
         region_id = await _region(request.path_params["region_id"], request, self._sender(), self._find)
-        reply = await self._routes.find(routes_pb2.RoutesRequest(region_ids=[region_id]), None)
+        wanted = routes_pb2.RoutesRequest(sender=self._sender(), region_ids=[region_id])
+        reply = await self._routes.find(wanted, None)
+        reply = reply if reply.routes else await self._routes.of_leader(wanted, None)
         if not reply.routes:
             raise Refused("not_found", f"there is no region {region_text(region_id)}")
         return _stale(request.query_params.get("epoch"), reply) or as_json(document(reply))
@@ -228,5 +230,7 @@ def _stale(epoch: str | None, reply: routes_pb2.RoutesReply) -> Response | None:
     route = reply.routes[0]
     if held == route.epoch:
         return None
+    if held > route.epoch:
+        raise Unknown(f"this replica knows no epoch above {token_text(route.epoch)}: keep your route, or ask another")
     message = f"epoch {token_text(held)} is not the current one, {token_text(route.epoch)}: use this route"
     return as_json(docs.ErrorDoc(docs.ErrorBody("stale_epoch", message, "epoch", document(route))), 409)

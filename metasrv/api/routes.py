@@ -41,8 +41,12 @@ class Routes(RoutesServicer):
         """
         self._require_state()
         if request.table and self._machine.state.table_named(request.table, request.database or DATABASE) is None:
-            return await self._forwarder.run(request, context, self._get, lambda c: RoutesStub(c).Get)
+            return await self.of_leader(request, context)
         return await self._get(request)
+
+    async def of_leader(self, request: routes_pb2.RoutesRequest, context: Any) -> routes_pb2.RoutesReply:
+        """As the leader has them."""
+        return await self._forwarder.run(request, context, self._get, lambda c: RoutesStub(c).Get)
 
     async def _get(self, request: routes_pb2.RoutesRequest) -> routes_pb2.RoutesReply:
         state = self._machine.state

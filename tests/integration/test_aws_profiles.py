@@ -120,6 +120,13 @@ def test_a_profile_without_keys_is_refused(
         open_s3(ObjectStoreConfig(s3_bucket="b"))
 
 
+def test_a_key_with_the_end_of_its_line_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    """As one that was put into a secret by `echo`."""
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "KEY\n")
+    with pytest.raises(BadInput, match="AWS_ACCESS_KEY_ID: it has the end of a line"):
+        open_s3(ObjectStoreConfig(s3_bucket="b"))
+
+
 def test_a_file_that_is_no_profile_is_named(home: Path) -> None:
     """One line with its path."""
     (home / "credentials").write_text("aws_access_key_id = KEY\n")

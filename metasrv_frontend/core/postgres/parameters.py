@@ -21,6 +21,7 @@ HIDDEN = r"""(?P<hidden>(?<![\w$])[eE]'(?:[^'\\]++|\\.|'')*+(?:'|\Z)|'(?:[^']++|
     |"(?:[^"]++|"")*+(?:"|\Z)|`[^`]*+(?:`|\Z)|--[^\n]*+|/\*(?>.*?(?:\*/|\Z))
     |(?<![\w$])\$(?P<tag>(?!\d)\w*+)\$(?>.*?(?:\$(?P=tag)\$|\Z)))"""
 _PARTS = re.compile(HIDDEN + r"|(?<![\w$])\$(?P<number>[1-9][0-9]{0,4})\b", re.DOTALL | re.VERBOSE)
+_CAST = re.compile(r"\s*+::")
 _MARKS = re.compile(HIDDEN + r"|\?", re.DOTALL | re.VERBOSE)
 _EMPTY = re.compile(r"(?:\s++|;|--[^\n]*+|/\*(?>.*?(?:\*/|\Z)))*+", re.DOTALL)
 BOOL, BYTEA, INT2, INT4, OID, FLOAT4, FLOAT8, DATE, UNKNOWN = 16, 17, 21, 23, 26, 700, 701, 1082, 705
@@ -59,7 +60,9 @@ def bound(sql: str, literals: Sequence[str]) -> str:
         written += len(literals[place - 1])
         if written > SQL_BYTES_MAX:  # before it is put together: one value may stand in many places
             raise SqlSyntax(f"with its values the text is longer than {SQL_BYTES_MAX} bytes")
-        return literals[place - 1]
+        value = literals[place - 1]
+        is_cast_time = value.startswith("TIMESTAMP") and _CAST.match(sql, found.end())
+        return f"({value})" if is_cast_time else value  # so that the cast is of all of it
 
     return _PARTS.sub(put, sql)
 

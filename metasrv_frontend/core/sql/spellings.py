@@ -76,7 +76,8 @@ def _as_text(words: Sequence[Token], at: int) -> list[Change]:
 
     first = at - 1 if kinds(at - 2, 2) == [TokenType.L_PAREN, TokenType.DASH] else at
     opened = kinds(first - 1, 1) == [TokenType.L_PAREN]
-    around = opened and kinds(at + 1, 1) == [TokenType.R_PAREN] and kinds(first - 2, 1) != [TokenType.VAR]  # no call
+    is_given = kinds(first - 2, 1) in ([TokenType.VAR], [TokenType.IDENTIFIER])  # to a function
+    around = opened and kinds(at + 1, 1) == [TokenType.R_PAREN] and not is_given
     if first < at and not around and kinds(at + 1, 1) == [TokenType.DCOLON]:
         first = at
     behind = kinds(at + 1 + around, 2)

@@ -1,67 +1,115 @@
 """Times that the engine makes as if the session were in UTC, written so that they are of its zone.
 
 It takes a day that is compared with a time for midnight in UTC. And of `to_timestamp` of a whole number it makes the
-time of day in UTC, which it then takes for one of the session's zone.
+time of day in UTC, which it then takes for one of the session's zone. What has a type that is not plain to see stays.
 """
 
 import re
-from collections.abc import Iterable, Iterator, Set
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Literal
 
 from sqlglot import exp
 
-from groundwork.core.table import Table
+from groundwork.core.table import TIME_UNITS_NS, Table
 from metasrv_frontend.core.sql.finer_bounds import Change, changed, comparisons, tree_of
 from metasrv_frontend.core.sql.nodes import name_of
 
+Kind = Literal["day", "time", "whole", "float", ""]
+ALIASES_DEEP = 3  # a name for a name for a name
 _MAY_HAVE_DAY = re.compile(r"date\b|today", re.IGNORECASE)
 _TO_TIMESTAMP = re.compile(r"\bto_timestamp\s*+\(", re.IGNORECASE)
-_MAKE_DAYS = frozenset({"make_date", "to_date", "today", "current_date"})
+_MAKE: dict[str, Kind] = dict.fromkeys(("make_date", "to_date", "today", "current_date"), "day")
+_MAKE |= dict.fromkeys(("now", "from_unixtime"), "time")
 _CHOOSE = frozenset({"min", "max", "coalesce", "least", "greatest"})  # one of what they are given
+# Where clocks change at midnight, that is no moment, or two. The day begins a second after the one before ends.
+_MIDNIGHT = (
+    " coalesce(TRY_CAST({day} AS TIMESTAMPTZ), "
+    "TRY_CAST(CAST({day} AS TIMESTAMP) - INTERVAL '1 second' AS TIMESTAMPTZ) + INTERVAL '1 second') "
+)
 
 
 def with_times_of_the_zone(sql: str, tables: Iterable[Table]) -> str:
     """The same query over these tables, for a session that is not in UTC."""
-    columns = [column for table in tables for column in table.schema.columns]
-    days = {one.name for one in columns if one.type == "date"} - {one.name for one in columns if one.type != "date"}
-    if (days or _MAY_HAVE_DAY.search(sql)) and (tree := tree_of(sql)):
-        sql = changed(sql, [change for compared in comparisons(tree) for change in _midnights(compared, days)])
+    stored = [(column.name, _of_type(column.type)) for table in tables for column in table.schema.columns]
+    if (_MAY_HAVE_DAY.search(sql) or any(kind == "day" for _, kind in stored)) and (tree := tree_of(sql)):
+        kinds = _kinds(tree, stored)
+        sql = changed(sql, [change for compared in comparisons(tree) for change in _midnights(sql, compared, kinds)])
     if _TO_TIMESTAMP.search(sql) and (tree := tree_of(sql)):
-        sql = changed(sql, [change for call in tree.find_all(exp.Anonymous) for change in _since_1970(sql, call)])
+        kinds = _kinds(tree, stored)
+        sql = changed(sql, [one for call in tree.find_all(exp.Anonymous) for one in _since_1970(sql, call, kinds)])
     return sql
 
 
-def _midnights(compared: exp.Expr, days: Set[str]) -> Iterator[Change]:
-    """A time without a zone is one of the session's. Beside another day it compares as its day did."""
-    sides = list(compared.iter_expressions())
-    found = [side for side in sides if _is_day(side, days) and "place" in side.meta]
-    if len(found) + sum(side.unnest().is_string for side in sides) < len(sides):
-        for start, stop in (side.meta["place"] for side in found):
-            yield from ((start, start, " CAST("), (stop, stop, " AS TIMESTAMP(6)) "))
+def _of_type(name: str) -> Kind:
+    if name in TIME_UNITS_NS:
+        return "time"
+    return "day" if name == "date" else "whole" if "int" in name else "float" if "float" in name else ""
 
 
-def _is_day(side: exp.Expr, days: Set[str]) -> bool:
+def _kinds(tree: exp.Expr, stored: list[tuple[str, Kind]]) -> dict[str, Kind]:
+    """Of the names that a query may mean; "" for one that is given to things of several kinds."""
+    kinds: dict[str, Kind] = {}
+    aliases = [(name_of(one.args["alias"]), one.this) for one in tree.find_all(exp.Alias)]
+    listed = [name_of(name) for one in tree.find_all(exp.TableAlias) for name in one.columns]
+    for depth in range(ALIASES_DEEP + 1):
+        seen = defaultdict[str, set[Kind]](set, {name: {""} for name in listed})
+        for name, kind in [*stored, *((name, _kind(meant, kinds)) for name, meant in aliases if depth)]:
+            seen[name].add(kind)
+        kinds = {name: one.pop() if len(one) == 1 else "" for name, one in seen.items()}
+    return kinds
+
+
+def _kind(side: exp.Expr, kinds: Mapping[str, Kind]) -> Kind:
     side = side.unnest()
-    if isinstance(side, exp.Add | exp.Sub):
-        return _is_day(side.this, days) and (side.expression.is_int or isinstance(side.expression, exp.Interval))
-    if isinstance(side, exp.Anonymous):
-        name, given = side.name.lower(), side.expressions
-        return name in _MAKE_DAYS or (name in _CHOOSE and all(_is_day(one, days) for one in given))
-    if isinstance(side, exp.Select) and len(side.expressions) == 1:
-        return _is_day(side.expressions[0].unalias(), days)
     if isinstance(side, exp.Column):
-        return name_of(side.this) in days
-    return isinstance(side, exp.CurrentDate) or (isinstance(side, exp.Cast) and side.to.is_type("date"))
+        return kinds.get(name_of(side.this), "")
+    if isinstance(side, exp.Select):
+        return _kind(side.expressions[0].unalias(), kinds) if len(side.expressions) == 1 else ""
+    if isinstance(side, exp.Add | exp.Sub):
+        moved, by = (side.expression, side.this) if _is_span(side.this) else (side.this, side.expression)
+        kind = _kind(moved, kinds)
+        return kind if _is_span(by) or _kind(by, kinds) == "whole" else ""
+    if isinstance(side, exp.Anonymous):
+        return _of_call(side.name.lower(), [_kind(one, kinds) for one in side.expressions])
+    if isinstance(side, exp.Cast):
+        whole: Kind = "whole" if side.to.is_type(*exp.DataType.INTEGER_TYPES) else ""
+        return "day" if side.to.is_type("date") else "time" if side.to.is_type("timestamptz") else whole
+    if side.is_number:
+        return "whole" if side.is_int else "float"
+    return "day" if isinstance(side, exp.CurrentDate) else "time" if isinstance(side, exp.CurrentTimestamp) else ""
 
 
-def _since_1970(sql: str, call: exp.Anonymous) -> Iterator[Change]:
-    """A float it gets right. Whether it is given a whole number, the engine works out while it plans."""
+def _of_call(name: str, given: list[Kind]) -> Kind:
+    if name in _CHOOSE:
+        return given[0] if len(set(given)) == 1 else ""
+    if name in ("date_trunc", "date_bin"):
+        return "time" if given[1:2] == ["time"] else ""
+    return "time" if name.startswith("to_timestamp") else _MAKE.get(name, "")
+
+
+def _is_span(side: exp.Expr) -> bool:
+    side = side.unnest()
+    return isinstance(side, exp.Interval) or (isinstance(side, exp.Cast) and side.to.is_type("interval"))
+
+
+def _midnights(sql: str, compared: exp.Expr, kinds: Mapping[str, Kind]) -> Iterator[Change]:
+    sides = [(side, _kind(side, kinds)) for side in compared.iter_expressions()]
+    if any(kind == "time" for _, kind in sides):
+        for start, stop in (side.meta["place"] for side, kind in sides if kind == "day" and "place" in side.meta):
+            yield start, stop, _MIDNIGHT.format(day=sql[start:stop])
+
+
+def _since_1970(sql: str, call: exp.Anonymous, kinds: Mapping[str, Kind]) -> Iterator[Change]:
+    """All else it gets right. Where it is not plain whether that is a whole number, the engine works it out."""
     if call.name.lower() != "to_timestamp" or len(call.expressions) != 1:
         return
     [given] = call.expressions
-    if "place" not in given.meta or given.is_string or (given.is_number and not given.is_int):
+    kind = _kind(given, kinds)
+    if "place" not in given.meta or given.is_string or kind not in ("whole", ""):
         return
     start, stop = given.meta["place"]
     told = sql[start:stop]
     is_whole = f"contains(arrow_typeof(cast_to_type(NULL, {told})), 'Int')"
-    seconds = f"to_timestamp_seconds({told})"
-    yield start, stop, seconds if given.is_int else f"CASE WHEN {is_whole} THEN {seconds} ELSE to_timestamp({told}) END"
+    either = f"CASE WHEN {is_whole} THEN to_timestamp_seconds({told}) ELSE to_timestamp({told}) END"
+    yield start, stop, f"to_timestamp_seconds({told})" if given.is_int else either

@@ -135,6 +135,11 @@ def test_types_of_parameters(sql: str, types: list[int]) -> None:
     assert parameter_types(sql, len(types), {"v": 701, "tag": 25, "n": 20}) == types
 
 
+def test_a_time_that_is_cast_is_cast_as_a_whole() -> None:
+    """So SQLAlchemy writes a day."""
+    assert bound("SELECT $1::date, $1", ["TIMESTAMP 'x'"]) == "SELECT (TIMESTAMP 'x')::date, TIMESTAMP 'x'"
+
+
 def test_texts_made_to_take_long() -> None:
     """What opens and never closes is looked through once."""
     began = time.monotonic()

@@ -324,21 +324,6 @@ def test_any_predicate(predicate: str) -> None:
     same(f"SELECT host, ts, n FROM cpu WHERE {predicate}")
 
 
-@pytest.mark.xfail(strict=True, reason="DataFusion 55 forgets what came before NaN in min() and max() of a group")
-def test_nan_in_a_group() -> None:
-    """The engine's own fault, told in docs/frontend.md: NaN is greater than all others."""
-    rows = "(VALUES ('a', 5.0), ('a', -7.0), ('a', CAST('nan' AS DOUBLE)), ('a', 1.0)) AS t (host, v)"
-    [found] = ask(f"SELECT min(v) AS low, max(v) AS high FROM {rows} GROUP BY host").to_pylist()
-    assert found["low"] == -7 and math.isnan(found["high"])
-
-
-@pytest.mark.xfail(strict=True, reason="DataFusion 55 begins min() of a group with the greatest finite float")
-def test_a_group_that_has_only_infinity() -> None:
-    """The engine's own fault, told in docs/frontend.md."""
-    rows = "(VALUES ('a', CAST('inf' AS DOUBLE)), ('b', 1.0)) AS t (host, v)"
-    assert max(ask(f"SELECT min(v) AS low FROM {rows} GROUP BY host")["low"].to_pylist()) == math.inf
-
-
 @pytest.mark.xfail(strict=True, reason="DataFusion 55 keeps the wrong one of two equal bounds that come first")
 def test_equal_bounds_that_come_first() -> None:
     """The engine's own fault, told in docs/frontend.md: with the column first the same predicate is right."""

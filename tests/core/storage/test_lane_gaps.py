@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from groundwork.core.errors import Sealed, Trimmed
+from groundwork.core.errors import Sealed, StoreUnavailable, Trimmed
 from groundwork.core.levels import FEATURE_LEVEL
 from groundwork.lanes.format import ObjectKind, encode_object
 from groundwork.lanes.places import WINDOW_MAX, LaneLimits
@@ -112,3 +112,18 @@ async def test_p1_a_late_trim_does_not_set_the_marker_back() -> None:
     await world.process().trim(LANE, 4)
     await world.process().trim(LANE, 2)
     assert await world.process().seal(LANE) == 4
+
+
+async def test_p1_a_store_that_lists_nothing_gets_no_seal_below_the_end(monkeypatch: pytest.MonkeyPatch) -> None:
+    """P1: to the client of S3, an error page with the status 200 is an empty listing. The SEAL took a trimmed place."""
+    world = await _written(5)
+    await world.process().trim(LANE, 4)
+    sealer = world.process()
+
+    async def nothing(*_: str) -> list[str]:
+        return []
+
+    with monkeypatch.context() as for_a_while, pytest.raises(StoreUnavailable, match="lists nothing"):
+        for_a_while.setattr(sealer._places.store, "list", nothing)
+        await sealer.seal(LANE)
+    assert await sealer.seal(LANE) == 6

@@ -146,6 +146,7 @@ def test_no_cluster_begins_among_the_files_of_something_else(tmp_path: Path, how
 def test_a_cluster_still_runs_when_the_clock_is_set(monkeypatch: pytest.MonkeyPatch) -> None:
     """Linux then says another time of its boot. `dev down` ended nothing, and --wipe went on under its processes."""
     state = LocalCluster(1, "c" * 32, [], LocalTiming(), os.getpid(), _since_boot_s(os.getpid()))
+    assert msgspec.structs.replace(state, supervisor_since=psutil.Process().create_time()).runs, "as 0.5 wrote it"
     later = psutil.boot_time() + 3_600
     monkeypatch.setattr("psutil._pslinux.boot_time", lambda: later)
     assert state.runs
@@ -199,7 +200,7 @@ def test_p1_settings_that_somebody_has_edited_name_the_new_store_too(tmp_path: P
     write_settings(tmp_path, 4000)
     files, new = [tmp_path / name for name in SETTINGS], ObjectStoreConfig(directory="/elsewhere")
     as_written = files[1].read_text()
-    files[1].write_text(as_written.replace("[object_store]\n", "[object_store]  # for now\n\n# on this disk\n"))
+    files[1].write_text(as_written.replace("[object_store]\n", "[object_store]  # for now\n\n# on this disk\n\t"))
     name_store(files, new)
     assert load_datanode(files[1]).object_store == new
     files[1].write_text(as_written.replace("[object_store]", '["object_store"]'))

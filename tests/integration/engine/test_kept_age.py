@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from groundwork.core.ids import region_id
-from tests.integration.engine.cluster import TABLE, R
+from tests.integration.engine.cluster import TABLE, Node, R
 from tests.integration.engine.test_kept_log import Kept, S, _kept
 from tests.sim.objects import Bucket
 
@@ -61,3 +61,15 @@ async def test_a_log_in_kafka_is_as_old_as_the_last_backup(bucket: Bucket, delet
         _back_up(kept)
         assert await _age_ms(kept) == age_ms
     await kept.node.kill()
+
+
+async def test_p1_nothing_counts_as_copied_while_the_first_backup_is_taken(bucket: Bucket) -> None:
+    """P1: no lane is known until it is done, which may take hours. It has only what came before it began."""
+    node = await Node(bucket, "a", 1).start()
+    await node.clock.sleep(1_000)
+    kept, began_ms = Kept(node, Bucket()), node.clock.wall_ms()
+    await node.clock.sleep(5_000)
+    await kept.archive.copy()
+    kept.go_on_from(replace(kept.record, began_ms=began_ms))
+    assert kept.archive.copied_ms == began_ms
+    await node.kill()

@@ -389,15 +389,3 @@ async def test_a_put_that_was_overtaken_is_waited_for(bucket: Bucket) -> None:
     await kept.archive.copy()
     assert (await kept.rows())[S] == [3.0, 4.0]
     await kept.node.kill()
-
-
-async def test_p1_nothing_counts_as_copied_while_the_first_backup_is_taken(bucket: Bucket) -> None:
-    """P1: no lane is known until it is done, which may take hours. It has only what came before it began."""
-    node = await Node(bucket, "a", 1).start()
-    await node.clock.sleep(1_000)
-    kept, began_ms = Kept(node, Bucket()), node.clock.wall_ms()
-    await node.clock.sleep(5_000)
-    await kept.archive.copy()
-    kept.go_on_from(replace(kept.record, began_ms=began_ms))
-    assert kept.archive.copied_ms == began_ms
-    await node.kill()

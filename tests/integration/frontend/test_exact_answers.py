@@ -15,12 +15,31 @@ async def test_a_day_begins_at_midnight_of_the_session(tmp_path: Path) -> None:
         for condition in (
             "ts < DATE '2024-06-01'", "day > ts", "ts < ts::date + 1", "date_trunc('day', ts) = ts::date",
             "ts BETWEEN day - INTERVAL '1 day' AND make_date(2024, 6, 1)", "ts < (SELECT max(day) FROM t)",
-            "ts < DATE '9999-12-31'", "day = '2024-06-01'", "day - 1 IN (ts::date, current_date)",
+            "day = '2024-06-01'", "day - 1 IN (ts::date, current_date)", "ts < (TIMESTAMP '2024-06-01')::date",
+            "ts < INTERVAL '1 day' + DATE '2024-05-31'", "day < (SELECT DATE '9999-12-31')", "day > 19000",
         ):  # fmt: skip
             assert await c.world.rows(f"{NEW_YORK}SELECT count(*) FROM t WHERE {condition}") == [[1]], condition
+        for asked in (
+            "WITH b AS (SELECT DATE '2024-06-01' AS first) SELECT count(*) FROM t, b WHERE ts < first",
+            "SELECT count(*) FROM (SELECT date_trunc('day', ts) AS day, ts FROM t) WHERE day = date_trunc('day', ts)",
+            "SELECT count(*) FROM (SELECT extract(day FROM ts) AS day FROM t) WHERE day = 31",
+        ):
+            assert await c.world.rows(NEW_YORK + asked) == [[1]], asked
         delete = "DELETE FROM t WHERE ts >= DATE '2024-06-01'; SELECT count(*) FROM t"
         assert await c.world.rows(NEW_YORK + delete) == [[1]]
         assert await c.world.rows(delete) == [[0]]
+
+
+async def test_a_day_begins_also_where_clocks_change_at_midnight(tmp_path: Path) -> None:
+    """Santiago skipped it in September, and had the hour before it twice in April. Havana had midnight twice."""
+    async with cluster(tmp_path) as c:
+        await c.world.sql(TABLE)
+        for zone, day, begins in (
+            ("Santiago", "2024-09-08", "04"), ("Santiago", "2024-04-07", "04"), ("Havana", "2024-11-03", "04"),
+        ):  # fmt: skip
+            await c.world.sql(f"INSERT INTO t (ts, day) VALUES ('{day}T{begins}:00:00Z', '{day}')")
+            asked = f"SET time_zone = 'America/{zone}'; SELECT count(*) FROM t WHERE ts = DATE '{day}' AND ts = day"
+            assert await c.world.rows(asked) == [[1]], day
 
 
 async def test_seconds_since_1970_are_the_same_in_every_zone(tmp_path: Path) -> None:

@@ -56,6 +56,7 @@ async def test_routes_over_http(tmp_path: Path) -> None:
         assert (await http.get(path, params={"epoch": epoch})).status_code == 200
         stale = await http.get(path, params={"epoch": epoch - 1})
         assert stale.status_code == 409
+        assert (await http.get(path, params={"epoch": epoch + 1})).status_code == 503, "never back to an older route"
         assert stale.json()["error"]["kind"] == "stale_epoch"
         assert stale.json()["error"]["route"] == one["routes"][0]
         for url, code, kind in [

@@ -161,4 +161,5 @@ async def test_p2_a_replica_that_was_given_up_ends(tmp_path: Path, when: str) ->
             assert isinstance(service.consensus, SoloConsensus)
             service.consensus.set_leader(True)
         with pytest.raises(BadInput, match="2 has begun"):
-            await asyncio.wait_for(service.failed(), 20)
+            async with asyncio.timeout(20):
+                await service.failed()

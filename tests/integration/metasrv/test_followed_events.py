@@ -1,0 +1,82 @@
+"""Whoever follows the events hears of all, also when his replica is cut off, or he hears that some are gone."""
+
+import asyncio
+import json
+from collections import deque
+from pathlib import Path
+
+import httpx
+import pytest
+from click.testing import CliRunner
+
+from groundwork.client.replica_calls import ReplicaCalls
+from groundwork.core.consensus import StateMachine
+from metactl.main import cli
+from metasrv.core.commands import Bootstrap, Note, encode
+from metasrv.service import Service
+from tests.integration.metasrv.world import CLUSTER, configs, replica, solo
+from tests.sim.solo import SoloConsensus
+
+
+@pytest.fixture(autouse=True)
+def turns_soon(monkeypatch: pytest.MonkeyPatch) -> None:
+    """To the next replica."""
+    monkeypatch.setattr("groundwork.client.replica_calls.FOLLOW_MS", 300)
+
+
+async def _note(service: Service, sentence: str) -> None:
+    await service.consensus.propose(encode(Note(kind="note", sentence=sentence)), 20_000)
+
+
+async def test_a_replica_that_is_cut_off_is_left(tmp_path: Path) -> None:
+    """It has nothing to tell, and never ends its stream. By HTTP it does not say that a new region is none."""
+
+    def cut_off(machine: StateMachine, *_: object) -> SoloConsensus:
+        machine.restore(list(leader.machine.snapshot()))
+        consensus = SoloConsensus(machine, behind.node_id)
+        consensus.set_leader(True)  # it has had a term, so it does not take one at its start
+        consensus.set_leader(False)
+        return consensus
+
+    behind = configs(tmp_path, 3)[1]
+    async with solo(tmp_path) as (leader, _), replica(behind, cut_off), asyncio.timeout(30):
+        calls = ReplicaCalls([behind.listen, leader.config.listen], CLUSTER)
+        await _note(leader, "its site is lost")
+        async for event in calls.events(follow=True):
+            if event.kind == "note":
+                break
+        await calls.close()
+        async with httpx.AsyncClient(base_url=f"http://{behind.http_listen}", trust_env=False, timeout=20) as http:
+            assert (await http.get("/v1/routes/regions/1.0")).status_code == 503
+
+
+async def test_who_was_too_slow_hears_that_events_are_gone(tmp_path: Path) -> None:
+    """As a webhook whose receiver was down for long."""
+    async with solo(tmp_path) as (service, routes), asyncio.timeout(30):
+        state, missed = service.machine.state, list[int]()
+        await _note(service, "first")
+        first = state.revision
+        async for event in routes.calls.events(first - 1, follow=True, missed=missed.append):
+            if event.revision != first:
+                break
+            await asyncio.sleep(0.6)  # its stream ends meanwhile
+            state.audit = deque(state.audit, 2)
+            for _ in range(3):
+                await _note(service, "later")
+        assert missed == [first]
+
+
+async def test_an_export_of_the_audit_goes_on_in_the_next_generation(tmp_path: Path) -> None:
+    """That uses revisions again, and its first acts are those of the recovery."""
+    async with solo(tmp_path) as (service, routes):
+        exported = service.machine.state.revision + 50
+        await service.consensus.propose(encode(Bootstrap(cluster_id=CLUSTER, generation=2)), 20_000)
+        await routes.calls.operate("set", {"setting": "moves_max", "value": "3"}, "ann", 20_000)
+
+        async def audit(*options: str) -> str:
+            asked = [f"--metasrv={service.config.listen}", "audit", *options]
+            return (await asyncio.to_thread(CliRunner().invoke, cli, asked)).stdout
+
+        act = json.loads(await audit(f"--since={exported}"))
+        assert (act["what"], act["generation"]) == ("set", 2)
+        assert not await audit(f"--since={act['revision']}", "--generation=2")

@@ -312,8 +312,9 @@ class Queries(Selects):
         # Strong: rows that another owner has acknowledged are there to be deleted, too.
         # So are expired ones, which would be back if the time to live were raised. No subquery sees these.
         found = await self.table(query, asker._replace(strong=True, user=reader, expired_at_ms=now_ms, deletes=table))
-        if found.num_rows:
-            rows = functools.partial(keys_to_batch, found)
+        step = rows_at_once(table)  # each is written as wide as the table is
+        for start in range(0, found.num_rows, step):
+            rows = functools.partial(keys_to_batch, found.slice(start, step))
             pieces = await self.beside(found.nbytes, functools.partial(_pieces, table, rows, "UTC", 0, deletes=True))
             gone = {region: [piece._replace(deletes=True) for piece in queue] for region, queue in pieces.items()}
             await self._ingest.write_pieces(gone, dict.fromkeys(gone, table.name), asker.until_ms)

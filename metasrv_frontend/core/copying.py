@@ -50,13 +50,26 @@ def _read(body: bytes, form: str, schema: Schema) -> pa.Table:
     """Values of CSV stay text, which the types of the columns then read."""
     try:
         if form == "parquet":
-            return pa.parquet.read_table(io.BytesIO(body))
+            return _parquet(body, schema)
         check_quotes(body, ",")
         texts = pa.csv.ConvertOptions(
             column_types={column.name: pa.string() for column in schema.columns}, null_values=[""],
             strings_can_be_null=True, quoted_strings_can_be_null=False,
         )  # fmt: skip
         newlines = pa.csv.ParseOptions(newlines_in_values=True)
-        return pa.csv.read_csv(io.BytesIO(body), parse_options=newlines, convert_options=texts)
+        whole = pa.csv.ReadOptions(block_size=len(body) + 1)  # at the end of a block, Arrow drops the \n of \r\n
+        return pa.csv.read_csv(io.BytesIO(body), read_options=whole, parse_options=newlines, convert_options=texts)
     except (pa.ArrowInvalid, OSError) as error:
         raise BadValue(f"the file cannot be read as {form}: {error}") from error
+
+
+def _parquet(body: bytes, schema: Schema) -> pa.Table:
+    """Spark keeps times as INT96. Read as nanoseconds, the year 9999 would wrap around without a word."""
+    file = pa.parquet.ParquetFile(io.BytesIO(body), coerce_int96_timestamp_unit="us")
+    found, stored = file.read(), (file.schema.column(place) for place in range(len(file.schema)))
+    finest = {column.name for column in schema.columns if column.type == "timestamp_ns"}
+    for name in finest & {column.path for column in stored if column.physical_type == "INT96"}:
+        found[name].cast(pa.timestamp("ns"))  # raises where it does not fit
+        exact = pa.parquet.ParquetFile(io.BytesIO(body)).read([name])[name]
+        found = found.set_column(found.column_names.index(name), name, exact)
+    return found

@@ -23,8 +23,9 @@ from metasrv_frontend.core.table_rows import TableRows
 
 Series = tuple[str, dict[str, str], float]  # what its name ends in, the labels of its own, its value
 BUCKETS_MAX = 100_000  # of one data point: they are all in memory at once
-_WORDS = re.compile(r"[^a-zA-Z0-9:]+")
-_NOT_IN_LABELS = re.compile(r"[^a-zA-Z0-9_]")
+# Letters of all alphabets stay: without them, names that have no others would be the same.
+_WORDS = re.compile(r"(?:[^\w:]|_)+")
+_NOT_IN_LABELS = re.compile(r"\W")
 _UNITS = {
     "d": "days", "h": "hours", "min": "minutes", "s": "seconds", "ms": "milliseconds", "us": "microseconds",
     "ns": "nanoseconds", "By": "bytes", "KiBy": "kibibytes", "MiBy": "mebibytes", "GiBy": "gibibytes",
@@ -52,7 +53,8 @@ def rows_of(request: ExportMetricsServiceRequest, refusals: Refusals) -> dict[st
                         continue
                     labels = of_resource | of_scope | _labels(point.attributes)
                     for end, own, value in series:
-                        if not found.add(number, name + end, labels | own, (point.time_unix_nano,), (value,)):
+                        moved = {f"exported_{key}": labels[key] for key in own if key in labels}
+                        if not found.add(number, name + end, labels | moved | own, (point.time_unix_nano,), (value,)):
                             break
     return found.tables
 

@@ -140,10 +140,17 @@ def as_file(stream: bytes, form: str) -> bytes:
     table = pa.ipc.open_stream(stream).read_all()
     sink = io.BytesIO()
     if form == "csv":
-        pa.csv.write_csv(table, sink)
+        pa.csv.write_csv(pa.Table.from_arrays(list(map(_in_csv, table.columns)), table.column_names), sink)
     else:
         pa.parquet.write_table(table, sink)
     return sink.getvalue()
+
+
+def _in_csv(column: "pa.ChunkedArray[Any]") -> "pa.ChunkedArray[Any]":
+    """Bytes in hexadecimal, as COPY reads them: they need not be text."""
+    if column.type not in (pa.binary(), pa.large_binary(), pa.binary_view()):
+        return column
+    return pa.chunked_array([[None if one is None else f"\\x{one.hex()}" for one in column.to_pylist()]], pa.string())
 
 
 def _rows(table: pa.Table) -> list[tuple[Any, ...]]:

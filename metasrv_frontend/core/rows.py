@@ -166,10 +166,12 @@ def partitions_of_batch(table: Table, batch: pa.RecordBatch) -> npt.NDArray[np.i
     keys = _keys(columns, batch.num_rows)
     known: dict[tuple[Any, ...], int] = {}
     found = np.empty(batch.num_rows, dtype=np.int64)
+    has_floats = any(pa.types.is_floating(batch.column(name).type) for name in table.partitioned_by)
     for row, key in enumerate(keys):
-        place = known.get(key)
+        told = tuple(map(repr, key)) if has_floats else key  # 0.0 is equal to -0.0, and has another partition
+        place = known.get(told)
         if place is None:
-            place = known[key] = table.partition_of(key)
+            place = known[told] = table.partition_of(key)
         found[row] = place
     return found
 

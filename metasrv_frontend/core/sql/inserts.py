@@ -67,16 +67,29 @@ def found_to_batch(insert: InsertQuery, found: pa.Table, schema: Schema, zone: s
             arrays.append(array)
         else:
             arrays.append(pa.repeat(column_array([DEFAULT], column, zone, now_ns)[0], found.num_rows))
-    return pa.RecordBatch.from_arrays(arrays, schema=arrow_schema(schema))
+    batch, times = pa.RecordBatch.from_arrays(arrays, schema=arrow_schema(schema)), given.get(schema.time.name)
+    if times is None or times.null_count:
+        timeless = batch if times is None else batch.filter(times.combine_chunks().is_null())
+        if replaced := _replaced(timeless, schema):
+            raise BadValue(
+                f"{replaced + 1:,} or more rows have no {schema.time.name}. All would get the present, and replace one "
+                "another, since they have the same tags: give each its time"
+            )
+    return batch
+
+
+def _replaced(batch: pa.RecordBatch, schema: Schema) -> int:
+    """How many rows have the tags and the time of a later one."""
+    keys = [column.name for column in (*schema.tags, schema.time)]
+    return batch.num_rows - pa.Table.from_batches([batch]).select(keys).group_by(keys).aggregate([]).num_rows
 
 
 def check_apart(batch: pa.RecordBatch, schema: Schema) -> None:
     """Raise BadValue where rows of a new table would replace one another."""
     keys = [column.name for column in (*schema.tags, schema.time)]
-    left = pa.Table.from_batches([batch]).select(keys).group_by(keys).aggregate([]).num_rows
-    if left < batch.num_rows:
+    if replaced := _replaced(batch, schema):
         raise BadValue(
-            f"{batch.num_rows - left} of {batch.num_rows} rows have the same {', '.join(keys)} as another one, and "
+            f"{replaced} of {batch.num_rows} rows have the same {', '.join(keys)} as another one, and "
             "would replace it: name what tells rows apart, as in CREATE TABLE t (PRIMARY KEY (id), TIME INDEX (ts)) AS"
         )
 
@@ -95,7 +108,11 @@ def keys_to_batch(found: pa.Table, schema: Schema, _zone: str, _now_ns: int) -> 
 def _fitted(array: "pa.Array[Any]", column: Column, zone: str) -> "pa.Array[Any]":
     """In the column's type."""
     try:
-        if _is_text(array.type) and column.type != "string":
+        if isinstance(array, pa.DictionaryArray):
+            array = array.dictionary_decode()
+        # Arrow makes 19.990000000000002 of the decimal 19.99, and does not look at what it takes for JSON.
+        by_text = pa.types.is_decimal(array.type) if "float" in column.type else column.type == "json"
+        if by_text or (_is_text(array.type) and column.type != "string"):
             return of_text(array.cast(pa.string()), column.type, zone)
         if column.type.startswith("decimal"):
             return checked_cast(array, arrow_type(column.type))

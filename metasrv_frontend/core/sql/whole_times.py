@@ -23,6 +23,7 @@ TIME_FUNCTIONS: dict[ColumnType, str] = {
 _COMPARISONS = frozenset(
     {TokenType.EQ, TokenType.NEQ, TokenType.LT, TokenType.LTE, TokenType.GT, TokenType.GTE}
 )  # fmt: skip
+_BEFORE_BOUNDS = _COMPARISONS | {TokenType.BETWEEN, TokenType.AND}
 _TO_THE_MINUTE = re.compile(r"(\d{4}-\d\d-\d\d[ T]\d\d:\d\d)(\s*(?:Z|UTC|[+-]\d\d(?::?\d\d)?))?", re.IGNORECASE)
 _TIME_TYPES = frozenset({TokenType.TIMESTAMP, TokenType.TIMESTAMPTZ, TokenType.DATETIME})
 
@@ -40,12 +41,12 @@ def times_of(tables: Iterable[Table]) -> dict[str, ColumnType]:
 
 def with_whole_times(statement: Statement, times: Mapping[str, ColumnType]) -> str:
     """The same text, with a time for each whole number beside such a column, and with the seconds of each time."""
-    sql, words = statement.sql, statement.words
+    sql, words = statement.sql, _with_signs(statement.words)
     parts = []
     at = words[0].start
     for place, word in enumerate(words):
         put = None
-        if word.token_type is TokenType.NUMBER and word.text.isdecimal():
+        if word.token_type is TokenType.NUMBER and word.text.removeprefix("-").isdecimal():
             kind = _compared_with(words, place, times)
             put = f"{TIME_FUNCTIONS[kind]}({word.text})" if kind is not None else None
         elif word.token_type is TokenType.STRING and (_is_cast(words, place) or _compared_with(words, place, times)):
@@ -55,6 +56,18 @@ def with_whole_times(statement: Statement, times: Mapping[str, ColumnType]) -> s
             parts += [sql[at : word.start], put]
             at = word.end + 1
     return "".join([*parts, sql[at : words[-1].end + 1]])
+
+
+def _with_signs(words: Sequence[Token]) -> list[Token]:
+    """The same, where a number that is compared is one word with its minus."""
+    found: list[Token] = []
+    for word in words:
+        before = [one.token_type for one in found[-2:]]
+        if word.token_type is TokenType.NUMBER and before[1:] == [TokenType.DASH] and before[0] in _BEFORE_BOUNDS:
+            found[-1] = Token(TokenType.NUMBER, f"-{word.text}", start=found[-1].start, end=word.end)
+        else:
+            found.append(word)
+    return found
 
 
 def with_days(statement: Statement, tables: Sequence[Table], refusal: str) -> str:

@@ -27,3 +27,18 @@ def test_a_point_that_lacks_its_value_is_refused() -> None:
     sent, refusals = {"resourceMetrics": [{"scopeMetrics": [{"metrics": [metric]}]}]}, Refusals()
     tables = rows_of(json_format.ParseDict(sent, ExportMetricsServiceRequest()), refusals)
     assert (list(tables["m"].times_ns), refusals.listed) == ([8], [(1, "it has no value")])
+
+
+def test_series_that_differ_stay_apart() -> None:
+    """Also by letters that Prometheus would leave out, or by an attribute that has the name of a bucket's bound."""
+
+    def point(key: str, value: str) -> dict[str, object]:
+        return {"timeUnixNano": "7", "attributes": [{"key": key, "value": {"stringValue": value}}]}
+
+    gauge = {"dataPoints": [point(key, "1") | {"asInt": "1"} for key in ("вход", "улица")]}
+    buckets = {"dataPoints": [point("le", value) | {"bucketCounts": ["1"]} for value in "ab"]}
+    metrics = [{"name": "печь.жар", "unit": "Cel", "gauge": gauge}, {"name": "m", "histogram": buckets}]
+    sent = {"resourceMetrics": [{"scopeMetrics": [{"metrics": metrics}]}]}
+    tables = rows_of(json_format.ParseDict(sent, ExportMetricsServiceRequest()), Refusals())
+    assert set(tables["печь_жар_celsius"].tags) == {"вход", "улица"}
+    assert set(tables["m_bucket"].tags) == {"le", "exported_le"}

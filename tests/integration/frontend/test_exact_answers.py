@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from tests.integration.frontend.harness import cluster
 
 TABLE = "CREATE TABLE t (host STRING PRIMARY KEY, ts TIMESTAMP TIME INDEX, n BIGINT, day DATE, price DECIMAL(38, 18))"
@@ -87,3 +89,22 @@ async def test_the_last_value_by_a_tag_that_older_files_lack(tmp_path: Path) -> 
             assert (await c.world.sql(statement)).status_code == 200
         found = await c.world.rows("SELECT site, last(n,ts) FROM t GROUP BY site ORDER BY site")
         assert found == [["x", 2], [None, 1]]
+
+
+async def test_a_time_is_compared_with_a_number_before_1970(tmp_path: Path) -> None:
+    """So `metactl export` asks for its parts."""
+    async with cluster(tmp_path) as c:
+        await c.world.sql(f"{TABLE}; INSERT INTO t (ts) VALUES (-5), (-3), (3)")
+        assert await c.world.rows("SELECT ts FROM t WHERE ts > -5 AND ts BETWEEN -9 AND - 1") == [[-3]]
+
+
+async def test_all_rows_are_deleted_however_many_writes_that_takes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """No write has more values than others may have. The two zeros are equal, and in two partitions."""
+    async with cluster(tmp_path) as c:
+        table = "CREATE TABLE z (h DOUBLE PRIMARY KEY, ts TIMESTAMP TIME INDEX) PARTITION BY HASH (h) PARTITIONS 4"
+        await c.world.sql(f"{table}; INSERT INTO z VALUES (0.0, 1), (1, 2), (2, 3); INSERT INTO z VALUES (-0.0, 4)")
+        assert await c.world.rows("DELETE FROM z WHERE ts = 1 OR ts = 4; SELECT count(*) FROM z") == [[2]]
+        monkeypatch.setattr("metasrv_frontend.core.rows.CELLS_MAX", 2)
+        assert await c.world.rows("TRUNCATE z; SELECT count(*) FROM z") == [[0]]

@@ -1,0 +1,77 @@
+"""What COPY reads of a file is what the file has, or it is refused."""
+
+import io
+from datetime import datetime
+from decimal import Decimal
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+from groundwork.core.table import Column, ColumnRole, ColumnType, Schema
+from metasrv_frontend.core.copying import read_rows
+from metasrv_frontend.core.results import arrow_stream, as_file
+from metasrv_frontend.core.session import TableName
+from metasrv_frontend.core.sql.errors import BadValue
+from metasrv_frontend.core.sql.inserts import found_to_batch
+from metasrv_frontend.core.sql.statements import InsertQuery
+
+
+def _stored(body: bytes, form: str, kind: ColumnType) -> "pa.Array[Any]":
+    """The values of v, in a table that has only that and its time."""
+    schema = Schema(1, (Column("ts", "timestamp_ms", ColumnRole.TIME), Column("v", kind, ColumnRole.FIELD)))
+    found = read_rows(body, form, schema)
+    insert = InsertQuery(TableName("public", "t"), tuple(found.column_names), "")
+    return found_to_batch(insert, found, schema, "UTC", 0).column("v")
+
+
+def _table(values: "pa.Array[Any]") -> pa.Table:
+    return pa.table({"ts": range(len(values)), "v": values})
+
+
+def _parquet(values: "pa.Array[Any]", **options: Any) -> bytes:
+    pq.write_table(_table(values), sink := io.BytesIO(), **options)
+    return sink.getvalue()
+
+
+def test_times_of_spark_do_not_wrap_around() -> None:
+    """The last day of 9999 stands for an open end. Nanoseconds are kept where the column has them."""
+    spark = {"use_deprecated_int96_timestamps": True, "store_schema": False}
+    never = pa.array([datetime.fromisoformat("9999-12-31")])
+    assert _stored(_parquet(never, **spark), "parquet", "timestamp_us").view(pa.int64()) == never.view(pa.int64())
+    with pytest.raises(BadValue, match="out of bounds"):
+        _stored(_parquet(never, **spark), "parquet", "timestamp_ns")
+    fine = pa.array([1_001], pa.timestamp("ns"))
+    assert _stored(_parquet(fine, **spark), "parquet", "timestamp_ns").view(pa.int64()).to_pylist() == [1_001]
+
+
+@pytest.mark.parametrize(
+    ("kind", "values"),
+    [("string", ["\r\n" * 600_000, "x" + "\r\n" * 600_000]), ("binary", [b"\xff", b"\\x41", b"", None])],
+    ids=["long lines", "bytes"],
+)
+def test_csv_gives_back_what_was_put_into_it(kind: ColumnType, values: list[Any]) -> None:
+    """Also across the blocks in which Arrow would read it."""
+    body = as_file(arrow_stream(_table(pa.array(values))), "csv")
+    assert _stored(body, "csv", kind).to_pylist() == values
+
+
+def test_a_decimal_becomes_the_float_that_is_written_as_it_is() -> None:
+    """Else `v = 19.99` does not find it."""
+    assert _stored(_parquet(pa.array([Decimal("19.99")])), "parquet", "float64").to_pylist() == [19.99]
+
+
+@pytest.mark.parametrize(("kind", "text"), [("json", "{x"), ("int8", "0xFF"), ("float32", "1e99")])
+def test_the_text_of_a_dictionary_is_checked_like_any_other(kind: ColumnType, text: str) -> None:
+    """So pandas writes its categories."""
+    with pytest.raises(BadValue, match="column 'v'"):
+        _stored(_parquet(pa.array([text]).dictionary_encode()), "parquet", kind)
+
+
+@pytest.mark.parametrize("body", [b"ts,v\n,1\n5,2\n,3\n", b"v\n1\n2\n"])
+def test_rows_without_a_time_do_not_replace_one_another_in_silence(body: bytes) -> None:
+    """All were said to be written, and one was there."""
+    with pytest.raises(BadValue, match="rows have no ts"):
+        _stored(body, "csv", "int64")
+    assert len(_stored(body.rpartition(b"\n")[0].rpartition(b"\n")[0] + b"\n", "csv", "int64")) >= 1

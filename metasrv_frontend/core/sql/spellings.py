@@ -136,7 +136,7 @@ def _by_time(words: Sequence[Token], place: int, inside: _Bracket) -> list[Chang
     if len(inside.commas) != 1:
         return []
     name, comma = words[place], words[inside.commas[0]]
-    return [(name.end + 1, name.end + 1, "_value"), (comma.start, comma.end + 1, " ORDER BY ")]
+    return [(name.end + 1, name.end + 1, "_value"), (comma.start, words[inside.commas[0] + 1].start, " ORDER BY ")]
 
 
 def _from_unixtime(words: Sequence[Token], place: int, inside: _Bracket) -> list[Change]:

@@ -136,10 +136,12 @@ def test_binary_rows_come_back(step: int, monkeypatch: pytest.MonkeyPatch) -> No
     """Of every kind of type, wherever the connection cuts them."""
     monkeypatch.setattr(copying, "PIECE_BYTES", 120)
     text, pieces, found = binary(ROWS), binary_copying.BinaryPieces(len(COLUMNS)), []
+    schema = Schema(1, (*COLUMNS, Column("ts", "timestamp_ms", ColumnRole.TIME)))
     parts = [pieces.add(text[at : at + step]) for at in range(0, len(text), step)]
     for part in filter(None, [*parts, pieces.rest()]):
-        found.append(found_to_batch(INSERT, binary_copying.read_rows(part, COLUMNS), Schema(1, (*COLUMNS,)), "UTC", 0))
-    assert pa.Table.from_batches(found).to_pylist() == ROWS.to_pylist()
+        rows = binary_copying.read_rows(part, COLUMNS)
+        found.append(found_to_batch(INSERT, rows.append_column("ts", pa.repeat(0, len(rows))), schema, "UTC", 0))
+    assert pa.Table.from_batches(found).drop_columns("ts").to_pylist() == ROWS.to_pylist()
 
 
 @pytest.mark.parametrize(

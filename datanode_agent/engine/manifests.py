@@ -13,7 +13,7 @@ from typing import TypeVar
 import structlog
 
 from datanode_agent.engine.context import Context
-from groundwork.core.errors import AlreadyExists, MetasrvError, NotFound
+from groundwork.core.errors import AlreadyExists, MetasrvError, NotFound, StoreUnavailable
 from groundwork.core.manifest import (
     Manifest,
     decode_manifest,
@@ -72,8 +72,14 @@ class Manifests:
     async def counts(self, manifest: Manifest) -> bool:
         """Whether a version that was just created counts. Waits for as long as the store is unavailable."""
         region_id, version = manifest.region, manifest.version
-        above = partial(self._context.store.list, manifest_folder(region_id), manifest_key(region_id, version))
-        return not manifests_among(await self._patiently(above, "manifest_check_waits", region_id, version))
+
+        async def is_newest() -> bool:
+            listed = await self._context.store.list(manifest_folder(region_id), manifest_key(region_id, version - 1))
+            if not (keys := manifests_among(listed)):  # the newest is never deleted, so this listing is wrong
+                raise StoreUnavailable(f"the store does not list version {version} of the manifest, which it has taken")
+            return version_of(keys[-1]) == version
+
+        return await self._patiently(is_newest, "manifest_check_waits", region_id, version)
 
     def _patiently(self, attempt: Callable[[], Awaitable[T]], event: str, region_id: int, version: int) -> Awaitable[T]:
         def note(why: str) -> None:

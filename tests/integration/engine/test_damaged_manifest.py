@@ -2,10 +2,11 @@
 
 import pytest
 
+from groundwork.core.manifest import manifest_key
 from groundwork.core.orders import OrderKind
 from groundwork.core.reports import RegionFailed
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
-from tests.integration.engine.cluster import Node, order
+from tests.integration.engine.cluster import Node, R, order
 from tests.sim.objects import Bucket
 
 
@@ -31,4 +32,29 @@ async def test_a_damaged_manifest_is_named_and_nothing_is_written(bucket: Bucket
     assert "\n" not in failed.message
     assert (await b.write(11, [("h1", 2, 2.0)])).outcome != pb.DONE
     assert {key for key in bucket.objects if key.startswith("regions/")} == before
+    await b.kill()
+
+
+async def test_p1_a_store_that_lists_nothing_makes_no_region_begin_anew(
+    bucket: Bucket, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """P1: to the client of S3, an error page with the status 200 is an empty listing. The first name is free again."""
+    a = await Node(bucket, "a", 1).start()
+    await a.open(10)
+    await a.put(10, [("h1", 1, 1.0)])
+    await a.engine.flush([R])
+    await a.kill()
+    del bucket.objects[manifest_key(R, 1)]  # as the clean-up does
+
+    async def nothing(*_: str) -> list[str]:
+        return []
+
+    b = await Node(bucket, "b", 2).start()
+    with monkeypatch.context() as for_a_while:
+        for_a_while.setattr(b.store, "list", nothing)
+        b.tell(order(OrderKind.OPEN, 11, over=[a.lane]))
+        await b.clock.sleep(2_000)
+        assert b.state() == "opening"
+    await b.until(lambda: b.state() == "serving")
+    assert len(await b.rows(11)) == 1
     await b.kill()

@@ -77,7 +77,9 @@ class Restoring:
             )
         others = sorted(title(table) for table_id, table in catalog.tables.items() if table_id not in own)
         lacking = {title(one.table) for one in wanted} - set(map(title, catalog.tables.values()))
-        unfinished = bool(own and (lacking or own - catalog.tables.keys()))  # else it ended while its marks went
+        of_wanted = set(map(self._mark, wanted))
+        begun = {table_id for table_id in own if marks[table_id] in of_wanted}
+        unfinished = bool(begun and (lacking or begun - catalog.tables.keys()))  # else it ended while its marks went
         if whole and others and not unfinished:
             raise Refused(
                 "not_empty",

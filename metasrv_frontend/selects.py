@@ -30,7 +30,7 @@ from metasrv_frontend.core.sql.meanings import with_unique_names, with_usual_mea
 from metasrv_frontend.core.sql.spellings import with_engine_names
 from metasrv_frontend.core.sql.text import Statement, statements
 from metasrv_frontend.core.sql.whole_times import times_of, with_days, with_whole_times
-from metasrv_frontend.core.sql.zones import with_times_of_the_zone
+from metasrv_frontend.core.sql.zones import kinds_of_columns, with_times_of_the_zone
 from metasrv_frontend.core.users import ANYBODY, User
 from metasrv_frontend.flow import Flow
 from metasrv_frontend.ingest import Ingest
@@ -361,10 +361,12 @@ def _check_same(table: Table, query: Query) -> None:
 
 
 def _with_exact_bounds(query: Query) -> Query:
+    kinds = [] if query.session.zone == UTC else kinds_of_columns(query.tables, (view.sql for view in query.views))
+
     def exact(sql: str) -> str:
         sql = with_usual_meanings(sql, query.tables)
         sql = with_exact_numbers(with_exact_bounds(sql, query.tables), query.tables)
-        return sql if query.session.zone == UTC else with_times_of_the_zone(sql, query.tables)
+        return sql if query.session.zone == UTC else with_times_of_the_zone(sql, kinds)
 
     return replace(query, sql=exact(query.sql), views=tuple(view._replace(sql=exact(view.sql)) for view in query.views))
 

@@ -227,13 +227,15 @@ def tell_unseen(client: Metasrv, kinds: tuple[str, ...], acts: bool = False) -> 
 
 @click.command()
 @since_option
-@click.option("--generation", type=click.IntRange(1), default=1, help="Of that revision, where its line names one.")
+@click.option("--generation", type=click.IntRange(0), default=0, help="Of that revision: 1 where its line names none.")
 @click.option("-f", "--follow", is_flag=True, help="Go on as they happen, until Ctrl-C.")
 @click.pass_context
 def audit(ctx: click.Context, since: int, generation: int, follow: bool) -> None:
     """What operators did: who, what, when, the plan and the outcome. One JSON object a line."""
     with connected(ctx) as client:
         _tell_if_alone(client)
+        if since and not generation and any(act.generation > 1 for act in client.events(acts=True)):
+            click.echo("the cluster has begun again, and uses revisions twice: give --generation, too", err=True)
         for act in client.events(since, follow, acts=True, generation=generation):
             said = dict(act.fields)
             at = datetime.fromtimestamp(act.wall_ms / 1000, UTC).isoformat(timespec="milliseconds")

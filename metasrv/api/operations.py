@@ -111,7 +111,9 @@ class Admin(AdminServicer):
         with self._feeds.audit.reader() as feed, self._metrics.watchers.labels("events").track_inprogress():
             while not self._feeds.closing:
                 feed.take()
-                newest, fork = max(generation, self._machine.state.generation), 0
+                newest, fork = self._machine.state.generation, 0
+                if generation > newest:  # it may have been given up, and have events that the cluster has lost
+                    raise Unknown(f"this replica is of generation {newest}, and you have heard of {generation}")
                 if 0 < generation < newest:
                     fork = self._machine.forked_at(generation)
                     from_revision = min(from_revision, fork - 1)

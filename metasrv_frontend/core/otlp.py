@@ -25,6 +25,7 @@ Series = tuple[str, dict[str, str], float]  # what its name ends in, the labels 
 BUCKETS_MAX = 100_000  # of one data point: they are all in memory at once
 # Letters of all alphabets stay: without them, names that have no others would be the same.
 _WORDS = re.compile(r"(?:[^\w:]|_)+")
+_WORDS_OF_UNITS = re.compile(r"[^a-zA-Z0-9:]+")
 _NOT_IN_LABELS = re.compile(r"\W")
 _UNITS = {
     "d": "days", "h": "hours", "min": "minutes", "s": "seconds", "ms": "milliseconds", "us": "microseconds",
@@ -93,7 +94,7 @@ def metric_name(metric: wire.Metric) -> str:
 def _unit_word(unit: str, words: Mapping[str, str]) -> str:
     """What is in braces is a remark: `{packets}`."""
     unit = unit.strip()
-    return "" if "{" in unit else words.get(unit, "_".join(filter(None, _WORDS.split(unit))))
+    return "" if "{" in unit else words.get(unit, "_".join(filter(None, _WORDS_OF_UNITS.split(unit))))
 
 
 def _resource_labels(attributes: Iterable[KeyValue]) -> dict[str, str]:

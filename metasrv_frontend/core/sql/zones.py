@@ -29,9 +29,15 @@ _MIDNIGHT = (
 )
 
 
-def with_times_of_the_zone(sql: str, tables: Iterable[Table]) -> str:
-    """The same query over these tables, for a session that is not in UTC."""
-    stored = [(column.name, _of_type(column.type)) for table in tables for column in table.schema.columns]
+def kinds_of_columns(tables: Iterable[Table], views: Iterable[str]) -> list[tuple[str, Kind]]:
+    """Of these tables, and of the views that have these queries."""
+    trees = filter(None, map(tree_of, views))
+    made: list[tuple[str, Kind]] = [(name, "") for tree in trees for name, _ in _names_given(tree)]
+    return [*made, *((column.name, _of_type(column.type)) for table in tables for column in table.schema.columns)]
+
+
+def with_times_of_the_zone(sql: str, stored: list[tuple[str, Kind]]) -> str:
+    """The same query over these columns, for a session that is not in UTC."""
     if (_MAY_HAVE_DAY.search(sql) or any(kind == "day" for _, kind in stored)) and (tree := tree_of(sql)):
         kinds = _kinds(tree, stored)
         sql = changed(sql, [change for compared in comparisons(tree) for change in _midnights(sql, compared, kinds)])
@@ -47,13 +53,18 @@ def _of_type(name: str) -> Kind:
     return "day" if name == "date" else "whole" if "int" in name else "float" if "float" in name else ""
 
 
+def _names_given(tree: exp.Expr) -> Iterator[tuple[str, exp.Expr]]:
+    """Each with what it stands for, as far as that is plain."""
+    yield from ((name_of(one.args["alias"]), one.this) for one in tree.find_all(exp.Alias))
+    yield from ((name_of(name), exp.Null()) for one in tree.find_all(exp.TableAlias) for name in one.columns)
+
+
 def _kinds(tree: exp.Expr, stored: list[tuple[str, Kind]]) -> dict[str, Kind]:
     """Of the names that a query may mean; "" for one that is given to things of several kinds."""
     kinds: dict[str, Kind] = {}
-    aliases = [(name_of(one.args["alias"]), one.this) for one in tree.find_all(exp.Alias)]
-    listed = [name_of(name) for one in tree.find_all(exp.TableAlias) for name in one.columns]
+    aliases = list(_names_given(tree))
     for depth in range(ALIASES_DEEP + 1):
-        seen = defaultdict[str, set[Kind]](set, {name: {""} for name in listed})
+        seen = defaultdict[str, set[Kind]](set)
         for name, kind in [*stored, *((name, _kind(meant, kinds)) for name, meant in aliases if depth)]:
             seen[name].add(kind)
         kinds = {name: one.pop() if len(one) == 1 else "" for name, one in seen.items()}
@@ -95,7 +106,8 @@ def _is_span(side: exp.Expr) -> bool:
 
 def _midnights(sql: str, compared: exp.Expr, kinds: Mapping[str, Kind]) -> Iterator[Change]:
     sides = [(side, _kind(side, kinds)) for side in compared.iter_expressions()]
-    if any(kind == "time" for _, kind in sides):
+    found = {kind for side, kind in sides if not side.is_string}
+    if _kind(compared.this, kinds) == "time" or found == {"day", "time"}:  # else another day might stay in UTC
         for start, stop in (side.meta["place"] for side, kind in sides if kind == "day" and "place" in side.meta):
             yield start, stop, _MIDNIGHT.format(day=sql[start:stop])
 

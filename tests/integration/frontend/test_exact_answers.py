@@ -25,6 +25,8 @@ async def test_a_day_begins_at_midnight_of_the_session(tmp_path: Path) -> None:
             "WITH b AS (SELECT DATE '2024-06-01' AS first) SELECT count(*) FROM t, b WHERE ts < first",
             "SELECT count(*) FROM (SELECT date_trunc('day', ts) AS day, ts FROM t) WHERE day = date_trunc('day', ts)",
             "SELECT count(*) FROM (SELECT extract(day FROM ts) AS day FROM t) WHERE day = 31",
+            "SELECT count(*) FROM (SELECT nullif(day, NULL) AS d FROM t) WHERE d BETWEEN DATE '2024-06-01' AND now()",
+            "CREATE VIEW v AS SELECT ts::date AS ts FROM t; SELECT count(*) FROM v WHERE ts = DATE '2024-05-31'",
         ):
             assert await c.world.rows(NEW_YORK + asked) == [[1]], asked
         delete = "DELETE FROM t WHERE ts >= DATE '2024-06-01'; SELECT count(*) FROM t"

@@ -11,6 +11,7 @@ from click.testing import CliRunner
 
 from groundwork.client.replica_calls import ReplicaCalls
 from groundwork.core.consensus import StateMachine
+from groundwork.core.errors import Unknown
 from metactl.main import cli
 from metasrv.core.commands import Bootstrap, Note, encode
 from metasrv.service import Service
@@ -50,6 +51,13 @@ async def test_a_replica_that_is_cut_off_is_left(tmp_path: Path) -> None:
             assert (await http.get("/v1/routes/regions/1.0")).status_code == 503
 
 
+async def test_a_replica_that_was_given_up_tells_nothing_to_who_knows_the_next_generation(tmp_path: Path) -> None:
+    """Its revisions are used again there. He would take its events for new ones, and pass over the real ones."""
+    async with solo(tmp_path) as (_, routes):
+        with pytest.raises(Unknown, match="is of generation 1"):
+            await anext(routes.calls.events(generation=2))
+
+
 async def test_who_was_too_slow_hears_that_events_are_gone(tmp_path: Path) -> None:
     """As a webhook whose receiver was down for long."""
     async with solo(tmp_path) as (service, routes), asyncio.timeout(30):
@@ -75,8 +83,9 @@ async def test_an_export_of_the_audit_goes_on_in_the_next_generation(tmp_path: P
 
         async def audit(*options: str) -> str:
             asked = [f"--metasrv={service.config.listen}", "audit", *options]
-            return (await asyncio.to_thread(CliRunner().invoke, cli, asked)).stdout
+            return (await asyncio.to_thread(CliRunner().invoke, cli, asked)).output
 
-        act = json.loads(await audit(f"--since={exported}"))
+        assert "give --generation" in await audit(f"--since={exported}")
+        act = json.loads(await audit(f"--since={exported}", "--generation=1"))
         assert (act["what"], act["generation"]) == ("set", 2)
         assert not await audit(f"--since={act['revision']}", "--generation=2")

@@ -134,7 +134,7 @@ async def test_answers_do_not_pile_up_for_a_client_that_does_not_read() -> None:
         writer.write((len(hello) + 4).to_bytes(4) + hello)
         await kinds(reader)
         made = said(b"P", b'\0SELECT 1 AS "%b"\0\0\0' % (b"x" * 100_000)) + said(b"B", bytes(8))
-        writer.write(made + said(b"D", b"P\0") + said(b"H", b""))
+        writer.write(made + said(b"E", b"\0\0\0\0\1") + said(b"D", b"P\0") + said(b"H", b""))
         await reader.readexactly(100_000)
         tracemalloc.start()
         try:

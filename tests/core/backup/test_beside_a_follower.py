@@ -44,6 +44,7 @@ def test_the_nightly_backup_finishes_beside_a_follower_that_is_late(seed: int) -
     run_sim(main())
 
 
+@pytest.mark.slow
 def test_the_backup_with_checksums_is_there_for_its_proof() -> None:
     """It went after an hour, like any other that is not the last one of its hour."""
 

@@ -6,6 +6,7 @@ import pytest
 
 from tests.integration.frontend.harness import cluster
 
+pytestmark = pytest.mark.slow
 TABLE = "CREATE TABLE t (host STRING PRIMARY KEY, ts TIMESTAMP TIME INDEX, n BIGINT, day DATE, price DECIMAL(38, 18))"
 NEW_YORK = "SET time_zone = 'America/New_York'; "
 

@@ -180,7 +180,7 @@ def open_s3(config: ObjectStoreConfig) -> ObstoreStore:
     """The store of `[object_store] s3_*`; credentials come from the environment, or a profile. Raises BadInput."""
     for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"):
         if not os.environ.get(name, "").isprintable():  # the client would fail with a page of its own defects
-            raise BadInput(name, "it has the end of a line in it, or another such sign: set it without that")
+            raise BadInput(name, "it has the end of a line or another control character in it: remove that")
     options: dict[str, Any] = {"conditional_put": "etag", **of_profile()}
     endpoint = _endpoint(config)
     if endpoint:

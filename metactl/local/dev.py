@@ -57,7 +57,7 @@ class LocalCluster(msgspec.Struct, frozen=True):
     def runs(self) -> bool:
         """Whether that very supervisor process is alive (a pid may have been given to another since)."""
         try:
-            pid = self.supervisor_pid  # that of 0.5 has written down the time of day
+            pid = self.supervisor_pid  # an older release wrote down its start as a time of day
             return pid > 0 and self.supervisor_since in (_since_boot_s(pid), psutil.Process(pid).create_time())
         except psutil.Error:
             return False
@@ -319,7 +319,7 @@ def down(folder: Path, wipe: bool, console: Console) -> None:
     """
     state = read_state(folder)
     if state is None:
-        console.print(f"there is no cluster in {folder}: --dir names another folder", markup=False)
+        console.print(f"there is no cluster in {folder}: name its folder by --dir", markup=False)
         return
     if state.runs:
         process = psutil.Process(state.supervisor_pid)

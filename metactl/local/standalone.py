@@ -131,7 +131,7 @@ def _run(
         raise BadInput("--log", f"{folder} has its settings already, and its log beside the objects: a backup that is"
                        " restored into a new standalone moves it")  # fmt: skip
     frontend = check_config(with_users(load_config(files[2], FrontendConfig), folder / "users", users))
-    if datanode.kafka is not None:  # whoever is refused only after he has taken over leaves nobody who serves
+    if datanode.kafka is not None:  # checked before the takeover, which ends the standalone that runs elsewhere
         uvloop.run(open_kafka(datanode, datanode.kafka, SystemClock()))
 
     def greet() -> None:

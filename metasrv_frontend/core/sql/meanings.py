@@ -152,7 +152,7 @@ def _epoch(call: exp.Expr, stored: set[str]) -> Iterator[Change]:
 def _spans(sql: str, compared: exp.Expr) -> Change | None:
     """To the engine an interval of one day is longer than any number of hours, and than any difference of times."""
     sides = list(compared.iter_expressions())
-    if not any(map(_is_span, sides)) or not all("place" in side.meta for side in sides):
+    if not any(map(is_span, sides)) or not all("place" in side.meta for side in sides):
         return None
     places = sorted(side.meta["place"] for side in sides)
     start, stop = places[0][0], compared.meta.get("stop", places[-1][1])
@@ -160,10 +160,11 @@ def _spans(sql: str, compared: exp.Expr) -> Change | None:
     return start, stop, changed(sql[start:stop], seconds)
 
 
-def _is_span(side: exp.Expr) -> bool:
+def is_span(side: exp.Expr) -> bool:
+    """Whether it is made of intervals alone."""
     side = side.unnest()
     if isinstance(side, exp.Add | exp.Sub | exp.Neg):
-        return all(map(_is_span, side.iter_expressions()))
+        return all(map(is_span, side.iter_expressions()))
     return isinstance(side, exp.Interval) or (isinstance(side, exp.Cast) and side.to.is_type("interval"))
 
 

@@ -13,6 +13,7 @@ from sqlglot import exp
 
 from groundwork.core.table import TIME_UNITS_NS, Table
 from metasrv_frontend.core.sql.finer_bounds import Change, changed, comparisons, tree_of
+from metasrv_frontend.core.sql.meanings import is_span
 from metasrv_frontend.core.sql.nodes import name_of
 
 Kind = Literal["day", "time", "whole", "float", ""]
@@ -30,7 +31,7 @@ _MIDNIGHT = (
 
 
 def kinds_of_columns(tables: Iterable[Table], views: Iterable[str]) -> list[tuple[str, Kind]]:
-    """Of these tables, and of the views that have these queries."""
+    """The name and the kind of each column of these tables. What the queries of views have named is of no kind."""
     trees = filter(None, map(tree_of, views))
     made: list[tuple[str, Kind]] = [(name, "") for tree in trees for name, _ in _names_given(tree)]
     return [*made, *((column.name, _of_type(column.type)) for table in tables for column in table.schema.columns)]
@@ -78,9 +79,9 @@ def _kind(side: exp.Expr, kinds: Mapping[str, Kind]) -> Kind:
     if isinstance(side, exp.Select):
         return _kind(side.expressions[0].unalias(), kinds) if len(side.expressions) == 1 else ""
     if isinstance(side, exp.Add | exp.Sub):
-        moved, by = (side.expression, side.this) if _is_span(side.this) else (side.this, side.expression)
+        moved, by = (side.expression, side.this) if is_span(side.this) else (side.this, side.expression)
         kind = _kind(moved, kinds)
-        return kind if _is_span(by) or _kind(by, kinds) == "whole" else ""
+        return kind if is_span(by) or _kind(by, kinds) == "whole" else ""
     if isinstance(side, exp.Anonymous):
         return _of_call(side.name.lower(), [_kind(one, kinds) for one in side.expressions])
     if isinstance(side, exp.Cast):
@@ -99,12 +100,8 @@ def _of_call(name: str, given: list[Kind]) -> Kind:
     return "time" if name.startswith("to_timestamp") else _MAKE.get(name, "")
 
 
-def _is_span(side: exp.Expr) -> bool:
-    side = side.unnest()
-    return isinstance(side, exp.Interval) or (isinstance(side, exp.Cast) and side.to.is_type("interval"))
-
-
 def _midnights(sql: str, compared: exp.Expr, kinds: Mapping[str, Kind]) -> Iterator[Change]:
+    """Replace each day that is compared with a time by its first moment in the session's zone."""
     sides = [(side, _kind(side, kinds)) for side in compared.iter_expressions()]
     found = {kind for side, kind in sides if not side.is_string}
     if _kind(compared.this, kinds) == "time" or found == {"day", "time"}:  # else another day might stay in UTC
@@ -113,7 +110,7 @@ def _midnights(sql: str, compared: exp.Expr, kinds: Mapping[str, Kind]) -> Itera
 
 
 def _since_1970(sql: str, call: exp.Anonymous, kinds: Mapping[str, Kind]) -> Iterator[Change]:
-    """All else it gets right. Where it is not plain whether that is a whole number, the engine works it out."""
+    """Rewrite `to_timestamp` of a whole number. Where the type is not plain, the engine chooses while it plans."""
     if call.name.lower() != "to_timestamp" or len(call.expressions) != 1:
         return
     [given] = call.expressions

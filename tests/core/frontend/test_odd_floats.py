@@ -13,7 +13,11 @@ def test_nullif_of_the_other_zero() -> None:
     assert ask("SELECT nullif(v, 0.0) AS v FROM (VALUES (0.0), (-0.0)) AS t (v)")["v"].null_count == 2
 
 
-@pytest.mark.xfail(strict=True, reason="DataFusion 55 forgets what came before NaN in min() and max() of a group")
+@pytest.mark.xfail(
+    strict=True,
+    raises=AssertionError,
+    reason="DataFusion 55 forgets what came before NaN in min() and max() of a group",
+)
 def test_nan_in_a_group() -> None:
     """The engine's own fault, told in docs/frontend.md: NaN is greater than all others."""
     rows = "(VALUES ('a', 5.0), ('a', -7.0), ('a', CAST('nan' AS DOUBLE)), ('a', 1.0)) AS t (host, v)"
@@ -21,7 +25,9 @@ def test_nan_in_a_group() -> None:
     assert found["low"] == -7 and math.isnan(found["high"])
 
 
-@pytest.mark.xfail(strict=True, reason="DataFusion 55 begins min() of a group with the greatest finite float")
+@pytest.mark.xfail(
+    strict=True, raises=AssertionError, reason="DataFusion 55 begins min() of a group with the greatest finite float"
+)
 def test_a_group_that_has_only_infinity() -> None:
     """The engine's own fault, told in docs/frontend.md."""
     rows = "(VALUES ('a', CAST('inf' AS DOUBLE)), ('b', 1.0)) AS t (host, v)"

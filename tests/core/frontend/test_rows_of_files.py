@@ -74,4 +74,4 @@ def test_rows_without_a_time_do_not_replace_one_another_in_silence(body: bytes) 
     """All were said to be written, and one was there."""
     with pytest.raises(BadValue, match="rows have no ts"):
         _stored(body, "csv", "int64")
-    assert len(_stored(body.rpartition(b"\n")[0].rpartition(b"\n")[0] + b"\n", "csv", "int64")) >= 1
+    assert _stored(b"ts,v\n,1\n5,2\n", "csv", "int64").to_pylist() == [1, 2], "one such row replaces none"

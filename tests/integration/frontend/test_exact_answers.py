@@ -20,6 +20,7 @@ async def test_a_day_begins_at_midnight_of_the_session(tmp_path: Path) -> None:
             "ts BETWEEN day - INTERVAL '1 day' AND make_date(2024, 6, 1)", "ts < (SELECT max(day) FROM t)",
             "day = '2024-06-01'", "day - 1 IN (ts::date, current_date)", "ts < (TIMESTAMP '2024-06-01')::date",
             "ts < INTERVAL '1 day' + DATE '2024-05-31'", "day < (SELECT DATE '9999-12-31')", "day > 19000",
+            "to_local_time(ts) = TIMESTAMP '2024-05-31 22:00:00'", "day::timestamptz - ts = INTERVAL '2 hours'",
         ):  # fmt: skip
             assert await c.world.rows(f"{NEW_YORK}SELECT count(*) FROM t WHERE {condition}") == [[1]], condition
         for asked in (

@@ -22,12 +22,13 @@ import contextlib
 import math
 import secrets
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterator
+from functools import partial
 from typing import TypeVar
 
 import structlog
 
 from groundwork.core.consensus import Applied, StateMachine
-from groundwork.core.errors import AlreadyExists, BadInput, Damaged, ForeignCluster, NotFound
+from groundwork.core.errors import AlreadyExists, BadInput, Damaged, ForeignCluster, NotFound, StoreUnavailable
 from groundwork.core.ports import Clock, ObjectStore
 from groundwork.objects import generations
 from groundwork.owned.format import Kind, Record, Snapshot, decode, encode
@@ -259,7 +260,7 @@ class OwnedLog:
 
     async def _read(self) -> bool:
         """Apply what is there; True at this process's own mark. Raises Damaged."""
-        keys = await self._patiently(lambda: self._store.list(LOG, _key(self._next - 1)))
+        keys = await self._patiently(self._unread)
         whole = [key for at, key in enumerate(keys, self._next) if key == _key(at)]
         for start in range(0, len(whole), READ_AT_ONCE):
             few = whole[start : start + READ_AT_ONCE]
@@ -276,6 +277,14 @@ class OwnedLog:
         if len(whole) < len(keys):
             await self._check_gap()
         return False
+
+    async def _unread(self) -> list[str]:
+        """The records that follow. To the client of S3, an error page with the status 200 is an empty listing."""
+        listed = partial(self._store.list, LOG, _key(self._next - 1))
+        keys = await listed()
+        if not keys and (await self._store.get_many([_key(self._next)]))[0] and not (keys := await listed()):
+            raise StoreUnavailable(f"the store has {_key(self._next)}, and does not list it")
+        return keys
 
     async def _check_gap(self) -> None:
         """Raises Damaged, unless the listing missed a record that was just put, or a newer snapshot covers it."""

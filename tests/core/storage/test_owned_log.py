@@ -308,3 +308,23 @@ def test_nobody_goes_on_where_a_part_of_the_log_is_missing(lost: str) -> None:
         await world.check()
 
     run_sim(main())
+
+
+def test_a_store_that_lists_nothing_is_not_read_as_an_empty_log(monkeypatch: pytest.MonkeyPatch) -> None:
+    """P1: to the client of S3, an error page with the status 200 is an empty listing."""
+
+    async def nothing(*_: str) -> list[str]:
+        return []
+
+    async def main() -> None:
+        world, machine, clock = World(), Commands(), SimClock()
+        await world.live("A", 9)
+        store = SimObjectStore(world.bucket)
+        with monkeypatch.context() as for_a_while:
+            for_a_while.setattr(store, "list", nothing)
+            reading = asyncio.create_task(OwnedLog(store, clock, machine, CLUSTER, "B").read())
+            await clock.sleep(5_000)
+        await reading
+        assert machine.applied == world.acked
+
+    run_sim(main())

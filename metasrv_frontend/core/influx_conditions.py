@@ -6,7 +6,7 @@ from groundwork.core.errors import BadInput
 from groundwork.core.table import ColumnRole, Table
 from metasrv_frontend.core.go_patterns import for_engine
 from metasrv_frontend.core.influx_words import Words, span_ns
-from metasrv_frontend.core.sql.quoting import literal, quoted
+from metasrv_frontend.core.sql.quoting import as_text, literal, quoted
 
 _COMPARISONS = {"=": "=", "!=": "<>", "<>": "<>", "<": "<", ">": ">", "<=": "<=", ">=": ">=", "=~": "~", "!~": "!~"}
 
@@ -74,7 +74,8 @@ def _comparison(words: Words, table: Table, bounds: list[tuple[str, str]]) -> st
     elif known is None:
         column = "''" if words.next.kind in ("text", "pattern") else "NULL"
     elif known.role is ColumnRole.TAG and not (sign.is_word("=") and words.next.text):
-        column = f"coalesce({column}, '')"  # an absent tag is an empty one
+        if known.type == "string" or words.next.kind in ("text", "pattern"):
+            column = f"coalesce({as_text(known)}, '')"  # an absent tag is an empty one
     return f"{column} {_COMPARISONS[sign.text]} {_value(words)}"
 
 

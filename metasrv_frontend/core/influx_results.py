@@ -1,6 +1,7 @@
 """What a SELECT of InfluxQL found, as the series that clients of InfluxDB 1 read."""
 
 import math
+from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any
 
@@ -12,15 +13,37 @@ from metasrv_frontend.core.influx_words import UNITS_NS
 from metasrv_frontend.core.influxql import Select
 
 EPOCHS_NS = {"": 0, "n": 1, **UNITS_NS}  # of the parameter `epoch`; without it times are text
-FILLED_MAX = (
-    1_000_000  # rows of one answer, where times without any are filled: a long range of short steps has millions
-)
+FILLED_MAX = 2_000_000  # times and values of the filled rows of one answer: a long range of short steps has millions
 
 
-def series_of(select: Select, found: pa.Table, frame: pa.Table | None, epoch_ns: int) -> list[dict[str, Any]]:
+@dataclass
+class Room:
+    """What one answer may still take, in all its statements together."""
+
+    rows: int
+    filled: int = FILLED_MAX
+
+    def take_rows(self, rows: int) -> None:
+        """Raises BadInput where they do not fit."""
+        if rows > self.rows:
+            raise BadInput("q", "the answer has more rows than query_rows_max allows: ask for fewer in one request")
+        self.rows -= rows
+
+    def take_filled(self, values: int) -> None:
+        """Raises BadInput where they do not fit."""
+        if values > self.filled:
+            raise BadInput(
+                "q", f"filled, the answer has over {FILLED_MAX:,} times and values: take longer steps, or fill(none)"
+            )
+        self.filled -= values
+
+
+def series_of(
+    select: Select, found: pa.Table, frame: pa.Table | None, epoch_ns: int, room: Room
+) -> list[dict[str, Any]]:
     """The series, each with its tags where they are grouped by them. Rows come sorted by tags, then time.
 
-    `frame` is what `frame_sql` found, where there is that. Raises BadInput where filling makes too many rows.
+    `frame` is what `frame_sql` found, where there is that. Raises BadInput where there is no room for them.
     """
     framing = [] if frame is None else [column[0].as_py() for column in frame.columns]
     framing = [0 if value and not math.isfinite(value) else value for value in framing]  # so InfluxDB divides by 0
@@ -31,7 +54,7 @@ def series_of(select: Select, found: pa.Table, frame: pa.Table | None, epoch_ns:
     series: list[dict[str, Any]] = []
     keys: list[tuple[Any, ...]] = list(zip(*columns[:tags], strict=True)) if tags else [()] * found.num_rows
     times = found.column(tags).cast(pa.int64()).to_pylist()
-    at = steps = 0
+    at = 0
     while at < found.num_rows:
         end = at + 1
         while end < found.num_rows and keys[end] == keys[at]:
@@ -39,20 +62,19 @@ def series_of(select: Select, found: pa.Table, frame: pa.Table | None, epoch_ns:
         rows: list[list[Any]] = [
             [times[row], *(column[row] for column in columns[tags + 1 :])] for row in range(at, end)
         ]
-        if framing:
+        if framing and not select.step_ns:
+            rows = _filled(rows, range(rows[0][0], rows[0][0] + 1), select.fill, framing[2:])
+        elif framing:
             ends = (rows[0][0], rows[-1][0], *(bound for bound in framing[:2] if bound is not None))
             first = min(ends) - (min(ends) - rows[0][0]) % select.step_ns
-            steps += (max(ends) - first) // select.step_ns + 1
-            if steps > FILLED_MAX:
-                raise BadInput(
-                    "q", f"filled, the answer has over {FILLED_MAX:,} rows: take longer steps, or fill(none)"
-                )
+            room.take_filled(((max(ends) - first) // select.step_ns + 1) * len(rows[0]))
             every = range(first, max(ends) + 1, select.step_ns)
             rows = _filled(rows, every[::-1] if select.down else every, select.fill, framing[2:])
         one: dict[str, Any] = {"name": select.table.name, "columns": ["time", *select.columns]}
         if tags:
             one["tags"] = {name: value or "" for name, value in zip(select.tags, keys[at], strict=True)}
         one["values"] = [[shown(time, epoch_ns), *values] for time, *values in rows[select.rows]]
+        room.take_rows(len(one["values"]))
         if one["values"]:
             series.append(one)
         at = end

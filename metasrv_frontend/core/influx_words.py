@@ -88,9 +88,13 @@ class Words:
         """The rows that LIMIT and OFFSET leave: all with LIMIT 0. Raises BadInput where anything else follows."""
         limit = self.whole() if self.took("LIMIT") else 0
         offset = self.whole() if self.took("OFFSET") else 0
-        if self.next.text:
-            raise BadInput("q", f"{self.next.text!r} is not known here: ask in SQL")
+        self.end()
         return slice(offset, offset + limit if limit else None)
+
+    def end(self, cure: str = "ask in SQL") -> None:
+        """Raises BadInput where anything follows."""
+        if self._at < len(self._tokens):
+            raise BadInput("q", f"{self.next.text!r} is not known here: {cure}")
 
     def condition(self) -> "Words":
         """Those up to the end of a condition, which are taken."""

@@ -3,15 +3,15 @@
 What is not translated is refused by name, never guessed: SQL is there for it.
 """
 
-import itertools
+from collections import Counter
 from collections.abc import Sequence
 from typing import NamedTuple
 
 from groundwork.core.errors import BadInput
-from groundwork.core.table import TIME_UNITS_NS, Table
+from groundwork.core.table import COLUMNS_MAX, TIME_UNITS_NS, Table
 from metasrv_frontend.core.influx_conditions import condition_of
 from metasrv_frontend.core.influx_words import UNITS_NS, Token, Words, tokens_of
-from metasrv_frontend.core.sql.quoting import quoted
+from metasrv_frontend.core.sql.quoting import as_text, quoted
 
 _AGGREGATES = {
     "mean": "avg({0})", "sum": "sum({0})", "count": "count({0})", "min": "min({0})", "max": "max({0})",
@@ -33,6 +33,7 @@ _CHANGES = {
     "cumulative_sum": "sum({value}) OVER ({order})",
     "moving_average": "CASE WHEN count({value}) OVER ({few}) = {count} THEN avg({value}) OVER ({few}) END",
 }  # fmt: skip
+WORDS_MAX = 5_000  # between SELECT and FROM: nothing else is served while they are translated
 EPOCH = "to_timestamp_nanos(0)"
 _FILLS = ("null", "none", "previous", "linear")
 
@@ -55,7 +56,7 @@ class Select(NamedTuple):
     fill: str  # what a time without rows has: null, none, previous, linear, or a number
     down: bool  # the latest time comes first
     rows: slice  # of each series, by LIMIT and OFFSET
-    # Where steps are filled, the SQL of one row: the first and the last time that WHERE allows, each null where the
+    # Where anything is filled, the SQL of one row: the first and the last time that WHERE allows, each null where the
     # rows say that, and what each column is in a step without rows.
     frame_sql: str
 
@@ -90,7 +91,9 @@ class Selection:
     def __init__(self, words: Words) -> None:
         self._items: list[list[Token]] = [[]]
         depth = 0
-        while not words.took("FROM"):
+        for _ in range(WORDS_MAX):
+            if words.took("FROM"):
+                break
             token = words.take()
             if not token.text and token.kind == "sign":
                 raise BadInput("q", "SELECT without FROM")
@@ -99,11 +102,16 @@ class Selection:
                 self._items.append([])
             else:
                 self._items[-1].append(token)
+        else:
+            raise BadInput("q", f"there are more than {WORDS_MAX:,} words before FROM: ask for fewer columns")
         self._calls = [call for tokens in self._items for call in _calls_in(tokens)]
+        self._fields = {field for _, field in self._calls}
         self._changes = [function for function, _ in self._calls if function in _CHANGES]
         self._order, self._unit_ns = "", 0  # of their rows, and the unit of time
         self._first: dict[str, str] = {}  # what is worked out before a row is compared with another, and its name
         self.measurement = words.names()
+        if words.next.is_word(","):
+            raise BadInput("q", "several measurements in one SELECT are not known here: ask for each by itself")
         self._words = words
 
     def select(self, table: Table) -> Select:
@@ -123,7 +131,7 @@ class Selection:
         if grouped and not step_ns:
             shown = self._point(table).format(shown) or since or EPOCH
         # A row is there where it has one of the fields.
-        of_tags = {quoted(tag.name) for tag in schema.tags}
+        of_tags = {quoted(tag.name): as_text(tag) for tag in schema.tags}
         fields = [_column(field, table) for _, field in self._calls] or [sql for _, sql in columns]
         there = " OR ".join(f"{sql} IS NOT NULL" for sql in fields if sql not in of_tags) or "FALSE"
         condition = f"({condition}) AND ({there})" if condition else there
@@ -132,7 +140,7 @@ class Selection:
             condition = f"({condition}) AND {quoted(schema.time.name)} <= now()"
         named = [f"{sql} AS {quoted(name)}" for name, sql in columns]
         first = [f"{sql} AS {name}" for sql, name in self._first.items()] or named
-        by = [quoted(tag) if quoted(tag) in of_tags else "''" for tag in tags]  # no row has it: it is empty in all
+        by = [of_tags.get(quoted(tag), "''") for tag in tags]  # no row has it: it is empty in all
         of_series = [f"{sql} AS {key}" for sql, key in zip(by, keys, strict=True)]
         what = ", ".join([*of_series, f"{shown} AS _time", *first])
         sql = f"SELECT {what} FROM {quoted(table.database)}.{quoted(table.name)} WHERE {condition}"  # noqa: S608 - all is quoted
@@ -157,7 +165,8 @@ class Selection:
             sql += ("" if rows.stop is None else f" LIMIT {rows.stop - rows.start}") + f" OFFSET {rows.start}"
             rows = slice(None)
         names = tuple(name for name, _ in columns)
-        frame_sql = self._frame(table, tags, fill, since, until) if step_ns and fill != "none" else ""
+        filled = fill != "none" if step_ns else grouped and fill not in _FILLS
+        frame_sql = self._frame(table, tags, fill, since, until) if filled else ""
         return Select(table, sql, tuple(tags), names, step_ns, fill, down, rows, frame_sql)
 
     def _is_grouped(self, step_ns: int) -> bool:
@@ -202,6 +211,8 @@ class Selection:
                     raise BadInput("q", "time() takes a length of time such as 10s")
             else:
                 tags.append(words.name())
+            if len(tags) > COLUMNS_MAX:
+                raise BadInput("q", f"GROUP BY takes at most {COLUMNS_MAX:,} tags: name fewer")
             if not words.took(","):
                 return tags, step_ns, offset_ns
 
@@ -219,8 +230,13 @@ class Selection:
         nothing = "CAST(NULL AS DOUBLE)" if fill in _FILLS else f"({fill})"
         point = nothing if empty else self._point(table) or "{}"
         for tokens in self._items:
+            if len(found) > COLUMNS_MAX:
+                raise BadInput("q", f"a SELECT has at most {COLUMNS_MAX:,} columns: ask for fewer")
+            if [token.text for token in tokens] == ["time"]:
+                continue  # each answer begins with it
             words = Words(tokens)
             if words.took("*"):
+                words.end()
                 apart = (table.schema.time.name, *tags)
                 names = sorted(column.name for column in table.schema.columns if column.name not in apart)
                 found += [(name, point.format(quoted(name))) for name in names]
@@ -251,12 +267,8 @@ class Selection:
                 name = words.name()
             if words.next.text:
                 raise BadInput("q", f"a comma or FROM is expected where {words.next.text!r} is")
-            if name.lower() == "time" and not calls:
-                continue
-            taken = {other for other, _ in found}
-            numbered = (f"{name}_{number}" if number else name for number in itertools.count())
-            found.append((next(one for one in numbered if one not in taken), sql))
-        return found
+            found.append((name, sql))
+        return _numbered(found)
 
     def _worked_out(self, sql: str) -> str:
         """Rows are compared with each other once they are worked out: then this is a column of them."""
@@ -290,7 +302,7 @@ class Selection:
         elif words.took(","):
             unit_ns = words.span_ns()
         words.expect(")")
-        columns = (table.schema.column(field) for _, field in self._calls)
+        columns = (table.schema.column(field) for field in self._fields)
         if any(column and column.type.startswith("uint") for column in columns):
             value = f"CAST({value} AS DOUBLE)"  # which can be less than nothing
         more = f"({value} - lag({value}) OVER ({self._order}))"
@@ -305,6 +317,18 @@ def _calls_in(tokens: Sequence[Token]) -> list[tuple[str, str]]:
     """Each function, and its first word."""
     threes = zip(tokens, tokens[1:], tokens[2:], strict=False)
     return [(one.text.lower(), field.text) for one, sign, field in threes if one.kind == "word" and sign.is_word("(")]
+
+
+def _numbered(columns: list[tuple[str, str]]) -> list[tuple[str, str]]:
+    """A name that is taken gets a number."""
+    found, numbers = {"time": ""}, Counter[str]()
+    for name, sql in columns:
+        free = name
+        while free in found:
+            numbers[name] += 1
+            free = f"{name}_{numbers[name]}"
+        found[free] = sql
+    return [*found.items()][1:]
 
 
 def _column(name: str, table: Table) -> str:

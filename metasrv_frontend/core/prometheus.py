@@ -13,13 +13,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from groundwork.core.errors import BadInput
-from groundwork.core.table import TIME_UNITS_NS, Column, ColumnRole, Table
+from groundwork.core.table import TIME_UNITS_NS, ColumnRole, Table
 from groundwork.protos.prometheus.v1 import remote_pb2 as wire
 from metasrv_frontend.core.go_patterns import for_engine
 from metasrv_frontend.core.line_values import TIME_NS_MAX
 from metasrv_frontend.core.refusals import Refusals
 from metasrv_frontend.core.samples import VALUE, Samples
-from metasrv_frontend.core.sql.quoting import literal, quoted
+from metasrv_frontend.core.sql.quoting import as_text, literal, quoted
 from metasrv_frontend.core.table_rows import I64_MIN, NUMBERS, TableRows
 
 NAME = "__name__"
@@ -94,7 +94,7 @@ def _whole(pattern: str) -> str:
 def sql_of(metric: Metric, query: wire.Query) -> str | None:
     """The query for the samples of one metric, series by series; None where none can match."""
     schema = metric.table.schema
-    tags = {column.name: _label(column) for column in schema.tags}
+    tags = {column.name: as_text(column) for column in schema.tags}
     time = quoted(schema.time.name)
     wanted = [
         f"{quoted(metric.field)} IS NOT NULL",
@@ -117,11 +117,6 @@ def sql_of(metric: Metric, query: wire.Query) -> str | None:
 def _nanoseconds(time_ms: int) -> int:
     """Open ranges end at the first or last millisecond that there is."""
     return min(max(time_ms * MS_NS, I64_MIN), TIME_NS_MAX)
-
-
-def _label(tag: Column) -> str:
-    """A tag as text: SQL makes them of any type."""
-    return quoted(tag.name) if tag.type == "string" else f"CAST({quoted(tag.name)} AS STRING)"
 
 
 def _condition(tag: str, matcher: wire.LabelMatcher) -> str:
@@ -148,10 +143,12 @@ def series_of(metric: Metric, rows: pa.Table) -> Iterator[wire.TimeSeries]:
         begins[1:] |= values_of_tag[1:] != values_of_tag[:-1]
     bounds = [*np.flatnonzero(begins).tolist(), rows.num_rows]
     for start, end in itertools.pairwise(bounds):
-        labels = {NAME: metric.name}
-        labels |= {
+        labels = {
             name: tag[start].as_py() for name, tag in zip(rows.column_names, tags, strict=False) if tag[start].as_py()
         }
+        if NAME in labels:  # a tag of line protocol; so Prometheus renames a label that is in its way
+            labels[f"exported_{NAME}"] = labels[NAME]
+        labels[NAME] = metric.name
         yield wire.TimeSeries(
             labels=[wire.Label(name=name, value=value) for name, value in sorted(labels.items())],
             samples=[

@@ -19,11 +19,11 @@ from groundwork.core.ports import Clock
 from groundwork.core.table import ColumnRole, Table
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.influx_conditions import condition_of
-from metasrv_frontend.core.influx_results import EPOCHS_NS, series_of
+from metasrv_frontend.core.influx_results import EPOCHS_NS, Room, series_of
 from metasrv_frontend.core.influx_words import Words
 from metasrv_frontend.core.influxql import Selection, Statement, statements
 from metasrv_frontend.core.session import Session
-from metasrv_frontend.core.sql.quoting import quoted
+from metasrv_frontend.core.sql.quoting import as_text, quoted
 from metasrv_frontend.ingest import IN_PLACE_BYTES_MAX, Ingest
 from metasrv_frontend.protocols.databases import database_of
 from metasrv_frontend.protocols.deadlines import deadline_of, left
@@ -34,6 +34,7 @@ from metasrv_frontend.selects import Asker, Gone, Result
 
 QUERY_BYTES_MAX = 1 << 20
 TYPES = {"float64": "float", "float32": "float", "string": "string", "bool": "boolean"}
+QUOTE_IT = 'nothing was changed; a name with other signs than letters, digits and _ has quotes, as in "prod-test"'
 Series = list[dict[str, Any]]
 
 
@@ -78,7 +79,8 @@ class QueryApi:
             try:
                 session = Session(asked.get("db") or database_of(request))
                 asker = Asker(session, False, True, until_ms, gone, request.state.user)
-                results = [await self._result(n, s, request, asked, asker) for n, s in enumerate(read)]
+                room = Room(self._config.query_rows_max)
+                results = [await self._result(n, s, request, asked, asker, room) for n, s in enumerate(read)]
             finally:
                 gone.cancel()
         except (ClientDisconnect, Gone):
@@ -88,46 +90,49 @@ class QueryApi:
         return _answer({"results": results})
 
     async def _result(
-        self, number: int, statement: Statement, request: Request, asked: dict[str, str], asker: Asker
+        self, number: int, statement: Statement, request: Request, asked: dict[str, str], asker: Asker, room: Room
     ) -> dict[str, Any]:
         try:
             changes = statement.what in ("CREATE DATABASE", "DROP DATABASE")
             asker.user.check("w" if changes else "r")
             if changes and request.method != "POST":
                 raise BadInput("q", f"{statement.what} changes something: send it with POST")
-            series = await self._series(statement, EPOCHS_NS[asked.get("epoch", "")], asker)
+            series = await self._series(statement, EPOCHS_NS[asked.get("epoch", "")], asker, room)
         except Gone:
             raise
         except MetasrvError as error:
             return {"statement_id": number, "error": str(error)}
         return {"statement_id": number, "series": series} if series else {"statement_id": number}
 
-    async def _series(self, statement: Statement, epoch_ns: int, asker: Asker) -> Series:
+    async def _series(self, statement: Statement, epoch_ns: int, asker: Asker, room: Room) -> Series:
         words, left_ms = statement.rest, max(1.0, asker.until_ms - self._clock.now_ms())
         await self._routes.ready(left_ms)
         match statement.what:
             case "CREATE DATABASE":
                 name, ttl_ms = words.name(), _duration_ms(words)
+                words.end(QUOTE_IT)
                 await self._routes.create_database(name, ttl_ms=ttl_ms, if_not_exists=True, deadline_ms=left_ms)
                 return []
             case "DROP DATABASE":
-                await self._routes.drop_database(words.name(), if_exists=True, deadline_ms=left_ms)
+                name = words.name()
+                words.end(QUOTE_IT)
+                await self._routes.drop_database(name, if_exists=True, deadline_ms=left_ms)
                 return []
             case "SHOW DATABASES":
                 names = [*self._routes.databases()][words.last_words()]
                 return [_listing("databases", ["name"], [[name] for name in names])]
             case "SELECT":
-                return await self._select(Selection(words), epoch_ns, asker)
+                return await self._select(Selection(words), epoch_ns, asker, room)
         database = words.name() if words.took("ON") else asker.session.database
         if statement.what == "SHOW RETENTION POLICIES":
             columns = ["name", "duration", "shardGroupDuration", "replicaN", "default"]
-            return [_listing("", columns, [_policy(self._routes.databases().get(database))][words.last_words()])]
+            return [_listing("", columns, [_policy(self._database(database))][words.last_words()])]
         tables = self._routes.tables(database)
         if statement.what == "SHOW MEASUREMENTS":
             return await self._measurements(words, tables, asker)
         if words.took("FROM"):
-            name = words.names()[-1]
-            tables = [table for table in tables if table.name == name]
+            table = self._table(words.names(), database)
+            tables = [table] if table else []
         if statement.what == "SHOW TAG VALUES":
             return await self._tag_values(words, tables, asker)
         if statement.what == "SHOW TAG KEYS":
@@ -135,17 +140,28 @@ class QueryApi:
         shown = words.last_words()
         return [listed for table in tables if (listed := _field_keys(table, shown))["values"]]
 
-    async def _select(self, selection: Selection, epoch_ns: int, asker: Asker) -> Series:
-        *before, name = selection.measurement
-        database = before[0] if len(before) == 2 else asker.session.database
-        table = self._routes.table(name, database)
+    def _database(self, name: str) -> Database:
+        """Raises BadInput in the words of InfluxDB, which clients look for."""
+        if (found := self._routes.databases().get(name)) is None:
+            raise BadInput("q", f"database not found: {name}: correct the name, or write to it first")
+        return found
+
+    def _table(self, measurement: list[str], database: str) -> Table | None:
+        """InfluxDB finds nothing in a measurement that there is not. Raises BadInput where its database is not."""
+        *before, name = measurement
+        database = before[0] if len(before) == 2 else database
+        self._database(database)
+        return self._routes.table(name, database)
+
+    async def _select(self, selection: Selection, epoch_ns: int, asker: Asker, room: Room) -> Series:
+        table = self._table(selection.measurement, asker.session.database)
         if table is None:
-            return []  # InfluxDB finds nothing in a measurement that there is not
+            return []
         select = selection.select(table)
         found = await self._rows(select.sql, asker)
         frame = await self._rows(select.frame_sql, asker) if select.frame_sql and found.num_rows else None
         size = found.nbytes + (0 if frame is None else IN_PLACE_BYTES_MAX)  # one row may be filled to a million
-        return await self._ingest.worked(size, functools.partial(series_of, select, found, frame, epoch_ns))
+        return await self._ingest.worked(size, functools.partial(series_of, select, found, frame, epoch_ns, room))
 
     async def _measurements(self, words: Words, tables: list[Table], asker: Asker) -> Series:
         if words.took("WITH", "MEASUREMENT"):
@@ -192,10 +208,10 @@ class QueryApi:
         for table in tables:
             condition = f"WHERE {_sql_of(where, table)}" if where else ""
             rows: list[list[str]] = []
-            for key in (tag.name for tag in table.schema.tags if tag.name in keys):
+            for tag in (tag for tag in table.schema.tags if tag.name in keys):
                 source = f"{quoted(table.database)}.{quoted(table.name)}"
-                sql = f"SELECT DISTINCT {quoted(key)} FROM {source} {condition} ORDER BY 1"  # noqa: S608 - all in it is quoted
-                rows += [[key, value] for value in (await self._rows(sql, asker)).column(0).to_pylist() if value]
+                sql = f"SELECT DISTINCT {as_text(tag)} FROM {source} {condition} ORDER BY 1"  # noqa: S608 - all in it is quoted
+                rows += [[tag.name, v] for v in (await self._rows(sql, asker)).column(0).to_pylist() if v]
             if rows[shown]:
                 found.append(_listing(table.name, ["key", "value"], rows[shown]))
         return found
@@ -209,12 +225,21 @@ class QueryApi:
 
 def _duration_ms(words: Words) -> int:
     """How long a new database keeps its rows; 0: for ever. Words about copies and shards mean nothing here."""
-    return words.span_ns() // 10**6 if words.took("WITH", "DURATION") and not words.took("INF") else 0
+    if not words.took("WITH"):
+        return 0
+    ttl_ms = words.span_ns() // 10**6 if words.took("DURATION") and not words.took("INF") else 0
+    if words.took("REPLICATION"):
+        words.whole()
+    if words.took("SHARD", "DURATION"):
+        words.span_ns()
+    if words.took("NAME"):
+        words.name()
+    return ttl_ms
 
 
-def _policy(database: Database | None) -> list[Any]:
+def _policy(database: Database) -> list[Any]:
     """Clients look for a retention policy. Of one, a database has only the time to live."""
-    minutes, seconds = divmod(database.ttl_ms // 1000 if database else 0, 60)
+    minutes, seconds = divmod(database.ttl_ms // 1000, 60)
     duration = f"{minutes // 60}h{minutes % 60}m{seconds}s" if minutes else f"{seconds}s"
     return ["autogen", duration, "168h0m0s", 1, True]
 

@@ -7,7 +7,7 @@ import pytest
 
 from groundwork.core.errors import BadInput
 from groundwork.core.table import Column, ColumnRole, Schema, Table
-from metasrv_frontend.core.influx_results import series_of
+from metasrv_frontend.core.influx_results import Room, series_of
 from metasrv_frontend.core.influxql import Selection, statements
 from metasrv_frontend.core.session import Session
 from metasrv_frontend.query_engine.engine import QueryEngine
@@ -40,7 +40,7 @@ def one_series(q: str, table: Table, rows: pa.RecordBatch) -> dict[str, Any]:
     engine = QueryEngine(1 << 26)
     found = engine.run(Query(select.sql, (table,), Session()), {1: [[rows]]})
     frame = engine.run(Query(select.frame_sql, (), Session()), {}) if select.frame_sql else None
-    (series,) = series_of(select, found, frame, 10**9)
+    (series,) = series_of(select, found, frame, 10**9, Room(1_000_000))
     return series
 
 
@@ -62,6 +62,17 @@ def test_a_name_gets_a_number_only_where_it_is_taken() -> None:
     assert [*ask("SELECT used_percent, used, used FROM m")] == ["time", "used_percent", "used", "used_1"]
     twice = ask("SELECT moving_average(used, 2), moving_average(used, 3) FROM m")
     assert [*twice] == ["time", "moving_average", "moving_average_1"]
+
+
+def test_only_time_itself_is_left_out_of_the_columns() -> None:
+    """A column that is called so, or nearly so, was left out, too."""
+    assert [*ask('SELECT time, used AS "Time", used AS "time" FROM m')] == ["time", "Time", "time_1"]
+
+
+def test_a_number_fills_also_without_steps() -> None:
+    """A count of 0 was null."""
+    found = ask("SELECT count(used), 1 + sum(used) AS v, sum(used_percent) FROM m WHERE time = 2s fill(0)")
+    assert (found["count"], found["v"], found["sum"]) == ([0], [1], [10.0])
 
 
 def test_a_percentile_is_one_of_the_values() -> None:
@@ -156,6 +167,8 @@ def test_nothing_lies_between_two_truths() -> None:
         ("SELECT derivative(mean(used)) FROM m", "add GROUP BY time"),
         ("SELECT used_percent::integer FROM m", "::integer"),
         ("SELECT used AS a + 1 FROM m", "a comma or FROM"),
+        ("SELECT used FROM other, m", "several measurements"),
+        ("SELECT * * 2 FROM m", "not known here"),
         ("SELECT percentile(used) FROM m", ", is expected"),
         ("SELECT used FROM m WHERE time != 1s", "time cannot be compared"),
         ("SELECT used FROM m WHERE used = 1) OR (used = 2", "AND or OR"),

@@ -23,22 +23,38 @@ CPU = Table(
 )
 
 
-def test_a_dashboard_of_short_steps_over_a_long_time(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_dashboard_of_short_steps_over_a_long_time() -> None:
     """Two rows a year apart are few, and filled by the second they are thirty million."""
-    monkeypatch.setattr(influx_results, "FILLED_MAX", 10)
     (statement,) = statements("SELECT mean(v) FROM cpu WHERE time > 0 GROUP BY time(1s)")
     select = Selection(statement.rest).select(CPU)
 
-    def answer(*seconds: int) -> list[int]:
+    def answer(room: influx_results.Room, *seconds: int) -> list[int]:
         times = pa.array([second * 10**9 for second in seconds], pa.timestamp("ns"))
         found = pa.table({"time": times, "mean": [1.0] * len(seconds)})
         frame = pa.table({"since": [0], "until": [None], "mean": [None]})
-        (series,) = influx_results.series_of(select, found, frame, 10**9)
+        (series,) = influx_results.series_of(select, found, frame, 10**9, room)
         return [time for time, _ in series["values"]]
 
-    assert answer(0, 9) == list(range(10))
     with pytest.raises(BadInput, match="longer steps"):
-        answer(0, 10)
+        answer(influx_results.Room(100, filled=20), 0, 10)
+    for room, said in (influx_results.Room(100, filled=20), "longer steps"), (influx_results.Room(10), "fewer"):
+        assert answer(room, 0, 9) == list(range(10))
+        with pytest.raises(BadInput, match=said):  # a further statement of the same request
+            answer(room, 0)
+
+
+@pytest.mark.parametrize(
+    ("q", "said"),
+    [
+        pytest.param(f"SELECT {'v + ' * 3_000}v FROM cpu", "words before FROM", id="words"),
+        pytest.param(f"SELECT {'*, ' * 2_000}v FROM cpu", "1,000 columns", id="columns"),
+        pytest.param(f"SELECT v FROM cpu GROUP BY {'a, ' * 2_000}a", "1,000 tags", id="tags"),
+    ],
+)
+def test_a_select_of_influxql_with_very_many_columns(q: str, said: str) -> None:
+    """It is translated on the loop: 3,000 columns stopped the frontend for seconds."""
+    with pytest.raises(BadInput, match=said):
+        Selection(statements(q)[0].rest).select(CPU)
 
 
 @pytest.mark.slow

@@ -181,3 +181,31 @@ async def test_rows_of_years_that_nanoseconds_cannot_count_are_left_out(tmp_path
         assert series["values"] == [["2020-01-01T00:00:00Z", 2]]
         [series] = await ask(c.world, "SELECT sum(v) FROM t WHERE time > 0 GROUP BY time(1d) fill(none)")
         assert series["values"] == [["2020-01-01T00:00:00Z", 2]]
+
+
+async def test_a_name_without_its_quotes_changes_no_other_database(tmp_path: Path) -> None:
+    """`DROP DATABASE prod-test` dropped `prod`."""
+    async with cluster(tmp_path) as c:
+        w = c.world
+        whole = 'CREATE DATABASE prod WITH DURATION 1d REPLICATION 1 SHARD DURATION 1h NAME "a"'
+        assert (await w.http.post("/query", data={"q": whole})).json() == {"results": [{"statement_id": 0}]}
+        for q in ("DROP DATABASE prod-test", 'DROP DATABASE prod ""', "CREATE DATABASE my-db"):
+            (result,) = (await w.http.post("/query", data={"q": q})).json()["results"]
+            assert "nothing was changed" in result["error"], q
+        assert (await ask(w, "SHOW DATABASES"))[0]["values"] == [["prod"], ["public"]]
+        for q in ("SELECT v FROM cpu", "SHOW RETENTION POLICIES"):
+            assert "database not found: prud" in await ask(w, q, db="prud"), q
+
+
+async def test_tags_that_are_no_text(tmp_path: Path) -> None:
+    """SQL makes them. 0 and false were taken for absent."""
+    async with cluster(tmp_path) as c:
+        w = c.world
+        made = """CREATE TABLE t (ts TIMESTAMP TIME INDEX, shard INT, v DOUBLE, PRIMARY KEY (shard));
+            INSERT INTO t VALUES (1000, 0, 1), (1000, 1, 2), (1000, 2, 4); CREATE DATABASE other"""
+        assert (await w.sql(made)).status_code == 200
+        grouped = await ask(w, "SELECT sum(v) FROM t WHERE shard =~ /^(0|1)$/ GROUP BY shard")
+        assert [one["tags"] for one in grouped] == [{"shard": "0"}, {"shard": "1"}]
+        assert (await ask(w, "SELECT sum(v) FROM t WHERE shard != 1"))[0]["values"][0][1] == 5
+        (listed,) = await ask(w, "SHOW TAG VALUES FROM public.autogen.t WITH KEY = shard", db="other")
+        assert listed["values"] == [["shard", "0"], ["shard", "1"], ["shard", "2"]]

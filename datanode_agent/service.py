@@ -57,7 +57,8 @@ REGISTER_PAUSE_MS_MAX = 5_000.0
 SERVED_WELL_MS = 10_000.0
 RELEASE_MS = 5_000.0
 REPORTS_MS = 3_000.0
-DRAIN_LOOK_MS = 50.0
+DRAIN_LOOK_MS, DRAIN_ASK_MS = 50.0, 1_000.0
+ALONE_ANSWERS = 3  # in a row end a drain: a new leader may not have heard of the other datanodes yet
 STORE_THREADS = 32
 _SERVER_ENDED = "the gRPC server ended by itself. The datanode ends too, so that others get its regions: start it again"
 _UNSAFE = (
@@ -325,7 +326,7 @@ class Agent:
         if incarnation is None:
             return
         if not self._fast:
-            await self._drain()
+            await self._drain(incarnation.token)
         try:
             async with asyncio.timeout(self._config.stop_deadline_ms / 1000):
                 await self._engine.stop(flush=True)
@@ -346,20 +347,24 @@ class Agent:
         self._folder.released()
         log.info("released", incarnation=incarnation.token)
 
-    async def _drain(self) -> None:
+    async def _drain(self, incarnation: int) -> None:
         """Have all regions moved away, within the deadline; what is left is flushed."""
         until_ms = self._clock.now_ms() + self._config.stop_deadline_ms
         before = len(self._engine.regions())
         try:
-            plan = await self._link.drain(self._around.random_id(), RELEASE_MS)
+            plan = await self._link.drain(incarnation, self._around.random_id(), RELEASE_MS)
         except MetasrvError as error:
             log.warning("not_drained", why=str(error))
             return
         log.info("draining", regions=before, moves=len(plan.steps), plan=plan.summary)
         moving = {step.region_id for step in plan.steps}
-        while not self._hurry.is_set() and self._clock.now_ms() < until_ms:
+        ask_ms, alone = self._clock.now_ms() + DRAIN_ASK_MS, 0
+        while not self._hurry.is_set() and self._clock.now_ms() < until_ms and alone < ALONE_ANSWERS:
             if not moving & {region.region_id for region in self._engine.regions()}:
                 break
+            if self._clock.now_ms() > ask_ms:  # the others may be stopping, too
+                alone = alone + 1 if await self._link.is_the_last(DRAIN_ASK_MS) else 0
+                ask_ms = self._clock.now_ms() + DRAIN_ASK_MS
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(DRAIN_LOOK_MS / 1000):
                     await self._hurry.wait()

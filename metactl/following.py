@@ -53,6 +53,11 @@ def _to_move(client: Metasrv, done: admin_pb2.PlanReply) -> str:
     given_up = [p.why for p in _procedures(client, done, ended=True) if p.state == "cancelled"]
     if given_up:
         raise NotDone(f"not every region has moved: {given_up[-1]}")
+    client.sender.revision = max(client.sender.revision, client.status().revision)  # a replica that lags refuses
+    targets = {step.region_id: step.to_node for step in done.steps}
+    routes = client.routes(region_ids=[*targets]).routes
+    if astray := sum(route.node_id != targets[route.region_id] for route in routes):
+        raise NotDone(f"{regions_said(astray)} did not arrive, since a datanode ended meanwhile: see {called()} events")
     return _to_open(client, done)
 
 

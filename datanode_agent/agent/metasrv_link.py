@@ -9,7 +9,7 @@ import structlog
 from datanode_agent.core.links import ReplicaChooser
 from datanode_agent.metrics import Metrics
 from groundwork.client.replica_calls import ReplicaCalls
-from groundwork.core.errors import MetasrvError, Refused, Unknown
+from groundwork.core.errors import BadInput, MetasrvError, Refused, Unknown
 from groundwork.core.orders import Orders
 from groundwork.core.ports import Clock
 from groundwork.core.reports import Report
@@ -59,10 +59,19 @@ class MetasrvLink:
         request = nodes_pb2.ReleaseRequest(sender=self.sender(incarnation), witness=witness)
         await self.calls.call(lambda c: nodes_pb2_grpc.NodesStub(c).Release, request, deadline_ms, hedged=False)
 
-    async def drain(self, request_id: str, deadline_ms: float) -> admin_pb2.PlanReply:
+    async def drain(self, incarnation: int, request_id: str, deadline_ms: float) -> admin_pb2.PlanReply:
         """Ask for all regions to be moved away; the next registration undoes it. Raises as release() does."""
+        me, sender = self.calls.sender.node_id, self.sender(incarnation)
+        return await self.calls.operate("drain", {"node_id": me}, me, deadline_ms, request_id=request_id, sender=sender)
+
+    async def is_the_last(self, deadline_ms: float) -> bool:
+        """Whether metasrv says that no other datanode can have the regions of this one."""
         me = self.calls.sender.node_id
-        return await self.calls.operate("drain", {"node_id": me}, me, deadline_ms, request_id=request_id)
+        try:
+            await self.calls.operate("drain", {"node_id": me}, me, deadline_ms, dry_run=True)
+        except MetasrvError as error:
+            return isinstance(error, BadInput)
+        return False
 
     async def report(self, incarnation: int, reports: list[Report]) -> nodes_pb2.ReportReply:
         """Deliver one batch, however long no replica answers. Raises Refused, ForeignCluster, BadInput."""

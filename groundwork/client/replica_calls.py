@@ -141,14 +141,14 @@ class ReplicaCalls:
 
     async def operate(
         self, name: str, body: Any, who: str, deadline_ms: float, *, dry_run: bool = False, request_id: str = "",
-        shown: str = "",
+        shown: str = "", sender: types_pb2.Sender | None = None,
     ) -> admin_pb2.PlanReply:  # fmt: skip
         """Change the cluster by one of the requests of metasrv/core/commands; with `dry_run` only its plan is made.
 
         Raises as call() does. To ask again after Unknown, give the same `request_id`: it is applied once.
         """
         request = admin_pb2.OperateRequest(
-            sender=self.sender, name=name, body=msgspec.json.encode(body).decode(), dry_run=dry_run, who=who,
+            sender=sender or self.sender, name=name, body=msgspec.json.encode(body).decode(), dry_run=dry_run, who=who,
             request_id=request_id or uuid.uuid4().hex, shown=shown,
         )  # fmt: skip
         # A transfer is in no log, so metasrv would not know a repeat.

@@ -175,7 +175,8 @@ class Admin(AdminServicer):
 
     def _plan(self, request: admin_pb2.OperateRequest, asked: Request, levels: Mapping[str, int]) -> Plan:
         state, clock, replicas = self._machine.state, self._proposer.clock, (self._peers.node_id, *self._peers.others)
-        caller = Caller(request.who, request.sender.node_id, replicas, clock.wall_ms(), levels)
+        sender = request.sender
+        caller = Caller(request.who, sender.node_id, replicas, clock.wall_ms(), levels, sender.incarnation)
         plan = asked.plan(state, self._book.inventory(state, clock.now_ms()), caller)
         if plan.command and (needs := self._proposer.why_too_new(plan.command)):
             raise Refused("conflict", f"{needs}. After that, the plan is: {plan.sentence}")

@@ -107,6 +107,8 @@ class Procedures:
                 why = f"its target {migration.target.node_id} is not up any more"
             elif inventory[target.node_id].silent and pause_of(state, 0, target.node_id):  # so it is never suspected
                 why = f"its target {target.node_id} is silent"
+            elif not inventory[target.node_id].well:  # one without regions is never failed over
+                why = f"its target {target.node_id} is unwell"
             elif age_ms >= deadline_ms:
                 why = f"to {what} took longer than {deadline_ms:,} ms"
             else:

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from groundwork.core.ids import Lane, Locality, token_text
-from metasrv.core.commands import Clear, Ended, Note, Resume, SetConfig, Suspect, plan_failover
+from metasrv.core.commands import Clear, Ended, Note, Reports, SetConfig, Suspect, plan_failover
 from metasrv.core.decisions import Decision
 from metasrv.core.foresight import Foresight
 from metasrv.core.inventory import Inventory
@@ -69,7 +69,8 @@ class Supervisor:
         self, now_ms: float, wall_ms: int, state: ClusterState, book: LeaseBook, inventory: Inventory
     ) -> list[Decision]:
         out = [
-            Decision("resume", f"the pause of {p.scope} expired", Resume(scope=p.scope, who="its expiry"))
+            # Any command ends it. A Resume would also end a pause that an operator has renewed meanwhile.
+            Decision("resume", f"the pause of {p.scope} expired", Reports(items=()))
             for p in state.pauses.values()
             if 0 < p.expires_wall_ms <= wall_ms
         ]

@@ -30,6 +30,8 @@ class DrainRequest(Request, frozen=True):
         node_id = self.node_id
         if node_id not in state.nodes:
             raise Refused("not_found", f"no datanode {node_id!r} is registered")
+        if by.node_id == node_id and by.incarnation not in (0, state.nodes[node_id].incarnation):
+            raise Refused("conflict", f"another process is {node_id} by now, and that one is not stopping")
         if self.undo:
             if node_id not in state.drains:
                 raise Refused("conflict", f"{node_id} is not being drained")

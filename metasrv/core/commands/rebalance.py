@@ -52,7 +52,7 @@ class RebalanceRequest(Request, frozen=True):
         if not steps:
             return Plan("the datanodes have their shares: there is nothing to move")
         at_a_time = f"at most {state.config.rebalance_moves_max} at a time"
-        said = f"{regions_said(len(steps))} to move to {targets_said(steps)}, {at_a_time}"
+        said = f"up to {regions_said(len(steps))} to move to {targets_said(steps)}, {at_a_time}"
         return Plan(said, Rebalance(sentence=said), tuple(steps))
 
 

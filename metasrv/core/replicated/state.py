@@ -125,8 +125,9 @@ class ClusterState:
         return sum(self.owned(lane) for lane in self.node_lanes(node_id))
 
     def regions_left_on(self, node_id: str) -> int:
-        """Regions that no other datanode has yet, also those of its earlier incarnations."""
-        return sum(self.owned(lane) for lane in self.lanes_of.get(node_id, ()))
+        """Regions that no other datanode has yet, also those of its earlier incarnations, and those that move to it."""
+        coming = sum(move.target.node_id == node_id for move in self.migrations.values())
+        return coming + sum(self.owned(lane) for lane in self.lanes_of.get(node_id, ()))
 
     def lost_lanes(self) -> list[Lane]:
         """Lanes that are over and still own regions, sorted."""

@@ -241,3 +241,34 @@ def test_a_drain_does_not_wait_for_the_end_of_a_backoff_where_it_cannot_or_need_
     world.propose(plan.command)
     world.run(6_000)
     assert _left(world, "dn-1") == 0
+
+
+def test_a_move_to_a_datanode_that_is_unwell_is_cancelled() -> None:
+    """Without regions it is never failed over. The drain waited for it for two minutes."""
+    world = _three_nodes("cpu")
+    target = world.add("dn-4", "site-2/zone-a")
+    world.run(600)
+    target.obeys = False
+    _drain(world, "dn-1")
+    world.run(200)
+    assert {move.target.node_id for move in world.machine.state.migrations.values()} == {"dn-4"}
+    target.append_age_ms = 60_000
+    world.run(8_000)
+    assert _left(world, "dn-1") == 0
+
+
+def test_a_datanode_is_not_drained_while_a_region_moves_to_it() -> None:
+    """Whoever reads `drained` switches it off."""
+    world = _three_nodes("cpu")
+    target = world.add("dn-4", "site-2/zone-a")
+    world.run(600)
+    target.obeys = False
+    region_id, _ = next(world.machine.state.regions.items())
+    move = world.plan(c.MigrateRequest((region_id,), "dn-4")).command
+    assert move is not None
+    world.propose(move)
+    _drain(world, "dn-4")
+    assert [one.state for one in running(world.machine.state) if one.kind == "drain"] == ["1 region to go"]
+    target.obeys = True
+    world.run(8_000)
+    assert [one.state for one in running(world.machine.state)] == ["drained"]

@@ -1,6 +1,7 @@
 """`metactl audit`: what operators did."""
 
 import asyncio
+import copy
 import json
 import os
 import subprocess
@@ -340,3 +341,19 @@ async def test_a_cancel_names_no_procedure(tmp_path: Path) -> None:
         assert move.procedure_id == again.procedure_id != 0
         answers = [await admin.cancel(move.procedure_id, request_id="cancel") for _ in range(2)]
         assert [(one.committed, one.procedure_id) for one in answers] == [(True, 0), (True, 0)]
+
+
+async def test_a_datanode_that_was_replaced_cannot_drain_the_one_in_its_place(tmp_path: Path) -> None:
+    """It asks for that when it is stopped, and the drain stayed."""
+    async with (
+        alone(tmp_path) as (config, service),
+        datanode(config.listen, "dn-1") as one,
+        datanode(config.listen, "dn-2"),
+    ):
+        replaced, calls = copy.copy(one.sender), ReplicaCalls([config.listen], CLUSTER, node_id="dn-1")
+        await one.register()
+        with pytest.raises(Refused, match="another process is dn-1"):
+            await calls.operate("drain", {"node_id": "dn-1"}, "dn-1", 20_000, sender=replaced)
+        assert not service.machine.state.drains
+        assert (await calls.operate("drain", {"node_id": "dn-1"}, "dn-1", 20_000, sender=one.sender)).committed
+        await calls.close()

@@ -131,3 +131,20 @@ async def test_a_table_whose_lanes_hang_is_not_said_to_take_writes(tmp_path: Pat
         assert count == "Up to 4 of 4 regions of cpu take no writes."
         assert why.endswith("works only in part: the appends to 1 of its lanes hang.")
         assert "dn-2 is unwell" in (await _metactl(service, "doctor")).output
+
+
+async def test_a_move_whose_target_starts_again_is_not_called_done(tmp_path: Path) -> None:
+    """It ends without a cancel. A script went on as if the region had left."""
+    async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1") as owner, beating(owner):
+        (region_id,) = (await routes.create_table("cpu", CPU, partitions=1)).region_ids
+        await owner.serve(region_id, epoch=service.machine.state.regions[region_id].epoch)
+        async with datanode(service.config.listen, "dn-2") as target, beating(target):
+            waiting = asyncio.create_task(_metactl(service, "migrate", "1.0", "--to=dn-2", "--yes", "--wait"))
+
+            async def moves() -> bool:
+                return bool(service.machine.state.migrations)
+
+            await eventually(moves)
+            await target.register()
+            waited = await waiting
+        assert (waited.exit_code, "1 region did not arrive" in waited.output) == (1, True), waited.output

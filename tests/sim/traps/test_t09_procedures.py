@@ -2,6 +2,9 @@
 
 import asyncio
 
+import pytest
+from msgspec.structs import replace
+
 from tests.sim.hosts import RESTART_S
 from tests.sim.traps.stage import HAND_OFF_S, Stage
 from tests.sim.traps.told import told
@@ -50,3 +53,31 @@ async def test_t09_two_procedures_for_one_region(stage: Stage) -> None:
     assert stage.events("cancel") == [], "the failover ended the move"
     assert region_id not in stage.state.migrations
     assert after.epoch > before.epoch
+
+
+@pytest.mark.slow
+@told(datanodes=3)
+async def test_a_pause_that_is_renewed_as_it_expires_stays(stage: Stage) -> None:
+    """The leader's command that ends the old pause came behind the new one, and ended that."""
+    admin = stage.operators.admin
+    stage.apart(0.04)
+    stage.befalls("far", *stage.datanodes)
+    for n in range(20):
+        await stage.asks(admin.pause("node/dn-1", 1_000, "old", request_id=f"old-{n}"))
+        left_ms = stage.state.pauses["node/dn-1"].expires_wall_ms - stage.leader.clock.wall_ms()
+        await stage.passes((left_ms - 100 + 10 * n) / 1000)
+        await stage.asks(admin.pause("node/dn-1", 3_600_000, "renewed", request_id=f"new-{n}"))
+        await stage.passes(0.5)
+        assert "node/dn-1" in stage.state.pauses
+
+
+@told(datanodes=3)
+async def test_datanodes_that_stop_together_do_not_wait_for_each_other(stage: Stage) -> None:
+    """All but the last waited out their deadline for moves that had no target any more."""
+    for host in stage.datanodes:
+        host.agent._config = replace(host.agent._config, stop_deadline_ms=60_000)
+        host.wanted = False
+        stage.befalls("stop", host, silent_s=70)
+        assert host.process is not None
+        host.process.call(host.agent.stop)
+    await stage.until(lambda: not any(host.up for host in stage.datanodes), 10.0, "all have ended")

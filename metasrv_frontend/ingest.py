@@ -17,7 +17,7 @@ from groundwork.core.table import DATABASE, Column, Table
 from groundwork.runtime.free_memory import AfterWork
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.budget import ByteBudget, Share
-from metasrv_frontend.core.fitting import columns_for, fits, fitting, new_columns, not_needing, time_column
+from metasrv_frontend.core.fitting import columns_for, fits, fitting, new_columns, not_needing, still_lacks, time_column
 from metasrv_frontend.core.line_protocol import parse_lines
 from metasrv_frontend.core.refusals import Refusals
 from metasrv_frontend.core.rows import Piece, pieces_of_rows
@@ -184,8 +184,10 @@ class Ingest:
         """Have a table made for the rows, or widened, unless it is no longer as the rows were judged by."""
         name, database = rows.name, intake.database
         async with self._locks.setdefault((database, name), asyncio.Lock()):
-            if self._routes.table(name, database) != table:
-                return None
+            if (now := self._routes.table(name, database)) != table:
+                if table is None or now is None or not still_lacks(rows, table, now):
+                    return None
+                table = now  # else only one of many requests that each bring a field would get through in a round
             added = () if table is None else new_columns(rows, table.schema.columns)
             not_widened = await self._widen(name, added, intake) if added else ""
             if not_widened is None:

@@ -79,7 +79,8 @@ class Skipping:
             return True
 
         def each_once() -> pa.Table:
-            return pa.concat_tables(parts).group_by(self._keys, use_threads=False).aggregate([])
+            places = [str(at) for at in range(len(self._keys))]  # Arrow takes a name that begins with a dot for a path
+            return pa.concat_tables(parts).rename_columns(places).group_by(places, use_threads=False).aggregate([])
 
         try:
             while (fetched := await groups.next()) is not None:

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 import pyarrow as pa
 
 from groundwork.core.arrow import arrow_type
-from groundwork.core.table import COLUMNS_MAX, Column, ColumnRole
+from groundwork.core.table import COLUMNS_MAX, Column, ColumnRole, Table
 from metasrv_frontend.core.decimals import checked_cast
 from metasrv_frontend.core.refusals import Refusals
 from metasrv_frontend.core.table_rows import FieldColumn, TableRows
@@ -34,6 +34,13 @@ def new_columns(rows: TableRows, columns: Iterable[Column]) -> tuple[Column, ...
         *(Column(tag, "string", ColumnRole.TAG) for tag in rows.tags if tag not in known),
         *(Column(f.name, f.best_type(), ColumnRole.FIELD) for f in rows.fields.values() if f.name not in known),
     )
+
+
+def still_lacks(rows: TableRows, before: Table, now: Table) -> bool:
+    """Whether a table that has changed is to be widened for these rows, and what they were judged by still holds."""
+    there = set(now.schema.columns)
+    left = tuple(column for column in new_columns(rows, before.schema.columns) if column not in there)
+    return now.table_id == before.table_id and bool(left) and left == new_columns(rows, there)
 
 
 def fits(rows: TableRows, columns: Iterable[Column]) -> bool:
@@ -68,8 +75,13 @@ def fitting(rows: TableRows, columns: Sequence[Column], refusals: Refusals) -> T
             reason = f"tag type conflict: {tag!r} is {column.type}, and this line has other text"
             unfit.update((row, reason) for row, series in enumerate(rows.row_series) if values[series] in wrong)
     for field in rows.fields.values():
-        room -= field.name not in known
-        unfit.update(_unfit_rows(known.get(field.name), field, room))
+        if field.name in known:
+            unfit.update(_unfit_rows(known[field.name], field, room))
+    rows, unfit = _without(rows, unfit, refusals), {}  # a row that is refused gives no new field its type
+    for field in rows.fields.values():
+        if field.name not in known:
+            room -= 1
+            unfit.update(_unfit_rows(None, field, room))
     return _without(rows, unfit, refusals)
 
 

@@ -17,6 +17,7 @@ from groundwork.core.errors import BadInput
 from groundwork.protos.flight.v1 import sql_pb2 as wire
 from metasrv_frontend.core.postgres.parameters import bound, is_insert, literal, numbered, parameters
 from metasrv_frontend.core.postgres.rows import kind_of
+from metasrv_frontend.core.spelled_out import viewed_bytes
 from metasrv_frontend.core.sql.plain_inserts import head_of
 from metasrv_frontend.core.sql.text import SQL_BYTES_MAX
 
@@ -144,7 +145,7 @@ def framed(header: bytes, body: bytes) -> bytes:
 def rows_of(messages: Sequence[bytes], bytes_max: int) -> pa.Table:
     """The rows that a client sent, after a look at every value. Each counts at least one byte. Raises BadInput."""
     stream = b"".join((*messages, END_OF_STREAM))
-    batches, size = [], 0
+    batches, size, viewed = [], 0, 0
     try:
         if any(_is_compressed(message) for message in pa.ipc.MessageReader.open_stream(stream)):
             raise BadInput("rows", "they are compressed: send them plain")
@@ -155,7 +156,9 @@ def rows_of(messages: Sequence[bytes], bytes_max: int) -> pa.Table:
                 raise BadInput("parameter", f"{name!r} is of type {column.type}, and such a value cannot be sent")
         for batch in reader:
             size += max(batch.get_total_buffer_size(), batch.num_rows * batch.num_columns)
-            if size > bytes_max:
+            batch.validate()
+            viewed += sum(map(viewed_bytes, batch.columns))  # Arrow checks a long text anew for each view of it
+            if max(size, viewed) > bytes_max:
                 raise too_many_rows(bytes_max)
             batch.validate(full=True)
             batches.append(batch)

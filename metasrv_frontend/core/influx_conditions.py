@@ -69,13 +69,13 @@ def _comparison(words: Words, table: Table, bounds: list[tuple[str, str]]) -> st
         bounds.append((sign.text, _moment(words)))
         return ""
     known, column = table.schema.column(token.text), quoted(token.text)
+    is_text = words.next.kind in ("text", "pattern") or (known is not None and known.type == "string")
     if known is None and token.text == "_name":
         column = literal(table.name)
     elif known is None:
-        column = "''" if words.next.kind in ("text", "pattern") else "NULL"
-    elif known.role is ColumnRole.TAG and not (sign.is_word("=") and words.next.text):
-        if known.type == "string" or words.next.kind in ("text", "pattern"):
-            column = f"coalesce({as_text(known)}, '')"  # an absent tag is an empty one
+        column = "''" if is_text else "NULL"
+    elif known.role is ColumnRole.TAG and is_text and not (sign.is_word("=") and words.next.text):
+        column = f"coalesce({as_text(known)}, '')"  # an absent tag is an empty one
     return f"{column} {_COMPARISONS[sign.text]} {_value(words)}"
 
 

@@ -13,6 +13,7 @@ import pyarrow.parquet
 
 from groundwork.core.errors import MetasrvError
 from metasrv_frontend.core.session import TableName
+from metasrv_frontend.core.spelled_out import VIEWS
 from metasrv_frontend.core.sql.quoting import quoted
 
 PIECE_BYTES = 1 << 20  # of rows in one message: clients of Flight take at most 4 to 16 MiB
@@ -118,9 +119,12 @@ def arrow_stream(table: pa.Table) -> bytes:
 
 def sent_schema(schema: pa.Schema) -> pa.Schema:
     """As clients get it, the same from a plan and from its result: all may be null, and values are as they are."""
-    return pa.schema(
-        [pa.field(f.name, f.type.value_type if pa.types.is_dictionary(f.type) else f.type) for f in schema]
-    )
+    return pa.schema([pa.field(field.name, _plain_type(field.type)) for field in schema])
+
+
+def _plain_type(kind: pa.DataType) -> pa.DataType:
+    """A piece of views would take along the text of all of them."""
+    return _plain_type(kind.value_type) if isinstance(kind, pa.DictionaryType) else VIEWS.get(kind, kind)
 
 
 def messages(schema: pa.Schema, batches: Iterable[pa.RecordBatch]) -> Iterator[bytes]:
@@ -134,23 +138,35 @@ def messages(schema: pa.Schema, batches: Iterable[pa.RecordBatch]) -> Iterator[b
 
 
 def as_file(stream: bytes, form: str) -> bytes:
-    """An Arrow stream as CSV with a line of names, as Parquet, or as it is."""
+    """An Arrow stream as CSV with a line of names, as Parquet, or as it is. Raises QueryFailed."""
     if form == "arrow":
         return stream
     table = pa.ipc.open_stream(stream).read_all()
     sink = io.BytesIO()
-    if form == "csv":
-        pa.csv.write_csv(pa.Table.from_arrays(list(map(_in_csv, table.columns)), table.column_names), sink)
-    else:
-        pa.parquet.write_table(table, sink)
+    try:
+        if form == "csv":
+            pa.csv.write_csv(pa.Table.from_arrays(list(map(_in_csv, table.columns)), table.column_names), sink)
+        else:
+            pa.parquet.write_table(table, sink)
+    except (pa.ArrowInvalid, pa.ArrowNotImplementedError) as error:
+        raise QueryFailed(Code.UNSUPPORTED, f"{form} cannot hold a column ({error}): cast it to text") from error
     return sink.getvalue()
 
 
 def _in_csv(column: "pa.ChunkedArray[Any]") -> "pa.ChunkedArray[Any]":
-    """Bytes in hexadecimal, as COPY reads them: they need not be text."""
+    """Bytes in hexadecimal, as COPY reads them: they need not be text. Lists and structs as JSON."""
+    if column.type == pa.string_view():
+        return column.cast(pa.large_string())
+    if pa.types.is_nested(column.type) or pa.types.is_interval(column.type):
+        values = _plain_values(column)
+        return pa.chunked_array([[v if isinstance(v, str | None) else _as_json(v) for v in values]], pa.string())
     if column.type not in (pa.binary(), pa.large_binary(), pa.binary_view()):
         return column
     return pa.chunked_array([[None if one is None else f"\\x{one.hex()}" for one in column.to_pylist()]], pa.string())
+
+
+def _as_json(value: Any) -> str:
+    return msgspec.json.encode(value).decode()
 
 
 def _rows(table: pa.Table) -> list[tuple[Any, ...]]:

@@ -1,7 +1,7 @@
 """Before every HTTP request: who sends it, and whether that user may. What says whether this runs is for everybody."""
 
 import base64
-import binascii
+import contextlib
 from urllib.parse import parse_qs
 
 from starlette.datastructures import Headers
@@ -59,9 +59,12 @@ def credentials(headers: Headers, query: str) -> tuple[str, str] | None:
     if scheme.lower() == "basic":
         try:
             value = base64.b64decode(value + "=" * (-len(value) % 4), validate=True).decode()  # ADBC sends no padding
-        except (binascii.Error, UnicodeDecodeError):
+        except ValueError:
             return None
-    elif scheme.lower() not in ("token", "bearer"):
+    elif scheme.lower() in ("token", "bearer"):
+        with contextlib.suppress(UnicodeError):  # headers are read as Latin-1, and most clients write UTF-8
+            value = value.encode("latin-1").decode()
+    else:
         asked = parse_qs(query)
         return (asked["u"][-1], asked["p"][-1]) if "u" in asked and "p" in asked else None
     name, colon, password = value.partition(":")

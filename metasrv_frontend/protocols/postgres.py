@@ -203,7 +203,7 @@ class PostgresServer:
             self._config, self._queries, self._clock, self._metrics, stream, settings,
             functools.partial(self._user, user), secrets.randbits(31),
         )  # fmt: skip
-        self._sessions[number] = session
+        self._sessions[number], stream.let_in = session, True
         try:
             stream.write(messages.authentication(0))
             stream.write(messages.backend_key(number, session.secret))

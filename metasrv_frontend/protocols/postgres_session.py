@@ -29,7 +29,7 @@ from metasrv_frontend.core.postgres.messages import (
     Terminate,
 )  # fmt: skip
 from metasrv_frontend.core.postgres.parameter_types import parameter_types
-from metasrv_frontend.core.postgres.parameters import bound, is_empty, is_insert, literal, parameters
+from metasrv_frontend.core.postgres.parameters import bound, is_empty, parameters, with_values
 from metasrv_frontend.core.postgres.rows import columns_of, data_rows
 from metasrv_frontend.core.postgres.settings import REPORTED, Block, Done, Settings, about_settings
 from metasrv_frontend.core.postgres.system_tables import column_types
@@ -52,6 +52,7 @@ from metasrv_frontend.selects import Affected, Asker, Output
 T = TypeVar("T")
 KEPT_MAX = 1_000  # statements of one connection, and as many portals
 KEPT_BYTES_MAX = 16 << 20  # their text, with the values
+TYPE_BYTES = 40  # what the type of a parameter takes in memory
 
 
 class Session:
@@ -134,7 +135,7 @@ class Session:
             case Parse():
                 self._keep(message)
             case Bind():
-                self._bind(message)
+                await self._bind(message)
             case Describe(kind, name):
                 await self._describe(kind, name)
             case Execute(name, rows):
@@ -163,6 +164,8 @@ class Session:
     def _check_room(self, count: int, size: int) -> None:
         kinds = (self._statements, self._described, self._portals)
         held = sum(len(name) + len(one.sql) for kept in kinds for name, one in kept.items())
+        statements = (*self._statements.values(), *(portal.statement for portal in self._portals.values()))
+        held += TYPE_BYTES * sum(len(statement.types) for statement in statements)
         if count >= KEPT_MAX or held + size > KEPT_BYTES_MAX:
             raise BadInput("statement", f"a connection keeps at most {KEPT_MAX} statements, of {KEPT_BYTES_MAX} bytes")
 
@@ -182,14 +185,12 @@ class Session:
             raise NoSuchStatement(f"there is no portal {name!r}")
         return self._portals[name]
 
-    def _bind(self, bind: Bind) -> None:
+    async def _bind(self, bind: Bind) -> None:
         kept = self._kept(bind.statement)
-        types = [*kept.types, *[0] * (len(bind.values) - len(kept.types))]
-        formats = bind.formats * len(bind.values) if len(bind.formats) == 1 else bind.formats or (0,) * len(bind.values)
-        if len(formats) != len(bind.values) or len(self._portals) >= KEPT_MAX:
-            raise BadMessage(f"{len(formats)} formats for {len(bind.values)} values, {len(self._portals)} portals")
-        plain, values = is_insert(kept.sql), zip(bind.values, types, map(bool, formats), strict=False)
-        sql = bound(kept.sql, [literal(*one, plain) for one in values])
+        if len(self._portals) >= KEPT_MAX:
+            raise BadMessage(f"a connection has at most {KEPT_MAX} portals")
+        size = len(kept.sql) + sum(len(value or b"") for value in bind.values)
+        sql = await self._queries.beside(size, functools.partial(with_values, kept, bind))
         self._check_room(len(self._portals), len(sql))
         self._portals[bind.portal] = Portal(kept, sql, bind.result_formats, self._described.get(bind.statement))
         self._stream.write(messages.BOUND)
@@ -231,6 +232,7 @@ class Session:
         count = parameters(kept.sql)
         if all(kept.types) and len(kept.types) >= count:
             return kept
+        self._check_room(0, TYPE_BYTES * count)
         session = Asking(self._settings.schema)
         tables = [
             t

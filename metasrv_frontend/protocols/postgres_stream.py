@@ -52,7 +52,7 @@ class Stream:
         self._unsent = self._messages = 0
         self.gone = protocol.gone  # done when the client has gone
         self.address = str((writer.get_extra_info("peername") or [""])[0])
-        self.encrypted = False
+        self.encrypted = self.let_in = False
 
     @staticmethod
     def protocol(accept: "Callable[[Stream], None]") -> asyncio.BaseProtocol:
@@ -106,6 +106,8 @@ class Stream:
     def close(self) -> None:
         """Send what was written, and end it."""
         self._writer.close()
+        if not self.let_in:  # TLS would wait 30 s for his goodbye, and strangers could take all descriptors
+            self._writer.transport.abort()
 
     async def _body(self, bytes_max: int) -> bytes:
         size = int.from_bytes(await self._exactly(4), "big") - 4

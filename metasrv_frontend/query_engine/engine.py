@@ -32,6 +32,7 @@ from metasrv_frontend.core.results import (
 )  # fmt: skip
 from metasrv_frontend.core.rows import padded
 from metasrv_frontend.core.session import CATALOG, STORED, UTC, Session, TableName
+from metasrv_frontend.core.spelled_out import spelled_bytes
 from metasrv_frontend.core.sql.quoting import quoted
 from metasrv_frontend.query_engine.answering import BESIDE_BYTES, begin, data_bytes
 from metasrv_frontend.query_engine.splitting import frame_of, register, split
@@ -79,7 +80,7 @@ class QueryEngine:
         batches, size = [], 0
         for batch in self.batches(query, data, parts, disk_max):
             batches.append(batch)
-            size += batch.nbytes
+            size += spelled_bytes(batch)
             self._check_size(size)
         return pa.Table.from_batches(batches)
 
@@ -128,7 +129,7 @@ class QueryEngine:
                 return
             data = {number: _batches(regions) for number, regions in streams.items()}
             if question.flows:
-                batches = self.batches(question.query, data, question.split, question.disk_max)
+                batches = map(self._checked, self.batches(question.query, data, question.split, question.disk_max))
                 first = next(batches)
                 for message in messages(sent_schema(first.schema), chain([first], batches)):
                     yield Answer(size=len(message), more=True), message
@@ -144,6 +145,10 @@ class QueryEngine:
             yield Answer(missing=error.table), b""
         except QueryFailed as error:
             yield Answer(refused=error.code, message=str(error)), b""
+
+    def _checked(self, batch: pa.RecordBatch) -> pa.RecordBatch:
+        self._check_size(spelled_bytes(batch))
+        return batch
 
     def _check_size(self, size: int) -> None:
         if size > self._bytes_max:

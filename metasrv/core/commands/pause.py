@@ -43,7 +43,7 @@ class PauseRequest(Request, frozen=True):
             raise BadInput("scope", f"{self.scope!r} does not exist; there is {there or 'none'}")
         if not 0 < self.for_ms <= PAUSE_MS_MAX:
             raise BadInput("for", f"{self.for_ms:,} ms is not from 1 ms to a week: a pause must end")
-        sentence = f"No failover or drain within {self.scope}, and no rebalancing at all, for {self.for_ms / 1000:.0f} s."
+        sentence = f"No rebalancing, and no failover or drain within {self.scope}, for {self.for_ms / 1000:.0f} s."
         old = state.pauses.get(self.scope)
         if old and old.expires_wall_ms > by.wall_ms:
             whose = f"{old.who or 'somebody'} ({old.reason or 'no reason given'})"

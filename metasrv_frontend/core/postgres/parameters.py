@@ -8,12 +8,14 @@ import struct
 from collections.abc import Sequence
 
 from groundwork.core.errors import BadInput
+from metasrv_frontend.core.postgres.messages import BadMessage, Bind, Parse
 from metasrv_frontend.core.postgres.rows import INT8, INTERVAL, NUMERIC, TEXT, TIMESTAMP, TIMESTAMPTZ
 from metasrv_frontend.core.sql.errors import SqlSyntax
 from metasrv_frontend.core.sql.text import SQL_BYTES_MAX
 from metasrv_frontend.core.sql.values import DAY_WITH_ZONE, ZONE_OF_DAY
 
 VALUES_MAX = 65_535  # the protocol counts them in two bytes
+GROUPS_MAX = 300  # of four digits in a number: more than any DOUBLE has
 ZERO_GROUPS_MAX = 100  # of four digits, between a number and its point: more than any DOUBLE has
 # Strings, quoted names and comments, in which nothing else begins. Nothing is looked at twice, and what has no end goes
 # to the end.
@@ -42,6 +44,16 @@ def parameters(sql: str) -> int:
     if highest > VALUES_MAX:
         raise BadInput(f"${highest}", f"a statement has at most {VALUES_MAX} values")
     return highest
+
+
+def with_values(kept: Parse, bind: Bind) -> str:
+    """A prepared statement with the values of a client written in. Raises BadMessage, and as `bound` does."""
+    types = [*kept.types, *[0] * (len(bind.values) - len(kept.types))]
+    formats = bind.formats * len(bind.values) if len(bind.formats) == 1 else bind.formats or (0,) * len(bind.values)
+    if len(formats) != len(bind.values):
+        raise BadMessage(f"{len(formats)} formats for {len(bind.values)} values")
+    plain, values = is_insert(kept.sql), zip(bind.values, types, map(bool, formats), strict=False)
+    return bound(kept.sql, [literal(*one, plain) for one in values])
 
 
 def bound(sql: str, literals: Sequence[str]) -> str:
@@ -163,6 +175,8 @@ def numeric_text(value: bytes) -> str:
     count, weight, sign, scale = struct.unpack_from(">hhHH", value)
     if sign not in (0, 0x4000):
         raise ValueError("not a finite number")
+    if count > GROUPS_MAX:
+        raise ValueError("it has more digits than any column takes")
     if abs(weight) > count + ZERO_GROUPS_MAX:
         raise ValueError("it has more zeros than any column takes")
     groups = struct.unpack_from(f">{count}h", value, 8)

@@ -29,6 +29,7 @@ _CHANGED = {
     "xmloption": "content", "check_function_bodies": "on", "default_tablespace": "", "synchronize_seqscans": "on",
     "synchronous_commit": "on", "escape_string_warning": "on", "role": "none",
 }  # fmt: skip
+SETTINGS_MAX, SETTING_CHARACTERS_MAX = 200, 8_192  # of one connection; of a name with its value
 _UNITS_MS = {"": 1, "ms": 1, "s": 1_000, "min": 60_000, "h": 3_600_000}
 _TIMEOUT = re.compile(r"(\d{1,9})\s*(ms|s|min|h|)")
 _SET = re.compile(
@@ -40,6 +41,11 @@ _TRANSACTION = re.compile(r"SET\s+(?:SESSION\s+CHARACTERISTICS\s+AS\s+)?TRANSACT
 _SHOW = re.compile(r"SHOW\s+(?P<name>TIME\s+ZONE|TRANSACTION\s+ISOLATION\s+LEVEL|[\w.\"]+)\s*", re.IGNORECASE)
 _RESET = re.compile(r"(?:RESET|DISCARD)\s+(?P<name>[\w.\"]+)\s*", re.IGNORECASE)
 _DEALLOCATE = re.compile(r'DEALLOCATE\s+(?:PREPARE\s+)?(?:(?P<plain>\w+)|"(?P<quoted>[^"]+)")', re.IGNORECASE)
+_SET_CONFIG = re.compile(  # as Django sets the time zone
+    r"SELECT\s+(?:pg_catalog\.)?set_config\(\s*'(?P<name>TimeZone|search_path|statement_timeout)'\s*,"
+    r"\s*'(?P<value>[^']*)'\s*,\s*(?:(?P<local>true)|false)\s*\)\s*",
+    re.IGNORECASE,
+)
 _BEGIN = frozenset({"BEGIN", "START"})
 _END = frozenset({"COMMIT", "END", "ROLLBACK", "ABORT"})
 _SAVEPOINTS = frozenset({"SAVEPOINT", "RELEASE"})
@@ -112,6 +118,9 @@ class Settings:
         known, now = self._now.get(lower, (name, ""))
         if lower not in self._now and "." not in name:
             raise QueryFailed(Code.INVALID_ARGUMENTS, f"there is no setting {name!r}")
+        if len(name) + len(value) > SETTING_CHARACTERS_MAX or len(self._now) + (lower not in self._now) > SETTINGS_MAX:
+            limits = f"at most {SETTINGS_MAX} settings, of {SETTING_CHARACTERS_MAX:,} characters each"
+            raise QueryFailed(Code.RESOURCES_EXHAUSTED, f"a connection has {limits}")
         if known in _FIXED and _plain(value) != _plain(now):
             raise QueryFailed(Code.UNSUPPORTED, f"{known} is always {now} here, not {value!r}")
         if lower == "statement_timeout" and _TIMEOUT.fullmatch(value) is None:
@@ -207,10 +216,13 @@ class InFailedBlock(QueryFailed):
 
 
 def about_settings(verb: str, sql: str, settings: Settings) -> Done | None:
-    """SET, RESET, DISCARD and SHOW of a setting, and DEALLOCATE; None for any other statement. Raises QueryFailed."""
+    """SET, RESET, DISCARD and SHOW of a setting, set_config() and DEALLOCATE; None for all else. Raises QueryFailed."""
     if verb == "DEALLOCATE" and (found := _DEALLOCATE.fullmatch(sql)):
         plain = (found["plain"] or "").lower()
         return Done("DEALLOCATE ALL") if plain == "all" else Done("DEALLOCATE", forgets=found["quoted"] or plain)
+    if verb == "SELECT" and (found := _SET_CONFIG.fullmatch(sql)):
+        settings.change(found["name"], found["value"], bool(found["local"]))
+        return Done("SELECT", ("set_config", settings.get(found["name"])))
     if verb == "SET":
         if _TRANSACTION.match(sql):
             return Done("SET")

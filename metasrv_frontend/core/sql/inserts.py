@@ -81,7 +81,9 @@ def found_to_batch(insert: InsertQuery, found: pa.Table, schema: Schema, zone: s
 def _replaced(batch: pa.RecordBatch, schema: Schema) -> int:
     """How many rows have the tags and the time of a later one."""
     keys = [column.name for column in (*schema.tags, schema.time)]
-    return batch.num_rows - pa.Table.from_batches([batch]).select(keys).group_by(keys).aggregate([]).num_rows
+    places = [str(at) for at in range(len(keys))]  # Arrow takes a name that begins with a dot for a path
+    found = pa.Table.from_batches([batch]).select(keys).rename_columns(places)
+    return batch.num_rows - found.group_by(places).aggregate([]).num_rows
 
 
 def check_apart(batch: pa.RecordBatch, schema: Schema) -> None:

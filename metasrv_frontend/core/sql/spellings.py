@@ -1,6 +1,7 @@
 """What people write in queries and the engine has in other words: functions of TimescaleDB, and some of PostgreSQL."""
 
 import re
+import string
 from collections.abc import Callable, Sequence
 from decimal import Decimal
 
@@ -166,7 +167,7 @@ def _any(words: Sequence[Token], place: int, inside: _Bracket) -> list[Change]:
     if _ARRAY.fullmatch(told.text) is None:
         return []
     # All are text, which the engine reads as the column's type: beside a number it would make a column of text numbers.
-    values = [_value(quoted, plain.strip()) for quoted, plain in _ELEMENT.findall(told.text)]
+    values = [_value(quoted, plain.strip(string.whitespace)) for quoted, plain in _ELEMENT.findall(told.text)]
     put = f"IN ({', '.join(values)})" if values else "IN (NULL) IS TRUE"  # false, and not null: NOT makes it true
     apart = " " if words[place - 2].end + 1 == before.start else ""
     return [(before.start, words[inside.end].end + 1, apart + put)]

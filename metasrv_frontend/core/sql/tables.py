@@ -124,8 +124,9 @@ def added_columns(parts: Iterable[exp.Expr]) -> tuple[Column, ...]:
     if keys.time:
         raise BadValue("the time index of a table is that with which it was made")
     for column in found:
-        if not column.nullable and not column.default:
-            raise BadValue(f"column {column.name!r}: NOT NULL needs a DEFAULT, for the rows that are there already")
+        if not column.nullable:
+            why = "the rows that are there already have null in it, also with a DEFAULT"
+            raise BadValue(f"column {column.name!r}: {why}: leave out NOT NULL")
     check_new_columns(found)
     return tuple(_with_role(column, "", keys) for column in found)
 

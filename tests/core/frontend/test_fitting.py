@@ -134,3 +134,9 @@ def test_a_line_with_a_tag_and_a_field_of_one_name_leaves_that_name_to_the_other
     """So does a series of Prometheus with the label `greptime_value`, which is the name of every series' field."""
     found, refused = written("m v=1 1\nm,v=a v=2 2\nm v=3 3")
     assert (found, refused) == ([(1.0,), (3.0,)], [(2, "table 'm': 'v' is a tag, not a field")])
+
+
+def test_a_line_that_is_refused_gives_no_new_field_its_type() -> None:
+    """The good lines were refused for a column that the table never got."""
+    rows, refused = written('m v="s",b="x" 1\nm b=1 2\nm b=2 3', V)
+    assert (rows, [line for line, _ in refused]) == ([(None, 1.0), (None, 2.0)], [1])

@@ -96,3 +96,13 @@ def test_few_bytes_that_stand_for_very_many_are_refused() -> None:
         schema, first, *_ = pa.ipc.MessageReader.open_stream(*sent(batch, metadata_version=version, compression="zstd"))
         with pytest.raises(BadInput, match="compressed"):
             rows_of([schema.serialize().to_pybytes(), first.serialize().to_pybytes()], 5_000)
+
+
+def test_views_count_by_the_text_that_they_stand_for() -> None:
+    """Arrow checks one long text anew for each of them: 600 KB took a worker for seven seconds."""
+    _, view, text = pa.array(["x" * 1_000], pa.string_view()).buffers()
+    assert view is not None
+    views = pa.Array.from_buffers(pa.string_view(), 10, [None, pa.py_buffer(view.to_pybytes()[:16] * 10), text])
+    assert rows_of(sent(pa.record_batch({"v": views})), 10_000).num_rows == 10
+    with pytest.raises(BadInput, match="request_bytes_max"):
+        rows_of(sent(pa.record_batch({"v": views})), 9_999)

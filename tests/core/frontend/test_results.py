@@ -1,9 +1,10 @@
-"""Values at the limits of their types, in an answer of JSON."""
+"""Values at the limits of their types, in an answer."""
 
 import msgspec
 import pyarrow as pa
+import pytest
 
-from metasrv_frontend.core.results import records
+from metasrv_frontend.core.results import QueryFailed, arrow_stream, as_file, records
 
 
 def test_a_date_that_python_has_not_is_in_an_answer() -> None:
@@ -11,3 +12,12 @@ def test_a_date_that_python_has_not_is_in_an_answer() -> None:
     days = pa.array(["0000-01-01", "2024-02-29", None]).cast(pa.date32())
     found = msgspec.json.decode(records(pa.table({"day": days})))
     assert found["records"]["rows"] == [["0000-01-01"], ["2024-02-29"], [None]]
+
+
+def test_types_that_the_writers_of_files_do_not_know() -> None:
+    """`v::text` as CSV was answered with 500."""
+    day = pa.array([(0, 1, 0)], pa.month_day_nano_interval())
+    stream = arrow_stream(pa.table({"view": pa.array(["a"], pa.string_view()), "list": [[1, None]], "span": day}))
+    assert as_file(stream, "csv").splitlines()[1].startswith(b'"a","[1,null]","')
+    with pytest.raises(QueryFailed, match="cast it to text"):
+        as_file(stream, "parquet")

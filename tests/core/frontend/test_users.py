@@ -7,13 +7,14 @@ import hmac
 from pathlib import Path
 
 import pytest
+from starlette.datastructures import Headers
 from starlette.responses import Response
 from starlette.types import Message
 
 from groundwork.core.errors import BadInput
 from metasrv_frontend import users as people
 from metasrv_frontend.core.users import NotLetIn, Scram, User, has_password, nobody, read_users, verifier_of
-from metasrv_frontend.protocols.guard import Guard
+from metasrv_frontend.protocols.guard import Guard, credentials
 from metasrv_frontend.users import LOOK_MS, TooManyTries, Users
 from tests.sim.clock import SimClock, run_sim
 from tests.sim.workers import InlineWorkers
@@ -176,3 +177,11 @@ def test_whose_connection_is_no_strangers(path: str, query: str, status: int, kn
 
     run_sim(story())
     assert (sent.get_nowait()["status"], bool(told)) == (status, known)
+
+
+def test_letters_outside_ascii_in_the_header_of_a_login() -> None:
+    """A token is UTF-8, or else Latin-1. In the place of Base64 they were answered with 500."""
+    for sent, found in (
+        ("Token a:ä".encode(), ("a", "ä")), ("Token a:ä".encode("latin-1"), ("a", "ä")), (b"Basic \xe4", None),
+    ):  # fmt: skip
+        assert credentials(Headers(raw=[(b"authorization", sent)]), "") == found

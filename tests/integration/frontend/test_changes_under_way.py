@@ -177,3 +177,25 @@ async def test_a_frontend_that_is_behind_drops_a_column_that_it_has_not_heard_of
         assert (await w.sql("ALTER TABLE cpu DROP COLUMN IF EXISTS late")).is_success
         now = await other.refresh("cpu")
         assert now is not None and now.schema.column("late") is None
+
+
+async def test_many_requests_that_each_bring_a_field(tmp_path: Path) -> None:
+    """Seven of them got through, and the others were told to come again."""
+    async with cluster(tmp_path) as c:
+        w = c.world
+        answers = await asyncio.gather(*(w.write(f"m,host=h{n} all=1,f{n}=1 1") for n in range(30)))
+        assert [answer.status_code for answer in answers] == [204] * 30
+        assert await w.rows("SELECT count(*), sum(f29) FROM m") == [[30, 1]]
+
+
+async def test_a_tag_that_begins_with_a_dot(tmp_path: Path) -> None:
+    """Arrow takes such a name for a path."""
+    async with cluster(tmp_path) as c:
+        w = c.world
+        for n in (1, 2):
+            assert (await w.write(f"m,.x=a y={n} {n}")).status_code == 204
+            await w.rows("ADMIN flush_table('m')")
+        latest = 'SELECT ".x", last_value(y ORDER BY greptime_timestamp) FROM m GROUP BY 1'
+        assert await w.rows(latest) == [["a", 2]]
+        assert await w.rows('SELECT ".x", sum(y) FROM m GROUP BY 1') == [["a", 3]]
+        assert (await w.sql("CREATE TABLE c AS SELECT * FROM m")).status_code == 200

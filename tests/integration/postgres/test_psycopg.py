@@ -111,7 +111,7 @@ async def test_queries_with_values(tmp_path: Path) -> None:
             assert found == [(2,)]
         for condition, listed, count in (
             ("NOT (host = ANY(%s))", [], 4), ("host = ANY(%s)", [], 0), ("host = ANY(%s)", ["1", "2"], 0),
-            ("cores = ANY(%s)", [4, 5], 1), ("host = ANY(%s)", "{a, b }", 2),
+            ("cores = ANY(%s)", [4, 5], 1), ("host = ANY(%s)", "{a, b }", 2), ("host = ANY(%s)", ["a\xa0"], 0),
         ):  # fmt: skip
             assert await rows(client, f"SELECT count(*) FROM cpu WHERE {condition}", listed) == [(count,)]
         there = "SELECT EXISTS (SELECT FROM information_schema.tables WHERE table_name = %s)"
@@ -267,3 +267,12 @@ async def test_a_day_as_jdbc_sends_it(tmp_path: Path) -> None:
             found = await rows(client, "SELECT s FROM d WHERE " + condition, *[day] * condition.count("%s"))
             assert found == [(day,)], condition
         assert await rows(client, "SELECT lower(%s) FROM d WHERE ts > 1", day) == [(day,)]
+
+
+async def test_the_zone_is_set_as_django_sets_it(tmp_path: Path) -> None:
+    """That answered as if it had worked, and changed nothing."""
+    async with connected(tmp_path) as (_, client, _):
+        assert await rows(client, "SELECT set_config('TimeZone', %s, false)", "Asia/Tokyo") == [("Asia/Tokyo",)]
+        assert await rows(client, "SHOW TimeZone") == [("Asia/Tokyo",)]
+        await client.execute("SELECT pg_catalog.set_config('search_path', '', false)")
+        assert await rows(client, "SELECT count(*) FROM cpu") == [(2,)]

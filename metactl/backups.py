@@ -44,6 +44,7 @@ if TYPE_CHECKING:
 THREADS = 8
 PROOF_BYTES = 1 << 20  # its record, and the page
 SAID_MS, PASSES_MS = 30_000, 1_000
+IN_KAFKA = "if its log is in Kafka, only datanodes read it"
 SYSTEM_FILES = (Path("/etc/metasrv/metasrv.toml"), Path("/etc/metasrv/datanode.toml"))  # as the unit may read them
 
 
@@ -65,7 +66,7 @@ class LanesHere(ObjectsLog):
         """As the port has it. Raises Trimmed for a lane that was never opened in this store, too."""
         opened, *_ = await self._places.fetch_run(lane, 0, 1, self._places.deadline_ms())
         if opened is None and not await self._highest(lane, 1):
-            raise NotInStore(f"lane {lane} is not in the object store: if its log is in Kafka, only datanodes read it")
+            raise NotInStore(f"lane {lane} is not in the object store: {IN_KAFKA}")
         if opened is None:
             raise Trimmed(f"the first object of lane {lane} was deleted, and others may be gone with it")
         async for chunk in self._rest(lane, max(start, 1)) if end is None else super().read(lane, start, end):

@@ -99,6 +99,11 @@ def sites_of(status: admin_pb2.StatusReply) -> set[str]:
     return {Locality.parse(node.locality).site for node in status.nodes if node.status not in GONE}
 
 
+def has_one_site(status: admin_pb2.StatusReply) -> bool:
+    """Lost datanodes count, until they are forgotten."""
+    return len({Locality.parse(node.locality).site for node in status.nodes}) < 2
+
+
 def _left(stores: Stores, without: str) -> list[bool]:
     """Whether each store is ready, and would not be lost."""
     return [reply is not None and not reply.waits_for and address != without for address, reply in stores.items()]
@@ -143,7 +148,7 @@ async def prove_losses(
     began_ms, began_wall_ms = clock.now_ms(), clock.wall_ms()
     regions = await there.cluster.by_site()
     sites = sites_of(status) | regions.keys()
-    if len(sites) < 2:
+    if has_one_site(status):
         raise BadInput("--sites", f"all datanodes are in {', '.join(sites) or 'no site'}: its loss takes everything")
     homes = {Locality.parse(r.locality).site: r.store for r in status.replicas if r.locality}
     losses = []

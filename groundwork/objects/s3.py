@@ -181,7 +181,8 @@ def open_s3(config: ObjectStoreConfig) -> ObstoreStore:
     for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"):
         if not os.environ.get(name, "").isprintable():  # the client would fail with a page of its own defects
             raise BadInput(name, "it has the end of a line or another control character in it: remove that")
-    options: dict[str, Any] = {"conditional_put": "etag", **of_profile()}
+    # Amazon takes no put without a checksum where a bucket has Object Lock. The signature needs this one anyway.
+    options: dict[str, Any] = {"conditional_put": "etag", "checksum_algorithm": "SHA256", **of_profile()}
     endpoint = _endpoint(config)
     if endpoint:
         options["endpoint"] = endpoint
@@ -206,6 +207,9 @@ def open_s3(config: ObjectStoreConfig) -> ObstoreStore:
         return ObstoreStore(reads, writes=store(0))
     except exceptions.BaseError as error:
         raise BadInput("object_store.s3_bucket", f"cannot use {config.s3_bucket}: {error}") from error
+    except ValueError as error:
+        why = f"the prefix {config.s3_prefix!r} cannot be used: leave out empty parts, `.` and `..`"
+        raise BadInput("object_store.s3_prefix", why) from error
 
 
 def _endpoint(config: ObjectStoreConfig) -> str:

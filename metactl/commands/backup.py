@@ -44,7 +44,7 @@ def speed(text: str) -> int:
 
 place = click.argument("place", metavar="PLACE")
 number = click.argument("number", type=click.IntRange(1), required=False)
-endpoint = click.option("--endpoint", envvar="AWS_ENDPOINT_URL", default="", metavar="URL",
+endpoint = click.option("--endpoint", envvar=["BACKUP_ENDPOINT", "AWS_ENDPOINT_URL"], default="", metavar="URL",
                         help="The S3 server of PLACE, where it is not that of AWS.")  # fmt: skip
 config = click.option("--config", type=click.Path(dir_okay=False, path_type=Path), default=None,
                       help="Of a datanode or metasrv, for its object store. [default: that of this host]")  # fmt: skip

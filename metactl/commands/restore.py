@@ -289,7 +289,8 @@ def _most_held() -> int:
 async def _of_sites(ctx: click.Context, world: "World", shelf: "Shelf", config: Path | None, wanted: bool) -> None:
     """`wanted` alone: refused where there is only one site."""
     with brought_by("datanode"):
-        from metactl.losses import everybody, prove_losses, sites_of
+        from metactl.losses import everybody, has_one_site, prove_losses
+    from metactl.backups import IN_KAFKA
     from metasrv_backup.core.pages import of_site
 
     with connected(ctx) as client:
@@ -297,12 +298,15 @@ async def _of_sites(ctx: click.Context, world: "World", shelf: "Shelf", config: 
         status, stores = await everybody(
             client.status, lambda: statuses(addresses, settings(ctx).tls) if addresses else {}, world.clock
         )
-    if not wanted and len(sites_of(status)) < 2:
+    if not wanted and has_one_site(status):
         return
     line = Line()
     async with world.cluster(settings(ctx), config) as there:
         found = await prove_losses(there, status, stores, world.clock, world.workers, line.tell)
     line.end()
+    if not wanted and found.wrong and all(IN_KAFKA in why for why in found.wrong):
+        click.echo(f"the loss of a site is not tried: the log is not in the object store; {IN_KAFKA}", err=True)
+        return
     page = await shelf.keep_proof(found)
     _tell(ctx, "sites", found, 0, there.cluster_id)
     if found.wrong:

@@ -27,6 +27,7 @@ FOLDER = "/etc/systemd/system"
 RUNNING = "/run/systemd/system"  # is there where systemd runs, as sd_booted(3) has it
 HIDDEN = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")  # noqa: S108 - from services, by the settings of their units
 SHOWN = ("ActiveState", "InactiveEnterTimestamp", "NextElapseUSecRealtime", "Result", "StatusText", "UnitFileState")
+OF_S3 = ("AWS_REGION", "AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3")  # these are about the store of the cluster, too
 BACKUPS = {
     "nightly": ("metasrv-backup.timer",),
     "always": ("metasrv-backup.timer", "metasrv-backup-follow.service"),
@@ -63,7 +64,7 @@ def schedule(
     They ask the cluster that this command is told of.
     """
     speed(rate)
-    written = _written(settings(ctx), place, {"AWS_ENDPOINT_URL": endpoint, "BACKUP_RATE": rate}) if place else ""
+    written = _written(settings(ctx), place, {"BACKUP_ENDPOINT": endpoint, "BACKUP_RATE": rate}) if place else ""
     _schedule(ctx, "backup", when, written, printed, yes)
 
 
@@ -85,7 +86,7 @@ def _written(mine: Settings, place: str, more: Mapping[str, str]) -> str:
     found = {
         "BACKUP_PLACE": place if place.startswith("s3://") else str(Path(place).absolute()),
         "METASRV_ADDR": mine.metasrv, "METASRV_CLUSTER_ID": mine.cluster_id,
-        "AWS_REGION": os.environ.get("AWS_REGION", ""), **more,
+        **{name: os.environ.get(name, "") for name in OF_S3}, **more,
     }  # fmt: skip
     if is_of_a_token(mine.tls):
         raise BadInput(VARIABLE, "an access token ends, and backups would end with it: name a certificate instead")

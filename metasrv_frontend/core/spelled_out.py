@@ -6,7 +6,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-VIEWS = {pa.string_view(): pa.string(), pa.binary_view(): pa.binary()}  # and the plain type of each
+# The plain type of each.
+VIEWS: dict[pa.DataType, pa.DataType] = {pa.string_view(): pa.string(), pa.binary_view(): pa.binary()}
 _TEXTS = (pa.string(), pa.large_string(), pa.binary(), pa.large_binary())
 
 
@@ -15,7 +16,7 @@ def spelled_bytes(batch: pa.RecordBatch) -> int:
     return sum(map(_of_array, batch.columns))
 
 
-def viewed_bytes(array: "pa.Array[Any]") -> int:
+def viewed_bytes(array: Any) -> int:
     """What the views in a flat array stand for. They need not have been checked."""
     if isinstance(array, pa.DictionaryArray):
         return viewed_bytes(array.dictionary)
@@ -29,7 +30,8 @@ def viewed_bytes(array: "pa.Array[Any]") -> int:
 
 def _of_array(array: "pa.Array[Any]") -> int:
     if isinstance(array, pa.DictionaryArray) and array.dictionary.type in _TEXTS:
-        return array.nbytes + (pc.sum(pc.binary_length(array.dictionary).take(array.indices)).as_py() or 0)
+        texts: Any = array.dictionary
+        return int(array.nbytes + (pc.sum(pc.binary_length(texts).take(array.indices)).as_py() or 0))
     if isinstance(array, pa.DictionaryArray):
         return array.nbytes + len(array) * _of_largest(array.dictionary)
     if isinstance(array, pa.RunEndEncodedArray):

@@ -12,6 +12,8 @@ from metasrv_frontend.core.sql.statements import CopyIn, CopyOut
 from metasrv_frontend.flow import Flow
 from metasrv_frontend.selects import Output, Result, as_arrow
 
+TYPE_BYTES = 40  # what the type of a parameter takes in memory
+
 
 class Outcome:
     """What a statement came to, given out in as many steps as the client likes; until then its bytes count as held."""
@@ -100,6 +102,13 @@ class Portal:
         """Let go of its rows."""
         if self.outcome is not None:
             self.outcome.close()
+
+
+def held_bytes(statements: dict[str, Parse], described: dict[str, Described], portals: dict[str, Portal]) -> int:
+    """What a connection keeps of these."""
+    texts = sum(len(name) + len(one.sql) for kept in (statements, described, portals) for name, one in kept.items())
+    typed = (*statements.values(), *(portal.statement for portal in portals.values()))
+    return texts + TYPE_BYTES * sum(len(statement.types) for statement in typed)
 
 
 def tag_of(verb: str, sql: str, rows: int) -> str:

@@ -44,7 +44,7 @@ from metasrv_frontend.flow import Flow
 from metasrv_frontend.metrics import Metrics
 from metasrv_frontend.protocols.postgres_copy import ROWS_AT_ONCE, give_rows, take_rows
 from metasrv_frontend.protocols.postgres_errors import NoSuchStatement, OtherColumns, refusal, sqlstate, warning
-from metasrv_frontend.protocols.postgres_outcomes import Described, Outcome, Portal, outcome_of, tag_of
+from metasrv_frontend.protocols.postgres_outcomes import Described, Outcome, Portal, held_bytes, outcome_of, tag_of
 from metasrv_frontend.protocols.postgres_stream import Left, Stream
 from metasrv_frontend.query import Queries
 from metasrv_frontend.selects import Affected, Asker, Output
@@ -52,7 +52,6 @@ from metasrv_frontend.selects import Affected, Asker, Output
 T = TypeVar("T")
 KEPT_MAX = 1_000  # statements of one connection, and as many portals
 KEPT_BYTES_MAX = 16 << 20  # their text, with the values
-TYPE_BYTES = 40  # what the type of a parameter takes in memory
 
 
 class Session:
@@ -162,11 +161,7 @@ class Session:
                 outcome.close()
 
     def _check_room(self, count: int, size: int) -> None:
-        kinds = (self._statements, self._described, self._portals)
-        held = sum(len(name) + len(one.sql) for kept in kinds for name, one in kept.items())
-        statements = (*self._statements.values(), *(portal.statement for portal in self._portals.values()))
-        held += TYPE_BYTES * sum(len(statement.types) for statement in statements)
-        if count >= KEPT_MAX or held + size > KEPT_BYTES_MAX:
+        if count >= KEPT_MAX or held_bytes(self._statements, self._described, self._portals) + size > KEPT_BYTES_MAX:
             raise BadInput("statement", f"a connection keeps at most {KEPT_MAX} statements, of {KEPT_BYTES_MAX} bytes")
 
     def _keep(self, parse: Parse) -> None:
@@ -232,7 +227,7 @@ class Session:
         count = parameters(kept.sql)
         if all(kept.types) and len(kept.types) >= count:
             return kept
-        self._check_room(0, TYPE_BYTES * count)
+        self._check_room(0, 0)  # the types of others have grown, too
         session = Asking(self._settings.schema)
         tables = [
             t

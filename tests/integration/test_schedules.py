@@ -24,6 +24,15 @@ def test_a_script_says_what_is_done(tmp_path: Path) -> None:
     assert "metasrv-proof.timer" in in_process(tmp_path, "proof", "schedule", "nightly", "--print").stdout
 
 
+def test_the_server_of_the_backups_is_not_that_of_the_cluster(tmp_path: Path) -> None:
+    """Both had one variable, so the backups went to the server of the cluster, or that was looked for on theirs."""
+    named = ("backup", "schedule", "nightly", "s3://kept", "--endpoint=https://far.example.net", "--print")
+    script = in_process(tmp_path, *named).stdout
+    assert [line for line in script.splitlines() if "far.example" in line] == [
+        "BACKUP_ENDPOINT=https://far.example.net"
+    ]
+
+
 @pytest.mark.skipif(Path(RUNNING).exists(), reason="systemd runs here")
 @pytest.mark.parametrize("command", ["backup schedule", "backup schedule nightly kept", "proof schedule nightly"])
 def test_where_systemd_does_not_run(tmp_path: Path, command: str) -> None:

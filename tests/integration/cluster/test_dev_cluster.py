@@ -24,6 +24,7 @@ from metactl.context import SavedContext
 from metactl.drill.waiting import until
 from metactl.local.cluster import is_ready
 from metactl.local.dev import read_state
+from metasrv.core.sites import GONE
 from tests.collector import collector
 from tests.integration.cluster.metactl_runner import in_process, metactl
 
@@ -339,6 +340,19 @@ def test_a_site_is_lost_and_comes_back(cluster: tuple[Path, SavedContext]) -> No
     until("doctor names the cure", lambda: cure in in_process(folder, "doctor").stdout, deadline_s=60)
     started = in_process(folder, "dev", "start", "site-3", "--dir", "here")
     assert (started.returncode, started.stdout) == (0, "metasrv-3 is ready\n"), started.stderr
+
+
+@pytest.mark.long
+def test_the_proof_of_the_night_fails_while_one_of_two_sites_is_lost(cluster: tuple[Path, SavedContext]) -> None:
+    """It took the cluster for one of a single site, and said nothing."""
+    folder, _ = cluster
+    http(frontend_of(folder), "/write", "nightly v=1 1")
+    ask_json(folder, "backup", "create", "nightly")
+    assert in_process(folder, "dev", "stop", "site-2", "--kill", "--dir", "here").returncode == 0
+    until("it is lost", lambda: sum(n["status"] in GONE for n in ask_json(folder, "status")["nodes"]) == 2)
+    proven = in_process(folder, "proof", "nightly", "--all")
+    assert (proven.returncode, "would fit nowhere" in proven.stderr) == (1, True), proven.stderr
+    assert in_process(folder, "dev", "start", "site-2", "--dir", "here").returncode == 0
 
 
 @pytest.mark.slow

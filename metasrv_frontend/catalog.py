@@ -181,7 +181,11 @@ class Catalog:
             raise
 
     async def drop_database(self, drop: DropDatabase, until_ms: float) -> None:
-        """Drop it with all its tables. Raises NoDatabase."""
+        """Drop it with all its tables. Raises NoDatabase, QueryFailed."""
+        found = self._routes.databases().get(drop.name)
+        if drop.if_empty and found is not None and (found.views or self._routes.tables(drop.name)):
+            why = f"{drop.name!r} has tables or views, so it stays: to drop them, too, write CASCADE behind its name"
+            raise QueryFailed(Code.INVALID_ARGUMENTS, why)
         try:
             await self._routes.drop_database(drop.name, if_exists=drop.if_exists, deadline_ms=self._left_ms(until_ms))
         except Refused as refused:
@@ -206,6 +210,10 @@ class Catalog:
 
     async def drop_views(self, drop: DropView, session: Session, until_ms: float) -> None:
         """Forget views, one after another. Raises NoSuchTable, NoDatabase."""
+        if not drop.if_exists:
+            for name in drop.views[1:]:  # so that none is dropped
+                if self.view(name, session) is None:
+                    raise NoSuchTable(name)
         for name in drop.views:
             database = name.database or session.database
             try:

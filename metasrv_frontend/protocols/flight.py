@@ -31,6 +31,7 @@ from metasrv_frontend.bodies import TooSlow
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core import flight_sql, flight_values
 from metasrv_frontend.core.budget import Share
+from metasrv_frontend.core.flight_texts import SETTINGS, change_something, check_one_row, checked
 from metasrv_frontend.core.flight_values import Prepared, statement_of
 from metasrv_frontend.core.postgres.parameter_types import parameter_types
 from metasrv_frontend.core.postgres.parameters import BOOL, DATE, FLOAT4, FLOAT8, INT2, INT4, bound, parameters
@@ -39,7 +40,7 @@ from metasrv_frontend.core.postgres.system_tables import column_types
 from metasrv_frontend.core.results import QueryFailed, messages, sent_schema
 from metasrv_frontend.core.session import Session, zone_of
 from metasrv_frontend.core.sql.errors import Unsupported
-from metasrv_frontend.core.sql.text import PLANNED, READS, Statement
+from metasrv_frontend.core.sql.text import PLANNED, READS
 from metasrv_frontend.core.users import ANYBODY, NotLetIn
 from metasrv_frontend.flow import Flow
 from metasrv_frontend.ingest import Ingest
@@ -53,7 +54,6 @@ from metasrv_frontend.users import Users
 T = TypeVar("T")
 Context = grpc.aio.ServicerContext[Any, Any]
 GRACE_S = 2.0
-SETTINGS = ("USE", "SET")
 CONNECTIONS_MAX = 10_000
 OPTIONS = {"grpc.max_connection_idle_ms": 300_000, "grpc.server_handshake_timeout_ms": 10_000}
 PARAMETERS: dict[int, pa.DataType] = {
@@ -270,10 +270,10 @@ class FlightServer(FlightServiceServicer):
         if isinstance(command, flight_sql.LISTINGS):
             return ""
         statement = statement_of(command)
-        *before, last = await self._queries.read(next(statement.texts()))
-        if last.verb not in READS or not _change_something(before):
+        *before, last = checked(await self._queries.read(next(statement.texts())))
+        if last.verb not in READS or not change_something(before):
             return ""
-        _check_one_row(statement)
+        check_one_row(statement)
         for one in before:
             await self._queries.execute(one, asker)
         settings = {one.verb: one for one in before if one.verb in SETTINGS}  # the last of each kind
@@ -303,9 +303,9 @@ class FlightServer(FlightServiceServicer):
         if isinstance(command, sql.TicketStatementQuery):
             return as_arrow(Affected(int(command.statement_handle)))
         statement = statement_of(command)
-        _check_one_row(statement)
+        check_one_row(statement)
         (text,) = statement.texts()
-        *before, last = await self._queries.read(text)
+        *before, last = checked(await self._queries.read(text))
         for read in before:
             await self._queries.execute(read, asker)
         if last.verb in PLANNED:
@@ -330,7 +330,7 @@ class FlightServer(FlightServiceServicer):
         """Run what changes something; how many rows it changed."""
         changed = 0
         for text in prepared.texts():
-            for statement in await self._queries.read(text):
+            for statement in checked(await self._queries.read(text)):
                 output = await self._queries.execute(statement, asker)
                 changed += output.rows if isinstance(output, Affected) else 0
         return changed
@@ -345,7 +345,7 @@ class FlightServer(FlightServiceServicer):
         try:
             columns = await self._columns(bound(text, ["NULL"] * count), asker)
         except QueryFailed:
-            if not _change_something(statements[:-1]):
+            if not change_something(statements[:-1]):
                 raise
             columns = None  # they may depend on these changes: when it is run, it tells them, or what is wrong
         tables = [t for s in statements for t in await self._queries.tables_of(s, asker.session)]
@@ -356,15 +356,6 @@ class FlightServer(FlightServiceServicer):
             dataset_schema=b"" if columns is None else _written(columns),
             parameter_schema=_written(pa.schema(fields)),
         )
-
-
-def _change_something(statements: list[Statement]) -> bool:
-    return any(one.verb not in READS for one in statements)
-
-
-def _check_one_row(query: Prepared) -> None:
-    if len(query.rows) > 1:
-        raise BadInput("rows", f"{len(query.rows)} rows of values for one query: send one")
 
 
 def _headers(context: Context) -> Headers:

@@ -1,7 +1,7 @@
 """HTTP: the buckets of InfluxDB 2, which are databases, for clients that look for one or make it before they write."""
 
 import hashlib
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 from starlette.requests import ClientDisconnect, Request
@@ -9,6 +9,7 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
 from groundwork.client.routes import RouteClient
+from groundwork.core.database import Database
 from groundwork.core.errors import BadInput, MetasrvError, Refused
 from groundwork.core.ports import Clock
 from metasrv_frontend.config import FrontendConfig
@@ -16,13 +17,14 @@ from metasrv_frontend.protocols.deadlines import deadline_of
 from metasrv_frontend.protocols.receiver import Receiver
 
 BODY_BYTES_MAX = 64 << 10
+SECONDS_MAX = 2**63 // 10**9  # InfluxDB counts them as nanoseconds
 ORG_ID = "0000000000000001"  # there is one organization, whatever it is called
 
 
 class Rule(msgspec.Struct):
     """How long a bucket keeps its data; 0 is for ever."""
 
-    everySeconds: int = 0  # the protocol's name
+    everySeconds: Annotated[int, msgspec.Meta(ge=0, le=SECONDS_MAX)] = 0  # the protocol's name
 
 
 class Wanted(msgspec.Struct):
@@ -59,7 +61,8 @@ class BucketsApi:
 
     async def _list(self, request: Request, until_ms: float) -> Response:
         asked = request.query_params
-        found = [_bucket(name) for name in self._routes.databases() if asked.get("name", name) == name]
+        databases = self._routes.databases().values()
+        found = [_bucket(one) for one in databases if _database(asked.get("name", "")) in ("", one.name)]
         return JSONResponse({"buckets": [one for one in found if asked.get("id", one["id"]) == one["id"]]})
 
     async def drop(self, request: Request) -> Response:
@@ -86,10 +89,12 @@ class BucketsApi:
             wanted = msgspec.json.decode(await self._receiver.read(request, BODY_BYTES_MAX, until_ms), type=Wanted)
         except (msgspec.MsgspecError, UnicodeDecodeError) as error:
             raise BadInput("body", f"it is no bucket: {error}") from error
-        if any(rule.everySeconds for rule in wanted.retentionRules):
-            raise BadInput("retentionRules", "tables have a time to live, and buckets none: ALTER TABLE ... SET 'ttl'")
-        await self._routes.create_database(wanted.name, deadline_ms=max(1.0, until_ms - self._clock.now_ms()))
-        return JSONResponse(_bucket(wanted.name), 201)
+        if len(wanted.retentionRules) > 1:
+            raise BadInput("retentionRules", "a bucket has one time to live: give one rule")
+        made = Database(_database(wanted.name), sum(1_000 * rule.everySeconds for rule in wanted.retentionRules))
+        left_ms = max(1.0, until_ms - self._clock.now_ms())
+        await self._routes.create_database(made.name, ttl_ms=made.ttl_ms, deadline_ms=left_ms)
+        return JSONResponse(_bucket(made), 201)
 
     async def _drop(self, request: Request, until_ms: float) -> Response:
         wanted = request.path_params["id"]
@@ -104,8 +109,13 @@ def _id(name: str) -> str:
     return hashlib.blake2b(name.encode(), digest_size=8).hexdigest()
 
 
-def _bucket(name: str) -> dict[str, Any]:
-    rules = [{"type": "expire", "everySeconds": 0}]
+def _database(bucket: str) -> str:
+    """As writes have it: what follows a slash is a retention policy."""
+    return bucket.partition("/")[0]
+
+
+def _bucket(database: Database) -> dict[str, Any]:
+    name, rules = database.name, [{"type": "expire", "everySeconds": -(-database.ttl_ms // 1_000)}]
     return {"id": _id(name), "orgID": ORG_ID, "type": "user", "name": name, "retentionRules": rules}
 
 

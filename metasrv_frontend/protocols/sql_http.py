@@ -95,7 +95,8 @@ class SqlApi:
 
         A client of HTTP 1.0 could not tell half of these from all, so it gets the whole at once.
         """
-        database = asked.get("db", "").removeprefix(f"{CATALOG}-") or DATABASE
+        named = asked.get("db") or request.headers.get("x-greptime-db-name", "")
+        database = named.removeprefix(f"{CATALOG}-") or DATABASE
         session = Session(database, zone_of(request.headers.get("x-greptime-timezone", "")))
         gone = asyncio.create_task(left(request))  # which ends with the answer
         strong, arrow = asked.get("consistency") == "strong", asked.get("format") in FILES

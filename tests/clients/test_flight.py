@@ -178,6 +178,8 @@ def change_and_ask(port: int) -> None:
         assert cursor.fetchall() == [("a",)]
         with pytest.raises(adbc_driver_manager.ProgrammingError, match="nowhere"):
             cursor.execute("CREATE DATABASE y; SELECT * FROM nowhere")
+        with pytest.raises(adbc_driver_manager.ProgrammingError, match="same text"):
+            cursor.execute("USE x")  # the next statement would be about another database
 
 
 @pytest.mark.long

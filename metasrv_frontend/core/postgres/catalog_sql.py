@@ -155,6 +155,8 @@ def _function(call: exp.Anonymous, session: Mapping[str, str], settings: Mapping
     asked = call.expressions[0].name
     if name == "set_config":
         value: exp.Expr = call.expressions[1]
+        if asked.lower() in ("timezone", "search_path") and not isinstance(value, exp.Null):  # NULL: it is described
+            raise QueryFailed(Code.UNSUPPORTED, f"set_config of {asked} within a query is not supported: write SET")
         return value
     if asked.lower() not in settings:
         if len(call.expressions) > 1:

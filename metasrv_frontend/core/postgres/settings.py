@@ -43,7 +43,7 @@ _RESET = re.compile(r"(?:RESET|DISCARD)\s+(?P<name>[\w.\"]+)\s*", re.IGNORECASE)
 _DEALLOCATE = re.compile(r'DEALLOCATE\s+(?:PREPARE\s+)?(?:(?P<plain>\w+)|"(?P<quoted>[^"]+)")', re.IGNORECASE)
 _SET_CONFIG = re.compile(  # as Django sets the time zone
     r"SELECT\s+(?:pg_catalog\.)?set_config\(\s*'(?P<name>TimeZone|search_path|statement_timeout)'\s*,"
-    r"\s*'(?P<value>[^']*)'\s*,\s*(?:(?P<local>true)|false)\s*\)\s*",
+    r"\s*'(?P<value>[^']*)'\s*,\s*(?:(?P<local>true|'t')|false|'f')\s*\)(?:\s*AS\s+(?P<alias>\w+))?\s*",
     re.IGNORECASE,
 )
 _BEGIN = frozenset({"BEGIN", "START"})
@@ -222,7 +222,7 @@ def about_settings(verb: str, sql: str, settings: Settings) -> Done | None:
         return Done("DEALLOCATE ALL") if plain == "all" else Done("DEALLOCATE", forgets=found["quoted"] or plain)
     if verb == "SELECT" and (found := _SET_CONFIG.fullmatch(sql)):
         settings.change(found["name"], found["value"], bool(found["local"]))
-        return Done("SELECT", ("set_config", settings.get(found["name"])))
+        return Done("SELECT", ((found["alias"] or "set_config").lower(), settings.get(found["name"])))
     if verb == "SET":
         if _TRANSACTION.match(sql):
             return Done("SET")

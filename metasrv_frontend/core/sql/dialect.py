@@ -13,7 +13,7 @@ from metasrv_frontend.core.session import TableName
 from metasrv_frontend.core.sql.admin import order_of
 from metasrv_frontend.core.sql.copy_options import file_form, sent_form
 from metasrv_frontend.core.sql.errors import SqlSyntax
-from metasrv_frontend.core.sql.nodes import Source, name_of, table_of
+from metasrv_frontend.core.sql.nodes import Source, database_of, name_of, table_of
 from metasrv_frontend.core.sql.parts import PartsParser
 from metasrv_frontend.core.sql.statements import (
     AddColumns,
@@ -106,6 +106,8 @@ class StatementParser(PartsParser):
         if created.args["kind"] != "TABLE":
             self.unsupported(f"CREATE {created.args['kind']}")
         if properties and isinstance(properties.expressions[0], exp.LikeProperty):
+            if len(properties.expressions) > 1 or created.expression or created.args.get("replace"):
+                self.unsupported("CREATE TABLE ... LIKE with other clauses")
             like = table_of(properties.expressions[0].this)
             return CreateLike(table_of(created.this), like, bool(created.args.get("exists")))
         for clause, value in created.args.items():
@@ -124,8 +126,15 @@ class StatementParser(PartsParser):
     def drop(self) -> Parsed:
         """DROP."""
         dropped = self._parse_drop()
+        for clause, value in dropped.args.items():
+            if value and clause not in ("kind", "tables", "exists", "cascade", "restrict", "purge", "constraints"):
+                self.unsupported(f"{'ON' if clause == 'cluster' else clause.upper()} in DROP")
         if dropped.args["kind"] in ("DATABASE", "SCHEMA"):
-            return DropDatabase(table_of(dropped.args["tables"][0]).name, bool(dropped.args.get("exists")))
+            if len(dropped.args["tables"]) > 1:
+                self.unsupported("DROP of several databases")
+            if_empty = dropped.args["restrict"] or (dropped.args["kind"] == "SCHEMA" and not dropped.args["cascade"])
+            name = database_of(dropped.args["tables"][0])
+            return DropDatabase(name, bool(dropped.args.get("exists")), bool(if_empty))
         if dropped.args["kind"] not in ("TABLE", "VIEW"):
             self.unsupported(f"DROP {dropped.args['kind']}")
         names = tuple(map(table_of, dropped.args["tables"]))

@@ -29,6 +29,7 @@ _OUTER_JOIN = re.compile(r"\b(?:left|right|full)\s+(?:outer\s+)?join\b", re.IGNO
 _BY_NAMES = re.compile(r"\b(?:using|natural)\b", re.IGNORECASE)
 _SPAN = r"(?:interval\b(?:\s*+'[^']*+')?\s*+\w*+|'[^']*+'\s*+(?:::|as)\s*+interval)"
 _COMPARED_SPAN = re.compile(rf"(?:[<>=]|between|\bin)[\s(-]*+(?:cast\s*+\()?{_SPAN}|{_SPAN}[\s)]*+[<>=]", re.IGNORECASE)
+_DISTINCT_FROM = re.compile(r"\bdistinct\s*+(?:from\b|--|/\*)", re.IGNORECASE)
 _EPOCH = re.compile(r"epoch", re.IGNORECASE)
 _DIFFERENCE = re.compile(r"-(?!\s*+(?:\d|interval\b))", re.IGNORECASE)
 _PART_OF_DAY = re.compile(r"hour|min|sec|\d\s*+(?:h|hrs?|m|[mun]?s)\b|\.", re.IGNORECASE)
@@ -48,6 +49,10 @@ def check_words(statement: Statement) -> None:
 def with_usual_meanings(sql: str, tables: Iterable[Table]) -> str:
     """The same query over these tables, as the engine gets it right. Raises Unsupported."""
     columns = [column for table in tables for column in table.schema.columns]
+    if "exists" in sql.lower() and "offset" in sql.lower() and (tree := tree_of(sql)):
+        _check_exists(tree)
+    if _DISTINCT_FROM.search(sql) and (tree := tree_of(sql)):
+        sql = changed(sql, [change for one in tree.find_all(exp.NullSafeEQ, exp.NullSafeNEQ) for change in _apart(one)])
     if _BY_NAMES.search(sql) and _OUTER_JOIN.search(sql) and (tree := tree_of(sql)):
         sql = changed(sql, [change for select in tree.find_all(exp.Select) for change in _joined(select)])
     if _EPOCH.search(sql) and _DIFFERENCE.search(sql) and (tree := tree_of(sql)):
@@ -82,6 +87,21 @@ def _engine_name(column: exp.Expr) -> str:
     for part in list(whole.find_all(exp.Cast, exp.Paren, exp.AtTimeZone)):
         part.replace(part.this)
     return whole.sql()[1:-1].replace('"', "").lower()
+
+
+def _check_exists(tree: exp.Expr) -> None:
+    """The engine passes over the OFFSET of a subquery that it makes a join of."""
+    if any(exists.this.unnest().args.get("offset") for exists in tree.find_all(exp.Exists)):
+        raise Unsupported("OFFSET within EXISTS is not supported: write (SELECT count(*) ...) > n")
+
+
+def _apart(compared: exp.Expr) -> Iterator[Change]:
+    """Brackets around IS DISTINCT FROM: the engine takes an AND or OR behind it for a part of its right side."""
+    left, right = compared.this.meta.get("place"), compared.expression.meta.get("place")
+    if left and right:
+        yield from ((left[0], left[0], " ("), (right[1], right[1], ") "))
+    elif isinstance(compared.parent, exp.Connector | exp.Not):
+        raise Unsupported("IS DISTINCT FROM behind another comparison is not supported: write that in brackets")
 
 
 def _joined(select: exp.Select) -> Iterator[Change]:

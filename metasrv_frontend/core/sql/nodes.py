@@ -44,6 +44,15 @@ def name_of(identifier: exp.Expr) -> str:
 def table_of(table: exp.Expr) -> TableName:
     """Of one, two or three parts. Raises SqlSyntax."""
     parts = [name_of(part) for part in table.parts] if isinstance(table, exp.Table) else []
-    if not 1 <= len(parts) <= 3 or (len(parts) == 3 and parts[0] != CATALOG):
+    more = any(value for clause, value in table.args.items() if clause not in ("this", "db", "catalog"))
+    if more or "" in parts or not 1 <= len(parts) <= 3 or (len(parts) == 3 and parts[0] != CATALOG):
         raise SqlSyntax(f"{table.sql()}: a table's name is NAME, DATABASE.NAME or {CATALOG}.DATABASE.NAME")
     return TableName(parts[-2] if len(parts) > 1 else "", parts[-1])
+
+
+def database_of(named: exp.Expr) -> str:
+    """Of one part, or of two with the catalog first. Raises SqlSyntax."""
+    before, name = table_of(named)
+    if before not in ("", CATALOG):
+        raise SqlSyntax(f'{named.sql()}: a name with a dot in it has quotes, as in "{before}.{name}"')
+    return name

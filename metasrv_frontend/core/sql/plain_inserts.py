@@ -13,6 +13,7 @@ from metasrv_frontend.core.sql.values import PLAIN
 # Before VALUES stand names, some of them perhaps in brackets. No pattern goes back over text that it has read.
 _HEAD = re.compile(r"\s*+INSERT\s(?:[^'();]*+\([^'();]*+\)\s*+|[^'();]*?\s)VALUES\s*+(?=\()", re.IGNORECASE)
 _ROW = re.compile(rf"\(\s*+{PLAIN}\s*+(?:,\s*+{PLAIN}\s*+)*+\)", re.IGNORECASE)
+_QUERY = re.compile(r"\b(?:select|union|except|intersect)\b", re.IGNORECASE)
 _VALUE = re.compile(PLAIN, re.IGNORECASE)
 
 
@@ -26,7 +27,7 @@ class PlainInsert(NamedTuple):
 
 def plain_insert(sql: str, start: int) -> PlainInsert | None:
     """The INSERT that begins there, if all its values are plain."""
-    head = _HEAD.match(sql, start)
+    head = _head(sql, start)
     first = head and _ROW.match(sql, head.end())
     if not head or not first:
         return None
@@ -40,8 +41,14 @@ def plain_insert(sql: str, start: int) -> PlainInsert | None:
 
 def head_of(sql: str) -> int:
     """Where the values of an INSERT begin, by its first words; 0 for any other statement."""
-    head = _HEAD.match(sql)
+    head = _head(sql, 0)
     return head.end() if head else 0
+
+
+def _head(sql: str, start: int) -> re.Match[str] | None:
+    """None where VALUES is only a part of a query."""
+    head = _HEAD.match(sql, start)
+    return None if head is None or _QUERY.search(head[0]) else head
 
 
 @functools.lru_cache(maxsize=64)

@@ -90,6 +90,7 @@ class DropDatabase(NamedTuple):
 
     name: str
     if_exists: bool
+    if_empty: bool = False  # as PostgreSQL drops a schema without CASCADE
 
 
 class Delete(NamedTuple):

@@ -20,7 +20,16 @@ from groundwork.core.table import (
     check_partitions,
 )  # fmt: skip
 from metasrv_frontend.core.sql.errors import BadValue, NoColumn, SqlSyntax, Unsupported
-from metasrv_frontend.core.sql.nodes import Options, Partition, SearchIndex, Source, TimeIndex, name_of, table_of
+from metasrv_frontend.core.sql.nodes import (
+    Options,
+    Partition,
+    SearchIndex,
+    Source,
+    TimeIndex,
+    database_of,
+    name_of,
+    table_of,
+)
 from metasrv_frontend.core.sql.ranges import ranges_of
 from metasrv_frontend.core.sql.statements import CreateAs, CreateDatabase, CreateTable
 from metasrv_frontend.core.sql.types import column_type
@@ -181,7 +190,7 @@ def create_database(create: exp.Create) -> CreateDatabase:
     """CREATE DATABASE, checked. Raises Unsupported, BadValue."""
     properties = create.args.get("properties")
     options = _options(properties.expressions if properties else [], ("ttl",))
-    return CreateDatabase(table_of(create.this).name, bool(create.args.get("exists")), ttl_ms(options.get("ttl", "")))
+    return CreateDatabase(database_of(create.this), bool(create.args.get("exists")), ttl_ms(options.get("ttl", "")))
 
 
 def _options(clauses: Iterable[exp.Expr], known: tuple[str, ...] = ("ttl", "merge_mode", "comment")) -> dict[str, str]:

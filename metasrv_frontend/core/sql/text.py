@@ -1,5 +1,6 @@
 """SQL text cut into statements, and each of them read."""
 
+import re
 from collections.abc import Sequence
 from itertools import pairwise
 from typing import NamedTuple, cast
@@ -30,6 +31,7 @@ _KNOWN = (
     "SET TIME_ZONE"
 )
 _DIALECT = People()
+_LONE_RETURN = re.compile(r"\r(?!\n)")
 
 
 class Statement(NamedTuple):
@@ -76,6 +78,8 @@ def statements(sql: str) -> list[Statement]:
         start = plain.end
     rest = sql[start:]
     words = _words(rest)
+    if "--" in rest and _LONE_RETURN.search(rest):
+        rest = _with_line_feeds(rest, words)
     ends = [place for place, word in enumerate(words) if word.token_type is TokenType.SEMICOLON]
     for begin, end in zip([0, *(end + 1 for end in ends)], [*ends, len(words)], strict=True):
         if begin < end:
@@ -83,6 +87,15 @@ def statements(sql: str) -> list[Statement]:
     if not found:
         raise SqlSyntax("there is no statement")
     return found
+
+
+def _with_line_feeds(sql: str, words: Sequence[Token]) -> str:
+    """A carriage return ends a comment here and in PostgreSQL, but not in the engine. Each word keeps its place."""
+    parts, at = [], 0
+    for word in words:
+        parts += [sql[at : word.start].replace("\r", "\n"), sql[max(at, word.start) : word.end + 1]]
+        at = max(at, word.end + 1)
+    return "".join([*parts, sql[at:]])
 
 
 def _words(sql: str) -> list[Token]:

@@ -47,7 +47,11 @@ def column_type(written: exp.DataType) -> ColumnType:
     name = written.this.value
     # Nine digits are too large already.
     sizes = [int(size.name[:9]) for size in written.expressions if size.name.isdecimal()]
+    if name == "FLOAT" and len(sizes) == 1 and sizes[0] > 24:  # bits, as in PostgreSQL and MySQL
+        return "float64"
     if name in _TIMES:
+        if len(sizes) != len(written.expressions):
+            raise BadValue(f"{written.sql()}: the fraction of a second has 0, 3, 6 or 9 digits")
         digits = sizes[0] if sizes else _TIMES[name]
         if digits not in _UNITS:
             raise BadValue(f"TIMESTAMP({digits}): the fraction of a second has 0, 3, 6 or 9 digits")

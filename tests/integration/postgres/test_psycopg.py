@@ -274,5 +274,7 @@ async def test_the_zone_is_set_as_django_sets_it(tmp_path: Path) -> None:
     async with connected(tmp_path) as (_, client, _):
         assert await rows(client, "SELECT set_config('TimeZone', %s, false)", "Asia/Tokyo") == [("Asia/Tokyo",)]
         assert await rows(client, "SHOW TimeZone") == [("Asia/Tokyo",)]
+        with pytest.raises(psycopg.errors.FeatureNotSupported, match="write SET"):
+            await client.execute("SELECT 1, set_config('search_path', 'lab', false)")
         await client.execute("SELECT pg_catalog.set_config('search_path', '', false)")
         assert await rows(client, "SELECT count(*) FROM cpu") == [(2,)]

@@ -1,0 +1,52 @@
+"""A statement that destroys something is read to its end, or refused. Each of these took rows that it did not name."""
+
+from pathlib import Path
+
+from tests.integration.frontend.harness import cluster
+
+MADE = """CREATE TABLE {0}.r (host STRING PRIMARY KEY, ts TIMESTAMP TIME INDEX, ok BOOLEAN);
+    INSERT INTO {0}.r VALUES ('a', 1, true), ('b', 2, false), ('c', 3, true), ('d', 4, NULL)"""
+REFUSED = (
+    ("DROP DATABASE old.lab", "has quotes"),
+    ("DROP SCHEMA lab", "CASCADE"),
+    ("DROP DATABASE lab RESTRICT", "CASCADE"),
+    ("DROP TEMPORARY TABLE IF EXISTS r", "TEMPORARY in DROP"),
+    ("DROP TABLE r ON lab", "ON in DROP"),
+    ('DROP TABLE "".r', "name is NAME"),
+    ("DROP VIEW v, other", "not found"),
+    ("DELETE FROM r BEFORE (TIMESTAMP => '1960-01-01')", "name is NAME"),
+    ("DELETE FROM r WHERE EXISTS (SELECT 1 FROM r u WHERE u.host = r.host LIMIT 1 OFFSET 1)", "OFFSET within EXISTS"),
+    ("DELETE FROM r WHERE host LIKE 'a' IS DISTINCT FROM true AND host = 'b'", "in brackets"),
+    ("CREATE TABLE archive LIKE r WITH (ttl = 'forever')", "LIKE with other clauses"),
+    ("CREATE TABLE fine (ts TIMESTAMP(Nanosecond) TIME INDEX)", "0, 3, 6 or 9"),
+)
+
+
+async def test_what_would_be_passed_over_is_refused(tmp_path: Path) -> None:
+    """And nothing is changed."""
+    async with cluster(tmp_path) as c:
+        w = c.world
+        made = f"CREATE DATABASE lab; {MADE.format('lab')}; {MADE.format('public')}; CREATE VIEW v AS SELECT * FROM r"
+        assert (await w.sql(made)).status_code == 200
+        for sql, why in REFUSED:
+            answer = await w.sql(sql)
+            assert (answer.status_code, why in answer.text) == (400, True), (sql, answer.text)
+        assert [await w.rows(f"SELECT count(*) FROM {name}") for name in ("v", "lab.r")] == [[[4]]] * 2
+        assert (await w.sql("CREATE SCHEMA empty; DROP SCHEMA empty; DROP SCHEMA lab CASCADE")).status_code == 200
+        assert await w.rows("SHOW DATABASES") == [["public"]]
+
+
+async def test_all_of_a_statement_counts(tmp_path: Path) -> None:
+    """What follows IS DISTINCT FROM or a carriage return, the header that names a database, and VALUES in a query."""
+    async with cluster(tmp_path) as c:
+        w = c.world
+        assert (await w.sql(f"CREATE DATABASE lab; {MADE.format('lab')}; {MADE.format('public')}")).status_code == 200
+        await w.http.post("/v1/sql", data={"sql": "TRUNCATE r"}, headers={"x-greptime-db-name": "lab"})
+        assert await w.rows("SELECT count(*) FROM lab.r") == [[0]]
+        await w.sql("DELETE FROM r WHERE ok IS DISTINCT FROM true AND host = 'b'")
+        await w.sql("DELETE FROM r WHERE host > '' -- only a\r AND host IN ('a', '\r')")
+        assert await w.rows("SELECT host FROM r ORDER BY 1") == [["c"], ["d"]]
+        wide = "CREATE TABLE f (ts TIMESTAMP TIME INDEX, v FLOAT(53)); INSERT INTO f VALUES (1, 1234567.891)"
+        assert await w.rows(f"{wide}; SELECT v FROM f") == [[1_234_567.891]]
+        both = "INSERT INTO f (ts) SELECT 2 UNION ALL VALUES (3); SELECT ts FROM f ORDER BY 1"
+        assert await w.rows(both) == [[1], [2], [3]]

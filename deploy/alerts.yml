@@ -322,6 +322,27 @@ groups:
           do: |-
             metactl stores                        # what each lacks; it should become less
           runbook_url: http://localhost:8000/docs/alerts.html#onecopyonly
+      - alert: StoreStaysBehind
+        expr: min_over_time(sitestore_lacking_bodies[15m]) > 0 and delta(sitestore_lacking_bodies[15m]) >= 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          means: A store lacks objects, and they do not become fewer. Its site cannot stand in for another one.
+          look: Whether its disk is full or fails, and whether the site that has them is away.
+          do: |-
+            metactl stores                        # what it lacks, and who is away
+            journalctl -u sitestore -n 50         # on its host; `body_not_written` says what its disk answers
+          runbook_url: http://localhost:8000/docs/alerts.html#storestaysbehind
+      - alert: ObjectsLost
+        expr: max(sitestore_lost_objects) > 0
+        labels: {severity: critical}
+        annotations:
+          means: No site has some objects any more. Regions that need them refuse writes once they meet the loss.
+          look: Whether a disk that had them can be put back, and whether a backup has their tables.
+          do: |-
+            metactl stores                        # how many they are
+            metactl status                        # the regions that have met the loss
+          runbook_url: http://localhost:8000/docs/alerts.html#objectslost
       - alert: StoreDiskNearlyFull
         # A witness keeps next to nothing while both other sites are there, so its disk may be small.
         expr: >-

@@ -60,6 +60,11 @@ class Agreement:
         if self._consensus.leadership().why_none == DISK_HANGS:
             raise StoreUnavailable(f"this site takes nothing: {DISK_HANGS}")
 
+    async def is_led(self) -> None:
+        """Return when there is a leader: without one a file gets no name, and is not swept. Raises StoreUnavailable."""
+        if self._consensus.leadership().leader_id is None:
+            await self.caught_up()
+
     async def commit(self, command: Command) -> Outcome:
         """Have it applied. Raises StoreUnavailable: its outcome is not known."""
         raw = commands.encode(command)

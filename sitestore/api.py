@@ -71,6 +71,7 @@ class Objects(ObjectsServicer):
         check_key(first.key)
         self._agreement.check_disk()
         self._neighbours.check_room()
+        await self._agreement.is_led()
 
         async def pieces() -> AsyncIterator[bytes]:
             yield first.piece

@@ -2,6 +2,7 @@
 
     00000000, 00000001, ...     the long space of bytes, in files of 64 MiB; what has gone, or never came, is a hole
     large/{begun}-{nonce}       each large body; under its name only when it is whole and durable
+    large/{the same}.damaged    empty: a read of that one failed, and it has not been copied anew
 
 What is written into the long space is also in the log until it is synced here: the log is cut only after that. One
 thread does all that waits for the disk, in order, so whoever waits for a sync has waited for those before it, too.
@@ -26,7 +27,7 @@ from sitestore.core.body import BLOCK_BYTES, PIECE_BYTES, SEGMENT_BYTES, Body, c
 log = structlog.get_logger()
 SYNC_BYTES = 256 << 10  # a sync of the log waits for all that the disk has to write, so that is kept little
 _CLOSE = 4  # bodies lie close together if the space from the first to the last is at most so many times theirs
-_PART = ".part"
+_PART, _DAMAGED = ".part", ".damaged"
 _SEGMENT = re.compile("[0-9a-f]{8}")
 
 
@@ -153,12 +154,17 @@ class Bodies:
 
         self._later(free)
 
-    def _later(self, work: Callable[[], object]) -> None:
+    def _later(
+        self,
+        work: Callable[[], object],
+        event: str = "space_not_given_back",
+        means: str = "tried again at the next start",
+    ) -> None:
         def run() -> None:
             try:
                 work()
             except OSError as error:
-                log.warning("space_not_given_back", reason=str(error), means="tried again at the next start")
+                log.warning(event, reason=str(error), means=means)
 
         self._writer.submit(run)
 
@@ -217,6 +223,20 @@ class Bodies:
         # One that found no room may be there from an earlier start. It holds up the log until it is written again.
         return body.is_inline or (body.at not in self._no_room and self._found(body, 0) is not None)
 
+    def note_damage(self, body: Body) -> None:
+        """So that a restart does not count a large one by its size. The checksum of any other is looked at then."""
+
+        def note() -> None:
+            self._disk.close(self._disk.open(self._large / f"{body.file}{_DAMAGED}", create=True))
+            self._disk.sync_folder(self._large)
+
+        if body.file:
+            self._later(note, "damage_not_noted", "a restart forgets it")
+
+    def is_damaged(self, body: Body) -> bool:
+        """Whether that was noted."""
+        return bool(body.file) and os.path.exists(self._large / f"{body.file}{_DAMAGED}")  # noqa: PTH110 - never raises
+
     def has_part_of(self, body: Body) -> bool:
         """Whether any piece of a large one may be on this disk."""
         try:
@@ -272,6 +292,7 @@ class Bodies:
 
     def _unlink(self, file: str) -> None:
         (self._large / file).unlink(missing_ok=True)
+        (self._large / f"{file}{_DAMAGED}").unlink(missing_ok=True)
 
     @contextmanager
     def taken_in(self, file: str) -> "Iterator[LargeFile]":
@@ -329,6 +350,7 @@ class LargeFile:
             if not self._closed:
                 self._disk.sync(self._descriptor)
                 self._disk.replace(self._part, self._path)
+                self._path.with_name(f"{self._path.name}{_DAMAGED}").unlink(missing_ok=True)
 
     def close(self) -> None:
         """Leave nothing of what was not finished."""

@@ -26,12 +26,13 @@ from sitestore.bodies import Bodies
 from sitestore.core.body import PIECE_BYTES, Body, file_name
 from sitestore.core.commands import RaiseFloor
 from sitestore.machine import Machine
+from sitestore.pace import Pace
 from sitestore.sources import Sources
 
 log = structlog.get_logger()
 COPIES_MIN = 2
 SWEEP_S = 600.0  # a put that takes longer than this may be refused: 256 MiB may take as long as that
-RETRY_S = 1.0
+RETRY_S, WARN_S = 1.0, 60.0
 STALLED_S = 0.5  # the witness stands in for a site that has taken no piece for so long
 PATIENCE_S = 0.25  # a reader waits so long for one site, before the other one is asked, too
 PUTS_AT_ONCE = 32  # large bodies from this site's clients; each has some MiB in memory
@@ -46,19 +47,6 @@ DEADLINE_S, BYTES_A_SECOND_MIN = 10.0, 1 << 20
 def deadline_s(size: int) -> float:
     """How long a body may be under way between two sites."""
     return DEADLINE_S + size / BYTES_A_SECOND_MIN
-
-
-class Pace:
-    """Holds work in the background back to so many bytes a second."""
-
-    def __init__(self, bytes_a_second: int) -> None:
-        self._bytes_a_second, self._free_at = bytes_a_second, 0.0
-
-    async def spend(self, size: int) -> None:
-        """Wait for the turn of so many bytes."""
-        now = asyncio.get_running_loop().time()
-        self._free_at = max(now, self._free_at) + size / self._bytes_a_second
-        await asyncio.sleep(self._free_at - now)
 
 
 async def _any_done(waiting: "set[asyncio.Task[None]]", failed: list[str]) -> bool:
@@ -92,7 +80,7 @@ class Copies:
         self._sending: set[asyncio.Task[None]] = set()
         self._puts = asyncio.Semaphore(PUTS_AT_ONCE)
         self._stalled = False  # the other site of a pair was, and has taken no body since
-        self._last_round = 0
+        self._last_round, self._warn_at_s = 0, 0.0
         self._damaged: set[Body] = set()
         self._put_off: set[Body] = set()  # those that this site lacks, and had no room for
         self._sources = Sources(sites)
@@ -137,6 +125,7 @@ class Copies:
             for task in standing_in:
                 task.cancel()  # what comes after the witness has given this body up would stay there
             return body
+        self._bodies.drop_file(file)  # nobody will name it, and without a majority nothing is swept
         raise StoreUnavailable(f"no other site took a copy of the body, and two must have it: {'; '.join(failed)}")
 
     def _begin_to_send(self, sites: Set[str], file: str, arriving: Arriving) -> "set[asyncio.Task[None]]":
@@ -167,6 +156,9 @@ class Copies:
                 return Body(large.size, large.sums, file=file)
         except OSError as error:
             why = DISK_FULL if error.errno in FULL else error.strerror
+            if asyncio.get_running_loop().time() >= self._warn_at_s:
+                self._warn_at_s = asyncio.get_running_loop().time() + WARN_S
+                log.warning("body_not_written", reason=why, means="it is tried again: look at the disk")
             raise StoreUnavailable(f"this site could not write it: {why}") from error
         finally:
             self._arriving.discard(file)
@@ -232,6 +224,7 @@ class Copies:
         if here and self._machine.names.find(key) == body:
             log.warning("body_damaged", key=key, means="this site had it, and copies it anew")
             self._damaged.add(body)
+            self._bodies.note_damage(body)
             self._machine.look_for({key: body})
 
     async def _lacks(self, key: str, body: Body, number: int) -> bool:
@@ -305,8 +298,12 @@ class Copies:
         """Whether it is here now."""
         if body.file in self._arriving or self._machine.unseen.get(key) != body:
             return False
-        if body not in self._damaged and await self._workers.run(lambda: self._bodies.has(body)):
-            return True
+        if body not in self._damaged:
+            has, damaged = await self._workers.run(lambda: (self._bodies.has(body), self._bodies.is_damaged(body)))
+            if damaged:
+                self._damaged.add(body)
+            elif has:
+                return True
         try:
             return await self._copy(key, body)
         except StoreUnavailable as error:
@@ -362,8 +359,10 @@ class Copies:
                 await self.verify_once()
 
     async def verify_once(self) -> None:
-        """One round."""
-        for key, body in list(self._machine.names.bodies()):
+        """One round. It may take days, so it begins anywhere: a store that restarts often gets to all in time."""
+        bodies = list(self._machine.names.bodies())
+        first = self._machine.names.revision * 2_654_435_761 % max(1, len(bodies))  # a prime, which scatters it
+        for key, body in (*bodies[first:], *bodies[:first]):
             for number in range(0 if body.is_inline else body.pieces):
                 await self._verifying.spend(min(PIECE_BYTES, body.size))
                 if self._machine.names.find(key) == body and key not in self._machine.unseen:

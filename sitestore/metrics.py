@@ -20,6 +20,7 @@ class Metrics:
             "Objects that are not on this site's disk, or not found there yet: it copies them",
         )
         self.one_copy = gauge("sitestore_one_copy_objects", "Objects that may be on the disk of one site only")
+        self.lost = gauge("sitestore_lost_objects", "Objects of which every site has said that it lacks them")
         self.free = gauge("sitestore_free_bytes", "Room that is left on this site's disk")
         self.reserve = gauge("sitestore_reserve_bytes", "Room that this site keeps free: with less it takes no files")
         self.witness = gauge("sitestore_witness", "1 on the witness of a pair, else 0")
@@ -30,6 +31,7 @@ class Metrics:
         self.objects.set(status.objects)
         self.bytes.set(status.bytes)
         self.lacking.set(status.lacking)
+        self.lost.set(status.lost)
         self.free.set(status.free_bytes)
         self.reserve.set(status.reserve_bytes)
         self.witness.set(status.witness)

@@ -23,12 +23,12 @@ from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.raft import EmbeddedRaft, RaftConfig
 from metasrv.core.stores import told
 from sitestore.config import SitestoreConfig
-from sitestore.copies import Pace
 from sitestore.core import commands
 from sitestore.core.body import Body
 from sitestore.core.commands import Create, Name, Outcome
 from sitestore.environment import Environment
 from sitestore.machine import Machine
+from sitestore.pace import Pace
 from sitestore.service import Service
 from tests.sim.disk import SimLogThread
 from tests.sim.hosts import APPEND_PERIOD_MS, NoHttp, ReplicaHost

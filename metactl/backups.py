@@ -54,6 +54,7 @@ class StoreSettings(msgspec.Struct, frozen=True):
     cluster_id: ClusterId
     object_store: ObjectStoreConfig
     tls: TlsConfig | None = None
+    log_store: str = ""  # only a datanode says it
 
 
 class LanesHere(ObjectsLog):
@@ -265,6 +266,13 @@ def _configuration() -> Path:
     if found is None:
         raise BadInput("--config", "name the configuration file of a datanode: the cluster's object store is in it")
     return found
+
+
+def has_log_in_kafka(config: Path | None) -> bool:
+    """By that configuration, or by that of a datanode beside it. A log that was deleted looks the same in the store."""
+    path = config or _configuration()
+    readable = (one for one in (path, path.with_name("datanode.toml")) if os.access(one, os.R_OK))
+    return any(load_config(one, StoreSettings).log_store == "kafka" for one in readable)
 
 
 def _check_account(config: ObjectStoreConfig) -> None:

@@ -50,14 +50,16 @@ def _to_move(client: Metasrv, done: admin_pb2.PlanReply) -> str:
     moving = len(_procedures(client, done))
     if moving:
         return f"{moving:,} of {regions_said(len(done.steps))} to move"
-    given_up = [p.why for p in _procedures(client, done, ended=True) if p.state == "cancelled"]
-    if given_up:
+    ended = _procedures(client, done, ended=True)
+    if given_up := [p.why for p in ended if p.state == "cancelled"]:
         raise NotDone(f"not every region has moved: {given_up[-1]}")
-    client.sender.revision = max(client.sender.revision, client.status().revision)  # a replica that lags refuses
-    targets = {step.region_id: step.to_node for step in done.steps}
-    routes = client.routes(region_ids=[*targets]).routes
-    if astray := sum(route.node_id != targets[route.region_id] for route in routes):
-        raise NotDone(f"{regions_said(astray)} did not arrive, since a datanode ended meanwhile: see {called()} events")
+    if not all(p.state == "committed" for p in ended):
+        return "the moves to end"  # the replica that answered now is behind
+    # Each hand-over begins with how many regions it had. Those that were handed over may have moved on since.
+    if sum(int(p.why.split()[0].replace(",", "")) for p in ended) < len(done.steps):
+        targets = {step.region_id: step.to_node for step in done.steps}
+        if astray := sum(one.node_id != targets[one.region_id] for one in client.routes(region_ids=[*targets]).routes):
+            raise NotDone(f"{regions_said(astray)} did not arrive: `{called()} events` says which datanode has ended")
     return _to_open(client, done)
 
 

@@ -4,6 +4,7 @@ A batch travels and is stored without its schema (784 of 1,320 bytes at 10 rows)
 """
 
 import functools
+import struct
 from collections.abc import Sequence
 
 import pyarrow as pa
@@ -77,15 +78,16 @@ def decode_batch(payload: Bytes, schema: pa.Schema) -> pa.RecordBatch:
 
 def check_batch(payload: Bytes, schema: pa.Schema, rows: int) -> pa.RecordBatch:
     """Decode a batch that a client sent and look at every value. Raises BadInput: it must never reach a lane."""
+    reader = pa.BufferReader(payload)
     try:
+        if is_compressed(pa.ipc.read_message(reader)):
+            raise BadInput("batch", "it is compressed, and would count as smaller than it is: send it plain")
         batch = decode_batch(payload, schema)
         batch.validate(full=True)
-    except (Damaged, pa.ArrowInvalid) as error:
+    except (Damaged, pa.ArrowException, OSError, EOFError) as error:
         raise BadInput("batch", str(error)) from error
     if bytes(payload[:4]) != END_OF_STREAM[:4]:
         raise BadInput("batch", "the message has the format of Arrow before 0.15: write it with a newer library")
-    reader = pa.BufferReader(payload)
-    pa.ipc.read_message(reader)
     if reader.tell() != len(payload):
         raise BadInput("batch", f"{len(payload) - reader.tell()} bytes follow the record batch message")
     if batch.num_rows != rows:
@@ -93,6 +95,27 @@ def check_batch(payload: Bytes, schema: pa.Schema, rows: int) -> pa.RecordBatch:
     if not rows:
         raise BadInput("rows", "the batch is empty: it would share its place in the order of writes with the next one")
     return batch
+
+
+def is_compressed(message: pa.ipc.Message) -> bool:
+    """Arrow would unpack it to any size, and does not tell beforehand. It has checked the header, a FlatBuffer."""
+    header = message.metadata.to_pybytes()
+
+    def number(form: str, at: int) -> int:
+        return int(struct.unpack_from(form, header, at)[0])
+
+    def field(table: int, place: int) -> int:
+        """Where the table is that this field of another one names; 0 where there is none."""
+        fields = table - number("<i", table)
+        at = table and 4 + 2 * place < number("<H", fields) and number("<H", fields + 4 + 2 * place)
+        return at and table + at + number("<I", table + at)
+
+    batch = field(number("<I", 0), 2)  # Message.header
+    if message.type == "dictionary":
+        batch = field(batch, 1)  # DictionaryBatch.data
+    elif message.type != "record batch":
+        return False
+    return bool(field(batch, 3)) or b"ARROW:experimental_compression" in header  # RecordBatch.compression, or of old
 
 
 def check_times(batch: pa.RecordBatch, schema: Schema) -> None:

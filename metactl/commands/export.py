@@ -77,7 +77,8 @@ def _named(url: str, table: str) -> tuple[str, str]:
 
 def _files(frontend: Frontend, name: str) -> Iterator[bytes]:
     """The rows as Parquet, ordered by time from file to file. A span with too many for one of them is halved."""
-    times = [row[0] for row in frontend.rows(f"DESCRIBE TABLE {_quoted(name)}") if row[5] == "TIMESTAMP"]
+    before = _described(frontend, name)
+    times = [row[0] for row in before[0] if row[5] == "TIMESTAMP"]
     if not times:
         raise BadInput("TABLE", f"{name} is a view: name a table, or have COPY (SELECT ...) TO write its rows")
     table, at = _quoted(name), _quoted(times[0])
@@ -96,6 +97,15 @@ def _files(frontend: Frontend, name: str) -> Iterator[bytes]:
         else:
             middle = (first + last + 1) // 2
             spans += [f"{at} >= {middle} AND {at} <= {last}", f"{at} >= {first} AND {at} < {middle}"]
+    if _described(frontend, name) != before:
+        raise Refused("conflict", f"{name} got other columns meanwhile, or is another table now: export it again")
+
+
+def _described(frontend: Frontend, name: str) -> tuple[list[list[Any]], list[list[Any]]]:
+    """Its columns, and the ids of its regions, which no other table has."""
+    columns = frontend.rows(f"DESCRIBE TABLE {_quoted(name)}")
+    is_table = any(row[5] == "TIMESTAMP" for row in columns)
+    return columns, [row[:2] for row in frontend.rows(f"SHOW REGIONS FROM {_quoted(name)}")] if is_table else []
 
 
 def _started_here(metasrv: str) -> str:
@@ -116,7 +126,7 @@ def _started_here(metasrv: str) -> str:
 def export(ctx: click.Context, table: str, folder: Path, url: str | None) -> None:
     """Write TABLE, or DATABASE/TABLE, as Parquet files into a new FOLDER, whatever its size.
 
-    Each row is there once, as it was when its file was written; others may write meanwhile.
+    Each row is there once, as it was when its file was written; others may write meanwhile, but add no columns.
     """
     if folder.exists() and any(path.suffix != UNFINISHED for path in folder.iterdir()):
         raise BadInput("FOLDER", f"{folder} is not empty: name a new one")

@@ -290,7 +290,7 @@ async def _of_sites(ctx: click.Context, world: "World", shelf: "Shelf", config: 
     """`wanted` alone: refused where there is only one site."""
     with brought_by("datanode"):
         from metactl.losses import everybody, has_one_site, prove_losses
-    from metactl.backups import IN_KAFKA
+    from metactl.backups import IN_KAFKA, has_log_in_kafka
     from metasrv_backup.core.pages import of_site
 
     with connected(ctx) as client:
@@ -304,8 +304,8 @@ async def _of_sites(ctx: click.Context, world: "World", shelf: "Shelf", config: 
     async with world.cluster(settings(ctx), config) as there:
         found = await prove_losses(there, status, stores, world.clock, world.workers, line.tell)
     line.end()
-    if not wanted and found.wrong and all(IN_KAFKA in why for why in found.wrong):
-        click.echo(f"the loss of a site is not tried: the log is not in the object store; {IN_KAFKA}", err=True)
+    if not wanted and found.wrong and all(IN_KAFKA in why for why in found.wrong) and has_log_in_kafka(config):
+        click.echo("the loss of a site is not tried: the log is in Kafka, where only datanodes read it", err=True)
         return
     page = await shelf.keep_proof(found)
     _tell(ctx, "sites", found, 0, there.cluster_id)

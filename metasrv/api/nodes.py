@@ -161,7 +161,15 @@ class Nodes(NodesServicer):
         return nodes_pb2.ReportReply(revision=revision, refused=refused)
 
     async def _commit_reports(self, items: Sequence[reports.Report]) -> int:
-        outcome = await self._proposer.commit(commands.Reports(items=tuple(items)))
+        """Where they are too large for one command, in several: they are of many datanodes, which send none again."""
+        try:
+            outcome = await self._proposer.commit(commands.Reports(items=tuple(items)))
+        except BadInput as error:
+            if len(items) == 1:
+                log.warning("report_refused", node_id=items[0].node_id, kind="bad_report", why=str(error))
+                return self._machine.state.revision
+            await self._commit_reports(items[: len(items) // 2])
+            return await self._commit_reports(items[len(items) // 2 :])
         for index, reason in outcome.rejected[:10]:
             log.info("report_rejected", kind=type(items[index]).__name__, node_id=items[index].node_id, reason=reason)
         return outcome.revision

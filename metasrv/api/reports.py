@@ -3,7 +3,7 @@
 import msgspec
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-from groundwork.core.ids import region_text
+from groundwork.core.ids import NAME_CHARS_MAX, region_text
 from groundwork.core.reports import RegionFailed, Report
 from groundwork.core.wire import report_from_wire
 from groundwork.protos.metasrv.v1 import nodes_pb2
@@ -48,6 +48,8 @@ def _wrong_in(report: Report) -> str:
         _READER.decode(_WRITER.encode(report))
     except msgspec.MsgspecError as error:
         return f"what is out of bounds ({error})"
+    if isinstance(report, RegionFailed) and report.lane and len(report.lane.node_id) > NAME_CHARS_MAX:
+        return "a lane of no datanode"  # it would stay in the state
     return ""
 
 

@@ -280,6 +280,8 @@ def _alteration(request: catalog_pb2.AlterTableRequest, database: str) -> Comman
             check_new_columns([Column(renamed.to, "string", ColumnRole.FIELD)])
             return RenameColumn(column=renamed.column, to=renamed.to, **of)
         case "change_type":
+            if len(request.change_type.type) > NAME_BYTES_MAX:  # its refusal would stay in the record of acts
+                raise BadInput("type", f"no type has a name of more than {NAME_BYTES_MAX} characters")
             return ChangeType(column=request.change_type.column, to=request.change_type.type, **of)
         case "set_options":
             wanted = request.set_options
@@ -292,7 +294,8 @@ def _alteration(request: catalog_pb2.AlterTableRequest, database: str) -> Comman
 def _columns(columns: Any, version: int) -> tuple[Column, ...]:
     found = [column_from_wire(c) for c in columns]
     check_new_columns(found)
-    return tuple(replace(c, since_version=version) for c in found)
+    # Under which name files have a column is not for the caller to say.
+    return tuple(replace(c, since_version=version, until_version=0, stored="") for c in found)
 
 
 def _check_create(request: catalog_pb2.CreateTableRequest, columns: tuple[Column, ...], partitions: int) -> None:

@@ -4,7 +4,6 @@ A few bytes of Arrow can stand for very many: nulls take none, a dictionary repe
 compressed. So rows become SQL part by part, and each step has a limit.
 """
 
-import struct
 from collections.abc import Iterator, Sequence
 from typing import Any
 
@@ -12,7 +11,7 @@ import msgspec
 import pyarrow as pa
 from google.protobuf.message import Message
 
-from groundwork.core.arrow import END_OF_STREAM
+from groundwork.core.arrow import END_OF_STREAM, is_compressed
 from groundwork.core.errors import BadInput
 from groundwork.protos.flight.v1 import sql_pb2 as wire
 from metasrv_frontend.core.postgres.parameters import bound, is_insert, literal, numbered, parameters
@@ -147,7 +146,7 @@ def rows_of(messages: Sequence[bytes], bytes_max: int) -> pa.Table:
     stream = b"".join((*messages, END_OF_STREAM))
     batches, size, viewed = [], 0, 0
     try:
-        if any(_is_compressed(message) for message in pa.ipc.MessageReader.open_stream(stream)):
+        if any(is_compressed(message) for message in pa.ipc.MessageReader.open_stream(stream)):
             raise BadInput("rows", "they are compressed: send them plain")
         reader = pa.ipc.open_stream(stream)
         for column in reader.schema:
@@ -178,24 +177,3 @@ def _is_flat(kind: pa.DataType) -> bool:
         return _is_flat(kind.storage_type)
     is_interval = str(kind).endswith("interval")  # of its three kinds, Python can hold only one
     return not (kind.num_fields or pa.types.is_nested(kind) or is_interval)
-
-
-def _is_compressed(message: pa.ipc.Message) -> bool:
-    """Arrow would unpack it to any size, and does not tell beforehand. It has checked the header, a FlatBuffer."""
-    header = message.metadata.to_pybytes()
-
-    def number(form: str, at: int) -> int:
-        return int(struct.unpack_from(form, header, at)[0])
-
-    def field(table: int, place: int) -> int:
-        """Where the table is that this field of another one names; 0 where there is none."""
-        fields = table - number("<i", table)
-        at = table and 4 + 2 * place < number("<H", fields) and number("<H", fields + 4 + 2 * place)
-        return at and table + at + number("<I", table + at)
-
-    batch = field(number("<I", 0), 2)  # Message.header
-    if message.type == "dictionary":
-        batch = field(batch, 1)  # DictionaryBatch.data
-    elif message.type != "record batch":
-        return False
-    return bool(field(batch, 3)) or b"ARROW:experimental_compression" in header  # RecordBatch.compression, or of old

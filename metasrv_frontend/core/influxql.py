@@ -140,8 +140,8 @@ class Selection:
             condition = f"({condition}) AND {quoted(schema.time.name)} <= now()"
         named = [f"{sql} AS {quoted(name)}" for name, sql in columns]
         first = [f"{sql} AS {name}" for sql, name in self._first.items()] or named
-        by = [of_tags.get(quoted(tag), "''") for tag in tags]  # no row has it: it is empty in all
-        of_series = [f"{sql} AS {key}" for sql, key in zip(by, keys, strict=True)]
+        by = [quoted(tag) if quoted(tag) in of_tags else "''" for tag in tags]  # no row has it: it is empty in all
+        of_series = [f"{of_tags.get(sql, sql)} AS {key}" for sql, key in zip(by, keys, strict=True)]
         what = ", ".join([*of_series, f"{shown} AS _time", *first])
         sql = f"SELECT {what} FROM {quoted(table.database)}.{quoted(table.name)} WHERE {condition}"  # noqa: S608 - all is quoted
         if grouped and (tags or step_ns):
@@ -232,7 +232,7 @@ class Selection:
         for tokens in self._items:
             if len(found) > COLUMNS_MAX:
                 raise BadInput("q", f"a SELECT has at most {COLUMNS_MAX:,} columns: ask for fewer")
-            if [token.text for token in tokens] == ["time"]:
+            if _is_time(tokens, table):
                 continue  # each answer begins with it
             words = Words(tokens)
             if words.took("*"):
@@ -258,7 +258,8 @@ class Selection:
                 elif token.kind in ("name", "word"):
                     sql += self._worked_out(point.format(_column(token.text, table)))
                 elif token.kind == "number" or token.is_word("+", "-", "*", "/", "%", "(", ")"):
-                    sql += " * 1.0 / " if token.text == "/" else f" {token.text} "  # whole numbers keep their fraction
+                    as_floats = token.text == "/" or (empty and token.text == "%")  # with a fraction, and also by 0
+                    sql += f" * 1.0 {token.text} " if as_floats else f" {token.text} "
                     continue
                 else:
                     raise BadInput("q", f"{token.text!r} is not known in a column: ask in SQL")
@@ -317,6 +318,13 @@ def _calls_in(tokens: Sequence[Token]) -> list[tuple[str, str]]:
     """Each function, and its first word."""
     threes = zip(tokens, tokens[1:], tokens[2:], strict=False)
     return [(one.text.lower(), field.text) for one, sign, field in threes if one.kind == "word" and sign.is_word("(")]
+
+
+def _is_time(tokens: Sequence[Token], table: Table) -> bool:
+    """Whether a column is the time, perhaps under another name. A tag or a field may be called so, too."""
+    if len(tokens) != 1 and not (len(tokens) == 3 and tokens[1].is_word("AS")):
+        return False
+    return tokens[0].text.lower() == "time" and table.schema.column(tokens[0].text) in (None, table.schema.time)
 
 
 def _numbered(columns: list[tuple[str, str]]) -> list[tuple[str, str]]:

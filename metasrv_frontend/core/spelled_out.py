@@ -36,8 +36,11 @@ def _of_array(array: "pa.Array[Any]") -> int:
         return array.nbytes + len(array) * _of_largest(array.dictionary)
     if isinstance(array, pa.RunEndEncodedArray):
         return array.nbytes + len(array) * _of_largest(array.values)
-    if isinstance(array, pa.ListArray | pa.LargeListArray | pa.FixedSizeListArray):
-        return max(array.nbytes, _of_array(array.values))
+    if isinstance(array, pa.FixedSizeListArray):
+        return max(array.nbytes, _of_array(array.flatten()))
+    if isinstance(array, pa.ListArray | pa.LargeListArray):  # a slice has the values of the whole
+        first, end = (array.offsets[0].as_py(), array.offsets[-1].as_py()) if len(array) else (0, 0)
+        return max(array.nbytes, _of_array(array.values[first:end]))
     if isinstance(array, pa.StructArray):
         return sum(map(_of_array, array.flatten()))
     if pa.types.is_nested(array.type):  # such as views of lists

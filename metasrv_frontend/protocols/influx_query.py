@@ -230,7 +230,7 @@ def _duration_ms(words: Words) -> int:
     ttl_ms = words.span_ns() // 10**6 if words.took("DURATION") and not words.took("INF") else 0
     if words.took("REPLICATION"):
         words.whole()
-    if words.took("SHARD", "DURATION"):
+    if words.took("SHARD", "DURATION") and not words.took("INF"):
         words.span_ns()
     if words.took("NAME"):
         words.name()

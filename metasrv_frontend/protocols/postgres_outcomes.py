@@ -12,7 +12,7 @@ from metasrv_frontend.core.sql.statements import CopyIn, CopyOut
 from metasrv_frontend.flow import Flow
 from metasrv_frontend.selects import Output, Result, as_arrow
 
-TYPE_BYTES = 40  # what the type of a parameter takes in memory
+TYPE_BYTES = 4  # what the type of a parameter takes in memory
 
 
 class Outcome:

@@ -2,6 +2,7 @@
 
 import asyncio
 import functools
+from array import array
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
@@ -31,7 +32,7 @@ from metasrv_frontend.core.postgres.messages import (
 from metasrv_frontend.core.postgres.parameter_types import parameter_types
 from metasrv_frontend.core.postgres.parameters import bound, is_empty, parameters, with_values
 from metasrv_frontend.core.postgres.rows import columns_of, data_rows
-from metasrv_frontend.core.postgres.settings import REPORTED, Block, Done, Settings, about_settings
+from metasrv_frontend.core.postgres.settings import REPORTED, Block, Done, Settings, about_settings, config_column
 from metasrv_frontend.core.postgres.system_tables import column_types
 from metasrv_frontend.core.results import Code, NoDatabase, QueryFailed
 from metasrv_frontend.core.session import Session as Asking
@@ -236,7 +237,7 @@ class Session:
         ]
         told = parameter_types(kept.sql, count, column_types(tables))
         given = [*kept.types, *[0] * (count - len(kept.types))]
-        return kept._replace(types=tuple(own or found for own, found in zip(given, told, strict=True)))
+        return kept._replace(types=array("I", (own or found for own, found in zip(given, told, strict=True))))
 
     async def _execute(self, portal: Portal, rows: int) -> None:
         if is_empty(portal.sql):
@@ -271,6 +272,8 @@ class Session:
         if self._flows(statement):
             statement = await self._plain(statement)
             return await self._within(lambda asker: self._queries.columns(statement, asker))
+        if name := config_column(statement.text):  # to describe it must set nothing
+            return pa.schema([(name, pa.string())])
         if statement.verb not in SHOWS:
             return columns_of_order(await self._queries.parsed(statement)) if statement.verb == "ADMIN" else None
         outcome = await self._run(statement)

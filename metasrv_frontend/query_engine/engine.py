@@ -147,7 +147,9 @@ class QueryEngine:
             yield Answer(refused=error.code, message=str(error)), b""
 
     def _checked(self, batch: pa.RecordBatch) -> pa.RecordBatch:
-        self._check_size(spelled_bytes(batch))
+        """One of an answer that flows may be as large as it is, but not stand for much more."""
+        if (size := spelled_bytes(batch)) > 2 * batch.nbytes:
+            self._check_size(size)
         return batch
 
     def _check_size(self, size: int) -> None:

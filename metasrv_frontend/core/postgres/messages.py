@@ -4,6 +4,7 @@ What a client sends is never trusted: each length is compared with what is there
 """
 
 import struct
+from array import array
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
@@ -41,7 +42,7 @@ class Parse(NamedTuple):
 
     name: str
     sql: str
-    types: tuple[int, ...]
+    types: Sequence[int]  # an array: as a tuple they take ten times as much
 
 
 class Bind(NamedTuple):
@@ -171,7 +172,7 @@ def read_message(kind: bytes, body: bytes) -> Message:
         case b"Q":
             message = Query(fields.text())
         case b"P":
-            message = Parse(fields.text(), fields.text(), fields.numbers("I"))
+            message = Parse(fields.text(), fields.text(), array("I", fields.numbers("I")))
         case b"B":
             message = _read_bind(fields)
         case b"D" | b"C":

@@ -215,6 +215,12 @@ class InFailedBlock(QueryFailed):
         super().__init__(Code.INVALID_ARGUMENTS, "a statement before this one failed: end the block with ROLLBACK")
 
 
+def config_column(sql: str) -> str:
+    """The name of the one column of a query that only changes a setting; "" for any other statement."""
+    found = _SET_CONFIG.fullmatch(sql)
+    return (found["alias"] or "set_config").lower() if found else ""
+
+
 def about_settings(verb: str, sql: str, settings: Settings) -> Done | None:
     """SET, RESET, DISCARD and SHOW of a setting, set_config() and DEALLOCATE; None for all else. Raises QueryFailed."""
     if verb == "DEALLOCATE" and (found := _DEALLOCATE.fullmatch(sql)):
@@ -222,7 +228,7 @@ def about_settings(verb: str, sql: str, settings: Settings) -> Done | None:
         return Done("DEALLOCATE ALL") if plain == "all" else Done("DEALLOCATE", forgets=found["quoted"] or plain)
     if verb == "SELECT" and (found := _SET_CONFIG.fullmatch(sql)):
         settings.change(found["name"], found["value"], bool(found["local"]))
-        return Done("SELECT", ((found["alias"] or "set_config").lower(), settings.get(found["name"])))
+        return Done("SELECT", (config_column(sql), settings.get(found["name"])))
     if verb == "SET":
         if _TRANSACTION.match(sql):
             return Done("SET")

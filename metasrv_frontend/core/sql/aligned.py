@@ -4,13 +4,15 @@
 that begin with it. Steps are whole numbers in the unit of the time index, so that each is exactly as long as told.
 """
 
-from typing import NamedTuple
+import operator
+import re
+from typing import Any, NamedTuple
 
 import pyarrow as pa
 from sqlglot import Token, TokenType
 
 from groundwork.core.table import TIME_UNITS_NS, Schema
-from metasrv_frontend.core.session import TableName
+from metasrv_frontend.core.session import UTC, TableName
 from metasrv_frontend.core.sql.errors import BadValue, NoColumn, SqlSyntax, Unsupported
 from metasrv_frontend.core.sql.quoting import quoted
 from metasrv_frontend.core.sql.tables import span_ms
@@ -21,6 +23,15 @@ from metasrv_frontend.core.sql.whole_times import TIME_FUNCTIONS
 _CLAUSES = ("SELECT", "FROM", "WHERE", "ALIGN", "ORDER_BY", "LIMIT")
 _FORM = "write SELECT ts, host, avg(v) RANGE '5m' FROM t WHERE ... ALIGN '1m' BY (host) FILL PREV ORDER BY ts"
 _NAMES = (TokenType.VAR, TokenType.IDENTIFIER)
+_ENDS = ("FIRST_VALUE", "LAST_VALUE")
+# Behind any other function the engine passes over a FILTER.
+_AGGREGATES = (
+    *_ENDS, "COUNT", "SUM", "MIN", "MAX", "AVG", "MEAN", "MEDIAN", "STDDEV", "STDDEV_POP", "STDDEV_SAMP", "VAR",
+    "VAR_POP", "VAR_SAMP", "APPROX_DISTINCT", "APPROX_MEDIAN", "APPROX_PERCENTILE_CONT", "BOOL_AND", "BOOL_OR",
+)  # fmt: skip
+_LENGTH_WORDS = 4  # (INTERVAL '5m')
+_MONTHS = re.compile(r"\d ?(?:M\b|(?i:month|y))")
+_WINTER_AND_SUMMER = pa.array(["2025-01-01", "2025-07-01"])
 _STEPS_MAX = 1_000  # that one row may count in
 _AT, _TOLD, _NEXT, _VALUE = (f"_metasrv_{name}" for name in ("step", "told", "next", "value"))
 
@@ -28,8 +39,8 @@ _AT, _TOLD, _NEXT, _VALUE = (f"_metasrv_{name}" for name in ("step", "told", "ne
 class _Range(NamedTuple):
     """One aggregate with its span of time, and what stands where it has no value: "" is for ALIGN to say."""
 
-    sql: str
-    is_call: bool
+    parts: list[str]  # its text, cut where the order of times belongs
+    is_aggregate: bool
     span_ms: int
     fill: str
 
@@ -97,19 +108,28 @@ class Aligned:
                 span, after = self._length(at + 1)
                 fill, after = self._fill(after, end)
                 parts += [self._text(done, first), f"{_VALUE}_{len(self._ranges)}"]
-                self._ranges.append(_Range(self._text(first, at), is_call, span, fill))
+                self._ranges.append(_Range(self._cut(first, at), self._is(first, *_AGGREGATES), span, fill))
                 done, at = after, after - 1
             at += 1
         if not self._ranges:
             raise SqlSyntax(f"ALIGN needs an aggregate with a RANGE: {_FORM}")
         return items
 
+    def _cut(self, start: int, end: int) -> list[str]:
+        """These words, cut at the end of each first_value and last_value that names no order."""
+        calls = [(at, self._pairs.get(at + 1, at)) for at in range(start, end) if self._is(at, *_ENDS)]
+        orders = [at for at in range(start, end) if self._words[at].token_type is TokenType.ORDER_BY]
+        cuts = sorted(close for at, close in calls if close > at + 1 and not any(at < one < close for one in orders))
+        return [self._text(a, b) for a, b in zip([start, *cuts], [*cuts, end], strict=True)]
+
     def _length(self, at: int) -> tuple[int, int]:
         """A length of time in milliseconds, in quotes or as an INTERVAL in brackets, and the place behind it."""
         end = self._pairs.get(at, at) + 1
         texts = [word.text for word in self._words[at:end] if word.token_type is TokenType.STRING]
-        if len(texts) != 1:
+        if len(texts) != 1 or end - at > _LENGTH_WORDS:
             raise SqlSyntax(f"RANGE and ALIGN take a length of time such as '5m': {_FORM}")
+        if _MONTHS.search(texts[0]):
+            raise Unsupported("months and years have no one length: write days, or GROUP BY date_trunc('month', ts)")
         return span_ms(texts[0]), end
 
     def _fill(self, at: int, end: int) -> tuple[str, int]:
@@ -124,7 +144,7 @@ class Aligned:
     def _read_align(self) -> None:
         at, end = self._clauses["ALIGN"]
         self._step_ms, at = self._length(at)
-        self._origin = "1970-01-01"
+        self._origin: str | None = None
         self._keys: list[str] | None = None
         if self._is(at, "TO"):
             if at + 1 == end or self._words[at + 1].token_type is not TokenType.STRING:
@@ -146,15 +166,13 @@ class Aligned:
         for key in keys:
             if schema.column(key) is None:
                 raise NoColumn(f"ALIGN ... BY takes columns of the table, and {key!r} is none")
-        try:
-            origin = times_of_text(pa.array([self._origin]), schema.time.type, zone).cast(pa.int64())[0].as_py()
-        except NOT_OF_TYPE as error:
-            raise BadValue(f"ALIGN ... TO {self._origin!r}: {error}") from error
+        origin = self._origin_in(schema, zone)
         unit_ns = TIME_UNITS_NS[schema.time.type]
-        step, *spans = (ms * 10**6 // unit_ns for ms in (self._step_ms, *(one.span_ms for one in self._ranges)))
-        if not step or not all(spans) or (max(spans) - 1) // step >= _STEPS_MAX:
+        lengths_ms = (self._step_ms, *(one.span_ms for one in self._ranges))
+        step, *spans = (ms * 10**6 // unit_ns for ms in lengths_ms)
+        if any(ms * 10**6 % unit_ns for ms in lengths_ms) or (max(spans) - 1) // step >= _STEPS_MAX:
             raise BadValue(
-                f"a RANGE has at most {_STEPS_MAX:,} steps of ALIGN, and both are no shorter than the time's unit"
+                f"a RANGE has at most {_STEPS_MAX:,} steps of ALIGN, and both are whole numbers of the time's unit"
             )
         names = list(map(quoted, keys))
         rows = self._by_steps(schema, names, step, spans, origin)
@@ -165,6 +183,19 @@ class Aligned:
         rest = self._text(self._clauses["ALIGN"][1], len(self._words))
         return f"{self._before} SELECT {', '.join(self._items)} FROM {found} {rest}"  # noqa: S608
 
+    def _origin_in(self, schema: Schema, zone: str) -> int:
+        """Without TO: when 1970 began, by the standard time that the zone has in our years. Raises BadValue."""
+
+        def times(texts: "pa.Array[Any]", where: str) -> list[Any]:
+            return times_of_text(texts, schema.time.type, where).cast(pa.int64()).to_pylist()
+
+        if self._origin is None:
+            return int(max(map(operator.sub, times(_WINTER_AND_SUMMER, zone), times(_WINTER_AND_SUMMER, UTC))))
+        try:
+            return int(times(pa.array([self._origin]), zone)[0])
+        except NOT_OF_TYPE as error:
+            raise BadValue(f"ALIGN ... TO {self._origin!r}: {error}") from error
+
     def _by_steps(self, schema: Schema, keys: list[str], step: int, spans: list[int], origin: int) -> str:
         """A row for each step and key; a row of the table counts in each step whose span it is in."""
         time, longest = quoted(schema.time.name), max(spans)
@@ -174,10 +205,8 @@ class Aligned:
         at = f"unnest(generate_series({last} - {before * step}, {last}, {step}))" if before else last
         values = []
         for place, (one, span) in enumerate(zip(self._ranges, spans, strict=True)):
-            sql = one.sql
-            if one.is_call and sql.lower().startswith(("first_value", "last_value")) and "order by" not in sql.lower():
-                sql = f"{sql[:-1]} ORDER BY {time})"
-            if span < longest and not one.is_call:
+            sql = f" ORDER BY {time}".join(one.parts)
+            if span < longest and not one.is_aggregate:
                 raise Unsupported(f"{sql} needs the longest RANGE of the query, or one for each aggregate in it")
             some = f" FILTER (WHERE {number} < {_AT} + {span})" if span < longest else ""
             values.append(f"{sql}{some} AS {_VALUE}_{place}")

@@ -16,6 +16,7 @@ from metasrv_frontend.core.sql.text import Statement
 # From where spans are counted, as in TimescaleDB: a Monday, so that weeks begin with one.
 MONDAY = "TIMESTAMP '2000-01-03'"
 _WIDTH_WORDS = 6  # INTERVAL '1 month' has two
+_MONTHS = re.compile(r"[1-9]0*+\s*+(?:mon|y|decade|centur|millenni)")  # a parameter says '0 months 7 days'
 _NAMES = frozenset({TokenType.STRING, TokenType.IDENTIFIER})
 _FLOAT = re.compile(r"(?:\d*+\.\d*+|\d{19,}+|\d++(?=[eE]))(?:[eE][+-]?\d\d?)?")
 _ARRAY = re.compile(r'\{(?:(?:"(?:[^"\\]|\\.)*+"|[^",{}\\]++)(?:,(?!\})|(?=\})))*+\}', re.DOTALL)
@@ -110,7 +111,7 @@ def _bucket(words: Sequence[Token], place: int, inside: _Bracket) -> list[Change
     if len(width) == 1 and width[0].token_type is TokenType.STRING:
         found.append((width[0].start, width[0].start, "INTERVAL "))
     span = " ".join(word.text.lower() for word in width)
-    if len(inside.commas) == 1 and "mon" not in span and "year" not in span:
+    if len(inside.commas) == 1 and not _MONTHS.search(span):
         end = words[inside.end].start
         found.append((end, end, f", {MONDAY}"))
     return found
@@ -147,8 +148,9 @@ def _from_unixtime(words: Sequence[Token], place: int, inside: _Bracket) -> list
 
 def _to_char(words: Sequence[Token], place: int, inside: _Bracket) -> list[Change]:
     """`to_char(ts, 'YYYY-MM')` is `to_char(ts, '%Y-%m')`."""
-    form = words[inside.end - 1]
-    if form.token_type is not TokenType.STRING or "%" in form.text or inside.commas[-1:] != [inside.end - 2]:
+    last = inside.end - (3 if words[inside.end - 2].token_type is TokenType.DCOLON else 1)  # before ::text
+    form = words[last]
+    if form.token_type is not TokenType.STRING or "%" in form.text or inside.commas[-1:] != [last - 1]:
         return []
     return [(form.start, form.end + 1, literal(_PART.sub(_part, form.text)))]
 

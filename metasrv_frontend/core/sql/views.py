@@ -5,10 +5,11 @@ from typing import ClassVar
 from sqlglot import exp, parse_one
 from sqlglot.dialects.postgres import Postgres
 from sqlglot.errors import SqlglotError
+from sqlglot.optimizer.normalize_identifiers import normalize_identifiers
 from sqlglot.optimizer.scope import traverse_scope
 from sqlglot.parsers.postgres import PostgresParser
 
-from metasrv_frontend.core.sql.errors import SqlSyntax
+from metasrv_frontend.core.sql.errors import SqlSyntax, Unsupported
 from metasrv_frontend.core.sql.parts import BoundedParser
 from metasrv_frontend.core.sql.quoting import quoted
 
@@ -26,9 +27,12 @@ class _Queries(Postgres):
 def with_databases(query: str, database: str) -> str:
     """The same query, in which each table that names no database is of this one. Raises SqlSyntax."""
     try:
-        scopes = traverse_scope(parse_one(query, dialect=_Queries))
+        tree = normalize_identifiers(parse_one(query, dialect=_Queries), dialect=_Queries)
+        scopes = traverse_scope(tree)
     except (SqlglotError, ValueError, RecursionError) as error:
         raise SqlSyntax(f"the query of the view cannot be read: {' '.join(str(error).split())}") from error
+    if any(cte.alias_column_names and cte.this.is_star for cte in tree.find_all(exp.CTE)):
+        raise Unsupported("a view cannot give names to the columns of *, which change with the table: name each one")
     places = {
         table.this.meta["start"]
         for scope in scopes

@@ -30,7 +30,7 @@ SPARSE = "SELECT ts, host, min(val) RANGE '5s'{} AS v FROM host ALIGN '5s'{} ORD
 def found(sql: str, zone: str = "UTC") -> list[tuple[object, ...]]:
     """The rows, with times as seconds."""
     session = SessionContext()
-    session.register_record_batches("host", [ROWS.to_batches()])
+    session.register_record_batches("host", [ROWS[::-1].to_batches()])
     (statement,) = statements(sql)
     table = session.sql(Aligned(statement).sql(SCHEMA, zone)).to_arrow_table()
     seconds = table.column("ts").cast(pa.int64()).to_numpy() // 1000 if "ts" in table.column_names else []
@@ -69,6 +69,7 @@ def test_steps_without_rows(fill: str, a: dict[int, int | None], b: dict[int, in
          [(0, 0.0, 12)]),
         ("SELECT host, first_value(val) RANGE '1d', last_value(val) RANGE '1d' FROM host ALIGN '1d' ORDER BY host",
          [("a", 0, 6), ("b", 6, 12)]),
+        ("SELECT (first_value(val) - last_value(val)) RANGE '1d' FROM host WHERE host = 'a' ALIGN '1d'", [(-6,)]),
         ("SELECT ts, count(*) RANGE '10s' FROM host ALIGN '1d' TO '1970-01-01T00:00:10' BY ()", [(10, 2)]),
         ("SELECT ts, count(*) RANGE '1d' FROM host ALIGN '1d' TO '1970-01-01T00:00:00+08:00' BY ()", [(-28_800, 4)]),
     ],
@@ -81,6 +82,8 @@ def test_spans_and_steps(sql: str, rows: list[tuple[object, ...]]) -> None:
 def test_days_of_a_zone() -> None:
     """Without TO a day begins at midnight of the session's zone."""
     assert found("SELECT ts, count(*) RANGE '1d' FROM host ALIGN '1d' BY ()", "Asia/Shanghai") == [(-28_800, 4)]
+    for zone, begins in ("Europe/London", 0), ("Asia/Singapore", -28_800), ("Australia/Sydney", -36_000):
+        assert found("SELECT ts, count(*) RANGE '1d' FROM host ALIGN '1d' BY ()", zone) == [(begins, 4)], zone
 
 
 @pytest.mark.parametrize(
@@ -98,6 +101,9 @@ def test_days_of_a_zone() -> None:
         ("SELECT ts, min(val) RANGE '5s' FROM host ALIGN '5s' BY (length(host))", "takes columns"),
         ("SELECT ts, min(val) RANGE '5s' FROM host ALIGN '5s' TO 'noon'", "noon"),
         ("SELECT ts, min(val) RANGE '5s' FROM host ALIGN '5s' NOW", "'NOW' is not expected"),
+        ("SELECT round(avg(val)) RANGE '5s', max(val) RANGE '9s' FROM host ALIGN '5s'", "needs the longest RANGE"),
+        ("SELECT min(val) RANGE (INTERVAL '1 hour' / 4) FROM host ALIGN '1h'", "a length of time"),
+        ("SELECT min(val) RANGE '1d' FROM host ALIGN '1 month'", "no one length"),
         ("SELECT ts, (min(val)) RANGE '5s', max(val) RANGE '9s' FROM host ALIGN '5s'", "needs the longest RANGE"),
     ],
 )

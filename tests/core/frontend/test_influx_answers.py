@@ -66,13 +66,14 @@ def test_a_name_gets_a_number_only_where_it_is_taken() -> None:
 
 def test_only_time_itself_is_left_out_of_the_columns() -> None:
     """A column that is called so, or nearly so, was left out, too."""
-    assert [*ask('SELECT time, used AS "Time", used AS "time" FROM m')] == ["time", "Time", "time_1"]
+    assert [*ask('SELECT time, TIME, time AS t, used AS "Time", used AS "time" FROM m')] == ["time", "Time", "time_1"]
 
 
 def test_a_number_fills_also_without_steps() -> None:
     """A count of 0 was null."""
     found = ask("SELECT count(used), 1 + sum(used) AS v, sum(used_percent) FROM m WHERE time = 2s fill(0)")
     assert (found["count"], found["v"], found["sum"]) == ([0], [1], [10.0])
+    assert ask("SELECT sum(used) % count(used) AS v FROM m fill(0)")["v"] == [2]
 
 
 def test_a_percentile_is_one_of_the_values() -> None:

@@ -5,6 +5,7 @@ import decimal
 import random
 import struct
 import time
+from array import array
 from typing import Literal
 
 import psycopg
@@ -40,7 +41,7 @@ BODIES = {
 def test_each_message() -> None:
     """Every kind is read with all its fields."""
     assert read_message(b"Q", BODIES[b"Q"]) == Query("SELECT 1")
-    assert read_message(b"P", BODIES[b"P"]) == Parse("name", "SELECT $1, $2", (23, 0))
+    assert read_message(b"P", BODIES[b"P"]) == Parse("name", "SELECT $1, $2", array("I", (23, 0)))
     assert read_message(b"B", BODIES[b"B"]) == Bind("portal", "name", (1,), (b"\0\0\0\7", None), (1,))
     assert all(read_message(kind, body) for kind, body in BODIES.items() if body)
 

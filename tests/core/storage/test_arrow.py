@@ -74,3 +74,13 @@ def test_a_clients_batch_is_looked_at_before_it_reaches_a_lane() -> None:
         check_batch(raw.replace(b"h0h1h2", b"h0\xff\xfeh2"), OLD, 3)
     with pytest.raises(BadInput, match="newer library"):
         check_batch(raw[4:], OLD, 3)  # without the marker at its start
+
+
+def test_a_compressed_batch_is_refused() -> None:
+    """4 KB in the log were 95 MB in the memory of each owner."""
+    sink = pa.BufferOutputStream()
+    with pa.ipc.new_stream(sink, _batch(3).schema, options=pa.ipc.IpcWriteOptions(compression="zstd")) as stream:
+        stream.write_batch(_batch(3))
+    _, message = pa.ipc.MessageReader.open_stream(sink.getvalue())
+    with pytest.raises(BadInput, match="compressed"):
+        check_batch(message.serialize().to_pybytes(), _batch(3).schema, 3)

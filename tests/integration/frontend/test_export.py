@@ -2,6 +2,7 @@
 
 import asyncio
 import errno
+from contextlib import closing
 from pathlib import Path
 
 import duckdb
@@ -9,6 +10,7 @@ import pyarrow.parquet
 import pytest
 from click.testing import CliRunner
 
+from groundwork.core.errors import Refused
 from metactl.commands import export
 from tests.integration.frontend.harness import cluster
 
@@ -53,3 +55,18 @@ async def test_a_table_as_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
         assert (await w.sql("CREATE VIEW hosts AS SELECT * FROM logs.cpu")).status_code == 200
         arguments = ["hosts", str(tmp_path / "view"), f"--frontend={w.http.base_url}"]
         assert "is a view" in str((await asyncio.to_thread(CliRunner().invoke, export.export, arguments)).exception)
+
+
+async def test_a_table_that_changes_meanwhile(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Files of two tables, or with other columns, were called an export."""
+    monkeypatch.setattr(export, "ROWS_A_FILE", 1)
+    async with cluster(tmp_path) as c:
+        w = c.world
+        assert (await w.write("e v=1 1\ne v=2 2")).status_code == 204
+        for change in ("ALTER TABLE e ADD COLUMN w INT", "ALTER TABLE e RENAME TO old; CREATE TABLE e LIKE old"):
+            with closing(export.Frontend(str(w.http.base_url), "public")) as frontend:
+                files = export._files(frontend, "e")
+                await asyncio.to_thread(next, files)
+                assert (await w.sql(change)).status_code == 200
+                with pytest.raises(Refused, match="export it again"):
+                    await asyncio.to_thread(list, files)

@@ -204,7 +204,7 @@ async def test_tags_that_are_no_text(tmp_path: Path) -> None:
         made = """CREATE TABLE t (ts TIMESTAMP TIME INDEX, shard INT, v DOUBLE, PRIMARY KEY (shard));
             INSERT INTO t VALUES (1000, 0, 1), (1000, 1, 2), (1000, 2, 4); CREATE DATABASE other"""
         assert (await w.sql(made)).status_code == 200
-        grouped = await ask(w, "SELECT sum(v) FROM t WHERE shard =~ /^(0|1)$/ GROUP BY shard")
+        grouped = await ask(w, "SELECT sum(v), shard FROM t WHERE shard =~ /^(0|1)$/ GROUP BY shard")
         assert [one["tags"] for one in grouped] == [{"shard": "0"}, {"shard": "1"}]
         assert (await ask(w, "SELECT sum(v) FROM t WHERE shard != 1"))[0]["values"][0][1] == 5
         (listed,) = await ask(w, "SHOW TAG VALUES FROM public.autogen.t WITH KEY = shard", db="other")

@@ -80,3 +80,13 @@ async def test_tools_see_views(tmp_path: Path) -> None:
         both = """SELECT h.name, t.table_type FROM hosts h
                 JOIN information_schema.tables t ON t.table_name = 'hosts' WHERE h.most > 3"""
         assert await rows(client, both) == [("b", "VIEW")]
+
+
+async def test_names_in_a_view_keep_their_meaning(tmp_path: Path) -> None:
+    """That of a WITH in capitals was taken for a table's. Names for the columns of * would shift with the table."""
+    async with cluster(tmp_path) as c:
+        w = c.world
+        assert (await w.write("t,host=a v=1 1\nt,host=b v=2 2")).status_code == 204
+        made = "CREATE VIEW v AS WITH T AS (SELECT * FROM t WHERE host = 'b') SELECT count(*) FROM t; SELECT * FROM v"
+        assert await w.rows(made) == [[1]]
+        assert "name each one" in (await w.sql("CREATE VIEW w (a, b, c) AS SELECT * FROM t")).text

@@ -11,6 +11,7 @@ import pytest
 
 from metasrv_frontend.config import ServerTls
 from metasrv_frontend.core.postgres.parameters import numeric_text
+from metasrv_frontend.protocols import postgres_session
 from tests.authority import Authority
 from tests.integration.frontend.harness import world
 from tests.integration.postgres.harness import connected, kinds, rows, said
@@ -36,8 +37,9 @@ async def test_a_stranger_who_never_says_goodbye_is_hung_up_on(tmp_path: Path) -
         await asyncio.to_thread(stay)
 
 
-async def test_what_a_connection_keeps_is_bounded(tmp_path: Path) -> None:
+async def test_what_a_connection_keeps_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Settings of its own, and the types of statements that have no text."""
+    monkeypatch.setattr(postgres_session, "KEPT_BYTES_MAX", 1 << 20)
     async with connected(tmp_path) as (_, client, _):
         with pytest.raises(psycopg.Error, match="at most 200 settings"):
             await client.execute(f"SET a.b = '{'x' * 10_000}'")
@@ -68,3 +70,12 @@ async def test_rows_that_share_one_long_text_count_as_they_are_sent(tmp_path: Pa
             await client.execute(many.format(1_000))
         answer = await found.world.http.post("/v1/sql", params={"format": "csv"}, data={"sql": many.format(1_000)})
         assert "query_bytes_max" in answer.text[:1_000]
+
+
+@pytest.mark.slow
+async def test_rows_that_share_nothing_count_once(tmp_path: Path) -> None:
+    """Each batch of lists points at the values of all, and rows that flow may be as wide as they are."""
+    async with connected(tmp_path, query_bytes_max=32 << 20) as (found, client, _):
+        lists = "SELECT array_agg(value) FROM generate_series(1, 400000) GROUP BY value / 10"
+        assert len(await found.world.rows(lists)) == 40_001
+        assert len(await rows(client, "SELECT repeat('x', 40000) || value FROM generate_series(1, 1024)")) == 1_024

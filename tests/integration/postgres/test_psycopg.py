@@ -272,6 +272,11 @@ async def test_a_day_as_jdbc_sends_it(tmp_path: Path) -> None:
 async def test_the_zone_is_set_as_django_sets_it(tmp_path: Path) -> None:
     """That answered as if it had worked, and changed nothing."""
     async with connected(tmp_path) as (_, client, _):
+        other = await asyncpg.connect(host="127.0.0.1", port=client.info.port, user="ann")
+        prepared = await other.prepare("SELECT set_config('TimeZone', 'Europe/Oslo', false) AS zone")
+        assert await other.fetchval("SHOW TimeZone") == "UTC"
+        assert (await prepared.fetchrow())["zone"] == await other.fetchval("SHOW TimeZone") == "Europe/Oslo"
+        await other.close()
         assert await rows(client, "SELECT set_config('TimeZone', %s, false)", "Asia/Tokyo") == [("Asia/Tokyo",)]
         assert await rows(client, "SHOW TimeZone") == [("Asia/Tokyo",)]
         with pytest.raises(psycopg.errors.FeatureNotSupported, match="write SET"):

@@ -92,6 +92,8 @@ class BucketsApi:
         if len(wanted.retentionRules) > 1:
             raise BadInput("retentionRules", "a bucket has one time to live: give one rule")
         made = Database(_database(wanted.name), sum(1_000 * rule.everySeconds for rule in wanted.retentionRules))
+        if made.ttl_ms and wanted.name.partition("/")[2] not in ("", "autogen"):
+            raise BadInput("name", f"all retention policies of {made.name!r} are one bucket here: name it without one")
         left_ms = max(1.0, until_ms - self._clock.now_ms())
         await self._routes.create_database(made.name, ttl_ms=made.ttl_ms, deadline_ms=left_ms)
         return JSONResponse(_bucket(made), 201)

@@ -25,12 +25,14 @@ _FORM = "write SELECT ts, host, avg(v) RANGE '5m' FROM t WHERE ... ALIGN '1m' BY
 _NAMES = (TokenType.VAR, TokenType.IDENTIFIER)
 _ENDS = ("FIRST_VALUE", "LAST_VALUE")
 # Behind any other function the engine passes over a FILTER.
-_AGGREGATES = (
-    *_ENDS, "COUNT", "SUM", "MIN", "MAX", "AVG", "MEAN", "MEDIAN", "STDDEV", "STDDEV_POP", "STDDEV_SAMP", "VAR",
-    "VAR_POP", "VAR_SAMP", "APPROX_DISTINCT", "APPROX_MEDIAN", "APPROX_PERCENTILE_CONT", "BOOL_AND", "BOOL_OR",
-)  # fmt: skip
-_LENGTH_WORDS = 4  # (INTERVAL '5m')
-_MONTHS = re.compile(r"\d ?(?:M\b|(?i:month|y))")
+_AGGREGATE = re.compile(
+    r"(?:first|last|nth)_value|count|sum|min|max|avg|mean|median|corr|(?:percentile|quantile)_cont|(?:array|string)_agg"
+    r"|(?:stddev|var|covar|approx|bool|regr)(?:_\w+)?|bit_(?:and|or|xor)",
+    re.IGNORECASE,
+)
+_AROUND_LENGTH = ("(", ")", "::", "INTERVAL", "CAST", "AS")
+_NO_MONTHS = "0 months "  # as a parameter begins
+_MONTHS = re.compile(r"\d ?(?:M(?![A-Za-z])|(?i:month|y))")
 _WINTER_AND_SUMMER = pa.array(["2025-01-01", "2025-07-01"])
 _STEPS_MAX = 1_000  # that one row may count in
 _AT, _TOLD, _NEXT, _VALUE = (f"_metasrv_{name}" for name in ("step", "told", "next", "value"))
@@ -108,7 +110,8 @@ class Aligned:
                 span, after = self._length(at + 1)
                 fill, after = self._fill(after, end)
                 parts += [self._text(done, first), f"{_VALUE}_{len(self._ranges)}"]
-                self._ranges.append(_Range(self._cut(first, at), self._is(first, *_AGGREGATES), span, fill))
+                is_aggregate = _AGGREGATE.fullmatch(self._words[first].text) is not None
+                self._ranges.append(_Range(self._cut(first, at), is_aggregate, span, fill))
                 done, at = after, after - 1
             at += 1
         if not self._ranges:
@@ -125,12 +128,13 @@ class Aligned:
     def _length(self, at: int) -> tuple[int, int]:
         """A length of time in milliseconds, in quotes or as an INTERVAL in brackets, and the place behind it."""
         end = self._pairs.get(at, at) + 1
-        texts = [word.text for word in self._words[at:end] if word.token_type is TokenType.STRING]
-        if len(texts) != 1 or end - at > _LENGTH_WORDS:
+        inner = [word for word in self._words[at:end] if word.text.upper() not in _AROUND_LENGTH]
+        if [word.token_type for word in inner] != [TokenType.STRING]:
             raise SqlSyntax(f"RANGE and ALIGN take a length of time such as '5m': {_FORM}")
-        if _MONTHS.search(texts[0]):
+        text = inner[0].text.removeprefix(_NO_MONTHS)
+        if _MONTHS.search(text):
             raise Unsupported("months and years have no one length: write days, or GROUP BY date_trunc('month', ts)")
-        return span_ms(texts[0]), end
+        return span_ms(text), end
 
     def _fill(self, at: int, end: int) -> tuple[str, int]:
         """What FILL says, before that place, and the place behind it."""

@@ -13,9 +13,10 @@ from typing import Any, ClassVar
 
 from sqlglot import TokenType, exp
 from sqlglot.errors import SqlglotError
+from sqlglot.parser import IsPredicatePrecedence
 
 from groundwork.core.table import TIME_UNITS_NS, Table
-from metasrv_frontend.core.sql.dialect import QUERY_WORDS, People
+from metasrv_frontend.core.sql.dialect import QUERY_WORDS, People, StatementParser
 from metasrv_frontend.core.sql.errors import SqlSyntax, Unsupported
 from metasrv_frontend.core.sql.parts import BoundedParser
 from metasrv_frontend.core.sql.text import SQL_BYTES_MAX, statements
@@ -45,6 +46,8 @@ class _Placing(BoundedParser):
 
     FUNCTIONS: ClassVar = {}  # the engine knows what they take
     LAMBDA_ARG_TERMINATORS: ClassVar = frozenset()  # an argument of one word is read as any other, and gets its place
+    RANGE_PARSERS: ClassVar = StatementParser.RANGE_PARSERS  # with `~`
+    IS_PREDICATE_PRECEDENCE = IsPredicatePrecedence.LOW  # `a < b IS TRUE` is `(a < b) IS TRUE`
 
     def _parse_bitwise(self) -> Any:
         start = self._curr.start if self._curr else 0

@@ -13,6 +13,7 @@ from sqlglot import Token, TokenType, exp
 from groundwork.core.table import Column, Table
 from metasrv_frontend.core.sql.errors import Unsupported
 from metasrv_frontend.core.sql.finer_bounds import Change, changed, tree_of, with_comparisons
+from metasrv_frontend.core.sql.misread import check_conditions
 from metasrv_frontend.core.sql.nodes import name_of
 from metasrv_frontend.core.sql.quoting import quoted
 from metasrv_frontend.core.sql.text import Statement, statements
@@ -34,6 +35,9 @@ _EPOCH = re.compile(r"epoch", re.IGNORECASE)
 _DIFFERENCE = re.compile(r"-(?!\s*+(?:\d|interval\b))", re.IGNORECASE)
 _PART_OF_DAY = re.compile(r"hour|min|sec|\d\s*+(?:h|hrs?|m|[mun]?s)\b|\.", re.IGNORECASE)
 _BACKSLASH = re.compile(r"\\[\\xuU]")  # in a regular expression: itself, or perhaps its number
+_ODD_SPAN = re.compile(r"(?:::|\bas|(?:[-+*(,<>=]|\b(?:select|between|and|then|else))\s*+-)\s*+interval", re.IGNORECASE)
+_BARE_NUMBER = re.compile(r"\s*+[+-]?[\d.]++\s*+")
+_BEFORE_SIGN = frozenset({*"+-*(,<>=", "<=", ">=", "<>", "!=", "select", "between", "and", "then", "else"})
 _SPAN_WORDS = 8  # behind a day: two intervals, as in `- INTERVAL '1' DAY + INTERVAL '8' HOUR`
 
 
@@ -49,10 +53,11 @@ def check_words(statement: Statement) -> None:
 def with_usual_meanings(sql: str, tables: Iterable[Table]) -> str:
     """The same query over these tables, as the engine gets it right. Raises Unsupported."""
     columns = [column for table in tables for column in table.schema.columns]
-    if "exists" in sql.lower() and "offset" in sql.lower() and (tree := tree_of(sql)):
-        _check_exists(tree)
-    if _DISTINCT_FROM.search(sql) and (tree := tree_of(sql)):
-        sql = changed(sql, [change for one in tree.find_all(exp.NullSafeEQ, exp.NullSafeNEQ) for change in _apart(one)])
+    check_conditions(sql)
+    if _ODD_SPAN.search(sql):
+        sql = changed(sql, _plain_spans(statements(sql)[0].words))
+    if _DISTINCT_FROM.search(sql):
+        sql = _with_brackets(sql)
     if _BY_NAMES.search(sql) and _OUTER_JOIN.search(sql) and (tree := tree_of(sql)):
         sql = changed(sql, [change for select in tree.find_all(exp.Select) for change in _joined(select)])
     if _EPOCH.search(sql) and _DIFFERENCE.search(sql) and (tree := tree_of(sql)):
@@ -89,10 +94,24 @@ def _engine_name(column: exp.Expr) -> str:
     return whole.sql()[1:-1].replace('"', "").lower()
 
 
-def _check_exists(tree: exp.Expr) -> None:
-    """The engine passes over the OFFSET of a subquery that it makes a join of."""
-    if any(exists.this.unnest().args.get("offset") for exists in tree.find_all(exp.Exists)):
-        raise Unsupported("OFFSET within EXISTS is not supported: write (SELECT count(*) ...) > n")
+def _plain_spans(words: Sequence[Token]) -> Iterator[Change]:
+    """To the engine a bare number that is cast is months, and a minus before INTERVAL counts for one part only."""
+    for first, before, word, behind in zip(words, words[1:], words[2:], words[3:], strict=False):
+        kinds = before.token_type, word.token_type, behind.token_type
+        is_cast = kinds[0] is TokenType.STRING and kinds[1] in (TokenType.DCOLON, TokenType.ALIAS)
+        if is_cast and kinds[2] is TokenType.INTERVAL and _BARE_NUMBER.fullmatch(before.text):
+            yield before.end, before.end, " seconds"
+        is_sign = kinds[0] is TokenType.DASH and first.text.lower() in _BEFORE_SIGN
+        if is_sign and kinds[1:] == (TokenType.INTERVAL, TokenType.STRING) and len(behind.text.split()) > 2:
+            yield from ((word.start, word.start, " CAST("), (behind.end + 1, behind.end + 1, " AS INTERVAL) "))
+
+
+def _with_brackets(sql: str) -> str:
+    if tree := tree_of(sql):
+        return changed(sql, [put for one in tree.find_all(exp.NullSafeEQ, exp.NullSafeNEQ) for put in _apart(one)])
+    if (TokenType.DISTINCT, TokenType.FROM) in pairwise(word.token_type for word in statements(sql)[0].words):
+        raise Unsupported("IS DISTINCT FROM is not supported in this query: write (a = b) IS NOT TRUE, and IS NULL")
+    return sql
 
 
 def _apart(compared: exp.Expr) -> Iterator[Change]:
@@ -100,8 +119,8 @@ def _apart(compared: exp.Expr) -> Iterator[Change]:
     left, right = compared.this.meta.get("place"), compared.expression.meta.get("place")
     if left and right:
         yield from ((left[0], left[0], " ("), (right[1], right[1], ") "))
-    elif isinstance(compared.parent, exp.Connector | exp.Not):
-        raise Unsupported("IS DISTINCT FROM behind another comparison is not supported: write that in brackets")
+    elif isinstance(compared.find_ancestor(exp.Connector, exp.Paren, exp.Select), exp.Connector):
+        raise Unsupported("IS DISTINCT FROM beside another comparison is not supported: write that in brackets")
 
 
 def _joined(select: exp.Select) -> Iterator[Change]:

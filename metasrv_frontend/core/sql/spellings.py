@@ -16,7 +16,7 @@ from metasrv_frontend.core.sql.text import Statement
 # From where spans are counted, as in TimescaleDB: a Monday, so that weeks begin with one.
 MONDAY = "TIMESTAMP '2000-01-03'"
 _WIDTH_WORDS = 6  # INTERVAL '1 month' has two
-_MONTHS = re.compile(r"[1-9]0*+\s*+(?:mon|y|decade|centur|millenni)")  # a parameter says '0 months 7 days'
+_MONTHS = re.compile(r"[1-9]0*+(?:\.0*+)?\s*+(?:mon|y|decade|centur|millenni)")  # not '0 months 7 days'
 _NAMES = frozenset({TokenType.STRING, TokenType.IDENTIFIER})
 _FLOAT = re.compile(r"(?:\d*+\.\d*+|\d{19,}+|\d++(?=[eE]))(?:[eE][+-]?\d\d?)?")
 _ARRAY = re.compile(r'\{(?:(?:"(?:[^"\\]|\\.)*+"|[^",{}\\]++)(?:,(?!\})|(?=\})))*+\}', re.DOTALL)

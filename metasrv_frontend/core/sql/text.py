@@ -12,6 +12,7 @@ from metasrv_frontend.core.sql.dialect import People, StatementParser
 from metasrv_frontend.core.sql.errors import SqlSyntax, Unsupported
 from metasrv_frontend.core.sql.parts import NOT_SUPPORTED
 from metasrv_frontend.core.sql.plain_inserts import plain_insert
+from metasrv_frontend.core.sql.plain_texts import with_plain_texts
 from metasrv_frontend.core.sql.statements import Insert, Parsed
 
 SQL_BYTES_MAX = 1 << 20
@@ -76,7 +77,7 @@ def statements(sql: str) -> list[Statement]:
         head = plain.head + "(0)"
         found.append(Statement(head, _words(head), plain.values, plain.end - start))
         start = plain.end
-    rest = sql[start:]
+    rest = with_plain_texts(sql[start:])
     words = _words(rest)
     if "--" in rest and _LONE_RETURN.search(rest):
         rest = _with_line_feeds(rest, words)

@@ -6,7 +6,7 @@ from sqlglot import exp, parse_one
 from sqlglot.dialects.postgres import Postgres
 from sqlglot.errors import SqlglotError
 from sqlglot.optimizer.normalize_identifiers import normalize_identifiers
-from sqlglot.optimizer.scope import traverse_scope
+from sqlglot.optimizer.scope import Scope, traverse_scope
 from sqlglot.parsers.postgres import PostgresParser
 
 from metasrv_frontend.core.sql.errors import SqlSyntax, Unsupported
@@ -27,12 +27,12 @@ class _Queries(Postgres):
 def with_databases(query: str, database: str) -> str:
     """The same query, in which each table that names no database is of this one. Raises SqlSyntax."""
     try:
-        tree = normalize_identifiers(parse_one(query, dialect=_Queries), dialect=_Queries)
-        scopes = traverse_scope(tree)
+        scopes = traverse_scope(normalize_identifiers(parse_one(query, dialect=_Queries), dialect=_Queries))
+        shifts = any(_has_all_columns(one) for scope in scopes for one in scope.sources.values() if _is_renamed(one))
     except (SqlglotError, ValueError, RecursionError) as error:
         raise SqlSyntax(f"the query of the view cannot be read: {' '.join(str(error).split())}") from error
-    if any(cte.alias_column_names and cte.this.is_star for cte in tree.find_all(exp.CTE)):
-        raise Unsupported("a view cannot give names to the columns of *, which change with the table: name each one")
+    if shifts:
+        raise Unsupported("a view cannot give names to all columns of a table by their places: name each one")
     places = {
         table.this.meta["start"]
         for scope in scopes
@@ -42,6 +42,18 @@ def with_databases(query: str, database: str) -> str:
     for place in sorted(places, reverse=True):
         query = f"{query[:place]}{quoted(database)}.{query[place:]}"
     return query
+
+
+def _is_renamed(source: exp.Table | Scope) -> bool:
+    """Whether its columns get names by their places."""
+    return bool(source.outer_columns if isinstance(source, Scope) else source.alias_column_names)
+
+
+def _has_all_columns(source: exp.Table | Scope) -> bool:
+    """Whether they are those of a table, which may change."""
+    if not isinstance(source, Scope):
+        return isinstance(source.this, exp.Identifier)
+    return source.expression.is_star and any(_has_all_columns(inner) for _, inner in source.selected_sources.values())
 
 
 def with_columns(query: str, names: tuple[str, ...]) -> str:

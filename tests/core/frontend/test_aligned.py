@@ -70,6 +70,8 @@ def test_steps_without_rows(fill: str, a: dict[int, int | None], b: dict[int, in
         ("SELECT host, first_value(val) RANGE '1d', last_value(val) RANGE '1d' FROM host ALIGN '1d' ORDER BY host",
          [("a", 0, 6), ("b", 6, 12)]),
         ("SELECT (first_value(val) - last_value(val)) RANGE '1d' FROM host WHERE host = 'a' ALIGN '1d'", [(-6,)]),
+        ("SELECT bit_or(val) RANGE ('5s'::INTERVAL), max(val) RANGE (INTERVAL '0 months 1 days') FROM host "
+         "ALIGN '1d' BY ()", [(6, 12)]),
         ("SELECT ts, count(*) RANGE '10s' FROM host ALIGN '1d' TO '1970-01-01T00:00:10' BY ()", [(10, 2)]),
         ("SELECT ts, count(*) RANGE '1d' FROM host ALIGN '1d' TO '1970-01-01T00:00:00+08:00' BY ()", [(-28_800, 4)]),
     ],
@@ -103,7 +105,7 @@ def test_days_of_a_zone() -> None:
         ("SELECT ts, min(val) RANGE '5s' FROM host ALIGN '5s' NOW", "'NOW' is not expected"),
         ("SELECT round(avg(val)) RANGE '5s', max(val) RANGE '9s' FROM host ALIGN '5s'", "needs the longest RANGE"),
         ("SELECT min(val) RANGE (INTERVAL '1 hour' / 4) FROM host ALIGN '1h'", "a length of time"),
-        ("SELECT min(val) RANGE '1d' FROM host ALIGN '1 month'", "no one length"),
+        ("SELECT min(val) RANGE '1d' FROM host ALIGN '1M1d'", "no one length"),
         ("SELECT ts, (min(val)) RANGE '5s', max(val) RANGE '9s' FROM host ALIGN '5s'", "needs the longest RANGE"),
     ],
 )

@@ -50,9 +50,10 @@ def use_v2(port: int) -> None:
         buckets = client.buckets_api()
         made = buckets.create_bucket(bucket_name="made")
         assert {bucket.name for bucket in buckets.find_buckets().buckets} == {"made", "public", "v1", "v2"}
-        with pytest.raises(ApiException) as refused:
-            buckets.create_bucket(bucket_name="made")
-        assert refused.value.status == 422
+        for again, status in (({"bucket_name": "made"}, 422), ({"bucket_name": "b/a", "retention_rules": WEEK}, 400)):
+            with pytest.raises(ApiException) as refused:
+                buckets.create_bucket(**again)
+            assert refused.value.status == status
         buckets.create_bucket(bucket_name="week/autogen", retention_rules=WEEK)
         assert buckets.find_bucket_by_name("week").retention_rules[0].every_seconds == 7 * 86_400
         buckets.delete_bucket(made)

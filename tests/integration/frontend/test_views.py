@@ -89,4 +89,7 @@ async def test_names_in_a_view_keep_their_meaning(tmp_path: Path) -> None:
         assert (await w.write("t,host=a v=1 1\nt,host=b v=2 2")).status_code == 204
         made = "CREATE VIEW v AS WITH T AS (SELECT * FROM t WHERE host = 'b') SELECT count(*) FROM t; SELECT * FROM v"
         assert await w.rows(made) == [[1]]
-        assert "name each one" in (await w.sql("CREATE VIEW w (a, b, c) AS SELECT * FROM t")).text
+        for shifts in ("w (a, b, c) AS SELECT * FROM t", "w AS SELECT b FROM t AS u (a, b, c)"):
+            assert "name each one" in (await w.sql(f"CREATE VIEW {shifts}")).text
+        fixed = "CREATE VIEW w (a) AS SELECT * FROM (SELECT max(v) FROM t) AS u; SELECT a FROM w"
+        assert await w.rows(fixed) == [[2]]

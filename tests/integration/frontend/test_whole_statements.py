@@ -16,6 +16,11 @@ REFUSED = (
     ("DROP VIEW v, other", "not found"),
     ("DELETE FROM r BEFORE (TIMESTAMP => '1960-01-01')", "name is NAME"),
     ("DELETE FROM r WHERE EXISTS (SELECT 1 FROM r u WHERE u.host = r.host LIMIT 1 OFFSET 1)", "OFFSET within EXISTS"),
+    ("DELETE FROM r WHERE EXISTS (SELECT 1 FROM r u WHERE u.host = r.host LIMIT 1, 1)", "OFFSET within EXISTS"),
+    ("DELETE FROM r WHERE (host, ok) IS NOT NULL", "of a row"),
+    ("DELETE FROM r WHERE length(host) >> 1 & 1 = 1", "write brackets"),
+    ("DELETE FROM r WHERE 1 IN (CASE WHEN ok THEN 1 END, 2)", "list of IN"),
+    ("SELECT 1 FROM r WHERE ok IS DISTINCT FROM true AND ARRAY[host] @> ARRAY['b']", "not supported in this query"),
     ("DELETE FROM r WHERE host LIKE 'a' IS DISTINCT FROM true AND host = 'b'", "in brackets"),
     ("CREATE TABLE archive LIKE r WITH (ttl = 'forever')", "LIKE with other clauses"),
     ("CREATE TABLE fine (ts TIMESTAMP(Nanosecond) TIME INDEX)", "0, 3, 6 or 9"),
@@ -43,7 +48,7 @@ async def test_all_of_a_statement_counts(tmp_path: Path) -> None:
         assert (await w.sql(f"CREATE DATABASE lab; {MADE.format('lab')}; {MADE.format('public')}")).status_code == 200
         await w.http.post("/v1/sql", data={"sql": "TRUNCATE r"}, headers={"x-greptime-db-name": "lab"})
         assert await w.rows("SELECT count(*) FROM lab.r") == [[0]]
-        await w.sql("DELETE FROM r WHERE ok IS DISTINCT FROM true AND host = 'b'")
+        await w.sql("DELETE FROM r WHERE ok IS DISTINCT FROM true AND host ~ '^b'")
         await w.sql("DELETE FROM r WHERE host > '' -- only a\r AND host IN ('a', '\r')")
         assert await w.rows("SELECT host FROM r ORDER BY 1") == [["c"], ["d"]]
         wide = "CREATE TABLE f (ts TIMESTAMP TIME INDEX, v FLOAT(53)); INSERT INTO f VALUES (1, 1234567.891)"

@@ -37,6 +37,10 @@ async def test_a_put_that_fails_leaves_no_file(tmp_path: Path) -> None:
         with pytest.raises(StoreUnavailable):
             await stores.client().create("second", LARGE)
         await until(lambda: len(stores.running["store-1"]._bodies.files()) == 1, "only the first is there")
+        await until(lambda: not stores.running["store-1"].status().leader_id, "nobody leads")
+        with pytest.raises(StoreUnavailable) as refused:
+            await stores.client().create("third", LARGE)
+        assert "took a copy" not in str(refused.value), "it was written, although it could get no name"
 
 
 @pytest.mark.slow

@@ -1,0 +1,47 @@
+"""Conditions that the engine would answer wrongly without a word, and that are not written anew: they are refused."""
+
+import re
+
+from sqlglot import exp
+
+from metasrv_frontend.core.sql.errors import Unsupported
+from metasrv_frontend.core.sql.finer_bounds import tree_of
+
+_BIT_RANKS = {exp.BitwiseOr: 0, exp.BitwiseLeftShift: 1, exp.BitwiseRightShift: 1, exp.BitwiseAnd: 2}  # in the engine
+_MAY_BE_MISREAD = re.compile(r"<<|>>|(?<!\|)\|(?!\|)|\)\s*+is\b|\bexists\b|\bcase\b", re.IGNORECASE)
+
+
+def check_conditions(sql: str) -> None:
+    """Raises Unsupported, with what to write instead."""
+    if _MAY_BE_MISREAD.search(sql) and (tree := tree_of(sql)):
+        for check in (_check_exists, _check_bits, _check_rows, _check_lists):
+            check(tree)
+
+
+def _check_exists(tree: exp.Expr) -> None:
+    """The engine passes over the OFFSET of a subquery that it makes a join of, which takes a condition."""
+    for exists in tree.find_all(exp.Exists):
+        if exists.find(exp.Where) and any(offset.expression.name != "0" for offset in exists.find_all(exp.Offset)):
+            raise Unsupported("OFFSET within EXISTS is not supported: write (SELECT count(*) ...) > n")
+
+
+def _check_bits(tree: exp.Expr) -> None:
+    """In PostgreSQL these go from left to right. In the engine `&` comes first, then the shifts, then `|`."""
+    for one in tree.find_all(*_BIT_RANKS):
+        if _BIT_RANKS[type(one)] > _BIT_RANKS.get(type(one.this), len(_BIT_RANKS)):
+            raise Unsupported("a mix of &, |, << and >> is not supported: write brackets, as in (n >> 1) & 1")
+
+
+def _check_rows(tree: exp.Expr) -> None:
+    """To the engine a row is never null."""
+    for one in tree.find_all(exp.Is):
+        row = one.this.unnest()
+        if isinstance(row, exp.Tuple) or (isinstance(row, exp.Anonymous) and row.name.lower() == "row"):
+            raise Unsupported("IS NULL of a row is not supported: write it of each column")
+
+
+def _check_lists(tree: exp.Expr) -> None:
+    """The engine may work out a CASE in a list once, without any row, and take that for all."""
+    for one in tree.find_all(exp.In):
+        if any(case.find(exp.Column) for value in one.expressions for case in value.find_all(exp.Case)):
+            raise Unsupported("CASE with a column in the list of IN is not supported: write = and OR")

@@ -23,6 +23,15 @@ from groundwork.runtime.rpc import check_transport, is_loopback
 
 LANES_MAX = 64
 BUCKET_PUT_MS = 100  # a lane that never rests then costs a fifth of what it may, at 20 ms a put
+DAY_MS = 86_400_000
+ENGINE_RANGES = {
+    "idle_lag_max": (0, 1 << 40), "settle_ms": (0, DAY_MS), "flushes_queued_max": (1, 1_000_000),
+    "flushes_parallel_max": (1, 256), "files_max": (1, 1_000_000), "file_bytes_max": (1, 1 << 50),
+    "delete_grace_ms": (0, 30 * DAY_MS), "manifests_kept": (1, 1_000_000), "tick_ms": (1, 60_000),
+    "canary_ms": (1, 60_000), "probe_ms": (1, 60_000), "idle_ms": (1, DAY_MS), "tail_poll_ms": (1, 60_000),
+    "manifest_wait_ms": (1, 60_000), "retry_ms": (1, 60_000), "retry_ms_max": (1, 600_000),
+    "waiting_requests_max": (0, 1_000_000), "handed_wait_ms": (0, 60_000), "tell_again_ms": (1, DAY_MS),
+}  # fmt: skip
 
 
 class DatanodeConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -49,6 +58,7 @@ class DatanodeConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     # How long a lane in the object store waits from one put to the next, 0 to 10000. What comes meanwhile goes with it,
     # since each put to a bucket is paid for. A write that finds the lane at rest goes at once. Left out: 100 for a
     # bucket, and 0 for a directory and the stores of three sites.
+    # Keep it below a third of `unwell_ms` of metasrv, which else takes the waiting for a log that hangs.
     lane_put_ms: int | None = None
     # The most regions it takes. Size it so that the other sites can take all regions of a lost one.
     capacity_regions: int = 10_000
@@ -109,6 +119,8 @@ def check(config: DatanodeConfig) -> None:
     _check_range("engine.opens_parallel_max", config.engine.opens_parallel_max, 0, 8_192)
     _check_range("engine.flush_age_ms", config.engine.flush_age_ms, 10, 86_400_000)
     _check_range("engine.replay_objective_ms", config.engine.replay_objective_ms, 1, 3_600_000)
+    for name, (low, high) in ENGINE_RANGES.items():
+        _check_range(f"engine.{name}", getattr(config.engine, name), low, high)
 
 
 def _check_kafka(config: DatanodeConfig) -> None:

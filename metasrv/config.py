@@ -73,7 +73,8 @@ class MetasrvConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     # Where /health, /ready, /metrics and /v1 are, as host:port. On loopback that is plain HTTP; elsewhere it is
     # HTTPS, for those who have a certificate of the cluster.
     http_listen: Address
-    # The gRPC address of every replica by its node_id, this one too: `metasrv-1 = "s1.example.net:4001"`.
+    # The gRPC address of every replica by its node_id, this one too: `metasrv-1 = "s1.example.net:4001"`. Addresses
+    # may change. The names may not, unless the cluster begins again.
     peers: dict[NodeId, Address]
     object_store: ObjectStoreConfig
     # Where the state of the cluster is: "replicas", on the disks of all `peers`; or "store", in the object store, for a
@@ -140,9 +141,10 @@ def _check_store(store: ObjectStoreConfig) -> None:
 def _check_timing(timing: Timing) -> None:
     if not 200 <= timing.lease_ms <= 600_000:
         raise BadInput("timing.lease_ms", f"{timing.lease_ms} is not from 200 to 600000")
-    if not 10 <= timing.beat_ms <= timing.lease_ms // 3:
-        raise BadInput("timing.beat_ms", f"{timing.beat_ms} is not from 10 to a third of lease_ms ({timing.lease_ms})")
-    if not 50 <= timing.election_ms_min < timing.election_ms_max:
-        raise BadInput("timing.election_ms_min", "it must be at least 50 and below election_ms_max")
+    if not 10 <= timing.beat_ms <= min(60_000, timing.lease_ms // 3):
+        most = f"a third of lease_ms ({timing.lease_ms}), and to 60000"
+        raise BadInput("timing.beat_ms", f"{timing.beat_ms} is not from 10 to {most}")
+    if not 150 < timing.election_ms_min < timing.election_ms_max:
+        raise BadInput("timing.election_ms_min", "it must be above 150 and below election_ms_max")
     if not 5 <= timing.tick_ms <= timing.lease_ms // 4:
         raise BadInput("timing.tick_ms", f"{timing.tick_ms} is not from 5 to a quarter of lease_ms")

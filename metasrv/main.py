@@ -68,6 +68,8 @@ class Replica(Serving):
         check_not_interrupted(config)
         self._folder = DataFolder(Path(config.data_dir), config.cluster_id, config.node_id)
         self._folder.open()
+        if config.state == "replicas":
+            self._folder.keep_peers(config.generation, config.peers)
         check_free(config.listen)
         self._workers, clock = ThreadWorkers("object-store", STORE_THREADS), SystemClock()
         store = CountedStore(open_object_store(config.object_store, self._workers, config.tls))

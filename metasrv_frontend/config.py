@@ -90,6 +90,11 @@ def check_config(config: FrontendConfig) -> FrontendConfig:
     ):  # fmt: skip
         if getattr(config, name) < 1:
             raise BadInput(name, "must be at least 1")
+    if not 1 <= len(config.time_column.encode()) <= 255:
+        raise BadInput("time_column", "must be 1 to 255 bytes long")
+    for name, most in (("request_bytes_max", (2 << 30) - 1), ("query_bytes_max", 1 << 50), ("deadline_ms", 10**10)):
+        if getattr(config, name) > most:
+            raise BadInput(name, f"must be at most {most}")
     if config.query_disk_bytes_max < 0:
         raise BadInput("query_disk_bytes_max", "must be at least 0")
     return config

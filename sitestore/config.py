@@ -62,6 +62,8 @@ def load(path: Path) -> SitestoreConfig:
     check_peers(config.node_id, config.peers, config.listen, config.advertise, config.tls)
     if len(config.peers) != SITES:
         raise BadInput("peers", f"it names {len(config.peers)} sites: a store has {SITES}, so that it can lose any one")
+    if config.reserve_bytes < 0:
+        raise BadInput("reserve_bytes", "must be at least 0")
     if config.witness is not None and config.witness not in config.peers:
         raise BadInput("witness", f"{config.witness!r} is none of `peers`")
     return config

@@ -50,7 +50,7 @@ def watch(ctx: click.Context, target: str, seconds: float, connections: int, tim
               markup=False, soft_wrap=True)  # fmt: skip
     if as_json:
         click.echo(page.with_suffix(".json").read_text())
-    sys.exit(0 if found.clean else 1)
+    sys.exit(0 if found.clean and not found.refused else 1)
 
 
 @drill.command()

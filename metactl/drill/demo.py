@@ -8,7 +8,7 @@ from pathlib import Path
 
 from rich.console import Console
 
-from groundwork.core.errors import MetasrvError
+from groundwork.core.errors import BadInput, MetasrvError
 from groundwork.core.table import Table
 from groundwork.core.wire import table_from_wire
 from groundwork.protos.metasrv.v1 import admin_pb2, routes_pb2
@@ -74,6 +74,8 @@ class Drill:
         self._console = console
         self._folder = options.folder or Path(tempfile.mkdtemp(prefix="metasrv-demo-"))
         self._folder.mkdir(parents=True, exist_ok=True)
+        if any(self._folder.iterdir()):
+            raise BadInput("--dir", f"{self._folder} has files, which the drill would overwrite: name a new folder")
         self._ports = PortHolder()
         ports = self._ports.take(ports_needed(stores=options.stores))
         layout = plan_layout(
@@ -188,6 +190,8 @@ class Drill:
         return [metrics_page(member.http) for member in (*layout.of("metasrv"), *layout.of("datanode"))]
 
     def _strike(self, load: Workload, before: routes_pb2.RoutesReply) -> Fault:
+        for member in self.cluster.layout.members:
+            self.cluster.check(member.name)
         fault = strike(self.cluster, self._options.fault, before)
         load.offer(fault.regions)
         self._narrator.origin_ms = fault.began_ms

@@ -22,7 +22,7 @@ from metactl.drill.single import Single
 from metactl.drill.sql import read_back, run_sql
 from metactl.drill.timeline import Course
 from metactl.drill.verify import check
-from metactl.drill.waiting import go_on, until
+from metactl.drill.waiting import DrillFailed, go_on, until
 from metactl.drill.watch import Options, Watch
 from metactl.local.layout import StoreKind
 from metactl.render import bytes_text
@@ -121,6 +121,7 @@ def _writes(watch: Watch, running: Future[T]) -> None:
     go_on(WRITES_S, lambda: None)
     if running.done():  # it was not told to end
         running.result()
+        raise DrillFailed("the writers were refused for good")
 
 
 def on_a_disk(folder: Path) -> Fall:
@@ -183,7 +184,9 @@ def from_a_backup(folder: Path) -> Fall:
         single.command("restore", str(kept), "--yes")
         away_ms = boottime_ms() - lost_ms
         report = watch.judge(last)
-        lost = report.lost + report.wrong + _missing(single.address, loaded)
+        if missing := _missing(single.address, loaded):
+            raise DrillFailed(f"the restore lacks {missing:,} rows that were written before the first backup")
+        lost = report.lost + report.wrong
         since_s = lost / report.acked * (lost_ms - last.began_ms) / 1000
         course = Course(last.load.acks, lost_ms, requests)
         return Fall(loaded.acked_rows + report.acked, lost, away_ms, costs, course, since_s)

@@ -2,6 +2,7 @@
 
 import base64
 import http.client
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from urllib.parse import parse_qs, quote, unquote, urlencode, urlsplit
@@ -16,10 +17,14 @@ from metactl.drill.ledger import Row
 CLIENT_TIMEOUT_S = 60.0  # above the frontend's own deadline: it is the frontend that gives up, and says so
 OWN_DATABASE = "drill"
 SAID_CHARS_MAX = 500
+SLICE_NS = 10**9  # the shortest time that is read by itself
+FOR_NOW = (http.client.REQUEST_TIMEOUT, http.client.TOO_MANY_REQUESTS)
+_HOST = re.compile(r"(?:[^:]+|\[.+\])(?::\d{1,5})?")
 
 
 class _Series(msgspec.Struct):
     values: list[tuple[int, str, str | None, int, int | None]]
+    partial: bool = False  # cut off at max-row-limit of InfluxDB 1
 
 
 class _Result(msgspec.Struct):
@@ -74,7 +79,15 @@ class LineConnection:
     def read(self, began_ns: int, ended_ns: int) -> Iterator[Row]:
         columns = 'SELECT "path", "suffix", "size", "cpu_ms" FROM'
         asked = f'{columns} "{self._to.table}" WHERE time >= {began_ns} AND time < {ended_ns}'
-        for series in self.query(asked):
+        found = self.query(asked)
+        if any(series.partial for series in found):
+            if ended_ns - began_ns <= SLICE_NS:
+                raise RefusedForGood(f"{asked!r}: the answer is cut off: raise max-row-limit")
+            middle_ns = began_ns + max(1, (ended_ns - began_ns) // SLICE_NS // 2) * SLICE_NS
+            yield from self.read(began_ns, middle_ns)
+            yield from self.read(middle_ns, ended_ns)
+            return
+        for series in found:
             for time_ns, path, suffix, size, cpu_ms in series.values:
                 yield Row(path, suffix or "", time_ns, size, cpu_ms)
 
@@ -86,7 +99,7 @@ class LineConnection:
             (result,) = msgspec.json.decode(said, type=_Answer).results
         except (msgspec.DecodeError, ValueError) as error:
             raise RefusedForGood(f"{statement!r}: not an answer of InfluxQL: {_text(said)}") from error
-        if result.error:
+        if result.error and "database not found" not in result.error:  # then all rows are missing
             raise Unanswered(f"{statement!r}: {result.error}")
         return result.series
 
@@ -101,7 +114,7 @@ class LineConnection:
             self._turn += 1
             raise Unanswered(f"{connection.host}:{connection.port}: {type(error).__name__} {error}") from error
         redirect = http.client.MULTIPLE_CHOICES <= status < http.client.BAD_REQUEST
-        if redirect or status == http.client.TOO_MANY_REQUESTS or status >= http.client.INTERNAL_SERVER_ERROR:
+        if redirect or status in FOR_NOW or status >= http.client.INTERNAL_SERVER_ERROR:
             self._turn += 1
             raise Unanswered(f"{connection.host}:{connection.port}: status {status} {_text(said)}")
         if status >= http.client.BAD_REQUEST:
@@ -123,7 +136,7 @@ def at_url(url: str, table: str, timeout_s: float) -> LineProtocol:
     user, _, hosts = parts.netloc.rpartition("@")
     given = {name: values[-1] for name, values in parse_qs(parts.query).items()}
     unknown = given.keys() - {"db", "bucket", "org", "token"}
-    if not all(hosts.split(",")) or unknown or {"db", "bucket"} <= given.keys():
+    if not all(map(_HOST.fullmatch, hosts.split(","))) or unknown or {"db", "bucket"} <= given.keys():
         raise BadInput("--target", "an HTTP address is http://HOST:PORT[,HOST:PORT], with ?db=NAME for InfluxDB 1, or "
                        "?bucket=NAME&org=NAME&token=TOKEN for InfluxDB 2")  # fmt: skip
     headers = {}

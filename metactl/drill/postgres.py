@@ -20,6 +20,7 @@ EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 MICROSECOND = datetime.timedelta(microseconds=1)
 TABLE_DEADLINE_S = 60.0  # a cluster may have much to do for a new table
 REPLACE = " ON CONFLICT (path, suffix, at) DO UPDATE SET size = excluded.size, cpu_ms = excluded.cpu_ms"
+NO_URL = "not a connection string of PostgreSQL; in a password write %25 for %, %40 for @, %2F for /"
 FOR_GOOD = (psycopg.ProgrammingError, psycopg.DataError, psycopg.IntegrityError, psycopg.NotSupportedError)
 
 
@@ -35,8 +36,11 @@ class Postgres:
     def said(self) -> str:
         try:
             parts = conninfo_to_dict(self.url)
-        except psycopg.ProgrammingError as error:
-            raise BadInput("--target", f"not a connection string of PostgreSQL: {error}") from error
+        except psycopg.ProgrammingError:  # which quotes it, with its password
+            raise BadInput("--target", NO_URL) from None
+        ports = str(parts.get("port", "")).replace(",", "")
+        if "@" in f"{parts.get('host')}{parts.get('dbname')}" or (ports and not ports.isdigit()):
+            raise BadInput("--target", NO_URL)
         return f"{parts.get('host', 'this machine')}:{parts.get('port', 5432)}, database {parts.get('dbname', '')}"
 
     def prepare(self) -> None:
@@ -70,8 +74,13 @@ class PostgresConnection:
             self.run(into, values)
 
     def read(self, began_ns: int, ended_ns: int) -> Iterator[Row]:
-        found = self.run(f"SELECT path, suffix, at, size, cpu_ms FROM {self._to.table} "  # noqa: S608 - our own name
-                         "WHERE at >= %s AND at < %s", [_at(began_ns), _at(ended_ns)])  # fmt: skip
+        asked = f"SELECT path, suffix, at, size, cpu_ms FROM {self._to.table} WHERE at >= %s AND at < %s"  # noqa: S608 - our own name
+        try:
+            found = self.run(asked, [_at(began_ns), _at(ended_ns)])
+        except RefusedForGood as refused:
+            if not isinstance(refused.__cause__, psycopg.errors.UndefinedTable):
+                raise
+            found = []  # all rows are missing
         for path, suffix, at, size, cpu_ms in found:
             at = at if at.tzinfo else at.replace(tzinfo=datetime.UTC)
             yield Row(path, suffix, (at - EPOCH) // MICROSECOND * 1_000, size, cpu_ms)
@@ -80,7 +89,10 @@ class PostgresConnection:
         """The rows of a statement, none where it has none."""
         try:
             if self._connection is None:
-                self._connection = psycopg.connect(self._to.url, autocommit=True, cursor_factory=psycopg.ClientCursor,
+                given: dict[str, Any] = conninfo_to_dict(self._to.url)
+                if "," in given.get("host", ""):  # else libpq takes the first that answers, also a standby
+                    given.setdefault("target_session_attrs", "read-write")
+                self._connection = psycopg.connect(**given, autocommit=True, cursor_factory=psycopg.ClientCursor,
                                                    connect_timeout=max(2, round(self._to.timeout_s)))  # fmt: skip
             with _hung_up(self._connection, self._to.timeout_s):
                 cursor = self._connection.execute(statement, values or None)

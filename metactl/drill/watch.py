@@ -5,6 +5,7 @@ against the ledger, as in the demo.
 """
 
 import datetime
+import secrets
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -61,13 +62,15 @@ class Written(NamedTuple):
     began: datetime.datetime
     began_ms: float
     ended_ms: float
+    silent: int  # connections that were not answered again
 
 
 class Watch:
     """One run against one database."""
 
     def __init__(self, options: Options, console: Console) -> None:
-        self._table = Table(1, f"drill_{_now():%Y%m%d_%H%M%S}", SCHEMA, ("path",), options.connections)
+        name = f"drill_{_now():%Y%m%d_%H%M%S}_{secrets.token_hex(3)}"  # two may begin in one second
+        self._table = Table(1, name, SCHEMA, ("path",), options.connections)
         self._options = options
         self._database = database_at(options.target, self._table.name, options.timeout_s)
         self._said = self._database.said
@@ -102,11 +105,13 @@ class Watch:
                                 f"{self._table.name} of {self._said}: pull the plug; Ctrl-C reads back")  # fmt: skip
             until("it is over", lambda: self._over(load, began_ms), lambda: self._tell(load), float("inf"))
         finally:
-            ended_ms = boottime_ms()
+            ended_ms, self.ended = boottime_ms(), True  # the next Ctrl-C gives up
             load.stop()
         if load.failure is not None:
             self._narrator.line("refused", load.failure)
-        return Written(load, began, began_ms, max(ended_ms, load.acks[-1].at_ms))
+        answered = {ack.region_id for ack in load.acks if ack.at_ms > ended_ms - SHORT_MS}
+        silent = self._options.connections - len(answered)
+        return Written(load, began, began_ms, max(ended_ms, load.acks[-1].at_ms), silent)
 
     def _wait_for_all(self, load: Workload) -> None:
         """The first write may have to make the table: what that takes is no silence."""
@@ -123,7 +128,7 @@ class Watch:
 
     def judge(self, written: Written) -> Report:
         """Read everything back, and hold it against the ledger. Raises DrillFailed where it cannot be read."""
-        load, began, began_ms, ended_ms = written
+        load, began, began_ms, ended_ms, silent = written
         verdict = check(load.ledger, self._read_back(load.ledger), EXAMPLES_MAX)
         acks = [ack for ack in load.acks if ack.at_ms >= began_ms]
         waits = gaps(acks, self._table.region_ids, began_ms, ended_ms)
@@ -143,6 +148,7 @@ class Watch:
             rows_a_second=rows_a_second(acks, began_ms, ended_ms),
             findings=verdict.examples,
             refused=load.failure or "",
+            silent_at_end=silent,
         )
 
     def _over(self, load: Workload, began_ms: float) -> bool:

@@ -38,19 +38,26 @@ class Report(msgspec.Struct, frozen=True):
     rows_a_second: Sequence[float]
     findings: Sequence[str]
     refused: str = ""
+    silent_at_end: int = 0  # connections: their outage was not over, and is longer than the gap says
 
     @property
     def clean(self) -> bool:
         """Whether everything acknowledged is there, as it was last written."""
         return self.lost == 0 and self.wrong == 0
 
+    @property
+    def is_open(self) -> bool:
+        """Whether writes had not come back when it ended."""
+        return bool(self.refused or self.silent_at_end)
+
     def figures(self) -> list[tuple[str, str]]:
         """What people want to know first."""
+        gap = f"{self.longest_gap_ms / 1000:,.1f} s"
         return [
             ("rows acknowledged", f"{self.acked:,}"),
             ("rows missing", f"{self.lost:,}"),
             ("rows that went back, or were never written", f"{self.wrong:,}"),
-            ("longest gap between acknowledgements", f"{self.longest_gap_ms / 1000:,.1f} s"),
+            ("longest gap between acknowledgements", f"at least {gap}: not over" if self.is_open else gap),
             ("batches sent again", f"{self.repeated:,}"),
         ]
 

@@ -1,10 +1,21 @@
 """The data folder of a replica."""
 
+from collections.abc import Iterable
 from pathlib import Path
 
+import msgspec
+
+from groundwork.core.errors import BadInput
 from groundwork.runtime.folder import VERSION, FolderOwner, LockedFolder
 
 FORMAT = "metasrv-folder"
+
+
+class Peers(msgspec.Struct, frozen=True):
+    """The replicas among which the log of a generation was kept."""
+
+    generation: int
+    names: tuple[str, ...]
 
 
 class DataFolder(LockedFolder):
@@ -13,6 +24,20 @@ class DataFolder(LockedFolder):
     def __init__(self, path: Path, cluster_id: str, node_id: str) -> None:
         mine = FolderOwner(FORMAT, VERSION, cluster_id, node_id)
         super().__init__(path, "identity.json", mine, "restore it, or start with --rejoin")
+
+    def keep_peers(self, generation: int, names: Iterable[str]) -> None:
+        """Raises BadInput where they are others than before: there could be two majorities."""
+        path, now = self.path / "peers.json", Peers(generation, tuple(sorted(names)))
+        held = self.read(path, Peers) if (self.path / "raft" / "journal").exists() else None
+        if held is not None and held.generation == generation and held != now:
+            raise BadInput(
+                "peers",
+                f"this replica has kept its log among {', '.join(held.names)}, and with others there could be two"
+                " leaders: name those again. If two of three are lost for good, see `metactl begin-again --help`. If"
+                " the names were a mistake at its first start, empty the folder",
+            )
+        if held != now and (held is None or held.generation <= generation):
+            self.write(path, now)
 
     def forget(self) -> None:
         """As in general, unless there is a journal in it."""

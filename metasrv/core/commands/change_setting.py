@@ -22,6 +22,7 @@ SETTINGS = {
     "unwell_ms": "ms may the log or the object store of a datanode hang before it loses its regions",
     "breaker_fraction": "of all datanodes, where more are silent at once, make the leader doubt itself first",
 }
+UNWELL_MS_LOW = 2_000  # twice the usual time between two probes of the object store
 OF_FILE = "default"
 NUMBER_MAX = 2**53  # above it not every number is kept as it was given
 _TYPES = get_type_hints(Config, include_extras=True)
@@ -75,6 +76,8 @@ def plan_setting(state: ClusterState, setting: str, value: float | None) -> Plan
     if by_hand and value == before:
         return Plan(f"{setting} is {before:.10g} already: there is nothing to do")
     said = f"{setting} from {before:.10g} to {value:.10g}: {value:.10g} {SETTINGS[setting]}"
+    if setting == "unwell_ms" and value < UNWELL_MS_LOW:
+        said += ". That is so short that a healthy datanode may lose them, unless its engine.probe_ms is lowered, too"
     return Plan(said, ChangeSetting(setting=setting, value=value))
 
 

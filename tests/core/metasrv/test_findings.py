@@ -66,6 +66,7 @@ def test_a_cluster_in_which_all_is_well() -> None:
             {"replicas": [Replica(node_id=f"m-{n}", locality="site-1/a", reachable=n < 3) for n in (1, 2, 3)]},
             ["m-3 of 3 replicas of metasrv does not answer", "3 of 3 replicas of metasrv are in site-1"],
         ),
+        ({"replicas": [_replica(site) for site in (1, 1, 2, 3)]}, ["2 of 4 replicas of metasrv are in site-1"]),
         ({"nodes": [_node(1), _node(2), _node(3, "lost", 0)]}, ["dn-3 is gone"]),
         ({"nodes": [_node(1), _node(2, "unwell"), _node(3)]}, ["dn-2 is unwell"]),
         (

@@ -28,6 +28,7 @@ def _refused(done: Done, *words: str) -> None:
     [
         ({"nonsense": 1}, ["unknown field `nonsense`", "cluster_id", "lanes"]),
         ({"laness": 1}, ["unknown field `laness`", "did you mean lanes?"]),
+        ({"engine": {"flushes_queued_max": 0}}, ["engine.flushes_queued_max"]),
         ({"lanes": "two"}, ["lanes: expected `int`, got `str`"]),
         ({"log_level": "loud"}, ["log_level", "debug, info, warning, error"]),
         ({"cluster_id": "abc"}, ["cluster_id", "32 hex digits"]),

@@ -151,9 +151,32 @@ def test_every_loss_is_noticed(tmp_path: Path, store: Store) -> None:
         ("db.example:5432", "give http://HOST:PORT for line protocol, or postgresql://"),
         ("http://127.0.0.1:1/?buckets=b", "?db=NAME for InfluxDB 1"),
         ("postgresql://127.0.0.1:x y/", "not a connection string of PostgreSQL"),
+        ("postgresql://ann:s3cr%et@127.0.0.1/", "write %25 for %"),
+        ("http://ann:s3cret/x@127.0.0.1:1", "an HTTP address is"),
     ],
 )
 def test_bad_targets(tmp_path: Path, target: str, said: str) -> None:
     """One line says what is wrong before anything is written."""
     done = in_process(tmp_path, "drill", "watch", "--target", target)
-    assert (done.returncode, said in done.stderr) == (2, True), done.stderr
+    assert (done.returncode, said in done.stderr, "s3cr" in done.stderr) == (2, True, False), done.stderr
+
+
+@pytest.mark.slow
+def test_a_database_that_is_gone_has_lost_everything(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """That was waited out for ten minutes, and gave no report."""
+    with Store(honest=True) as gone:
+        monkeypatch.setattr(gone, "read", lambda _: b'{"results": [{"error": "database not found: x"}]}')
+        threading.Thread(target=gone.serve_forever, daemon=True).start()
+        target = f"http://127.0.0.1:{gone.server_port}/?db=x"
+        done = in_process(tmp_path, "-o", "json", "drill", "watch", "--target", target, "--seconds=1", "--report=r")
+        gone.shutdown()
+    found = json.loads(done.stdout)
+    assert (done.returncode, found["lost"]) == (1, found["acked"])
+
+
+def test_the_demo_leaves_a_folder_with_files_alone(tmp_path: Path) -> None:
+    """It wrote over the configuration of a cluster that ran there."""
+    (tmp_path / "here").mkdir()
+    (tmp_path / "here" / "dn-1.toml").write_text("mine")
+    assert in_process(tmp_path, "demo", "--dir=here").returncode == 2
+    assert (tmp_path / "here" / "dn-1.toml").read_text() == "mine"

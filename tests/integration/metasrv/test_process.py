@@ -143,3 +143,17 @@ def test_a_damaged_journal_says_what_to_do(tmp_path: Path) -> None:
     journal.write_bytes(raw)
     assert "error: Damaged: " in (line := _one_line(path)), line
     assert "restore" in line or "--rejoin" in line, line
+
+
+def test_p2_a_replica_does_not_start_among_other_peers(tmp_path: Path) -> None:
+    """P2: with only itself in `peers` it was a second leader, and two tables got the same regions."""
+    folder = DataFolder(tmp_path, CLUSTER, "a")
+    folder.keep_peers(1, ["a"])  # a mistake, before there is a log
+    folder.keep_peers(1, ["a", "b", "c"])
+    (tmp_path / "raft").mkdir()
+    (tmp_path / "raft" / "journal").touch()
+    for others in (["a"], ["a", "b", "d"], ["a", "b", "c", "d", "e"]):
+        with pytest.raises(BadInput, match="kept its log among a, b, c"):
+            folder.keep_peers(1, others)
+    folder.keep_peers(1, ["c", "b", "a"])
+    folder.keep_peers(2, ["a", "d", "e"])

@@ -6,6 +6,7 @@ replica that has lost its disk later finds its name, begins empty, and copies fr
 """
 
 import secrets
+from collections.abc import Callable
 
 import structlog
 from prometheus_client import CollectorRegistry
@@ -30,10 +31,12 @@ class GrownRaft(EmbeddedRaft):
 
     def __init__(
         self, config: RaftConfig, machine: StateMachine, store: ObjectStore, clock: Clock, registry: CollectorRegistry,
-        cluster_id: str, generation: int,
+        cluster_id: str, generation: int, recovered: Callable[[], None] = lambda: None,
     ) -> None:  # fmt: skip
+        """`recovered` is called once its journal is open."""
         super().__init__(config, machine, registry=registry)
         self._store, self._clock, self._cluster_id, self._generation = store, clock, cluster_id, generation
+        self._recovered = recovered
 
     async def start(self) -> None:
         """Recover from disk, or begin with that state, and join. Raises Damaged, ForeignCluster, BadInput."""
@@ -43,6 +46,7 @@ class GrownRaft(EmbeddedRaft):
         if new and await has_log(self._store, self._clock):
             await self._grow()
         await super().start()
+        self._recovered()
 
     async def _grow(self) -> None:
         config, machine, found = self.config, Machine(), Machine()

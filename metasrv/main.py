@@ -7,6 +7,7 @@ import gc
 import os
 import platform
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 import click
@@ -69,14 +70,15 @@ class Replica(Serving):
         self._folder = DataFolder(Path(config.data_dir), config.cluster_id, config.node_id)
         self._folder.open()
         if config.state == "replicas":
-            self._folder.keep_peers(config.generation, config.peers)
+            self._folder.check_peers(config.generation, config.peers)
         check_free(config.listen)
         self._workers, clock = ThreadWorkers("object-store", STORE_THREADS), SystemClock()
         store = CountedStore(open_object_store(config.object_store, self._workers, config.tls))
 
         def embedded(machine: StateMachine, server: SharedServer, registry: CollectorRegistry) -> Consensus:
             told = raft_config(config, rejoin)
-            raft = GrownRaft(told, machine, store, clock, registry, config.cluster_id, config.generation)
+            keep = partial(self._folder.keep_peers, config.generation, config.peers)
+            raft = GrownRaft(told, machine, store, clock, registry, config.cluster_id, config.generation, keep)
             raft.register(server)
             return raft
 

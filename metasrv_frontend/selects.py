@@ -339,9 +339,10 @@ class Selects:
         """The query with what it names and the engine did not know. Raises NoSuchTable."""
         view = self._catalog.view(name, asker.session)
         if view is not None:
-            text = ViewText(name.database or asker.session.database, view.name, view.query)
+            (read,) = await self.read(view.query)  # one of an older release is not plain yet
+            text = ViewText(name.database or asker.session.database, view.name, read.text)
             first = [text, *(other for other in query.views if other != text)]
-            return await self._with_named(replace(query, views=tuple(first)), (await self.read(view.query))[0])
+            return await self._with_named(replace(query, views=tuple(first)), read)
         table = await self._catalog.table(name, asker.session, asker.until_ms)
         if any(table.table_id == known.table_id for known in query.tables):
             raise NoSuchTable(name)

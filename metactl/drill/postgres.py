@@ -92,8 +92,8 @@ class PostgresConnection:
                 given: dict[str, Any] = conninfo_to_dict(self._to.url)
                 if "," in given.get("host", ""):  # else libpq takes the first that answers, also a standby
                     given.setdefault("target_session_attrs", "read-write")
-                self._connection = psycopg.connect(**given, autocommit=True, cursor_factory=psycopg.ClientCursor,
-                                                   connect_timeout=max(2, round(self._to.timeout_s)))  # fmt: skip
+                given["connect_timeout"] = max(2, round(self._to.timeout_s))
+                self._connection = psycopg.connect(**given, autocommit=True, cursor_factory=psycopg.ClientCursor)
             with _hung_up(self._connection, self._to.timeout_s):
                 cursor = self._connection.execute(statement, values or None)
                 return cursor.fetchall() if cursor.description else []

@@ -9,6 +9,7 @@ from groundwork.core.errors import BadInput
 from groundwork.runtime.folder import VERSION, FolderOwner, LockedFolder
 
 FORMAT = "metasrv-folder"
+PEERS = "peers.json"
 
 
 class Peers(msgspec.Struct, frozen=True):
@@ -25,9 +26,9 @@ class DataFolder(LockedFolder):
         mine = FolderOwner(FORMAT, VERSION, cluster_id, node_id)
         super().__init__(path, "identity.json", mine, "restore it, or start with --rejoin")
 
-    def keep_peers(self, generation: int, names: Iterable[str]) -> None:
+    def check_peers(self, generation: int, names: Iterable[str]) -> None:
         """Raises BadInput where they are others than before: there could be two majorities."""
-        path, now = self.path / "peers.json", Peers(generation, tuple(sorted(names)))
+        path, now = self.path / PEERS, Peers(generation, tuple(sorted(names)))
         held = self.read(path, Peers) if (self.path / "raft" / "journal").exists() else None
         if held is not None and held.generation == generation and held != now:
             raise BadInput(
@@ -36,7 +37,11 @@ class DataFolder(LockedFolder):
                 " leaders: name those again. If two of three are lost for good, see `metactl begin-again --help`. If"
                 " the names were a mistake at its first start, empty the folder",
             )
-        if held != now and (held is None or held.generation <= generation):
+
+    def keep_peers(self, generation: int, names: Iterable[str]) -> None:
+        """Only once the journal has proven to be of that generation: a wrong one would take the right one's place."""
+        path, now = self.path / PEERS, Peers(generation, tuple(sorted(names)))
+        if self.read(path, Peers) != now:
             self.write(path, now)
 
     def forget(self) -> None:

@@ -98,7 +98,8 @@ def _plain_spans(words: Sequence[Token]) -> Iterator[Change]:
     """To the engine a bare number that is cast is months, and a minus before INTERVAL counts for one part only."""
     for first, before, word, behind in zip(words, words[1:], words[2:], words[3:], strict=False):
         kinds = before.token_type, word.token_type, behind.token_type
-        is_cast = kinds[0] is TokenType.STRING and kinds[1] in (TokenType.DCOLON, TokenType.ALIAS)
+        in_cast = (first.token_type, kinds[1]) == (TokenType.L_PAREN, TokenType.ALIAS)
+        is_cast = kinds[0] is TokenType.STRING and (kinds[1] is TokenType.DCOLON or in_cast)
         if is_cast and kinds[2] is TokenType.INTERVAL and _BARE_NUMBER.fullmatch(before.text):
             yield before.end, before.end, " seconds"
         is_sign = kinds[0] is TokenType.DASH and first.text.lower() in _BEFORE_SIGN
@@ -119,7 +120,7 @@ def _apart(compared: exp.Expr) -> Iterator[Change]:
     left, right = compared.this.meta.get("place"), compared.expression.meta.get("place")
     if left and right:
         yield from ((left[0], left[0], " ("), (right[1], right[1], ") "))
-    elif isinstance(compared.find_ancestor(exp.Connector, exp.Paren, exp.Select), exp.Connector):
+    elif isinstance(compared.find_ancestor(exp.Func, exp.Connector, exp.Paren, exp.Select), exp.Connector):
         raise Unsupported("IS DISTINCT FROM beside another comparison is not supported: write that in brackets")
 
 

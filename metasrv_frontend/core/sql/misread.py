@@ -8,14 +8,27 @@ from metasrv_frontend.core.sql.errors import Unsupported
 from metasrv_frontend.core.sql.finer_bounds import tree_of
 
 _BIT_RANKS = {exp.BitwiseOr: 0, exp.BitwiseLeftShift: 1, exp.BitwiseRightShift: 1, exp.BitwiseAnd: 2}  # in the engine
-_MAY_BE_MISREAD = re.compile(r"<<|>>|(?<!\|)\|(?!\|)|\)\s*+is\b|\bexists\b|\bcase\b", re.IGNORECASE)
+_TEXTS = re.compile(r"'[^']*+'|\"[^\"]*+\"|`[^`]*+`|--[^\n]*+|/\*(?>.*?(?:\*/|\Z))", re.DOTALL)
+_SIGNS = re.compile(r"<<|>>|&|\|\|?|\)\s*+is\b|\b(?:exists|offset|limit|case|in)\b")
 
 
 def check_conditions(sql: str) -> None:
     """Raises Unsupported, with what to write instead."""
-    if _MAY_BE_MISREAD.search(sql) and (tree := tree_of(sql)):
+    if _may_be_misread(sql) and (tree := tree_of(sql)):
         for check in (_check_exists, _check_bits, _check_rows, _check_lists):
             check(tree)
+
+
+def _may_be_misread(sql: str) -> bool:
+    """To parse a long query takes seconds."""
+    signs = _SIGNS.findall(_TEXTS.sub(" ", sql).lower())
+    there = set(signs)
+    return (
+        len(there & {"<<", ">>", "&", "|"}) > 1
+        or any(sign.startswith(")") for sign in there)
+        or ("exists" in there and not there.isdisjoint(("offset", "limit")))
+        or ("in" in there and "case" in signs[signs.index("in") :])
+    )
 
 
 def _check_exists(tree: exp.Expr) -> None:
@@ -43,5 +56,6 @@ def _check_rows(tree: exp.Expr) -> None:
 def _check_lists(tree: exp.Expr) -> None:
     """The engine may work out a CASE in a list once, without any row, and take that for all."""
     for one in tree.find_all(exp.In):
-        if any(case.find(exp.Column) for value in one.expressions for case in value.find_all(exp.Case)):
+        cases = (case for value in one.expressions for case in value.find_all(exp.Case))
+        if any(case.find(exp.Column) and case.parent_select is one.parent_select for case in cases):
             raise Unsupported("CASE with a column in the list of IN is not supported: write = and OR")

@@ -34,6 +34,8 @@ def first_row(sql: str) -> list[Any]:
         (f"SELECT gap > INTERVAL '1 day', '3 days'::interval <= gap FROM {GAP}", [True, False]),
         (f"SELECT gap NOT BETWEEN INTERVAL '1' DAY AND INTERVAL '1 month' FROM {GAP}", [False]),
         ("SELECT INTERVAL '1 day' = INTERVAL '24 hours'", [True]),
+        ("SELECT '60' AS interval, extract(epoch FROM CAST('60' AS interval)) AS b", ["60", 60]),
+        ("SELECT true AND CASE WHEN 1 IS NULL IS DISTINCT FROM true THEN true END", [True]),
         ("SELECT true IS DISTINCT FROM true AND 'b' ~ 'a', NULL = true IS NOT DISTINCT FROM NULL", [False, True]),
         ("SELECT 2 > 1 IS DISTINCT FROM true, 1 = 2 /*! OR true */ AND true AS b", [False, False]),
         (f"SELECT gap > INTERVAL '1 day' IS NOT TRUE FROM {GAP}", [False]),

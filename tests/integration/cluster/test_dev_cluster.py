@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import re
 import signal
 import socket
 import struct
@@ -27,6 +28,7 @@ from metactl.local.dev import read_state
 from metasrv.core.sites import GONE
 from tests.collector import collector
 from tests.integration.cluster.metactl_runner import in_process, metactl
+from tests.integration.metasrv.test_process import _one_line
 
 Run = Callable[..., Any]
 
@@ -336,6 +338,9 @@ def test_a_site_is_lost_and_comes_back(cluster: tuple[Path, SavedContext]) -> No
     folder, _ = cluster
     ended = in_process(folder, "dev", "stop", "site-3", "--kill", "--dir", "here")
     assert (ended.returncode, ended.stdout) == (0, "metasrv-3 has ended\n"), ended.stderr
+    alone = re.sub(r'(?m)^"?metasrv-[12]"? = .*\n', "", (folder / "here" / "metasrv-3.toml").read_text())
+    (folder / "here" / "alone.toml").write_text(alone)
+    assert "kept its log among" in _one_line(folder / "here" / "alone.toml")
     cure = "`metactl dev start metasrv-3`"
     until("doctor names the cure", lambda: cure in in_process(folder, "doctor").stdout, deadline_s=60)
     started = in_process(folder, "dev", "start", "site-3", "--dir", "here")

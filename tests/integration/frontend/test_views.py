@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+from groundwork.core.database import View
 from tests.integration.frontend.harness import cluster
 from tests.integration.postgres.harness import connected, rows
 
@@ -93,3 +94,14 @@ async def test_names_in_a_view_keep_their_meaning(tmp_path: Path) -> None:
             assert "name each one" in (await w.sql(f"CREATE VIEW {shifts}")).text
         fixed = "CREATE VIEW w (a) AS SELECT * FROM (SELECT max(v) FROM t) AS u; SELECT a FROM w"
         assert await w.rows(fixed) == [[2]]
+
+
+async def test_a_view_as_an_older_release_kept_it(tmp_path: Path) -> None:
+    """With its comments and E'...', which are written anew before its bounds are."""
+    async with cluster(tmp_path) as c:
+        w = c.world
+        made = "CREATE TABLE t (ts TIMESTAMP TIME INDEX, s STRING); INSERT INTO t VALUES (1000, 'a'), (2000, 'b')"
+        assert (await w.sql(made)).status_code == 200
+        query = "SELECT s FROM public.t WHERE s <> E'c' /* a remark */ AND ts >= '1970-01-01 00:00:01.0005'"
+        await w.frontend.routes.create_view(View("old", query, ()))
+        assert await w.rows("SELECT * FROM old") == [["b"]]

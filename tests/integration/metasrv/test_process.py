@@ -148,12 +148,12 @@ def test_a_damaged_journal_says_what_to_do(tmp_path: Path) -> None:
 def test_p2_a_replica_does_not_start_among_other_peers(tmp_path: Path) -> None:
     """P2: with only itself in `peers` it was a second leader, and two tables got the same regions."""
     folder = DataFolder(tmp_path, CLUSTER, "a")
-    folder.keep_peers(1, ["a"])  # a mistake, before there is a log
     folder.keep_peers(1, ["a", "b", "c"])
+    folder.check_peers(1, ["a"])  # it has no log
     (tmp_path / "raft").mkdir()
     (tmp_path / "raft" / "journal").touch()
+    folder.check_peers(1, ["c", "b", "a"])
+    folder.check_peers(2, ["a", "d", "e"])
     for others in (["a"], ["a", "b", "d"], ["a", "b", "c", "d", "e"]):
         with pytest.raises(BadInput, match="kept its log among a, b, c"):
-            folder.keep_peers(1, others)
-    folder.keep_peers(1, ["c", "b", "a"])
-    folder.keep_peers(2, ["a", "d", "e"])
+            folder.check_peers(1, others)

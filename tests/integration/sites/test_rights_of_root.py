@@ -19,6 +19,7 @@ from metactl.local.moving import name_store
 from sitestore.core.body import LOGGED_BYTES
 from sitestore.linking import Linking
 from tests.integration.cluster.standalones import prepared
+from tests.integration.raft.cluster import until
 from tests.stores import Stores
 
 SERVICE, STORE = 61_001, 61_002
@@ -101,6 +102,8 @@ async def test_root_links_only_the_files_of_the_service_and_only_into_the_store(
                 await linking.create(file.name, file)
                 assert await stores.client().get(file.name) == file.read_bytes()
             assert (own.stat().st_nlink, program.stat().st_nlink, program.stat().st_mode & 0o777) == (2, 1, 0o755)
+            sites = stores.running.values()  # else the store itself, which is root here, would mend its folder
+            await until(lambda: all((s.status().objects, s.status().lacking) == (2, 0) for s in sites), "copies")
             large.rename(large.with_name("aside"))
             large.symlink_to(host / "etc")
             with pytest.raises(BadInput, match="may not be linked"):

@@ -25,6 +25,8 @@ LANES_MAX = 64
 BUCKET_PUT_MS = 100  # a lane that never rests then costs a fifth of what it may, at 20 ms a put
 DAY_MS = 86_400_000
 ENGINE_RANGES = {
+    "memory_budget_bytes": (1 << 20, 1 << 50), "scan_budget_bytes": (64 << 20, 1 << 50),
+    "opens_parallel_max": (0, 8_192), "flush_age_ms": (10, DAY_MS), "replay_objective_ms": (1, 3_600_000),
     "idle_lag_max": (0, 1 << 40), "settle_ms": (0, DAY_MS), "flushes_queued_max": (1, 1_000_000),
     "flushes_parallel_max": (1, 256), "files_max": (1, 1_000_000), "file_bytes_max": (1, 1 << 50),
     "delete_grace_ms": (0, 30 * DAY_MS), "manifests_kept": (1, 1_000_000), "tick_ms": (1, 60_000),
@@ -58,7 +60,7 @@ class DatanodeConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     # How long a lane in the object store waits from one put to the next, 0 to 10000. What comes meanwhile goes with it,
     # since each put to a bucket is paid for. A write that finds the lane at rest goes at once. Left out: 100 for a
     # bucket, and 0 for a directory and the stores of three sites.
-    # Keep it below a third of `unwell_ms` of metasrv, which else takes the waiting for a log that hangs.
+    # Keep it below a third of `unwell_ms` of metasrv. Otherwise metasrv may believe that the log hangs.
     lane_put_ms: int | None = None
     # The most regions it takes. Size it so that the other sites can take all regions of a lost one.
     capacity_regions: int = 10_000
@@ -113,14 +115,9 @@ def check(config: DatanodeConfig) -> None:
     _check_range("writes_in_flight_max", config.writes_in_flight_max, 1, 1_000_000)
     _check_range("scans_in_flight_max", config.scans_in_flight_max, 1, 10_000)
     _check_range("worker_threads", config.worker_threads, 1, 256)
-    _check_range("engine.memory_budget_bytes", config.engine.memory_budget_bytes, 1 << 20, 1 << 50)
-    _check_range("engine.scan_budget_bytes", config.engine.scan_budget_bytes, 64 << 20, 1 << 50)
-    _check_range("engine.flush_bytes", config.engine.flush_bytes, 1 << 10, config.engine.memory_budget_bytes)
-    _check_range("engine.opens_parallel_max", config.engine.opens_parallel_max, 0, 8_192)
-    _check_range("engine.flush_age_ms", config.engine.flush_age_ms, 10, 86_400_000)
-    _check_range("engine.replay_objective_ms", config.engine.replay_objective_ms, 1, 3_600_000)
     for name, (low, high) in ENGINE_RANGES.items():
         _check_range(f"engine.{name}", getattr(config.engine, name), low, high)
+    _check_range("engine.flush_bytes", config.engine.flush_bytes, 1 << 10, config.engine.memory_budget_bytes)
 
 
 def _check_kafka(config: DatanodeConfig) -> None:

@@ -3,7 +3,7 @@
 import msgspec
 
 from groundwork.core.errors import BadInput
-from groundwork.core.table import PARTITIONS_MAX
+from groundwork.core.table import NAME_BYTES_MAX, PARTITIONS_MAX
 from groundwork.runtime.config import Address, ClusterId, LogLevel, NodeId, ObjectStoreConfig, SiteAndZone, TlsConfig
 from groundwork.runtime.rpc import is_loopback
 
@@ -90,8 +90,8 @@ def check_config(config: FrontendConfig) -> FrontendConfig:
     ):  # fmt: skip
         if getattr(config, name) < 1:
             raise BadInput(name, "must be at least 1")
-    if not 1 <= len(config.time_column.encode()) <= 255:
-        raise BadInput("time_column", "must be 1 to 255 bytes long")
+    if not 1 <= len(config.time_column.encode()) <= NAME_BYTES_MAX:
+        raise BadInput("time_column", f"must be 1 to {NAME_BYTES_MAX} bytes long")
     for name, most in (("request_bytes_max", (2 << 30) - 1), ("query_bytes_max", 1 << 50), ("deadline_ms", 10**10)):
         if getattr(config, name) > most:
             raise BadInput(name, f"must be at most {most}")

@@ -27,7 +27,7 @@ class DataFolder(LockedFolder):
         super().__init__(path, "identity.json", mine, "restore it, or start with --rejoin")
 
     def check_peers(self, generation: int, names: Iterable[str]) -> None:
-        """Raises BadInput where they are others than before: there could be two majorities."""
+        """Raises BadInput where the names differ from those written down: there could be two majorities."""
         path, now = self.path / PEERS, Peers(generation, tuple(sorted(names)))
         held = self.read(path, Peers) if (self.path / "raft" / "journal").exists() else None
         if held is not None and held.generation == generation and held != now:
@@ -39,7 +39,7 @@ class DataFolder(LockedFolder):
             )
 
     def keep_peers(self, generation: int, names: Iterable[str]) -> None:
-        """Only once the journal has proven to be of that generation: a wrong one would take the right one's place."""
+        """Write them down. Call it once the journal is open, which shows that the generation is the right one."""
         path, now = self.path / PEERS, Peers(generation, tuple(sorted(names)))
         if self.read(path, Peers) != now:
             self.write(path, now)

@@ -172,7 +172,7 @@ def _replicas(status: admin_pb2.StatusReply) -> Iterator[Finding]:
         cure = "wait while it copies; where that does not end, `journalctl -u metasrv` on that host"
         yield Finding(f"{replica.node_id} is not ready, so no other one may be lost: {replica.waits_for}", cure)
     sites = Counter(site_of(r.locality) for r in status.replicas if r.locality)
-    # Half of them are no majority. Two may be all that etcd is used by, which needs none of them.
+    # The other half is no majority. Two replicas in two sites are not reported: with etcd, one of them is enough.
     if len(status.replicas) > 1 and sites and 2 * sites.most_common(1)[0][1] >= max(3, len(status.replicas)):
         site, count = sites.most_common(1)[0]
         yield Finding(

@@ -123,7 +123,7 @@ def sent_schema(schema: pa.Schema) -> pa.Schema:
 
 
 def _plain_type(kind: pa.DataType) -> pa.DataType:
-    """A piece of views would take along the text of all of them."""
+    """Without dictionaries and views: each slice of these would be sent with the texts of all rows."""
     return _plain_type(kind.value_type) if isinstance(kind, pa.DictionaryType) else VIEWS.get(kind, kind)
 
 

@@ -10,9 +10,9 @@ from collections.abc import Mapping
 from sqlglot import exp, parse_one
 from sqlglot.errors import SqlglotError
 
-from metasrv_frontend.core.postgres.parameters import HIDDEN
 from metasrv_frontend.core.postgres.system_tables import LAYOUT
 from metasrv_frontend.core.results import Code, QueryFailed
+from metasrv_frontend.core.sql.quoting import HIDDEN
 
 INFORMATION = "information_schema"
 _PREFIX = re.compile(

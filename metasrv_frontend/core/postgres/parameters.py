@@ -11,17 +11,13 @@ from groundwork.core.errors import BadInput
 from metasrv_frontend.core.postgres.messages import BadMessage, Bind, Parse
 from metasrv_frontend.core.postgres.rows import INT8, INTERVAL, NUMERIC, TEXT, TIMESTAMP, TIMESTAMPTZ
 from metasrv_frontend.core.sql.errors import SqlSyntax
+from metasrv_frontend.core.sql.quoting import HIDDEN
 from metasrv_frontend.core.sql.text import SQL_BYTES_MAX
 from metasrv_frontend.core.sql.values import DAY_WITH_ZONE, ZONE_OF_DAY
 
 VALUES_MAX = 65_535  # the protocol counts them in two bytes
 GROUPS_MAX = 300  # of four digits in a number: more than any DOUBLE has
 ZERO_GROUPS_MAX = 100  # of four digits, between a number and its point: more than any DOUBLE has
-# Strings, quoted names and comments, in which nothing else begins. Nothing is looked at twice, and what has no end goes
-# to the end.
-HIDDEN = r"""(?P<hidden>(?<![\w$])[eE]'(?:[^'\\]++|\\.|'')*+(?:'|\Z)|'(?:[^']++|'')*+(?:'|\Z)
-    |"(?:[^"]++|"")*+(?:"|\Z)|`[^`]*+(?:`|\Z)|--[^\n]*+|/\*(?>.*?(?:\*/|\Z))
-    |(?<![\w$])\$(?P<tag>(?!\d)\w*+)\$(?>.*?(?:\$(?P=tag)\$|\Z)))"""
 _PARTS = re.compile(HIDDEN + r"|(?<![\w$])\$(?P<number>[1-9][0-9]{0,4})\b", re.DOTALL | re.VERBOSE)
 _CAST = re.compile(r"\s*+::")
 _MARKS = re.compile(HIDDEN + r"|\?", re.DOTALL | re.VERBOSE)

@@ -6,9 +6,10 @@ from sqlglot import exp
 
 from metasrv_frontend.core.sql.errors import Unsupported
 from metasrv_frontend.core.sql.finer_bounds import tree_of
+from metasrv_frontend.core.sql.quoting import HIDDEN
 
 _BIT_RANKS = {exp.BitwiseOr: 0, exp.BitwiseLeftShift: 1, exp.BitwiseRightShift: 1, exp.BitwiseAnd: 2}  # in the engine
-_TEXTS = re.compile(r"'[^']*+'|\"[^\"]*+\"|`[^`]*+`|--[^\n]*+|/\*(?>.*?(?:\*/|\Z))", re.DOTALL)
+_TEXTS = re.compile(HIDDEN, re.DOTALL | re.VERBOSE)
 _SIGNS = re.compile(r"<<|>>|&|\|\|?|\)\s*+is\b|\b(?:exists|offset|limit|case|in)\b")
 
 
@@ -20,7 +21,7 @@ def check_conditions(sql: str) -> None:
 
 
 def _may_be_misread(sql: str) -> bool:
-    """To parse a long query takes seconds."""
+    """Whether it has the words of such a condition. To parse every query would take seconds for a long one."""
     signs = _SIGNS.findall(_TEXTS.sub(" ", sql).lower())
     there = set(signs)
     return (
@@ -32,7 +33,7 @@ def _may_be_misread(sql: str) -> bool:
 
 
 def _check_exists(tree: exp.Expr) -> None:
-    """The engine passes over the OFFSET of a subquery that it makes a join of, which takes a condition."""
+    """The engine turns a subquery with a condition into a join, and passes over its OFFSET then."""
     for exists in tree.find_all(exp.Exists):
         if exists.find(exp.Where) and any(offset.expression.name != "0" for offset in exists.find_all(exp.Offset)):
             raise Unsupported("OFFSET within EXISTS is not supported: write (SELECT count(*) ...) > n")
@@ -50,7 +51,7 @@ def _check_rows(tree: exp.Expr) -> None:
     for one in tree.find_all(exp.Is):
         row = one.this.unnest()
         if isinstance(row, exp.Tuple) or (isinstance(row, exp.Anonymous) and row.name.lower() == "row"):
-            raise Unsupported("IS NULL of a row is not supported: write it of each column")
+            raise Unsupported("IS NULL of a row is not supported: write IS NULL for each column")
 
 
 def _check_lists(tree: exp.Expr) -> None:

@@ -7,8 +7,9 @@ which fits everywhere, since values become literals.
 import re
 from collections.abc import Mapping
 
-from metasrv_frontend.core.postgres.parameters import BOOL, DATE, FLOAT4, FLOAT8, HIDDEN, INT2, INT4, OID
+from metasrv_frontend.core.postgres.parameters import BOOL, DATE, FLOAT4, FLOAT8, INT2, INT4, OID
 from metasrv_frontend.core.postgres.rows import INT8, NUMERIC, TEXT, TIMESTAMP, TIMESTAMPTZ
+from metasrv_frontend.core.sql.quoting import HIDDEN
 
 _WORDS = re.compile(rf"{HIDDEN}|\$\d+|[^\W\d][\w$]*|\d[\w.]*|::|<=|>=|<>|!=|!~|\S", re.DOTALL | re.VERBOSE)
 _NAMED = {

@@ -358,6 +358,8 @@ async def test_certificates_say_who_may_ask_for_what(tmp_path: Path) -> None:
         with pytest.raises(grpc.aio.AioRpcError, match="ask a datanode"):
             await ObjectsStub(channel).Create(pb.CreateRequest(key="copies/u", also=[pb.CreateRequest(key="lanes/u")]))
     addresses = [config.listen for config in stores.configs.values()]
+    # The first store looked for the others before they had started. That is told only once it is three seconds old.
+    await until(lambda: not any(store.status().away for store in stores.running.values()), "they hear each other")
     await _say(stores, "any one site may be lost: every object is in all three")  # the last one is copied there later
     found = await asyncio.to_thread(statuses, addresses, operator)
     assert told(found) == "any one site may be lost: every object is in all three"

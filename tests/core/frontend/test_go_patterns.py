@@ -27,6 +27,7 @@ ENGINE.from_arrow(pa.table({"text": TEXTS}), "texts")
 @example("[a&&b]")
 @example("[a[b]")
 @example("[--/]")
+@example("[--[:digit:]]")
 @example(r"[\d-a]")
 def test_the_engine_finds_what_go_finds(pattern: str) -> None:
     """Braces that repeat nothing, quoted text, and what the engine takes for operators between classes."""

@@ -87,7 +87,7 @@ async def test_a_frontend_that_wakes_hears_the_news_before_it_writes(tmp_path: P
             await other.widen_table("cpu", [column])
             routes._current_ms -= 2 * STALL_MS  # so long it has slept
             writing = asyncio.create_task(write())
-            await until(lambda task=writing: task.done() or bool(routes._news), routes.calls.clock, "it has come")
+            await until(lambda task=writing: task.done() or bool(routes._catch_up_ms), routes.calls.clock, "it waits")
             await routes.start()
             assert (await writing).is_success
             assert await w.rows("SELECT v FROM cpu") == [[value]]
@@ -137,7 +137,7 @@ async def test_a_delete_finds_its_keys_by_the_names_of_now(tmp_path: Path, swapp
         await _deafen(w)
         await other.rename_table("new", "next")
         deleting = asyncio.create_task(w.sql("DELETE FROM t WHERE v = (SELECT max(v) FROM doomed)"))
-        await until(lambda: deleting.done() or bool(routes._news), routes.calls.clock, "it has come")
+        await until(lambda: routes.leader_revision >= other.leader_revision, routes.calls.clock, "it has its table")
         await other.rename_table(swapped, "aside")
         await other.rename_table("next", swapped)
         await routes.start()

@@ -6,6 +6,7 @@ nothing of the datanode that they speak for.
 """
 
 import asyncio
+import gc
 import os
 import signal
 from pathlib import Path
@@ -35,6 +36,7 @@ def begin_witness(config: DatanodeConfig, folder: DataFolder) -> None:
     for number in FOR_THE_DATANODE:
         signal.signal(number, signal.SIG_IGN)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, FOR_THE_DATANODE)
+    gc.freeze()  # so that no collection of garbage holds up the release
     wait_for_end(this_process)
     incarnation = folder.in_force
     if incarnation:
@@ -45,7 +47,7 @@ def begin_witness(config: DatanodeConfig, folder: DataFolder) -> None:
             pass  # a successor has registered, or it was failed over: there is nothing to release
         except MetasrvError as error:
             print(f"{config.node_id} died, and its witness could not release its lease: {error}", flush=True)
-    raise SystemExit
+    os._exit(0)  # an orderly end of the interpreter would take a processor from the failover that now begins
 
 
 async def release(config: DatanodeConfig) -> str:

@@ -22,6 +22,7 @@ log = structlog.get_logger()
 T = TypeVar("T")
 BACKOFF_MS, BACKOFF_MS_MAX = 20.0, 1_000.0
 _ON_WORKERS_BYTES = 128 << 10
+_SHORT_RUN_OBJECTS, _SHORT_RUN_BYTES = 32, 2 << 20  # decoded in about a millisecond
 _MARKER = re.compile(r"/trim/([0-9]{20})$")  # other names are those of files that a person has left
 _SEGMENT = re.compile(r"/segments/([0-9]{20})-([0-9]{20})$")
 
@@ -121,7 +122,7 @@ class LaneStore:
         def decode() -> list[LaneObject | None]:
             return [None if raw is None else decode_object(raw, lane, at) for at, raw in enumerate(raws, seq)]
 
-        return await self.heavy(size, decode)
+        return await self._decoded(count, size, decode)
 
     async def fetch_segment(
         self, lane: Lane, segment: Segment, start: int, end: int, until_ms: float
@@ -132,12 +133,18 @@ class LaneStore:
         except (NotFound, Lost):
             found = []  # trimmed meanwhile, or only its objects are left
         else:
-            found = await self.heavy(len(raw), lambda: decode_segment(raw, lane, segment.start))
+            count = segment.end - segment.start
+            found = await self._decoded(count, len(raw), lambda: decode_segment(raw, lane, segment.start))
         found = found[start - segment.start : end - segment.start]
         if len(found) < end - start:
             log.warning("segment_incomplete", lane=str(lane), start=segment.start, end=segment.end, found=len(found))
             found += await self.fetch_run(lane, start + len(found), end - start - len(found), until_ms)
         return found
+
+    async def _decoded(self, objects: int, size: int, decode: Callable[[], T]) -> T:
+        """A short run is decoded on the loop. A worker would wait for the interpreter lock after each checksum."""
+        is_short = objects <= _SHORT_RUN_OBJECTS and size <= _SHORT_RUN_BYTES
+        return decode() if is_short else await self.heavy(size, decode)
 
     async def heavy(self, size: int, work: Callable[[], T]) -> T:
         """Run work that takes long for many bytes on a worker."""

@@ -2,18 +2,18 @@
 
 import os
 import shutil
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
 from contextlib import aclosing, asynccontextmanager
 from functools import partial
 from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 import click
 import msgspec
 
 from groundwork.client.routes import RouteClient
-from groundwork.core.errors import BadInput, Trimmed
+from groundwork.core.errors import BadInput, StoreUnavailable, Trimmed
 from groundwork.core.ids import Lane
 from groundwork.core.manifest import Manifest
 from groundwork.core.ports import Chunk, Clock, LogReader, ObjectStore, Workers
@@ -41,6 +41,7 @@ from metasrv_backup.shelf import Shelf
 if TYPE_CHECKING:
     from groundwork.core.entry import Entry
 
+T = TypeVar("T")
 THREADS = 8
 PROOF_BYTES = 1 << 20  # its record, and the page
 SAID_MS, PASSES_MS = 30_000, 1_000
@@ -66,19 +67,26 @@ class LanesHere(ObjectsLog):
     async def read(self, lane: Lane, start: int, end: int | None) -> AsyncIterator[Chunk]:
         """As the port has it. Raises Trimmed for a lane that was never opened in this store, too."""
         opened, *_ = await self._places.fetch_run(lane, 0, 1, self._places.deadline_ms())
-        if opened is None and not await self._highest(lane, 1):
+        if opened is None and await self._patiently(partial(self._places.highest, lane, 1)) is None:
             raise NotInStore(f"lane {lane} is not in the object store: {IN_KAFKA}")
         if opened is None:
             raise Trimmed(f"the first object of lane {lane} was deleted, and others may be gone with it")
         async for chunk in self._rest(lane, max(start, 1)) if end is None else super().read(lane, start, end):
             yield chunk
 
+    async def _patiently(self, call: Callable[[], Coroutine[None, None, T]]) -> T:
+        return await self._places.patiently(call, self._places.deadline_ms())
+
     async def _highest(self, lane: Lane, start: int) -> int:
-        return await self._places.patiently(partial(self._places.highest, lane, start), self._places.deadline_ms())
+        """An error page can look like an empty listing. So this one begins at an object that should be there."""
+        for known in (start - 1, 0):
+            if (highest := await self._places.highest(lane, known)) is not None:
+                return highest
+        raise StoreUnavailable(f"the store lists nothing of lane {lane}, and has its first object")
 
     async def _rest(self, lane: Lane, start: int) -> AsyncIterator[Chunk]:
         """At least as far as the next owner would read: a deleted object is not taken for the end."""
-        highest = await self._highest(lane, start)
+        highest = await self._patiently(partial(self._highest, lane, start))
         if highest < start:
             return
         async with aclosing(read_lane(self._places, lane, start, None)) as chunks:

@@ -105,10 +105,10 @@ class LaneStore:
         at = len(self.folder(lane))
         return [int(name[at:]) for name in names if name[at:].isdecimal()]
 
-    async def highest(self, lane: Lane, start: int) -> int:
+    async def highest(self, lane: Lane, start: int) -> int | None:
         """The highest seq, trim point or end of a segment, by one listing. Seqs below `start` do not count."""
-        names = await self.store.list(self.folder(lane), self.key(lane, max(start - 1, 0)))
-        return max((int(name[-20:]) for name in names if name[-20:].isdecimal()), default=0)
+        names = await self.store.list(self.folder(lane), self.key(lane, start - 1) if start else "")
+        return max((int(name[-20:]) for name in names if name[-20:].isdecimal()), default=None)
 
     async def fetch_run(self, lane: Lane, seq: int, count: int, until_ms: float) -> list[LaneObject | None]:
         """The objects at `count` places from `seq` on, decoded; None where there is none.

@@ -256,3 +256,24 @@ async def test_a_backup_does_not_chase_an_owner_that_writes_on(bucket: Bucket) -
         assert chunk.position < end
         await a.put(5, _rows(0, 1))
     await a.kill()
+
+
+@pytest.mark.parametrize(("start", "wanted"), [(1, [1, 2]), (2, [2]), (3, []), (9, [])])
+async def test_p1_a_store_that_lists_nothing_shortens_no_backup(
+    bucket: Bucket, monkeypatch: pytest.MonkeyPatch, start: int, wanted: list[int]
+) -> None:
+    """P1: to the client of S3, an error page with the status 200 is an empty listing. That was the end of the log."""
+    a = await Node(bucket, "a", 1).start()
+    await a.open(5)
+    for _ in range(2):
+        await a.put(5, _rows(0, 1))
+    await a.kill()
+    store, mended_ms = SimObjectStore(bucket), a.clock.now_ms() + 3_000
+    listing = store.list
+
+    async def empty_for_a_while(prefix: str, start_after: str = "") -> list[str]:
+        return [] if a.clock.now_ms() < mended_ms else await listing(prefix, start_after)
+
+    monkeypatch.setattr(store, "list", empty_for_a_while)
+    lanes = LanesHere(store, a.clock, InlineWorkers())
+    assert [chunk.position async for chunk in lanes.read(a.lane, start, None)] == wanted

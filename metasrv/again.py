@@ -24,6 +24,7 @@ from metasrv.core.machine import Machine
 log = structlog.get_logger()
 READS_AT_ONCE = 128
 ASK_AGAIN_MS = 500
+ASK_WHILE_AWAY_MS = 5_000
 CHECK_TTL = (
     "Rows may expire by a former time to live: if one was raised, check it by SHOW CREATE DATABASE and "
     "SHOW CREATE TABLE while the datanodes are stopped."
@@ -58,12 +59,19 @@ class GenerationWatch:
     """Ends a replica whose cluster went on without it: two that were given up would be a majority of their own.
 
     It asks the object store at the start, and whenever the replica is elected: each time until there is an answer.
+    A leader also asks now and then while a follower is away, since that one may have begun the next generation.
     """
 
     def __init__(self, config: MetasrvConfig, store: ObjectStore, clock: Clock) -> None:
         self._config, self._store, self._clock = config, store, clock
         self._in_doubt = asyncio.Event()
         self._told = False
+        self._asked_ms = clock.now_ms()
+
+    def follower_is_away(self) -> None:
+        """Have it asked again, unless that was done lately: each request to a bucket is paid for."""
+        if self._clock.now_ms() - self._asked_ms >= ASK_WHILE_AWAY_MS:
+            self.doubt()
 
     def doubt(self) -> None:
         """Have it asked again."""
@@ -72,6 +80,7 @@ class GenerationWatch:
     async def look(self) -> None:
         """Ask once. Raises BadInput, ForeignCluster, Damaged."""
         self._in_doubt.clear()
+        self._asked_ms = self._clock.now_ms()
         try:
             begun = await generations.newest(self._store, self._config.cluster_id)
         except StoreUnavailable as error:

@@ -211,6 +211,8 @@ class Service:
         """
         while True:
             self.book.awake(self.clock.now_ms())
+            if self.consensus.misses_a_follower() and not self.machine.state.closed:
+                self._generation.follower_is_away()
             await self.clock.sleep(rest(self.config.timing.lease_ms / AWAKE_A_LEASE, self.clock.now_ms()))
 
     async def _judge(self, term: int) -> None:

@@ -77,6 +77,10 @@ class Consensus(Protocol):
         """Whether this replica counts for a majority: not one that lost its disk, before it holds everything again."""
         ...
 
+    def misses_a_follower(self) -> bool:
+        """Whether this replica leads, and another one that holds the log does not answer it."""
+        ...
+
     async def confirm(self) -> int:
         """The term, once a quorum has answered a round that began after this call. Raises NotLeader.
 

@@ -147,6 +147,10 @@ class EtcdConsensus:
         """No replica holds anything that the others need."""
         return True
 
+    def misses_a_follower(self) -> bool:
+        """No replica holds the log."""
+        return False
+
     async def confirm(self) -> int:
         """The term, once etcd has shown that nobody else led before this call. Raises NotLeader."""
         self._require()

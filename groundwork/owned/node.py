@@ -71,6 +71,10 @@ class StoreConsensus:
         """It lost nothing with its disk."""
         return True
 
+    def misses_a_follower(self) -> bool:
+        """It has none."""
+        return False
+
     async def confirm(self) -> int:
         """The term, once the object store has shown that nobody took the log over before this call."""
         self._require()

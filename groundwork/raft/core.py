@@ -159,11 +159,16 @@ class Core(SyncObj):  # type: ignore[misc]
         """Whether time alone gives a leader something to do: a heartbeat, or to step down, since too few answer."""
         if not self.leads:
             return False
-        now, patience_s = now_s(), self._settings.leaderFallbackTimeout
-        silent = sum(now - heard_s >= patience_s for heard_s in self._SyncObj__lastResponseTime.values())
+        now, silent = now_s(), self.silent_followers
         alone = not self._SyncObj__lastResponseTime and self.raftCommitIndex < self._journal.last_index
         due = now > self._SyncObj__newAppendEntriesTime or 2 * silent > len(self._SyncObj__lastResponseTime)
         return bool(alone or due)
+
+    @property
+    def silent_followers(self) -> int:
+        """How many have not answered this leader for as long as it waits for a majority."""
+        now, patience_s = now_s(), self._settings.leaderFallbackTimeout
+        return sum(now - heard_s >= patience_s for heard_s in self._SyncObj__lastResponseTime.values())
 
     def heard(self, peer: str) -> None:
         """A follower lives."""

@@ -144,6 +144,10 @@ class EmbeddedRaft:
         """Whether this replica counts for a majority."""
         return self._replica is not None and self._replica.journal.standing is not Membership.REJOINING
 
+    def misses_a_follower(self) -> bool:
+        """Whether this replica leads, and a follower does not answer it."""
+        return self._replica is not None and self._replica.core.leads and self._replica.core.silent_followers > 0
+
     async def confirm(self) -> int:
         """The term, once a quorum has answered a round that began after this call. Raises NotLeader."""
         replica = self._require()

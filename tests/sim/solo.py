@@ -68,6 +68,10 @@ class SoloConsensus:
         """It always does, unless a test says otherwise."""
         return self.counted
 
+    def misses_a_follower(self) -> bool:
+        """It has none."""
+        return False
+
     async def confirm(self) -> int:
         """The term. Raises NotLeader while set_leader(False), also when that comes while it waits."""
         self._require_leader()

@@ -13,7 +13,7 @@ from groundwork.core.ids import Lane, token_text
 from groundwork.core.orders import StayEnd
 from groundwork.core.routes import Phase
 from groundwork.core.table import Column
-from metasrv.core.replicated.audit import EVENT_REGIONS_MAX, AuditEvent, Outcome
+from metasrv.core.replicated.audit import EVENT_REGIONS_MAX, AuditEvent, Outcome, regions_said
 from metasrv.core.replicated.records import (
     LaneState,
     MigrationRecord,
@@ -24,6 +24,8 @@ from metasrv.core.replicated.records import (
     TableRecord,
 )
 from metasrv.core.replicated.state import LOSSES_LEVEL, ClusterState
+
+ENDED_MOVES_LEVEL = 2  # the feature level from which a move that ends with a lane is an event
 
 
 class CommandRefused(Exception):
@@ -103,10 +105,21 @@ class Transaction:
             owned = state.regions_of(lane)
             self._regions.update(owned)
             self._orders.setdefault(lane.node_id, set()).update(owned)
-        ended = set(fresh)
-        for region_id, migration in list(state.migrations.items()) if ended else ():
-            if migration.source in ended or migration.target in ended:
+        if fresh:
+            self._end_migrations_of(set(fresh))
+
+    def _end_migrations_of(self, ended: set[Lane]) -> None:
+        moves: dict[tuple[int, str, str, str], list[int]] = {}
+        for region_id, move in list(self.state.migrations.items()):
+            if move.source in ended or move.target in ended:
+                source, target = move.source.node_id, move.target.node_id
+                lost = source if move.source in ended else target
+                moves.setdefault((move.attempt, source, target, lost), []).append(region_id)
                 self.end_migration(region_id)
+        if self.state.feature_level >= ENDED_MOVES_LEVEL:
+            for (attempt, source, target, lost), regions in sorted(moves.items()):
+                said = f"the move of {regions_said(len(regions))} from {source} to {target} was cancelled"
+                self.event("cancel", f"{said}: a lane of {lost} has ended", (source, target), regions, attempt=attempt)
 
     def end_incarnation(self, node: NodeRecord, status: NodeStatus, why: str) -> None:
         """The incarnation is over, and all its lanes with it."""

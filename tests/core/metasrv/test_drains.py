@@ -6,7 +6,7 @@ from groundwork.core.errors import Refused
 from groundwork.core.reports import RegionFailed
 from metasrv.core import commands as c
 from metasrv.core.failed_targets import BACKOFF_MS_MAX
-from metasrv.core.procedures import running
+from metasrv.core.procedures import ended, running
 from metasrv.core.replicated.records import Config
 from tests.core.metasrv.world import Agent, World
 
@@ -272,3 +272,19 @@ def test_a_datanode_is_not_drained_while_a_region_moves_to_it() -> None:
     target.obeys = True
     world.run(8_000)
     assert [one.state for one in running(world.machine.state)] == ["drained"]
+
+
+@pytest.mark.parametrize(("lost", "level"), [("dn-1", 2), ("dn-2", 2), ("dn-2", 1)])
+def test_a_move_that_ends_with_a_datanode_stays_among_the_procedures(lost: str, level: int) -> None:
+    """P6: it left no trace. At feature level 1 it still leaves none, as on a replica of the release before."""
+    world = _three_nodes("cpu")
+    state = world.machine.state
+    world.propose(c.Activate(to=level))
+    regions = tuple(region_id for region_id, region in state.regions.items() if region.lane.node_id == "dn-1")
+    move = world.plan(c.MigrateRequest(regions, "dn-2")).command
+    assert move is not None
+    attempt = world.propose(move).value
+    world.propose(c.Release(node_id=lost, incarnation=world.agents[lost].incarnation, witness="a test"))
+    said = f"the move of 2 regions from dn-1 to dn-2 was cancelled: a lane of {lost} has ended"
+    found = [(one.state, one.why) for one in ended(state) if one.procedure_id == attempt]
+    assert found == ([("cancelled", said)] if level == 2 else [])

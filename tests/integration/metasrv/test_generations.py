@@ -1,6 +1,7 @@
 """The cluster begins again from an older state, while clients and regions know a newer one."""
 
 import asyncio
+from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +18,17 @@ from groundwork.core.table import Column, ColumnRole
 from groundwork.objects import generations
 from metasrv.core import commands
 from metasrv.service import ConsensusFactory, Service
-from tests.integration.metasrv.world import CLUSTER, CPU, client, configs, datanode, eventually, replica
+from tests.integration.metasrv.world import (
+    CLUSTER,
+    CPU,
+    client,
+    configs,
+    datanode,
+    embedded,
+    eventually,
+    leader_of,
+    replica,
+)
 from tests.sim.solo import SoloConsensus
 
 MORE = [Column("more", "float64", ColumnRole.FIELD)]
@@ -163,3 +174,26 @@ async def test_p2_a_replica_that_was_given_up_ends(tmp_path: Path, when: str) ->
         with pytest.raises(BadInput, match="2 has begun"):
             async with asyncio.timeout(20):
                 await service.failed()
+
+
+@pytest.mark.slow
+async def test_p2_two_replicas_that_were_given_up_and_kept_their_leader(tmp_path: Path) -> None:
+    """P2: they were only cut off from the third, which began again. No election made them ask the object store."""
+    async with AsyncExitStack() as stack:
+        lives = {c.node_id: (c, await stack.enter_async_context(AsyncExitStack())) for c in configs(tmp_path, 3)}
+        services = [await life.enter_async_context(replica(c, embedded(c))) for c, life in lives.values()]
+        async with client([service.config.listen for service in services]) as routes:
+            await routes.ready(30_000)
+        leader = await leader_of(services)
+
+        async def misses(a_follower: bool) -> bool:
+            return leader.consensus.misses_a_follower() is a_follower
+
+        await eventually(lambda: misses(False))
+        third = next(service.config.node_id for service in services if service is not leader)
+        await lives[third][1].aclose()
+        await eventually(lambda: misses(True))
+        await generations.begin(leader._store, CLUSTER, 2, third)
+        with pytest.raises(BadInput, match="2 has begun"):
+            async with asyncio.timeout(30):
+                await leader.failed()

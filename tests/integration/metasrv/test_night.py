@@ -3,6 +3,7 @@
 import asyncio
 from pathlib import Path
 
+import pytest
 from click.testing import CliRunner, Result
 from structlog.testing import capture_logs
 
@@ -133,9 +134,11 @@ async def test_a_table_whose_lanes_hang_is_not_said_to_take_writes(tmp_path: Pat
         assert "dn-2 is unwell" in (await _metactl(service, "doctor")).output
 
 
-async def test_a_move_whose_target_starts_again_is_not_called_done(tmp_path: Path) -> None:
-    """It ends without a cancel. A script went on as if the region had left."""
+@pytest.mark.parametrize(("level", "said"), [(1, "1 region did not arrive"), (2, "a lane of dn-2 has ended")])
+async def test_a_move_whose_target_starts_again_is_not_called_done(tmp_path: Path, level: int, said: str) -> None:
+    """A script went on as if the region had left. At feature level 1 no event says that the move has ended."""
     async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1") as owner, beating(owner):
+        service.machine.state.feature_level = level
         (region_id,) = (await routes.create_table("cpu", CPU, partitions=1)).region_ids
         await owner.serve(region_id, epoch=service.machine.state.regions[region_id].epoch)
         async with datanode(service.config.listen, "dn-2") as target, beating(target):
@@ -147,4 +150,4 @@ async def test_a_move_whose_target_starts_again_is_not_called_done(tmp_path: Pat
             await eventually(moves)
             await target.register()
             waited = await waiting
-        assert (waited.exit_code, "1 region did not arrive" in waited.output) == (1, True), waited.output
+        assert (waited.exit_code, said in waited.output) == (1, True), waited.output

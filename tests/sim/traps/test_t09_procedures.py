@@ -50,7 +50,8 @@ async def test_t09_two_procedures_for_one_region(stage: Stage) -> None:
     await stage.until(lambda: stage.serves(region_id), HAND_OFF_S, "its owner says that it serves")
     after = stage.state.regions[region_id]
     assert stage.events("failover") != []
-    assert stage.events("cancel") == [], "the failover ended the move"
+    [cancel] = stage.events("cancel")
+    assert cancel.sentence.endswith(f"a lane of {target.name} has ended"), "the failover ended the move"
     assert region_id not in stage.state.migrations
     assert after.epoch > before.epoch
 

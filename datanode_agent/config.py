@@ -60,7 +60,6 @@ class DatanodeConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     # How long a lane in the object store waits from one put to the next, 0 to 10000. What comes meanwhile goes with it,
     # since each put to a bucket is paid for. A write that finds the lane at rest goes at once. Left out: 100 for a
     # bucket, and 0 for a directory and the stores of three sites.
-    # Keep it below a third of `unwell_ms` of metasrv. Otherwise metasrv may believe that the log hangs.
     lane_put_ms: int | None = None
     # The most regions it takes. Size it so that the other sites can take all regions of a lost one.
     capacity_regions: int = 10_000

@@ -31,8 +31,8 @@ class EngineConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     manifests_kept: int = 8  # how many versions of a region's manifest are kept, at least two
     tick_ms: float = 200  # how often flushes, merges and deletions are considered
     canary_ms: float = 500  # a lane that leaves an append unanswered for this long is asked to take an empty entry
-    # How often the object store is asked for a small object while this datanode is in use. Keep it below a third of
-    # `unwell_ms` of metasrv. Otherwise metasrv may believe that this datanode is unwell.
+    # How often the object store is asked for a small object while this datanode is in use. After a failure, or
+    # while metasrv asks for proofs, it is asked at least once a second.
     probe_ms: float = 1_000
     idle_ms: float = 90_000  # how often a lane, or the store, proves that it works while nobody uses it
     tail_poll_ms: float = 5  # how often the target of a planned move looks for new entries in the owner's lane

@@ -108,7 +108,7 @@ class OwnLane:
         return position
 
     def hurry(self) -> None:
-        """A region takes no writes until what was appended is durable."""
+        """Somebody waits until what was appended is durable: it is put off no longer."""
         if self._writer is not None:
             self._writer.hurry()
 
@@ -120,9 +120,12 @@ class OwnLane:
         """Whether nobody waits for it, and its last append is no older than that: then it counts as one that works.
 
         So does one that is not admitted yet: a canary would wait for that, and make it look as if it hung.
+        And so does one that only waits until its next put is due.
         """
         now_ms = self._clock.now_ms()
-        if self.appends_waiting or self._failed or (self._is_admitted and now_ms - self.last_append_ms >= idle_ms):
+        pauses = self._writer is not None and self._writer.pauses()
+        is_due = self._is_admitted and now_ms - self.last_append_ms >= idle_ms
+        if (self.appends_waiting or self._failed or is_due) and not pauses:
             return False
         self.proven_ms = now_ms
         return True

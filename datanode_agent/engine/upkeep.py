@@ -27,6 +27,7 @@ log = structlog.get_logger()
 CONSIDER_REST = 20
 REST_TICKS = 2.5  # between two looks at what is due, while nobody uses this datanode
 LOOKS = 2  # within the time between two probes, whether somebody needs the next one
+PAUSE_MS_MAX = 1_000  # so much of a pause between two probes may count as their age
 LATELY_MS = 10_000.0  # who used the object store so recently may do so again
 DEMANDED_MAX = 8  # files that flushes on demand may leave in a region before they are merged
 Crashed = Callable[[BaseException], None]
@@ -230,9 +231,12 @@ class Upkeep:
         every_ms = self._context.config.canary_ms
         while True:
             await self._context.clock.sleep(self._rest_ms(every_ms))
-            idle_ms = every_ms if self._is_lately(self._context.doubted_ms) else self._context.config.idle_ms
+            is_doubted = self._is_lately(self._context.doubted_ms)
+            idle_ms = every_ms if is_doubted else self._context.config.idle_ms
             spared = self._spared()
             for lane in self._context.lanes.values():
+                if is_doubted:
+                    lane.hurry()  # a pause proves nothing, and metasrv has to know now whether all lanes hang
                 if not lane.is_open or lane.rests(math.inf if lane in spared else idle_ms):
                     continue
                 if self._context.clock.now_ms() - lane.proven_ms >= every_ms:
@@ -263,7 +267,7 @@ class Upkeep:
                 proven = proven or self._lane_proves(began_ms)
             if proven and not asked:
                 self.probe_ok_ms = began_ms  # nobody waits for it
-                await self._context.clock.sleep(self._rest_ms(config.probe_ms / LOOKS))
+                await self._context.clock.sleep(self._rest_ms(min(config.probe_ms, PAUSE_MS_MAX) / LOOKS))
                 continue
             try:
                 await self._context.store.get(f"probes/{self._context.node_id}")
@@ -272,11 +276,18 @@ class Upkeep:
             except StoreError as error:
                 log.warning("store_probe_failed", why=str(error))
                 answered_ms = -math.inf
-                await self._context.clock.sleep(config.probe_ms)
+                await self._context.clock.sleep(min(config.probe_ms, PAUSE_MS_MAX))
                 continue
             self.probe_ok_ms = answered_ms = self._context.clock.now_ms()
             self._context.pace.asked(self.probe_ok_ms - began_ms)
-            await self._context.clock.sleep(config.probe_ms)
+            await self._pause(config.probe_ms)
+
+    async def _pause(self, left_ms: float) -> None:
+        """Wait after a probe that was answered. A long pause must not look like a store that hangs."""
+        while left_ms > PAUSE_MS_MAX and not self._is_lately(self._context.doubted_ms):
+            await self._context.clock.sleep(PAUSE_MS_MAX)
+            self.probe_ok_ms, left_ms = self._context.clock.now_ms(), left_ms - PAUSE_MS_MAX
+        await self._context.clock.sleep(min(left_ms, PAUSE_MS_MAX))
 
     def _lane_proves(self, now_ms: float) -> bool:
         """Whether a lane that works shows that the object store does: then the one request does for both."""

@@ -128,6 +128,10 @@ class LaneWriter(Protocol):
         """
         ...
 
+    def pauses(self) -> bool:
+        """Whether all that it has sent is durable, and what waits is only put off: then nothing hangs."""
+        ...
+
     def hurry(self) -> None:
         """Somebody waits for what is appended in this turn of the loop, or was before: it is put off no longer."""
         ...

@@ -69,6 +69,11 @@ class ObjectsWriter:
         """
         return await self._appends.append(entry)
 
+    def pauses(self) -> bool:
+        """See LaneWriter."""
+        is_put_off = bool(self._appends) and self._due is not None and not self._due.done()
+        return is_put_off and self._next == self._durable
+
     def hurry(self) -> None:
         """See LaneWriter. What keeps puts apart is only what they cost."""
         self._began_ms = -math.inf

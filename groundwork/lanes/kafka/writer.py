@@ -60,6 +60,10 @@ class KafkaWriter:
         """Make one entry durable; its position. Raises Sealed, StoreUnavailable."""
         return await self._appends.append(entry)
 
+    def pauses(self) -> bool:
+        """It never does."""
+        return False
+
     def hurry(self) -> None:
         """Nothing to do: no record is put off here."""
 

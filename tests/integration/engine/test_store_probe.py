@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from datanode_agent.engine.config import EngineConfig
 from groundwork.core.ids import region_ids
 from groundwork.core.orders import Orders, TrimOrder
+from groundwork.lanes.places import LaneLimits
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 from metasrv.core.leases import DOUBTED_SOONER
 from metasrv.core.replicated.records import Config
@@ -138,4 +139,41 @@ async def test_a_long_scan_needs_the_store_until_its_end(bucket: Bucket) -> None
     assert node.engine.heartbeat().store_probe_age_ms > 5_000
     node.faults.heal()
     assert await reading > 2
+    await node.kill()
+
+
+async def test_long_pauses_between_requests_are_not_told_as_hangs(bucket: Bucket) -> None:
+    """A healthy datanode that was set to save requests was failed over again and again. What hangs is still told."""
+    node = await Node(bucket, "dn-1", 1, replace(PROVING, probe_ms=8_000), limits=LaneLimits(put_ms=4_000)).start()
+    await node.open(1)
+
+    async def write() -> None:
+        while True:
+            await node.write(1, [("a", 1, 1.0)])
+
+    writing = asyncio.create_task(write())
+    for _ in range(100):
+        await asyncio.sleep(0.3)
+        assert node.engine.heartbeat().waits_ms < 1_100
+    node.faults.hang = True
+    await asyncio.sleep(15)
+    beat = node.engine.heartbeat()
+    assert min(beat.store_probe_age_ms, beat.lanes[0].append_age_ms) > Config().unwell_ms
+    writing.cancel()
+    node.faults.heal()
+    await node.kill()
+
+
+async def test_t17_a_lane_does_not_pause_while_metasrv_asks_for_proofs(bucket: Bucket) -> None:
+    """T17: where the lanes of all hang, this one would look well, and get the regions of the first that says so."""
+    node = await Node(bucket, "dn-1", 1, PROVING, limits=LaneLimits(put_ms=5_000)).start()
+    await node.open(1)
+    await node.put(1, [("a", 1, 1.0)])
+    node.faults.hang = True
+    writing = asyncio.create_task(node.write(1, [("a", 2, 1.0)]))
+    node.engine.prove()
+    await asyncio.sleep(4)
+    assert node.engine.heartbeat().lanes[0].append_age_ms >= Config().unwell_ms / 2
+    writing.cancel()
+    node.faults.heal()
     await node.kill()

@@ -9,9 +9,10 @@ from typing import Annotated
 from msgspec import Meta
 from msgspec.structs import asdict
 
-from groundwork.core.errors import Refused
+from groundwork.core.errors import BadInput, Refused
 from groundwork.core.ids import Lane
 from groundwork.core.table import Table, check_columns
+from groundwork.core.wire import table_from_wire, table_to_wire
 from metasrv.core.commands.command import Caller, Command, Plan, Request, operation
 from metasrv.core.commands.create_table import add_table, plan_table
 from metasrv.core.inventory import Inventory
@@ -61,6 +62,10 @@ class RestoreTableRequest(Request, frozen=True):
     def plan(self, state: ClusterState, inventory: Inventory, by: Caller) -> Plan:
         """Refused where its name is taken, or where no datanode has room."""
         table = self.table
+        try:  # what no message can carry would break the streams of orders and routes, for all tables
+            table_from_wire(table_to_wire(table))
+        except ValueError as error:
+            raise BadInput("table", f"no datanode could be told of it ({error}): restore another backup") from error
         if state.table_named(table.name, table.database) is not None:
             raise Refused("exists", f"there is a table {table.name!r} in {table.database} already")
         lanes, placement = plan_table(state, inventory, table.partitions)

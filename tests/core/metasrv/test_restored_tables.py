@@ -1,11 +1,14 @@
 """A table of a backup gets an id that nobody had, and its new rows are newer than the old ones."""
 
+import pytest
 from msgspec.structs import replace
 
+from groundwork.core.errors import BadInput
 from groundwork.core.ids import region_id
 from groundwork.core.routes import Phase
 from groundwork.core.table import Column, ColumnRole, Schema, Table
 from metasrv.core import commands as c
+from metasrv.core.commands.restore_table import RestoreTableRequest
 from tests.core.metasrv.world import lane_of, three_nodes
 
 OLD = 7 << 40  # a token of another cluster, far ahead of this one
@@ -38,3 +41,12 @@ def test_an_id_that_was_not_set_aside_is_refused() -> None:
         table = replace(TABLE, table_id=table_id)
         refused = world.propose(c.RestoreTable(table=table, lanes=lanes, placement=(0,))).refused
         assert "was not set aside" in refused
+
+
+@pytest.mark.parametrize("wrong", [{"ttl_ms": -1}, {"priority": 1 << 40}, {"schema": Schema(-4, COLUMNS)}])
+def test_a_table_that_no_message_can_carry_is_refused(wrong: dict[str, object]) -> None:
+    """It broke the streams of orders."""
+    world = three_nodes()
+    assert world.plan(RestoreTableRequest(TABLE)).command is not None
+    with pytest.raises(BadInput, match="no datanode could be told"):
+        world.plan(RestoreTableRequest(replace(TABLE, **wrong)))

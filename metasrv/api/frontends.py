@@ -21,6 +21,12 @@ class Frontends:
     def __init__(self) -> None:
         self._here: dict[int, admin_pb2.Frontend] = {}  # by the stream's number: one may have two for a moment
         self._streams = 0
+        self.had_any = False
+
+    @property
+    def has_any(self) -> bool:
+        """Whether one listens now."""
+        return bool(self._here)
 
     @contextmanager
     def listening(self, request: routes_pb2.WatchRequest) -> Iterator[None]:
@@ -32,6 +38,7 @@ class Frontends:
                 node_id=check_node_id(name), release=request.release[:RELEASE_MAX] or FIRST_RELEASE,
                 clock_ahead_ms=request.clock_ahead_ms, certificate_end_s=request.certificate_end_s,
             )  # fmt: skip
+            self.had_any = True
         try:
             yield
         finally:

@@ -1,7 +1,10 @@
-"""What an operator is told to type or to do about a finding."""
+"""A finding, and what an operator is told to type or to do about it."""
 
 import shlex
 from collections.abc import Sequence
+from typing import Literal
+
+from msgspec import Struct
 
 from groundwork.protos.metasrv.v1 import admin_pb2
 
@@ -11,6 +14,15 @@ WHY_SILENT = (
     "A replica that starts is silent while it waits for etcd or the object store: "
     "`systemctl status metasrv` on its host, or its log, says for what"
 )
+Level = Literal["down", "weak", "later"]
+
+
+class Finding(Struct, frozen=True):
+    """One thing to mend. What is `down` refuses writes or failovers now; `weak` is what another loss would make so."""
+
+    what: str
+    cure: str
+    level: Level = "weak"
 
 
 def is_here(status: admin_pb2.StatusReply) -> bool:

@@ -7,16 +7,14 @@ import math
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from typing import Literal, get_args
-
-from msgspec import Struct
+from typing import get_args
 
 from groundwork.core.clocks import CLOCK_OFF_MS
 from groundwork.core.ids import region_text
 from groundwork.core.levels import FIRST_RELEASE
 from groundwork.core.words import counted
 from groundwork.protos.metasrv.v1 import admin_pb2
-from metasrv.core.cures import dev_start, for_a_leader, is_here, pasted
+from metasrv.core.cures import Finding, Level, dev_start, for_a_leader, is_here, pasted
 from metasrv.core.replicated.audit import listed, regions_said
 from metasrv.core.sites import ABLE, AWAY, GONE, lost_sites, site_of, without_room
 
@@ -27,17 +25,8 @@ DRAIN_S = 15 * 60  # far more than moves take
 FAR_MS = 100  # promises are measured with sites up to 20 ms apart, where an answer takes 40
 DISK_BYTES_MIN = 1 << 30
 _RELEASE = re.compile(r"\d[\w.+]{0,39}", re.ASCII)  # whoever sends another name of one is not quoted
-Level = Literal["down", "weak", "later"]
 
 CLUSTER_GIVEN_UP = "this cluster was given up (`metactl meta export`): it takes no writes"
-
-
-class Finding(Struct, frozen=True):
-    """One thing to mend. What is `down` refuses writes or failovers now; `weak` is what another loss would make so."""
-
-    what: str
-    cure: str
-    level: Level = "weak"
 
 
 def findings(
@@ -61,6 +50,7 @@ def findings(
         *_regions(status),
         *_stuck(status),
         *_opening(status),
+        *_frontends(status),
         *_sites(status),
         *_replicas(status),
         *_clocks(status),
@@ -136,6 +126,14 @@ def _opening(status: admin_pb2.StatusReply) -> Iterator[Finding]:
         what = f"datanodes still have to open {regions_said(opening)}, and nothing is written there until then"
         cure = "wait while they become fewer; where they do not, `metactl explain TABLE` names one and says why"
         yield Finding(what, cure, "down")
+
+
+def _frontends(status: admin_pb2.StatusReply) -> Iterator[Finding]:
+    """A cluster that never had one may need none. And a replica that does not say may have them all."""
+    has_none = all(replica.HasField("has_frontend") and not replica.has_frontend for replica in status.replicas)
+    if has_none and any(replica.had_frontend for replica in status.replicas):
+        cure = dev_start(["fe-1"]) if is_here(status) else "`systemctl status metasrv-frontend` on their hosts"
+        yield Finding("no frontend is connected to metasrv any more, so clients may find nobody to ask", cure, "down")
 
 
 def _sites(status: admin_pb2.StatusReply) -> Iterator[Finding]:

@@ -15,7 +15,8 @@ from groundwork.core.ids import region_text
 from groundwork.protos.metasrv.v1 import admin_pb2
 from groundwork.protos.sitestore.v1 import sitestore_pb2
 from metasrv.core import procedures
-from metasrv.core.findings import Finding, findings, well
+from metasrv.core.cures import Finding
+from metasrv.core.findings import findings, well
 from metasrv.core.replicated.audit import AuditEvent, regions_said
 from metasrv.core.replicated.state import ClusterState
 from metasrv.core.sites import AWAY, lost_sites, site_of

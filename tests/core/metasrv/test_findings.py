@@ -263,3 +263,11 @@ def test_regions_without_an_owner_lead_to_the_datanode_that_had_them() -> None:
     nodes = [_node(1, "lost", 0), _node(2), _node(3, "lost", 3)]
     first, *_ = findings(_status(nodes=nodes, regions_by_phase={"lost": 3}), "", {}, NOW_S)
     assert first.cure == "`metactl explain dn-3` says why"
+
+
+@pytest.mark.parametrize("third", [False, True, None])
+def test_frontends_are_missed_only_where_every_replica_says_that_it_has_none(third: bool | None) -> None:
+    """One of an older release does not say, nor does one that is away."""
+    replicas = [_host(site, has_frontend=False, had_frontend=site == 1) for site in (1, 2)]
+    found = findings(_status(replicas=[*replicas, _host(3, has_frontend=third)]), "", {}, NOW_S)
+    assert [one.level for one in found] == (["down"] if third is False else [])

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from groundwork.client.replica_calls import ReplicaCalls
+from groundwork.client.routes import RouteClient
 from groundwork.etcd.node import EtcdConsensus
 from groundwork.objects import open_object_store
 from groundwork.runtime.clock import SystemClock
@@ -15,10 +16,10 @@ from groundwork.runtime.config import EtcdConfig
 from groundwork.runtime.workers import ThreadWorkers
 from metactl import views
 from metactl.asking import Metasrv, Unreachable
-from metasrv.core.cures import DEV_STATE_FILE
-from metasrv.core.findings import Finding, findings
+from metasrv.core.cures import DEV_STATE_FILE, Finding
+from metasrv.core.findings import findings
 from metasrv.service import Service
-from tests.integration.metasrv.world import CLUSTER, CPU, configs, datanode, replica, solo
+from tests.integration.metasrv.world import CLUSTER, CPU, configs, datanode, eventually, replica, solo
 from tests.integration.raft.cluster import until
 from tests.sim.admin import AdminClient
 from tests.sim.solo import SoloConsensus
@@ -110,3 +111,20 @@ async def test_dev_start_is_advised_only_where_it_works(tmp_path: Path, by_dev_u
     async with replica(config):
         [away] = [one for one in await _found(config.listen) if "do not answer" in one.what]
     assert ("`metactl dev start metasrv-2`" in away.cure) is by_dev_up
+
+
+async def test_it_is_noticed_that_no_frontend_is_left(tmp_path: Path) -> None:
+    """The doctor said that all is well, while no client got an answer."""
+    async with solo(tmp_path) as (service, _):
+
+        async def is_noticed() -> bool:
+            return any("no frontend" in one.what for one in await _found(service.config.listen))
+
+        assert not await is_noticed()
+        for name in ("fe-1", "fe-2"):
+            frontend = RouteClient([service.config.listen], CLUSTER, node_id=name)
+            await frontend.start()
+            await frontend.ready()
+            assert not await is_noticed()
+            await frontend.stop()
+            await eventually(is_noticed)

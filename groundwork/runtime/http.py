@@ -23,7 +23,7 @@ from starlette.applications import Starlette
 from starlette.datastructures import Headers
 from starlette.responses import JSONResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
-from uvicorn.protocols.http.auto import AutoHTTPProtocol
+from uvicorn.protocols.http.h11_impl import H11Protocol
 from uvicorn.server import ServerState
 
 from groundwork.core.errors import BadInput
@@ -74,10 +74,11 @@ class _Server(uvicorn.Server):
         yield
 
 
-class _Connection(AutoHTTPProtocol):  # type: ignore[misc, valid-type]
+class _Connection(H11Protocol):
     """uvicorn does not tell an application who asks. Here each request has `names`, of a certificate, in its state.
 
     Nor does uvicorn wait for a request with any limit, once a byte of it has come, or where it is the first.
+    It would prefer httptools where that is installed, and then take headers of any length.
     """
 
     def __init__(self, server: _Server, no_stranger: Callable[[], object]) -> None:
@@ -85,7 +86,7 @@ class _Connection(AutoHTTPProtocol):  # type: ignore[misc, valid-type]
         self._no_stranger = no_stranger
         self._patience: asyncio.TimerHandle
 
-    def connection_made(self, transport: asyncio.Transport) -> None:
+    def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # as uvicorn has it
         """Under TLS the other side is proven by now."""
         certificate = transport.get_extra_info("peercert")
         self.app_state = {"names": names_on(certificate) if certificate else None, "let_in": self._no_stranger}

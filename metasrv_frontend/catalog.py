@@ -8,7 +8,7 @@ from groundwork.client.routes import RouteClient
 from groundwork.core.database import Database, View
 from groundwork.core.errors import Refused, Unknown
 from groundwork.core.ports import Clock
-from groundwork.core.table import INFORMATION_SCHEMA, Table
+from groundwork.core.table import INFORMATION_SCHEMA, Column, Table
 from metasrv_frontend.core.information_schema import Known
 from metasrv_frontend.core.results import Code, NoDatabase, NoSuchTable, QueryFailed
 from metasrv_frontend.core.session import Session, TableName
@@ -274,8 +274,9 @@ class Catalog:
         routes = self._routes
         try:
             match alter:
-                case AddColumns(_, columns):
-                    await routes.widen_table(name, columns, database=database, deadline_ms=left_ms)
+                case AddColumns():
+                    columns = _new_columns(alter, await self.present(alter.table, session, until_ms))
+                    await routes.widen_table(name, columns, database=database, deadline_ms=self._left_ms(until_ms))
                 case DropColumns(_, dropped, if_exists):
                     if if_exists:
                         there = (await self.present(alter.table, session, until_ms)).schema
@@ -331,3 +332,13 @@ class Catalog:
 
     def _left_ms(self, until_ms: float) -> float:
         return max(1.0, until_ms - self._clock.now_ms())
+
+
+def _new_columns(add: AddColumns, table: Table) -> list[Column]:
+    """Raises QueryFailed for one that is there: it would keep its own default and comment without a word."""
+    there = {column.name for column in table.schema.columns}
+    for column in add.columns:
+        if column.name in there and column.name not in add.if_not_exists:
+            said = f"table {table.name!r} has a column {column.name!r} already, so nothing was changed"
+            raise QueryFailed(Code.TABLE_COLUMN_EXISTS, f"{said}: choose another name, or say IF NOT EXISTS")
+    return [column for column in add.columns if column.name not in there]

@@ -8,7 +8,7 @@ from getpass import GetPassWarning
 import click
 
 from groundwork.core.errors import BadInput
-from metasrv_frontend.core.users import verifier_of
+from metasrv_frontend.core.users import prepared, verifier_of
 
 
 @click.command()
@@ -21,7 +21,8 @@ def user(name: str, mode: str, password: str | None) -> None:
     if not name or set(name) & set(":= #\t\r\n"):
         raise click.BadParameter("no spaces, ':', '=' or '#'", param_hint="NAME")
     shown = name if mode == "rw" else f"{name}:{mode}"
-    click.echo(f"{shown}={verifier_of(_asked() if password is None else password, secrets.token_bytes(16))}")
+    verifier = verifier_of(prepared(_asked() if password is None else password), secrets.token_bytes(16))
+    click.echo(f"{shown}={verifier}")
 
 
 def _asked() -> str:

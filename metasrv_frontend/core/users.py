@@ -9,11 +9,19 @@ import base64
 import hashlib
 import hmac
 import re
+import stringprep
+import unicodedata
 from typing import NamedTuple
 
 from groundwork.core.errors import BadInput, MetasrvError
 
 ITERATIONS = 15_000  # 5 ms of processor time: what somebody who stole the file pays for each guess
+PREPARED_CHARS_MAX = 1_024  # a stranger's longer password would take long to normalize
+_FORBIDDEN = (
+    stringprep.in_table_a1, stringprep.in_table_c21_c22, stringprep.in_table_c3, stringprep.in_table_c4,
+    stringprep.in_table_c5, stringprep.in_table_c6, stringprep.in_table_c7, stringprep.in_table_c8,
+    stringprep.in_table_c9,
+)  # fmt: skip
 MODES = {
     "": "rw", "rw": "rw", "readwrite": "rw", "ro": "r", "readonly": "r", "wo": "w", "writeonly": "w", "admin": "rwa",
 }  # fmt: skip
@@ -61,6 +69,20 @@ class User(NamedTuple):
 ANYBODY = User("", "rwa", Verifier(0, b"", b"", b""))  # where there are no users
 
 
+def prepared(password: str) -> str:
+    """As PostgreSQL's clients change it before they prove it (SASLprep, RFC 4013). What that forbids stays as it is."""
+    if len(password) > PREPARED_CHARS_MAX:
+        return password
+    spaced = (" " if stringprep.in_table_c12(char) else char for char in password)
+    mapped = "".join(char for char in spaced if not stringprep.in_table_b1(char))
+    if not mapped or any(forbids(char) for char in set(mapped) for forbids in _FORBIDDEN):
+        return password
+    from_right = [stringprep.in_table_d1(char) for char in mapped]
+    if any(from_right) and (not from_right[0] or not from_right[-1] or any(map(stringprep.in_table_d2, mapped))):
+        return password
+    return unicodedata.normalize("NFKC", mapped)
+
+
 def verifier_of(password: str, salt: bytes, iterations: int = ITERATIONS) -> Verifier:
     """What to keep of a password."""
     salted = hashlib.pbkdf2_hmac("sha256", password.encode(), salt, iterations)
@@ -75,9 +97,9 @@ def nobody(name: str, secret: str) -> User:
 
 
 def has_password(user: User, password: str) -> bool:
-    """Whether it is that user's. Takes 5 ms."""
-    made = verifier_of(password, user.verifier.salt, user.verifier.iterations)
-    return hmac.compare_digest(made.stored_key, user.verifier.stored_key) and bool(user.mode)
+    """Whether it is that user's. Takes 5 ms for each form: release 0.5 made verifiers of passwords as they were."""
+    made = [verifier_of(form, user.verifier.salt, user.verifier.iterations) for form in {prepared(password), password}]
+    return any(hmac.compare_digest(one.stored_key, user.verifier.stored_key) for one in made) and bool(user.mode)
 
 
 def read_users(text: str) -> dict[str, User]:

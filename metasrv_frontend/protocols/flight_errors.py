@@ -12,6 +12,7 @@ from metasrv_frontend.users import TooManyTries
 STATUSES = {
     Code.UNSUPPORTED: grpc.StatusCode.UNIMPLEMENTED,
     Code.INTERNAL: grpc.StatusCode.INTERNAL,
+    Code.TABLE_COLUMN_EXISTS: grpc.StatusCode.ALREADY_EXISTS,
     Code.TABLE_ALREADY_EXISTS: grpc.StatusCode.ALREADY_EXISTS,
     Code.DATABASE_ALREADY_EXISTS: grpc.StatusCode.ALREADY_EXISTS,
     Code.TABLE_NOT_FOUND: grpc.StatusCode.NOT_FOUND,

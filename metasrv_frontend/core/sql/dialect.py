@@ -209,7 +209,10 @@ class StatementParser(PartsParser):
             self.unsupported(f"ALTER {self._curr.text.upper()}")
         table = self.table()
         if self._curr.text.upper() == "ADD":
-            return AddColumns(table, added_columns(self._parse_csv(self.added_column)))
+            added = self._parse_csv(self.added_column)
+            columns = added_columns(part for part, _ in added)
+            may_exist = (new.name for new, (_, if_not_exists) in zip(columns, added, strict=True) if if_not_exists)
+            return AddColumns(table, columns, tuple(may_exist))
         if self._match(TokenType.DROP, advance=False):
             dropped = self._parse_csv(self.dropped_column)
             return DropColumns(
@@ -256,12 +259,13 @@ class StatementParser(PartsParser):
         if_exists = bool(self._parse_exists())
         return self.name(), if_exists
 
-    def added_column(self) -> exp.Expr | None:
-        """ADD COLUMN and the column."""
+    def added_column(self) -> tuple[exp.Expr, bool] | None:
+        """ADD COLUMN, the column, and whether it says IF NOT EXISTS."""
         self._match_text_seq("ADD")
         self._match(TokenType.COLUMN)
-        self._parse_exists(not_=True)
-        return self._parse_field_def()
+        if_not_exists = bool(self._parse_exists(not_=True))
+        column = self._parse_field_def()
+        return None if column is None else (column, if_not_exists)
 
     def copy(self) -> Parsed:
         """COPY."""

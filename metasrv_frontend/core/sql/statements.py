@@ -105,6 +105,7 @@ class AddColumns(NamedTuple):
 
     table: TableName
     columns: tuple[Column, ...]
+    if_not_exists: tuple[str, ...] = ()  # those that may be there already
 
 
 class DropColumns(NamedTuple):

@@ -179,6 +179,17 @@ async def test_a_frontend_that_is_behind_drops_a_column_that_it_has_not_heard_of
         assert now is not None and now.schema.column("late") is None
 
 
+async def test_a_column_that_is_there_is_not_added_again() -> None:
+    """The statement succeeded, and its default was lost. With IF NOT EXISTS the other columns are added."""
+    async with world() as w:
+        await w.frontend.routes.create_table("cpu", CPU)
+        refused = await w.sql("ALTER TABLE cpu ADD COLUMN idle DOUBLE, ADD COLUMN usage DOUBLE DEFAULT 1")
+        assert (refused.status_code, refused.json()["code"]) == (400, 4003)
+        assert (await w.sql("ALTER TABLE cpu ADD COLUMN IF NOT EXISTS usage TEXT, ADD COLUMN idle DOUBLE")).is_success
+        added = w.frontend.routes.tables()[0].schema.columns[2:]
+        assert [(column.name, column.type) for column in added] == [("usage", "float64"), ("idle", "float64")]
+
+
 async def test_many_requests_that_each_bring_a_field(tmp_path: Path) -> None:
     """Seven of them got through, and the others were told to come again."""
     async with cluster(tmp_path) as c:

@@ -9,8 +9,10 @@ from pathlib import Path
 import httpx
 import psycopg
 import pytest
+from click.testing import CliRunner
 
 from groundwork.core.errors import BadInput
+from metactl.commands.users import user
 from metasrv.core.replicated.audit import AuditEvent
 from metasrv_frontend.config import FrontendConfig, ServerTls, check_config
 from metasrv_frontend.core.users import verifier_of
@@ -156,3 +158,21 @@ async def test_other_machines_speak_tls_to_the_port_of_postgres(tmp_path: Path) 
         with pytest.raises(psycopg.OperationalError, match="sslmode"):
             await psycopg.AsyncConnection.connect(f"{address} sslmode=disable")
         await (await psycopg.AsyncConnection.connect(address)).close()
+
+
+async def test_passwords_that_clients_of_postgres_normalize(tmp_path: Path) -> None:
+    """Each works there as over HTTP, also those that libpq leaves alone. A verifier of release 0.5 still counts."""
+    passwords = (
+        "a\u00a0b", "e\u0301\u2168", "a\u00adb\u200b", "\u00ad", "\u2168\x07", "\u2168\U0001f600", "\u0627\u00a01",
+        "\u0627\u00a0\u0627", "\u0627\u00a0a\u0627",
+    )  # fmt: skip
+    lines = [CliRunner().invoke(user, [f"u{n}", "--password", word]).output for n, word in enumerate(passwords)]
+    (tmp_path / "users").write_text("".join(lines) + f"old={verifier_of(passwords[0], b'0123456789abcdef')}\n")
+    port = free_ports(1)[0]
+    async with world(postgres_listen=f"127.0.0.1:{port}", users_file=str(tmp_path / "users")) as w:
+        for n, word in enumerate(passwords):
+            address = f"host=127.0.0.1 port={port} user=u{n}"
+            await (await psycopg.AsyncConnection.connect(address, password=word)).close()
+            assert (await w.write("", auth=(f"u{n}", word))).status_code == 204
+        assert (await w.write("", auth=("old", passwords[0]))).status_code == 204
+        assert (await w.write("", auth=("u0", "ab"))).status_code == 401

@@ -73,7 +73,8 @@ async def test_objects_that_do_not_fit_into_one_answer_take_no_connections_of_th
     await stores.start()
     store = SitesStore([stores.configs["store-1"].listen], None, alone_max=0)
     bodies = {f"k/{n}": os.urandom(MESSAGE_BODY_MAX) for n in range(GET_BYTES_MAX // MESSAGE_BODY_MAX + more)}
-    await asyncio.gather(*map(store.create, bodies, bodies.values()))
+    for key, body in bodies.items():  # on a busy machine, all of them together take longer than one create may
+        await store.create(key, body)
     before = len(streams := stores.running["store-1"]._server._streams)
     assert await asyncio.gather(*map(store.get, bodies)) == list(bodies.values())
     assert len(streams) < before + more / 2

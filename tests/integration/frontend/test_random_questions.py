@@ -243,6 +243,7 @@ def few_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("few_bytes")
 @pytest.mark.more
+@pytest.mark.timeout(400)  # five histories take 30 s, and four times that beside the clusters of other long tests
 @pytest.mark.parametrize("first", range(0, max(1, SEEDS // 5), 5))
 @pytest.mark.slow
 async def test_random_questions_while_everything_changes(tmp_path: Path, first: int) -> None:

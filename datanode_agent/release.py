@@ -6,7 +6,6 @@ nothing of the datanode that they speak for.
 """
 
 import asyncio
-import gc
 import os
 import signal
 from pathlib import Path
@@ -36,7 +35,6 @@ def begin_witness(config: DatanodeConfig, folder: DataFolder) -> None:
     for number in FOR_THE_DATANODE:
         signal.signal(number, signal.SIG_IGN)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, FOR_THE_DATANODE)
-    gc.freeze()  # so that no collection of garbage holds up the release
     wait_for_end(this_process)
     incarnation = folder.in_force
     if incarnation:

@@ -69,7 +69,7 @@ class GenerationWatch:
         self._asked_ms = clock.now_ms()
 
     def follower_is_away(self) -> None:
-        """Have it asked again, unless that was done lately: each request to a bucket is paid for."""
+        """Ask the object store again, unless it was asked lately: each request to a bucket is paid for."""
         if self._clock.now_ms() - self._asked_ms >= ASK_WHILE_AWAY_MS:
             self.doubt()
 

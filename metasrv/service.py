@@ -208,6 +208,7 @@ class Service:
         """Whoever slept heard nobody, and blames nobody for it (T3): also a follower, which is asked or elected next.
 
         A leader that waits for a commit is not away: else slow commits would put off every failover.
+        The same timer notices a follower that is away, so that an idle replica needs no second one.
         """
         while True:
             self.book.awake(self.clock.now_ms())

@@ -335,7 +335,7 @@ class Catalog:
 
 
 def _new_columns(add: AddColumns, table: Table) -> list[Column]:
-    """Raises QueryFailed for one that is there: it would keep its own default and comment without a word."""
+    """The columns that the table lacks. Raises QueryFailed for an existing one without IF NOT EXISTS."""
     there = {column.name for column in table.schema.columns}
     for column in add.columns:
         if column.name in there and column.name not in add.if_not_exists:

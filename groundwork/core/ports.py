@@ -129,7 +129,7 @@ class LaneWriter(Protocol):
         ...
 
     def pauses(self) -> bool:
-        """Whether all that it has sent is durable, and what waits is only put off: then nothing hangs."""
+        """Whether entries wait only because the next put is not due yet. No put is under way then, so none hangs."""
         ...
 
     def hurry(self) -> None:

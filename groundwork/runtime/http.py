@@ -78,7 +78,7 @@ class _Connection(H11Protocol):
     """uvicorn does not tell an application who asks. Here each request has `names`, of a certificate, in its state.
 
     Nor does uvicorn wait for a request with any limit, once a byte of it has come, or where it is the first.
-    It would prefer httptools where that is installed, and then take headers of any length.
+    The parser is always h11: with httptools, which uvicorn prefers if it is installed, headers may have any length.
     """
 
     def __init__(self, server: _Server, no_stranger: Callable[[], object]) -> None:

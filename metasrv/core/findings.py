@@ -129,7 +129,7 @@ def _opening(status: admin_pb2.StatusReply) -> Iterator[Finding]:
 
 
 def _frontends(status: admin_pb2.StatusReply) -> Iterator[Finding]:
-    """A cluster that never had one may need none. And a replica that does not say may have them all."""
+    """The last frontend is gone. Each replica must say that it has none, and the cluster must have had one."""
     has_none = all(replica.HasField("has_frontend") and not replica.has_frontend for replica in status.replicas)
     if has_none and any(replica.had_frontend for replica in status.replicas):
         cure = dev_start(["fe-1"]) if is_here(status) else "`systemctl status metasrv-frontend` on their hosts"

@@ -70,7 +70,7 @@ ANYBODY = User("", "rwa", Verifier(0, b"", b"", b""))  # where there are no user
 
 
 def prepared(password: str) -> str:
-    """As PostgreSQL's clients change it before they prove it (SASLprep, RFC 4013). What that forbids stays as it is."""
+    """Normalize a password as libpq does (SASLprep, RFC 4013). One that SASLprep rejects is returned unchanged."""
     if len(password) > PREPARED_CHARS_MAX:
         return password
     spaced = (" " if stringprep.in_table_c12(char) else char for char in password)
@@ -97,7 +97,7 @@ def nobody(name: str, secret: str) -> User:
 
 
 def has_password(user: User, password: str) -> bool:
-    """Whether it is that user's. Takes 5 ms for each form: release 0.5 made verifiers of passwords as they were."""
+    """Whether it is that user's, normalized or as typed: release 0.5 did not normalize. Each form takes 5 ms."""
     made = [verifier_of(form, user.verifier.salt, user.verifier.iterations) for form in {prepared(password), password}]
     return any(hmac.compare_digest(one.stored_key, user.verifier.stored_key) for one in made) and bool(user.mode)
 

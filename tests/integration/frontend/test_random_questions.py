@@ -27,6 +27,7 @@ PARTITIONS = [
     "PARTITION BY HASH (host, site) PARTITIONS 2",
 ]
 ROUNDS, QUESTIONS = 4, 6
+HISTORIES = 2  # in one test, so that it ends in time on a busy machine
 Key = tuple[Any, ...]
 
 
@@ -243,11 +244,10 @@ def few_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("few_bytes")
 @pytest.mark.more
-@pytest.mark.timeout(400)  # five histories take 30 s, and four times that beside the clusters of other long tests
-@pytest.mark.parametrize("first", range(0, max(1, SEEDS // 5), 5))
+@pytest.mark.parametrize("first", range(0, max(1, SEEDS // 5), HISTORIES))
 @pytest.mark.slow
 async def test_random_questions_while_everything_changes(tmp_path: Path, first: int) -> None:
     """Each answer is DuckDB's over all rows: merged by field or not, deleted, of changed columns, in moving regions."""
     async with cluster(tmp_path, ("dn-1", "dn-2"), ENGINE) as c:
-        for seed in range(first, min(first + 5, max(1, SEEDS // 5))):
+        for seed in range(first, min(first + HISTORIES, max(1, SEEDS // 5))):
             await History(c, seed).live()

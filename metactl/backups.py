@@ -27,6 +27,7 @@ from groundwork.objects.sites import SitesStore
 from groundwork.runtime.accounts import who
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import ClusterId, ObjectStoreConfig, TlsConfig, load_config
+from groundwork.runtime.disk import exists, is_folder
 from groundwork.runtime.extras import brought_by
 from groundwork.runtime.workers import ThreadWorkers
 from metactl.context import Settings, read_context
@@ -261,8 +262,8 @@ def _share_a_disk(place: str, data: str) -> bool:
 def _check_there(config: ObjectStoreConfig) -> None:
     """To open a directory would make it, or put something there."""
     place = Path(config.directory)
-    if config.directory and not (place / RECORDS).is_dir():
-        why = f"there are no backups in {place}" if place.is_dir() else f"there is no directory {place}"
+    if config.directory and not is_folder(place / RECORDS):
+        why = f"there are no backups in {place}" if is_folder(place) else f"there is no directory {place}"
         raise BadInput("PLACE", why)
 
 
@@ -270,7 +271,7 @@ def _configuration() -> Path:
     """A configuration file with the object store of the cluster. Raises BadInput where none is known."""
     context = read_context()
     own = [Path(context.folder) / name for name in ("datanode.toml", "dn-1.toml")] if context is not None else []
-    found = next((path for path in (*own, *SYSTEM_FILES) if path.is_file()), None)
+    found = next((path for path in (*own, *SYSTEM_FILES) if exists(path)), None)
     if found is None:
         raise BadInput("--config", "name the configuration file of a datanode: the cluster's object store is in it")
     return found

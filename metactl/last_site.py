@@ -11,7 +11,7 @@ from pathlib import Path
 from groundwork.core.errors import BadInput
 from groundwork.raft.again import Configured, NextGeneration
 from groundwork.runtime.accounts import Owner
-from groundwork.runtime.disk import Disk, make_folder
+from groundwork.runtime.disk import Disk, exists, make_folder
 from groundwork.runtime.folder import LockedFolder
 from metasrv import again as of_metasrv
 from metasrv.api.folder import DataFolder
@@ -31,7 +31,7 @@ class _Last:
     @contextmanager
     def locked(self) -> Iterator[None]:
         """While its process does not run. Raises BadInput."""
-        if not self._data.path.exists():
+        if not exists(self._data.path):
             raise BadInput("data_dir", f"there is no {self._data.path}: type this on the host that is left")
         with self.as_its_account():
             self._data.open()

@@ -18,6 +18,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from groundwork.core.errors import BadInput
 from groundwork.runtime.config import NodeId, Role, TlsConfig, role_name
+from groundwork.runtime.disk import exists
 from groundwork.runtime.token_names import ENDS, HOLDER
 from metactl.access_token import packed
 
@@ -219,7 +220,7 @@ def _unsigned(
 
 def _check_free(folder: Path, names: Iterable[str]) -> None:
     for path in (folder / f"{name}.{kind}" for name in names for kind in ("key", "pem")):
-        if path.exists():
+        if exists(path):
             raise BadInput("NAME", f"{path} exists, and is not overwritten: `metactl pki renew` renews a certificate")
 
 

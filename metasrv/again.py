@@ -15,6 +15,7 @@ from groundwork.objects.manifests import newest_manifest
 from groundwork.raft.again import NextGeneration
 from groundwork.runtime.accounts import who
 from groundwork.runtime.clock import SystemClock
+from groundwork.runtime.disk import exists
 from metasrv.api.propose import Proposer
 from metasrv.config import MetasrvConfig
 from metasrv.core import commands
@@ -46,7 +47,7 @@ def check_not_over(config: MetasrvConfig, begun: int) -> None:
     """Raises BadInput where a later generation has begun. Who began it may have the only metadata."""
     following = NextGeneration(config)
     following.number = begun
-    if begun > config.generation and following.folder.exists():
+    if begun > config.generation and exists(following.folder):
         raise BadInput(
             "generation",
             f"this replica is of {config.generation}, and `begin-again` was typed here for {begun}: keep its data_dir, "

@@ -19,7 +19,7 @@ from groundwork.raft import EmbeddedRaft, RaftConfig
 from groundwork.raft.again import begin_with
 from groundwork.raft.journal import DiskFull
 from groundwork.raft.storage import BEGINS
-from groundwork.runtime.disk import Disk, make_folder
+from groundwork.runtime.disk import Disk, exists, make_folder
 from metasrv.core.machine import Machine
 
 log = structlog.get_logger()
@@ -40,7 +40,7 @@ class GrownRaft(EmbeddedRaft):
 
     async def start(self) -> None:
         """Recover from disk, or begin with that state, and join. Raises Damaged, ForeignCluster, BadInput."""
-        new = not self.config.rejoin and not (self.config.data_dir / "journal").exists()
+        new = not self.config.rejoin and not exists(self.config.data_dir / "journal")
         if new:
             await while_moving(self._store, self._clock, self.config.node_id, self.config.peers)
         if new and await has_log(self._store, self._clock):
@@ -54,7 +54,7 @@ class GrownRaft(EmbeddedRaft):
         standalone = OwnedLog(self._store, self._clock, machine, self._cluster_id, me)
         await OwnedLog(self._store, self._clock, found, self._cluster_id, me).read()
         if self._generation not in (1, found.state.generation):  # it began from another state, or is to be imported
-            if (config.data_dir / BEGINS).exists():  # with a log of its own it would count as one that lost it
+            if exists(config.data_dir / BEGINS):  # with a log of its own it would count as one that lost it
                 raise BadInput("data_dir", "`metactl meta import` was interrupted here: type that again")
             return
         if found.state.closed:  # it could change nothing, and behind its END nobody else could go on
@@ -77,7 +77,7 @@ async def begin_once(config: RaftConfig, ended: OwnedLog, machine: Machine) -> b
     Raises BadInput where there is no room.
     """
     mine = config.data_dir / BEGINS
-    if not mine.exists():
+    if not exists(mine):
         make_folder(config.data_dir)
         Disk().put(mine, secrets.token_bytes(16))
     may = await ended.begin(config.node_id, mine.read_bytes())

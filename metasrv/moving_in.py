@@ -20,7 +20,7 @@ from groundwork.raft import RaftConfig
 from groundwork.raft.again import group_id
 from groundwork.raft.journal import Journal
 from groundwork.runtime.clock import SystemClock
-from groundwork.runtime.disk import Disk
+from groundwork.runtime.disk import Disk, exists
 from groundwork.runtime.workers import ThreadWorkers
 from metasrv.api.folder import DataFolder
 from metasrv.config import MetasrvConfig
@@ -140,11 +140,11 @@ def _set_aside(raft: RaftConfig, generation: int) -> None:
     One without a state is of a replica that was started too early: it goes.
     """
     path = raft.data_dir / "journal"
-    if not path.exists():
+    if not exists(path):
         return
     try:
         with closing(Journal.open(path, raft.cluster_id, raft.node_id, Disk())) as journal:
-            holds = (raft.data_dir / "snapshot").exists() or journal.commands(above=0)
+            holds = exists(raft.data_dir / "snapshot") or journal.commands(above=0)
     except ForeignCluster:
         raft.data_dir.rename(raft.data_dir.with_name(f"raft.before-{generation}"))
         return

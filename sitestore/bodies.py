@@ -21,7 +21,7 @@ import structlog
 
 from groundwork.core.errors import Refused
 from groundwork.objects.sites import NO_ROOM
-from groundwork.runtime.disk import FULL, Disk, make_folder
+from groundwork.runtime.disk import FULL, Disk, exists, make_folder
 from sitestore.core.body import BLOCK_BYTES, PIECE_BYTES, SEGMENT_BYTES, Body, checksum, is_file_name
 
 log = structlog.get_logger()
@@ -69,7 +69,7 @@ class Bodies:
         try:
             if number not in self._unsynced:
                 path = self._segment(number)
-                is_new = not path.exists()
+                is_new = not exists(path)
                 self._has_new_names |= is_new
                 self._unsynced[number] = self._disk.open(path, create=is_new)
             self._disk.write(self._unsynced[number], content, body.at % SEGMENT_BYTES)
@@ -173,7 +173,7 @@ class Bodies:
 
     def _punch(self, number: int, start: int, size: int) -> None:
         path = self._segment(number)
-        if size <= 0 or not path.exists():
+        if size <= 0 or not exists(path):
             return
         descriptor = self._disk.open(path)
         try:

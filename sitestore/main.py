@@ -14,6 +14,7 @@ from groundwork.core.errors import BadInput, MetasrvError
 from groundwork.raft.again import begin_again
 from groundwork.runtime.config import exit_with
 from groundwork.runtime.confirming import confirm
+from groundwork.runtime.disk import exists
 from groundwork.runtime.host_audit import audited
 from groundwork.runtime.process import Serving, begin, run
 from groundwork.runtime.rpc import check_free
@@ -70,7 +71,7 @@ def _opened(path: Path | None) -> Iterator[SitestoreConfig]:
     try:
         yield config
     except BadInput:
-        if not (folder.path / "raft" / "journal").exists():
+        if not exists(folder.path / "raft" / "journal"):
             folder.forget()
         raise
 

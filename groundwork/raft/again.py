@@ -18,7 +18,7 @@ from groundwork.raft.journal import DiskFull, Journal, Membership
 from groundwork.raft.snapshot import SnapshotWriter, slices
 from groundwork.raft.storage import Storage, open_storage
 from groundwork.runtime.config import TlsConfig
-from groundwork.runtime.disk import Disk, make_folder, sync_folder
+from groundwork.runtime.disk import Disk, exists, make_folder, sync_folder
 
 _ANSWER_S = 2.0  # of the way there: a process that listens need not do anything for it
 _WRITE_S = 60.0
@@ -65,7 +65,7 @@ class NextGeneration:
     @property
     def has_begun(self) -> bool:
         """Whether begin() was here, and perhaps interrupted."""
-        return self._before.exists()
+        return exists(self._before)
 
     def state(self) -> tuple[list[bytes], list[bytes]]:
         """What this replica has: the slices of its snapshot, and the commands behind it. Raises BadInput, Damaged."""
@@ -106,16 +106,16 @@ class NextGeneration:
         if not self.has_begun:
             self._mine.rename(self._before)
         sync_folder(self._mine.parent)
-        if not self._mine.exists():
+        if not exists(self._mine):
             (prepared / "raft").rename(self._mine)
         sync_folder(self._mine.parent)
-        if prepared.exists():
+        if exists(prepared):
             sync_folder(prepared)
 
     @contextmanager
     def _opened(self) -> Iterator[Storage]:
         config, mine = self._config, self._before if self.has_begun else self._mine
-        if not (mine / "journal").exists():
+        if not exists(mine / "journal"):
             raise BadInput("data_dir", f"{mine} holds no log to begin again from")
         group = group_id(config.cluster_id, config.generation)
         storage = open_storage(RaftConfig(group, config.node_id, dict(config.peers), mine), Disk())
@@ -131,7 +131,7 @@ def check_not_interrupted(config: Configured) -> None:
     """Before a start, which takes a replica without a log for a new one. Raises BadInput where begin() broke off."""
     data_dir, generation = Path(config.data_dir), config.generation
     traces = (f"raft.{generation}", f"generation-{generation}/{config.node_id}/raft")  # as of the old one, or the new
-    if not (data_dir / "raft").exists() and any((data_dir / trace).exists() for trace in traces):
+    if not exists(data_dir / "raft") and any(exists(data_dir / trace) for trace in traces):
         raise BadInput(
             "data_dir",
             f"`begin-again` was interrupted here, and {data_dir} may have the only copy of its state. Keep that "

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from groundwork.raft import frames
 from groundwork.raft.library import now_s
-from groundwork.runtime.disk import FULL, Disk
+from groundwork.runtime.disk import FULL, Disk, exists
 
 KEEP_S = 5.0
 
@@ -20,7 +20,7 @@ class HeldByAll:
 
     def __init__(self, folder: Path, last_index: int, disk: Disk) -> None:
         self._path, self._disk = folder / "held-by-all", disk
-        found = frames.frame_at(self._path.read_bytes(), 0) if self._path.exists() else None
+        found = frames.frame_at(self._path.read_bytes(), 0) if exists(self._path) else None
         self._kept, self._kept_s = int.from_bytes(found[1], "little") if found else 0, -math.inf
         self.index = self._kept if self._kept <= last_index else 0  # else it is of a log that was deleted
 
@@ -33,7 +33,7 @@ class HeldByAll:
         index = self.index
         if index == self._kept or now_s() < self._kept_s + KEEP_S:
             return
-        self._kept_s, is_new = now_s(), not self._path.exists()
+        self._kept_s, is_new = now_s(), not exists(self._path)
         try:
             descriptor = self._disk.open(self._path, create=is_new)
             try:

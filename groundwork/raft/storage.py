@@ -9,7 +9,7 @@ from groundwork.core.errors import BadInput, Damaged, NewerFormat, StoreUnavaila
 from groundwork.raft.config import RaftConfig
 from groundwork.raft.journal import WHAT_TO_DO, DiskFull, Journal, Membership
 from groundwork.raft.snapshot import SnapshotInfo, inspect
-from groundwork.runtime.disk import Disk, make_folder
+from groundwork.runtime.disk import Disk, exists, make_folder
 
 log = structlog.get_logger()
 BEGINS = "begins"  # the file of a replica that is given the state of another home, until there is a log beside it
@@ -78,8 +78,8 @@ def _open(config: RaftConfig, disk: Disk, lock: int) -> Storage:
 def _read(
     config: RaftConfig, journal_path: Path, snapshot_path: Path, disk: Disk
 ) -> tuple[Journal | None, SnapshotInfo | None]:
-    snapshot = inspect(snapshot_path, config.cluster_id) if snapshot_path.exists() else None
-    if not journal_path.exists():
+    snapshot = inspect(snapshot_path, config.cluster_id) if exists(snapshot_path) else None
+    if not exists(journal_path):
         if snapshot is not None:
             raise Damaged(f"{snapshot_path} is there and {journal_path} is not. {WHAT_TO_DO}")
         return None, None
@@ -111,9 +111,9 @@ def _align(journal: Journal, snapshot: SnapshotInfo | None, path: Path) -> None:
 
 def _set_aside(*paths: Path) -> None:
     for path in paths:
-        if path.exists():
+        if exists(path):
             number = 1
-            while (aside := path.with_name(f"{path.name}.damaged-{number}")).exists():
+            while exists(aside := path.with_name(f"{path.name}.damaged-{number}")):
                 number += 1
             path.rename(aside)
 

@@ -7,6 +7,7 @@ import ctypes
 import errno
 import fcntl
 import os
+import stat
 from collections.abc import Callable
 from pathlib import Path
 
@@ -94,9 +95,26 @@ def sync_folder(folder: Path | str) -> None:
         os.close(descriptor)
 
 
+def exists(path: Path) -> bool:
+    """Whether something has this name. Raises OSError where the disk does not say.
+
+    From Python 3.14 on Path.exists takes any error for a no. Whoever believes that makes an empty file over a full one.
+    """
+    try:
+        path.stat()
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+    return True
+
+
+def is_folder(path: Path) -> bool:
+    """Whether a folder has this name. Raises OSError where the disk does not say."""
+    return exists(path) and stat.S_ISDIR(path.stat().st_mode)
+
+
 def make_folder(path: Path, sync: Callable[[Path], None] = sync_folder) -> None:
     """Make a folder, and those above it that are missing, for good."""
-    missing = [folder for folder in (path, *path.parents) if not folder.exists()]
+    missing = [folder for folder in (path, *path.parents) if not exists(folder)]
     path.mkdir(parents=True, exist_ok=True)
     for folder in missing:
         sync(folder.parent)

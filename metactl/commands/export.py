@@ -12,6 +12,7 @@ import click
 from groundwork.core.errors import BadInput, Refused, Unknown
 from groundwork.core.table import DATABASE
 from groundwork.core.words import counted
+from groundwork.runtime.disk import exists
 from metactl.context import settings, started_here
 
 ROWS_A_FILE = 1_000_000
@@ -128,7 +129,7 @@ def export(ctx: click.Context, table: str, folder: Path, url: str | None) -> Non
 
     Each row is there once, as it was when its file was written; others may write meanwhile, but add no columns.
     """
-    if folder.exists() and any(path.suffix != UNFINISHED for path in folder.iterdir()):
+    if exists(folder) and any(path.suffix != UNFINISHED for path in folder.iterdir()):
         raise BadInput("FOLDER", f"{folder} is not empty: name a new one")
     url = url or _started_here(settings(ctx).metasrv)
     database, name = _named(url, table)

@@ -13,6 +13,7 @@ from click.core import ParameterSource
 from groundwork.core.errors import BadInput
 from groundwork.runtime.config import EtcdConfig, KafkaConfig, ObjectStoreConfig
 from groundwork.runtime.confirming import confirm
+from groundwork.runtime.disk import exists
 from groundwork.runtime.host_audit import audited
 from metactl.context import console, settings
 from metactl.drill.waiting import interrupt
@@ -282,8 +283,8 @@ def grow_command(folder: Path, path: Path) -> None:
 
     beside, its_datanode = path.with_name("metasrv.toml"), path.with_name("datanode.toml")
     ask = "start metasrv, the datanodes and the frontends of the cluster now: they wait for what the standalone has"
-    here = load_metasrv(beside) if beside.exists() else None
-    datanode = load_datanode(its_datanode) if its_datanode.exists() else None
+    here = load_metasrv(beside) if exists(beside) else None
+    datanode = load_datanode(its_datanode) if exists(its_datanode) else None
     with audited(f"have the cluster go on with what the standalone in {folder} has"):
         grow(folder, load(path), click.echo, lambda: click.echo(ask), here, datanode)
 

@@ -16,6 +16,7 @@ from msgspec import Struct
 
 from groundwork.core.errors import BadInput, MetasrvError
 from groundwork.runtime.confirming import confirm
+from groundwork.runtime.disk import exists
 from groundwork.runtime.host_audit import audited
 from metactl import render
 from metactl.access_token import VARIABLE, is_of_a_token
@@ -132,16 +133,16 @@ def _check(when: str, written: str, program: Path) -> None:
         raise BadInput("account", f"only root changes services: type the same behind `sudo {called()}`")
     if when == "off":
         return
-    if not written and not Path(SETTINGS).exists():
+    if not written and not exists(Path(SETTINGS)):
         raise BadInput("PLACE", "no backups are scheduled here yet: begin by `metactl backup schedule nightly PLACE`")
-    if written and "METASRV_ADDR=" not in written and not Path(STANDALONE).exists():
+    if written and "METASRV_ADDR=" not in written and not exists(Path(STANDALONE)):
         raise BadInput("--metasrv", "no cluster named, and no standalone is a service here: set METASRV_ADDR")
     if ACCOUNT not in {account.pw_name for account in pwd.getpwall()}:
         raise BadInput("account", f"services need one that is called {ACCOUNT}: `useradd --system --user-group"
                        f" --no-create-home --shell /usr/sbin/nologin {ACCOUNT}`")  # fmt: skip
     place = Path(_place(written))  # a bucket is no path that exists
     may_write = ["runuser", "-u", ACCOUNT, "--", "test", "-d", str(place), "-a", "-w", str(place)]
-    if place.exists() and subprocess.run(may_write, check=False).returncode:
+    if exists(place) and subprocess.run(may_write, check=False).returncode:
         raise BadInput(
             "PLACE", f"{place} is no folder in which the account {ACCOUNT} may write: `chown {ACCOUNT}: {place}`"
         )
@@ -204,7 +205,7 @@ def _say(ctx: click.Context, units_on: Collection[str]) -> None:
 
 def _place(written: str = "") -> str:
     """Where backups are, by these settings or by those that the units have; empty before the first schedule."""
-    if not written and Path(SETTINGS).exists():
+    if not written and exists(Path(SETTINGS)):
         written = Path(SETTINGS).read_text()
     return "".join(line.partition("=")[2] for line in shlex.split(written) if line.startswith("BACKUP_PLACE="))
 

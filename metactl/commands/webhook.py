@@ -18,6 +18,7 @@ from groundwork.core.errors import BadInput
 from groundwork.core.spans import export_request
 from groundwork.core.words import counted
 from groundwork.protos.metasrv.v1 import admin_pb2
+from groundwork.runtime.disk import exists
 from groundwork.runtime.webhooks import Endpoint, Receiver
 from metactl.asking import Metasrv, tell_missed
 from metactl.commands.look import tell_unseen
@@ -75,7 +76,7 @@ def webhook(
     """Tell URL what happened since the last time: each event is a signed POST, sent until it is taken."""
     receiver = Receiver(url, secret_file, ATTEMPT_S)
     done = _done(state)
-    if not state.exists():  # where it cannot be made, that is said before anything is sent
+    if not exists(state):  # where it cannot be made, that is said before anything is sent
         _note(state, Place(0, 0, 0))
     with connected(ctx) as client:
         tell_unseen(client, kinds, acts)
@@ -114,7 +115,7 @@ def _signed(receiver: Receiver, event_id: str, body: bytes) -> tuple[int, str]:
 def _done(state: Path) -> Place:
     """That of the last event that was taken; none where a power cut has left the file empty. Raises BadInput."""
     try:
-        revision, *rest = map(int, (state.read_text().split() if state.exists() else []) or ["0"])
+        revision, *rest = map(int, (state.read_text().split() if exists(state) else []) or ["0"])
     except ValueError as error:
         raise BadInput("--state", f"{state} has no revision in it: name a file of its own") from error
     return Place(rest[1] if len(rest) > 1 else 1, revision, rest[0] if rest else math.inf)

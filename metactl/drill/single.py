@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from groundwork.runtime import child
+from groundwork.runtime.disk import exists
 from metactl.drill.waiting import DrillFailed, until
 from metactl.local.ports import OF_A_STANDALONE, PORT_MAX, PORT_MIN, PortHolder
 from metactl.requests import metrics_page
@@ -52,7 +53,7 @@ class Single:
         def ready() -> bool:
             if process.poll() is not None:
                 raise DrillFailed(f"the standalone ended: {(self.folder / 'log').read_text(errors='replace')[-500:]}")
-            return self._context.exists()
+            return exists(self._context)
 
         until("the standalone is ready", ready)
 

@@ -18,6 +18,7 @@ from typing import Self
 
 from groundwork.core.errors import BadInput, MetasrvError
 from groundwork.runtime import child
+from groundwork.runtime.disk import exists
 from metactl.local.layout import PROGRAMS, Layout, Member
 
 READY_POLL_S = 0.05
@@ -67,7 +68,7 @@ class Cluster:
     def _program(self, name: str) -> Path:
         kind = self.layout.member(name).kind
         program = Path(sys.executable).parent / PROGRAMS[kind]
-        if not program.exists():
+        if not exists(program):
             raise BadInput(PROGRAMS[kind], f"{program} is not there: run `make setup`")
         return program
 
@@ -102,7 +103,7 @@ class Cluster:
     def tail(self, name: str) -> str:
         """The last lines of a member's log."""
         path = self.layout.log_path(name)
-        lines = path.read_text(errors="replace").splitlines() if path.exists() else []
+        lines = path.read_text(errors="replace").splitlines() if exists(path) else []
         return "\n".join(lines[-LOG_TAIL_LINES:]) or "it logged nothing"
 
     def pid(self, name: str) -> int:

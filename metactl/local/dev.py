@@ -19,6 +19,7 @@ from rich.console import Console
 
 from groundwork.core.errors import BadInput
 from groundwork.runtime.config import EtcdConfig, KafkaConfig, ObjectStoreConfig, load_config
+from groundwork.runtime.disk import exists
 from metactl.context import SavedContext, called, forget_context, write_context
 from metactl.local.cluster import Cluster, ClusterFailed, is_ready
 from metactl.local.growing import check_same_log, check_same_state, may_grow, settings_of, start_from
@@ -71,7 +72,7 @@ def _since_boot_s(pid: int) -> float:
 def read_state(folder: Path) -> LocalCluster | None:
     """What cluster.json says, None where there is none. Raises BadInput when it cannot be read."""
     path = folder / DEV_STATE_FILE
-    if not path.exists():
+    if not exists(path):
         return None
     try:
         state = msgspec.json.decode(path.read_bytes(), type=LocalCluster)
@@ -158,7 +159,7 @@ def _check_from(standalone: Path, folder: Path, before: LocalCluster | None, kaf
     if before is None:
         return
     first = Path(before.standalone or standalone)
-    if before.cluster_id != cluster_id or (first.exists() and not first.samefile(standalone)):
+    if before.cluster_id != cluster_id or (exists(first) and not first.samefile(standalone)):
         raise BadInput("--from", f"the data in {folder} is not that of {standalone}: name another --dir")
 
 
@@ -341,7 +342,7 @@ def down(folder: Path, wipe: bool, console: Console) -> None:
 
 def _check_elsewhere(folder: Path, standalone: Path) -> None:
     """Whether a standalone that became this cluster has its data, or was deleted. Raises BadInput."""
-    if not (standalone / SETTINGS[0]).exists():
+    if not exists(standalone / SETTINGS[0]):
         return
     objects = settings_of(standalone).object_store
     if objects.sites or needs_its_cluster(objects):  # its log is ended before its settings name the sites

@@ -29,6 +29,7 @@ from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.runtime.accounts import Owner, OwnersWorkers
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import KafkaConfig, ObjectStoreConfig, load_config
+from groundwork.runtime.disk import exists, is_folder
 from groundwork.runtime.retry import while_unavailable
 from groundwork.runtime.workers import ThreadWorkers
 from metactl.local.cluster import Cluster
@@ -104,7 +105,7 @@ def _as(owner: Owner) -> Iterator[None]:
 
 def settings_of(folder: Path) -> MetasrvConfig:
     """Those of the metadata of a standalone. Raises BadInput."""
-    if not (folder / SETTINGS[0]).exists():
+    if not exists(folder / SETTINGS[0]):
         raise BadInput("FOLDER", f"{folder} is not the --data of a standalone: it lacks {SETTINGS[0]}")
     with _as(Owner(folder)):
         return load_metasrv(folder / SETTINGS[0])
@@ -185,7 +186,7 @@ def _check(replica: MetasrvConfig, owner: Owner, site: SitestoreConfig, say: Say
     if site.witness == site.node_id:
         raise BadInput("witness", "this store keeps no files: make another one the witness")
     replies = _stores(site, say)
-    if not Path(site.data_dir).is_dir():
+    if not is_folder(Path(site.data_dir)):
         raise BadInput("data_dir", f"there is no {site.data_dir}: type this on the host of {site.node_id}")
     device = Path(site.data_dir).stat().st_dev
     with _as(owner):

@@ -13,6 +13,7 @@ import psutil
 from rich.console import Console
 
 from groundwork.core.errors import BadInput
+from groundwork.runtime.disk import exists
 from metactl.local.cluster import Cluster, ClusterFailed, is_ready
 from metactl.local.layout import Layout
 
@@ -43,8 +44,8 @@ def start(layout: Layout, name: str, console: Console) -> None:
 
 def _await(layout: Layout, name: str) -> None:
     give_up = time.monotonic() + START_S
-    while _asked(layout, name).exists() or not is_ready(layout.member(name).http):
-        if not _asked(layout, name).exists() and not psutil.pid_exists(_pid(layout, name)):
+    while exists(_asked(layout, name)) or not is_ready(layout.member(name).http):
+        if not exists(_asked(layout, name)) and not psutil.pid_exists(_pid(layout, name)):
             last = layout.log_path(name).read_text().strip().rpartition("\n")[2]
             raise ClusterFailed(f"{name} has ended again; its log {layout.log_path(name)} ends with: {last}")
         if time.monotonic() > give_up:
@@ -79,7 +80,7 @@ def _asked(layout: Layout, name: str) -> Path:
 def _pid(layout: Layout, name: str) -> int:
     """Of the process that was started last; -1 where none was."""
     file = layout.folder / f"{name}.pid"
-    return int(file.read_text()) if file.exists() else -1
+    return int(file.read_text()) if exists(file) else -1
 
 
 def processes(layout: Layout, name: str) -> list[str]:

@@ -20,6 +20,7 @@ from groundwork.objects.manifests import newest_manifest
 from groundwork.owned import cluster_of, is_elsewhere
 from groundwork.owned.log import FIRST, MOVING
 from groundwork.runtime.config import ObjectStoreConfig
+from groundwork.runtime.disk import is_folder
 from groundwork.runtime.workers import ThreadWorkers
 
 T = TypeVar("T")
@@ -45,7 +46,7 @@ def cluster_in(objects: ObjectStoreConfig, new: str = "") -> str:
 def check_here(folder: Path, data_dir: Path) -> None:
     """The settings name whole paths, so those of a copy name the original. Raises BadInput."""
     own = folder / data_dir.name
-    if own.is_dir() and not (data_dir.is_dir() and own.samefile(data_dir)):
+    if is_folder(own) and not (is_folder(data_dir) and own.samefile(data_dir)):
         raise BadInput(
             "--data", f"it was copied or moved: write {folder} instead of {data_dir.parent} into its *.toml files"
         )
@@ -53,7 +54,7 @@ def check_here(folder: Path, data_dir: Path) -> None:
 
 def check_lived_in(objects: ObjectStoreConfig) -> None:
     """For a standalone that has its settings: its log began before they were written. Raises BadInput."""
-    gone = objects.directory and not Path(objects.directory).is_dir()  # to open it would make it
+    gone = objects.directory and not is_folder(Path(objects.directory))  # to open it would make it
     if gone or _ask(objects, lambda store: store.get_many([FIRST]))[0] is None:
         raise BadInput(
             "object_store",

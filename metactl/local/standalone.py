@@ -26,7 +26,7 @@ from groundwork.core.errors import BadInput
 from groundwork.core.words import counted
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import KafkaConfig, ObjectStoreConfig, load_config
-from groundwork.runtime.disk import Disk, make_folder
+from groundwork.runtime.disk import Disk, exists, make_folder
 from groundwork.runtime.process import Program, Serving, begin, run
 from groundwork.runtime.rpc import check_free
 from metactl.context import SavedContext, write_context
@@ -102,7 +102,7 @@ def _run(
     users: Path | None, console: Console,
 ) -> int:  # fmt: skip
     files = [folder / name for name in SETTINGS]
-    missing = [file.name for file in files if not file.exists()]
+    missing = [file.name for file in files if not exists(file)]
     if len(missing) == len(files):
         if objects is not None:
             check_log(objects, kafka is not None)

@@ -6,6 +6,7 @@ from pathlib import Path
 import msgspec
 
 from groundwork.core.errors import BadInput
+from groundwork.runtime.disk import exists
 from groundwork.runtime.folder import VERSION, FolderOwner, LockedFolder
 
 FORMAT = "metasrv-folder"
@@ -29,7 +30,7 @@ class DataFolder(LockedFolder):
     def check_peers(self, generation: int, names: Iterable[str]) -> None:
         """Raises BadInput where the names differ from those written down: there could be two majorities."""
         path, now = self.path / PEERS, Peers(generation, tuple(sorted(names)))
-        held = self.read(path, Peers) if (self.path / "raft" / "journal").exists() else None
+        held = self.read(path, Peers) if exists(self.path / "raft" / "journal") else None
         if held is not None and held.generation == generation and held != now:
             raise BadInput(
                 "peers",
@@ -46,5 +47,5 @@ class DataFolder(LockedFolder):
 
     def forget(self) -> None:
         """As in general, unless there is a journal in it."""
-        if not (self.path / "raft").exists():
+        if not exists(self.path / "raft"):
             super().forget()

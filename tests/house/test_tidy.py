@@ -51,6 +51,12 @@ def test_what_may_use_a_bucket_runs_on_uvloop() -> None:
     assert sorted(name for name in found if not name.startswith(("tests/", "benchmarks/"))) == sorted(WITHOUT_BUCKET)
 
 
+def test_no_program_takes_a_failing_disk_for_a_missing_file() -> None:
+    """Path.exists does, from Python 3.14 on. Use exists() of groundwork.runtime.disk."""
+    found = [str(path.relative_to(ROOT)) for path in _sources() if ".exists()" in path.read_text()]
+    assert [name for name in found if not name.startswith(("tests/", "benchmarks/", "docs/"))] == []
+
+
 def test_untidy_files_are_noticed() -> None:
     """Each rule can fail."""
     long = "def f() -> None:\n" + "    pass\n" * 61

@@ -14,6 +14,7 @@ import numpy as np
 import pyarrow as pa
 
 from groundwork.core.table import ColumnType
+from metasrv_frontend.core.json_depth import check_json_depth
 
 Value = float | int | bool | str
 I64_MIN, I64_MAX, U64_MAX = -(1 << 63), (1 << 63) - 1, (1 << 64) - 1
@@ -24,6 +25,7 @@ INTEGERS = {
     **{f"uint{bits}": (0, (1 << bits) - 1) for bits in (8, 16, 32, 64)},
 }  # the least and the greatest
 NUMBERS = FLOATS | INTEGERS.keys()
+JSON_DEPTH_MAX = 500
 
 
 class FieldColumn:
@@ -101,10 +103,9 @@ def check_json_syntax(text: str) -> None:
 
     Only its syntax is read. To convert a few megabytes of numbers like 1e308 would stop all threads for seconds.
     """
-    try:
-        msgspec.json.decode(text, type=msgspec.Raw)
-    except RecursionError as error:
-        raise ValueError("JSON is nested too deeply") from error
+    if len(text) > JSON_DEPTH_MAX:
+        check_json_depth(text.encode(), JSON_DEPTH_MAX)
+    msgspec.json.decode(text, type=msgspec.Raw)
 
 
 def _is_json(text: str) -> bool:

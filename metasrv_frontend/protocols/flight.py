@@ -7,7 +7,6 @@ client that leaves ends its query, and a slow one holds no thread.
 import asyncio
 import base64
 import functools
-import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
 from resource import RLIMIT_NOFILE, getrlimit
@@ -33,6 +32,7 @@ from metasrv_frontend.core import flight_sql, flight_values
 from metasrv_frontend.core.budget import Share
 from metasrv_frontend.core.flight_texts import SETTINGS, change_something, check_one_row, checked
 from metasrv_frontend.core.flight_values import Prepared, statement_of
+from metasrv_frontend.core.influx_ticket import read_influx_ticket
 from metasrv_frontend.core.postgres.parameter_types import parameter_types
 from metasrv_frontend.core.postgres.parameters import BOOL, DATE, FLOAT4, FLOAT8, INT2, INT4, bound, parameters
 from metasrv_frontend.core.postgres.rows import INT8, TIMESTAMP
@@ -367,14 +367,7 @@ def _influx_query(ticket: bytes, asker: Asker) -> Message | None:
     """The query of an InfluxDB 3 client, which sends its ticket as JSON without having been given one."""
     if not ticket.startswith(b"{"):
         return None
-    try:
-        asked = json.loads(ticket)
-        text, database = asked["sql_query"], asked["database"]
-    except (ValueError, KeyError, RecursionError) as error:
-        raise BadInput("ticket", f"it has no sql_query and database: {error}") from error
-    if asked.get("query_type", "sql") != "sql" or asked.get("params") or not isinstance(text, str):
-        raise Unsupported("a query of InfluxDB 3 in another language than SQL, or with parameters,")
-    asker.session.database = str(database)
+    asker.session.database, text = read_influx_ticket(ticket)
     return sql.CommandStatementQuery(query=text)
 
 

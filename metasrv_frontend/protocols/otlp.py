@@ -16,7 +16,8 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from groundwork.core.errors import BadInput
-from metasrv_frontend.core.density import check_json, check_protobuf
+from metasrv_frontend.core.density import DEPTH_MAX, check_json, check_protobuf
+from metasrv_frontend.core.json_depth import check_json_depth
 from metasrv_frontend.core.otlp import rows_of
 from metasrv_frontend.core.refusals import Refusals
 from metasrv_frontend.core.table_rows import TableRows
@@ -59,7 +60,7 @@ def _rows(body: bytes, kind: str, refusals: Refusals) -> dict[str, TableRows]:
         else:
             check_protobuf(body, request.DESCRIPTOR)
             request.ParseFromString(body)
-    except (DecodeError, json_format.ParseError, RecursionError) as error:
+    except (DecodeError, json_format.ParseError) as error:
         raise BadInput("body", f"it is no ExportMetricsServiceRequest in {kind}: {error}") from error
     return rows_of(request, refusals)
 
@@ -70,6 +71,7 @@ def _parse_json(body: bytes, request: ExportMetricsServiceRequest) -> None:
     Here each number and each object passes through a function in Python, where other threads get their turn.
     """
     try:
+        check_json_depth(body, 2 * DEPTH_MAX)  # each message may be in a list
         found = json.loads(
             body.decode(),
             parse_float=lambda text: float(text),

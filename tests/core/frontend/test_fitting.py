@@ -1,5 +1,6 @@
 """What a table can hold, what it is widened by, and what is refused: row by row, with words."""
 
+import json
 from typing import Any
 
 import pyarrow as pa
@@ -128,6 +129,15 @@ def test_json_that_is_nested_too_deeply_is_a_bad_value() -> None:
     assert written(f'm x="{deep}" 1\nm x="1" 2', Column("x", "json", ColumnRole.FIELD))[0] == [("1",)]
     with pytest.raises(ValueError, match="nested too deeply"):
         of_text(pa.array([deep]), "json")
+
+
+@pytest.mark.parametrize("text", ["", "[[{{", "]]}}", "\\", '"]', '\\"[', "ä"])
+def test_json_may_have_500_levels_whatever_is_in_its_strings(text: str) -> None:
+    """Frontends take the same values, whichever Python runs them."""
+    deep = f"[{{{json.dumps(text, ensure_ascii=False)}:" * 250 + "1" + "},[]]" * 250
+    assert of_text(pa.array([deep]), "json").to_pylist() == [deep]
+    with pytest.raises(ValueError, match="at most 500 levels"):
+        of_text(pa.array([f"[{deep}]"]), "json")
 
 
 def test_a_line_with_a_tag_and_a_field_of_one_name_leaves_that_name_to_the_others() -> None:

@@ -168,6 +168,9 @@ async def test_bodies_that_are_none(tmp_path: Path) -> None:
             for body in (b"\xff\xff", b"[" * 100_000):
                 answer = await post("/v1/metrics", content=body, headers={"content-type": kind})
                 assert answer.status_code == 400, (kind, body[:9])
+        deep = b'{"resourceMetrics": {"a": %b}}' % (b"[" * 300 + b"]" * 300)
+        answer = await post("/v1/metrics", content=deep, headers={"content-type": "application/json"})
+        assert (answer.status_code, "at most 200 levels" in answer.text) == (400, True)
         assert await c.world.rows("SHOW TABLES") == []
 
 

@@ -1,0 +1,17 @@
+"""How deeply JSON may be nested. The limit of Python itself is about 1,000 levels in 3.11, and far higher in 3.14."""
+
+import numpy as np
+
+_NO_STRUCTURE = bytes(set(range(256)) - set(b'"[]{}'))
+_STEPS = bytes.maketrans(b'"[{]}', b"\x00\x01\x01\xff\xff")  # 0, 1 and -1
+
+
+def check_json_depth(text: bytes, depth_max: int) -> None:
+    """Raise ValueError where more brackets than that are open at once, outside of strings."""
+    if text.count(b"[") + text.count(b"{") <= depth_max:
+        return
+    steps = np.frombuffer(text.replace(b"\\\\", b"").replace(b'\\"', b"").translate(_STEPS, _NO_STRUCTURE), np.int8)
+    in_string = np.logical_xor.accumulate(steps == 0)
+    depths = np.cumsum(steps[~in_string], dtype=np.int16)  # they pass the limit long before they overflow
+    if depths.max(initial=0) > depth_max:
+        raise ValueError(f"JSON is nested too deeply: at most {depth_max} levels are allowed")

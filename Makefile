@@ -4,6 +4,8 @@ VENV   := .venv
 BIN    := $(VENV)/bin
 STAMP  := $(VENV)/.installed
 ARGS   ?=
+# Of `make test-pythons`.
+PYTHONS ?= python3.12 python3.13 python3.14 python3.15
 # Of `make install`.
 EXTRAS ?= datanode,frontend,metactl
 # Two more than there are processors: many tests wait for a deadline or a lease.
@@ -21,7 +23,7 @@ DISASTERS = $(shell $(ALONE) sh -c 'ip link set lo up && test -w /dev/net/tun' 2
 	$(PYTEST) tests/disasters
 
 .DEFAULT_GOAL := help
-.PHONY: help setup install demo test test-slow services test-services test-clients test-long guide mutants soak check types house format docs release protos lock clean
+.PHONY: help setup install demo test test-slow services test-services test-clients test-long test-pythons guide mutants soak check types house format docs release protos lock clean
 
 help: ## list the commands
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -78,6 +80,11 @@ test-clients: $(STAMP) ## real clients; needs Go, Java, Maven, Debian's promethe
 
 test-long: $(STAMP) ## the proofs that take longer: each fault of the demo, the wheel in empty environments, more seeds
 	@METASRV_SEEDS=100 $(PYTEST) -n $(WORKERS) -m 'long or more' $(ARGS)
+
+test-pythons: ## the demo and the tests of the last commit, in a fresh clone for each other Python (PYTHONS='python3.12 python3.14')
+	@set -e; clone=$$(mktemp -d); trap 'rm -rf "$$clone"' EXIT; for python in $(PYTHONS); do \
+		$$python --version; git clone --quiet . "$$clone"; \
+		$(MAKE) -C "$$clone" demo test test-slow PYTHON=$$python; rm -rf "$$clone"; done
 
 guide: $(STAMP) ## follow the pages of deploy/ on three hosts with a systemd each (needs root and systemd-nspawn; ARGS=bucket for one)
 	@$(PYTHON) -m tests.services.provision versitygw toxiproxy

@@ -5,6 +5,7 @@ It is for where a secret is a variable and no file. Its holder is let in by mutu
 
 import base64
 import binascii
+import ctypes
 import os
 import re
 import time
@@ -20,6 +21,7 @@ from groundwork.runtime.config import TlsConfig
 VARIABLE = "METASRV_ACCESS_TOKEN"
 PREFIX = "metasrv_"  # by which scanners for secrets can find one
 _IN_MEMORY = "/proc/self/fd/"
+_MFD_CLOEXEC = 1
 _PARTS = re.compile(rb"(.+?END PRIVATE KEY-----\n)(.+?END CERTIFICATE-----\n)(.+END CERTIFICATE-----\s*)", re.DOTALL)
 _NOT_WHOLE = "it is no whole access token: copy all of the one line that `metactl pki token` printed"
 
@@ -59,7 +61,11 @@ def is_of_a_token(tls: TlsConfig | None) -> bool:
 @contextmanager
 def _in_memory(content: bytes) -> Iterator[str]:
     """The path of a file that no disk has: the libraries of TLS take nothing but paths."""
-    with os.fdopen(os.memfd_create("metasrv"), "wb") as file:
+    # A Python that was built to run on old systems, too, has no os.memfd_create.
+    descriptor = ctypes.CDLL(None, use_errno=True).memfd_create(b"metasrv", _MFD_CLOEXEC)
+    if descriptor < 0:
+        raise OSError(ctypes.get_errno(), "cannot keep the access token in memory")
+    with os.fdopen(descriptor, "wb") as file:
         file.write(content)
         file.flush()
         yield f"{_IN_MEMORY}{file.fileno()}"

@@ -141,14 +141,9 @@ class Service:
         """Returns never; raises what ended the loop: a defect, or a state that is another cluster's."""
         if not self._tasks:
             return
-        parts = [asyncio.ensure_future(asyncio.shield(task)) for task in self._tasks]
-        try:
-            ended, _ = await asyncio.wait(parts, return_when=asyncio.FIRST_COMPLETED)
-            for part in ended:
-                part.result()
-        finally:
-            for part in parts:
-                part.cancel()
+        ended, _ = await asyncio.wait(self._tasks, return_when=asyncio.FIRST_COMPLETED)
+        for task in ended:
+            task.result()
 
     async def stop(self) -> None:
         """Hand leadership over where there is a follower to take it, then stop."""

@@ -17,6 +17,7 @@ from groundwork.core.consensus import DISK_HANGS, Consensus, Leadership
 from groundwork.core.errors import NotLeader, StoreUnavailable, Unknown
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1 import sitestore_pb2_grpc as pb_grpc
+from groundwork.runtime.outcomes import outcome_of, outcome_seen
 from sitestore.core import commands
 from sitestore.core.commands import Command, Outcome
 from sitestore.machine import Machine
@@ -114,8 +115,8 @@ class Agreement:
         """
         if self._next_round is None:
             self._next_round = asyncio.create_task(self._round())
-            self._next_round.add_done_callback(lambda task: task.cancelled() or task.exception())
-        await asyncio.shield(self._next_round)
+            self._next_round.add_done_callback(outcome_seen)
+        await outcome_of(self._next_round)
 
     async def _round(self) -> None:
         async with self._rounds:
@@ -165,7 +166,8 @@ class Agreement:
             return None  # it may lead by the time it is confirmed, and have applied more by then
         confirming = asyncio.create_task(self._consensus.confirm())  # the others hear with it of what is committed
         self._confirming.add(confirming)
-        confirming.add_done_callback(self._confirmed)
+        confirming.add_done_callback(self._confirming.discard)
+        confirming.add_done_callback(outcome_seen)
         if leadership.term == followed_in:
             return revision
         try:
@@ -173,11 +175,6 @@ class Agreement:
         except NotLeader:
             return None
         return revision
-
-    def _confirmed(self, task: "asyncio.Task[int]") -> None:
-        self._confirming.discard(task)
-        if not task.cancelled():
-            task.exception()  # whoever waits for it has it, too
 
     async def _at_leader(
         self, here: Callable[[], Awaitable[T | None]], ask: "Callable[[pb_grpc.SitesAsyncStub], Awaitable[T | None]]"

@@ -32,10 +32,10 @@ from datanode_agent.engine.old_files import OldFiles
 from datanode_agent.engine.reading import FileSource, Footers, RowGroups, Wanted
 from datanode_agent.engine.region import COMPLETE, OWNS, Region
 from datanode_agent.engine.sst import SstWriter, by_window, write_sst
-from datanode_agent.engine.waiting import outcome_seen
 from groundwork.core.errors import AlreadyExists, Damaged, MetasrvError, NotFound
 from groundwork.core.manifest import Manifest, Sst, StayKey, compacted, flushed, sst_folder, sst_key, ssts_below
 from groundwork.core.table import TIME_MAX, TIME_MIN, Schema, Table
+from groundwork.runtime.outcomes import outcome_of, outcome_seen
 from groundwork.runtime.retry import while_unavailable
 from groundwork.runtime.spool import Spool
 
@@ -119,7 +119,7 @@ class Flusher:
         self._running.add(task)
         task.add_done_callback(self._running.discard)
         task.add_done_callback(outcome_seen)
-        return await asyncio.shield(task)
+        return await outcome_of(task)
 
     async def _commit(self, region: Region, manifest: Manifest, following: Manifest) -> Manifest:
         """Raises Fenced, and then the region is closed; NotOwned when it left `manifest` itself meanwhile."""

@@ -25,7 +25,7 @@ from datanode_agent.engine.read_ahead import ReadAhead
 from datanode_agent.engine.region import OWNS, Region
 from datanode_agent.engine.replaying import Replays
 from datanode_agent.engine.tailing import Tails
-from datanode_agent.engine.waiting import Changed, outcome_seen, within
+from datanode_agent.engine.waiting import Changed, within
 from datanode_agent.engine.warm import WarmRegions
 from groundwork.core.entry import Entry, EntryKind
 from groundwork.core.errors import Damaged, LaneError, StoreUnavailable
@@ -33,6 +33,7 @@ from groundwork.core.manifest import StayKey
 from groundwork.core.orders import Order, OrderKind, Orders
 from groundwork.core.reports import Closed, Covered, RegionFailed, Serving
 from groundwork.runtime.free_memory import rest_collector
+from groundwork.runtime.outcomes import outcome_seen
 
 log = structlog.get_logger()
 MANY_ORDERS, COLLECTOR_REST_MS = 200, 1_000

@@ -16,10 +16,10 @@ import pyarrow.parquet as pq
 
 from datanode_agent.engine.merge import Source, conform, in_range, with_tags
 from datanode_agent.engine.sst import GROUP_BYTES
-from datanode_agent.engine.waiting import outcome_seen
 from groundwork.core.errors import Damaged
 from groundwork.core.manifest import Sst
 from groundwork.core.table import Schema
+from groundwork.runtime.outcomes import outcome_seen
 
 T = TypeVar("T")
 WHOLE_BYTES = 1 << 20

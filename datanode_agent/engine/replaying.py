@@ -13,9 +13,10 @@ import structlog
 
 from datanode_agent.core.replay import Demux, Found
 from datanode_agent.engine.context import Context
-from datanode_agent.engine.waiting import Changed, outcome_seen
+from datanode_agent.engine.waiting import Changed
 from groundwork.core.errors import Trimmed
 from groundwork.core.ids import Lane
+from groundwork.runtime.outcomes import outcome_of, outcome_seen
 from groundwork.runtime.retry import while_unavailable
 
 log = structlog.get_logger()
@@ -72,7 +73,7 @@ class LaneReplay:
 
     async def seal(self) -> int:
         """End the lane; its end. The caller knows that it is committed as over. One seal serves all."""
-        return await asyncio.shield(self.begin_seal())
+        return await outcome_of(self.begin_seal())
 
     def begin_seal(self) -> "asyncio.Task[int]":
         """The same, without waiting: it need not wait for the first manifest."""
@@ -88,7 +89,7 @@ class LaneReplay:
             return Found()
         self.need(region_id, start, end)
         try:
-            demux = await asyncio.shield(self._passes[region_id])
+            demux = await outcome_of(self._passes[region_id])
         except Trimmed:
             # One region's old manifest must not stop the others of the pass: each reads for itself now.
             demux = await self._pass(Demux({region_id: start}), end)

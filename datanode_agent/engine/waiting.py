@@ -47,12 +47,6 @@ class Changed:
         return woken
 
 
-def outcome_seen(task: "asyncio.Future[Any]") -> None:
-    """For tasks whose result several may ask for, or nobody any more: their failure is not a leak."""
-    if not task.cancelled():
-        task.exception()
-
-
 async def within(clock: Clock, awaitable: Awaitable[Any], ms: float) -> bool:
     """Wait for something, at most so long; whether it happened. It is not cancelled when time runs out."""
     if ms <= 0:

@@ -17,7 +17,7 @@ from datanode_agent.engine.departed import Departed
 from datanode_agent.engine.flushing import Flusher, NotOwned
 from datanode_agent.engine.manifests import Fenced
 from datanode_agent.engine.region import TAKES_APPENDS, TAKES_WRITES, Region
-from datanode_agent.engine.waiting import Changed, outcome_seen, within
+from datanode_agent.engine.waiting import Changed, within
 from groundwork.core import probes as marks
 from groundwork.core.arrow import arrow_schema, check_batch, check_times
 from groundwork.core.entry import ENTRY_BYTES_MAX, Bytes, Entry, EntryKind
@@ -26,6 +26,7 @@ from groundwork.core.ids import table_of
 from groundwork.core.large_writes import Write
 from groundwork.core.table import ColumnRole, Schema
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
+from groundwork.runtime.outcomes import outcome_seen
 
 WAITS = (RegionState.OPENING, RegionState.REPLAYING, RegionState.PREPARING)
 WAITING_PART = 4  # of the memory budget: the writes that wait for regions to open hold no more than one such part

@@ -15,6 +15,7 @@ import grpc.aio
 
 from groundwork.runtime.called_server import CalledServer, error_of, head_of, read
 from groundwork.runtime.config import TlsConfig
+from groundwork.runtime.outcomes import outcome_of
 from groundwork.runtime.rpc import aio_channel, transport_in_use
 from groundwork.runtime.served_calls import ANSWER, END, END_AND_FREE, HEAD, TAKEN, UNTAKEN_BYTES_MAX, Metadata
 from groundwork.runtime.streams import Stream
@@ -177,7 +178,7 @@ class _Method:
         while self._connection is None or self._connection.is_over:
             if self._dialled is None:
                 return await self._dial()
-            if why := await asyncio.shield(self._dialled):
+            if why := await outcome_of(self._dialled):
                 raise ConnectionError(why)
         return self._connection
 

@@ -22,6 +22,7 @@ from groundwork.runtime.certificates import Files, server_context
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.handshakes import Handshakes
 from groundwork.runtime.listener import Listener, with_protocol
+from groundwork.runtime.outcomes import outcome_of
 from groundwork.runtime.served_calls import CallDetails, answers, not_known
 from groundwork.runtime.streams import CONNECT_S, MARK, Accept, Receive, Stream, TcpStream, encrypted
 
@@ -229,7 +230,7 @@ class SharedServer(grpc.aio.Server):
         behind = socket.socket(socket.AF_UNIX)
         behind.setblocking(False)
         try:
-            await asyncio.shield(self._speaks_grpc())
+            await outcome_of(self._speaks_grpc())
             behind.connect(f"\0{self._behind}")
             inner, _ = await asyncio.get_running_loop().create_unix_connection(
                 lambda: _Half(transport, self._carried), sock=behind

@@ -9,6 +9,7 @@ import msgspec
 from groundwork.core.errors import Refused
 from groundwork.core.ports import Clock
 from groundwork.protos.metasrv.v1 import admin_pb2
+from groundwork.runtime.outcomes import outcome_of, outcome_seen
 from groundwork.runtime.webhooks import Receiver
 from groundwork.runtime.workers import ThreadWorkers
 from metasrv.config import VetoConfig
@@ -35,7 +36,8 @@ class Veto:
         if change not in self._asking:
             self._asking[change] = asyncio.create_task(self._ask(request, plan))
             self._asking[change].add_done_callback(lambda _: self._asking.pop(change))
-        await asyncio.shield(self._asking[change])
+            self._asking[change].add_done_callback(outcome_seen)
+        await outcome_of(self._asking[change])
 
     async def _ask(self, request: admin_pb2.OperateRequest, plan: str) -> None:
         now_ms = self._clock.wall_ms()

@@ -229,7 +229,7 @@ async def test_p1_brokers_that_compress_leave_a_lane_as_it_was_sent(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """P1: a datanode has no library to unpack it, so what was acknowledged could be neither sealed nor read."""
-    monkeypatch.setattr("aiokafka.codec.cramjam", None)  # only frontends bring it
+    monkeypatch.setattr("aiokafka.codec._has_cramjam", False)  # only frontends bring it
     with kafka_broker(tmp_path, more="compression.type=lz4") as address:
         assert await _written(KafkaConfig((address,), replication_factor=1, min_insync_replicas=1)) == [b"entry"]
 

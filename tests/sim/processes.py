@@ -200,6 +200,9 @@ class ClusterLoop(asyncio.BaseEventLoop):
         self._due.append(handle)
         return handle
 
+    # There are no threads. But this is how asyncio closes an async generator that was left in its middle.
+    call_soon_threadsafe = call_soon  # type: ignore[assignment]
+
     def call_at(  # type: ignore[override]
         self, when: float, callback: Callable[..., object], *args: Any, context: contextvars.Context | None = None
     ) -> SimHandle:
@@ -229,9 +232,9 @@ class ClusterLoop(asyncio.BaseEventLoop):
         return future
 
     def _make_task(
-        self, loop: asyncio.AbstractEventLoop, work: Any, context: contextvars.Context | None = None
+        self, loop: asyncio.AbstractEventLoop, work: Any, context: contextvars.Context | None = None, **options: Any
     ) -> "asyncio.Task[Any]":
-        task = SimTask(work, loop=loop, context=context)
+        task = SimTask(work, loop=loop, context=context, **options)
         process = context.get(_process) if context is not None else _process.get()
         if process is not None:
             process.holds(task)
@@ -249,9 +252,6 @@ class ClusterLoop(asyncio.BaseEventLoop):
     def remove_signal_handler(self, sig: int) -> bool:
         """See add_signal_handler."""
         return False
-
-    def _write_to_self(self) -> None:
-        """Nothing waits on a file descriptor."""
 
     def _process_events(self, event_list: list[Any]) -> None:
         """There are none."""

@@ -138,8 +138,9 @@ def _messages(protocol: Any) -> Iterator[str]:
 
 
 def _said(hint: Any) -> str:
-    """A type without the modules that its parts are in."""
-    return re.sub(r"(?:\w+\.)+", "", str(hint) if typing.get_args(hint) else getattr(hint, "__name__", str(hint)))
+    """A type without the modules that its parts are in, spelled the same by each version of Python."""
+    text = re.sub(r"(?:\w+\.)+", "", str(hint) if typing.get_args(hint) else getattr(hint, "__name__", str(hint)))
+    return re.sub(r"Optional\[(\w+)\]", r"\1 | None", text)
 
 
 if __name__ == "__main__":

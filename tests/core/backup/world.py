@@ -29,6 +29,7 @@ from groundwork.core.manifest import (
     sst_key,
 )
 from groundwork.core.table import Column, ColumnRole, Schema, Table
+from groundwork.runtime.outcomes import outcome_of
 from metasrv_backup.core.documents import Clocks, Contents, File, Record, Sum
 from metasrv_backup.core.keeping import Rule, staying
 from metasrv_backup.core.ports import Catalog, Held, Logged, Settled
@@ -208,7 +209,7 @@ class World:
             return manifest.epoch - 1
         work = asyncio.create_task(self.regions[region].flush())
         self.flushes.add(work)
-        return epoch if await asyncio.shield(work) else None
+        return epoch if await outcome_of(work) else None
 
     async def sum(self, region: int) -> tuple[int, Sum] | None:
         """Of what the files hold now, told later."""

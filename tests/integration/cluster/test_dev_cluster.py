@@ -220,8 +220,9 @@ def test_what_every_process_shows(cluster: tuple[Path, SavedContext]) -> None:
             with urllib.request.urlopen(f"http://{address}/metrics", timeout=20) as answer:
                 families = list(text_string_to_metric_families(answer.read().decode()))
             foreign = urllib.request.Request(f"http://{address}/health", headers={"Origin": "https://page.example"})
-            with pytest.raises(urllib.error.HTTPError, match="403"):
+            with pytest.raises(urllib.error.HTTPError, match="403") as refusal:
                 urllib.request.urlopen(foreign, timeout=20)
+            refusal.value.close()
             assert needed <= {f.name for f in families}, config.name
             for family in families:
                 assert family.name.startswith(OURS[kind]), family.name

@@ -214,8 +214,9 @@ def test_it_goes_on_elsewhere(tmp_path: Path) -> None:
     address, start = prepared(places["b"], shared)
     with start() as second:
         begin("b", second, address)
-        with pytest.raises(urllib.error.HTTPError, match="401"):
+        with pytest.raises(urllib.error.HTTPError, match="401") as refusal:
             http(address, "/v1/sql", "sql=SELECT 1")
+        refusal.value.close()
         address, start = prepared(places["c"], shared)
         with start() as third:
             assert second.wait(60) == 3

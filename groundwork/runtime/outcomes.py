@@ -1,0 +1,19 @@
+"""Work that several callers wait for, and that goes on when one of them gives up."""
+
+import asyncio
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+
+
+async def outcome_of(task: "asyncio.Future[T]") -> T:
+    """What it returns or raises. A caller who is cancelled leaves it running."""
+    if not task.done():
+        await asyncio.wait([task])
+    return task.result()
+
+
+def outcome_seen(task: "asyncio.Future[Any]") -> None:
+    """For tasks whose result several may ask for, or nobody any more: their failure is not a leak."""
+    if not task.cancelled():
+        task.exception()

@@ -30,7 +30,9 @@ class EngineConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     delete_grace_ms: float = 60_000  # how long a merged file is kept: a scan elsewhere may still read it
     manifests_kept: int = 8  # how many versions of a region's manifest are kept, at least two
     tick_ms: float = 200  # how often flushes, merges and deletions are considered
-    canary_ms: float = 500  # a lane that leaves an append unanswered for this long is asked to take an empty entry
+    # A lane that leaves an append unanswered for this long is asked to take an empty entry. Keep it at a quarter of
+    # `unwell_ms` of metasrv or less, or an idle datanode may look unwell.
+    canary_ms: float = 500
     # How often the object store is asked for a small object while this datanode is in use. After a failure, or
     # while metasrv asks for proofs, it is asked at least once a second.
     probe_ms: float = 1_000

@@ -24,9 +24,9 @@ class Frontends:
         self.had_any = False
 
     @property
-    def has_any(self) -> bool:
-        """Whether one listens now."""
-        return bool(self._here)
+    def connected(self) -> int:
+        """How many listen now. Several may have one name."""
+        return len(self._here)
 
     @contextmanager
     def listening(self, request: routes_pb2.WatchRequest) -> Iterator[None]:

@@ -131,7 +131,7 @@ class StatusFace:
             certificate_end_s=int(first_end_s(self._config.tls)),
             waits_for=self._waits_for(),
             why_no_leader=self._consensus.leadership().why_none,
-            has_frontend=self._frontends.has_any,
+            frontends_connected=self._frontends.connected,
             had_frontend=self._frontends.had_any,
             by_dev_up=self._by_dev_up,
         )

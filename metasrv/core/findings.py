@@ -129,9 +129,14 @@ def _opening(status: admin_pb2.StatusReply) -> Iterator[Finding]:
 
 
 def _frontends(status: admin_pb2.StatusReply) -> Iterator[Finding]:
-    """The last frontend is gone. Each replica must say that it has none, and the cluster must have had one."""
-    has_none = all(replica.HasField("has_frontend") and not replica.has_frontend for replica in status.replicas)
-    if has_none and any(replica.had_frontend for replica in status.replicas):
+    """One frontend is left, or the last one is gone. That is known only where each replica says how many it has."""
+    if not all(replica.HasField("frontends_connected") for replica in status.replicas):
+        return
+    connected = sum(replica.frontends_connected for replica in status.replicas)
+    if connected == 1 and len(status.replicas) > 1:
+        what = "only one frontend is connected to metasrv: without its site clients find nobody to ask"
+        yield Finding(what, "start one in another site")
+    elif not connected and any(replica.had_frontend for replica in status.replicas):
         cure = dev_start(["fe-1"]) if is_here(status) else "`systemctl status metasrv-frontend` on their hosts"
         yield Finding("no frontend is connected to metasrv any more, so clients may find nobody to ask", cure, "down")
 

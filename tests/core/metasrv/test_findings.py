@@ -265,9 +265,10 @@ def test_regions_without_an_owner_lead_to_the_datanode_that_had_them() -> None:
     assert first.cure == "`metactl explain dn-3` says why"
 
 
-@pytest.mark.parametrize("third", [False, True, None])
-def test_frontends_are_missed_only_where_every_replica_says_that_it_has_none(third: bool | None) -> None:
+@pytest.mark.parametrize(("third", "told"), [(0, ["no frontend"]), (1, ["only one frontend"]), (2, []), (None, [])])
+def test_frontends_are_missed_only_where_every_replica_counts_them(third: int | None, told: list[str]) -> None:
     """One of an older release does not say, nor does one that is away."""
-    replicas = [_host(site, has_frontend=False, had_frontend=site == 1) for site in (1, 2)]
-    found = findings(_status(replicas=[*replicas, _host(3, has_frontend=third)]), "", {}, NOW_S)
-    assert [one.level for one in found] == (["down"] if third is False else [])
+    replicas = [_host(site, frontends_connected=0, had_frontend=site == 1) for site in (1, 2)]
+    found = findings(_status(replicas=[*replicas, _host(3, frontends_connected=third)]), "", {}, NOW_S)
+    assert [one.what.partition(" is connected")[0] for one in found] == told
+    assert all((one.level == "down") == (third == 0) for one in found)

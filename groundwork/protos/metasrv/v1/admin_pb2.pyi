@@ -81,7 +81,7 @@ class Replica(_message.Message):
     WAITS_FOR_FIELD_NUMBER: _builtins.int
     WHY_NO_LEADER_FIELD_NUMBER: _builtins.int
     BY_DEV_UP_FIELD_NUMBER: _builtins.int
-    HAS_FRONTEND_FIELD_NUMBER: _builtins.int
+    FRONTENDS_CONNECTED_FIELD_NUMBER: _builtins.int
     HAD_FRONTEND_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     address: _builtins.str
@@ -109,8 +109,8 @@ class Replica(_message.Message):
     """for people, where it knows more than that it hears nobody: etcd, or its disk"""
     by_dev_up: _builtins.bool
     """its data_dir is in the folder of a cluster of `metactl dev up`"""
-    has_frontend: _builtins.bool
-    """one hears of routes from it now; an older release does not say"""
+    frontends_connected: _builtins.int
+    """so many hear of routes from it now; an older release does not say"""
     had_frontend: _builtins.bool
     """one has done so since it started"""
     @_builtins.property
@@ -142,16 +142,16 @@ class Replica(_message.Message):
         waits_for: _builtins.str = ...,
         why_no_leader: _builtins.str = ...,
         by_dev_up: _builtins.bool = ...,
-        has_frontend: _builtins.bool | None = ...,
+        frontends_connected: _builtins.int | None = ...,
         had_frontend: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_has_frontend", b"_has_frontend", "has_frontend", b"has_frontend"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_frontends_connected", b"_frontends_connected", "frontends_connected", b"frontends_connected"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_has_frontend", b"_has_frontend", "address", b"address", "answer_ms", b"answer_ms", "applied_revision", b"applied_revision", "by_dev_up", b"by_dev_up", "certificate_end_s", b"certificate_end_s", "configured", b"configured", "feature_level", b"feature_level", "free_bytes", b"free_bytes", "frontends", b"frontends", "had_frontend", b"had_frontend", "has_frontend", b"has_frontend", "leader", b"leader", "locality", b"locality", "node_id", b"node_id", "reachable", b"reachable", "release", b"release", "store", b"store", "waits_for", b"waits_for", "wall_ms", b"wall_ms", "why_no_leader", b"why_no_leader"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_frontends_connected", b"_frontends_connected", "address", b"address", "answer_ms", b"answer_ms", "applied_revision", b"applied_revision", "by_dev_up", b"by_dev_up", "certificate_end_s", b"certificate_end_s", "configured", b"configured", "feature_level", b"feature_level", "free_bytes", b"free_bytes", "frontends", b"frontends", "frontends_connected", b"frontends_connected", "had_frontend", b"had_frontend", "leader", b"leader", "locality", b"locality", "node_id", b"node_id", "reachable", b"reachable", "release", b"release", "store", b"store", "waits_for", b"waits_for", "wall_ms", b"wall_ms", "why_no_leader", b"why_no_leader"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType__has_frontend: _TypeAlias = _typing.Literal["has_frontend"]  # noqa: Y015
-    _WhichOneofArgType__has_frontend: _TypeAlias = _typing.Literal["_has_frontend", b"_has_frontend"]  # noqa: Y015
-    def WhichOneof(self, oneof_group: _WhichOneofArgType__has_frontend) -> _WhichOneofReturnType__has_frontend | None: ...
+    _WhichOneofReturnType__frontends_connected: _TypeAlias = _typing.Literal["frontends_connected"]  # noqa: Y015
+    _WhichOneofArgType__frontends_connected: _TypeAlias = _typing.Literal["_frontends_connected", b"_frontends_connected"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__frontends_connected) -> _WhichOneofReturnType__frontends_connected | None: ...
 
 Global___Replica: _TypeAlias = Replica  # noqa: Y015
 

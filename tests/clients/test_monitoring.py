@@ -8,6 +8,7 @@ import shutil
 import ssl
 import subprocess
 import time
+import urllib.error
 import urllib.parse
 import urllib.request
 from collections.abc import Iterator
@@ -80,12 +81,19 @@ def _panels() -> Iterator[tuple[str, str]]:
 def _ask(address: str, query: str) -> list[dict[str, Any]]:
     """The series that a query finds now, but for those without a value."""
     asked = urllib.parse.urlencode({"query": query})
-    with (
-        contextlib.suppress(OSError),
-        urllib.request.urlopen(f"http://{address}/api/v1/query?{asked}", timeout=10) as answer,
-    ):
+    with _may_fail(), urllib.request.urlopen(f"http://{address}/api/v1/query?{asked}", timeout=10) as answer:
         return [one for one in json.load(answer)["data"]["result"] if not math.isnan(float(one["value"][1]))]
     return []
+
+
+@contextlib.contextmanager
+def _may_fail() -> Iterator[None]:
+    """For a request to a server that may not be ready yet."""
+    with contextlib.suppress(OSError):
+        try:
+            yield
+        except urllib.error.HTTPError as refusal:
+            refusal.close()
 
 
 def _lint(promtool: str, layout: Layout, mine: TlsConfig) -> None:
@@ -128,7 +136,7 @@ def test_each_panel_shows_something(tmp_path: Path) -> None:
 
             def written() -> bool:
                 body = f"cpu,host=a usage=1 {time.time_ns()}".encode()
-                with contextlib.suppress(OSError), urllib.request.urlopen(write, body, timeout=30):
+                with _may_fail(), urllib.request.urlopen(write, body, timeout=30):
                     return True
                 return False
 

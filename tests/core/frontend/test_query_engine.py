@@ -294,7 +294,7 @@ def test_what_is_pushed_down() -> None:
     assert regions_of_need(CPU, need) == [CPU.region_of({"host": "h1"})]
 
 
-TIMES = st.integers(-2, 602).map(lambda s: f"'{np.datetime64('2024-01-01T00:00:00') + s}'".replace("T", " "))
+TIMES = st.integers(-2, 602).map(lambda s: f"'{np.datetime64(START_NS // SECOND_NS + s, 's')}'".replace("T", " "))
 ATOMS = st.one_of(
     st.tuples(st.sampled_from(["<", "<=", ">", ">=", "=", "<>"]), TIMES).map(lambda t: f"ts {t[0]} {t[1]}"),
     st.tuples(TIMES, st.sampled_from(["<", "<=", ">", ">=", "="])).map(lambda t: f"{t[0]} {t[1]} ts"),

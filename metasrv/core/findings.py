@@ -50,7 +50,6 @@ def findings(
         *_regions(status),
         *_stuck(status),
         *_opening(status),
-        *_frontends(status),
         *_sites(status),
         *_replicas(status),
         *_clocks(status),
@@ -59,6 +58,7 @@ def findings(
         *_datanodes(status),
         *_drains(status, now_s),
         *_room(status),
+        *_frontends(status),
         *_pauses(status, now_s),
         *_settings(status),
         *_configured(status),
@@ -133,11 +133,11 @@ def _frontends(status: admin_pb2.StatusReply) -> Iterator[Finding]:
     if not all(replica.HasField("frontends_connected") for replica in status.replicas):
         return
     connected = sum(replica.frontends_connected for replica in status.replicas)
+    cure = dev_start(["fe-1", "fe-2"]) if is_here(status) else "`systemctl status metasrv-frontend` on their hosts"
     if connected == 1 and len(status.replicas) > 1:
-        what = "only one frontend is connected to metasrv: without its site clients find nobody to ask"
-        yield Finding(what, "start one in another site")
+        what = "only one frontend is connected to metasrv: if its site is lost, clients find nobody to ask"
+        yield Finding(what, f"run one in another site, too: {cure}")
     elif not connected and any(replica.had_frontend for replica in status.replicas):
-        cure = dev_start(["fe-1"]) if is_here(status) else "`systemctl status metasrv-frontend` on their hosts"
         yield Finding("no frontend is connected to metasrv any more, so clients may find nobody to ask", cure, "down")
 
 

@@ -84,7 +84,7 @@ test-long: $(STAMP) ## the proofs that take longer: each fault of the demo, the 
 test-pythons: ## the demo and the tests of the last commit, in a fresh clone for each other Python (PYTHONS='python3.12 python3.14')
 	@set -e; clone=$$(mktemp -d); trap 'rm -rf "$$clone"' EXIT; for python in $(PYTHONS); do \
 		$$python --version; git clone --quiet . "$$clone"; \
-		$(MAKE) -C "$$clone" demo test test-slow PYTHON=$$python; rm -rf "$$clone"; done
+		$(MAKE) -C "$$clone" demo PYTHON=$$python ARGS=; $(MAKE) -C "$$clone" test test-slow; rm -rf "$$clone"; done
 
 guide: $(STAMP) ## follow the pages of deploy/ on three hosts with a systemd each (needs root and systemd-nspawn; ARGS=bucket for one)
 	@$(PYTHON) -m tests.services.provision versitygw toxiproxy

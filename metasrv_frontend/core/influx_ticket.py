@@ -20,7 +20,7 @@ def read_influx_ticket(ticket: bytes) -> tuple[str, str]:
     try:
         asked = msgspec.json.decode(ticket, type=_Ticket)
     except (ValueError, RecursionError) as error:
-        raise BadInput("ticket", f"it has no sql_query and database: {error}") from error
+        raise BadInput("ticket", f"it needs sql_query and database as texts: {error}") from error
     if asked.query_type != "sql" or bytes(asked.params).translate(None, b" \t\r\n") not in (b"null", b"{}", b"[]"):
         raise Unsupported("a query of InfluxDB 3 in another language than SQL, or with parameters,")
     return asked.database, asked.sql_query

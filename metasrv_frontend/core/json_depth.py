@@ -2,6 +2,7 @@
 
 import numpy as np
 
+SLICE = 1 << 16  # so many brackets are added up at once
 _NO_STRUCTURE = bytes(set(range(256)) - set(b'"[]{}'))
 _STEPS = bytes.maketrans(b'"[{]}', b"\x00\x01\x01\xff\xff")  # 0, 1 and -1
 
@@ -11,7 +12,11 @@ def check_json_depth(text: bytes, depth_max: int) -> None:
     if text.count(b"[") + text.count(b"{") <= depth_max:
         return
     steps = np.frombuffer(text.replace(b"\\\\", b"").replace(b'\\"', b"").translate(_STEPS, _NO_STRUCTURE), np.int8)
-    in_string = np.logical_xor.accumulate(steps == 0)
-    depths = np.cumsum(steps[~in_string], dtype=np.int16)  # they pass the limit long before they overflow
-    if depths.max(initial=0) > depth_max:
-        raise ValueError(f"JSON is nested too deeply: at most {depth_max} levels are allowed")
+    depth, begins_in_string = 0, False
+    for at in range(0, len(steps), SLICE):
+        some = steps[at : at + SLICE]
+        in_string = np.logical_xor.accumulate(some == 0) ^ begins_in_string
+        depths = depth + np.cumsum(some * ~in_string)
+        if depths.max() > depth_max:
+            raise ValueError(f"JSON is nested too deeply: at most {depth_max} levels are allowed")
+        depth, begins_in_string = int(depths[-1]), bool(in_string[-1])

@@ -131,7 +131,7 @@ def test_json_that_is_nested_too_deeply_is_a_bad_value() -> None:
         of_text(pa.array([deep]), "json")
 
 
-@pytest.mark.parametrize("text", ["", "[[{{", "]]}}", "\\", '"]', '\\"[', "ä"])
+@pytest.mark.parametrize("text", ["", "[[{{", "]]}}", "\\", '"]', '\\"[', "ä", pytest.param("]" * 999, id="long")])
 def test_json_may_have_500_levels_whatever_is_in_its_strings(text: str) -> None:
     """Frontends take the same values, whichever Python runs them."""
     deep = f"[{{{json.dumps(text, ensure_ascii=False)}:" * 250 + "1" + "},[]]" * 250

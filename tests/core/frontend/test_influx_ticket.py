@@ -21,5 +21,5 @@ def test_what_would_change_the_query_is_not_passed_over(more: bytes) -> None:
 @pytest.mark.parametrize("database", [b"[[[]]]", b"null", b'"\xff"', b'"d'])
 def test_the_database_is_a_text(database: bytes) -> None:
     """To make a text of lists within lists stopped the frontend for seconds."""
-    with pytest.raises(BadInput, match="it has no sql_query and database"):
+    with pytest.raises(BadInput, match="it needs sql_query and database as texts"):
         read_influx_ticket(b'{"sql_query": "SELECT 1", "database": %b}' % database)

@@ -99,7 +99,9 @@ async def test_damage_that_another_site_meets_is_healed(tmp_path: Path) -> None:
         damage(stores, "store-2")
         for key, body in first._machine.names.bodies():
             first._copies._sources._ask_last("store-3")
-            assert BODIES[key].endswith(await first._copies.piece(key, body, body.pieces - 1))
+            assert BODIES[key].endswith(await first._copies.piece(key, body, body.pieces - 1, patience_s=None))
+            # Its own healing changes whom it asks first, so that has to be over before the next read.
+            await until(lambda: not first.status().lacking, "store-1 is healed")
         await until(lambda: is_whole(stores.running["store-2"]), "it is healed")
 
 

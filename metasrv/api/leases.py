@@ -30,7 +30,7 @@ class Leases:
     def note(self, request: heartbeat_pb2.BeatRequest, age_ms: float = 0.0) -> Beat:
         """Remember that the node was heard, here or so long ago at another replica."""
         now_ms, heartbeat = self._clock.now_ms(), heartbeat_from_wire(request)
-        news = self._book.heard(heartbeat, now_ms, age_ms)
+        news = self._book.heard(heartbeat, now_ms, age_ms, request.beat)
         node = self._machine.state.nodes.get(heartbeat.node_id)
         if news or (node and node.status is NodeStatus.SUSPECT and node.incarnation == heartbeat.incarnation):
             self._poke.set()

@@ -27,6 +27,7 @@ class Memory(Struct):
     well_since_ms: float | None = None
     beat: Heartbeat | None = None
     beat_at_ms: float = 0.0
+    beat_number: int = 0
     in_vain_since_ms: float | None = None  # it says that it has no lease, however often the leader grants one
 
 

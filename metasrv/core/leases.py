@@ -64,20 +64,21 @@ class LeaseBook:
 
     # --- every replica
 
-    def heard(self, beat: Heartbeat, now_ms: float, age_ms: float = 0.0) -> bool:
+    def heard(self, beat: Heartbeat, now_ms: float, age_ms: float = 0.0, number: int = 0) -> bool:
         """A beat arrived, here or (age_ms ago) at a replica that relays it. Older incarnations are ignored.
 
-        Whether it says of its node what the beat before did not.
+        Whether it says of its node what the beat before did not. The one with the highest `number` counts: an age
+        leaves out the way from the other replica, so an old beat may look new.
         """
         news = False
         memory = self._note(beat.node_id, beat.incarnation, now_ms, now_ms - age_ms)
         if memory:
             self._own[beat.node_id] = max(self._own.get(beat.node_id, 0.0), now_ms - age_ms)
-        if memory and now_ms - age_ms >= memory.beat_at_ms:
+        if memory and (number, now_ms - age_ms) >= (memory.beat_number, memory.beat_at_ms):
             news = not proves_the_same(memory.beat, beat, self._inventory.config)
             if news or beat.node_id in self._inventory.odd:
                 self._news.add(beat.node_id)
-            memory.beat, memory.beat_at_ms = beat, now_ms - age_ms
+            memory.beat, memory.beat_at_ms, memory.beat_number = beat, now_ms - age_ms, number
             if beat.waits_ms >= self._inventory.config.unwell_ms / DOUBTED_SOONER:
                 self._doubted_ms = now_ms
         return news

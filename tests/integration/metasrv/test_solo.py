@@ -11,8 +11,9 @@ from msgspec.structs import replace
 from groundwork.core.errors import BadInput, Refused
 from groundwork.core.routes import Phase
 from groundwork.core.table import Column, ColumnRole
-from groundwork.protos.metasrv.v1 import catalog_pb2, heartbeat_pb2, nodes_pb2, routes_pb2
+from groundwork.protos.metasrv.v1 import catalog_pb2, heartbeat_pb2, nodes_pb2, replica_pb2, routes_pb2
 from groundwork.protos.metasrv.v1.catalog_pb2_grpc import CatalogStub
+from groundwork.protos.metasrv.v1.replica_pb2_grpc import ReplicasStub
 from groundwork.protos.metasrv.v1.routes_pb2_grpc import RoutesStub
 from groundwork.runtime.streams import TcpStream
 from metasrv.api import heartbeat
@@ -158,6 +159,21 @@ async def test_no_datanode_means_no_table(tmp_path: Path) -> None:
         with pytest.raises(Refused) as refused:
             await routes.create_table("cpu", CPU)
         assert refused.value.kind == "no_node"
+
+
+async def test_a_beat_that_is_relayed_late_does_not_replace_a_newer_one(tmp_path: Path) -> None:
+    """The first one says that no lane is open yet. So a cluster that was ready refused its first table."""
+    async with (
+        solo(tmp_path) as (service, routes),
+        datanode(service.config.listen, "dn-1") as node,
+    ):
+        await node.beat()
+        late = replica_pb2.RelayRequest(cluster_id=node.sender.cluster_id)
+        closed = [heartbeat_pb2.LaneHealth(index=index, open=False) for index in range(2)]
+        late.beats.add(beat=heartbeat_pb2.BeatRequest(sender=node.sender, beat=1, lanes=closed))
+        assert (await ReplicasStub(node.channel).Relay(late, timeout=20)).answers
+        await routes.create_table("cpu", CPU)
+        assert routes.table("cpu") is not None
 
 
 async def test_a_witnessed_death_moves_regions_at_once(tmp_path: Path) -> None:

@@ -4,6 +4,7 @@ import asyncio
 from collections import deque
 from typing import Any
 
+from groundwork.runtime.outcomes import outcome_seen
 from metasrv_frontend.core.budget import ByteBudget, Share
 
 WAITING_BYTES = 4 << 20  # of one answer, from which its query waits
@@ -29,7 +30,7 @@ class Flow:
 
     def _ended(self, query: "asyncio.Task[Any]") -> None:
         self._moved.set()
-        query.cancelled() or query.exception()  # known, also where nobody asks any more
+        outcome_seen(query)
 
     async def put(self, piece: bytes) -> None:
         """From the query: the next piece, as soon as there is room for it."""

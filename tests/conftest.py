@@ -21,7 +21,7 @@ from typing import Any
 import pytest
 import pytest_timeout
 import structlog
-from hypothesis import HealthCheck, settings
+from hypothesis import HealthCheck, find, settings, strategies
 
 from tests.effort import LONG, TIMED_OUT
 
@@ -60,6 +60,8 @@ def pytest_make_collect_report(
 
 def pytest_collection_finish() -> None:
     """The collector passes over the test modules and what they loaded, as it does in the programs."""
+    # At its first use Hypothesis asks the collector who keeps its random generator. A freeze would hide the answer.
+    find(strategies.none(), lambda _: True, settings=settings(database=None))
     gc.collect()
     gc.freeze()
     gc.enable()

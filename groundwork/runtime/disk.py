@@ -96,9 +96,9 @@ def sync_folder(folder: Path | str) -> None:
 
 
 def exists(path: Path) -> bool:
-    """Whether something has this name. Raises OSError where the disk does not say.
+    """Whether the path exists. Raises OSError if that cannot be found out.
 
-    From Python 3.14 on Path.exists takes any error for a no. Whoever believes that makes an empty file over a full one.
+    Since Python 3.14, Path.exists returns False on any error. Its caller may then overwrite a file that has data.
     """
     try:
         path.stat()
@@ -108,7 +108,7 @@ def exists(path: Path) -> bool:
 
 
 def is_folder(path: Path) -> bool:
-    """Whether a folder has this name. Raises OSError where the disk does not say."""
+    """Whether the path is a folder. Raises OSError if that cannot be found out."""
     return exists(path) and stat.S_ISDIR(path.stat().st_mode)
 
 

@@ -7,7 +7,7 @@ T = TypeVar("T")
 
 
 async def outcome_of(task: "asyncio.Future[T]") -> T:
-    """What it returns or raises. A caller who is cancelled leaves it running."""
+    """Wait for the task and return its result. Cancelling the caller does not cancel the task."""
     if not task.done():
         await asyncio.wait([task])
     return task.result()

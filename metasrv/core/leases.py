@@ -67,8 +67,8 @@ class LeaseBook:
     def heard(self, beat: Heartbeat, now_ms: float, age_ms: float = 0.0, number: int = 0) -> bool:
         """A beat arrived, here or (age_ms ago) at a replica that relays it. Older incarnations are ignored.
 
-        Whether it says of its node what the beat before did not. The one with the highest `number` counts: an age
-        leaves out the way from the other replica, so an old beat may look new.
+        Whether it says of its node what the beat before did not. Beats are ordered by `number`, because the age of a
+        relayed one does not include its time in transit.
         """
         news = False
         memory = self._note(beat.node_id, beat.incarnation, now_ms, now_ms - age_ms)

@@ -7,7 +7,7 @@ from metasrv_frontend.core.sql.errors import Unsupported
 
 
 class _Ticket(msgspec.Struct):
-    """Nothing but these texts becomes an object, so the time grows only with the size of a ticket."""
+    """Only these strings are decoded. Everything else is skipped, so deep nesting costs no extra time."""
 
     sql_query: str
     database: str

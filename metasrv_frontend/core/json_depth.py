@@ -4,14 +4,15 @@ import numpy as np
 
 SLICE = 1 << 16  # so many brackets are added up at once
 _NO_STRUCTURE = bytes(set(range(256)) - set(b'"[]{}'))
-_STEPS = bytes.maketrans(b'"[{]}', b"\x00\x01\x01\xff\xff")  # 0, 1 and -1
+_STEPS = bytes.maketrans(b'"[{]}', b"\x00\x01\x01\xff\xff")  # a quote is 0, an opening bracket 1, a closing one -1
 
 
 def check_json_depth(text: bytes, depth_max: int) -> None:
-    """Raise ValueError where more brackets than that are open at once, outside of strings."""
+    """Raise ValueError where more brackets than `depth_max` are open at once, outside of strings."""
     if text.count(b"[") + text.count(b"{") <= depth_max:
         return
-    steps = np.frombuffer(text.replace(b"\\\\", b"").replace(b'\\"', b"").translate(_STEPS, _NO_STRUCTURE), np.int8)
+    unescaped = text.replace(b"\\\\", b"").replace(b'\\"', b"")  # each quote that is left begins or ends a string
+    steps = np.frombuffer(unescaped.translate(_STEPS, _NO_STRUCTURE), np.int8)
     depth, begins_in_string = 0, False
     for at in range(0, len(steps), SLICE):
         some = steps[at : at + SLICE]

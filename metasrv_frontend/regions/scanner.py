@@ -12,6 +12,7 @@ import grpc.aio
 from groundwork.core.errors import MetasrvError
 from groundwork.core.routes import Route
 from groundwork.protos.datanode.v1 import datanode_pb2
+from groundwork.runtime.outcomes import outcome_seen
 from metasrv_frontend.core.budget import Share
 from metasrv_frontend.core.explaining import Sent
 from metasrv_frontend.core.outcomes import FailedAttempt, Then, refusal_of
@@ -120,7 +121,7 @@ class RegionReader:
     ) -> datanode_pb2.ScanReply | FailedAttempt | None:
         """The next piece, None at the end, or a refusal when the stream is silent and the region has moved."""
         reading = asyncio.ensure_future(stream.read())
-        reading.add_done_callback(lambda read: read.cancelled() or read.exception())  # also where nobody asks any more
+        reading.add_done_callback(outcome_seen)
         try:
             while True:
                 done, _ = await asyncio.wait({reading}, timeout=LOOK_MS / 1000)

@@ -200,8 +200,8 @@ class ClusterLoop(asyncio.BaseEventLoop):
         self._due.append(handle)
         return handle
 
-    # There are no threads. But this is how asyncio closes an async generator that was left in its middle.
-    call_soon_threadsafe = call_soon  # type: ignore[assignment]
+    # asyncio calls this to close an abandoned async generator. The inherited one fills a queue that nobody runs here.
+    call_soon_threadsafe = call_soon  # type: ignore[assignment]  # it returns a SimHandle, as call_soon does
 
     def call_at(  # type: ignore[override]
         self, when: float, callback: Callable[..., object], *args: Any, context: contextvars.Context | None = None

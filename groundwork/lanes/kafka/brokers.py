@@ -30,6 +30,7 @@ from groundwork.core.errors import BadInput, StoreRefused, StoreUnavailable
 from groundwork.lanes.kafka.client import Client, connect
 from groundwork.lanes.kafka.partition import TRANSACTION_MS, Partition
 from groundwork.runtime.config import KafkaConfig
+from groundwork.runtime.outcomes import outcome_seen
 
 # The largest record: one entry, with what lies around it.
 RECORD_BYTES_MAX = ENTRY_BYTES_MAX + (64 << 10)
@@ -203,7 +204,7 @@ class Brokers:
 async def begin(producer: AIOKafkaProducer) -> None:
     """Begin a transaction. Where it ends by a fence the next send says so; asyncio need not print it as well."""
     await producer.begin_transaction()
-    producer._txn_manager.wait_for_transaction_end().add_done_callback(lambda end: end.cancelled() or end.exception())
+    producer._txn_manager.wait_for_transaction_end().add_done_callback(outcome_seen)
 
 
 async def stop(producer: AIOKafkaProducer) -> None:

@@ -198,6 +198,7 @@ class Sites(SitesServicer):
 
     async def Keep(self, requests: AsyncIterator[pb.KeepRequest], context: Any) -> AsyncIterator[pb.KeepReply]:
         first = await anext(aiter(requests))
+        self._agreement.check_disk()  # a piece of each would wait in memory for as long as the disk hangs
 
         async def pieces() -> AsyncIterator[bytes]:
             yield first.piece

@@ -238,7 +238,9 @@ class Bodies:
         return bool(body.file) and os.path.exists(self._large / f"{body.file}{_DAMAGED}")  # noqa: PTH110 - never raises
 
     def has_part_of(self, body: Body) -> bool:
-        """Whether any piece of a large one may be on this disk."""
+        """Whether any piece of it may be on this disk."""
+        if not body.file:
+            return not self.lacks(body, 0)
         try:
             return (self._large / body.file).stat().st_size > 0
         except OSError as error:

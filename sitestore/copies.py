@@ -23,7 +23,7 @@ from groundwork.runtime.uploads import WithPiece, upload
 from sitestore.agreement import Agreement
 from sitestore.arriving import Arriving
 from sitestore.bodies import Bodies
-from sitestore.core.body import PIECE_BYTES, Body, file_name
+from sitestore.core.body import PIECE_BYTES, Body, check_file, file_name
 from sitestore.core.commands import RaiseFloor
 from sitestore.machine import Machine
 from sitestore.pace import Pace
@@ -36,6 +36,7 @@ RETRY_S, WARN_S = 1.0, 60.0
 STALLED_S = 0.5  # the witness stands in for a site that has taken no piece for so long
 PATIENCE_S = 0.25  # a reader waits so long for one site, before the other one is asked, too
 PUTS_AT_ONCE = 32  # large bodies from this site's clients; each has some MiB in memory
+SENDS_MAX = 2 * PUTS_AT_ONCE  # beyond so many, the slower site gets no third copy at once: it fetches one later
 COPIES_AT_ONCE = 8
 SYNCED_AT_ONCE = 256
 COPIED_BYTES_A_SECOND = 32 << 20  # in the background, so that writers hardly feel it
@@ -118,12 +119,13 @@ class Copies:
             taken = arriving.taken  # a host without power refuses nothing
             done, _ = await asyncio.wait(sending, timeout=STALLED_S)
             self._stalled |= not done and taken == arriving.taken
-        if any(task.done() and task.exception() is None for task in sending):
-            return body
-        standing_in = self._begin_to_send(spare, file, arriving)
-        if await _any_done(sending | standing_in, failed):
+        is_taken = any(task.done() and task.exception() is None for task in sending)
+        standing_in = self._begin_to_send(set() if is_taken else spare, file, arriving)
+        if is_taken or await _any_done(sending | standing_in, failed):
             for task in standing_in:
                 task.cancel()  # what comes after the witness has given this body up would stay there
+            for task in sending if len(self._sending) > SENDS_MAX else ():
+                task.cancel()
             return body
         self._bodies.drop_file(file)  # nobody will name it, and without a majority nothing is swept
         raise StoreUnavailable(f"no other site took a copy of the body, and two must have it: {'; '.join(failed)}")
@@ -211,6 +213,8 @@ class Copies:
     async def own_piece(self, key: str, raw: bytes, number: int) -> pb.Piece:
         """What this very site has, for another one. Raises NotFound where it lacks it, and it may come, or be there."""
         body = msgspec.msgpack.decode(raw, type=Body)
+        if body.file:
+            check_file(body.file)
         found = await self._workers.run(lambda: self._bodies.read(body, number))
         if found is None and not await self._lacks(key, body, number):
             raise NotFound("this site lacks it, too, or cannot read it now")

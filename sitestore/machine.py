@@ -132,19 +132,26 @@ class Machine(StateMachine):
         body = self.lost.pop(key, None)
         self.lost_bytes -= 0 if body is None else body.size
 
-    def both_have(self, revision: int) -> None:
-        """The two other sites have all bodies that were named up to there: a witness gives up the small ones."""
+    def both_have(self, revision: int, but_for_lost: bool = False) -> None:
+        """The two other sites have all bodies that were named up to there: a witness gives up the small ones.
+
+        `but_for_lost` says that they count some as lost. Any body here may be one of those, so each is asked about.
+        """
         gone = []
         while self.for_a_time and next(iter(self.for_a_time.values()))[0] <= revision:
             key, (_, body) = self.for_a_time.popitem(last=False)
-            if body.file:
+            if body.file or but_for_lost:
                 self.unchecked[key] = body
                 self.has_unchecked.set()
             else:
                 gone.append((key, body))
         if gone:
-            self.found(gone)  # as far as it is concerned: it may have had no room for them
-            self._bodies.give_back([body for _, body in gone])
+            self.leave_to_others(gone)
+
+    def leave_to_others(self, bodies: Sequence[tuple[str, Body]]) -> None:
+        """A witness deletes its copies of these."""
+        self.found(bodies)  # as far as it is concerned: it may have had no room for them
+        self._bodies.give_back([body for _, body in bodies])
 
     async def reached(self, revision: int) -> None:
         """Return when everything up to there has been applied here."""

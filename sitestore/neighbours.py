@@ -56,6 +56,11 @@ class Neighbours:
         return missed if missed or self._has_caught_up else None
 
     @property
+    def have_lost_any(self) -> bool:
+        """Whether one of them counts a body as lost. It does not count that one as lacking."""
+        return any(site.lost for site in self.heard.values() if site is not None)
+
+    @property
     def away(self) -> int:
         """How many do not answer."""
         return sum(reply is None for reply in self.heard.values())

@@ -69,7 +69,7 @@ class Service:
             peer: pb_grpc.OperatorsStub(channel) for peer, channel in self._channels.items()
         }
         self._neighbours = Neighbours(
-            self.status, operators, config.reserve_bytes, self._machine.both_have, agreement.caught_up
+            self.status, operators, config.reserve_bytes, self._both_have, agreement.caught_up
         )
         complete = self._neighbours.complete
         self._witness = Witness(self._machine, self._bodies, self._workers, sites, complete, self._group_id)
@@ -125,6 +125,9 @@ class Service:
             process=self._process, witness_id=self.config.witness or "",
         )  # fmt: skip
         return self._neighbours.tell(told, self.config.peers)
+
+    def _both_have(self, revision: int) -> None:
+        self._machine.both_have(revision, but_for_lost=self._neighbours.have_lost_any)
 
     def _refresh(self) -> None:
         self._metrics.refresh(self.status(), self._neighbours.away, self._neighbours.one_copy()[0])

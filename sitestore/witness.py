@@ -2,6 +2,7 @@
 
 A site counts a file as its own by its name and size. It may have gone bad there long ago, and a site that becomes the
 witness would then delete the last good copy. Smaller bodies need no such question: a site reads them when it starts.
+Only while a site counts any body as lost are they asked about, too: this disk may have come back with it.
 """
 
 import asyncio
@@ -55,7 +56,7 @@ class Witness:
             if not await self._may_go(key, body):
                 self._put_off[key] = now_s() + waited_s, min(2 * waited_s + RETRY_S, RETRY_S_MAX)
             elif self._complete() and unchecked.get(key) == body:  # a site may have been lost meanwhile
-                self._bodies.drop_file(unchecked.pop(key).file)
+                self._machine.leave_to_others([(key, unchecked.pop(key))])
 
     async def _may_go(self, key: str, body: Body) -> bool:
         if not await self._workers.run(lambda: self._bodies.has_part_of(body)):

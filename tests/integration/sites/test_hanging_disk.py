@@ -7,6 +7,7 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
+from structlog.testing import capture_logs
 
 from groundwork.core.errors import StoreUnavailable
 from groundwork.objects.sites import TIMEOUT_S, SitesStore, _Site
@@ -50,7 +51,10 @@ async def test_a_client_leaves_a_store_whose_disk_hangs_until_it_works(
             await alone.create("refused", LARGE)
 
         await until(lambda: own.is_there, "it is no longer passed over for its failure")
-        await store.create("elsewhere", LARGE)
+        with capture_logs() as logged:  # it takes no copy from another site either: each would wait in its memory
+            await store.create("elsewhere", LARGE)
+            refusal = f"{name}: this site takes nothing: its disk hangs"
+            await until(lambda: any(refusal in line.get("reason", "") for line in logged), "it has refused its copy")
         go_on.set()
         async with asyncio.timeout(TIMEOUT_S):
             while await store._choose() is not own:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from groundwork.core.errors import Lost, StoreUnavailable
 from groundwork.objects.sites import SitesStore
+from sitestore.environment import LIMITS
 from sitestore.service import Service
 from tests.integration.raft.cluster import until
 from tests.stores import NAMES, Stores
@@ -131,3 +132,41 @@ async def test_a_witness_takes_no_silence_for_a_yes(tmp_path: Path) -> None:
         assert await third._witness._may_go("large", body)
         await stores.running.pop("store-1").stop()
         assert not await third._witness._may_go("large", body)
+
+
+@pytest.mark.slow
+async def test_a_witness_keeps_a_small_body_that_the_others_count_as_lost(tmp_path: Path) -> None:
+    """P1: its disk was not mounted when they asked for it. They lack nothing else, and it has the last copy."""
+    stores = Stores(tmp_path, replace(LIMITS, journal_entries_max=20, journal_tail_entries=2))
+    sites, body = stores.running, BODIES["logged"]
+    try:
+        await stores.start()
+        store = stores.client()
+        await store.create("lost", body)
+        for number in range(30):  # until it is in no log any more
+            await store.create(f"other/{number}", body)
+        await until(lambda: all((tmp_path / name / "raft" / "snapshot").exists() for name in NAMES), "snapshots")
+        for name in ("store-1", "store-2"):
+            damage(stores, name)
+        await stores.stop()
+        stores.configs = {name: replace(config, witness="store-3") for name, config in stores.configs.items()}
+        (tmp_path / "store-3").rename(tmp_path / "not-mounted")
+        await stores.start()
+        await until(lambda: [sites[name].status().lost for name in NAMES] == [1, 1, 0], "both count it as lost")
+        await stores.lose("store-3")
+        (tmp_path / "not-mounted").rename(tmp_path / "store-3")
+        await stores.start("store-3")
+
+        def kept() -> set[str]:
+            witness = sites["store-3"]
+            return {key for key, body in witness._machine.names.bodies() if witness._bodies.read(body)}
+
+        await until(lambda: kept() <= {"lost"}, "the witness has given up all others")
+        assert kept() == {"lost"}
+        for name in ("store-1", "store-2"):
+            sites[name]._machine.look_for(dict(sites[name]._machine.lost))  # as each does every hour
+        await until(lambda: not kept(), "the witness has given up that one, too")
+        assert is_whole(sites["store-1"]) and is_whole(sites["store-2"])
+    finally:
+        await stores.hang_up()
+        await stores.stop()

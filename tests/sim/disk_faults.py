@@ -50,16 +50,16 @@ class DiskFaults:
             host.disk.full = True
             self._nemesis.later(for_s, self.heal, host)
 
-    def fails(self) -> None:
+    def fails(self, host: "ReplicaHost | None" = None) -> None:
         """A sync fails: the replica ends itself, and is started again."""
-        host = self._chance.choice(self._nemesis.world.metasrvs)
+        host = host or self._chance.choice(self._nemesis.world.metasrvs)
         if host.up:
             self._nemesis.fault("disk_fails", host.name)
             host.disk.fail_syncs = True
 
-    def hangs(self) -> None:
+    def hangs(self, host: "ReplicaHost | None" = None) -> None:
         """T5: the next sync does not return for a while; its process goes on, and its connections stay."""
-        host = self._one()
+        host = host or self._one()
         if host.up:
             for_s = self._nemesis.for_s()
             self._nemesis.fault("disk_hangs", host.name, for_s)

@@ -146,9 +146,9 @@ class Nemesis:
 
     # ---------------------------------------------------------------- processes
 
-    def kill(self) -> None:
+    def kill(self, host: "Host | None" = None) -> None:
         """kill -9, and started again by its service manager, soon or late."""
-        self._kill("kill", self.any_machine(), False)
+        self._kill("kill", host or self.any_machine(), False)
 
     def power_loss(self) -> None:
         """The machine loses its power: nobody is told, and what was not synced is gone."""
@@ -172,9 +172,9 @@ class Nemesis:
             self.fault("crash_at_an_effect", host.name, 10.0, after=after)
             host.process.crash_after = after
 
-    def pause(self) -> None:
+    def pause(self, host: "Host | None" = None) -> None:
         """SIGSTOP and SIGCONT: a zombie where it lasts longer than a lease."""
-        self._pause("pause", self.any_machine())
+        self._pause("pause", host or self.any_machine())
 
     def pause_leader(self) -> None:
         """T3, T4: the leader sleeps and wakes."""
@@ -330,9 +330,9 @@ class Nemesis:
         self.world.fabric.break_some(share)
         self.world.outages.connections_reset()
 
-    def slow_links(self) -> None:
+    def slow_links(self, host: "Host | None" = None) -> None:
         """Everything from and to one host takes longer."""
-        host = self.any_machine()
+        host = host or self.any_machine()
         for_s, by_s = self.for_s(), self.chance.choice((0.02, 0.2, 0.6))
         self.fault("slow_links", host.name, for_s, by_s=by_s)
         if host in self.world.metasrvs and by_s > 0.3:

@@ -18,7 +18,7 @@ class SiteFaults:
     def __init__(self, nemesis: "Nemesis") -> None:
         self._nemesis, self._world, self._chance = nemesis, nemesis.world, nemesis.chance
         self.of_stores: list[Callable[[], None]] = [
-            self.burns, self.burn_in_turn, self.all_lose_power, self.full, self.unlinked
+            self.burns, self.burn_in_turn, self.all_lose_power, self.full, self.hangs, self.fails, self.unlinked,
         ]  # fmt: skip
         self.kinds = [*self.of_stores, self.site_burns, self.cut_off]
 
@@ -27,7 +27,7 @@ class SiteFaults:
         self._nemesis.fault("store_burns", host.name, down_s)
         host.wanted = False
         host.crash(True)
-        shutil.rmtree(self._world.folder / host.name)
+        self._world.stored.loses_its_disk(host)
         self._nemesis.later(down_s, host.start)
 
     def burns(self) -> None:
@@ -79,6 +79,14 @@ class SiteFaults:
                 self._nemesis.fault("store_full", host.name, for_s)
                 host.disk.full = True
                 self._nemesis.later(for_s, self._nemesis.disks.heal, host)
+
+    def hangs(self) -> None:
+        """The next sync of one store's log does not return for a while."""
+        self._nemesis.disks.hangs(self._chance.choice(self._world.stores))
+
+    def fails(self) -> None:
+        """The syncs of one store fail, until it has ended itself."""
+        self._nemesis.disks.fails(self._chance.choice(self._world.stores))
 
     def cut_off(self) -> None:
         """A datanode does not reach the store of its own site any more, or is not heard by it, or neither."""

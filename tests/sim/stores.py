@@ -246,7 +246,7 @@ class Stored:
             return
         paths = [store.bodies / "large" / command.file for store in self._world.stores]
         found = [body for path in paths if path.exists() and len(body := path.read_bytes()) == command.size]
-        if len(found) + self._burnt[command.file] < 2 and not self._world.trace.faults["store_burns"]:
+        if len(found) + self._burnt[command.file] < 2:
             self._world.fail(f"P1: {command.key} gets its name, and {len(found)} sites hold it")
         if found:
             put(command.key, found[0])

@@ -39,7 +39,8 @@ DRILLS = {
 COPYING = "files, lose 3, writes, start 3, copies 3"
 WHILE_COPYING = [
     "killed", "stopped", "slow", "full", "emptied", "cut off from a datanode", "the link to the leader is cut",
-    "the link is cut on the way to the leader", "the link comes and goes", "a site is cut off", "all lose power",
+    "the link is cut on the way to the leader", "the link is cut on the way from the leader", "the link comes and goes",
+    "a site is cut off", "all lose power",
 ]  # fmt: skip
 OF_WHO_COPIES = {
     "it is killed again": "kill 3, writes, start 3",

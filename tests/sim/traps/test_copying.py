@@ -24,7 +24,7 @@ FAULTS_S = 12.0
 SEEDS = (1, 2, 3)
 # These come only while any one site may be lost. That is never so while one of a pair copies.
 BURNING = ("burns", "burn_in_turn", "site_burns")
-OTHERS = ("all_lose_power", "full", "unlinked", "cut_off")
+OTHERS = ("all_lose_power", "full", "hangs", "fails", "unlinked", "cut_off", "killed", "stopped", "slow")
 
 
 async def _in_site(stage: Stage, site: int, work: Callable[[Writer], Awaitable[T]]) -> T:
@@ -88,9 +88,12 @@ async def _all_is_there(stage: Stage) -> None:
 
 
 async def _a_fault_comes(stage: Stage, kind: str) -> None:
-    """P1: each fault of site_faults.py, at once and then every second or so, for as long as a store copies files."""
+    """P1: each fault of a store, at once and then every second or so, for as long as a store copies files."""
     nemesis, store = stage.nemesis, stage.stores[stage.seed % (2 if stage.layout == "pair" else 3)]
     kinds = {fault.__name__: fault for fault in nemesis.sites.kinds}
+    kinds["killed"] = lambda: nemesis.kill(nemesis.chance.choice(stage.stores))
+    kinds["stopped"] = lambda: nemesis.pause(nemesis.chance.choice(stage.stores))
+    kinds["slow"] = lambda: nemesis.slow_links(nemesis.chance.choice(stage.stores))
     assert kinds.keys() == {*BURNING, *OTHERS}, "each kind needs its story"
     await _files_exist(stage)
     await _is_refilled(stage, store)

@@ -32,7 +32,7 @@ class Following:
         self._last = self._others = 0  # the number of the last backup; before how many in a row others took one
 
     async def run(self, rule: Rule, every_ms: float) -> None:
-        """Begin a backup every so often, and give up old ones by the rule.
+        """Begin a backup every so often, and give up old ones by the rule, but none that has checksums.
 
         What the first one raises ends it, and later a BadInput: somebody has to begin anew, with other settings.
         """
@@ -66,7 +66,8 @@ class Following:
         self._shelf.forget()
         try:
             records, now_ms = await self._shelf.records(), self._clock.wall_ms()
-            numbers = staying(records, rule, now_ms)
+            # Those with checksums are of `backup create`. Whoever took them may keep them by another rule.
+            numbers = staying(records, rule, now_ms) | {record.number for record in records if record.summed}
             if records:
                 await prune(self._shelf, [record for record in records if record.number not in numbers], now_ms)
         except MetasrvError as error:

@@ -182,6 +182,7 @@ def follow(ctx: click.Context, place: str, every_ms: int, endpoint: str, config:
 
     It goes on until it is ended, and copies each second what datanodes have added to their log since the last backup.
     All of the last hour stay, one of each hour of the last day, and one of each of 14 days, 8 weeks and 12 months.
+    It deletes the others. Those of `backup create` it leaves to `backup prune`, unless they were taken with --no-sums.
     """
     bytes_a_second = speed(rate)
     if every_ms < EVERY_MS_MIN:

@@ -345,3 +345,21 @@ def test_p1_a_move_before_the_checksum_leaves_no_hole() -> None:
             assert behind.stays[0].covered == sum(sst.rows for sst in kept.manifest.ssts) + 1  # a position is a row
 
     run_sim(main())
+
+
+def test_a_follower_deletes_only_backups_of_its_own_kind() -> None:
+    """Whoever keeps daily ones for months must not lose them by trying it out."""
+
+    async def main() -> None:
+        world, told = World(1), list[Record | str]()
+        for region in world.regions.values():
+            await region.move()
+        for again in (False, True, False):
+            await world.taking(world.shelf(), again).run()
+            await asyncio.sleep(2 * 86_400)
+        work = _follow(world, told)
+        await asyncio.sleep(60)
+        work.cancel()
+        assert [record.number for record in await world.shelf().records()] == [1, 3, 4]
+
+    run_sim(main())

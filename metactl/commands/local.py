@@ -165,9 +165,10 @@ dir_option = click.option("--dir", "folder", type=click.Path(file_okay=False, pa
 @click.option("--pid", type=click.IntRange(1), default=None, help="End it when that process ends, as tail --pid does.")
 @click.option("--from", "standalone", type=click.Path(exists=True, file_okay=False, path_type=Path), default=None,
               help="Go on with what a standalone has: its --data. With --layout=sites or pair.")  # fmt: skip
+@click.option("-y", "--yes", is_flag=True, help="Do not ask before --from.")
 def up(folder: Path, detach: bool, lease_ms: int, stores: StoreKind | None, store: str, store_endpoint: str,
        log_store: str, log_brokers: str, state: str, meta_endpoints: str, pid: int | None,
-       standalone: Path | None) -> None:  # fmt: skip
+       standalone: Path | None, yes: bool) -> None:  # fmt: skip
     """Start it, or start it again with the data that it had; Ctrl-C ends it."""
     from metactl.local import dev as machinery
 
@@ -195,7 +196,7 @@ def up(folder: Path, detach: bool, lease_ms: int, stores: StoreKind | None, stor
         machinery.detach(folder, options, console())
     else:
         timing = LocalTiming(lease_ms=lease_ms, beat_ms=min(500, lease_ms // 6))
-        machinery.run(folder, timing, console(), objects, stores, owner, kafka, etcd, standalone)
+        machinery.run(folder, timing, console(), objects, stores, owner, kafka, etcd, standalone, yes)
 
 
 @dev.command("status")
@@ -255,14 +256,14 @@ def down(folder: Path, wipe: bool, yes: bool) -> None:
               help="Of HTTP, at its first start; the others follow it. [default: 4000]")  # fmt: skip
 @click.option("--users", type=click.Path(dir_okay=False, path_type=Path), default=None,
               help="Who may come in from now on (`metactl user`); kept with the data.")  # fmt: skip
+@click.option("-y", "--yes", is_flag=True, help="Do not ask before the data of --data move into --store.")
 def standalone(folder: Path | None, store: str, store_endpoint: str, log_store: str, log_brokers: str,
-               port: int | None, users: Path | None) -> None:  # fmt: skip
+               port: int | None, users: Path | None, yes: bool) -> None:  # fmt: skip
     """Run the whole database in one process: for one machine, and to begin with. Ctrl-C ends it."""
     from metactl.local.standalone import start
 
-    sys.exit(
-        start(folder, port, objects_of(None, store, store_endpoint), kafka_of(log_store, log_brokers), users, console())
-    )
+    objects, kafka = objects_of(None, store, store_endpoint), kafka_of(log_store, log_brokers)
+    sys.exit(start(folder, port, objects, kafka, users, console(), yes))
 
 
 @click.command("grow")
@@ -270,14 +271,15 @@ def standalone(folder: Path | None, store: str, store_endpoint: str, log_store: 
 @click.option("--config", "path", type=click.Path(exists=True, dir_okay=False, path_type=Path),
               default=Path("/etc/metasrv/sitestore.toml"), show_default=True,
               help="Of the store on this machine.")  # fmt: skip
-def grow_command(folder: Path, path: Path) -> None:
+@click.option("-y", "--yes", is_flag=True, help="Do not ask.")
+def grow_command(folder: Path, path: Path, yes: bool) -> None:
     """Have a cluster of three sites go on with what a standalone has: FOLDER is its --data.
 
     Its large files stay where they are, and the other sites copy them in the background. It says how long the
     standalone will be away, and then asks you to stop it. Interrupted, it goes on when you type the same again.
     """
     from datanode_agent.config import load as load_datanode
-    from metactl.local.growing import grow
+    from metactl.local.growing import grow, plan_of
     from metasrv.config import load as load_metasrv
     from sitestore.config import load
 
@@ -285,8 +287,10 @@ def grow_command(folder: Path, path: Path) -> None:
     ask = "start metasrv, the datanodes and the frontends of the cluster now: they wait for what the standalone has"
     here = load_metasrv(beside) if exists(beside) else None
     datanode = load_datanode(its_datanode) if exists(its_datanode) else None
-    with audited(f"have the cluster go on with what the standalone in {folder} has"):
-        grow(folder, load(path), click.echo, lambda: click.echo(ask), here, datanode)
+    site, plan = load(path), plan_of(folder)
+    confirm(yes, plan)
+    with audited(plan):
+        grow(folder, site, click.echo, lambda: click.echo(ask), here, datanode)
 
 
 COMMANDS = (demo, dev, standalone, grow_command)

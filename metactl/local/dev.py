@@ -19,10 +19,12 @@ from rich.console import Console
 
 from groundwork.core.errors import BadInput
 from groundwork.runtime.config import EtcdConfig, KafkaConfig, ObjectStoreConfig, load_config
+from groundwork.runtime.confirming import confirm
 from groundwork.runtime.disk import exists
+from groundwork.runtime.host_audit import audited
 from metactl.context import SavedContext, called, forget_context, write_context
 from metactl.local.cluster import Cluster, ClusterFailed, is_ready
-from metactl.local.growing import check_same_log, check_same_state, may_grow, settings_of, start_from
+from metactl.local.growing import check_same_log, check_same_state, may_grow, plan_of, settings_of, start_from
 from metactl.local.layout import Layout, LocalTiming, StoreKind, how_to_talk, plan_layout, ports_needed
 from metactl.local.members import start_asked
 from metactl.local.moving import SETTINGS
@@ -166,16 +168,18 @@ def _check_from(standalone: Path, folder: Path, before: LocalCluster | None, kaf
 def run(folder: Path, timing: LocalTiming, console: Console, objects: ObjectStoreConfig | None = None,
         stores: StoreKind | None = None, also_ends_with: psutil.Process | None = None,
         kafka: KafkaConfig | None = None, etcd: EtcdConfig | None = None,
-        standalone: Path | None = None) -> None:  # fmt: skip
+        standalone: Path | None = None, yes: bool = False) -> None:  # fmt: skip
     """Start the cluster and hold it until Ctrl-C or SIGTERM, or until the process given ends.
 
-    It goes on with what the standalone had whose folder is given.
+    It goes on with what the standalone had whose folder is given. It asks before that, unless `yes`.
     """
     folder.mkdir(parents=True, exist_ok=True)
     ports = PortHolder()
     ended = threading.Event()
     try:
         layout, state = _layout(folder, timing, ports, objects, stores, kafka, etcd, standalone)
+        if standalone is not None:
+            confirm(yes, plan_of(standalone))
         state = msgspec.structs.replace(state, supervisor_pid=os.getpid(), supervisor_since=_since_boot_s(os.getpid()))
         with Cluster(layout) as cluster:
             _write_state(folder, state)
@@ -183,7 +187,8 @@ def run(folder: Path, timing: LocalTiming, console: Console, objects: ObjectStor
             if standalone is None:
                 cluster.start()
             else:
-                start_from(standalone, cluster, lambda said: console.print(said, markup=False, soft_wrap=True))
+                with audited(plan_of(standalone)):
+                    start_from(standalone, cluster, lambda said: console.print(said, markup=False, soft_wrap=True))
             signal.signal(signal.SIGTERM, lambda *_: ended.set())  # not sooner: a move would go on to its end
             cluster.wait_ready(deadline_s=UP_DEADLINE_S)
             path = write_context(SavedContext(layout.cluster_id, layout.metasrv_addresses, str(folder.resolve())))

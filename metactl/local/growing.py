@@ -51,6 +51,12 @@ T = TypeVar("T")
 OPENING_MS = 1_000  # as promised for the loss of a leader with a datanode: P5 in docs/ARCHITECTURE.md
 
 
+def plan_of(folder: Path) -> str:
+    """What grow() would do, for the question before it. Raises BadInput where that standalone cannot grow."""
+    old = may_grow(folder).object_store.directory
+    return f"move the data of the standalone in {folder} into the cluster. After that nothing starts on {old} any more"
+
+
 def grow(
     folder: Path, site: SitestoreConfig, say: Say, may_start: Callable[[], None], here: MetasrvConfig | None = None,
     datanode: DatanodeConfig | None = None,

@@ -31,7 +31,9 @@ from groundwork.owned.log import COME, FIRST, LOG, MOVER, MOVING
 from groundwork.runtime.accounts import Owner
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import ObjectStoreConfig
+from groundwork.runtime.confirming import confirm
 from groundwork.runtime.disk import Disk
+from groundwork.runtime.host_audit import audited
 from groundwork.runtime.workers import ThreadWorkers
 from metactl.local.layout import section_of, to_toml
 from metasrv.config import MetasrvConfig
@@ -52,10 +54,10 @@ _SECTION = re.compile(r"^[ \t]*\[object_store\].*(?:(?:\n[ \t]*(?:#.*)?$)*\n[ \t
 Say = Callable[[str], None]
 
 
-def move(files: Sequence[Path], replica: MetasrvConfig, objects: ObjectStoreConfig, say: Say) -> None:
+def move(files: Sequence[Path], replica: MetasrvConfig, objects: ObjectStoreConfig, say: Say, yes: bool) -> None:
     """Copy all objects to `objects`, and name that store in the settings, which are `files`. Raises BadInput.
 
-    One that runs on the folder is asked to be stopped when little is left.
+    It asks first, unless `yes`. One that runs on the folder is asked to be stopped when little is left.
     """
 
     async def work() -> None:
@@ -63,8 +65,12 @@ def move(files: Sequence[Path], replica: MetasrvConfig, objects: ObjectStoreConf
             source, target = open_object_store(replica.object_store, workers), open_object_store(objects, workers)
             await Move(replica, Path(load_datanode(files[1]).data_dir), source, target, workers, say).run()
 
-    whole("--store", work())
-    name_store(files, objects)
+    to = objects.directory or f"s3://{objects.s3_bucket}/{objects.s3_prefix}"
+    plan = f"move the data of the standalone in {files[0].parent} to {to}. After that nothing starts on the old ones"
+    confirm(yes, plan)
+    with audited(plan):
+        whole("--store", work())
+        name_store(files, objects)
 
 
 def whole(option: str, work: Coroutine[None, None, None]) -> None:

@@ -86,20 +86,20 @@ class Standalone:
 
 def start(
     folder: Path | None, port: int | None, objects: ObjectStoreConfig | None, kafka: KafkaConfig | None,
-    users: Path | None, console: Console,
+    users: Path | None, console: Console, yes: bool,
 ) -> int:  # fmt: skip
     """Run it until it is told to end; the exit status. Without a folder, in one that goes with it. Raises BadInput."""
     if folder is not None:
-        return _run(folder, port, objects, kafka, users, console)
+        return _run(folder, port, objects, kafka, users, console, yes)
     if objects is None:
         raise BadInput("--data", "name a folder for all data, or a shared store by --store")
     with tempfile.TemporaryDirectory(prefix="metasrv-") as temporary:
-        return _run(Path(temporary), port, objects, kafka, users, console)
+        return _run(Path(temporary), port, objects, kafka, users, console, yes)
 
 
 def _run(
     folder: Path, port: int | None, objects: ObjectStoreConfig | None, kafka: KafkaConfig | None,
-    users: Path | None, console: Console,
+    users: Path | None, console: Console, yes: bool,
 ) -> int:  # fmt: skip
     files = [folder / name for name in SETTINGS]
     missing = [file.name for file in files if not exists(file)]
@@ -124,7 +124,7 @@ def _run(
         own = Path(replica.object_store.directory).is_relative_to(folder.resolve()) or replica.object_store.sites
         if replica.state != "store" or not own:
             raise BadInput("--store", f"{folder} has its settings already, of another store: leave out one of the two")
-        move(files, replica, objects, say)
+        move(files, replica, objects, say, yes)
         replica = metasrv.config.load(files[0])
     datanode = datanode_agent.config.load(files[1])
     if kafka is not None and datanode.kafka is None:

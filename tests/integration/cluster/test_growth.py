@@ -110,7 +110,7 @@ def test_from_one_disk_to_three_sites_and_back(tmp_path: Path) -> None:
     data, here = tmp_path / "data", tmp_path / "here"
     address, start = prepared(data)
     writer = Writer(address)
-    grow = ("dev", "up", "--layout=sites", "--dir", str(here), "--from", str(data))
+    grow = ("dev", "up", "--layout=sites", "--dir", str(here), "--from", str(data), "--yes")
     with start() as alone:
         until("it listens", lambda: (tmp_path / "context.json").exists() or alone.poll() is not None)
         write_big(address)
@@ -151,7 +151,7 @@ def back_to_one_disk(tmp_path: Path, writer: Writer, address: str, start: Callab
     data = tmp_path / "data"
     with start() as alone:
         writer.finds_all("one process on three stores")
-        with metactl(tmp_path, "standalone", "--data", str(data), "--store", str(data / "back")) as process:
+        with metactl(tmp_path, "standalone", "--data", str(data), "--store", str(data / "back"), "--yes") as process:
             said(process, "stop the standalone")
             writer.turns_to(address)
             stop(alone)
@@ -172,7 +172,7 @@ def test_a_growth_that_broke_off_at_its_last_step_is_typed_again(tmp_path: Path)
     with start() as alone:
         until("it listens", lambda: (tmp_path / "context.json").exists() or alone.poll() is not None)
         write_big(address)
-    grow = ("dev", "up", "--layout=sites", "--dir", str(tmp_path / "here"), "--from", str(data))
+    grow = ("dev", "up", "--layout=sites", "--dir", str(tmp_path / "here"), "--from", str(data), "--yes")
     (data / "datanode.new").mkdir()
     with metactl(tmp_path, *grow) as full:
         said(full, "type the same again")
@@ -208,7 +208,7 @@ def test_three_hosts_go_on_and_the_first_one_burns(tmp_path: Path) -> None:
         etc.mkdir()
         for name, its in (("sitestore.toml", "store-1"), ("metasrv.toml", "metasrv-1")):
             shutil.copy(layout.config_path(its), etc / name)
-        with metactl(tmp_path, "grow", str(data), "--config", str(etc / "sitestore.toml")) as growth:
+        with metactl(tmp_path, "grow", str(data), "--yes", "--config", str(etc / "sitestore.toml")) as growth:
             said(growth, "start metasrv")
             for member in layout.members:
                 if member.kind != "store" and member.name != "metasrv-1":

@@ -88,7 +88,7 @@ def test_it_moves_to_a_shared_store(tmp_path: Path) -> None:
     with start() as first:
         until("it listens", lambda: (tmp_path / "context.json").exists() or first.poll() is not None)
         http(address, "/v1/influxdb/write?db=public", "cpu,host=a v=1")
-        with running(*follow) as follower, start("--store", str(shared)) as second:
+        with running(*follow) as follower, start("--store", str(shared), "--yes") as second:
             until("there is a backup", lambda: any(kept.glob("backups/*")) or follower.poll() is not None)
             until("it is copied", lambda: any(shared.glob("lanes/*/*/*/*")) or second.poll() is not None)
             http(address, "/v1/influxdb/write?db=public", "cpu,host=b v=1")

@@ -108,7 +108,7 @@ def test_it_grows_only_where_the_cluster_finds_its_log(tmp_path: Path, host_acts
         layout = plan_layout(tmp_path / "etc", ports, LocalTiming(), cluster_id, stores="sites", kafka=its)
         layout.write()
         layout.config_path("dn-1").rename(tmp_path / "etc" / "datanode.toml")
-        assert said in in_process(tmp_path, "grow", "data", "--config", "etc/store-1.toml").stderr
+        assert said in in_process(tmp_path, "grow", "data", "--yes", "--config", "etc/store-1.toml").stderr
         assert said in host_acts[-1]["outcome"]
 
 
@@ -124,7 +124,7 @@ def test_it_grows_only_where_the_replicas_go_on_with_its_metadata(tmp_path: Path
     layout = plan_layout(tmp_path / "etc", ports, LocalTiming(), cluster_id, stores="sites")
     layout.write()
     layout.config_path("metasrv-1").rename(tmp_path / "etc" / "metasrv.toml")
-    for command in (here, ("grow", "data", "--config", "etc/store-1.toml")):
+    for command in (here, ("grow", "data", "--yes", "--config", "etc/store-1.toml")):
         assert "write `generation = 2` into every metasrv.toml" in in_process(tmp_path, *command).stderr
     assert "name the --data of the" in in_process(tmp_path, "grow", "etc", "--config", "etc/store-1.toml").stderr
 
@@ -193,3 +193,25 @@ def test_dev_up_names_an_option_that_it_has(tmp_path: Path, lacking: str) -> Non
     (tmp_path / "data" / lacking).unlink()
     refused = in_process(tmp_path, "dev", "up", "--layout=sites", "--dir", "here", "--from", "data")
     assert refused.stderr.startswith("error: --from: ") and lacking in refused.stderr
+
+
+@pytest.mark.parametrize(
+    "typed",
+    [
+        "grow data --config etc/store-1.toml",
+        "dev up --layout=sites --from data",
+        "standalone --data data --store ./new",
+    ],
+)
+def test_no_data_move_unasked(tmp_path: Path, typed: str) -> None:
+    """A standalone that is stopped would be moved at once, be it into a mistyped place."""
+    prepared(tmp_path / "data")
+    ports, cluster_id = free_ports(ports_needed(stores="sites")), settings_of(tmp_path / "data").cluster_id
+    plan_layout(tmp_path / "etc", ports, LocalTiming(), cluster_id, stores="sites").write()
+
+    def files() -> dict[Path, bytes]:
+        return {path: path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()}
+
+    before, refused = files(), metactl(tmp_path, *typed.split(), timeout_s=30)
+    assert refused.stderr.startswith("error: --yes: there is nobody to ask. This would move the data of the standalone")
+    assert (refused.returncode, files()) == (2, before)

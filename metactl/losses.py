@@ -150,7 +150,7 @@ async def prove_losses(
     sites = sites_of(status) | regions.keys()
     if has_one_site(status):
         raise BadInput("--sites", f"all datanodes are in {', '.join(sites) or 'no site'}: its loss takes everything")
-    homes = {Locality.parse(r.locality).site: r.store for r in status.replicas if r.locality}
+    homes = {Locality.parse(r.locality).site: r.store for r in status.replicas if r.reachable and r.locality}
     losses = []
     for site in sorted(sites):
         here, done = regions.get(site, []), 0

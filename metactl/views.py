@@ -18,7 +18,7 @@ from metasrv.core.stores import Found, told
 def status(reply: admin_pb2.StatusReply, now_s: float) -> list[Group | str]:
     """The cluster at a glance, with where to go."""
     replicas = [
-        (r.node_id, r.locality, r.address, "leader" if r.leader else "not ready" if r.waits_for else "",
+        (r.node_id, r.locality, r.address, "leader" if r.leader else "waits" if r.waits_for else "",
          f"{r.answer_ms} ms" if r.reachable else "no", r.applied_revision, r.feature_level or "")
         for r in reply.replicas
     ]  # fmt: skip

@@ -161,8 +161,16 @@ class Admin(AdminServicer):
                 return plan_to_wire(plan, committed=False)
             done = await self._commit(request, asked, plan)
         if plan.command is None:
-            await self._proposer.consensus.transfer(plan.transfer_to)
+            await self._transfer(request, plan.transfer_to)
         return done
+
+    async def _transfer(self, request: admin_pb2.OperateRequest, to: str) -> None:
+        """It is on record before it is done, since this replica commits nothing afterwards. So is each failure."""
+        try:
+            await self._proposer.consensus.transfer(to)
+        except (NotLeader, Unknown) as error:
+            self._refusals.note(admin_pb2.OperateRequest(name=request.name, body=request.body), request.who, error)
+            raise
 
     def _repeated(self, request: admin_pb2.OperateRequest, asked: Request) -> admin_pb2.PlanReply | None:
         """The answer to a repeat of what was committed: what it planned may not be there any more."""

@@ -10,6 +10,7 @@ from typing import Any
 import grpc
 import grpc.aio
 import msgspec
+from zlib_ng.zlib_ng import crc32
 
 from groundwork.core.errors import NotLeader
 from groundwork.core.heartbeat import Heartbeat
@@ -21,7 +22,7 @@ from groundwork.runtime.certificates import first_end_s
 from groundwork.runtime.release import release
 from metasrv.api.interceptor import FORWARDED
 from metasrv.api.parts import Parts
-from metasrv.config import replicated
+from metasrv.config import MetasrvConfig, replicated
 from metasrv.core.cures import DEV_STATE_FILE
 from metasrv.core.inventory import NodeView
 from metasrv.core.procedures import undecided
@@ -30,6 +31,7 @@ from metasrv.core.replicated.records import NodeRecord, NodeStatus
 PEER_TIMEOUT_S = 0.5
 PLAN_TIMEOUT_S = 1.5  # where a change is refused for a replica that does not answer
 STUCK_MAX = 100
+LEARN_MS = 5_000
 
 
 class StatusFace:
@@ -40,11 +42,15 @@ class StatusFace:
         self._consensus, self._peers, self._forwarder = parts.consensus, parts.peers, parts.forwarder
         self._frontends, self._waits_for = parts.frontends, waits_for
         self._by_dev_up = os.access(Path(parts.config.data_dir).parent / DEV_STATE_FILE, os.F_OK)
-        self._configured = {
-            name: float(value)
-            for name, value in msgspec.to_builtins(replicated(parts.config)).items()
-            if name != "by_hand"
-        }
+        self._configured = _configured(parts.config)
+        self._localities: dict[str, str] = {}  # of the other replicas, as they last said
+
+    async def learn_localities(self) -> None:
+        """Ask each of the others until it has answered once: when its site is lost, it cannot say where it was."""
+        while unknown := [node_id for node_id in self._peers.others if node_id not in self._localities]:
+            await self._clock.sleep(LEARN_MS)
+            await asyncio.gather(*(self._ask(node_id, PLAN_TIMEOUT_S) for node_id in unknown))
+        await asyncio.Future()  # the service ends when one of its tasks does
 
     async def of_cluster(self, request: admin_pb2.StatusRequest, context: Any) -> admin_pb2.StatusReply:
         """The leader's view where there is a leader in reach, else this replica's."""
@@ -192,13 +198,26 @@ class StatusFace:
             )
         except grpc.aio.AioRpcError:
             # Not reached is an answer here: the reply says so.
-            return admin_pb2.Replica(node_id=node_id, address=self._peers.addresses[node_id], reachable=False)
+            address, locality = self._peers.addresses[node_id], self._localities.get(node_id, "")
+            return admin_pb2.Replica(node_id=node_id, address=address, locality=locality, reachable=False)
         found = next(
             (r for r in reply.replicas if r.node_id == node_id),
             admin_pb2.Replica(node_id=node_id, address=self._peers.addresses[node_id], reachable=True),
         )
         found.answer_ms = int(self._clock.now_ms() - asked_ms)
+        self._localities[node_id] = found.locality
         return found
+
+
+def _configured(config: MetasrvConfig) -> dict[str, float]:
+    """What has to be the same in all replicas, as numbers. `metactl doctor` calls them by these names."""
+    settings = msgspec.to_builtins(replicated(config))
+    access = [sorted(set(names)) for names in msgspec.structs.astuple(config.access)]
+    return {
+        **{name: float(value) for name, value in settings.items() if name != "by_hand"},
+        "veto.within_ms (0 without a veto)": config.veto.within_ms if config.veto else 0,
+        "the checksum of [access]": crc32(msgspec.json.encode(access)),
+    }
 
 
 def _free_bytes(folder: str) -> int:

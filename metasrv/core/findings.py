@@ -165,9 +165,10 @@ def _sites(status: admin_pb2.StatusReply) -> Iterator[Finding]:
 def _replicas(status: admin_pb2.StatusReply) -> Iterator[Finding]:
     away = [r.node_id for r in status.replicas if not r.reachable]
     answer = "does not answer" if len(away) == 1 else "do not answer"
+    named = (f"{r.node_id} ({site_of(r.locality)})".removesuffix(" ()") for r in status.replicas if not r.reachable)
     if away and status.leader_id:
         yield Finding(
-            f"{' and '.join(away)} of {len(status.replicas)} replicas of metasrv {answer}: "
+            f"{' and '.join(named)} of {len(status.replicas)} replicas of metasrv {answer}: "
             "lose another one, and nothing is failed over",
             dev_start(away) if is_here(status) else "`systemctl status metasrv` on that host",
         )
@@ -266,7 +267,7 @@ def _datanodes(status: admin_pb2.StatusReply) -> Iterator[Finding]:
         if node.status in GONE:
             again = dev_start([node.node_id]) if is_here(status) else "start it again"
             yield Finding(
-                f"{node.node_id} is gone ({node.status})",
+                f"{node.node_id} is gone ({node.status if node.status == 'lost' else 'its process has ended'})",
                 f"{again}; if it never comes back, `metactl forget {node.node_id}`",
             )
         elif node.status in ("suspect", "unwell") or node.why:

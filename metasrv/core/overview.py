@@ -22,14 +22,14 @@ from metasrv.core.replicated.state import ClusterState
 from metasrv.core.sites import AWAY, lost_sites, site_of
 from metasrv.core.spread import Spread
 from metasrv.core.stores import FOR_OPERATORS, at_risk, told
-from metasrv.core.verdicts import is_about
+from metasrv.core.verdicts import BACK, is_about
 
 SITES_MAX, NODES_MAX, FINDINGS_MAX, WORK_MAX, EVENTS_MAX = 20, 60, 12, 20, 50
 FAILOVERS_MAX = 4
 SENTENCE_CHARS_MAX = 600  # of an event, which may name a thousand columns
 FAILOVERS_MS = 15 * 60_000  # for how long one is shown among what happens now; and until who was lost is back
 DECISIVE = frozenset({"not_failed_over", "failover", "release", "suspect"})
-OF_FAILOVERS = DECISIVE | {"serving"}
+OF_FAILOVERS = DECISIVE | BACK | {"serving"}
 STORES_NOT_SEEN = "nothing to mend here, but the stores do not tell this page how they are"
 
 
@@ -230,9 +230,10 @@ def _node(node: admin_pb2.Node, silent_ms: int, state: ClusterState, decided: It
     if silent_ms >= state.config.lease_ms_max and status not in AWAY:
         status = "silent"
     why, why_ms = node.why, 0
-    if late or status in AWAY:  # what was decided, where that is not long ago, says more than the status
-        last = next((e for e in decided if e.kind in DECISIVE and is_about(state, node.node_id, e)), None)
-        if last is not None:
+    if status == "silent" or status in AWAY:  # what was decided since it was last back says more than the status
+        kinds = BACK | (DECISIVE if status in AWAY else {"not_failed_over"})  # a failover names its targets, too
+        last = next((e for e in decided if e.kind in kinds and is_about(state, node.node_id, e)), None)
+        if last is not None and last.kind not in BACK:
             why, why_ms = last.sentence, last.wall_ms
     return SeenNode(
         node.node_id, node.address, status, silent_ms, late, node.regions, node.capacity_regions,
@@ -288,8 +289,7 @@ def _failovers(decided: Sequence[AuditEvent], away: Set[str], wall_ms: int) -> l
         if event.kind != "failover" or (long_ago and away.isdisjoint(event.node_ids)):
             continue
         served = [e for e in decided[:at] if e.kind == "serving" and e.token == event.token]
-        suspects = (e for e in decided[at:] if e.kind == "suspect" and event.wall_ms - e.wall_ms < FAILOVERS_MS)
-        suspected = next((e for e in suspects if set(e.node_ids) <= set(event.node_ids)), None)
+        suspected = _suspicion(event, decided[at:])
         silent_ms = int(suspected.fields.get("silent_ms", "0")) if suspected else 0
         out.append(
             Failover(
@@ -301,3 +301,14 @@ def _failovers(decided: Sequence[AuditEvent], away: Set[str], wall_ms: int) -> l
         if len(out) == FAILOVERS_MAX:
             break
     return out
+
+
+def _suspicion(failover: AuditEvent, before: Iterable[AuditEvent]) -> AuditEvent | None:
+    """The one that led to it, of the events before it, the last first. That of a datanode which came back did not."""
+    nodes = set(failover.node_ids)
+    for event in before:
+        if event.kind in BACK:
+            nodes.difference_update(event.node_ids)
+        elif event.kind == "suspect" and nodes.issuperset(event.node_ids):
+            return event if failover.wall_ms - event.wall_ms < FAILOVERS_MS else None
+    return None

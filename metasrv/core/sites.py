@@ -20,11 +20,11 @@ def lost_sites(status: admin_pb2.StatusReply) -> dict[str, list[str]]:
         if (site := site_of(node.locality)) in gone:
             sites[site].append(node)
     heard = {site_of(r.locality) for r in status.replicas if r.reachable}
-    away = any(not r.reachable for r in status.replicas)  # where it is only itself could say
+    away = {site_of(r.locality) for r in status.replicas if not r.reachable}  # "" for one that has never said where
     return {
         site: [node.node_id for node in nodes]
         for site, nodes in sites.items()
-        if site not in heard and (len(nodes) > 1 or away) and all(n.status in AWAY for n in nodes)
+        if site not in heard and (len(nodes) > 1 or away & {site, ""}) and all(n.status in AWAY for n in nodes)
     }
 
 

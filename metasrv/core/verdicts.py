@@ -10,7 +10,8 @@ from metasrv.core.replicated.state import ClusterState
 
 # Before all others, since what a replica knows by itself is from before.
 NO_LEADER = "No replica of metasrv leads, so datanodes get no leases and take no writes. Before that it was so:"
-_ABOUT_SILENCE = frozenset({"not_failed_over", "suspect", "clear", "register"})
+BACK = frozenset({"clear", "register"})  # the events that end the silence of a datanode
+_ABOUT_SILENCE = BACK | {"not_failed_over", "suspect"}
 
 
 def of_node(state: ClusterState, node: NodeRecord, inventory: Inventory | None) -> str:

@@ -63,6 +63,7 @@ export function carryOut({ label, name, given, asks }, ask) {
   };
   const inputs = asks.map(([field, what, value]) => h("label", null, what, h("input", { name: field, value, autocomplete: "off" })));
   const first = step("Show the plan", plan);
+  for (const input of inputs) input.addEventListener("keydown", ({ key }) => key === "Enter" && first.click());
   show(label, inputs, "Leave it", first);
   if (!asks.length) first.click();
 }

@@ -346,7 +346,7 @@ async def test_from_a_table_to_its_region_and_what_is_done_there(tmp_path: Path)
             assert not state.migrations
             _choose(page, "Close")
             _choose(page, "Pause all failovers")
-            _choose(page, "Show the plan")
+            page.press("Enter")
             _reads(page, "for 600 s")
             assert not state.pauses
             _choose(page, "Do it")

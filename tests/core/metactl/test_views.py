@@ -21,7 +21,7 @@ STATUS = admin_pb2.StatusReply(
     leader_id="metasrv-1",
     replicas=[admin_pb2.Replica(node_id=f"metasrv-{n}", locality=f"site-{n}/zone-a", address=f"s{n}.example.net:4001",
                                 leader=n == 1, reachable=True, answer_ms=123, applied_revision=123_456,
-                                feature_level=1)
+                                feature_level=1, waits_for="it copies" * (n == 3))
               for n in (1, 2, 3)],
     nodes=[admin_pb2.Node(node_id=f"dn-{n}", locality=f"site-{n}/zone-a", address=f"s{n}.example.net:4002",
                           status="suspect", silent_ms=3_100, regions=234, capacity_regions=10_000,

@@ -64,7 +64,7 @@ def test_a_cluster_in_which_all_is_well() -> None:
         ({"closed": True, "nodes": [_node(1, "lost")], "regions_by_phase": {"lost": 3}}, ["this cluster was given up"]),
         (
             {"replicas": [Replica(node_id=f"m-{n}", locality="site-1/a", reachable=n < 3) for n in (1, 2, 3)]},
-            ["m-3 of 3 replicas of metasrv does not answer", "3 of 3 replicas of metasrv are in site-1"],
+            ["m-3 (site-1) of 3 replicas of metasrv does not answer", "3 of 3 replicas of metasrv are in site-1"],
         ),
         ({"replicas": [_replica(site) for site in (1, 1, 2, 3)]}, ["2 of 4 replicas of metasrv are in site-1"]),
         ({"nodes": [_node(1), _node(2), _node(3, "lost", 0)]}, ["dn-3 is gone"]),
@@ -122,6 +122,13 @@ def test_a_cluster_in_which_all_is_well() -> None:
             ["moves_max is not the same in every metasrv.toml: 16 for metasrv-1, 16 for metasrv-2, 8 for metasrv-3"],
         ),
         ({"settings": {"rebalance_moves_max": 0}}, ["rebalance_moves_max is 0, as an operator set it"]),
+        (
+            {
+                "replicas": [_replica(2), _replica(4), Replica(node_id="m-3", locality="site-3/a")],
+                "nodes": [_node(1, "released", 0), _node(2), _node(4)],
+            },
+            ["m-3 (site-3) of 3 replicas", "dn-1 is gone (its process has ended)"],
+        ),
         (
             {"nodes": [_program(1, silent_ms=2_000), _node(2), _node(3)], "lease_ms": 3_000},
             ["dn-1 has been silent for 2.0 s: 40 regions"],

@@ -87,6 +87,38 @@ def test_a_failover_is_told_until_who_was_lost_is_back() -> None:
             assert one.serving == one.regions == 1
 
 
+def _lost_and_back() -> World:
+    """dn-1 was failed over, and has started again."""
+    world = three_nodes()
+    world.agents["dn-1"].running = False
+    world.run(5_000)
+    world.agents["dn-1"].running = True
+    world.agents["dn-1"].register()
+    world.run(1_000)
+    return world
+
+
+@pytest.mark.parametrize("silent_ms", [2_000, 4_000])
+def test_an_old_failover_is_no_reason_for_a_new_silence(silent_ms: int) -> None:
+    """P6: the page said "failed over" of a datanode that was only late, and so it did of the target."""
+    world = _lost_and_back()
+    nodes = [Node(node_id=name, locality="site-1/a", status="up", silent_ms=silent_ms) for name in world.agents]
+    seen = overview(StatusReply(leader_id="m", nodes=nodes), world.machine.state, Spread(), "m", True, world.wall)
+    assert [(node.late, node.why) for node in seen.sites[0].nodes] == [(True, "")] * 3
+
+
+def test_a_failover_does_not_get_the_phases_of_an_earlier_one() -> None:
+    """P6: a death that was seen waits for no lease, whatever befell its target before."""
+    world = _lost_and_back()
+    for name in ("dn-2", "dn-3"):
+        world.agents[name].running = False
+        world.propose(c.Release(node_id=name, incarnation=world.machine.state.nodes[name].incarnation))
+    world.run(500)
+    last, first = overview(StatusReply(), world.machine.state, Spread(), "m", True, world.wall).failovers
+    assert "to dn-1" in last.sentence
+    assert first.suspected_wall_ms > last.suspected_wall_ms == 0
+
+
 def test_a_large_cluster_is_still_one_page() -> None:
     """1,000 datanodes that are all lost, and 200 tables: the worst of each, and how many there are."""
     world = three_nodes()

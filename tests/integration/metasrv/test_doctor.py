@@ -6,16 +6,18 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from groundwork.client.replica_calls import ReplicaCalls
 from groundwork.client.routes import RouteClient
 from groundwork.etcd.node import EtcdConsensus
 from groundwork.objects import open_object_store
 from groundwork.runtime.clock import SystemClock
-from groundwork.runtime.config import EtcdConfig
+from groundwork.runtime.config import Access, EtcdConfig
 from groundwork.runtime.workers import ThreadWorkers
 from metactl import views
 from metactl.asking import Metasrv, Unreachable
+from metasrv.config import VetoConfig
 from metasrv.core.cures import DEV_STATE_FILE, Finding
 from metasrv.core.findings import findings
 from metasrv.service import Service
@@ -128,3 +130,38 @@ async def test_it_is_noticed_that_no_frontend_is_left(tmp_path: Path) -> None:
             assert not await is_noticed()
             await frontend.stop()
             await eventually(is_noticed)
+
+
+async def test_the_site_of_a_replica_that_is_away_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nobody has looked before. The third site has no datanode, so nothing else says which one is lost."""
+    monkeypatch.setattr("metasrv.api.status.LEARN_MS", 10)
+    first, _, third = configs(tmp_path, 3)
+    async with replica(first) as service:
+        async with replica(third):
+            await until(lambda: service._faces._admin._status._localities, "it has asked by itself")
+        assert any(one.what.startswith("metasrv-2 and metasrv-3 (site-3) of 3") for one in await _found(first.listen))
+
+
+async def test_a_veto_or_roles_that_one_file_lacks_are_found(tmp_path: Path) -> None:
+    """While that replica leads, nobody would be asked, and others would be let in."""
+    first, second, _ = configs(tmp_path, 3)
+    (tmp_path / "secret").write_text("s" * 32)
+    veto = VetoConfig("http://127.0.0.1:1/", str(tmp_path / "secret"))
+    async with replica(first), replica(replace(second, veto=veto, access=Access(operators=("on-call",)))):
+
+        async def differences() -> list[str]:
+            return [one.what for one in await _found(first.listen) if "is not the same" in one.what]
+
+        of_access, of_veto = await eventually(differences)
+    assert "[access]" in of_access
+    assert of_veto.startswith("veto.within_ms") and of_veto.endswith("0 for metasrv-1, 2000 for metasrv-2")
+
+
+async def test_a_backup_grows_old_although_the_clock_of_its_host_is_ahead(tmp_path: Path) -> None:
+    """If its host were lost, nobody would be told for a year that no backup is taken."""
+    async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1"):
+        await routes.create_table("cpu", CPU)
+        noted = {"kind": "backup", "number": 1, "ended_ms": int(time.time() + 365 * 86_400) * 1000, "took_ms": 1}
+        await routes.calls.operate("note-backup", noted, "test", 20_000)
+        assert not any("the last backup" in one.what for one in await _found(service.config.listen))
+        assert any("the last backup" in one.what for one in await _found(service.config.listen, 3 * 86_400))

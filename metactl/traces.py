@@ -10,7 +10,6 @@ from msgspec import Struct
 
 from groundwork.core.spans import Span, span
 from groundwork.protos.metasrv.v1 import admin_pb2
-from metasrv.core.verdicts import BACK
 
 PHASES = ("seal", "claim", "replay")  # of the slowest region of a datanode, one after the other
 SUSPECTS_MAX = OPEN_MAX = 1_000
@@ -43,7 +42,7 @@ class Failovers:
             self._suspected[nodes[0]] = event.wall_ms - silent_ms, event.wall_ms
             while len(self._suspected) > SUSPECTS_MAX:
                 del self._suspected[next(iter(self._suspected))]
-        elif event.kind in BACK:
+        elif event.kind == "clear":
             self._suspected.pop(nodes[0], None)
         elif event.kind == "failover":
             times = [self._suspected.pop(node) for node in dict.fromkeys(nodes) if node in self._suspected]

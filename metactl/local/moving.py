@@ -66,7 +66,7 @@ def move(files: Sequence[Path], replica: MetasrvConfig, objects: ObjectStoreConf
             await Move(replica, Path(load_datanode(files[1]).data_dir), source, target, workers, say).run()
 
     to = objects.directory or f"s3://{objects.s3_bucket}/{objects.s3_prefix}"
-    plan = f"move the data of the standalone in {files[0].parent} to {to}. After that nothing starts on the old ones"
+    plan = f"move the data of the standalone in {files[0].parent} to {to}. Then it cannot start on its old store"
     confirm(yes, plan)
     with audited(plan):
         whole("--store", work())

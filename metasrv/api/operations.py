@@ -168,8 +168,9 @@ class Admin(AdminServicer):
         """It is on record before it is done, since this replica commits nothing afterwards. So is each failure."""
         try:
             await self._proposer.consensus.transfer(to)
-        except (NotLeader, Unknown) as error:
-            self._refusals.note(admin_pb2.OperateRequest(name=request.name, body=request.body), request.who, error)
+        except (NotLeader, Unknown, asyncio.CancelledError) as error:
+            why = error if isinstance(error, MetasrvError) else Unknown(f"{to} was not seen to take over in time")
+            self._refusals.note(admin_pb2.OperateRequest(name=request.name, body=request.body), request.who, why)
             raise
 
     def _repeated(self, request: admin_pb2.OperateRequest, asked: Request) -> admin_pb2.PlanReply | None:

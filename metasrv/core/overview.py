@@ -6,7 +6,7 @@ Where something is left out, the worst comes first, and the document says how mu
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from heapq import nsmallest
-from itertools import groupby, islice
+from itertools import groupby, islice, takewhile
 from types import MappingProxyType
 
 from msgspec import Struct
@@ -289,7 +289,7 @@ def _failovers(decided: Sequence[AuditEvent], away: Set[str], wall_ms: int) -> l
         if event.kind != "failover" or (long_ago and away.isdisjoint(event.node_ids)):
             continue
         served = [e for e in decided[:at] if e.kind == "serving" and e.token == event.token]
-        suspected = _suspicion(event, decided[at:])
+        suspected = _suspicion(event, decided[at + 1 :])
         silent_ms = int(suspected.fields.get("silent_ms", "0")) if suspected else 0
         out.append(
             Failover(
@@ -304,11 +304,14 @@ def _failovers(decided: Sequence[AuditEvent], away: Set[str], wall_ms: int) -> l
 
 
 def _suspicion(failover: AuditEvent, before: Iterable[AuditEvent]) -> AuditEvent | None:
-    """The one that led to it, of the events before it, the last first. That of a datanode which came back did not."""
-    nodes = set(failover.node_ids)
-    for event in before:
-        if event.kind in BACK:
-            nodes.difference_update(event.node_ids)
-        elif event.kind == "suspect" and nodes.issuperset(event.node_ids):
-            return event if failover.wall_ms - event.wall_ms < FAILOVERS_MS else None
+    """The one that led to it, of the events before it, the last first.
+
+    A suspicion is over when its datanode was cleared, or has both been failed over and started again.
+    """
+    since = {node_id: set[str]() for node_id in failover.node_ids}
+    for event in takewhile(lambda event: failover.wall_ms - event.wall_ms < FAILOVERS_MS, before):
+        for kinds in (since[node_id] for node_id in event.node_ids if node_id in since):
+            if event.kind == "suspect" and not ("clear" in kinds or {"failover", "register"} <= kinds):
+                return event
+            kinds.add(event.kind)
     return None

@@ -2,7 +2,6 @@
 
 import json
 
-import pytest
 from google.protobuf import json_format
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
@@ -43,8 +42,7 @@ def test_a_failover_is_one_trace_once_all_its_regions_serve() -> None:
     assert [again.take(event) for event in EVENTS] == told
 
 
-@pytest.mark.parametrize("back", ["clear", "register"])
-def test_an_old_suspicion_of_a_target_is_no_part_of_it(back: str) -> None:
+def test_an_old_suspicion_of_a_target_is_no_part_of_it() -> None:
     """The trace would begin with that, be it days before."""
-    old = [Event(wall_ms=5_000, kind=kind, fields={"node_ids": "dn-2"}) for kind in ("suspect", back)]
+    old = [Event(wall_ms=5_000, kind=kind, fields={"node_ids": "dn-2"}) for kind in ("suspect", "clear")]
     assert list(map(Failovers("c").take, [*old, *EVENTS]))[-1] == list(map(Failovers("c").take, EVENTS))[-1]

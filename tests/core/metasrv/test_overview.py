@@ -119,6 +119,21 @@ def test_a_failover_does_not_get_the_phases_of_an_earlier_one() -> None:
     assert first.suspected_wall_ms > last.suspected_wall_ms == 0
 
 
+def test_a_failover_that_had_to_wait_for_a_restart_has_its_phases() -> None:
+    """No other datanode could take the regions, so the outage began long before."""
+    world = three_nodes()
+    for name in ("dn-2", "dn-3"):
+        world.propose(c.Drain(node_id=name))
+    world.run(5_000)
+    world.agents["dn-1"].running = False
+    world.run(20_000)
+    world.agents["dn-1"].running = True
+    world.agents["dn-1"].register()
+    world.run(1_000)
+    [failover] = overview(StatusReply(), world.machine.state, Spread(), "m", True, world.wall).failovers
+    assert 20_000 <= failover.decided_wall_ms - failover.heard_wall_ms < 22_000
+
+
 def test_a_large_cluster_is_still_one_page() -> None:
     """1,000 datanodes that are all lost, and 200 tables: the worst of each, and how many there are."""
     world = three_nodes()

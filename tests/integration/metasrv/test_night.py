@@ -4,15 +4,11 @@ import asyncio
 import threading
 from pathlib import Path
 
-import grpc
 import pytest
 from click.testing import CliRunner, Result
 from structlog.testing import capture_logs
 
-from groundwork.protos.metasrv.v1.admin_pb2 import OperateRequest
-from groundwork.protos.metasrv.v1.admin_pb2_grpc import AdminStub
 from groundwork.protos.metasrv.v1.nodes_pb2 import RegionReport, ReportRequest
-from groundwork.runtime.rpc import aio_channel
 from metactl.main import cli
 from metasrv.service import Service
 from tests.integration.metasrv.world import CLUSTER, CPU, beating, datanode, eventually, leader_of, solo, trio
@@ -162,19 +158,21 @@ async def test_a_move_whose_target_starts_again_is_not_called_done(tmp_path: Pat
 @pytest.mark.slow
 async def test_the_audit_says_that_leadership_was_not_taken(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The replica answers, but its disk hangs. The record said only "committed"."""
-    async with trio(tmp_path) as (services, routes):
+    async with trio(tmp_path) as (services, _):
         leader, go_on = await leader_of(services), threading.Event()
         await until(lambda: not any(service.waits_for() for service in services), "all are ready")
         other = next(service for service in services if service is not leader)
         monkeypatch.setattr(other.consensus._replica._storage.disk, "sync", lambda _: go_on.wait(60))
-        body = f'{{"to": "{other.config.node_id}"}}'
-        request = OperateRequest(sender=routes.calls.sender, name="transfer-leader", body=body, request_id="once")
-        async with aio_channel(leader.config.listen, None) as channel:
-            with pytest.raises(grpc.aio.AioRpcError, match="did not take over in time"):
-                await AdminStub(channel).Operate(request, timeout=30)
-        go_on.set()
-        await until(lambda: len(leader.machine.state.acts) == 2, "the failure is on record")
-        assert "did not take over in time" in (await _metactl(leader, "audit")).output.splitlines()[-1]
+        try:
+            assert (await _metactl(leader, "--deadline=4", "transfer-leader", other.config.node_id, "-y")).exit_code
+        finally:
+            go_on.set()
+
+        def is_on_record() -> bool:
+            outcomes = [act.fields["outcome"] for act in leader.machine.state.acts]
+            return any(outcome.startswith("refused") and "take over in time" in outcome for outcome in outcomes)
+
+        await until(is_on_record, "the failure is on record")
 
 
 async def test_who_waits_for_a_rebalance_is_told_how_far_it_is(tmp_path: Path) -> None:

@@ -14,6 +14,7 @@ from metasrv.core.replicated.state import ClusterState
 
 SENTENCES_MAX = 100
 _FOR_ALL = ("leader", "breaker", "transfer", "credit", "bootstrap")
+_ENDS_WORK = ("suspect", "release")
 
 
 def explain_node(
@@ -54,8 +55,19 @@ def explain_node(
         lost = sum(state.owned(lane) for lane in state.lost_lanes() if lane.node_id == node_id)
         if lost:
             now.append(f"{regions_said(lost)} of its ended lanes without a new owner yet.")
-    told = [e for e in state.audit if e.kind in _FOR_ALL or verdicts.is_about(state, node_id, e)]
-    return now + [_told(e) for e in told[-SENTENCES_MAX:]]
+    return now + [_told(e) for e in _history(state, node_id)[-SENTENCES_MAX:]]
+
+
+def _history(state: ClusterState, node_id: str) -> list[AuditEvent]:
+    """An event that names no datanode is part of it only if it came while the regions of this one have waited."""
+    since = next((e.revision for e in reversed(state.audit) if e.kind in _ENDS_WORK and node_id in e.node_ids), 0)
+    return [
+        event
+        for event in state.audit
+        if event.kind in _FOR_ALL
+        or (event.kind == "resume" and f"pause of node/{node_id} " in f"{event.sentence} ")
+        or ((event.node_ids or event.revision > since) and verdicts.is_about(state, node_id, event))
+    ]
 
 
 def explain_region(
@@ -101,7 +113,9 @@ def explain_region(
         now.append(
             f"It needs lane {stay.lane} ({over}) from {stay.covered} on, in its stay of epoch {token_text(stay.epoch)}."
         )
-    told = [e for e in state.audit if _concerns(e, region_id, region.epoch, region.stay_epoch)]
+    epochs = {region.epoch, region.stay_epoch, *(stay.epoch for stay in region.stays)}
+    epochs.update(e.token for e in state.audit if e.kind == "serving" and region_id in e.region_ids)
+    told = [e for e in state.audit if _concerns(e, region_id, epochs)]
     return now + [_told(e) for e in told[-SENTENCES_MAX:]]
 
 
@@ -119,7 +133,7 @@ def _paused(state: ClusterState, node_id: str, table: str = "") -> list[str]:
     return [f"{pause.scope} is paused by {pause.who or 'somebody'} until {until}: {pause.reason or 'no reason given'}."]
 
 
-def _concerns(event: AuditEvent, region_id: int, *tokens: int) -> bool:
+def _concerns(event: AuditEvent, region_id: int, tokens: set[int]) -> bool:
     return region_id in event.region_ids or (event.token in tokens and event.kind in ("failover", "handover", "cancel"))
 
 

@@ -8,6 +8,7 @@ to doubt itself and what it said last, so that nothing is said twice. What must 
 suspect stays one, whoever leads, and gets no grant; so changing leaders cannot postpone its failover for ever (T2).
 """
 
+import re
 from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
@@ -22,6 +23,8 @@ from metasrv.core.placement import Capacity, pause_of
 from metasrv.core.replicated.audit import listed
 from metasrv.core.replicated.records import Config, NodeRecord, NodeStatus
 from metasrv.core.replicated.state import ClusterState
+
+_FIGURE = re.compile(r"(?<![^ (])\d[\d,]*")  # not the digits within a name
 
 
 class Supervisor:
@@ -165,6 +168,7 @@ class Supervisor:
         alive = sum(n.status <= NodeStatus.SUSPECT for n in state.nodes.values())
         names = {n.node_id for n in silent}
         shaky = {node_id for node_id in inventory.odd if inventory[node_id].dubious} | names
+        self._doubted &= shaky  # who was heard since, be it by the others, is asked about anew
         limit = state.config.breaker_fraction * alive
         if len(shaky) <= limit or self._is_one_domain(state, inventory, shaky) or names <= self._doubted:
             return None
@@ -208,6 +212,7 @@ class Supervisor:
         unwell, hung, out = self._unwell(now_ms, wall_ms, state, inventory)
         if not ended and not unwell and not hung and not state.lost_lanes():
             self._said.pop("", None)
+            self._stuck = None
             return out
         made_from = (inventory.changes, ended, unwell, hung, tuple(state.pauses))
         if made_from == self._stuck:
@@ -221,15 +226,17 @@ class Supervisor:
             hung = [lane for lane in hung if lane.node_id not in keeping]
             only = _why(state, inventory, ended, unwell, hung)
             plan = plan_failover(state, inventory, [*ended, *unwell], hung, only, wall_ms, self._standbys)
+        whose = {end.node_id for end in ended} | {lane.node_id for lane in state.lost_lanes()}
+        waiting = f"{sorted(whose)} {plan.why_unplaced}"
         if ended and not plan.steps and any(state.node_region_count(e.node_id) for e in ended):
             self._stuck = made_from
             said = f"{why}: it is not failed over; {plan.why_unplaced}"
-            return [*out, self._not("nowhere", "", said)] if self._new("", plan.why_unplaced) else out
+            return [*out, self._not("nowhere", "", said)] if self._new("", waiting) else out
         if plan.command is None:
             self._stuck = made_from  # a proposal may get lost, and is made again: only nothing is not repeated
         else:
             out.append(Decision("failover", plan.sentence, plan.command, fields={"unplaced": str(plan.unplaced)}))
-        if plan.unplaced and self._new("", plan.why_unplaced):
+        if plan.unplaced and self._new("", waiting):
             said = f"not every lost region has a new owner: {plan.why_unplaced}"
             out.append(self._not("nowhere", "", said))
         return out
@@ -262,7 +269,7 @@ class Supervisor:
         ]
         if not sick and not hung:
             self._said.pop("unwell", None)
-            self._keeping.clear()
+        self._keeping &= {n.node_id for n in sick} | {lane.node_id for lane in hung}
         if not ill:
             return [], [], []
         up = sum(n.status is NodeStatus.UP for n in state.nodes.values())
@@ -287,7 +294,7 @@ class Supervisor:
 
     def _new(self, key: str, said: str) -> bool:
         """Whether this has not been said of it yet, figures aside."""
-        gist = "".join(c for c in said if not c.isdigit())
+        gist = _FIGURE.sub("", said)
         fresh = self._said.get(key) != gist
         self._said[key] = gist
         return fresh

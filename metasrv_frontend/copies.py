@@ -54,4 +54,4 @@ class Copies:
 
 
 def _unavailable(error: Exception) -> QueryFailed:
-    return QueryFailed(Code.STORAGE_UNAVAILABLE, f"the object store did not do it: {error or 'no answer in time'}")
+    return QueryFailed(Code.STORAGE_UNAVAILABLE, f"the object store did not do it: {str(error) or 'no answer in time'}")

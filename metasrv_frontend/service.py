@@ -66,6 +66,7 @@ class Frontend:
         self.routes = RouteClient(config.metasrv, config.cluster_id, config.tls, clock, config.node_id, ends_s)
         self._workers = ThreadWorkers("frontend", WORKER_THREADS)
         self._query_workers = ThreadWorkers("queries", config.in_flight_queries_max)  # each waits for its engine
+        self._store_workers = ThreadWorkers("object-store", WORKER_THREADS)  # a mount that hangs stops only COPY
         self._engines = Engines(config.query_bytes_max, config.query_rows_max, self._query_workers)
         self._waits = RouteWaits(self.routes, clock)
         self._nodes = Datanodes(config.cluster_id, config.tls)
@@ -76,7 +77,7 @@ class Frontend:
         ingest = Ingest(config, self.routes, writer, clock, self._workers)
         catalog = Catalog(self.routes, clock)
         kept = config.object_store
-        store = None if kept is None else open_object_store(kept, self._workers, config.tls)
+        store = None if kept is None else open_object_store(kept, self._store_workers, config.tls)
         copies = Copies(store, clock, config.query_bytes_max)
         administration = Administration(catalog, self.routes, owners, self._nodes, clock)
         self._queries = Queries(config, catalog, scanner, ingest, clock, self._engines, administration, copies)
@@ -102,7 +103,7 @@ class Frontend:
         shown = TlsConfig(config.client_tls.certificate, config.client_tls.key, "") if config.client_tls else None
         tls = server_context(Files(shown)) if shown else None
         credentials = server_credentials(Files(shown)) if shown else None
-        self._http = HttpServer(self.app, config.http_listen, tls=tls)
+        self._http = HttpServer(self.app, config.http_listen, tls=tls, unsent_bytes_max=config.queries_bytes_max)
         self._postgres = PostgresServer(config, self._queries, clock, self.metrics, users, tls)
         self._flight = FlightServer(config, self._queries, ingest, clock, self.metrics, users, credentials)
 
@@ -142,6 +143,7 @@ class Frontend:
         await self.routes.stop()
         self._workers.close()
         self._query_workers.close()
+        self._store_workers.close(wait=False)  # a file gets its name only when it is whole
         self._engines.close()
         log.info("frontend_stopped")
 

@@ -321,8 +321,8 @@ def _part(path: Path, offset: int, size: int) -> bytes:
 class LargeFile:
     """Its methods are for workers, one after the other.
 
-    Who waits for a worker may be cancelled, the worker goes on: close() waits for it. Else it could write into whatever
-    file got the same descriptor.
+    Who waits for a worker may be cancelled, the worker goes on: then close() leaves the file to it. Else it could write
+    into whatever file got the same descriptor. To wait for it would hold up all syncs, and with them the log's cut.
     """
 
     def __init__(self, path: Path, disk: Disk) -> None:
@@ -335,7 +335,7 @@ class LargeFile:
 
     def add(self, piece: bytes, gently: bool = False) -> None:
         """The next piece. `gently` syncs it at once: that is slower, but no sync of the log waits for a whole file."""
-        with self._lock:
+        with self._in_use():
             if self._closed:
                 return
             if self._descriptor < 0:
@@ -348,7 +348,7 @@ class LargeFile:
 
     def finish(self) -> None:
         """Durable, and under its name, when it returns."""
-        with self._lock:
+        with self._in_use():
             if not self._closed:
                 self._disk.sync(self._descriptor)
                 self._disk.replace(self._part, self._path)
@@ -356,8 +356,19 @@ class LargeFile:
 
     def close(self) -> None:
         """Leave nothing of what was not finished."""
-        with self._lock:
-            self._closed = True
-            if self._descriptor >= 0:
-                self._disk.close(self._descriptor)
+        self._closed = True
+        if self._lock.acquire(blocking=False):
+            descriptor, self._descriptor = self._descriptor, -1
+            self._lock.release()
+            if descriptor >= 0:
+                self._disk.close(descriptor)
             self._part.unlink(missing_ok=True)
+
+    @contextmanager
+    def _in_use(self) -> Iterator[None]:
+        try:
+            with self._lock:
+                yield
+        finally:
+            if self._closed:
+                self.close()

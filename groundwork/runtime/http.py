@@ -31,10 +31,13 @@ from groundwork.runtime.clock import wall_ms
 from groundwork.runtime.handshakes import Handshakes
 from groundwork.runtime.listener import Listener
 from groundwork.runtime.streams import names_on
+from groundwork.runtime.unsent import Unsent
 
 GRACE_S = 2.0
 # An idle connection is kept so long. With uvicorn's 5 s it would close just when clients that wait as long use it.
 KEEP_ALIVE_S = 75
+UNREAD_S = 600  # a client that reads nothing of its answer for so long loses it
+UNSENT_BYTES_MAX = 1 << 30
 STRANGERS_MAX = 1_000  # and no more than a quarter of the descriptors
 _NOT_BY_DNS = re.compile(r"(localhost|[0-9.]+|\[[0-9a-f:.]+\])(:[0-9]+)?")
 
@@ -85,11 +88,13 @@ class _Connection(H11Protocol):
         super().__init__(config=server.config, server_state=server.server_state, app_state={})
         self._no_stranger = no_stranger
         self._patience: asyncio.TimerHandle
+        self._unread: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # as uvicorn has it
         """Under TLS the other side is proven by now."""
         certificate = transport.get_extra_info("peercert")
         self.app_state = {"names": names_on(certificate) if certificate else None, "let_in": self._no_stranger}
+        self.app_state["break_off"] = transport.abort
         if certificate:
             self._no_stranger()
         self._patience = self.loop.call_later(KEEP_ALIVE_S, self._close_if_idle)
@@ -101,8 +106,21 @@ class _Connection(H11Protocol):
         self._patience = self.loop.call_later(KEEP_ALIVE_S, self._close_if_idle)
         super().on_response_complete()
 
+    def pause_writing(self) -> None:
+        """The client has to read now. To close the connection would wait for that, too."""
+        self._unread = self.loop.call_later(UNREAD_S, self.transport.abort)
+        super().pause_writing()
+
+    def resume_writing(self) -> None:
+        """It has."""
+        if self._unread is not None:
+            self._unread.cancel()
+        super().resume_writing()
+
     def connection_lost(self, error: Exception | None) -> None:
         """Nothing is kept of it."""
+        if self._unread is not None:
+            self._unread.cancel()
         self._patience.cancel()
         self._no_stranger()
         super().connection_lost(error)
@@ -182,13 +200,13 @@ class HttpServer:
 
     def __init__(
         self, app: Starlette, address: str, grace_s: float = GRACE_S, tls: ssl.SSLContext | None = None,
-        any_name: bool = True,
+        any_name: bool = True, unsent_bytes_max: int = UNSENT_BYTES_MAX,
     ) -> None:  # fmt: skip
         self._address = address
         self._grace_s = grace_s
         config = uvicorn.Config(
-            _OwnPages(app, any_name), log_config=None, access_log=False, lifespan="off", ws="none",
-            timeout_keep_alive=KEEP_ALIVE_S,
+            _OwnPages(Unsent(app, unsent_bytes_max), any_name), log_config=None, access_log=False, lifespan="off",
+            ws="none", timeout_keep_alive=KEEP_ALIVE_S,
             proxy_headers=False,  # else whoever comes by a proxy on this host names his own address
         )  # fmt: skip
         config.load()

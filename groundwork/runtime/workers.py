@@ -63,7 +63,6 @@ class _Deliveries:
 class _Job(NamedTuple):
     deliveries: _Deliveries
     answer: "asyncio.Future[Any]"
-    work: Callable[[], Any]
 
 
 class ThreadWorkers:
@@ -74,13 +73,21 @@ class ThreadWorkers:
         self._threads_max = threads
         self._threads: list[threading.Thread] = []
         self._jobs: SimpleQueue[_Job | None] = SimpleQueue()
+        self._work: dict[asyncio.Future[Any], Callable[[], Any]] = {}  # of the jobs that no thread has taken yet
         self._deliveries: _Deliveries | None = None
         self._unfinished: list[None] = []  # a count that threads change without a lock, of abandoned work too
         self._closed = False
 
     async def run(self, work: Callable[[], T]) -> T:
         """Run `work` in the pool. Work whose caller is cancelled before a thread took it is not done."""
-        return await self.start(work)
+        answer = self.start(work)
+        try:
+            return await answer
+        except asyncio.CancelledError:
+            self._work.pop(answer, None)  # with the data that it holds: the threads may hang for hours
+            raise
+        finally:
+            del answer  # else an error, this frame and the answer would keep each other until the collector comes
 
     def start(self, work: Callable[[], T]) -> "asyncio.Future[T]":
         """As run(), for who waits without a task."""
@@ -91,7 +98,8 @@ class ThreadWorkers:
             self._deliveries = _Deliveries(loop)
         answer: asyncio.Future[T] = loop.create_future()
         self._unfinished.append(None)
-        self._jobs.put(_Job(self._deliveries, answer, work))
+        self._work[answer] = work
+        self._jobs.put(_Job(self._deliveries, answer))
         if len(self._threads) < min(len(self._unfinished), self._threads_max):
             thread = threading.Thread(target=self._serve, name=f"{self._name}_{len(self._threads)}", daemon=True)
             self._threads.append(thread)
@@ -108,8 +116,9 @@ class ThreadWorkers:
 
     def _serve(self) -> None:
         while (job := self._jobs.get()) is not None:
-            deliveries, answer, work = job
-            if answer.cancelled():
+            deliveries, answer = job
+            work = self._work.pop(answer, None)
+            if work is None or answer.cancelled():
                 self._unfinished.pop()
                 continue
             try:

@@ -319,6 +319,7 @@ async def test_a_put_that_breaks_off_writes_into_no_other_file(tmp_path: Path) -
     assert await asyncio.to_thread(disk.writes.wait, 20)
     put.cancel()
     await asyncio.wait([put])
+    bodies.sync().result(10)  # it holds up no sync: without those the log is never cut
     others = [os.open(tmp_path / f"other-{n}", os.O_RDWR | os.O_CREAT) for n in range(9)]
     disk.go_on.set()
     workers.close()

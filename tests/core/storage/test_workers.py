@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+import weakref
 
 import pytest
 
@@ -87,3 +88,23 @@ def test_work_that_hangs_and_was_given_up_holds_up_no_other() -> None:
     asyncio.run(scenario())
     gate.set()
     workers.close()
+
+
+def test_work_that_was_given_up_holds_no_data() -> None:
+    """While all threads hang, each request that timed out left its body in the queue."""
+
+    async def scenario() -> None:
+        workers, go_on, body = ThreadWorkers("test", 1), threading.Event(), memoryview(b"body")
+        hanging, kept = workers.start(lambda: go_on.wait(20)), weakref.ref(body)
+        try:
+            async with asyncio.timeout(0):
+                await workers.run(body.tobytes)
+        except TimeoutError:
+            del body
+        await asyncio.sleep(0)  # the turn that woke this task still has the error
+        assert kept() is None
+        go_on.set()
+        assert await hanging
+        workers.close()
+
+    asyncio.run(scenario())

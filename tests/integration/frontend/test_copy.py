@@ -1,9 +1,13 @@
 """COPY: what is in a file of the object store is what was in the table, and nothing else can be reached by its name."""
 
+import asyncio
+import os
 from pathlib import Path
 
 from groundwork.runtime.config import ObjectStoreConfig
-from tests.integration.frontend.harness import cluster
+from metasrv_frontend.service import WORKER_THREADS
+from tests.integration.frontend.harness import cluster, world
+from tests.integration.raft.cluster import until
 
 MADE = """
 CREATE TABLE t (host STRING PRIMARY KEY, ts TIMESTAMP(9) TIME INDEX, v FLOAT, n BIGINT, ok BOOLEAN, day DATE, s STRING);
@@ -40,3 +44,20 @@ async def test_rows_come_back_from_files(tmp_path: Path) -> None:
         ):
             answer = await w.sql(sql)
             assert answer.status_code == 400 and why in answer.json()["error"], answer.text
+
+
+async def test_a_mount_that_hangs_stops_nothing_but_copy(tmp_path: Path) -> None:
+    """Its threads were those of large statements and writes, too. To open a pipe waits as such a mount does."""
+    (tmp_path / "copies").mkdir()
+    os.mkfifo(pipe := tmp_path / "copies" / "hangs.csv")
+    async with world(object_store=ObjectStoreConfig(directory=str(tmp_path))) as w:
+        await w.sql("CREATE TABLE t (ts TIMESTAMP TIME INDEX, v DOUBLE)")
+        copying = asyncio.gather(*(w.sql("COPY t FROM 'hangs.csv'") for _ in range(WORKER_THREADS)))
+        try:
+            pools = (w.frontend._workers, w.frontend._store_workers)
+            await until(lambda: any(len(pool._unfinished) == WORKER_THREADS for pool in pools), "all of them hang")
+            async with asyncio.timeout(20):
+                assert await w.rows(f"SHOW TABLES /* {'long ' * 20_000} */") == [["t"]]
+        finally:
+            with pipe.open("r+b", buffering=0):
+                await copying

@@ -1,0 +1,71 @@
+"""Clients of HTTP that do not read their answers hold only so much memory, and only for so long."""
+
+import random
+import ssl
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import httpx
+import pytest
+import uvloop
+from starlette.applications import Starlette
+from starlette.responses import Response
+from starlette.routing import Route
+
+from groundwork.runtime.certificates import Files, server_context
+from groundwork.runtime.config import TlsConfig
+from groundwork.runtime.http import HttpServer
+from tests.authority import Authority
+from tests.integration.raft.cluster import until
+from tests.ports import free_ports
+
+pytestmark = pytest.mark.parametrize("scheme", ["http", "https"])
+COPIES, PATTERN = 24_000, random.Random(1).randbytes(1_001)  # more than the buffers of the kernel take
+
+
+@pytest.fixture
+def run_async() -> Callable[..., Any]:
+    """The loop of the programs, which has transports of its own."""
+    return uvloop.run
+
+
+@asynccontextmanager
+async def _served(folder: Path, scheme: str, answers_max: float) -> AsyncIterator[tuple[HttpServer, httpx.AsyncClient]]:
+    [port], files, body = free_ports(1), Authority(folder).issue("there"), PATTERN * COPIES
+    tls = server_context(Files(TlsConfig(files.certificate, files.key, ""))) if scheme == "https" else None
+    trust = ssl.create_default_context(cafile=files.authority)
+    trust.check_hostname = False
+    app, address = Starlette(routes=[Route("/", Response(body))]), f"127.0.0.1:{port}"
+    server = HttpServer(app, address, tls=tls, unsent_bytes_max=int(answers_max * len(body)))
+    await server.start()
+    async with httpx.AsyncClient(base_url=f"{scheme}://{address}", verify=trust, timeout=60, trust_env=False) as client:
+        yield server, client
+    await server.stop()
+
+
+async def _is_whole(answer: httpx.Response) -> bool:
+    try:
+        is_right = await answer.aread() == PATTERN * COPIES
+    except (httpx.RemoteProtocolError, httpx.ReadError):
+        return False
+    assert is_right, "a part of an answer passed for all of it"
+    return True
+
+
+@pytest.mark.parametrize(("answers_max", "whole"), [(0.5, 1), (2, 2)])
+async def test_only_so_many_answers_wait(tmp_path: Path, scheme: str, answers_max: float, whole: int) -> None:
+    """The newest one is always among them."""
+    async with _served(tmp_path, scheme, answers_max) as (_, client):
+        answers = [await client.send(client.build_request("GET", "/"), stream=True) for _ in range(3)]
+        came = [await _is_whole(answer) for answer in answers]
+        assert (sum(came), came[-1]) == (whole, True)
+
+
+async def test_none_waits_for_ever(tmp_path: Path, scheme: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A connection that is merely closed stays until its client has read everything."""
+    monkeypatch.setattr("groundwork.runtime.http.UNREAD_S", 0.05)
+    async with _served(tmp_path, scheme, 9) as (server, client), client.stream("GET", "/") as answer:
+        await until(lambda: not server._server.server_state.tasks, "the server has let go of the answer")
+        assert not await _is_whole(answer)

@@ -18,6 +18,7 @@ class Flow:
     def __init__(self, memory: ByteBudget) -> None:
         self._schema = b""
         self._share = Share(memory, None)
+        self._leaving = Share(memory, None)  # a large piece that was taken counts until the next one is asked for
         self._waiting: deque[bytes] = deque()
         self._moved = asyncio.Event()  # something came, was taken, or it is over
         self._query: asyncio.Task[Any] | None = None
@@ -33,15 +34,18 @@ class Flow:
         outcome_seen(query)
 
     async def put(self, piece: bytes) -> None:
-        """From the query: the next piece, as soon as there is room for it."""
-        while self._waiting and self._share.held + len(piece) > WAITING_BYTES:
+        """From the query: the next piece, as soon as there is room for it. Raises Overloaded for a large one."""
+        while self._leaving.held or (self._waiting and self._share.held + len(piece) > WAITING_BYTES):
             await self._next_move()
         if self._query is None:  # closed, and about to end the query
             return
         if piece == self._schema:  # again, where the answer has several parts
             return
         self._schema = self._schema or piece
-        self._share.hold(len(piece))
+        if len(piece) > WAITING_BYTES:  # it has at least one row, however wide that is
+            self._share.take(len(piece))
+        else:
+            self._share.hold(len(piece))
         self._waiting.append(piece)
         self._moved.set()
 
@@ -64,11 +68,16 @@ class Flow:
 
     async def __anext__(self) -> bytes:
         """The next piece. Where its query fails, it raises as that does: what came before is no answer."""
+        if self._leaving.held:
+            self._leaving.give_back(self._leaving.held)
+            self._moved.set()
         await self.first()
         if not self._waiting:
             raise StopAsyncIteration
         piece = self._waiting.popleft()
         self._share.give_back(len(piece))
+        if len(piece) > WAITING_BYTES:
+            self._leaving.hold(len(piece))
         self._taken += len(piece)
         self._moved.set()
         return piece
@@ -90,3 +99,4 @@ class Flow:
             self._query = None
         self._waiting.clear()
         self._share.give_back(self._share.held)
+        self._leaving.give_back(self._leaving.held)

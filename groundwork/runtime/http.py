@@ -33,7 +33,7 @@ from groundwork.runtime.listener import Listener
 from groundwork.runtime.streams import names_on
 from groundwork.runtime.unsent import Unsent
 
-GRACE_S = 2.0
+GRACE_S, CUT_OFF_S = 2.0, 0.2
 # An idle connection is kept so long. With uvicorn's 5 s it would close just when clients that wait as long use it.
 KEEP_ALIVE_S = 75
 UNREAD_S = 600  # a client that reads nothing of its answer for so long loses it
@@ -260,4 +260,8 @@ class HttpServer:
         self._server.ends.set()
         await asyncio.wait({self._task}, timeout=self._grace_s)
         self._server.force_exit = True
+        for served in list(self._server.server_state.connections):
+            served.transport.abort()
+        if self._server.server_state.tasks:  # those that waited for their clients end now
+            await asyncio.wait(self._server.server_state.tasks, timeout=CUT_OFF_S)
         await self._task

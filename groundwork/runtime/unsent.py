@@ -24,13 +24,13 @@ class Unsent:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         async def paced(message: Message) -> None:
             if len(message.get("body", b"")) > PIECE_BYTES:
-                await self._send(message, send, scope["state"]["break_off"])
+                await self._send(message, receive, send, scope["state"]["break_off"])
             else:
                 await send(message)
 
         await self._app(scope, receive, paced)
 
-    async def _send(self, message: Message, send: Send, break_off: Callable[[], None]) -> None:
+    async def _send(self, message: Message, receive: Receive, send: Send, break_off: Callable[[], None]) -> None:
         body, sizes = memoryview(message["body"]), self._sizes
         while sizes and sum(sizes.values()) + len(body) > self._bytes_max:
             slowest = next(iter(sizes))
@@ -42,7 +42,10 @@ class Unsent:
                 await asyncio.sleep(0)  # in that turn the server hears of a connection that has ended
                 more = at + PIECE_BYTES < len(body) or message.get("more_body", False)
                 await send({**message, "body": body[at : at + PIECE_BYTES], "more_body": more})
-                if break_off in sizes:
-                    sizes[break_off] = sizes.pop(break_off)
+                if break_off not in sizes:
+                    while (await receive())["type"] != "http.disconnect":
+                        pass  # until then the server would take the missing rest for a defect
+                    return
+                sizes[break_off] = sizes.pop(break_off)
         finally:
             sizes.pop(break_off, None)

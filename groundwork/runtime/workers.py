@@ -107,7 +107,7 @@ class ThreadWorkers:
         return answer
 
     def close(self, *, wait: bool = True) -> None:
-        """Stop, and wait for the work that was given; or not, where it only reads: its threads end with the process."""
+        """Stop, and wait for the work that was given; or not, where it may be cut off by the process's end."""
         self._closed = True
         for _ in self._threads:
             self._jobs.put(None)

@@ -9,6 +9,7 @@ from metasrv_frontend.core.postgres.messages import BadMessage, Message, read_me
 MESSAGE_BYTES_MAX = 8 << 20  # a statement of 1 MiB, and its values
 MESSAGES_A_TURN = 64
 UNSENT_BYTES = 256 << 10  # from which a writer waits
+LINGER_S = 30.0  # for so long a client may read what it was sent, after its connection has ended
 
 
 class Left(Exception):  # no error: clients go
@@ -107,6 +108,12 @@ class Stream:
         """Send what was written, and end it."""
         self._writer.close()
         if not self.let_in:  # TLS would wait 30 s for his goodbye, and strangers could take all descriptors
+            self._writer.transport.abort()
+        elif not self.encrypted and self._writer.transport.get_write_buffer_size():
+            asyncio.get_running_loop().call_later(LINGER_S, self._drop_unread)
+
+    def _drop_unread(self) -> None:
+        if self._writer.transport.get_write_buffer_size():
             self._writer.transport.abort()
 
     async def _body(self, bytes_max: int) -> bytes:

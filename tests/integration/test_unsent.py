@@ -38,7 +38,7 @@ async def _served(folder: Path, scheme: str, answers_max: float) -> AsyncIterato
     trust = ssl.create_default_context(cafile=files.authority)
     trust.check_hostname = False
     app, address = Starlette(routes=[Route("/", Response(body))]), f"127.0.0.1:{port}"
-    server = HttpServer(app, address, tls=tls, unsent_bytes_max=int(answers_max * len(body)))
+    server = HttpServer(app, address, grace_s=0.01, tls=tls, unsent_bytes_max=int(answers_max * len(body)))
     await server.start()
     async with httpx.AsyncClient(base_url=f"{scheme}://{address}", verify=trust, timeout=60, trust_env=False) as client:
         yield server, client
@@ -69,3 +69,10 @@ async def test_none_waits_for_ever(tmp_path: Path, scheme: str, monkeypatch: pyt
     async with _served(tmp_path, scheme, 9) as (server, client), client.stream("GET", "/") as answer:
         await until(lambda: not server._server.server_state.tasks, "the server has let go of the answer")
         assert not await _is_whole(answer)
+
+
+async def test_none_outlasts_the_server(tmp_path: Path, scheme: str) -> None:
+    """The end of the process would log a traceback for each."""
+    async with _served(tmp_path, scheme, 9) as (server, client), client.stream("GET", "/"):
+        await server.stop()
+        await until(lambda: not server._server.server_state.tasks, "the server has let go of the answer")

@@ -132,7 +132,7 @@ class Flusher:
             raise
 
     async def _flush(self, region: Region, reason: str) -> bool:
-        async with self._slots, region.committing:
+        async with region.flushing, self._slots, region.committing:
             # A flush covers what former owners wrote, so all of that must be here.
             if region.state not in COMPLETE or region.manifest is None:
                 raise NotOwned(f"region {region.region_id} is {region.state}: nothing to flush here")

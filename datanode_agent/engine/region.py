@@ -66,6 +66,7 @@ class Region:
         self.uncertain = False  # an append ended without a known outcome: it may still become durable
         self.last_position = 0  # the highest position at which an entry of this stay was received
         self.committing = asyncio.Lock()
+        self.flushing = asyncio.Lock()  # a second flush waits here, and not in one of the few slots
         self.committed_ms = self.claimed_ms = now_ms = context.clock.now_ms()
         self.readers: dict[str, int] = {}  # SSTs that scans are reading
         self.doomed: list[tuple[float, str]] = []  # own SSTs that no version names any more: (when, key)

@@ -7,11 +7,12 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from groundwork.core.errors import StoreUnavailable
+from groundwork.core.errors import StoreRefused, StoreUnavailable
 from groundwork.core.ids import region_id
 from groundwork.core.manifest import sst_folder
+from groundwork.core.orders import OrderKind
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
-from tests.integration.engine.cluster import QUIET, TABLE, Node
+from tests.integration.engine.cluster import QUIET, TABLE, Node, order
 from tests.sim.objects import Bucket
 
 STUCK, OTHER = region_id(TABLE, 0), region_id(TABLE, 1)
@@ -27,6 +28,8 @@ class Stuck:
     async def __call__(self, operation: str, key: str, when: str) -> None:
         """Refuse them."""
         if operation == self.operation and key.startswith(sst_folder(STUCK)):
+            if operation == "delete":
+                raise StoreRefused(f"delete {key}: access denied")
             raise StoreUnavailable(f"{operation} {key}: it took too long; its outcome is not known")
 
 
@@ -35,8 +38,8 @@ async def _flush(node: Node, *regions: int) -> list[int]:
         return [outcome.outcome for outcome in await node.engine.flush(regions)]
 
 
-async def _started(bucket: Bucket, gate: Stuck) -> Node:
-    node = await Node(bucket, "dn-1", 1, ONE_SLOT, gate).start()
+async def _started(bucket: Bucket, gate: Stuck, slots: int = 1) -> Node:
+    node = await Node(bucket, "dn-1", 1, replace(ONE_SLOT, flushes_parallel_max=slots), gate).start()
     for region in (STUCK, OTHER):
         await node.open(10, region)
         await node.put(10, [("h1", 1, 1.0)], region)
@@ -53,6 +56,32 @@ async def test_p1_a_flush_that_the_store_does_not_take_gives_way_to_others(bucke
     assert await node.rows(10, STUCK) == [("h1", 1, 1.0)]
     assert await _flush(node, STUCK) == [pb.DONE]
     assert await node.rows(10, STUCK) == [("h1", 1, 1.0)]
+    await node.kill()
+
+
+async def test_one_region_takes_only_one_slot(bucket: Bucket) -> None:
+    """A backup asks for a flush while another one is stuck. It held the second slot just to wait for the first."""
+    gate = Stuck()
+    node = await _started(bucket, gate, slots=2)
+    gate.operation = "create"
+    stuck = asyncio.gather(_flush(node, STUCK), _flush(node, STUCK))
+    await asyncio.sleep(1)
+    async with asyncio.timeout(1):
+        assert await _flush(node, OTHER) == [pb.DONE]
+    gate.operation = ""
+    assert await stuck == [[pb.DONE]] * 2
+    await node.kill()
+
+
+async def test_files_that_may_not_be_deleted_keep_no_others(bucket: Bucket) -> None:
+    """Each round of cleaning up dropped regions ended at the same one."""
+    gate = Stuck()
+    node = await _started(bucket, gate)
+    await _flush(node, STUCK, OTHER)
+    gate.operation = "delete"
+    node.tell(*(order(OrderKind.DROP, 11, region) for region in (STUCK, OTHER)))
+    await asyncio.sleep(3 * QUIET.delete_grace_ms / 1000 + 3)
+    assert [len(await node.store.list(sst_folder(region))) for region in (STUCK, OTHER)] == [1, 0]
     await node.kill()
 
 

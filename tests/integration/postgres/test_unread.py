@@ -43,4 +43,5 @@ async def test_an_ended_connection_does_not_wait_for_ever(monkeypatch: pytest.Mo
         stream.let_in = True
         stream.write(bytes(16 << 20))
         stream.close()
-        await asyncio.wait_for(stream.gone, 20)
+        async with asyncio.timeout(20):
+            await stream.gone

@@ -16,6 +16,7 @@ import structlog
 from groundwork.core.consensus import DISK_FULL, Consensus
 from groundwork.core.errors import NotFound, Refused, StoreUnavailable
 from groundwork.core.ports import Workers
+from groundwork.objects.sites import NO_BODY
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1 import sitestore_pb2_grpc as pb_grpc
 from groundwork.runtime.disk import FULL
@@ -208,7 +209,7 @@ class Copies:
         if without and reply is not None and await self._lacks(key, body, number):
             raise NotFound(f"{key} is nowhere but at {without}")
         self._put_off.discard(body)  # it may be lost: that is found out without room, too
-        raise StoreUnavailable("no site that answers has the body")
+        raise StoreUnavailable(NO_BODY)
 
     async def own_piece(self, key: str, raw: bytes, number: int) -> pb.Piece:
         """What this very site has, for another one. Raises NotFound where it lacks it, and it may come, or be there."""

@@ -40,6 +40,7 @@ CUT_OFF_S, CUT_OFF_S_MAX = 2.0, 32.0  # a store that failed is not asked for so 
 LOOK_AGAIN_S = 0.1
 SILENT_S, PING_S = 0.75, 0.5  # calls wait and none is answered: then it is pinged, and has so long to answer that
 NO_ROOM = "no_room"  # the kind of refusal by which a store that works sends a large body on to the next one
+NO_BODY = "no site that answers has the body"
 _REFUSALS = frozenset({grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.INVALID_ARGUMENT})
 _NO_END = (1 << 64) - 1
 T = TypeVar("T")
@@ -335,8 +336,11 @@ class SitesStore:
                 task.cancel()
 
     def _failed(self, site: _Site, error: grpc.aio.AioRpcError) -> None:
-        if site.failed(error):
-            for other in (other for other in self._sites if other.is_there):
+        """The last store that works is not left for one body that it cannot get: writes would go to a broken one."""
+        others = [other for other in self._sites if other is not site and other.is_there]
+        stays = (error.details() or "").endswith(NO_BODY) and all(other.is_in_doubt for other in others)
+        if stays or site.failed(error):
+            for other in others:
                 other.try_out(self._cluster_id, self._tried.set)
 
     async def _choose(self, full: Sequence[_Site] = ()) -> _Site:

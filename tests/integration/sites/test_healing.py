@@ -170,3 +170,20 @@ async def test_a_witness_keeps_a_small_body_that_the_others_count_as_lost(tmp_pa
     finally:
         await stores.hang_up()
         await stores.stop()
+
+
+@pytest.mark.slow
+async def test_one_unreadable_file_does_not_cost_a_client_its_last_store(tmp_path: Path) -> None:
+    """Only the store that is away has it. The two others say so, and both were left: writes then went to any."""
+    async with filled(tmp_path) as stores:
+        leader = stores.running["store-1"].status().leader_id
+        away = next(name for name in NAMES if name != leader)
+        await stores.stop(away)
+        for name in stores.running:
+            damage(stores, name)
+        store = stores.client(away)
+        await store._choose()
+        await until(lambda: [site.is_there for site in store._sites] == [False, True, True], "it has the two others")
+        with pytest.raises(StoreUnavailable, match="no site that answers has the body"):
+            await store.get("large")
+        assert any(site.is_there and not site.is_in_doubt for site in store._sites)

@@ -39,6 +39,7 @@ class Supervisor:
         self._asking: frozenset[str] = frozenset()
         self._said: dict[str, str] = {}
         self._keeping: set[str] = set()  # unwell datanodes of which it has said why they keep their regions
+        self._waiting: set[str] = set()  # datanodes whose regions the last plan was about
         self._stuck: object = None  # what the last plan that changed nothing was made from
         self._config = Config()
         self._config_since_ms = float("inf")  # when this leader first saw it
@@ -226,17 +227,18 @@ class Supervisor:
             hung = [lane for lane in hung if lane.node_id not in keeping]
             only = _why(state, inventory, ended, unwell, hung)
             plan = plan_failover(state, inventory, [*ended, *unwell], hung, only, wall_ms, self._standbys)
-        whose = {end.node_id for end in ended} | {lane.node_id for lane in state.lost_lanes()}
-        waiting = f"{sorted(whose)} {plan.why_unplaced}"
+        before, self._waiting = self._waiting, {e.node_id for e in ended} | {n.node_id for n in state.lost_lanes()}
+        if self._waiting - before:  # the reason may be the same, but it was not said of these
+            self._said.pop("", None)
         if ended and not plan.steps and any(state.node_region_count(e.node_id) for e in ended):
             self._stuck = made_from
             said = f"{why}: it is not failed over; {plan.why_unplaced}"
-            return [*out, self._not("nowhere", "", said)] if self._new("", waiting) else out
+            return [*out, self._not("nowhere", "", said)] if self._new("", plan.why_unplaced) else out
         if plan.command is None:
             self._stuck = made_from  # a proposal may get lost, and is made again: only nothing is not repeated
         else:
             out.append(Decision("failover", plan.sentence, plan.command, fields={"unplaced": str(plan.unplaced)}))
-        if plan.unplaced and self._new("", waiting):
+        if plan.unplaced and self._new("", plan.why_unplaced):
             said = f"not every lost region has a new owner: {plan.why_unplaced}"
             out.append(self._not("nowhere", "", said))
         return out

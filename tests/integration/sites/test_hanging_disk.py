@@ -47,7 +47,7 @@ async def test_a_client_leaves_a_store_whose_disk_hangs_until_it_works(
             await store.create("under-way", LARGE)
         said = told({name: service.status() for name, service in stores.running.items()})
         assert f"{name}: it hears no leader: its disk hangs" in said
-        with pytest.raises(StoreUnavailable, match="its disk hangs"):
+        with pytest.raises(StoreUnavailable, match="takes nothing: its disk hangs"):
             await alone.create("refused", LARGE)
 
         await until(lambda: own.is_there, "it is no longer passed over for its failure")

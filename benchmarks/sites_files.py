@@ -13,6 +13,7 @@ import asyncio
 import itertools
 import secrets
 import shutil
+import threading
 import time
 from collections import defaultdict
 from collections.abc import Callable, Mapping
@@ -62,8 +63,10 @@ class Written:
 
 
 def used_by(cluster: Cluster) -> float:
-    """Seconds of processor time, in this process and in all stores."""
-    return time.process_time() + sum(cpu_s(cluster, member.name) for member in cluster.layout.members)
+    """Seconds of processor time, in this process and in all stores. What makes the distance does not count."""
+    links = (one.ident for one in threading.enumerate() if one.name == "links" and one.ident)
+    own_s = time.process_time() - sum(time.clock_gettime(time.pthread_getcpuclockid(one)) for one in links)
+    return own_s + sum(cpu_s(cluster, member.name) for member in cluster.layout.members)
 
 
 async def large_bodies(stores: Mapping[str, ObjectStore], cluster: Cluster, given: argparse.Namespace) -> None:
@@ -78,8 +81,9 @@ async def large_bodies(stores: Mapping[str, ObjectStore], cluster: Cluster, give
         for what, one in found.items():
             rate = one.mb / one.took_s
             beside = f", {rate * base.took_s / base.mb:.2f} times the directory" if one is not base else ""
-            # The distance between sites is made in this process, and would count.
-            cost = f", {one.used_s / one.mb * 1_000:.1f} ms of processor time a MB" if not given.between_ms else ""
+            cost = f", {one.used_s / one.mb * 1_000:.1f} ms of processor time a MB"
+            if one is not base:
+                cost += f", {one.used_s / one.mb * base.mb / base.used_s:.1f} times the directory"
             console.print(f"{mib} MiB, {callers} at once, {what}: {rate:,.0f} MB/s{beside}{cost}", soft_wrap=True)
 
 
@@ -166,7 +170,7 @@ async def measure_reads(folder: Path, given: argparse.Namespace) -> None:
             before_s = used_by(cluster)
             laps, took_s = await repeated(partial(store.get_part, "file", 0, kib << 10), callers, given.seconds)
             cost = f"  {(used_by(cluster) - before_s) / len(laps) * 1_000:.2f} ms of processor time"
-            row(f"{kib:,} KiB, {callers} at once, {what}", laps, took_s, "" if given.between_ms else cost)
+            row(f"{kib:,} KiB, {callers} at once, {what}", laps, took_s, cost)
     workers.close()
 
 

@@ -64,7 +64,9 @@ class FrontendConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     query_bytes_max: int = 256 << 20  # what one query may hold in memory of what it reads from datanodes, and besides
     # What one query may put into the folder for temporary files (TMPDIR) where that is more; 0: it is refused then.
     query_disk_bytes_max: int = 2 << 30
-    queries_bytes_max: int = 1 << 30  # what all queries together may have read and still hold
+    # What all queries together may have read and still hold. Large HTTP answers that are still being sent have a
+    # second budget of this size.
+    queries_bytes_max: int = 1 << 30
     query_rows_max: int = 1_000_000  # the most rows of one JSON answer, of all its statements together
 
 

@@ -321,8 +321,8 @@ def _part(path: Path, offset: int, size: int) -> bytes:
 class LargeFile:
     """Its methods are for workers, one after the other.
 
-    Who waits for a worker may be cancelled, the worker goes on: then close() leaves the file to it. Else it could write
-    into whatever file got the same descriptor. To wait for it would hold up all syncs, and with them the log's cut.
+    A worker goes on when its caller is cancelled. If close() freed the descriptor then, the worker could write into
+    another file. If close() waited, it would hold up all syncs. So that worker closes the file itself.
     """
 
     def __init__(self, path: Path, disk: Disk) -> None:

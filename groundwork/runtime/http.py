@@ -107,12 +107,12 @@ class _Connection(H11Protocol):
         super().on_response_complete()
 
     def pause_writing(self) -> None:
-        """The client has to read now. To close the connection would wait for that, too."""
+        """The buffer is full. Abort the connection unless the client reads in time: close() would wait for it."""
         self._unread = self.loop.call_later(UNREAD_S, self.transport.abort)
         super().pause_writing()
 
     def resume_writing(self) -> None:
-        """It has."""
+        """The client has read, so its time limit ends."""
         if self._unread is not None:
             self._unread.cancel()
         super().resume_writing()

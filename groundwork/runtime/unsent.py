@@ -1,4 +1,4 @@
-"""Large answers of HTTP that their clients have not read yet: together they hold only so much memory."""
+"""A limit on the memory of large HTTP answers that their clients have not read yet."""
 
 import asyncio
 from collections.abc import Callable
@@ -11,7 +11,7 @@ PIECE_BYTES = 256 << 10
 
 
 class Unsent:
-    """Sends them in pieces, at the pace of each client.
+    """ASGI middleware that sends large answers in pieces, at the pace of each client.
 
     Beyond `bytes_max`, the connection that has taken no piece for the longest time is broken off. One answer always
     stays, however large it is.
@@ -19,7 +19,8 @@ class Unsent:
 
     def __init__(self, app: ASGIApp, bytes_max: int) -> None:
         self._app, self._bytes_max = app, bytes_max
-        self._sizes: dict[Callable[[], None], int] = {}  # by what breaks it off; who took a piece last comes last
+        # The size of each answer, by the function that aborts its connection. The least recently read comes first.
+        self._sizes: dict[Callable[[], None], int] = {}
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         async def paced(message: Message) -> None:
@@ -39,12 +40,12 @@ class Unsent:
         sizes[break_off] = len(body)
         try:
             for at in range(0, len(body), PIECE_BYTES):
-                await asyncio.sleep(0)  # in that turn the server hears of a connection that has ended
+                await asyncio.sleep(0)  # this lets uvicorn notice a connection that has ended
                 more = at + PIECE_BYTES < len(body) or message.get("more_body", False)
                 await send({**message, "body": body[at : at + PIECE_BYTES], "more_body": more})
                 if break_off not in sizes:
                     while (await receive())["type"] != "http.disconnect":
-                        pass  # until then the server would take the missing rest for a defect
+                        pass  # if this returned sooner, uvicorn would log the incomplete answer as an error
                     return
                 sizes[break_off] = sizes.pop(break_off)
         finally:

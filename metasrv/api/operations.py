@@ -165,11 +165,12 @@ class Admin(AdminServicer):
         return done
 
     async def _transfer(self, request: admin_pb2.OperateRequest, to: str) -> None:
-        """It is on record before it is done, since this replica commits nothing afterwards. So is each failure."""
+        """Hand over leadership. The audit has the act already, so add a record if it fails."""
         try:
             await self._proposer.consensus.transfer(to)
         except (NotLeader, Unknown, asyncio.CancelledError) as error:
             why = error if isinstance(error, MetasrvError) else Unknown(f"{to} was not seen to take over in time")
+            # The request id is left out, so that each retry gets its own record.
             self._refusals.note(admin_pb2.OperateRequest(name=request.name, body=request.body), request.who, why)
             raise
 

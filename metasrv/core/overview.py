@@ -304,7 +304,7 @@ def _failovers(decided: Sequence[AuditEvent], away: Set[str], wall_ms: int) -> l
 
 
 def _suspicion(failover: AuditEvent, before: Iterable[AuditEvent]) -> AuditEvent | None:
-    """The one that led to it, of the events before it, the last first.
+    """The suspicion that led to this failover, if any. `before` has the earlier events, the newest first.
 
     A suspicion is over when its datanode was cleared, or has both been failed over and started again.
     """

@@ -1,5 +1,6 @@
 """Clients of HTTP that do not read their answers hold only so much memory, and only for so long."""
 
+import asyncio
 import random
 import ssl
 from collections.abc import AsyncIterator, Callable
@@ -17,11 +18,11 @@ from starlette.routing import Route
 from groundwork.runtime.certificates import Files, server_context
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.http import HttpServer
+from groundwork.runtime.unsent import PIECE_BYTES, Unsent
 from tests.authority import Authority
 from tests.integration.raft.cluster import until
 from tests.ports import free_ports
 
-pytestmark = pytest.mark.parametrize("scheme", ["http", "https"])
 COPIES, PATTERN = 24_000, random.Random(1).randbytes(1_001)  # more than the buffers of the kernel take
 
 
@@ -29,6 +30,12 @@ COPIES, PATTERN = 24_000, random.Random(1).randbytes(1_001)  # more than the buf
 def run_async() -> Callable[..., Any]:
     """The loop of the programs, which has transports of its own."""
     return uvloop.run
+
+
+@pytest.fixture(params=["http", "https"])
+def scheme(request: pytest.FixtureRequest) -> str:
+    """TLS has buffers of its own."""
+    return str(request.param)
 
 
 @asynccontextmanager
@@ -76,3 +83,33 @@ async def test_none_outlasts_the_server(tmp_path: Path, scheme: str) -> None:
     async with _served(tmp_path, scheme, 9) as (server, client), client.stream("GET", "/"):
         await server.stop()
         await until(lambda: not server._server.server_state.tasks, "the server has let go of the answer")
+
+
+async def test_reading_ends_the_time_limit(tmp_path: Path, scheme: str) -> None:
+    """Otherwise a connection in use would be broken off ten minutes after its first large answer."""
+    async with _served(tmp_path, scheme, 9) as (server, client), client.stream("GET", "/") as answer:
+        [connection] = server._server.server_state.connections
+        await until(lambda: connection._unread, "the server waits for the client")
+        limit = connection._unread
+        assert await _is_whole(answer)
+        assert limit.cancelled()
+
+
+async def test_a_client_that_reads_outlasts_a_later_one_that_does_not() -> None:
+    """There is room for two answers, and a third one comes."""
+    app, broken_off = Unsent(Response(bytes(9 * PIECE_BYTES)), 18 * PIECE_BYTES), list[str]()
+    sent, tasks = {name: asyncio.Queue[Any](1) for name in ("reads", "stalls", "third")}, []
+
+    async def ask(name: str) -> None:
+        scope = {"type": "http", "state": {"break_off": lambda: broken_off.append(name)}}
+        tasks.append(asyncio.create_task(app(scope, asyncio.Future, sent[name].put)))
+        await until(sent[name].full, "its answer has begun")
+
+    await ask("reads")
+    await ask("stalls")
+    for _ in range(3):
+        await sent["reads"].get()
+    await ask("third")
+    for task in tasks:
+        task.cancel()
+    assert broken_off == ["stalls"]

@@ -28,7 +28,7 @@ class NoteBackupRequest(Request, frozen=True):
     incomplete: Count = 0  # regions of which it has only the beginning; of a proof, what it found wrong
 
     def plan(self, state: ClusterState, inventory: Inventory, by: Caller) -> Plan:
-        """Nothing is in its way. A time that is still to come would keep the alerts on its age quiet until then."""
+        """It is never refused. A time in the future becomes the leader's time, or it would delay the alerts."""
         ended_ms = min(self.ended_ms, by.wall_ms)
         command = NoteBackup(
             kind=self.kind, number=self.number, ended_ms=ended_ms, took_ms=self.took_ms, incomplete=self.incomplete

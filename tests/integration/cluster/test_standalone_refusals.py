@@ -215,3 +215,15 @@ def test_no_data_move_unasked(tmp_path: Path, typed: str) -> None:
     before, refused = files(), metactl(tmp_path, *typed.split(), timeout_s=30)
     assert refused.stderr.startswith("error: --yes: there is nobody to ask. This would move the data of the standalone")
     assert (refused.returncode, files()) == (2, before)
+
+
+def test_a_move_into_a_store_is_in_the_audit_of_the_host(tmp_path: Path, host_acts: list[Any]) -> None:
+    """The record has the plan and the outcome."""
+    prepared(tmp_path / "data")
+    for folder in ("data/metasrv", "new"):
+        (tmp_path / folder).mkdir()
+    (tmp_path / "new" / "other").touch()
+    assert in_process(tmp_path, "standalone", "--data", "data", "--store", "./new", "--yes").returncode == 2
+    begun, ended = host_acts
+    assert f"to {tmp_path / 'new'}" in begun["plan"]
+    assert ended["outcome"].startswith("failed: --store: it is not empty")

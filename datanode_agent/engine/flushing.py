@@ -1,8 +1,7 @@
 """Flush and compaction: rows of a region become SSTs, by committing exactly the next manifest version.
 
 The manifest's put is the commit point. A crash before it leaves an SST that nobody names; the next owner's clean-up
-takes it. Only what one's own committed version removed is deleted, after a grace period for scans elsewhere, what
-one's own merge made in vain, and unreferenced files of an epoch below one's own claim.
+takes it.
 """
 
 import asyncio
@@ -33,7 +32,7 @@ from datanode_agent.engine.reading import FileSource, Footers, RowGroups, Wanted
 from datanode_agent.engine.region import COMPLETE, OWNS, Region
 from datanode_agent.engine.sst import SstWriter, by_window, write_sst
 from groundwork.core.errors import AlreadyExists, Damaged, MetasrvError, NotFound
-from groundwork.core.manifest import Manifest, Sst, StayKey, compacted, flushed, sst_folder, sst_key, ssts_below
+from groundwork.core.manifest import Manifest, Sst, StayKey, compacted, flushed, sst_key
 from groundwork.core.table import TIME_MAX, TIME_MIN, Schema, Table
 from groundwork.runtime.outcomes import outcome_of, outcome_seen
 from groundwork.runtime.retry import while_unavailable
@@ -337,59 +336,3 @@ class Flusher:
         return compaction.choose(
             region.manifest.ssts, config.files_max if files_max is None else files_max, config.file_bytes_max
         )
-
-    # ---------------------------------------------------------------- clean-up
-
-    async def clean(self, region: Region) -> None:
-        """Delete what may be deleted now. Raises StoreUnavailable: the next round goes on."""
-        manifest = region.manifest
-        if manifest is None or region.state not in OWNS:
-            return
-        stay, now_ms = region.stay, self._context.clock.now_ms()
-        region.cleaned_ms = now_ms
-        due = _deletable(region, now_ms)
-        if due:
-            await self._context.store.delete([key for _, key in due])
-            region.doomed = [d for d in region.doomed if d not in due]
-        if _has_old_manifests(region, manifest):
-            await self._manifests.clean(region.region_id, manifest.version)
-            region.cleaned_version = manifest.version
-        if not region.stays_in(stay.key) or region.manifest is None:
-            return  # taken away meanwhile: what is an orphan is for its next owner to say
-        if _sweeps(region, now_ms):
-            await self._sweep(region, region.manifest, stay.epoch)
-
-    async def _sweep(self, region: Region, manifest: Manifest, claim_epoch: int) -> None:
-        """Once per claim: unreferenced files of an epoch below it. None of them can be named by anybody again."""
-        named = {s.key for s in manifest.ssts} | {key for _, key in region.doomed} | set(region.readers)
-        keys = await self._context.store.list(sst_folder(region.region_id))
-        old = [key for key in ssts_below(keys, claim_epoch) if key not in named]
-        if old:
-            await self._context.store.delete(old)
-            log.info("orphans_deleted", region_id=region.region_id, files=len(old))
-        region.swept_epoch = claim_epoch
-
-
-def deletes(region: Region, now_ms: float) -> bool:
-    """Whether clean-up has something to do. Where the store did not let it, it waits before it tries again."""
-    waited = now_ms - region.cleaned_ms >= region.context.config.retry_ms_max
-    # Old manifests of a region that has just come wait for its sweep: a takeover has no requests to spare.
-    piled_up = region.swept_epoch == region.stay.epoch and _has_old_manifests(region, region.manifest)
-    return waited and (piled_up or _sweeps(region, now_ms) or bool(_deletable(region, now_ms)))
-
-
-def _has_old_manifests(region: Region, newest: Manifest | None) -> bool:
-    kept = region.context.config.manifests_kept
-    return newest is not None and newest.version // kept > region.cleaned_version // kept
-
-
-def _deletable(region: Region, now_ms: float) -> list[tuple[float, str]]:
-    """Of the files that its own versions removed those whose grace is over and that no scan here reads."""
-    grace_ms = region.context.config.delete_grace_ms
-    return [d for d in region.doomed if now_ms - d[0] >= grace_ms and not region.readers.get(d[1])]
-
-
-def _sweeps(region: Region, now_ms: float) -> bool:
-    """Whether it is time to look for what owners before this claim left behind."""
-    grace_ms = region.context.config.delete_grace_ms
-    return region.swept_epoch != region.stay.epoch and now_ms - region.claimed_ms >= grace_ms

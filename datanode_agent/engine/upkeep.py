@@ -11,8 +11,9 @@ from msgspec.structs import replace
 
 from datanode_agent.core import flush_policy
 from datanode_agent.core.region_state import RegionState
+from datanode_agent.engine.cleaning import clean, deletes
 from datanode_agent.engine.context import Context
-from datanode_agent.engine.flushing import Flusher, NotOwned, deletes
+from datanode_agent.engine.flushing import Flusher, NotOwned
 from datanode_agent.engine.lanes import OwnLane
 from datanode_agent.engine.manifests import Fenced
 from datanode_agent.engine.region import TAKES_WRITES, Region
@@ -165,7 +166,7 @@ class Upkeep:
             elif reason == "ttl":
                 await self._flusher.widen(region)
             elif reason == "clean":
-                await self._flusher.clean(region)
+                await clean(region)
             else:
                 await self.flush(region, reason)
                 self._merge_soon(region)
@@ -179,7 +180,7 @@ class Upkeep:
         with self._keeping(region, self._merging):
             while await self._flusher.compact(region):
                 pass
-            await self._flusher.clean(region)
+            await clean(region)
 
     @contextmanager
     def _keeping(self, region: Region, among: set[int]) -> Iterator[None]:

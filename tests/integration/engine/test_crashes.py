@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 import msgspec
 import pytest
 
+from datanode_agent.engine.cleaning import clean
 from groundwork.core.ids import Lane
 from groundwork.core.reports import RegionFailed
 from tests.effort import LONG
@@ -56,7 +57,7 @@ class Told:
             assert found.get(key) in allowed, (key, found, self.rows)
 
 
-async def _live(a: Node, told: Told, clean: bool = True) -> None:
+async def _live(a: Node, told: Told, cleans: bool = True) -> None:
     """The life of an owner: it writes, flushes, merges files, cleans up."""
     await a.start()
     await a.open(10)
@@ -66,8 +67,8 @@ async def _live(a: Node, told: Told, clean: bool = True) -> None:
     await told.put(a, 10, ("h1", 1, 50.0))
     region = a.engine._regions[R]
     await a.engine._orders.flusher.compact(region)
-    if clean:
-        await a.engine._orders.flusher.clean(region)
+    if cleans:
+        await clean(region)
     await told.put(a, 10, ("h1", 2, 60.0))
     await a.engine.flush([])
     await told.put(a, 10, ("h1", 1, 70.0))
@@ -152,7 +153,7 @@ async def test_a_lost_reply_fences_nobody(bucket: Bucket) -> None:
     told = Told()
     a = Node(bucket, "a", 1, BUSY)
     a.faults.lost_reply = 0.4
-    await _live(a, told, clean=False)
+    await _live(a, told, cleans=False)
     a.faults.heal()
     told.check(await a.rows(10))
     assert a.state() == "serving" and not any(isinstance(r, RegionFailed) for r in a.reports)

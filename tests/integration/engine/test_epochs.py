@@ -4,6 +4,7 @@ import asyncio
 
 import msgspec
 
+from datanode_agent.engine.cleaning import clean
 from groundwork.core.manifest import manifest_key
 from groundwork.core.orders import OrderKind
 from groundwork.core.reports import RegionFailed, Serving, Stopped
@@ -26,7 +27,7 @@ async def test_p2_a_late_first_claim_under_a_freed_name_does_not_count(bucket: B
     for n in range(6):
         await a.put(12, [("h1", 1, float(n))])
         await a.engine.flush([])
-        await a.engine._orders.flusher.clean(a.engine._regions[R])
+        await clean(a.engine._regions[R])
     assert manifest_key(R, 1) not in bucket.objects, "the name that B's claim will take is free"
     gate.open.set()
     await b.until(lambda: b.state() != "opening")
@@ -127,7 +128,7 @@ async def test_p2_a_void_version_is_no_predecessor_for_a_second_zombie(bucket: B
     for n in range(6):
         await c.put(13, [("h1", 1, float(n))])
         await c.engine.flush([])
-        await c.engine._orders.flusher.clean(c.engine._regions[R])
+        await clean(c.engine._regions[R])
     assert not {manifest_key(R, 1), manifest_key(R, 2)} & bucket.objects.keys(), "both names are free"
     first.open.set()
     await z1.until(lambda: z1.state() == "failed")

@@ -12,6 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from datanode_agent.core.deciding import decisive
+from datanode_agent.engine.cleaning import clean
 from groundwork.core.arrow import arrow_schema
 from groundwork.core.fragments import ROWS
 from groundwork.core.ids import Lane
@@ -120,7 +121,7 @@ class World:
             await engine.flush([])
         elif what == "compact":
             await engine._orders.flusher.compact(engine._regions[R])
-            await engine._orders.flusher.clean(engine._regions[R])
+            await clean(engine._regions[R])
         elif what == "crash":
             await self.node.kill()
             self.over += [Lane("a", self.token, 0), Lane("a", self.token, 1)]

@@ -5,6 +5,7 @@ import asyncio
 import msgspec
 import pytest
 
+from datanode_agent.engine.cleaning import clean
 from groundwork.core.entry import Entry, EntryKind, encode
 from groundwork.core.ids import Lane, region_id
 from groundwork.core.manifest import decode_manifest, manifest_key
@@ -74,10 +75,10 @@ async def test_a_zombie_deletes_no_file_of_its_successor(bucket: Bucket) -> None
     bucket.objects[orphan] = b"of an owner that died before its commit"
     before = ssts(bucket)
     await asyncio.sleep(1)
-    await a.engine._orders.flusher.clean(a.engine._regions[R])
+    await clean(a.engine._regions[R])
     assert before - ssts(bucket) == {orphan}, "only what nobody can name again"
     await b.engine._orders.flusher.compact(b.engine._regions[R])
-    await b.engine._orders.flusher.clean(b.engine._regions[R])
+    await clean(b.engine._regions[R])
     assert len(ssts(bucket)) == 1 and await b.rows(11) == [("h1", 1, 1.0), ("h1", 2, 2.0)]
     await a.kill()
     await b.kill()
@@ -91,7 +92,7 @@ async def test_a_commit_under_a_freed_name_does_not_count(bucket: Bucket) -> Non
     for n in range(6):
         await b.put(11, [("h1", 2, float(n))])
         await b.engine.flush([])
-        await b.engine._orders.flusher.clean(b.engine._regions[R])
+        await clean(b.engine._regions[R])
     assert manifest_key(R, 2) not in bucket.objects, "the name that A's commit will take is free"
     [outcome] = await a.engine.flush([])
     assert outcome.outcome == pb.NOT_OWNER

@@ -5,6 +5,7 @@ import asyncio
 import msgspec
 import pyarrow as pa
 
+from datanode_agent.engine.cleaning import clean
 from datanode_agent.engine.config import EngineConfig
 from groundwork.core.errors import StoreUnavailable
 from groundwork.core.orders import OrderKind
@@ -86,10 +87,10 @@ async def test_a_merged_file_goes_after_the_grace_period(bucket: Bucket) -> None
     await _two_files(a)
     old = _files(bucket)
     assert await flusher.compact(region)
-    await flusher.clean(region)
+    await clean(region)
     assert len(old) == 2 and old < _files(bucket)
     await asyncio.sleep(2 * GRACE_MS / 1_000)
-    await flusher.clean(region)
+    await clean(region)
     assert len(_files(bucket)) == 1
     assert await a.rows(10) == [("h", 1, 1.0), ("h", 2, 2.0)]
     await a.kill()
@@ -113,10 +114,10 @@ async def test_a_merged_file_stays_for_as_long_as_a_scan_here_reads_it(bucket: B
     await asked.wait()
     assert await flusher.compact(region)
     await asyncio.sleep(2 * GRACE_MS / 1_000)
-    await flusher.clean(region)
+    await clean(region)
     go_on.set()
     assert await scan == [("h", 1, 1.0), ("h", 2, 2.0)]
-    await flusher.clean(region)
+    await clean(region)
     assert not old & _files(bucket)
     await a.kill()
 

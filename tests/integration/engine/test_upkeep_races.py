@@ -4,6 +4,7 @@ import asyncio
 
 import msgspec
 
+from datanode_agent.engine.cleaning import clean
 from groundwork.core.manifest import sst_folder
 from groundwork.core.orders import OrderKind
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
@@ -29,7 +30,7 @@ async def test_clean_up_ends_when_the_region_is_taken_away(bucket: Bucket) -> No
         await node.engine.flush([R])
     held.clear()
     region = node.engine._regions[R]
-    cleaning = asyncio.create_task(node.engine._orders.flusher.clean(region))
+    cleaning = asyncio.create_task(clean(region))
     await asked.wait()
     node.tell(order(OrderKind.CLOSE, 12))
     assert node.state() == "closed"
@@ -137,7 +138,7 @@ async def test_the_file_of_a_merge_whose_rows_expired_meanwhile_is_deleted(bucke
     merges = True
     assert not await flusher.compact(region)
     await asyncio.sleep(QUIET.delete_grace_ms / 1000 + 1)
-    await flusher.clean(region)
+    await clean(region)
     assert not await node.store.list(sst_folder(R))
     await node.kill()
 

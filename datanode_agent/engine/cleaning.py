@@ -1,0 +1,69 @@
+"""Clean-up: which files and manifests of a region its owner deletes, and when.
+
+It deletes what its own committed versions removed, after a grace period for scans elsewhere. It deletes what its own
+merge made in vain, and files of an epoch below its own claim that no manifest names. It deletes no other files.
+"""
+
+import structlog
+
+from datanode_agent.engine.manifests import Manifests
+from datanode_agent.engine.region import OWNS, Region
+from groundwork.core.manifest import Manifest, sst_folder, ssts_below
+
+log = structlog.get_logger()
+
+
+async def clean(region: Region) -> None:
+    """Delete what may be deleted now. Raises StoreUnavailable: the next round goes on."""
+    manifest = region.manifest
+    if manifest is None or region.state not in OWNS:
+        return
+    stay, now_ms = region.stay, region.context.clock.now_ms()
+    region.cleaned_ms = now_ms
+    due = _deletable(region, now_ms)
+    if due:
+        await region.context.store.delete([key for _, key in due])
+        region.doomed = [d for d in region.doomed if d not in due]
+    if _has_old_manifests(region, manifest):
+        await Manifests(region.context).clean(region.region_id, manifest.version)
+        region.cleaned_version = manifest.version
+    if not region.stays_in(stay.key) or region.manifest is None:
+        return  # taken away meanwhile: what is an orphan is for its next owner to say
+    if _sweeps(region, now_ms):
+        await _sweep(region, region.manifest, stay.epoch)
+
+
+async def _sweep(region: Region, manifest: Manifest, claim_epoch: int) -> None:
+    """Once per claim: unreferenced files of an epoch below it. None of them can be named by anybody again."""
+    named = {s.key for s in manifest.ssts} | {key for _, key in region.doomed} | set(region.readers)
+    keys = await region.context.store.list(sst_folder(region.region_id))
+    old = [key for key in ssts_below(keys, claim_epoch) if key not in named]
+    if old:
+        await region.context.store.delete(old)
+        log.info("orphans_deleted", region_id=region.region_id, files=len(old))
+    region.swept_epoch = claim_epoch
+
+
+def deletes(region: Region, now_ms: float) -> bool:
+    """Whether clean-up has something to do. Where the store did not let it, it waits before it tries again."""
+    waited = now_ms - region.cleaned_ms >= region.context.config.retry_ms_max
+    # Old manifests of a region that has just come wait for its sweep: a takeover has no requests to spare.
+    piled_up = region.swept_epoch == region.stay.epoch and _has_old_manifests(region, region.manifest)
+    return waited and (piled_up or _sweeps(region, now_ms) or bool(_deletable(region, now_ms)))
+
+
+def _has_old_manifests(region: Region, newest: Manifest | None) -> bool:
+    kept = region.context.config.manifests_kept
+    return newest is not None and newest.version // kept > region.cleaned_version // kept
+
+
+def _deletable(region: Region, now_ms: float) -> list[tuple[float, str]]:
+    """Of the files that its own versions removed those whose grace is over and that no scan here reads."""
+    grace_ms = region.context.config.delete_grace_ms
+    return [d for d in region.doomed if now_ms - d[0] >= grace_ms and not region.readers.get(d[1])]
+
+
+def _sweeps(region: Region, now_ms: float) -> bool:
+    """Whether it is time to look for what owners before this claim left behind."""
+    grace_ms = region.context.config.delete_grace_ms
+    return region.swept_epoch != region.stay.epoch and now_ms - region.claimed_ms >= grace_ms

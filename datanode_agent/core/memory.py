@@ -1,6 +1,7 @@
 """The memory budget: what memtables, rows in flight and rows tailed may take before writes are put off."""
 
 ENTRY_OVERHEAD_BYTES = 512  # what an entry takes beside its payload
+FLUSH_LATE_MS = 1_000  # see MemoryBudget.crowds_out()
 MUCH_BYTES, EMPTIED = 32 << 20, 8  # see MemoryBudget.emptied()
 
 
@@ -21,6 +22,13 @@ class MemoryBudget:
         admitted = self.used_bytes == 0 or self.used_bytes + size <= self.limit_bytes
         self._refused = self._refused or not admitted
         return admitted
+
+    def crowds_out(self, held_bytes: int, flushing_ms: float) -> bool:
+        """Whether a region that holds so much, and has tried for so long to flush it, has to leave the rest to others.
+
+        It may hold twice what is free. So one such region gets two thirds of the budget, and many get nearly all.
+        """
+        return flushing_ms > FLUSH_LATE_MS and held_bytes > 2 * (self.limit_bytes - self.used_bytes)
 
     def take(self, size: int) -> None:
         """Count bytes in. Replay counts in too, past the limit if it must: what was acknowledged is never refused."""

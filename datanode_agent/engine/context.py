@@ -61,7 +61,7 @@ class Context:
         self.used_ms = self.clock.now_ms()
 
     def hindered(self, why: str) -> None:
-        """A manifest, a seal or a replay has to be tried again."""
+        """A file, a manifest, a seal or a replay has to be tried again."""
         self._hindered = why, self.clock.now_ms() + HINDRANCE_MS
 
     def hindrance(self, now_ms: float) -> str:

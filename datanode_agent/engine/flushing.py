@@ -91,6 +91,9 @@ class Flusher:
         self._slots = asyncio.Semaphore(context.config.flushes_parallel_max)
         self._merges = asyncio.Semaphore(max(1, context.config.flushes_parallel_max - 1))  # they leave flushes a slot
         self._running: set[asyncio.Task[Any]] = set()
+        # Work that has not begun yet does for all who ask meanwhile. Else each retry of a caller would leave a task.
+        self._next_flush: dict[Region, asyncio.Task[bool]] = {}
+        self._next_widening: dict[Region, asyncio.Task[None]] = {}
 
     async def flush(self, region: Region, reason: str) -> bool:
         """Make everything so far covered; whether there was anything to do.
@@ -98,7 +101,9 @@ class Flusher:
         Raises Fenced (the region is closed already), Damaged (it is read-only already), NotOwned, StoreUnavailable
         (the rows are kept and stay in the lane).
         """
-        return await self._to_its_end(self._flush(region, reason))
+        if region not in self._next_flush:
+            self._next_flush[region] = self._start(self._flush(region, reason))
+        return await outcome_of(self._next_flush[region])
 
     @property
     def flushes(self) -> bool:
@@ -110,15 +115,17 @@ class Flusher:
         tasks = list(self._running)
         for task in tasks:
             task.cancel()
+        self._next_flush.clear()
+        self._next_widening.clear()
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _to_its_end(self, work: Coroutine[Any, Any, T]) -> T:
-        """Also when the caller gives up: a manifest that was put must become known here, or its owner is fenced."""
+    def _start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        """It outlasts a caller who gives up: a manifest that was put must be known here, or its owner is fenced."""
         task = asyncio.get_running_loop().create_task(work)
         self._running.add(task)
         task.add_done_callback(self._running.discard)
         task.add_done_callback(outcome_seen)
-        return await outcome_of(task)
+        return task
 
     async def _commit(self, region: Region, manifest: Manifest, following: Manifest) -> Manifest:
         """Raises Fenced, and then the region is closed; NotOwned when it left `manifest` itself meanwhile."""
@@ -132,6 +139,7 @@ class Flusher:
 
     async def _flush(self, region: Region, reason: str) -> bool:
         async with region.flushing, self._slots, region.committing:
+            del self._next_flush[region]  # this one will not have the rows that come from now on
             # A flush covers what former owners wrote, so all of that must be here.
             if region.state not in COMPLETE or region.manifest is None:
                 raise NotOwned(f"region {region.region_id} is {region.state}: nothing to flush here")
@@ -141,6 +149,7 @@ class Flusher:
             if not frozen.parts and not closed and frozen.covered <= region.stay.covered:
                 region.thaw()
                 return False
+            region.flush_began_ms = min(region.flush_began_ms, began_ms)
             epoch, manifest, table = region.epoch, region.manifest, region.table
             try:
                 added = await self._write(region, frozen, table, epoch)
@@ -181,10 +190,13 @@ class Flusher:
 
         Raises Fenced (the region is closed already), NotOwned.
         """
-        await self._to_its_end(self._widen(region))
+        if region not in self._next_widening:
+            self._next_widening[region] = self._start(self._widen(region))
+        await outcome_of(self._next_widening[region])
 
     async def _widen(self, region: Region) -> None:
         async with region.committing:
+            del self._next_widening[region]
             manifest = region.manifest
             if manifest is None or region.state not in OWNS or manifest.schema.version >= region.schema.version:
                 return
@@ -216,6 +228,7 @@ class Flusher:
                 return  # the name is this process's own: an earlier attempt landed
 
         def note(why: str) -> None:
+            context.hindered(why)
             log.warning("sst_put_waits", key=key, why=why)
 
         await self._patiently(create, note)
@@ -251,7 +264,7 @@ class Flusher:
                 if region.stays_in(stay):
                     raise
                 return False  # its next owner may delete them
-            return await self._to_its_end(self._commit_merge(region, stay, keys, await self._put_all(made)))
+            return await outcome_of(self._start(self._commit_merge(region, stay, keys, await self._put_all(made))))
 
     async def _commit_merge(self, region: Region, stay: StayKey, keys: set[str], added: tuple[Sst, ...]) -> bool:
         async with region.committing:

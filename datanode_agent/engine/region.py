@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import math
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
@@ -67,6 +68,7 @@ class Region:
         self.last_position = 0  # the highest position at which an entry of this stay was received
         self.committing = asyncio.Lock()
         self.flushing = asyncio.Lock()  # a second flush waits here, and not in one of the few slots
+        self.flush_began_ms = math.inf  # when the first flush began since the last one that succeeded
         self.committed_ms = self.claimed_ms = now_ms = context.clock.now_ms()
         self.readers: dict[str, int] = {}  # SSTs that scans are reading
         self.doomed: list[tuple[float, str]] = []  # own SSTs that no version names any more: (when, key)
@@ -192,6 +194,7 @@ class Region:
 
     def flushed(self, manifest: Manifest) -> None:
         """The flush is committed."""
+        self.flush_began_ms = math.inf
         if self.frozen is not None:
             self.context.memory.out_of_memtable(self.frozen.size_bytes)
             self.frozen = None
@@ -227,7 +230,7 @@ class Region:
     def release(self) -> None:
         """Forget all rows: another owner has them, or nobody may."""
         self.context.memory.out_of_memtable(self.unflushed_bytes)
-        self.memtable, self.frozen = Memtable(), None
+        self.memtable, self.frozen, self.flush_began_ms = Memtable(), None, math.inf
         self.manifest, self._stay, self.prepared = None, None, None
         self.pending, self.uncertain, self.last_position = 0, False, 0
         self._batches.clear()

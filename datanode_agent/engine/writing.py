@@ -225,6 +225,14 @@ class Writer:
             outcome.outcome, outcome.retry_after_ms = pb.OVERLOADED, self._context.memory.retry_after_ms(size)
             outcome.message = "the memory budget is used up until memtables are flushed; try again"
             return outcome
+        flushing_ms = came_ms - region.flush_began_ms
+        if len(self._regions) > 1 and self._context.memory.crowds_out(region.unflushed_bytes, flushing_ms):
+            outcome.outcome, outcome.retry_after_ms = pb.OVERLOADED, 100
+            outcome.message = (
+                f"the region has not finished a flush for {flushing_ms / 1000:.0f} s, and the rest of the memory budget"
+                f" is kept for others; try again, and see `metactl explain {self._context.node_id}` if this lasts"
+            )
+            return outcome
         # Waiting for a schema gave up the loop: look again, and from here to the append there is no await.
         refusal, _ = self._look(write.region_id, self._regions.get(write.region_id), write.epoch, TAKES_WRITES)
         if refusal is not None or self._regions.get(write.region_id) is not region:

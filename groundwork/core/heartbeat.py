@@ -35,7 +35,7 @@ class Heartbeat(Struct, frozen=True):
     answer_ms: int = 0  # how soon the leader answered a heartbeat, at best, of late
     clock_ahead_ms: int = 0  # of the leader's clock
     release: str = ""  # that it runs
-    hindrance: str = ""  # for people: why it has to try a manifest, a seal or a replay again
+    hindrance: str = ""  # for people: why it has to try a file, a manifest, a seal or a replay again
 
     @property
     def open_lanes(self) -> frozenset[int]:

@@ -2,6 +2,7 @@
 
 import asyncio
 import tempfile
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -9,10 +10,10 @@ from msgspec.structs import replace
 
 from groundwork.core.errors import StoreRefused, StoreUnavailable
 from groundwork.core.ids import region_id
-from groundwork.core.manifest import sst_folder
+from groundwork.core.manifest import manifest_folder, sst_folder
 from groundwork.core.orders import OrderKind
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
-from tests.integration.engine.cluster import QUIET, TABLE, Node, order
+from tests.integration.engine.cluster import QUIET, TABLE, Node, order, region_write
 from tests.sim.objects import Bucket
 
 STUCK, OTHER = region_id(TABLE, 0), region_id(TABLE, 1)
@@ -22,12 +23,12 @@ ONE_SLOT = replace(QUIET, flushes_parallel_max=1, files_max=1)
 class Stuck:
     """A gate by which the files of one region cannot be put, or got: they are too large for a slow link."""
 
-    def __init__(self) -> None:
-        self.operation = ""
+    def __init__(self, folder: Callable[[int], str] = sst_folder) -> None:
+        self.operation, self._folder = "", folder(STUCK)
 
     async def __call__(self, operation: str, key: str, when: str) -> None:
         """Refuse them."""
-        if operation == self.operation and key.startswith(sst_folder(STUCK)):
+        if operation == self.operation and key.startswith(self._folder):
             if operation == "delete":
                 raise StoreRefused(f"delete {key}: access denied")
             raise StoreUnavailable(f"{operation} {key}: it took too long; its outcome is not known")
@@ -70,6 +71,50 @@ async def test_one_region_takes_only_one_slot(bucket: Bucket) -> None:
         assert await _flush(node, OTHER) == [pb.DONE]
     gate.operation = ""
     assert await stuck == [[pb.DONE]] * 2
+    await node.kill()
+
+
+@pytest.mark.parametrize("folder", [sst_folder, manifest_folder])
+async def test_a_region_that_cannot_be_flushed_leaves_memory_to_others(
+    bucket: Bucket, folder: Callable[[int], str]
+) -> None:
+    """It filled the budget, and then the datanode took no write of any table."""
+    gate = Stuck(folder)
+    config = replace(QUIET, memory_budget_bytes=256 << 10, flush_bytes=8 << 10, tick_ms=200)
+    node = await Node(bucket, "dn-1", 1, config, gate).start()
+    for region in (STUCK, OTHER):
+        await node.open(10, region)
+    writes = [region_write(10, [("h1", at, 1.0) for at in range(100)], region) for region in (STUCK, OTHER)]
+    gate.operation = "create"
+    for _ in range(100):  # that outlasts the first attempt
+        stuck, other = await node.engine.write(writes, 5_000)
+        assert other.outcome == pb.DONE
+        await asyncio.sleep(1)
+    assert stuck.outcome == pb.OVERLOADED
+    assert "has not finished a flush for 9" in stuck.message
+    assert folder(STUCK) in node.engine.heartbeat().hindrance
+    gate.operation = ""
+    await node.until(lambda: node.info(STUCK).memtable_bytes == 0)
+    for _ in range(2):  # it may hold more than two thirds again
+        await node.put(10, [("h1", at, 1.0) for at in range(4_500)], STUCK)
+    await node.put(10, [("h1", 1, 1.0)], STUCK)
+    await node.kill()
+
+
+async def test_flushes_that_were_given_up_do_not_pile_up(bucket: Bucket) -> None:
+    """All who ask during a flush share the next one. That has the rows which came meanwhile."""
+    gate = Stuck(manifest_folder)
+    node = await _started(bucket, gate)
+    gate.operation = "create"
+    for _ in range(10):
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(1):
+                await _flush(node, STUCK)
+    assert len(node.engine._orders.flusher._running) == 2
+    await node.put(10, [("h1", 2, 1.0)], STUCK)
+    gate.operation = ""
+    assert await _flush(node, STUCK) == [pb.DONE]
+    assert node.info(STUCK).memtable_bytes == 0
     await node.kill()
 
 

@@ -119,9 +119,10 @@ def why_not(state: ClusterState) -> str:
     if state.pauses:
         pause = next(iter(state.pauses.values()))
         return f"{pause.scope} is paused by {pause.who or 'somebody'} (metactl resume {pause.scope})"
+    stuck = Counter(state.regions[r].lane.node_id for r in state.failures if state.is_undecided(r))
     for node_id in state.drains:
         left = state.node_region_count(node_id)
-        if left:
+        if left > stuck[node_id]:  # regions with a loss stay until an operator decides, which may take days
             return f"{node_id} is being drained, {regions_said(left)} to go (metactl procedures --watch)"
     gone = [n.node_id for n in state.nodes.values() if n.status is NodeStatus.SUSPECT]
     gone += [lane.node_id for lane in state.lost_lanes()]

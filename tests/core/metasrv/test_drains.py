@@ -192,6 +192,9 @@ def test_a_drain_says_that_it_leaves_a_region_with_a_loss(kind: str) -> None:
     _drain(world, "dn-1")
     world.run(1_000)
     assert [p.state for p in running(state)] == [f"1 region to go; {plan.why_unplaced}"]
+    world.add("dn-4", "site-1/zone-a")
+    world.run(600)
+    assert "to move to dn-4" in world.plan(c.RebalanceRequest()).sentence, "the other regions are evened out meanwhile"
 
 
 def test_a_drain_passes_over_a_datanode_that_refuses_regions() -> None:

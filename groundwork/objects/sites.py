@@ -18,25 +18,27 @@ from typing import Any, TypeVar
 
 import grpc
 import grpc.aio
-import structlog
 
-from groundwork.core.errors import AlreadyExists, ForeignCluster, Lost, NotFound, StoreRefused, StoreUnavailable
+from groundwork.core.errors import (
+    AlreadyExists,
+    Lost,
+    NotFound,
+    OutOfReach,
+    StoreRefused,
+    StoreUnavailable,
+)
 from groundwork.objects.batches import ALONE_MAX, Batches
 from groundwork.objects.keys import check_key, check_prefix
+from groundwork.objects.site import TIMEOUT_S, Site
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
-from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import ObjectsStub
-from groundwork.runtime.calls import over_grpc, plain_calls
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.rpc_errors import typed
 from groundwork.runtime.uploads import WithPiece, upload
 
-log = structlog.get_logger()
 MESSAGE_BODY_MAX = 256 << 10  # what is larger goes in pieces, and does not pass through the log of the stores
 PIECE_BYTES = 1 << 20
 KEYS_MAX = 1_000  # in one message
-TIMEOUT_S = 10.0
 BYTES_A_SECOND_MIN = 1 << 20
-CUT_OFF_S, CUT_OFF_S_MAX = 2.0, 32.0  # a store that failed is not asked for so long; twice that the next time
 LOOK_AGAIN_S = 0.1
 SILENT_S, PING_S = 0.75, 0.5  # calls wait and none is answered: then it is pinged, and has so long to answer that
 NO_ROOM = "no_room"  # the kind of refusal by which a store that works sends a large body on to the next one
@@ -44,74 +46,6 @@ NO_BODY = "no site that answers has the body"
 _REFUSALS = frozenset({grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.INVALID_ARGUMENT})
 _NO_END = (1 << 64) - 1
 T = TypeVar("T")
-
-
-class _Site:
-    """The store of one site."""
-
-    def __init__(self, address: str, tls: TlsConfig | None) -> None:
-        self.address = address
-        self.channel = plain_calls(address, tls)
-        self.stub = ObjectsStub(self.channel)
-        self._pings = ObjectsStub(over_grpc(self.channel))  # else they would wait behind a large answer
-        self._again_s, self._pause_s = float("-inf"), CUT_OFF_S
-        self._trial: asyncio.Task[bool] | None = None
-        self.is_in_doubt = False  # it failed, and has not shown since that it works
-        self.waiting: dict[asyncio.Timeout, None] = {}  # the calls that are under way
-        self.heard_s = 0.0  # when it last answered, or the first of them began
-        self.watch: asyncio.Task[None] | None = None
-
-    async def answers(self, request: pb.GetRequest) -> bool:
-        """Whether it answers a request for nothing. Unless that is a ping, it does only while it reaches the leader."""
-        try:
-            await (self._pings if request.ping else self.stub).Get(request, timeout=TIMEOUT_S)
-        except grpc.aio.AioRpcError as error:
-            self.failed(error)
-            return False
-        self.is_in_doubt &= request.ping
-        return True
-
-    @property
-    def is_on_trial(self) -> bool:
-        """It was asked whether it works, and has not answered yet."""
-        return self._trial is not None and not self._trial.done()
-
-    def try_out(self, cluster_id: str, ended: Callable[[], None]) -> None:
-        """Find out whether it works. It is asked for nothing else meanwhile."""
-        self._trial = asyncio.create_task(self.answers(pb.GetRequest(cluster_id=cluster_id)))
-        self._trial.add_done_callback(lambda _: ended())
-
-    async def close(self) -> None:
-        """Hang up."""
-        for task in filter(None, (self._trial, self.watch)):
-            task.cancel()
-        await self.channel.close()
-
-    @property
-    def is_connected(self) -> bool:
-        """As far as is known. Asking makes it connect."""
-        return self.channel.get_state(try_to_connect=True) is grpc.ChannelConnectivity.READY
-
-    @property
-    def is_there(self) -> bool:
-        """Whether it is worth asking: connected, not on trial, and it did not just fail."""
-        return self.is_connected and not self.is_on_trial and asyncio.get_running_loop().time() > self._again_s
-
-    def answered(self) -> None:
-        """It did what it was asked for."""
-        self._pause_s, self.heard_s = CUT_OFF_S, asyncio.get_running_loop().time()
-        self.is_in_doubt = False
-
-    def failed(self, error: grpc.aio.AioRpcError | None = None) -> bool:
-        """It did not: it may be cut off from the others, and each call would find that out. Whether that is news."""
-        now_s, self.is_in_doubt = asyncio.get_running_loop().time(), True
-        if now_s <= self._again_s:
-            return False
-        if error is not None and isinstance(typed(error), ForeignCluster):
-            log.error("store_not_used", address=self.address, reason=error.details())
-        self._again_s = now_s + self._pause_s
-        self._pause_s = min(2 * self._pause_s, CUT_OFF_S_MAX)
-        return True
 
 
 class SitesStore:
@@ -127,7 +61,7 @@ class SitesStore:
     ) -> None:  # fmt: skip
         self._addresses, self._tls, self._logged_bytes = addresses, tls, logged_bytes
         self._without, self._cluster_id = without, ""
-        self._sites: list[_Site] = []
+        self._sites: list[Site] = []
         self._tried = asyncio.Event()
         self._creates = Batches(self._create, self._create_many, alone_max)
         self._gets = Batches(self._look_at, self._look_at_many, alone_max)
@@ -255,7 +189,7 @@ class SitesStore:
             request = pb.DeleteRequest(keys=some, cluster_id=self._cluster_id)
             await self._ask(f"delete {some[0]}", lambda site: site.stub.Delete(request, timeout=TIMEOUT_S))  # noqa: B023  # awaited here
 
-    async def _read_anywhere(self, what: str, call: Callable[[_Site], Any]) -> Any:
+    async def _read_anywhere(self, what: str, call: Callable[[Site], Any]) -> Any:
         """As _ask(), but a read does no harm twice: where one site fails and another is there, that one is asked."""
         for _ in self._addresses[1:]:
             try:
@@ -267,7 +201,7 @@ class SitesStore:
                     raise
         return await self._ask(what, call)
 
-    async def _ask(self, what: str, call: Callable[[_Site], Any], full: Sequence[_Site] = ()) -> Any:
+    async def _ask(self, what: str, call: Callable[[Site], Any], full: Sequence[Site] = ()) -> Any:
         """Once, at one site that has room. Raises StoreUnavailable: the outcome of a change is not known then."""
         site = await self._choose(full)
         try:
@@ -284,11 +218,13 @@ class SitesStore:
                 raise StoreRefused(message) from error
             if error.code() is not grpc.StatusCode.ABORTED:  # that is said by a store which works
                 self._failed(site, error)
+            if message.endswith(NO_BODY):
+                raise OutOfReach(message) from error
             raise StoreUnavailable(f"{message}; its outcome is not known") from error
         site.answered()
         return answer
 
-    async def _watched(self, site: _Site, call: Callable[[_Site], Any]) -> Any:
+    async def _watched(self, site: Site, call: Callable[[Site], Any]) -> Any:
         """The answer to a call. Raises TimeoutError where it is given up."""
         if not site.waiting:
             site.heard_s = asyncio.get_running_loop().time()
@@ -301,7 +237,7 @@ class SitesStore:
             finally:
                 site.waiting.pop(patience, None)
 
-    async def _watch(self, site: _Site) -> None:
+    async def _watch(self, site: Site) -> None:
         """For as long as calls wait for it."""
         now_s = asyncio.get_running_loop().time
         while site.waiting:
@@ -315,7 +251,7 @@ class SitesStore:
                     site.waiting.popitem()[0].reschedule(now_s())
             site.heard_s = now_s()
 
-    async def _hangs(self, site: _Site) -> bool:
+    async def _hangs(self, site: Site) -> bool:
         """Whether it has passed no ping when another store is known to work. A large body may just take long."""
         for other in self._sites:  # after a restart of theirs they are not connected, and nobody has needed them since
             other.channel.get_state(try_to_connect=True)
@@ -335,7 +271,7 @@ class SitesStore:
             for task in asked:
                 task.cancel()
 
-    def _failed(self, site: _Site, error: grpc.aio.AioRpcError) -> None:
+    def _failed(self, site: Site, error: grpc.aio.AioRpcError) -> None:
         """The last store that works is not left for one body that it cannot get: writes would go to a broken one."""
         others = [other for other in self._sites if other is not site and other.is_there]
         stays = (error.details() or "").endswith(NO_BODY) and all(other.is_in_doubt for other in others)
@@ -343,10 +279,10 @@ class SitesStore:
             for other in others:
                 other.try_out(self._cluster_id, self._tried.set)
 
-    async def _choose(self, full: Sequence[_Site] = ()) -> _Site:
+    async def _choose(self, full: Sequence[Site] = ()) -> Site:
         """The first that is there, and not `full`. While none is, one that can say what is wrong, or else the first."""
         if not self._sites:  # a channel belongs to the loop that it is made on
-            self._sites = [_Site(address, self._tls) for address in self._addresses]
+            self._sites = [Site(address, self._tls) for address in self._addresses]
         sites = [site for site in self._sites if site not in full] if full else self._sites
         while (there := next((site for site in sites if site.is_there), None)) is None:
             if not any(site.is_on_trial for site in sites):
@@ -369,7 +305,7 @@ def _parts(keys: Sequence[str]) -> Iterator[Sequence[str]]:
     return (keys[at : at + KEYS_MAX] for at in range(0, len(keys), KEYS_MAX))
 
 
-async def _put(site: _Site, key: str, body: bytes | memoryview, cluster_id: str) -> pb.CreateReply:
+async def _put(site: Site, key: str, body: bytes | memoryview, cluster_id: str) -> pb.CreateReply:
     async def requests() -> AsyncIterator[WithPiece]:
         for start in range(0, len(body), PIECE_BYTES):
             request = pb.PutRequest(key="" if start else key, size=len(body), cluster_id=cluster_id)
@@ -379,7 +315,7 @@ async def _put(site: _Site, key: str, body: bytes | memoryview, cluster_id: str)
     return reply
 
 
-async def _read(site: _Site, request: pb.ReadRequest, size: int) -> bytes:
+async def _read(site: Site, request: pb.ReadRequest, size: int) -> bytes:
     timeout_s = TIMEOUT_S + size / BYTES_A_SECOND_MIN
     pieces, call = [], site.stub.Read(request, timeout=timeout_s)
     try:

@@ -4,7 +4,10 @@ import asyncio
 
 import pytest
 
+from groundwork.core.errors import OutOfReach
 from metactl.backups import World
+from metasrv_backup.patience import PatientStore, WithinReach
+from tests.core.backup.world import World as Cluster
 from tests.sim.clock import SimClock, run_sim
 
 
@@ -23,5 +26,43 @@ def test_only_a_store_that_stays_away_is_told(capsys: pytest.CaptureFixture[str]
             await asyncio.sleep(1)
         assert capsys.readouterr().err.count("no store answers") == 1
         world.workers.close()
+
+    run_sim(main())
+
+
+def test_a_request_that_hangs_is_mentioned_until_it_is_answered() -> None:
+    """A backup into a mount that hung showed its last progress for ever."""
+
+    async def main() -> None:
+        world, said = Cluster(1), list[str]()
+
+        async def gate(operation: str, key: str, when: str) -> None:
+            if when == "before":
+                await asyncio.sleep(127)
+
+        world.store.gate = gate
+        await PatientStore(world.store, world.clock, said.append).put("a", b"x")
+        await asyncio.sleep(600)
+        assert ["a mount may hang" in words for words in said] == [True, True]
+
+    run_sim(main())
+
+
+def test_a_site_that_came_back_is_waited_for_the_next_time_too() -> None:
+    """A long backup may meet the restarts of several sites."""
+
+    async def main() -> None:
+        world = Cluster(1)
+        await world.store.create("a", b"x")
+        files = WithinReach(PatientStore(world.store, world.clock, print))
+
+        async def gate(operation: str, key: str, when: str) -> None:
+            if world.clock.now_ms() < back_ms:
+                raise OutOfReach("no site that answers has the body")
+
+        world.store.gate = gate
+        for _ in range(2):
+            back_ms = world.clock.now_ms() + 25_000
+            assert await files.get_part("a", 0, 1) == b"x"
 
     run_sim(main())

@@ -12,6 +12,7 @@ from grpc import aio
 
 from groundwork.core.errors import NotFound, StoreUnavailable
 from groundwork.objects import sites
+from groundwork.objects.site import TIMEOUT_S
 from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import SitesStub, add_SitesServicer_to_server
 from groundwork.runtime.disk import Disk
 from groundwork.runtime.rpc import aio_channel
@@ -333,7 +334,7 @@ async def test_a_put_that_breaks_off_writes_into_no_other_file(tmp_path: Path) -
 def test_a_large_body_may_be_under_way_for_as_long_as_its_deadlines_say() -> None:
     """What was begun before the last sweep but one gets no name: 256 MiB must not be refused for that each time."""
     size = 256 << 20
-    assert sites.TIMEOUT_S + size / sites.BYTES_A_SECOND_MIN + deadline_s(size) < SWEEP_S
+    assert TIMEOUT_S + size / sites.BYTES_A_SECOND_MIN + deadline_s(size) < SWEEP_S
 
 
 def test_a_file_that_cannot_be_read_is_a_body_that_is_not_here(tmp_path: Path) -> None:

@@ -10,7 +10,8 @@ import pytest
 from structlog.testing import capture_logs
 
 from groundwork.core.errors import StoreUnavailable
-from groundwork.objects.sites import TIMEOUT_S, SitesStore, _Site
+from groundwork.objects.site import TIMEOUT_S, Site
+from groundwork.objects.sites import SitesStore
 from metasrv.core.stores import told
 from tests.integration.raft.cluster import until
 from tests.stores import NAMES, Stores
@@ -23,7 +24,7 @@ async def test_a_client_leaves_a_store_whose_disk_hangs_until_it_works(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Two stores are well: no put waits for its deadline, and only one fails. The operator is told of the disk."""
-    monkeypatch.setattr("groundwork.objects.sites.CUT_OFF_S", 0.1)
+    monkeypatch.setattr("groundwork.objects.site.CUT_OFF_S", 0.1)
     stores, go_on = Stores(tmp_path), threading.Event()
     await stores.start()
     leader = stores.running["store-1"].status().leader_id
@@ -76,5 +77,5 @@ async def test_a_client_leaves_a_silent_store_although_it_is_not_connected_to_th
         addresses = [f"127.0.0.1:{silent.getsockname()[1]}", stores.configs["store-2"].listen]
         store = SitesStore(addresses, None)
         stack.push_async_callback(store.close)
-        store._sites = [_Site(address, None) for address in addresses]
+        store._sites = [Site(address, None) for address in addresses]
         assert await store._hangs(store._sites[0])

@@ -10,7 +10,7 @@ from groundwork.core.levels import FIRST_RELEASE
 from groundwork.core.wire import RELEASE_MAX
 from groundwork.protos.metasrv.v1 import admin_pb2, routes_pb2
 from groundwork.runtime.release import release
-from metasrv.core.findings import RENEW_S
+from metasrv.core.chores import RENEW_S
 
 TOLD_MAX = 100
 

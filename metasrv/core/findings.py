@@ -4,27 +4,22 @@
 """
 
 import math
-import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import get_args
 
 from groundwork.core.clocks import CLOCK_OFF_MS
 from groundwork.core.ids import region_text
-from groundwork.core.levels import FIRST_RELEASE
 from groundwork.core.words import counted
 from groundwork.protos.metasrv.v1 import admin_pb2
+from metasrv.core import chores
 from metasrv.core.cures import Finding, Level, dev_start, for_a_leader, is_here, pasted
 from metasrv.core.replicated.audit import listed, regions_said
 from metasrv.core.sites import ABLE, AWAY, GONE, lost_sites, site_of, without_room
 
-DAY_S = 24 * 3600
-BACKUP_AGE_S, PROOF_AGE_S = 2 * DAY_S, 8 * DAY_S  # a nightly one that failed once, and a weekly one
-RENEW_S = 30 * DAY_S
 DRAIN_S = 15 * 60  # far more than moves take
 FAR_MS = 100  # promises are measured with sites up to 20 ms apart, where an answer takes 40
 DISK_BYTES_MIN = 1 << 30
-_RELEASE = re.compile(r"\d[\w.+]{0,39}", re.ASCII)  # whoever sends another name of one is not quoted
 
 CLUSTER_GIVEN_UP = "this cluster was given up (`metactl meta export`): it takes no writes"
 
@@ -60,13 +55,13 @@ def findings(
         *_room(status),
         *_frontends(status),
         *_pauses(status, now_s),
-        *_settings(status),
-        *_configured(status),
-        *_certificates({**_told_ends_s(status), **certificates_end_s}, now_s),
-        *_backups(status, now_s),
+        *chores.of_settings(status),
+        *chores.of_configured(status),
+        *chores.of_certificates({**chores.told_ends_s(status), **certificates_end_s}, now_s),
+        *chores.of_backups(status, now_s),
         *_far(status),
-        *_releases(status),
-        *_level(status),
+        *chores.of_releases(status),
+        *chores.of_level(status),
     ]
     return sorted(found, key=lambda one: get_args(Level).index(one.level))
 
@@ -226,28 +221,6 @@ def _far(status: admin_pb2.StatusReply) -> Iterator[Finding]:
             )
 
 
-def _releases(status: admin_pb2.StatusReply) -> Iterator[Finding]:
-    """An upgrade that has not reached every program."""
-    told = [(r.node_id, r.release or FIRST_RELEASE) for r in status.replicas if r.reachable]
-    told += [(f.node_id, f.release) for r in status.replicas for f in r.frontends]
-    told += [(n.node_id, n.release) for n in status.nodes if n.status not in AWAY]
-    runs = {name: release for name, release in told if _RELEASE.fullmatch(release)}
-    newest = max(runs.values(), key=_in_order, default="")
-    old = sorted(name for name, release in runs.items() if release != newest)
-    if old:
-        said = listed([f"{name} runs {runs[name]}" for name in old])
-        yield Finding(
-            f"the upgrade to {newest} is not over: {said}, without what was mended since",
-            f"install {newest} on each of these hosts, and restart what runs there",
-            "later",
-        )
-
-
-def _in_order(release: str) -> list[int]:
-    """0.10 is newer than 0.9."""
-    return [int(number) for number in re.findall(r"\d+", release)]
-
-
 def _disks(status: admin_pb2.StatusReply) -> Iterator[Finding]:
     for replica in status.replicas:
         if 0 < replica.free_bytes < DISK_BYTES_MIN:
@@ -318,78 +291,4 @@ def _pauses(status: admin_pb2.StatusReply, now_s: float) -> Iterator[Finding]:
             f"{pause.scope} is paused by {pause.who or 'somebody'} ({pause.reason or 'no reason given'}): "
             f"nothing is failed over there for {left} more",
             f"`metactl resume {pasted(pause.scope)}`",
-        )
-
-
-def _settings(status: admin_pb2.StatusReply) -> Iterator[Finding]:
-    """Changed in some night, and easily forgotten."""
-    for name, value in sorted(status.settings.items()):
-        cure = f"`metactl set {name} default` brings back that of metasrv.toml"
-        yield Finding(f"{name} is {value:.10g}, as an operator set it", cure, "later")
-
-
-def _configured(status: admin_pb2.StatusReply) -> Iterator[Finding]:
-    """Whoever leads next has the whole cluster do as its own file says."""
-    shown = {replica.node_id: replica.configured for replica in status.replicas if replica.configured}
-    for name in sorted({name for settings in shown.values() for name in settings}):
-        values = {node_id: settings[name] for node_id, settings in shown.items() if name in settings}
-        if len(set(values.values())) > 1:
-            said = ", ".join(f"{value:.10g} for {node_id}" for node_id, value in sorted(values.items()))
-            yield Finding(
-                f"{name} is not the same in every metasrv.toml: {said}",
-                "make it the same, and restart these replicas one after the other",
-                "later",
-            )
-
-
-def _told_ends_s(status: admin_pb2.StatusReply) -> dict[str, float]:
-    """What programs say themselves of their certificates."""
-    ends_s = {replica.node_id: replica.certificate_end_s for replica in status.replicas}
-    ends_s |= {one.node_id: one.certificate_end_s for replica in status.replicas for one in replica.frontends}
-    return {whose: float(end_s) for whose, end_s in ends_s.items() if end_s}
-
-
-def _certificates(ends_s: Mapping[str, float], now_s: float) -> Iterator[Finding]:
-    for whose, end_s in sorted(ends_s.items(), key=lambda item: item[1]):
-        if end_s < now_s + RENEW_S:
-            days = (end_s - now_s) / DAY_S
-            when = f"ends in {days:,.1f} days" if days > 0 else "has ended"
-            cure = "`metactl pki renew`, then copy the files to where the old ones are"
-            yield Finding(f"the certificate of {whose} {when}", cure, "later" if days > 0 else "down")
-
-
-def _backups(status: admin_pb2.StatusReply, now_s: float) -> Iterator[Finding]:
-    if not status.tables:
-        return
-    ended_s = {last.kind: last.ended_wall_ms / 1000 for last in status.backups}
-    wrong = {last.kind: last.incomplete for last in status.backups if last.incomplete}
-    if "sites" in wrong:
-        said = "it is not proven that the loss of each site would be borne"
-        yield Finding(said, "`metactl proof PLACE --sites` says why")
-    if "proof" in wrong:
-        said = f"the last backup that was opened is not what it was, in {regions_said(wrong['proof'])}"
-        yield Finding(said, "`metactl backup create PLACE`, then `metactl proof PLACE`")
-    if "backup" not in ended_s:
-        said = "there is no backup: a table that is dropped is gone for ever"
-        yield Finding(said, "`metactl backup create PLACE`", "later")
-        return
-    if now_s - ended_s["backup"] > BACKUP_AGE_S:
-        days = (now_s - ended_s["backup"]) / DAY_S
-        yield Finding(f"the last backup is {days:,.0f} days old", "`metactl backup schedule` says why", "later")
-    if "backup" in wrong:
-        said = f"the last backup has only the beginning of {regions_said(wrong['backup'])}"
-        yield Finding(said, "`metactl backup show PLACE` says why", "later")
-    if now_s - ended_s.get("proof", 0) > PROOF_AGE_S:
-        yield Finding("no backup was opened and proven within the last week", "`metactl proof PLACE`", "later")
-
-
-def _level(status: admin_pb2.StatusReply) -> Iterator[Finding]:
-    """An upgrade that is not over."""
-    known = min((replica.feature_level for replica in status.replicas), default=0)  # 0: one does not answer
-    if known > status.feature_level:
-        yield Finding(
-            f"all replicas know feature level {known}, and {status.feature_level} is active: "
-            "what the new release has new is not used",
-            "`metactl activate`, once you are sure that you will not go back to the release before",
-            "later",
         )

@@ -5,7 +5,8 @@ from typing import Any
 import pytest
 
 from groundwork.protos.metasrv.v1.admin_pb2 import Backup, Frontend, Node, Pause, Replica, StatusReply
-from metasrv.core.findings import DAY_S, findings
+from metasrv.core.chores import DAY_S
+from metasrv.core.findings import findings
 
 NOW_S = 1_000 * DAY_S
 NOW_MS = 1_000 * NOW_S

@@ -8,7 +8,7 @@ from groundwork.core.table import DATABASE
 from groundwork.protos.metasrv.v1 import admin_pb2
 from groundwork.protos.metasrv.v1.admin_pb2_grpc import AdminStub
 from groundwork.runtime.clock import SystemClock
-from metasrv.core.findings import DAY_S
+from metasrv.core.chores import DAY_S
 from tests.integration.metasrv.world import CLUSTER, eventually, solo
 
 

@@ -38,6 +38,17 @@ groups:
             metactl explain DATANODE              # why it is not failed over
             metactl resume SCOPE                  # where it is a pause
           runbook_url: http://localhost:8000/docs/alerts.html#datanodenotfailedover
+      - alert: RegionsUnwell
+        expr: max(metasrv_regions_unwell) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          means: The log or the object store of these regions hangs, and they are not moved. Writes to them fail, or soon will.
+          look: Where most datanodes are unwell, what they share is down. Otherwise the reason is a pause, or too little room.
+          do: |-
+            metactl doctor                        # which datanodes have them
+            metactl explain DATANODE              # what hangs, and why its regions stay
+          runbook_url: http://localhost:8000/docs/alerts.html#regionsunwell
       - alert: RegionsDoNotOpen
         expr: max(metasrv_regions{phase="opening"}) > 0
         for: 1m

@@ -65,11 +65,15 @@ def refresh_gauges(parts: Parts) -> None:
     metrics.leader.set(1 if leadership.is_leader else 0)
     metrics.term.set(leadership.term)
     metrics.revision.set(state.revision)
-    silent_ms, unwell = 0.0, 0
+    silent_ms, unwell, waiting = 0.0, 0, 0
     if leadership.is_leader:
         inventory = parts.book.inventory(state, parts.clock.now_ms())
         alive = [n.node_id for n in state.nodes.values() if n.status <= NodeStatus.SUSPECT]
-        silent_ms = max((inventory.silent_ms(node_id) for node_id in alive), default=0.0)
+        silent_ms = max(map(inventory.silent_ms, filter(state.node_region_count, alive)), default=0.0)
         unwell = sum(bool(inventory[node_id].trouble) for node_id in alive)
+        for node_id in alive:
+            view, lanes = inventory[node_id], state.open_lanes(node_id)
+            waiting += sum(state.owned(lane) for lane in lanes if not view.well or lane.index in view.hung_lanes)
+    metrics.unwell_regions.set(waiting)
     metrics.silent_s.set(silent_ms / 1000)
     metrics.unwell.set(unwell)

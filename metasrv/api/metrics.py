@@ -46,9 +46,10 @@ class Metrics:
         self.lease_s = gauge("metasrv_lease_seconds", "The lease that datanodes are given")
         self.silent_s = gauge(
             "metasrv_silence_max_seconds",
-            "The longest silence of a datanode that is up or suspect; 0 unless this one leads",
+            "The longest silence of a datanode that is up or suspect, and has regions; 0 unless this one leads",
         )
         self.unwell = gauge("metasrv_nodes_unwell", "Datanodes whose log or store hangs; 0 unless this replica leads")
+        self.unwell_regions = gauge("metasrv_regions_unwell", "Regions whose log or store hangs; 0 on a follower")
         self.lanes = gauge("metasrv_lanes", "Log streams; standing: open, or over and still needed", ["standing"])
         self.procedures = gauge(
             "metasrv_procedures", "What is under way; kind: migration (regions on the move), drain or drop", ["kind"]

@@ -94,7 +94,11 @@ def _silent(status: admin_pb2.StatusReply) -> Iterator[Finding]:
     else:
         cure = f"`metactl explain {silent[0].node_id}` says why others do not get what it has"
     regions, have = regions_said(sum(node.regions for node in silent)), "has" if len(silent) == 1 else "have"
-    yield Finding(f"{names} {have} been silent for {for_ms / 1000:,.1f} s: {regions} may take no writes", cure, "down")
+    said = f"{names} {have} been silent for {for_ms / 1000:,.1f} s"
+    if any(node.regions for node in silent):
+        yield Finding(f"{said}: {regions} may take no writes", cure, "down")
+    else:
+        yield Finding(f"{said}, and no region is there", "unless that is maintenance, look at the host and its network")
 
 
 def _regions(status: admin_pb2.StatusReply) -> Iterator[Finding]:
@@ -245,7 +249,11 @@ def _datanodes(status: admin_pb2.StatusReply) -> Iterator[Finding]:
             )
         elif node.status in ("suspect", "unwell") or node.why:
             how = "suspect" if node.status == "suspect" else "unwell"
-            yield Finding(f"{node.node_id} is {how}", f"`metactl explain {node.node_id}` says why")
+            said, cure = f"{node.node_id} is {how}", f"`metactl explain {node.node_id}` says why"
+            if how == "unwell" and node.regions:
+                yield Finding(f"{said}: {regions_said(node.regions)} may take no writes", cure, "down")
+            else:
+                yield Finding(said, cure)
         elif node.status == "drained":
             yield Finding(
                 f"{node.node_id} is drained, and gets no regions",

@@ -18,6 +18,7 @@ WELL = {"metasrv_leader": 1}
 WRONG = {
     "MetasrvHasNoLeader": ({}, 1),
     "RegionsWithoutOwner": ({'metasrv_regions{phase="lost"}': 3}, 1),
+    "RegionsUnwell": ({"metasrv_regions_unwell": 3}, 1),
     "RegionsDoNotOpen": ({'metasrv_regions{phase="opening"}': 3}, 2),
     "DatanodeNotFailedOver": ({"metasrv_silence_max_seconds": 7, "metasrv_lease_seconds": 3}, 1),
     "RegionsDamaged": ({"metasrv_regions_stuck": 1}, 1),

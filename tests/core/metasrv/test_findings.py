@@ -280,3 +280,13 @@ def test_frontends_are_missed_only_where_every_replica_counts_them(third: int | 
     found = findings(_status(replicas=[*replicas, _host(3, frontends_connected=third)]), "", {}, NOW_S)
     assert [one.what.partition(" is connected")[0] for one in found] == told
     assert all((one.level == "down") == (third == 0) for one in found)
+
+
+@pytest.mark.parametrize("trouble", [Node(status="unwell"), Node(silent_ms=9_000)])
+def test_a_datanode_is_an_outage_only_while_it_has_regions(trouble: Node) -> None:
+    """Maintenance was called one, and a log that hung for everybody was not."""
+    for regions, level in ((0, "weak"), (2, "down")):
+        node = _node(1, regions=regions)
+        node.MergeFrom(trouble)
+        [found] = findings(_status(nodes=[node, _node(2), _node(3)], lease_ms=3_000), "", {}, NOW_S)
+        assert (found.level, "may take no writes" in found.what) == (level, bool(regions))

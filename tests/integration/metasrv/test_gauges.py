@@ -1,10 +1,13 @@
-"""The gauge behind the alert DatanodeUnwell."""
+"""The gauges behind the alerts about datanodes that are unwell or silent."""
 
 from pathlib import Path
+
+import pytest
 
 from metasrv.api.gauges import refresh_gauges
 from metasrv.api.metrics import Metrics
 from metasrv.api.parts import Parts
+from metasrv.core import commands as c
 from metasrv.core.explain import explain_node
 from metasrv.core.replicated.records import NodeStatus
 from tests.core.metasrv.world import World
@@ -23,22 +26,50 @@ def _cluster() -> World:
     return world
 
 
-async def _unwell(world: World) -> float:
+async def _gauge(world: World, name: str = "metasrv_nodes_unwell") -> float:
     await (consensus := SoloConsensus(world.machine, "metasrv-1")).start()
     parts = Parts(configs(Path(), 1)[0], SimClock(), world.machine, consensus, Metrics())
     parts.book = world.book
+    await parts.clock.sleep(world.now_ms - parts.clock.now_ms())
     refresh_gauges(parts)
-    [line] = [one for one in parts.metrics.render().decode().splitlines() if one.startswith("metasrv_nodes_unwell ")]
+    [line] = [one for one in parts.metrics.render().decode().splitlines() if one.startswith(f"{name} ")]
     return float(line.split()[1])
 
 
 def test_a_datanode_counts_while_one_of_its_lanes_hangs() -> None:
     """T17: where that is so on most of them nothing is moved, and no other alert tells of the regions that wait."""
     world = _cluster()
-    assert run_sim(_unwell(world)) == 0
+    assert run_sim(_gauge(world)) == 0
     world.agents["dn-1"].lane_age_ms[0] = world.agents["dn-2"].lane_age_ms[1] = 60_000
     world.run(2_000)
-    assert run_sim(_unwell(world)) == 2
+    assert run_sim(_gauge(world)) == 2
+    assert run_sim(_gauge(world, "metasrv_regions_unwell")) == 2, "the regions of their other lanes take writes"
+
+
+def test_all_regions_count_while_the_log_hangs_for_everybody() -> None:
+    """T17: no write was acknowledged, and only a warning said so."""
+    world = _cluster()
+    assert run_sim(_gauge(world, "metasrv_regions_unwell")) == 0
+    for agent in world.agents.values():
+        agent.lane_age_ms[0] = agent.lane_age_ms[1] = 60_000
+    world.run(2_000)
+    assert run_sim(_gauge(world, "metasrv_regions_unwell")) == 6
+
+
+@pytest.mark.parametrize("drained", [False, True])
+def test_the_silence_of_a_datanode_counts_only_while_it_has_regions(drained: bool) -> None:
+    """One that was drained, paused and switched off woke somebody."""
+    world = _cluster()
+    if drained:
+        world.propose(c.Drain(node_id="dn-1"))
+        world.run(2_000)
+    pause = world.plan(c.PauseRequest("node/dn-1", 3_600_000, "a new switch")).command
+    assert pause is not None
+    world.propose(pause)
+    world.agents["dn-1"].running = False
+    world.run(10_000)
+    assert world.machine.state.nodes["dn-1"].status is NodeStatus.UP
+    assert (run_sim(_gauge(world, "metasrv_silence_max_seconds")) < 3) is drained
 
 
 def test_a_datanode_that_was_given_up_counts_no_more() -> None:
@@ -49,6 +80,6 @@ def test_a_datanode_that_was_given_up_counts_no_more() -> None:
     world.agents["dn-1"].running = False
     state = world.machine.state
     assert state.nodes["dn-1"].status is NodeStatus.LOST
-    assert run_sim(_unwell(world)) == 0
+    assert run_sim(_gauge(world)) == 0
     said = explain_node(state, "dn-1", world.book.inventory(state, world.now_ms))
     assert not any(sentence.startswith("It is unwell") for sentence in said)

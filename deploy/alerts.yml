@@ -1,5 +1,6 @@
 # Rules for Prometheus: name this file under `rule_files`, as prometheus.yml beside it does. docs/alerts.md is made from it.
 # Where its links lead, and how to change that, is on that page, too.
+# `topk(1, metasrv_leader)` is the leader, or any replica while there is none. A follower that is cut off has old figures.
 groups:
   - name: metasrv
     rules:
@@ -16,7 +17,7 @@ groups:
             journalctl -u metasrv -n 20           # there, where that does not help
           runbook_url: http://localhost:8000/docs/alerts.html#metasrvhasnoleader
       - alert: RegionsWithoutOwner
-        expr: max(metasrv_regions{phase="lost"}) > 0
+        expr: max(metasrv_regions{phase="lost"} and on(instance) topk(1, metasrv_leader)) > 0
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -50,7 +51,7 @@ groups:
             metactl explain DATANODE              # what hangs, and why its regions stay
           runbook_url: http://localhost:8000/docs/alerts.html#regionsunwell
       - alert: RegionsDoNotOpen
-        expr: max(metasrv_regions{phase="opening"}) > 0
+        expr: max(metasrv_regions{phase="opening"} and on(instance) topk(1, metasrv_leader)) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -61,7 +62,7 @@ groups:
             metactl explain TABLE                 # one that does not open, and why; the dashboard lists their tables first
           runbook_url: http://localhost:8000/docs/alerts.html#regionsdonotopen
       - alert: RegionsDamaged
-        expr: max(metasrv_regions_stuck) > 0
+        expr: max(metasrv_regions_stuck and on(instance) topk(1, metasrv_leader)) > 0
         labels: {severity: critical}
         annotations:
           means: These regions take no writes until an operator decides, since something of them is damaged or gone.
@@ -83,7 +84,7 @@ groups:
             systemctl status datanode-agent       # on its host: what it waits for
           runbook_url: http://localhost:8000/docs/alerts.html#datanodeservesnothing
       - alert: DatanodeAway
-        expr: max(metasrv_nodes{status=~"lost|released"}) > 0
+        expr: max(metasrv_nodes{status=~"lost|released"} and on(instance) topk(1, metasrv_leader)) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -149,7 +150,7 @@ groups:
             dmesg --level=err,warn | tail         # on its host, where the disk hangs
           runbook_url: http://localhost:8000/docs/alerts.html#replicahasnovote
       - alert: PauseForgotten
-        expr: max(metasrv_pauses) > 0
+        expr: max(metasrv_pauses and on(instance) topk(1, metasrv_leader)) > 0
         for: 1d
         labels: {severity: warning}
         annotations:
@@ -160,7 +161,7 @@ groups:
             metactl resume SCOPE
           runbook_url: http://localhost:8000/docs/alerts.html#pauseforgotten
       - alert: SettingForgotten
-        expr: max(metasrv_settings_by_hand) > 0
+        expr: max(metasrv_settings_by_hand and on(instance) topk(1, metasrv_leader)) > 0
         for: 3d
         labels: {severity: warning}
         annotations:
@@ -212,7 +213,7 @@ groups:
             systemctl --failed                    # on its host
           runbook_url: http://localhost:8000/docs/alerts.html#processdown
       - alert: NoBackupYet
-        expr: max(metasrv_regions{phase="serving"}) > 0 unless count(metasrv_backup_age_seconds{kind="backup"})
+        expr: max(metasrv_regions{phase="serving"} and on(instance) topk(1, metasrv_leader)) > 0 unless count(metasrv_backup_age_seconds{kind="backup"})
         for: 2d
         labels: {severity: warning}
         annotations:
@@ -223,7 +224,7 @@ groups:
             journalctl -u metasrv-backup -n 20
           runbook_url: http://localhost:8000/docs/alerts.html#nobackupyet
       - alert: BackupTooOld
-        expr: max(metasrv_backup_age_seconds{kind="backup"}) > 2 * 86400
+        expr: max(metasrv_backup_age_seconds{kind="backup"} and on(instance) topk(1, metasrv_leader)) > 2 * 86400
         labels: {severity: warning}
         annotations:
           means: There was no backup for two days.
@@ -236,7 +237,7 @@ groups:
       - alert: BackupsStopped
         expr: >-
           max(resets(metasrv_backup_age_seconds{kind="backup"}[2d])) > 10
-          and max(metasrv_backup_age_seconds{kind="backup"}) > 60
+          and max(metasrv_backup_age_seconds{kind="backup"} and on(instance) topk(1, metasrv_leader)) > 60
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -247,7 +248,7 @@ groups:
             systemctl restart metasrv-backup-follow
           runbook_url: http://localhost:8000/docs/alerts.html#backupsstopped
       - alert: LogNotCopied
-        expr: max(metasrv_backup_age_seconds{kind="log"}) > 30 and max(metasrv_backup_age_seconds{kind="backup"}) < 60
+        expr: max(metasrv_backup_age_seconds{kind="log"} and on(instance) topk(1, metasrv_leader)) > 30 and max(metasrv_backup_age_seconds{kind="backup"} and on(instance) topk(1, metasrv_leader)) < 60
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -257,7 +258,7 @@ groups:
             journalctl -u metasrv-backup-follow -n 20
           runbook_url: http://localhost:8000/docs/alerts.html#lognotcopied
       - alert: BackupIncomplete
-        expr: max(metasrv_backup_regions_incomplete) > 0
+        expr: max(metasrv_backup_regions_incomplete and on(instance) topk(1, metasrv_leader)) > 0
         labels: {severity: warning}
         annotations:
           means: The last backup has only the beginning of some regions, since something of them is damaged.
@@ -278,7 +279,7 @@ groups:
             metactl proof schedule                # how it stands
           runbook_url: http://localhost:8000/docs/alerts.html#noproofyet
       - alert: ProofTooOld
-        expr: max(metasrv_backup_age_seconds{kind=~"proof|sites"}) > 8 * 86400
+        expr: max(metasrv_backup_age_seconds{kind=~"proof|sites"} and on(instance) topk(1, metasrv_leader)) > 8 * 86400
         labels: {severity: warning}
         annotations:
           means: For a week no backup was opened and proven, or nobody looked whether each site may be lost.
@@ -289,7 +290,7 @@ groups:
             systemctl start metasrv-proof         # proves the last backup now
           runbook_url: http://localhost:8000/docs/alerts.html#prooftooold
       - alert: ProofFailed
-        expr: max(metasrv_proof_faults) > 0
+        expr: max(metasrv_proof_faults and on(instance) topk(1, metasrv_leader)) > 0
         labels: {severity: warning}
         annotations:
           means: The last backup that was opened is not what it was, or the loss of a site would cost something.

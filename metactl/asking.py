@@ -81,7 +81,7 @@ class Metasrv:
 
     def status(self, deadline_s: float | None = None) -> admin_pb2.StatusReply:
         """The whole cluster at a glance."""
-        return self.ask(lambda r: r.admin.Status, admin_pb2.StatusRequest(sender=self.sender), deadline_s)
+        return self._run(self._calls.status(1000 * (deadline_s or self._deadline_s)))
 
     def tables(self) -> Sequence[types_pb2.Table]:
         """All tables."""

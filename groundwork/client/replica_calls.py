@@ -28,6 +28,7 @@ R = TypeVar("R")
 ATTEMPT_MS_MAX = 6_000
 HEDGE_MS = 400
 ALONE_MS = 3_000  # of an attempt beside which no other may run: the next replica would perhaps do it at once
+OTHERS_MS = 1_500  # a leader waits half a second for the status of a replica that is cut off
 RETRY_MS_MIN = 25
 RETRY_MS_MAX = 1_000
 EVENTS_MS_MAX = 10_000
@@ -154,6 +155,32 @@ class ReplicaCalls:
         # A transfer is in no log, so metasrv would not know a repeat.
         hedged = name != "transfer-leader"
         return await self.call(lambda c: admin_pb2_grpc.AdminStub(c).Operate, request, deadline_ms, hedged=hedged)
+
+    async def status(self, deadline_ms: float) -> admin_pb2.StatusReply:
+        """The cluster at a glance. Raises as call() does.
+
+        A replica that hears no leader may only be cut off. So the others are asked before it is believed.
+        """
+        request, until = admin_pb2.StatusRequest(sender=self.sender), self.clock.now_ms() + deadline_ms
+
+        def method(channel: grpc.aio.Channel) -> Callable[..., Awaitable[admin_pb2.StatusReply]]:
+            return admin_pb2_grpc.AdminStub(channel).Status
+
+        async def led(index: int) -> admin_pb2.StatusReply | None:
+            try:
+                other = await self._ask(method, request, index, min(until, self.clock.now_ms() + OTHERS_MS), True)
+            except grpc.aio.AioRpcError:
+                return None
+            if not other.leader_id:
+                return None
+            self._preferred = index
+            return other
+
+        first = await self.call(method, request, deadline_ms)
+        if first.leader_id:
+            return first
+        others = await asyncio.gather(*(led(at) for at in range(len(self.addresses)) if at != self._preferred))
+        return next(filter(None, others), first)
 
     async def tables(self, deadline_ms: float) -> catalog_pb2.ListTablesReply:
         """All tables and databases as of one revision. The deadline is that of each part. Raises as call() does."""

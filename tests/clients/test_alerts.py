@@ -59,7 +59,15 @@ ALSO_WRONG = {
     "StoreDiskNearlyFull": ({"sitestore_free_bytes": 9 << 30, "sitestore_reserve_bytes": 10 << 30}, 2),
 }
 SMALL_WITNESS = {"sitestore_free_bytes": 2 << 30, "sitestore_reserve_bytes": 1 << 30, "sitestore_witness": 1}
-NOTHING_WRONG = (SMALL_WITNESS | {"sitestore_sites_away": 0}, 2)
+CUT_OFF_FOLLOWER = {
+    'metasrv_leader{instance="b"}': 0,
+    'metasrv_regions{instance="b",phase="lost"}': 3,
+    'metasrv_regions{instance="b",phase="opening"}': 3,
+    'metasrv_regions_stuck{instance="b"}': 1,
+    'metasrv_nodes{instance="b",status="lost"}': 1,
+    'metasrv_backup_age_seconds{instance="b",kind="backup"}': 180_000,
+}
+NOTHING_WRONG = (SMALL_WITNESS | {"sitestore_sites_away": 0} | CUT_OFF_FOLLOWER, 11)
 CARRIED = {"ProcessDown": {"job": "metasrv"}}  # labels that an alert has from what is wrong
 
 

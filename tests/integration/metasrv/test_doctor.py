@@ -165,3 +165,14 @@ async def test_a_backup_grows_old_although_the_clock_of_its_host_is_ahead(tmp_pa
         await routes.calls.operate("note-backup", noted, "test", 20_000)
         assert not any("the last backup" in one.what for one in await _found(service.config.listen))
         assert any("the last backup" in one.what for one in await _found(service.config.listen, 3 * 86_400))
+
+
+async def test_one_replica_that_hears_no_leader_is_no_outage(tmp_path: Path) -> None:
+    """It was asked first, and the doctor said that writes are refused while all of them were taken."""
+    three = configs(tmp_path, 3)
+    async with replica(three[0]) as cut_off, replica(three[2]) as leader:
+        for service, leader_id in ((cut_off, "metasrv-3"), (leader, "")):
+            assert isinstance(service.consensus, SoloConsensus)
+            service.consensus.set_leader(False)
+            with closing(Metasrv([config.listen for config in three])) as asked:
+                assert (await asyncio.to_thread(asked.status)).leader_id == leader_id

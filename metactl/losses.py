@@ -18,7 +18,7 @@ from groundwork.core.ports import Clock, ObjectStore, Workers
 from groundwork.protos.metasrv.v1 import admin_pb2
 from groundwork.protos.sitestore.v1 import sitestore_pb2
 from metactl.backups import LanesHere, Surroundings
-from metasrv.core.sites import GONE, without_room
+from metasrv.core.sites import GONE, replicas_needed, without_room
 from metasrv_backup.cluster import Moment, RunningCluster
 from metasrv_backup.core.documents import Losses, SiteLoss, Sum
 from metasrv_backup.patience import PatientStore
@@ -113,7 +113,7 @@ def too_few_left(status: admin_pb2.StatusReply, stores: Stores, site: str, witho
     """Whether too few would be left of those that decide by majority: then all data is there, and nobody serves it."""
     ready = [replica for replica in status.replicas if replica.reachable and not replica.waits_for]
     others = sum(Locality.parse(replica.locality).site != site for replica in ready)
-    if len(ready) < len(status.replicas) and 2 * others <= len(status.replicas):
+    if others < replicas_needed(status):
         yield f"{others} of {len(status.replicas)} replicas of metasrv would be left: `metactl doctor` says why"
     left = _left(stores, without)
     if left and 2 * sum(left) <= len(left):

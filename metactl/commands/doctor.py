@@ -26,7 +26,7 @@ def doctor(ctx: click.Context) -> None:
     mine = settings(ctx)
     with connected(ctx) as client:
         status = client.status()
-    stores = at_risk(statuses(list(status.stores), mine.tls) if status.stores else {})
+    stores = at_risk(statuses(list(status.stores), mine.tls)) if status.stores else status.stores_at_risk
     ends_s: dict[str, float] = {}
     if mine.tls is not None:
         addresses = {replica.node_id: replica.address for replica in status.replicas}

@@ -65,6 +65,8 @@ def status(ctx: click.Context, watch: bool) -> None:
         shown = views.status(reply, time.time())
         if reply.stores:
             shown.append(f"stores: {_told_of_stores(reply, settings(ctx).tls)}")
+        elif reply.stores_at_risk:
+            shown.append(f"stores: {reply.stores_at_risk}")
         return reply, shown
 
     _look(ctx, ask, watch)
@@ -272,6 +274,8 @@ def stores_(ctx: click.Context, leader: str, yes: bool) -> None:
     with connected(ctx) as client:
         cluster = client.status()
         addresses = list(cluster.stores)
+        if cluster.HasField("stores_at_risk"):
+            raise BadInput("stores", "they answer only this standalone itself: its dashboard shows each of them")
         if not addresses:
             raise BadInput("stores", "this cluster keeps its objects in a shared store, and not in its sites")
         if leader:

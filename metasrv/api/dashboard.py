@@ -10,18 +10,14 @@ from collections.abc import Mapping
 from functools import cache
 from importlib import resources
 
-import grpc
-import grpc.aio
 import msgspec
 import structlog
 
 from groundwork.core.errors import BadInput, MetasrvError
 from groundwork.protos.metasrv.v1 import admin_pb2
-from groundwork.protos.sitestore.v1 import sitestore_pb2
-from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import OperatorsStub
 from groundwork.runtime.certificates import shown_ends_s
 from metasrv.api.parts import Parts
-from metasrv.api.status import PEER_TIMEOUT_S, StatusFace
+from metasrv.api.status import StatusFace
 from metasrv.core.overview import overview
 from metasrv.core.sites import AWAY
 from metasrv.core.spread import Spread
@@ -54,7 +50,7 @@ class Summary:
 
     def __init__(self, parts: Parts, status: StatusFace) -> None:
         self._clock, self._machine, self._me = parts.clock, parts.machine, parts.config.node_id
-        self._stores, self._tls = parts.stores, parts.config.tls
+        self._tls = parts.config.tls
         self._status, self._spread, self._making = status, Spread(), asyncio.Lock()
         self._made, self._made_ms, self._until_ms = b"", 0.0, float("-inf")
         self._ends_s: Mapping[str, float] = {}
@@ -74,7 +70,7 @@ class Summary:
         """It anew."""
         for _ in self._spread.count(self._machine):
             await self._clock.sleep(0)
-        (status, as_leader), stores = await asyncio.gather(self._look(), self._ask_stores())
+        (status, as_leader), stores = await asyncio.gather(self._look(), self._status.stores())
         self._made_ms = self._clock.now_ms()
         self._look_at_certificates(status)
         seen = overview(
@@ -82,23 +78,6 @@ class Summary:
             self._ends_s,
         )  # fmt: skip
         return msgspec.json.encode(seen)
-
-    async def _ask_stores(self) -> dict[str, sitestore_pb2.StatusReply | None]:
-        """What each store of the sites says of itself. Nothing, where one of them says that to operators only."""
-        refused = False
-
-        async def ask(address: str) -> sitestore_pb2.StatusReply | None:
-            nonlocal refused
-            request = sitestore_pb2.StatusRequest()
-            try:
-                return await OperatorsStub(self._stores.channel(address)).Status(request, timeout=PEER_TIMEOUT_S)
-            except grpc.aio.AioRpcError as error:
-                refused |= error.code() is grpc.StatusCode.PERMISSION_DENIED  # as a store of 0.5 does
-                return None  # not to answer is an answer here: the page says so
-
-        addresses = sorted(self._stores.addresses)
-        replies = await asyncio.gather(*map(ask, addresses))
-        return {} if refused else dict(zip(addresses, replies, strict=True))
 
     def _look_at_certificates(self, status: admin_pb2.StatusReply) -> None:
         """Those of datanodes and stores, which do not say it themselves. Nobody waits for it: a later page has it."""

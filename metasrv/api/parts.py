@@ -25,7 +25,8 @@ class Parts:
         self.config, self.clock, self.machine, self.consensus, self.metrics = config, clock, machine, consensus, metrics
         self.book = LeaseBook(config.node_id, config.peers, config.timing.lease_ms)
         self.peers = Peers(config.node_id, config.peers, config.tls)
-        self.stores = Peers("", {address: address for address in config.object_store.sites}, config.tls)
+        objects = config.object_store
+        self.stores = Peers("", {address: address for address in objects.sites}, objects.tls or config.tls)
         self.proposer = Proposer(consensus, machine, clock, metrics)
         self.forwarder = Forwarder(consensus, self.peers)
         self.feeds = StateFeeds(machine)

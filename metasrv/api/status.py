@@ -18,6 +18,8 @@ from groundwork.core.levels import FEATURE_LEVEL
 from groundwork.core.routes import Phase
 from groundwork.protos.metasrv.v1 import admin_pb2, types_pb2
 from groundwork.protos.metasrv.v1.admin_pb2_grpc import AdminStub
+from groundwork.protos.sitestore.v1 import sitestore_pb2
+from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import OperatorsStub
 from groundwork.runtime.certificates import first_end_s
 from groundwork.runtime.release import release
 from metasrv.api.interceptor import FORWARDED
@@ -27,6 +29,7 @@ from metasrv.core.cures import DEV_STATE_FILE
 from metasrv.core.inventory import NodeView
 from metasrv.core.procedures import undecided
 from metasrv.core.replicated.records import NodeRecord, NodeStatus
+from metasrv.core.stores import at_risk
 
 PEER_TIMEOUT_S = 0.5
 PLAN_TIMEOUT_S = 1.5  # where a change is refused for a replica that does not answer
@@ -40,7 +43,7 @@ class StatusFace:
     def __init__(self, parts: Parts, waits_for: Callable[[], str] = lambda: "") -> None:
         self._config, self._clock, self._machine, self._book = parts.config, parts.clock, parts.machine, parts.book
         self._consensus, self._peers, self._forwarder = parts.consensus, parts.peers, parts.forwarder
-        self._frontends, self._waits_for = parts.frontends, waits_for
+        self._frontends, self._stores, self._waits_for = parts.frontends, parts.stores, waits_for
         self._by_dev_up = os.access(Path(parts.config.data_dir).parent / DEV_STATE_FILE, os.F_OK)
         self._configured = _configured(parts.config)
         self._localities: dict[str, str] = {}  # of the other replicas, as they last said
@@ -55,9 +58,12 @@ class StatusFace:
     async def of_cluster(self, request: admin_pb2.StatusRequest, context: Any) -> admin_pb2.StatusReply:
         """The leader's view where there is a leader in reach, else this replica's."""
         try:
-            return await self.of_leader(request, context)
+            reply = await self.of_leader(request, context)
         except NotLeader:
-            return await self.of_replica()
+            reply = await self.of_replica()
+        if self._config.object_store.tls and self._stores.addresses:  # its operators cannot ask them
+            reply.stores_at_risk = at_risk(await self.stores())
+        return reply
 
     async def of_leader(self, request: admin_pb2.StatusRequest, context: Any) -> admin_pb2.StatusReply:
         """The leader's view. Raises NotLeader where nobody leads, and others where it does not answer."""
@@ -82,6 +88,7 @@ class StatusFace:
             # Those of a standalone ask for a certificate that its operators do not have.
             stores=[] if self._config.object_store.tls else sorted(self._config.object_store.sites),
             feature_level=state.feature_level,
+            in_etcd=self._config.state == "etcd",
             closed=bool(state.closed),
             settings={name: getattr(state.config, name) for name in state.config.by_hand},
         )
@@ -113,6 +120,23 @@ class StatusFace:
         """All replicas, by node id, as each says of itself now."""
         others = await asyncio.gather(*(self._ask(node_id, timeout_s) for node_id in self._peers.others))
         return sorted([self._myself(), *others], key=lambda r: r.node_id)
+
+    async def stores(self) -> dict[str, sitestore_pb2.StatusReply | None]:
+        """What each store of the sites says of itself. Nothing, where one of them says that to operators only."""
+        refused = False
+
+        async def ask(address: str) -> sitestore_pb2.StatusReply | None:
+            nonlocal refused
+            request = sitestore_pb2.StatusRequest()
+            try:
+                return await OperatorsStub(self._stores.channel(address)).Status(request, timeout=PEER_TIMEOUT_S)
+            except grpc.aio.AioRpcError as error:
+                refused |= error.code() is grpc.StatusCode.PERMISSION_DENIED  # as a store of 0.5 does
+                return None  # not to answer is an answer here: the page says so
+
+        addresses = sorted(self._stores.addresses)
+        replies = await asyncio.gather(*map(ask, addresses))
+        return {} if refused else dict(zip(addresses, replies, strict=True))
 
     async def levels(self) -> dict[str, int]:
         """The highest feature level that each replica knows, of those that answer."""

@@ -15,7 +15,7 @@ from groundwork.protos.metasrv.v1 import admin_pb2
 from metasrv.core import chores
 from metasrv.core.cures import Finding, Level, dev_start, for_a_leader, is_here, pasted
 from metasrv.core.replicated.audit import listed, regions_said
-from metasrv.core.sites import ABLE, AWAY, GONE, lost_sites, site_of, without_room
+from metasrv.core.sites import ABLE, AWAY, GONE, lost_sites, replicas_needed, site_of, without_room
 
 DRAIN_S = 15 * 60  # far more than moves take
 FAR_MS = 100  # promises are measured with sites up to 20 ms apart, where an answer takes 40
@@ -165,22 +165,24 @@ def _replicas(status: admin_pb2.StatusReply) -> Iterator[Finding]:
     away = [r.node_id for r in status.replicas if not r.reachable]
     answer = "does not answer" if len(away) == 1 else "do not answer"
     named = (f"{r.node_id} ({site_of(r.locality)})".removesuffix(" ()") for r in status.replicas if not r.reachable)
+    spare = len(status.replicas) - replicas_needed(status)
     if away and status.leader_id:
+        more = "another one" if len(away) >= spare else f"{spare - len(away) + 1} more"
         yield Finding(
             f"{' and '.join(named)} of {len(status.replicas)} replicas of metasrv {answer}: "
-            "lose another one, and nothing is failed over",
+            f"lose {more}, and nothing is failed over",
             dev_start(away) if is_here(status) else "`systemctl status metasrv` on that host",
         )
     for replica in (r for r in status.replicas if r.waits_for and status.leader_id):
         cure = "wait while it copies; where that does not end, `journalctl -u metasrv` on that host"
         yield Finding(f"{replica.node_id} is not ready, so no other one may be lost: {replica.waits_for}", cure)
     sites = Counter(site_of(r.locality) for r in status.replicas if r.locality)
-    # The other half is no majority. Two replicas in two sites are not reported: with etcd, one of them is enough.
-    if len(status.replicas) > 1 and sites and 2 * sites.most_common(1)[0][1] >= max(3, len(status.replicas)):
+    if len(status.replicas) > 1 and max(sites.values(), default=0) > spare:
         site, count = sites.most_common(1)[0]
+        are = "is" if count == 1 else "are"
         yield Finding(
-            f"{count} of {len(status.replicas)} replicas of metasrv are in {site}: without that site nobody decides",
-            "move one of them to another site",
+            f"{count} of {len(status.replicas)} replicas of metasrv {are} in {site}: without that site nobody decides",
+            "move one of them to another site" if spare else "run three replicas, each in a site of its own",
         )
 
 

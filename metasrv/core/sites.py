@@ -33,3 +33,8 @@ def without_room(status: admin_pb2.StatusReply, site: str) -> int:
     able = [node for node in status.nodes if node.status in ABLE]
     room = sum(max(0, n.capacity_regions - n.regions) for n in able if site_of(n.locality) != site)
     return max(0, sum(node.regions for node in able if site_of(node.locality) == site) - room)
+
+
+def replicas_needed(status: admin_pb2.StatusReply) -> int:
+    """How many replicas of metasrv it takes to decide anything."""
+    return 1 if status.in_etcd else len(status.replicas) // 2 + 1

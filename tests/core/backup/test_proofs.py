@@ -53,6 +53,14 @@ def test_all_data_is_there_and_nobody_serves_it() -> None:
     assert not list(too_few_left(status, {}, "site-3", ""))
 
 
+def test_the_loss_of_a_site_with_two_of_three_replicas_is_not_borne() -> None:
+    """The proof passed, since all of them were ready. With etcd the third one is enough."""
+    status = StatusReply(replicas=[Replica(locality=f"site-{n}/a", reachable=True) for n in (1, 1, 2)])
+    assert [bool(list(too_few_left(status, {}, f"site-{n}", ""))) for n in (1, 2)] == [True, False]
+    status.in_etcd = True
+    assert not list(too_few_left(status, {}, "site-1", ""))
+
+
 def test_a_replica_without_a_vote_is_not_left() -> None:
     """It answers, but its disk is new: without site 1, the one in site 2 would be alone."""
     status = StatusReply(replicas=[Replica(locality=f"site-{n}/a", reachable=True) for n in (1, 2, 3)])

@@ -68,6 +68,12 @@ def test_a_cluster_in_which_all_is_well() -> None:
             ["m-3 (site-1) of 3 replicas of metasrv does not answer", "3 of 3 replicas of metasrv are in site-1"],
         ),
         ({"replicas": [_replica(site) for site in (1, 1, 2, 3)]}, ["2 of 4 replicas of metasrv are in site-1"]),
+        ({"replicas": [_replica(1), _replica(2)]}, ["1 of 2 replicas of metasrv is in site-1"]),
+        ({"replicas": [_replica(site) for site in (1, 1, 2)], "in_etcd": True}, []),
+        (
+            {"replicas": [_replica(1), _replica(2), Replica(node_id="m-3")], "in_etcd": True},
+            ["m-3 of 3 replicas of metasrv does not answer: lose 2 more"],
+        ),
         ({"nodes": [_node(1), _node(2), _node(3, "lost", 0)]}, ["dn-3 is gone"]),
         ({"nodes": [_node(1), _node(2, "unwell"), _node(3)]}, ["dn-2 is unwell"]),
         (
@@ -104,7 +110,7 @@ def test_a_cluster_in_which_all_is_well() -> None:
         ),
         (
             {"replicas": [_host(1, release="1.1", frontends=[Frontend(node_id="fe-1", release="1.0")]), _host(2)]},
-            ["the upgrade to 1.1 is not over: fe-1 runs 1.0, metasrv-2 runs 0.1.0, without"],
+            ["1 of 2 replicas", "the upgrade to 1.1 is not over: fe-1 runs 1.0, metasrv-2 runs 0.1.0, without"],
         ),
         (
             {"replicas": [_host(1, free_bytes=300 << 20), _host(2, free_bytes=8 << 30), _host(3)]},
@@ -282,7 +288,7 @@ def test_frontends_are_missed_only_where_every_replica_counts_them(third: int | 
     assert all((one.level == "down") == (third == 0) for one in found)
 
 
-@pytest.mark.parametrize("trouble", [Node(status="unwell"), Node(silent_ms=9_000)])
+@pytest.mark.parametrize("trouble", [Node(status="unwell"), Node(silent_ms=9_000)], ids=["unwell", "silent"])
 def test_a_datanode_is_an_outage_only_while_it_has_regions(trouble: Node) -> None:
     """Maintenance was called one, and a log that hung for everybody was not."""
     for regions, level in ((0, "weak"), (2, "down")):

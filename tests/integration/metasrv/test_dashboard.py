@@ -8,10 +8,12 @@ from typing import Any
 
 import httpx
 import msgspec
+import pytest
 
 from groundwork.core.consensus import StateMachine
 from groundwork.core.levels import FEATURE_LEVEL
 from groundwork.protos.metasrv.v1 import nodes_pb2, types_pb2
+from groundwork.protos.metasrv.v1.admin_pb2 import StatusRequest
 from groundwork.protos.metasrv.v1.nodes_pb2_grpc import NodesStub
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import ObjectStoreConfig
@@ -222,13 +224,18 @@ async def test_it_says_whose_certificate_ends_soon(tmp_path: Path) -> None:
         assert await eventually(told) == {f"the certificate of {name}" for name in whose}
 
 
-async def test_it_names_a_store_that_is_away_under_tls_too(tmp_path: Path) -> None:
+@pytest.mark.parametrize("standalone", [False, True])
+async def test_it_names_a_store_that_is_away_under_tls_too(tmp_path: Path, standalone: bool) -> None:
     """It asked no store then, and said that any one site may be lost while two of them were dead."""
     authority = Authority(tmp_path)
     stores = Stores(tmp_path, tls=authority.issue)
     await stores.start()
     objects = ObjectStoreConfig(sites=tuple(store.listen for store in stores.configs.values()))
     config = msgspec.structs.replace(configs(tmp_path, 1)[0], tls=authority.issue("metasrv-1"), object_store=objects)
+    if standalone:  # it has a certificate only for the stores
+        config = msgspec.structs.replace(
+            config, tls=None, object_store=ObjectStoreConfig(sites=objects.sites, tls=config.tls)
+        )
     machine = Machine()
     parts = Parts(config, SystemClock(), machine, SoloConsensus(machine), Metrics())
     summary = Summary(parts, StatusFace(parts))
@@ -237,6 +244,8 @@ async def test_it_names_a_store_that_is_away_under_tls_too(tmp_path: Path) -> No
         seen = json.loads(await summary.make())
         answering = [store["node_id"] for store in seen["stores"] if store["answers"]]
         found = [one["what"] for one in seen["findings"] if one["what"].startswith("of the stores")]
+        told = await StatusFace(parts).of_cluster(StatusRequest(), None)
+        assert bool(told.stores_at_risk) is standalone, "the operators of a cluster ask the stores themselves"
         return found if sorted(answering) == ["store-1", "store-3"] else []
 
     await stores.stop("store-2")

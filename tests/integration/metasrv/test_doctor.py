@@ -176,3 +176,13 @@ async def test_one_replica_that_hears_no_leader_is_no_outage(tmp_path: Path) -> 
             service.consensus.set_leader(False)
             with closing(Metasrv([config.listen for config in three])) as asked:
                 assert (await asyncio.to_thread(asked.status)).leader_id == leader_id
+
+
+async def test_the_only_replica_on_etcd_is_no_standalone(tmp_path: Path) -> None:
+    """Its way out of etcd was refused."""
+    config = replace(configs(tmp_path, 1)[0], state="etcd", etcd=EtcdConfig(("127.0.0.1:1",)))
+    async with replica(config):
+        with closing(Metasrv([config.listen], CLUSTER)) as asked:
+            assert (await asyncio.to_thread(asked.status)).in_etcd
+            plan = await asyncio.to_thread(asked.operate, "meta-export", {}, "test", dry_run=True)
+    assert plan.summary.startswith("The cluster gives up")

@@ -316,6 +316,8 @@ class StatusReply(_message.Message):
     SETTINGS_FIELD_NUMBER: _builtins.int
     CLOSED_FIELD_NUMBER: _builtins.int
     STUCK_OPENING_FIELD_NUMBER: _builtins.int
+    IN_ETCD_FIELD_NUMBER: _builtins.int
+    STORES_AT_RISK_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     revision: _builtins.int
     term: _builtins.int
@@ -329,6 +331,10 @@ class StatusReply(_message.Message):
     """the metadata were given up here, and go on elsewhere"""
     stuck_opening: _builtins.int
     """how many of the regions in the phase opening wait for an operator"""
+    in_etcd: _builtins.bool
+    """the state is in etcd, so that one replica is enough"""
+    stores_at_risk: _builtins.str
+    """Set by a standalone in the stores of three sites, which do not know its operators: what is wrong there, or ""."""
     @_builtins.property
     def replicas(self) -> _containers.RepeatedCompositeFieldContainer[Global___Replica]: ...
     @_builtins.property
@@ -374,12 +380,16 @@ class StatusReply(_message.Message):
         settings: _abc.Mapping[_builtins.str, _builtins.float] | None = ...,
         closed: _builtins.bool = ...,
         stuck_opening: _builtins.int = ...,
+        in_etcd: _builtins.bool = ...,
+        stores_at_risk: _builtins.str | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_stores_at_risk", b"_stores_at_risk", "stores_at_risk", b"stores_at_risk"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backups", b"backups", "closed", b"closed", "cluster_id", b"cluster_id", "feature_level", b"feature_level", "leader_id", b"leader_id", "lease_ms", b"lease_ms", "nodes", b"nodes", "pauses", b"pauses", "regions", b"regions", "regions_by_phase", b"regions_by_phase", "replicas", b"replicas", "revision", b"revision", "settings", b"settings", "stores", b"stores", "stuck", b"stuck", "stuck_opening", b"stuck_opening", "tables", b"tables", "term", b"term"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_stores_at_risk", b"_stores_at_risk", "backups", b"backups", "closed", b"closed", "cluster_id", b"cluster_id", "feature_level", b"feature_level", "in_etcd", b"in_etcd", "leader_id", b"leader_id", "lease_ms", b"lease_ms", "nodes", b"nodes", "pauses", b"pauses", "regions", b"regions", "regions_by_phase", b"regions_by_phase", "replicas", b"replicas", "revision", b"revision", "settings", b"settings", "stores", b"stores", "stores_at_risk", b"stores_at_risk", "stuck", b"stuck", "stuck_opening", b"stuck_opening", "tables", b"tables", "term", b"term"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__stores_at_risk: _TypeAlias = _typing.Literal["stores_at_risk"]  # noqa: Y015
+    _WhichOneofArgType__stores_at_risk: _TypeAlias = _typing.Literal["_stores_at_risk", b"_stores_at_risk"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__stores_at_risk) -> _WhichOneofReturnType__stores_at_risk | None: ...
 
 Global___StatusReply: _TypeAlias = StatusReply  # noqa: Y015
 

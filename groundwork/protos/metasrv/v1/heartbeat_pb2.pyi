@@ -118,7 +118,7 @@ class BeatRequest(_message.Message):
     release: _builtins.str
     """of the program"""
     hindrance: _builtins.str
-    """for people: why it has to try a manifest, a seal or a replay again"""
+    """for people: why it has to try a file, a manifest, a seal or a replay again"""
     @_builtins.property
     def sender(self) -> _types_pb2.Sender: ...
     @_builtins.property

@@ -1,7 +1,7 @@
 """A protobuf message as JSON, and the schema of that JSON: the names of the .proto files, and whole numbers as numbers.
 
-Protobuf's own form writes 64-bit numbers as text. Ours stay below 2**53, up to which every program reads them exactly,
-until there were two million tables, or 8,000 starts from a backup. Protobuf's converter is also several times slower.
+Protobuf's own form writes 64-bit numbers as text. Its converter is also several times slower. Our numbers stay below
+2**53, up to which every program reads them exactly. Only the ids of regions may not: see docs/routes.md.
 """
 
 from base64 import b64encode

@@ -4,7 +4,7 @@ import { h } from "/dashboard/draw.js";
 const STEPS_MAX = 20;
 const dialog = document.body.appendChild(h("dialog", { "aria-labelledby": "act" }));
 let turn = 0; // of those who opened the dialog: an answer for one who left it is not shown
-const region = (id) => `${Math.floor(id / 2 ** 32)}.${id % 2 ** 32}`;
+const region = (id) => `${BigInt(id) >> 32n}.${BigInt(id) & 0xffffffffn}`;
 const lasting = (plan) => plan.summary.replace(/[\d,.]+ s\b/g, ""); // that seconds pass changes no plan
 
 function button(label, act) {

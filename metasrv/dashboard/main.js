@@ -19,10 +19,13 @@ if (given) {
 }
 const key = sessionStorage.getItem("key");
 
+// The id of a region in a plan may have more digits than a number keeps.
+const exactly = (name, value, written) => (name === "region_id" && written?.source) || value;
+
 async function ask(path, body) {
   const asked = { headers: key ? { "x-key": key } : {}, signal: AbortSignal.timeout(body ? ACT_MS : PATIENCE_MS) };
   const reply = await fetch(path, body ? { ...asked, method: "POST", body: JSON.stringify(body) } : asked);
-  const found = await reply.json();
+  const found = JSON.parse(await reply.text(), body && exactly);
   if (!reply.ok) throw Object.assign(new Error(found.error.message ?? found.error), { refused: reply.status === 403 });
   return [found, Number(reply.headers.get("age-ms"))];
 }

@@ -16,6 +16,7 @@ from metactl.commands.dashboard_server import Dashboard
 from metactl.drill.sql import run_sql
 from metactl.local.cluster import Cluster
 from metactl.local.layout import LocalTiming, plan_layout, ports_needed
+from metasrv.core.commands.bootstrap import TABLES_BEHIND_A_BACKUP_MAX
 from metasrv.core.replicated.state import ClusterState
 from tests.clients.browser import Browser, browser
 from tests.integration.metasrv.world import CPU, beating, configs, datanode, replica, solo
@@ -372,3 +373,23 @@ def _goes_by_keyboard(page: Browser) -> None:
     assert "metactl drain" not in page.text()
     page.press("Escape")
     page.wait(f"{HEADLINE}.startsWith('site-1 is lost')")
+
+
+async def test_a_plan_names_its_region_exactly_in_a_third_generation(tmp_path: Path) -> None:
+    """Its id is above 2**53 then. The page rounded it, and named the region beside it."""
+
+    def look(address: str) -> None:
+        with browser(tmp_path) as page:
+            page.open(f"http://{address}/#key=secret")
+            page.wait("!!document.querySelector('#sites')")
+            page.run("location.hash = '2097153.1'")
+            _choose(page, "Move it")
+            _reads(page, "region 2097153.1: dn-1 → dn-2")
+
+    async with solo(tmp_path, lease_ms=60_000) as (service, routes), datanode(service.config.listen, "dn-1") as one:
+        state = service.machine.state
+        state.next_table_id += 2 * TABLES_BEHIND_A_BACKUP_MAX
+        _, region_id = (await routes.create_table("cpu", CPU, partition_columns=["host"], partitions=2)).region_ids
+        await one.serve(region_id, epoch=state.regions[region_id].epoch)
+        async with datanode(service.config.listen, "dn-2") as two, beating(one, two), _served(routes) as address:
+            await asyncio.to_thread(look, address)

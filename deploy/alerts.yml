@@ -112,7 +112,7 @@ groups:
         labels: {severity: critical}
         annotations:
           means: This datanode does not reach the object store. Its regions move away if others reach it.
-          look: The store itself, the network to it, and credentials that ended.
+          look: The store itself, the network to it, and credentials that ended. A datanode that has just started may also wait for its log.
           do: |-
             journalctl -u datanode-agent -n 20    # on its host: what the store answers
             metactl stores                        # where objects are kept in the sites

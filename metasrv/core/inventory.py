@@ -160,6 +160,8 @@ def _unwell(beat: Heartbeat | None, unwell_ms: float) -> str:
     if beat is None:
         return ""
     if beat.store_probe_age_ms >= unwell_ms:
+        if beat.lanes and not beat.open_lanes:  # a datanode that starts tells for how long it has tried
+            return f"no lane of it is open, and its log or its object store is away for {beat.store_probe_age_ms:,} ms"
         return f"its last good object-store probe is {beat.store_probe_age_ms:,} ms old"
     opened = [h for h in beat.lanes if h.open]
     if opened and min(h.append_age_ms for h in opened) >= unwell_ms:

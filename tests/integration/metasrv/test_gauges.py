@@ -4,11 +4,13 @@ from pathlib import Path
 
 import pytest
 
+from groundwork.core.heartbeat import Heartbeat, LaneHealth
 from metasrv.api.gauges import refresh_gauges
 from metasrv.api.metrics import Metrics
 from metasrv.api.parts import Parts
 from metasrv.core import commands as c
 from metasrv.core.explain import explain_node
+from metasrv.core.inventory import _unwell
 from metasrv.core.replicated.records import NodeStatus
 from tests.core.metasrv.world import World
 from tests.integration.metasrv.world import configs
@@ -83,3 +85,11 @@ def test_a_datanode_that_was_given_up_counts_no_more() -> None:
     assert run_sim(_gauge(world)) == 0
     said = explain_node(state, "dn-1", world.book.inventory(state, world.now_ms))
     assert not any(sentence.startswith("It is unwell") for sentence in said)
+
+
+def test_a_datanode_that_cannot_open_its_lanes_does_not_blame_the_store_alone() -> None:
+    """It has not probed the store yet, and Kafka may be what is away."""
+    state = _cluster().machine.state
+    node = state.nodes["dn-1"]
+    beat = Heartbeat("dn-1", node.incarnation, (LaneHealth(0, False, 9_000),), 9_000)
+    assert "its log or its object store" in _unwell(beat, state.config.unwell_ms)

@@ -117,6 +117,16 @@ class _Connection(H11Protocol):
             self._unread.cancel()
         super().resume_writing()
 
+    def eof_received(self) -> bool:  # type: ignore[override]  # as asyncio has it
+        """Stay open for the rest of an answer that is ready. TLS transports cannot stay half open.
+
+        Any other request ends here: a client that has left looks the same, and its query must stop.
+        """
+        if self.scheme == "https" or self.cycle is None or self.cycle.response_complete:
+            return False
+        self.cycle.keep_alive = False
+        return bool(self.cycle.scope["state"].get("answer_is_ready"))
+
     def connection_lost(self, error: Exception | None) -> None:
         """Nothing is kept of it."""
         if self._unread is not None:

@@ -25,6 +25,7 @@ class Unsent:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         async def paced(message: Message) -> None:
             if len(message.get("body", b"")) > PIECE_BYTES:
+                scope["state"]["answer_is_ready"] = not message.get("more_body", False)
                 await self._send(message, receive, send, scope["state"]["break_off"])
             else:
                 await send(message)

@@ -4,7 +4,7 @@ import asyncio
 import random
 import ssl
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from typing import Any
 
@@ -113,3 +113,24 @@ async def test_a_client_that_reads_outlasts_a_later_one_that_does_not() -> None:
     for task in tasks:
         task.cancel()
     assert broken_off == ["stalls"]
+
+
+async def test_a_client_that_half_closes_gets_an_answer_that_is_ready(tmp_path: Path) -> None:
+    """It got only the headers. The connection ends with the answer, since no other request can come."""
+    async with _served(tmp_path, "http", 9) as (_, client), asyncio.timeout(30):
+        reader, writer = await asyncio.open_connection(client.base_url.host, client.base_url.port)
+        with closing(writer):
+            writer.write(b"GET / HTTP/1.1\r\nhost: there\r\n\r\n")
+            await reader.readuntil(b"\r\n\r\n")
+            writer.write_eof()
+            is_whole = await reader.read() == PATTERN * COPIES
+        assert is_whole
+
+
+async def test_a_client_that_leaves_is_not_waited_for(tmp_path: Path, scheme: str) -> None:
+    """The server cannot tell it from one that half-closes, until a write fails."""
+    async with _served(tmp_path, scheme, 9) as (server, client):
+        async with client.stream("GET", "/"):
+            pass
+        state = server._server.server_state
+        await until(lambda: not (state.tasks or state.connections), "the server has let go of the answer")

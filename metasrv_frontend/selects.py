@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from groundwork.core.errors import MetasrvError
 from groundwork.core.ports import Clock
 from groundwork.core.table import INFORMATION_SCHEMA, Table
+from groundwork.runtime.workers import ThreadWorkers
 from metasrv_frontend.catalog import Catalog
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.budget import ByteBudget, Share, TooMuchData
@@ -113,6 +114,7 @@ class Selects:
         self._ingest = ingest
         self._clock = clock
         self._engines = engines
+        self._disk_worker = ThreadWorkers("spills", 1)
         self.memory = ByteBudget(config.queries_bytes_max, "queries_bytes_max")
         self._running: set[asyncio.Task[Any]] = set()
 
@@ -127,6 +129,7 @@ class Selects:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+        self._disk_worker.close(wait=False)
 
     async def read(self, sql: str) -> list[Statement]:
         """The statements of a text. Raises SqlSyntax."""
@@ -250,7 +253,7 @@ class Selects:
         reads = reads_of(query.tables, planned.needs, split)
         runs = not explained or query.analyzes
         disk_max = self._config.query_disk_bytes_max if runs else 0
-        async with disk_of_query(self._engines.folder, disk_max, self.beside) as disk:
+        async with disk_of_query(self._engines.folder, disk_max, self._disk_worker) as disk:
             with self.memory.share(self._config.query_bytes_max) as budget:
                 data = await self._read_all(reads if runs else [], asker, budget, disk)
                 streams = {number: [sent.stream for sent in regions] for number, regions in data.items()}

@@ -1,35 +1,35 @@
 """What regions send for one query: in memory while it has room there, and then in files, up to a bound."""
 
+import asyncio
 import contextlib
+import secrets
 import shutil
-import tempfile
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Sequence
 from functools import partial
 from pathlib import Path
 
 from groundwork.core.arrow import END_OF_STREAM
+from groundwork.runtime.outcomes import outcome_seen
+from groundwork.runtime.workers import ThreadWorkers
 from metasrv_frontend.core.budget import Overloaded, Share, TooMuchData
-
-Beside = Callable[[int, Callable[[], None]], Awaitable[None]]  # does some work on so many bytes
 
 
 class Disk:
-    """What one query has there, in a folder of its own."""
+    """What one query has there, in a folder of its own.
 
-    def __init__(self, parent: Path, bytes_max: int, beside: Beside) -> None:
+    Only `worker` touches the disk, which may hang. It has one thread, so a deletion never overtakes a write.
+    """
+
+    def __init__(self, parent: Path, bytes_max: int, worker: ThreadWorkers) -> None:
         self.held = 0
         self._parent = parent
-        self._folder: Path | None = None
+        self._folder = parent / secrets.token_hex(8)
         self._bytes_max = bytes_max
-        self._beside = beside
+        self._worker = worker
         self._files = 0
 
     def new_file(self) -> Path:
-        """For another region. Raises TooMuchData."""
-        try:
-            self._folder = self._folder or Path(tempfile.mkdtemp(dir=self._parent))
-        except OSError as error:
-            raise self._refused(error) from error
+        """The name of a file for another region."""
         self._files += 1
         return self._folder / str(self._files)
 
@@ -43,7 +43,7 @@ class Disk:
             )
         self.held += size
         try:
-            await self._beside(size, partial(_append, path, pieces))
+            await self._worker.run(partial(_append, path, pieces))
         except OSError as error:
             raise self._refused(error) from error
 
@@ -55,27 +55,31 @@ class Disk:
 
     def delete(self, path: Path, size: int) -> None:
         """Let go of one that nobody needs."""
-        path.unlink(missing_ok=True)
+        self._worker.start(path.unlink).add_done_callback(outcome_seen)
         self.held -= size
 
     async def close(self) -> None:
-        """Delete it."""
-        if self._folder is not None:
-            await self._beside(self.held, partial(shutil.rmtree, self._folder, ignore_errors=True))
+        """Delete it. A query that was cancelled does not wait for that: nothing would end its wait."""
+        if self._files:
+            deleted = self._worker.start(partial(shutil.rmtree, self._folder, ignore_errors=True))
+            query = asyncio.current_task()
+            if query is not None and not query.cancelling():
+                await asyncio.wait([deleted])
 
 
 def _append(path: Path, pieces: Sequence[bytes]) -> None:
+    path.parent.mkdir(mode=0o700, exist_ok=True)
     with path.open("ab") as file:
         file.writelines(pieces)
 
 
 @contextlib.asynccontextmanager
-async def disk_of_query(parent: Path | None, bytes_max: int, beside: Beside) -> AsyncIterator[Disk | None]:
+async def disk_of_query(parent: Path | None, bytes_max: int, worker: ThreadWorkers) -> AsyncIterator[Disk | None]:
     """For the time of one query. None where it may use no disk."""
     if parent is None or not bytes_max:
         yield None
         return
-    disk = Disk(parent, bytes_max, beside)
+    disk = Disk(parent, bytes_max, worker)
     try:
         yield disk
     finally:

@@ -2,13 +2,17 @@
 
 import asyncio
 import os
+import pkgutil
+import threading
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from groundwork.runtime.clock import SystemClock
 from metasrv_frontend.query_engine.processes import PROGRAMS, _Template
 from metasrv_frontend.query_engine.wire import Question
+from metasrv_frontend.service import WORKER_THREADS
 from tests.integration.agent.replica import until
 from tests.integration.frontend.harness import World, cluster, world
 
@@ -97,3 +101,37 @@ async def test_an_engine_that_has_set_much_memory_aside_answers_no_other_query()
         long = "SELECT max(length(repeat('x', 160000 + value % 2))) FROM generate_series(1, 1000)"
         assert await w.rows(long) == [[160_001]]
         assert first[-1] not in idle
+
+
+@pytest.mark.parametrize("call", ["os.mkdir", "io.open", "os.rmdir"])
+async def test_a_disk_that_hangs_stops_only_queries_that_spill(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, call: str
+) -> None:
+    """They took the threads of writes, or the event loop itself, and kept their places when their clients had left."""
+    real, healed, hanging = pkgutil.resolve_name(call), threading.Event(), list[threading.Thread]()
+
+    def hang(path: Any, *args: Any, **options: Any) -> Any:
+        if "metasrv-queries-" in str(path):
+            hanging.append(threading.current_thread())
+            if threading.current_thread() is not threading.main_thread():
+                healed.wait()
+        return real(path, *args, **options)
+
+    async with cluster(tmp_path, query_bytes_max=60_000) as c:
+        w, clock, lines = c.world, SystemClock(), "\n".join(f"m v={i} {i}" for i in range(10_000))
+        assert (await w.write(lines)).status_code == 204
+        assert await w.rows("SELECT 1") == [[1]]
+        monkeypatch.setattr(call, hang)
+        asking = [asyncio.create_task(w.sql(ROOTS)) for _ in range(WORKER_THREADS)]
+        try:
+            await until(lambda: bool(hanging) and len(c.nodes["dn-1"].wire.scans) >= len(asking), clock, "they hang")
+            assert not {threading.main_thread(), *w.frontend._workers._threads}.intersection(hanging)
+            assert (await w.write(lines)).status_code == 204
+            for task in asking:
+                task.cancel()
+            await until(lambda: not w.frontend.running_queries, clock, "their places are free")
+            assert await w.rows("SELECT count(*) FROM m") == [[10_000]]
+        finally:
+            healed.set()
+        assert await w.rows(ROOTS) == [[161572.0]]
+        assert not _on_disk(w)

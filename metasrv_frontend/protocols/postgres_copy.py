@@ -31,8 +31,7 @@ async def give_rows(outcome: Outcome, form: CopyForm, stream: Stream, queries: Q
         rows = await queries.beside(batch.nbytes, functools.partial(make, batch))
         if rows and not begun:
             rows, begun = binary_copying.with_head(rows), True
-        stream.write(rows)
-        await stream.pace()
+        await stream.send(rows)
     if form.binary:
         stream.write(binary_copying.END if begun else binary_copying.with_head(binary_copying.END))
     stream.write(messages.COPIED)

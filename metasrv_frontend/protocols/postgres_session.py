@@ -292,8 +292,8 @@ class Session:
             if batch is None:
                 self._complete(outcome.tag)
                 return
-            self._stream.write(await self._queries.beside(batch.nbytes, functools.partial(data_rows, batch, columns)))
-            await self._stream.pace()
+            make = functools.partial(data_rows, batch, columns)
+            await self._stream.send(await self._queries.beside(batch.nbytes, make))
             left = None if left is None else left - batch.num_rows
         self._stream.write(messages.SUSPENDED)
 

@@ -4,6 +4,7 @@ import asyncio
 import ssl
 from collections.abc import Callable
 
+from groundwork.runtime.http import UNREAD_S
 from metasrv_frontend.core.postgres.messages import BadMessage, Message, read_message
 
 MESSAGE_BYTES_MAX = 8 << 20  # a statement of 1 MiB, and its values
@@ -91,17 +92,24 @@ class Stream:
         self._writer.write(message)
         self._unsent += len(message)
 
+    async def send(self, rows: bytes | memoryview) -> None:
+        """Write in pieces, so that a slow client has the whole time limit for each. Raises Left."""
+        for at in range(0, len(rows), UNSENT_BYTES):
+            self.write(memoryview(rows)[at : at + UNSENT_BYTES])
+            await self.pace()
+
     async def pace(self) -> None:
         """Wait, where much was written, until the client has taken the most of it. Raises Left."""
         if self._unsent >= UNSENT_BYTES:
             await self.flush()
 
     async def flush(self) -> None:
-        """Wait until the client has taken the most of it. Raises Left."""
+        """Wait until the client has taken the most of it. Raises Left, also if it does not read in time."""
         self._unsent = 0
         try:
-            await self._writer.drain()
-        except ConnectionError as error:
+            async with asyncio.timeout(UNREAD_S):
+                await self._writer.drain()
+        except (ConnectionError, TimeoutError) as error:
             raise Left from error
 
     def close(self) -> None:

@@ -7,7 +7,7 @@ client that leaves ends its query, and a slow one holds no thread.
 import asyncio
 import base64
 import functools
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager, closing
 from resource import RLIMIT_NOFILE, getrlimit
 from typing import Any, TypeVar
@@ -46,6 +46,7 @@ from metasrv_frontend.flow import Flow
 from metasrv_frontend.ingest import Ingest
 from metasrv_frontend.metrics import Metrics
 from metasrv_frontend.protocols.flight_errors import TooManyCalls, status_of
+from metasrv_frontend.protocols.flight_sending import send_all
 from metasrv_frontend.protocols.guard import credentials
 from metasrv_frontend.query import Queries
 from metasrv_frontend.selects import Affected, Asker, as_arrow
@@ -148,23 +149,27 @@ class FlightServer(FlightServiceServicer):
             request = await self._only(requests, asker)
             return flight.SchemaResult(schema=_written(await self._schema(flight_sql.unpacked(request.cmd), asker)))
 
-    async def DoGet(self, requests: AsyncIterator[flight.Ticket], context: Context) -> AsyncIterator[flight.FlightData]:
-        """Run a command, and send its rows at the pace of the client."""
-        async with self._asked(context) as asker:
-            request = await self._only(requests, asker)
-            command = _influx_query(request.ticket, asker) or flight_sql.unpacked(request.ticket)
-            found = await self._result(command, asker)
-            if isinstance(found, Flow):
-                with closing(found):
-                    async for piece in found:
-                        yield _message(piece)
-                return
-            with self._queries.memory.share() as share:
-                share.take(len(found))
-                reader = pa.ipc.open_stream(found)
-                listed = isinstance(command, flight_sql.LISTINGS)  # these have a schema that stays what it is
-                for piece in messages(reader.schema if listed else sent_schema(reader.schema), reader):
-                    yield _message(piece)
+    async def DoGet(self, requests: AsyncIterator[flight.Ticket], context: Context) -> None:  # type: ignore[override]
+        """Run a command, and send its rows at the pace of the client. A `yield` could have no time limit."""
+        with self._queries.memory.share() as unread:  # this lasts until the refusal has left, too
+            async with self._asked(context) as asker:
+                if not await send_all(self._pieces(await self._only(requests, asker), asker), context, unread):
+                    raise TooSlow("the client stopped reading, so the rest of its answer was dropped")
+
+    async def _pieces(self, request: flight.Ticket, asker: Asker) -> AsyncGenerator[bytes]:
+        command = _influx_query(request.ticket, asker) or flight_sql.unpacked(request.ticket)
+        found = await self._result(command, asker)
+        if isinstance(found, Flow):
+            with closing(found):
+                async for piece in found:
+                    yield piece
+            return
+        with self._queries.memory.share() as share:
+            share.take(len(found))
+            reader = pa.ipc.open_stream(found)
+            listed = isinstance(command, flight_sql.LISTINGS)  # these have a schema that stays what it is
+            for piece in messages(reader.schema if listed else sent_schema(reader.schema), reader):
+                yield piece
 
     async def DoPut(
         self, requests: AsyncIterator[flight.FlightData], context: Context
@@ -373,11 +378,3 @@ def _influx_query(ticket: bytes, asker: Asker) -> Message | None:
 
 def _written(schema: pa.Schema | None) -> bytes:
     return (AFFECTED if schema is None else schema).serialize().to_pybytes()
-
-
-def _message(whole: bytes) -> flight.FlightData:
-    message = pa.ipc.read_message(whole)
-    body = message.body
-    return flight.FlightData(
-        data_header=message.metadata.to_pybytes(), data_body=b"" if body is None else body.to_pybytes()
-    )

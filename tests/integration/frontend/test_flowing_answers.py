@@ -214,3 +214,31 @@ async def test_strangers_take_no_place_among_the_calls_of_flight(tmp_path: Path,
         ]
         assert await calls[-1].read() == b""
         assert [(await call.code()).name for call in calls] == ["UNAUTHENTICATED"] * 5 + ["OK"]
+
+
+async def test_a_flight_client_that_stops_reading_loses_its_call(monkeypatch: pytest.MonkeyPatch, address: str) -> None:
+    """Only the message that gRPC holds still counts. If the client reads on, it learns that this is not all."""
+    monkeypatch.setattr("metasrv_frontend.protocols.flight_sending.UNREAD_S", 0.05)
+    async with world(flight_listen=address) as w, over_flight(w, ENDLESS) as pieces:
+        queries, clock = w.frontend._queries, SystemClock()
+        await anext(pieces)
+        await until(lambda: not (w.frontend._flight.busy or queries.running), clock, "its place is free")
+        assert queries.memory.held < 2 * PIECE_BYTES
+        with pytest.raises(grpc.aio.AioRpcError, match="stopped reading") as caught:
+            await read_all(w, pieces)
+        assert caught.value.code() == grpc.StatusCode.DEADLINE_EXCEEDED
+        await until(lambda: not queries.memory.held, clock, "nothing is held")
+
+
+async def test_a_flight_client_that_never_begins_reading(monkeypatch: pytest.MonkeyPatch, address: str) -> None:
+    """The schema alone is larger than its window, and counts for as long as gRPC holds it."""
+    monkeypatch.setattr("metasrv_frontend.protocols.flight_sending.UNREAD_S", 0.05)
+    small_window = [("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 1024)]
+    ticket = flight_pb2.Ticket(ticket=packed(CommandStatementQuery(query=f"SELECT 1 AS {'x' * 200_000}")))
+    async with world(flight_listen=address) as w, grpc.aio.insecure_channel(address, small_window) as channel:
+        call = FlightServiceStub(channel).DoGet(iter([ticket]), timeout=30)
+        await call.initial_metadata()
+        await until(lambda: not w.frontend._flight.busy, SystemClock(), "its place is free")
+        assert w.frontend._queries.memory.held > 200_000
+        with pytest.raises(grpc.aio.AioRpcError, match="stopped reading"):
+            _ = [data async for data in call]

@@ -1,10 +1,11 @@
-"""The HTTP API of the frontend over real HTTP, before a real metasrv; the one datanode is unreachable here."""
+"""The HTTP API of the frontend over real HTTP, before a real metasrv; most tests can reach no datanode."""
 
 import asyncio
 import gzip
 import io
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterator
+from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
@@ -14,7 +15,7 @@ import pytest
 from groundwork.runtime.clock import SystemClock
 from metasrv.core.commands import Close
 from tests.integration.agent.replica import until
-from tests.integration.frontend.harness import ENOUGH, World, world
+from tests.integration.frontend.harness import ENOUGH, World, cluster, world
 
 WRITE_PATHS = ("/v1/influxdb/write", "/v1/influxdb/api/v2/write", "/api/v2/write", "/write", "/api/v3/write_lp")
 CPU = "CREATE TABLE cpu (host STRING PRIMARY KEY, greptime_timestamp TIMESTAMP(9) TIME INDEX, v DOUBLE)"
@@ -69,23 +70,29 @@ async def test_all_or_nothing_on_request(own: World) -> None:
     assert await own.rows("SHOW TABLES") == [["cpu"]]
 
 
-async def test_every_path_makes_tables(own: World) -> None:
-    """All write paths lead to one place. With no datanode to be reached, 503 names the regions without the rows."""
+async def test_every_path_makes_tables() -> None:
+    """All write paths lead to one place. With no datanode to be reached, 503 names the regions without the rows.
 
-    async def write(table: str, path: str) -> None:
-        answer = await own.write(
-            f"{table},host=a v=1,n=2i 1", path, params={"db": "public", "bucket": "b"}, headers=ENOUGH
-        )
-        assert answer.status_code == 503
+    That answer comes at the deadline. If the machine is too busy for a short one, all begins anew with a long one.
+    """
+    paths = {f"t{n}": path for n, path in enumerate(WRITE_PATHS)}
+    for deadline in ({"x-deadline-ms": "700"}, ENOUGH):
+        async with world() as own:
+            options: dict[str, Any] = {"params": {"db": "public", "bucket": "b"}, "headers": deadline}
+            writes = (own.write(f"{table},host=a v=1,n=2i 1", path, **options) for table, path in paths.items())
+            answers = await asyncio.gather(*writes)
+            made = await own.rows("SHOW TABLES")
+        assert {answer.status_code for answer in answers} == {503}
+        if all("UNREACHABLE" in answer.text for answer in answers):
+            break
+    for table, answer in zip(paths, answers, strict=True):
         assert answer.headers["retry-after"] == "1"
         body = answer.json()
         assert body["regions_undone"] == 1
         assert body["regions"][0]["table"] == table
         assert body["regions"][0]["reason"] == "UNREACHABLE"
         assert "can be sent again" in body["error"]
-
-    await asyncio.gather(*(write(f"t{n}", path) for n, path in enumerate(WRITE_PATHS)))
-    assert await own.rows("SHOW TABLES") == [[f"t{n}"] for n in range(len(WRITE_PATHS))]
+    assert made == [[table] for table in paths]
 
 
 async def test_gzip_and_limits() -> None:
@@ -158,23 +165,24 @@ async def test_what_clients_ask_before_they_write(w: World) -> None:
     assert b"frontend_requests_total" in (await w.http.get("/metrics")).content
 
 
-async def test_schema_conflicts(own: World) -> None:
+async def test_schema_conflicts(tmp_path: Path) -> None:
     """A changed type and a tag used as a field are refused by name; new tags and fields widen the table."""
-    await own.sql(CPU)
-    for line, words in [
-        ("cpu,host=a v=t 1", "table 'cpu': field type conflict: 'v' is float64, and this line has bool"),
-        ("cpu,v=a x=1 1", "table 'cpu': 'v' is a field of type float64, not a tag"),
-        ("cpu host=1 1", "table 'cpu': 'host' is a tag, not a field"),
-        ("cpu,host=a greptime_timestamp=1 1", "table 'cpu': 'greptime_timestamp' is the time column"),
-    ]:
-        answer = await own.write(line)
-        assert answer.status_code == 400, line
-        assert words in answer.json()["error"]
-    await own.write('cpu,host=a,dc=b v=2,note="x",n=3u 2', headers=ENOUGH)
-    assert [row[:2] for row in await own.rows("DESC TABLE cpu")] == [
-        ["host", "String"], ["greptime_timestamp", "TimestampNanosecond"], ["v", "Float64"],
-        ["dc", "String"], ["note", "String"], ["n", "UInt64"],
-    ]  # fmt: skip
+    async with cluster(tmp_path) as (own, _):
+        await own.sql(CPU)
+        for line, words in [
+            ("cpu,host=a v=t 1", "table 'cpu': field type conflict: 'v' is float64, and this line has bool"),
+            ("cpu,v=a x=1 1", "table 'cpu': 'v' is a field of type float64, not a tag"),
+            ("cpu host=1 1", "table 'cpu': 'host' is a tag, not a field"),
+            ("cpu,host=a greptime_timestamp=1 1", "table 'cpu': 'greptime_timestamp' is the time column"),
+        ]:
+            answer = await own.write(line)
+            assert answer.status_code == 400, line
+            assert words in answer.json()["error"]
+        assert (await own.write('cpu,host=a,dc=b v=2,note="x",n=3u 2')).status_code == 204
+        assert [row[:2] for row in await own.rows("DESC TABLE cpu")] == [
+            ["host", "String"], ["greptime_timestamp", "TimestampNanosecond"], ["v", "Float64"],
+            ["dc", "String"], ["note", "String"], ["n", "UInt64"],
+        ]  # fmt: skip
 
 
 @pytest.mark.slow

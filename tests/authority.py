@@ -28,10 +28,10 @@ class Authority:
         self._signing = pki.Authority.begin(folder)
         self._issued: dict[str, TlsConfig] = {}
 
-    def issue(self, name: str, role: Role = "node") -> TlsConfig:
+    def issue(self, name: str, role: Role = "node", days: int = 1) -> TlsConfig:
         """The certificate and key of that name, made when it is first asked for."""
         if name not in self._issued:
-            (self._issued[name],) = self._signing.issue({name: role}, ["127.0.0.1"], days=1)
+            (self._issued[name],) = self._signing.issue({name: role}, ["127.0.0.1"], days=days)
         return self._issued[name]
 
     def token(self, name: str, role: Role, for_s: float = 3_600) -> str:

@@ -24,13 +24,19 @@ LOOK_MS = 1_000  # a channel does not look before each call
 SHOWN_S, SHOWN_AT_ONCE = 2.0, 16  # how long somebody may take to show his certificate; so many are asked at a time
 _KINDS = frozenset({"unary_unary", "unary_stream", "stream_unary", "stream_stream"})
 _VERSION = 0xA0  # what a part begins with that certificates of the first version do not have
+_last_contexts: dict[TlsConfig, ssl.SSLContext] = {}  # of clients: a process has one or two
+_used_ends_s: dict[str, float] = {}  # by the file of a certificate
+_refused: dict[str, float] = {}  # the same, of a new one that lacks its key: that is logged once
 
 
 class Certified(Protocol):
-    """Names a PEM file."""
+    """Names the PEM files of a certificate and its key."""
 
     @property
     def certificate(self) -> str: ...
+
+    @property
+    def key(self) -> str: ...
 
 
 def context(tls: TlsConfig, is_server: bool) -> ssl.SSLContext:
@@ -50,12 +56,20 @@ def context(tls: TlsConfig, is_server: bool) -> ssl.SSLContext:
 
 
 def client_context(tls: TlsConfig) -> ssl.SSLContext:
-    """The context() of a client. It is cached until the files change, so that a connection need not parse them."""
+    """The context() of a client. It is cached until the files change, so that a connection need not parse them.
+
+    While they cannot be used, it is the last one that worked. Raises BadInput where none did.
+    """
     try:
         pems = tuple(Path(path).read_bytes() for path in _paths(tls) if path)
     except OSError:
-        return context(tls, is_server=False)  # it says what is wrong
-    return _client_context(tls, pems)
+        return _last_contexts.get(tls) or context(tls, is_server=False)  # which says what is wrong
+    try:
+        _last_contexts[tls] = _client_context(tls, pems)
+    except BadInput:
+        if tls not in _last_contexts:
+            raise
+    return _last_contexts[tls]
 
 
 @lru_cache(maxsize=8)
@@ -96,9 +110,24 @@ def end_s(path: Path) -> float:
         return 0.0
 
 
+def used_end_s(section: Certified) -> float:
+    """The end_s() of a program's own certificate. A new one counts only once its key is there, and can be read."""
+    found_s = end_s(Path(section.certificate))
+    if found_s and found_s != (before_s := _used_ends_s.setdefault(section.certificate, found_s)):
+        try:
+            ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_cert_chain(section.certificate, section.key)
+        except OSError as error:
+            if _refused.get(section.certificate) != found_s:
+                log.error("certificate_not_renewed", why=str(error), file=section.key)  # noqa: TRY400
+            _refused[section.certificate] = found_s
+            return before_s
+        _used_ends_s[section.certificate] = found_s
+    return found_s
+
+
 def first_end_s(*sections: Certified | None) -> float:
     """When the first of a program's own certificates ends; 0 where it has none, or one that cannot be read."""
-    return min((end_s(Path(section.certificate)) for section in sections if section is not None), default=0.0)
+    return min((used_end_s(section) for section in sections if section is not None), default=0.0)
 
 
 async def shown_ends_s(addresses: Mapping[str, str], tls: TlsConfig) -> dict[str, float]:

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable
 from functools import partial
-from pathlib import Path
 
 import msgspec
 from prometheus_client import CollectorRegistry, Gauge, generate_latest
@@ -12,7 +11,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from groundwork.runtime.certificates import Certified, Files, end_s, server_context
+from groundwork.runtime.certificates import Certified, Files, server_context, used_end_s
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.http import HttpListener, HttpServer
 from groundwork.runtime.rpc import check_transport, is_loopback
@@ -37,8 +36,9 @@ class CertificateMetrics:
             ["file"],
             registry=registry,
         )
-        for path in [section.certificate for section in sections if section is not None]:
-            self.end.labels(path).set_function(partial(end_s, Path(path)))
+        for section in filter(None, sections):
+            used_end_s(section)  # it has to know the one with which this process began
+            self.end.labels(section.certificate).set_function(partial(used_end_s, section))
 
 
 def pages(

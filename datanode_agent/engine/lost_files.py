@@ -16,7 +16,7 @@ from datanode_agent.engine.context import Context
 from datanode_agent.engine.manifests import Manifests
 from datanode_agent.engine.region import Region
 from groundwork.core.errors import Lost, NotFound, StoreUnavailable
-from groundwork.core.manifest import Manifest, Sst, compacted
+from groundwork.core.manifest import Manifest, Sst, compacted, manifest_key
 from groundwork.core.orders import Order
 from groundwork.runtime.retry import while_unavailable
 
@@ -43,12 +43,22 @@ class LostFiles:
         try:
             with region.reading(sst.key for sst in manifest.ssts):
                 lost = await self._find(manifest) or await self._find(manifest, each_piece=True)
+            if await self._is_gone(manifest):
+                return
             async with region.committing:
                 if lost and region.state is RegionState.SERVING and region.stays_in(stay):
                     said = f"{_said(lost, manifest)}; open for reads only until an operator accepts the loss"
                     self._on_damaged(region, said)
         finally:
             self._looking.discard(region.region_id)
+
+    async def _is_gone(self, manifest: Manifest) -> bool:
+        """Then its files prove nothing: a disk that is not mounted has no object at all, and that may pass."""
+        try:
+            await self._context.store.get(manifest_key(manifest.region, manifest.version))
+        except (NotFound, Lost, StoreUnavailable) as error:
+            return isinstance(error, NotFound)
+        return False
 
     async def settle(self, manifest: Manifest, order: Order) -> tuple[Manifest, str]:
         """Give them up if the order accepts them. The manifest then, and what is still lost, or "". Raises Fenced."""

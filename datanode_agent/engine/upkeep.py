@@ -190,7 +190,7 @@ class Upkeep:
         except (Fenced, NotOwned, StoreUnavailable) as error:
             log.info("flush_put_off", region_id=region.region_id, why=str(error))
         except (Damaged, NotFound) as error:
-            if isinstance(error, Lost):
+            if isinstance(error, Lost | NotFound):
                 self._file_lost(region)
             if region.state is RegionState.SERVING:  # else it is read-only since the flush, and has said so
                 log.exception("compaction_failed", region_id=region.region_id, why=str(error))

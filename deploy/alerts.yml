@@ -117,6 +117,28 @@ groups:
             journalctl -u datanode-agent -n 20    # on its host: what the store answers
             metactl stores                        # where objects are kept in the sites
           runbook_url: http://localhost:8000/docs/alerts.html#objectstoreaway
+      - alert: FlushesFail
+        expr: datanode_flush_age_seconds > 120
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          means: The object store does not take the files of a region. Writes stop once the memory is full, and a failover may not get on.
+          look: A bucket that is full or read-only, rights that were taken away, or a link that is too slow for a file.
+          do: |-
+            metactl explain DATANODE              # what the store answers
+            journalctl -u datanode-agent -n 20    # on its host
+          runbook_url: http://localhost:8000/docs/alerts.html#flushesfail
+      - alert: StoreRequestsFail
+        expr: increase(datanode_failures_total[15m]) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          means: For half an hour this datanode could not read, merge or delete some objects. Queries fail, or the store only grows.
+          look: The label `work` says which. A file may be damaged, or the right to delete may be missing.
+          do: |-
+            metactl explain DATANODE              # the reason, where it failed within the last minute
+            journalctl -u datanode-agent -n 50    # on its host
+          runbook_url: http://localhost:8000/docs/alerts.html#storerequestsfail
       - alert: MemoryNearlyFull
         expr: datanode_memory_bytes > 0.9 * datanode_memory_budget_bytes
         for: 1m

@@ -64,6 +64,11 @@ class Context:
         """A file, a manifest, a seal or a replay has to be tried again."""
         self._hindered = why, self.clock.now_ms() + HINDRANCE_MS
 
+    def failed(self, work: str, why: str) -> None:
+        """Count it for the alert, and keep its reason for `metactl explain`."""
+        self.metrics.failures.labels(work).inc()
+        self.hindered(why)
+
     def hindrance(self, now_ms: float) -> str:
         """The last reason for that; "" where there was none within a minute."""
         why, until_ms = self._hindered

@@ -259,7 +259,7 @@ class Engine:
         return Heartbeat(
             context.node_id, context.incarnation, lanes, age_ms(self._upkeep.probe_ok_ms),
             context.memory.unflushed_bytes, int(self._upkeep.replay_ms), int(context.config.replay_objective_ms),
-            hindrance=context.hindrance(now_ms),
+            hindrance=context.hindrance(now_ms), flush_age_ms=int(self._upkeep.flush_age_ms),
         )  # fmt: skip
 
     @property

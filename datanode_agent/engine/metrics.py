@@ -21,9 +21,13 @@ class EngineMetrics:
         self.scans = counter("datanode_scans", "Scans of regions, by outcome; DONE is the good one", ["outcome"])
         self.flushes = counter(
             "datanode_flushes",
-            "Flushes; reason: size, age, objective, memory, takeover, trim, or demand (an operator's)",
+            "Flushes; reason: size, age, objective, memory, takeover, retry, trim, or demand (an operator's)",
             ["reason"],
         )
+        self.failures = counter("datanode_failures", "Work on the store that failed: scan, trim or upkeep", ["work"])
+        for work in ("scan", "trim", "upkeep"):
+            self.failures.labels(work)  # so that the first one is seen as an increase
+        self.flush_age = gauge("datanode_flush_age_seconds", "For how long the slowest region has tried to flush")
         self.compactions = counter("datanode_compactions", "Merges of files that were committed")
         self.opens = counter(
             "datanode_region_opens", "Regions opened; result: serving, or damaged (read-only)", ["result"]

@@ -117,6 +117,8 @@ class Scanner:
                 refusal = self._refuse(request, kind, str(error), retry_after_ms=100)
                 # Of a region that has left, its next owner may have deleted files: that is no damage.
                 left = self._may_leave(region, request)
+                if left is None and not isinstance(error, NoRoom):
+                    self._context.failed("scan", str(error))
                 if left is None and isinstance(error, Lost | NotFound):
                     self._file_lost(region)
                 if isinstance(error, Lost) or (kind == pb.READ_ONLY and region.state is RegionState.READ_ONLY):

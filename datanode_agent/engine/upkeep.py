@@ -58,6 +58,7 @@ class Upkeep:
         self.rests = False  # nobody has used it lately: it looks less often what is due
         self.probe_ok_ms = context.clock.now_ms()
         self.replay_ms = 0.0  # what a replay of this node's lanes would take, were it lost now
+        self.flush_age_ms = 0.0  # for how long the slowest region has tried to flush
 
     def start(self) -> None:
         """Begin. The store has answered just now: the lanes were opened. How long nobody asked it proves nothing."""
@@ -117,6 +118,7 @@ class Upkeep:
         owned = [r for r in self._regions.values() if r.state in TAKES_WRITES and r.lane is not None]
         lanes = [lane.load(context.pace) for lane in context.lanes.values() if lane.is_open]
         loads = [_load(r, now_ms, bool(self._flusher.expired(r))) for r in owned]
+        self.flush_age_ms = max(0.0, now_ms - min((r.flush_began_ms for r in owned), default=now_ms))
         self.replay_ms = 0.0
         for lane in lanes:
             lowest = min((r.covered for r in loads if r.lane_index == lane.lane_index), default=lane.end)
@@ -187,9 +189,13 @@ class Upkeep:
         """Work on a region, which is among these until it ends. What fails is due again later."""
         try:
             yield
-        except (Fenced, NotOwned, StoreUnavailable) as error:
+        except (Fenced, NotOwned) as error:
             log.info("flush_put_off", region_id=region.region_id, why=str(error))
+        except StoreUnavailable as error:
+            self._context.failed("upkeep", str(error))
+            log.warning("flush_put_off", region_id=region.region_id, why=str(error))
         except (Damaged, NotFound) as error:
+            self._context.failed("upkeep", str(error))
             if isinstance(error, Lost | NotFound):
                 self._file_lost(region)
             if region.state is RegionState.SERVING:  # else it is read-only since the flush, and has said so
@@ -214,6 +220,7 @@ class Upkeep:
         metrics.memory_budget.set(self._context.config.memory_budget_bytes)
         metrics.read_ahead.set(self._context.memory.tailed_bytes)
         metrics.unflushed.set(self._context.memory.unflushed_bytes)
+        metrics.flush_age.set(self.flush_age_ms / 1000)
         metrics.replay_expected.set(self.replay_ms / 1000)
         metrics.store_probe_age.set(max(0.0, now_ms - self.probe_ok_ms) / 1000)
         for lane in self._context.lanes.values():
@@ -314,6 +321,7 @@ class Upkeep:
             return last
 
         def note(why: str) -> None:
+            self._context.failed("trim", why)
             log.warning("trim_waits", lane=str(lane), below=below, why=why)
 
         try:
@@ -345,5 +353,5 @@ def _load(region: Region, now_ms: float, expired: bool) -> flush_policy.RegionLo
         region.region_id, region.lane.index, region.unflushed_bytes, now_ms - first_ms if first_ms is not None else 0.0,
         region.stay.covered, any(s.end is not None for s in region.manifest.stays),
         now_ms - max(region.committed_ms, region.claimed_ms), expired, deletes(region, now_ms),
-        region.table.ttl_ms != region.manifest.table.ttl_ms,
+        region.table.ttl_ms != region.manifest.table.ttl_ms, region.flush_began_ms < now_ms,
     )  # fmt: skip

@@ -36,6 +36,7 @@ class Heartbeat(Struct, frozen=True):
     clock_ahead_ms: int = 0  # of the leader's clock
     release: str = ""  # that it runs
     hindrance: str = ""  # for people: why it has to try a file, a manifest, a seal or a replay again
+    flush_age_ms: int = 0  # for how long its slowest region has tried to flush
 
     @property
     def open_lanes(self) -> frozenset[int]:

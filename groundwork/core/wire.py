@@ -171,6 +171,7 @@ def heartbeat_to_wire(cluster_id: str, number: int, heartbeat: Heartbeat) -> hea
         unflushed_bytes=heartbeat.unflushed_bytes,
         replay_ms=heartbeat.replay_ms,
         replay_objective_ms=heartbeat.replay_objective_ms,
+        flush_age_ms=heartbeat.flush_age_ms,
         hindrance=heartbeat.hindrance.encode(errors="replace")[:HINDRANCE_BYTES_MAX].decode(errors="ignore"),
     )
 
@@ -190,6 +191,7 @@ def heartbeat_from_wire(beat: heartbeat_pb2.BeatRequest) -> Heartbeat:
         beat.clock_ahead_ms,
         beat.release[:RELEASE_MAX] or FIRST_RELEASE,
         beat.hindrance[:HINDRANCE_BYTES_MAX],
+        beat.flush_age_ms,
     )
 
 

@@ -185,6 +185,7 @@ class StatusFace:
             answer_ms=beat.answer_ms,
             clock_ahead_ms=beat.clock_ahead_ms,
             release=beat.release,
+            flush_age_ms=beat.flush_age_ms,
             drain_began_wall_ms=drain.started_wall_ms if drain else 0,
         )
 

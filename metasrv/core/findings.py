@@ -18,6 +18,7 @@ from metasrv.core.replicated.audit import listed, regions_said
 from metasrv.core.sites import ABLE, AWAY, GONE, lost_sites, replicas_needed, site_of, without_room
 
 DRAIN_S = 15 * 60  # far more than moves take
+FLUSH_MS = 120_000  # two attempts; the alert has the same
 FAR_MS = 100  # promises are measured with sites up to 20 ms apart, where an answer takes 40
 DISK_BYTES_MIN = 1 << 30
 
@@ -51,6 +52,7 @@ def findings(
         *_disks(status),
         *([Finding(f"of the stores, {stores}", "`metactl stores`")] if stores else []),
         *_datanodes(status),
+        *_flushes(status),
         *_drains(status, now_s),
         *_room(status),
         *_frontends(status),
@@ -261,6 +263,14 @@ def _datanodes(status: admin_pb2.StatusReply) -> Iterator[Finding]:
                 f"{node.node_id} is drained, and gets no regions",
                 f"`metactl drain {node.node_id} --undo`, when its maintenance is over",
             )
+
+
+def _flushes(status: admin_pb2.StatusReply) -> Iterator[Finding]:
+    """The log and the probes of the store may work all the same."""
+    late = [node.node_id for node in status.nodes if node.flush_age_ms > FLUSH_MS and node.status not in AWAY]
+    if late:
+        said = f"a flush has not succeeded for minutes on {listed(late)}: writes stop once the memory is full"
+        yield Finding(said, f"`metactl explain {late[0]}` says what the object store answers")
 
 
 def _drains(status: admin_pb2.StatusReply, now_s: float) -> Iterator[Finding]:

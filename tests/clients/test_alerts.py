@@ -26,6 +26,8 @@ WRONG = {
     "DatanodeAway": ({'metasrv_nodes{status="lost"}': 1}, 11),
     "DatanodeUnwell": ({"metasrv_nodes_unwell": 1}, 2),
     "ObjectStoreAway": ({"datanode_store_probe_age_seconds": 6}, 1),
+    "FlushesFail": ({"datanode_flush_age_seconds": 121}, 2),
+    "StoreRequestsFail": ({"datanode_failures_total": "0+1"}, 33),
     "MemoryNearlyFull": ({"datanode_memory_bytes": 95, "datanode_memory_budget_bytes": 100}, 2),
     "MetasrvDiskFull": ({"metasrv_raft_disk_full": 1}, 1),
     "ReplicaHasNoVote": ({"metasrv_raft_no_vote": 1, "metasrv_raft_disk_full": 0}, 6),

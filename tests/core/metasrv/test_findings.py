@@ -61,6 +61,10 @@ def test_a_cluster_in_which_all_is_well() -> None:
             ["datanodes still have to open 500 regions, and nothing is written there"],
         ),
         ({"stuck": [1 << 32, 1 << 32 | 1]}, ["nothing can be written to regions 1.0, 1.1 until"]),
+        (
+            {"nodes": [_program(1, flush_age_ms=121_000), _program(2, flush_age_ms=9_000)]},
+            ["a flush has not succeeded for minutes on dn-1:"],
+        ),
         ({"leader_id": ""}, ["no replica of metasrv leads"]),
         ({"closed": True, "nodes": [_node(1, "lost")], "regions_by_phase": {"lost": 3}}, ["this cluster was given up"]),
         (

@@ -12,6 +12,7 @@ from groundwork.core.errors import StoreRefused, StoreUnavailable
 from groundwork.core.ids import region_id
 from groundwork.core.manifest import manifest_folder, sst_folder
 from groundwork.core.orders import OrderKind
+from groundwork.core.wire import heartbeat_from_wire, heartbeat_to_wire
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 from tests.integration.engine.cluster import QUIET, TABLE, Node, order, region_write
 from tests.sim.objects import Bucket
@@ -193,3 +194,27 @@ async def test_p3_regions_are_flushed_while_their_files_are_merged(bucket: Bucke
     await node.until(lambda: all(info.sst_files < 6 for info in node.engine.regions()))
     assert await node.rows(10, STUCK) == [("h1", at, 1.0) for at in range(6)]
     await node.kill()
+
+
+async def test_a_flush_that_fails_is_reported_and_repeated_until_it_succeeds(bucket: Bucket) -> None:
+    """Only the log of the datanode said so. Nothing else makes this flush due, so the alert would outlast its cause."""
+    gate = Stuck()
+    node = await Node(bucket, "dn-1", 1, replace(QUIET, tick_ms=1_000), gate).start()
+    await node.open(10, STUCK)
+    await node.put(10, [("h1", 1, 1.0)], STUCK)
+    gate.operation = "create"
+    assert await _flush(node, STUCK) == [pb.UNKNOWN_OUTCOME]
+    await asyncio.sleep(70)
+    assert heartbeat_from_wire(heartbeat_to_wire("c1", 1, node.engine.heartbeat())).flush_age_ms > 120_000
+    assert _failed_work(node) == {"upkeep"}
+    gate.operation = "get"
+    await asyncio.sleep(10)
+    assert node.engine.heartbeat().flush_age_ms == node.info(STUCK).memtable_bytes == 0
+    assert isinstance(await node.scan(10, STUCK), pb.RegionOutcome)
+    assert _failed_work(node) == {"upkeep", "scan"}
+    await node.kill()
+
+
+def _failed_work(node: Node) -> set[str]:
+    [counter] = node.engine._context.metrics.failures.collect()
+    return {one.labels["work"] for one in counter.samples if one.value and one.name.endswith("_total")}

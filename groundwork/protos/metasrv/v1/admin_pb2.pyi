@@ -204,6 +204,7 @@ class Node(_message.Message):
     CLOCK_AHEAD_MS_FIELD_NUMBER: _builtins.int
     RELEASE_FIELD_NUMBER: _builtins.int
     DRAIN_BEGAN_WALL_MS_FIELD_NUMBER: _builtins.int
+    FLUSH_AGE_MS_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     incarnation: _builtins.int
     address: _builtins.str
@@ -225,6 +226,8 @@ class Node(_message.Message):
     """of its program"""
     drain_began_wall_ms: _builtins.int
     """0: it has no drain"""
+    flush_age_ms: _builtins.int
+    """for how long its slowest region has tried to flush"""
     @_builtins.property
     def lanes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
@@ -245,10 +248,11 @@ class Node(_message.Message):
         clock_ahead_ms: _builtins.int = ...,
         release: _builtins.str = ...,
         drain_began_wall_ms: _builtins.int = ...,
+        flush_age_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "answer_ms", b"answer_ms", "capacity_regions", b"capacity_regions", "clock_ahead_ms", b"clock_ahead_ms", "drain_began_wall_ms", b"drain_began_wall_ms", "incarnation", b"incarnation", "lanes", b"lanes", "locality", b"locality", "node_id", b"node_id", "regions", b"regions", "release", b"release", "silent_ms", b"silent_ms", "status", b"status", "unflushed_bytes", b"unflushed_bytes", "why", b"why"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "answer_ms", b"answer_ms", "capacity_regions", b"capacity_regions", "clock_ahead_ms", b"clock_ahead_ms", "drain_began_wall_ms", b"drain_began_wall_ms", "flush_age_ms", b"flush_age_ms", "incarnation", b"incarnation", "lanes", b"lanes", "locality", b"locality", "node_id", b"node_id", "regions", b"regions", "release", b"release", "silent_ms", b"silent_ms", "status", b"status", "unflushed_bytes", b"unflushed_bytes", "why", b"why"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -99,6 +99,7 @@ class BeatRequest(_message.Message):
     CLOCK_AHEAD_MS_FIELD_NUMBER: _builtins.int
     RELEASE_FIELD_NUMBER: _builtins.int
     HINDRANCE_FIELD_NUMBER: _builtins.int
+    FLUSH_AGE_MS_FIELD_NUMBER: _builtins.int
     beat: _builtins.int
     """counts up in one process life"""
     store_probe_age_ms: _builtins.int
@@ -119,6 +120,8 @@ class BeatRequest(_message.Message):
     """of the program"""
     hindrance: _builtins.str
     """for people: why it has to try a file, a manifest, a seal or a replay again"""
+    flush_age_ms: _builtins.int
+    """for how long its slowest region has tried to flush"""
     @_builtins.property
     def sender(self) -> _types_pb2.Sender: ...
     @_builtins.property
@@ -139,10 +142,11 @@ class BeatRequest(_message.Message):
         clock_ahead_ms: _builtins.int = ...,
         release: _builtins.str = ...,
         hindrance: _builtins.str = ...,
+        flush_age_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["sender", b"sender"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["answer_ms", b"answer_ms", "beat", b"beat", "clock_ahead_ms", b"clock_ahead_ms", "hindrance", b"hindrance", "lanes", b"lanes", "led", b"led", "release", b"release", "replay_ms", b"replay_ms", "replay_objective_ms", b"replay_objective_ms", "sender", b"sender", "store_probe_age_ms", b"store_probe_age_ms", "unflushed_bytes", b"unflushed_bytes", "unleased_ms", b"unleased_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["answer_ms", b"answer_ms", "beat", b"beat", "clock_ahead_ms", b"clock_ahead_ms", "flush_age_ms", b"flush_age_ms", "hindrance", b"hindrance", "lanes", b"lanes", "led", b"led", "release", b"release", "replay_ms", b"replay_ms", "replay_objective_ms", b"replay_objective_ms", "sender", b"sender", "store_probe_age_ms", b"store_probe_age_ms", "unflushed_bytes", b"unflushed_bytes", "unleased_ms", b"unleased_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

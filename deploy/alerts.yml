@@ -72,6 +72,30 @@ groups:
             metactl explain REGION                # what is damaged
             metactl accept-loss REGION --dry-run  # what going on without that would give up, for good
           runbook_url: http://localhost:8000/docs/alerts.html#regionsdamaged
+      - alert: NoFrontend
+        expr: sum(metasrv_frontends) == 0 and max(max_over_time(metasrv_frontends[1d])) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          means: There were frontends, and now none is connected to metasrv. Clients find nobody to ask.
+          look: They are down, or cut off. Or all of them use a replica that Prometheus does not reach.
+          do: |-
+            metactl doctor                        # what else is wrong
+            systemctl status metasrv-frontend     # on their hosts
+          runbook_url: http://localhost:8000/docs/alerts.html#nofrontend
+      - alert: RequestsFail
+        expr: >-
+          sum by (instance) (rate(frontend_requests_total{status=~"499|503|58030|UNAVAILABLE"}[2m]))
+          > 0.1 * sum by (instance) (rate(frontend_requests_total[2m]))
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          means: This frontend fails more than a tenth of its requests, or its clients give up waiting.
+          look: Where no other alert says why, it does not reach a datanode, or it is overloaded. Each refusal names its reason.
+          do: |-
+            metactl doctor                        # whether the cluster itself is well
+            metactl nodes                         # try their addresses from the host of this frontend
+          runbook_url: http://localhost:8000/docs/alerts.html#requestsfail
       - alert: DatanodeServesNothing
         expr: datanode_lease_left_seconds == 0
         for: 30s
@@ -171,6 +195,16 @@ groups:
             metactl doctor                        # which of these it is, and who is away
             dmesg --level=err,warn | tail         # on its host, where the disk hangs
           runbook_url: http://localhost:8000/docs/alerts.html#replicahasnovote
+      - alert: ReplicaNotReached
+        expr: metasrv_replicas_unreached > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          means: This replica does not reach another one. If the third one is lost now, there may be no leader.
+          look: The other one is down, or the link between the two is. Followers do not need that link until the leader is lost.
+          do: |-
+            metactl doctor                        # who is away, or which link is cut
+          runbook_url: http://localhost:8000/docs/alerts.html#replicanotreached
       - alert: PauseForgotten
         expr: max(metasrv_pauses and on(instance) topk(1, metasrv_leader)) > 0
         for: 1d

@@ -114,7 +114,7 @@ class Service:
             asyncio.create_task(self._run(), name="leader-loop"),
             asyncio.create_task(self._stay_awake(), name="awake"),
             asyncio.create_task(self._generation.run(), name="generation"),
-            asyncio.create_task(self._faces.learn_localities(), name="localities"),
+            asyncio.create_task(self._faces.watch_peers(), name="peers"),
         ]
         log.info("started", listen=self.config.listen, http=self.config.http_listen, replicas=len(self.config.peers))
 

@@ -14,7 +14,6 @@ class Metrics:
     def __init__(self) -> None:
         registry = self.registry = CollectorRegistry()
         counter = partial(Counter, registry=registry)
-        gauge = partial(Gauge, registry=registry)
         histogram = partial(Histogram, registry=registry)
         self.beats = counter(
             "metasrv_beats", "Heartbeats of datanodes heard; way: direct, or relayed by another replica", ["way"]
@@ -40,6 +39,10 @@ class Metrics:
             ["phase"],
             buckets=_PHASE_S,
         )
+        self._add_gauges()
+
+    def _add_gauges(self) -> None:
+        gauge = partial(Gauge, registry=self.registry)
         self.nodes = gauge("metasrv_nodes", "Datanodes; status: up, suspect, released or lost", ["status"])
         self.regions = gauge("metasrv_regions", "Regions, by phase; lost: without an owner", ["phase"])
         self.stuck = gauge("metasrv_regions_stuck", "Damaged regions: they take no writes until an operator decides")
@@ -63,6 +66,8 @@ class Metrics:
         self.proof_faults = gauge("metasrv_proof_faults", "What the last proof found wrong, by its kind", ["kind"])
         self.in_flight = gauge("metasrv_proposals_in_flight", "Commands proposed and not yet applied")
         self.leader = gauge("metasrv_leader", "1 on the replica that leads, else 0")
+        self.frontends = gauge("metasrv_frontends", "Frontends that hear of routes from this replica")
+        self.unreached = gauge("metasrv_replicas_unreached", "Other replicas that have not answered this one lately")
         self.term = gauge("metasrv_term", "The Raft term as this replica knows it")
         self.revision = gauge(
             "metasrv_applied_revision", "Revision of the replicated state here; replicas that lag have a lower one"

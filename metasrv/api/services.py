@@ -37,7 +37,7 @@ class Services:
         self._nodes, self._routes, self._catalog = Nodes(parts), Routes(parts), Catalog(parts)
         summary = Summary(parts, status)
         self._admin = Admin(parts, status, summary)
-        self.denied, self.learn_localities = self._admin.denied, status.learn_localities
+        self.denied, self.watch_peers = self._admin.denied, status.watch_peers
         self._http = HttpApi(parts, self._routes, self._admin, status, summary, waits_for)
 
     def add_to(self, server: SharedServer, guard: CheckedCalls) -> None:

@@ -34,7 +34,7 @@ from metasrv.core.stores import at_risk
 PEER_TIMEOUT_S = 0.5
 PLAN_TIMEOUT_S = 1.5  # where a change is refused for a replica that does not answer
 STUCK_MAX = 100
-LEARN_MS = 5_000
+WATCH_MS, LEARN_MS = 60_000, 5_000  # between two looks at the others: while all answer, and while one does not
 
 
 class StatusFace:
@@ -47,12 +47,21 @@ class StatusFace:
         self._by_dev_up = os.access(Path(parts.config.data_dir).parent / DEV_STATE_FILE, os.F_OK)
         self._configured = _configured(parts.config)
         self._localities: dict[str, str] = {}  # of the other replicas, as they last said
+        self._unreached: list[str] = []  # they have missed the last two looks
+        self._metrics = parts.metrics
 
-    async def learn_localities(self) -> None:
-        """Ask each of the others until it has answered once: when its site is lost, it cannot say where it was."""
-        while unknown := [node_id for node_id in self._peers.others if node_id not in self._localities]:
-            await self._clock.sleep(LEARN_MS)
-            await asyncio.gather(*(self._ask(node_id, PLAN_TIMEOUT_S) for node_id in unknown))
+    async def watch_peers(self) -> None:
+        """Ask the others now and then, for ever.
+
+        Followers need their link only once the leader is lost. A replica in a lost site cannot say where it was.
+        """
+        missed = set[str]()
+        while others := self._peers.others:
+            await self._clock.sleep(WATCH_MS if len(self._localities) == len(others) and not missed else LEARN_MS)
+            answers = await asyncio.gather(*(self._ask(node_id, PLAN_TIMEOUT_S) for node_id in others))
+            before, missed = missed, {one.node_id for one in answers if not one.reachable}
+            self._unreached = sorted(before & missed)
+            self._metrics.unreached.set(len(self._unreached))
         await asyncio.Future()  # the service ends when one of its tasks does
 
     async def of_cluster(self, request: admin_pb2.StatusRequest, context: Any) -> admin_pb2.StatusReply:
@@ -163,6 +172,7 @@ class StatusFace:
             why_no_leader=self._consensus.leadership().why_none,
             frontends_connected=self._frontends.connected,
             had_frontend=self._frontends.had_any,
+            unreached=self._unreached,
             by_dev_up=self._by_dev_up,
         )
 

@@ -6,6 +6,7 @@
 import math
 from collections import Counter
 from collections.abc import Iterator, Mapping
+from itertools import combinations
 from typing import get_args
 
 from groundwork.core.clocks import CLOCK_OFF_MS
@@ -48,6 +49,7 @@ def findings(
         *_opening(status),
         *_sites(status),
         *_replicas(status),
+        *_links(status),
         *_clocks(status),
         *_disks(status),
         *([Finding(f"of the stores, {stores}", "`metactl stores`")] if stores else []),
@@ -186,6 +188,16 @@ def _replicas(status: admin_pb2.StatusReply) -> Iterator[Finding]:
             f"{count} of {len(status.replicas)} replicas of metasrv {are} in {site}: without that site nobody decides",
             "move one of them to another site" if spare else "run three replicas, each in a site of its own",
         )
+
+
+def _links(status: admin_pb2.StatusReply) -> Iterator[Finding]:
+    """Two replicas that answer, but not each other. Where only one says so, the other one may just have started."""
+    for one, other in combinations([r for r in status.replicas if not r.leader and not status.in_etcd], 2):
+        if one.node_id in other.unreached and other.node_id in one.unreached:
+            yield Finding(
+                f"{one.node_id} and {other.node_id} do not reach each other, and need to once the leader is lost",
+                f"look at the network and the firewalls between {one.address} and {other.address}",
+            )
 
 
 def _clocks(status: admin_pb2.StatusReply) -> Iterator[Finding]:

@@ -186,3 +186,22 @@ async def test_the_only_replica_on_etcd_is_no_standalone(tmp_path: Path) -> None
             assert (await asyncio.to_thread(asked.status)).in_etcd
             plan = await asyncio.to_thread(asked.operate, "meta-export", {}, "test", dry_run=True)
     assert plan.summary.startswith("The cluster gives up")
+
+
+async def test_a_cut_between_the_followers_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Any one site may be lost, said the doctor. After the loss of the leader nobody was elected."""
+    monkeypatch.setattr("metasrv.api.status.LEARN_MS", 10)
+    first, *others = configs(tmp_path, 3)
+    second, third = (
+        replace(one, peers={**one.peers, other.node_id: "127.0.0.1:1"}) for one, other in (others, others[::-1])
+    )
+
+    async def is_found() -> bool:
+        return any("metasrv-2 and metasrv-3 do not reach each other" in one.what for one in await _found(first.listen))
+
+    async with replica(first), replica(second) as two, replica(third) as three:
+        for follower in (two, three):
+            assert isinstance(follower.consensus, SoloConsensus)
+            follower.consensus.set_leader(False)
+        await eventually(is_found)
+        assert two.metrics.registry.get_sample_value("metasrv_replicas_unreached")

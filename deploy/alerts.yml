@@ -294,11 +294,12 @@ groups:
         expr: >-
           max(resets(metasrv_backup_age_seconds{kind="backup"}[2d])) > 10
           and max(metasrv_backup_age_seconds{kind="backup"} and on(instance) topk(1, metasrv_leader)) > 60
+          unless (min(metasrv_backup_age_seconds{kind="log"}) < 30 and min(metasrv_backup_age_seconds{kind="backup"}) < 3600)
         for: 1m
         labels: {severity: warning}
         annotations:
-          means: Backups were taken all the time, and no more come. A disaster costs what is written since the last one.
-          look: The follower on the host that takes backups, and whether the place of the backups has room.
+          means: Backups were taken all the time, and no more come. A disaster may cost what is written since the last one.
+          look: The follower on the host that takes backups, and whether the place of the backups has room. While the log is copied, this waits for an hour.
           do: |-
             systemctl status metasrv-backup-follow
             systemctl restart metasrv-backup-follow

@@ -17,6 +17,7 @@ from metasrv.core import chores
 from metasrv.core.cures import Finding, Level, dev_start, for_a_leader, is_here, pasted
 from metasrv.core.replicated.audit import listed, regions_said
 from metasrv.core.sites import ABLE, AWAY, GONE, lost_sites, replicas_needed, site_of, without_room
+from metasrv.core.stores import REFUSED, STOPPED
 
 DRAIN_S = 15 * 60  # far more than moves take
 FLUSH_MS = 120_000  # two attempts; the alert has the same
@@ -41,8 +42,11 @@ def findings(
                 "down",
             )
         ]
+    are_down = stores.startswith((STOPPED, REFUSED))
+    of_stores = Finding(f"of the stores, {stores}", "`metactl stores`", "down" if are_down else "weak")
     found = [
         *_leader(status),
+        *([of_stores] if are_down else []),  # before the datanodes and regions that wait for them
         *_silent(status),
         *_regions(status),
         *_stuck(status),
@@ -52,7 +56,7 @@ def findings(
         *_links(status),
         *_clocks(status),
         *_disks(status),
-        *([Finding(f"of the stores, {stores}", "`metactl stores`")] if stores else []),
+        *([of_stores] if stores and not are_down else []),
         *_datanodes(status),
         *_flushes(status),
         *_drains(status, now_s),

@@ -7,6 +7,7 @@ from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 
 STORES = 3
 ANY_ONE = "any one site may be lost"
+STOPPED, REFUSED = "nothing can be written or read", "new objects are refused"
 FOR_OPERATORS = "what each store has is for operators"
 ROOM_BYTES_MIN = 4 << 30  # below it a store soon takes no more objects; the alert has the same
 UNHEARD_MS = 3_000  # a store that has not answered another one for less may be busy, or have just begun
@@ -39,12 +40,12 @@ def told(found: Found, replicas: Sequence[Replica] = ()) -> str:
     reasons = [*away, *unheard, *full, *waiting, *copying]
     why = "; ".join([*reasons, *_lost(answered)])
     if len(away) > 1:
-        return f"nothing can be written or read until two sites answer: {why}"
+        return f"{STOPPED} until two sites answer: {why}"
     if answered and all(reply.waits_for and not reply.leader_id for reply in answered):
-        empty = "" if away else "; if two have lost their disks, stop all three and see `metactl begin-again --help`"
-        return f"nothing can be written or read until the stores have a leader: {why}{empty}"
+        empty = "; if two have lost their disks, stop all three and see `metactl begin-again --help`"
+        return f"{STOPPED} until the stores have a leader: {why}{'' if away or full else empty}"
     if full and len(away) + sum(_is_full(reply) or bool(reply.waits_for) for reply in answered) > 1:
-        return f"new objects are refused until two sites have room: {why}"
+        return f"{REFUSED} until two sites have room: {why}"
     # While one of a pair copies, what the witness has given up is in one site.
     if away or unheard or full or waiting or len(copying) > (0 if pair else 1):
         return f"no other site may be lost now: {'; '.join([*reasons, *_one_copy(answered), *_lost(answered)])}"

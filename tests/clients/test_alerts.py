@@ -75,7 +75,11 @@ CUT_OFF_FOLLOWER = {
     'metasrv_nodes{instance="b",status="lost"}': 1,
     'metasrv_backup_age_seconds{instance="b",kind="backup"}': 180_000,
 }
-NOTHING_WRONG = (SMALL_WITNESS | {"sitestore_sites_away": 0} | CUT_OFF_FOLLOWER, 11)
+SLOW_BACKUPS = {
+    'metasrv_backup_age_seconds{kind="backup"}': 12 * "9 0 " + "290",
+    'metasrv_backup_age_seconds{kind="log"}': 5,
+}
+NOTHING_WRONG = (SMALL_WITNESS | {"sitestore_sites_away": 0} | CUT_OFF_FOLLOWER | SLOW_BACKUPS, 30)
 CARRIED = {"ProcessDown": {"job": "metasrv"}}  # labels that an alert has from what is wrong
 
 

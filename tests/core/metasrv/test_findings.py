@@ -5,8 +5,10 @@ from typing import Any
 import pytest
 
 from groundwork.protos.metasrv.v1.admin_pb2 import Backup, Frontend, Node, Pause, Replica, StatusReply
+from groundwork.protos.sitestore.v1 import sitestore_pb2
 from metasrv.core.chores import DAY_S
 from metasrv.core.findings import findings
+from metasrv.core.stores import at_risk
 
 NOW_S = 1_000 * DAY_S
 NOW_MS = 1_000 * NOW_S
@@ -300,3 +302,12 @@ def test_a_datanode_is_an_outage_only_while_it_has_regions(trouble: Node) -> Non
         node.MergeFrom(trouble)
         [found] = findings(_status(nodes=[node, _node(2), _node(3)], lease_ms=3_000), "", {}, NOW_S)
         assert (found.level, "may take no writes" in found.what) == (level, bool(regions))
+
+
+def test_stores_that_take_nothing_come_before_what_waits_for_them() -> None:
+    """They came behind three symptoms. Two full disks also got the advice for two that are lost."""
+    full = sitestore_pb2.StatusReply(waits_for="its disk is full", reserve_bytes=1)
+    stores = at_risk({"a": full, "b": full, "c": sitestore_pb2.StatusReply(waits_for="it hears no leader")})
+    first, *_ = findings(_status(nodes=[_node(1, "unwell")], regions_by_phase={"lost": 3}), stores, {}, NOW_S)
+    assert first.level == "down" and first.what.startswith("of the stores, nothing can be written")
+    assert "begin-again" not in first.what

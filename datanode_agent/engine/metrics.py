@@ -13,7 +13,6 @@ class EngineMetrics:
     def __init__(self, registry: CollectorRegistry | None) -> None:
         registry = registry or CollectorRegistry()
         counter = partial(Counter, registry=registry)
-        gauge = partial(Gauge, registry=registry)
         histogram = partial(Histogram, registry=registry)
         self.writes = counter("datanode_writes", "Writes to regions, by outcome; DONE is the good one", ["outcome"])
         self.write_rows = counter("datanode_write_rows", "Rows of acknowledged writes")
@@ -27,7 +26,6 @@ class EngineMetrics:
         self.failures = counter("datanode_failures", "Work on the store that failed: scan, trim or upkeep", ["work"])
         for work in ("scan", "trim", "upkeep"):
             self.failures.labels(work)  # so that the first one is seen as an increase
-        self.flush_age = gauge("datanode_flush_age_seconds", "For how long the slowest region has tried to flush")
         self.compactions = counter("datanode_compactions", "Merges of files that were committed")
         self.opens = counter(
             "datanode_region_opens", "Regions opened; result: serving, or damaged (read-only)", ["result"]
@@ -52,6 +50,11 @@ class EngineMetrics:
             "datanode_append_seconds", "Time until an append to the log is durable", buckets=_SECONDS
         )
         self.flush_s = histogram("datanode_flush_seconds", "Time of a flush until it is committed", buckets=_SECONDS)
+        self._add_gauges(registry)
+
+    def _add_gauges(self, registry: CollectorRegistry) -> None:
+        gauge = partial(Gauge, registry=registry)
+        self.flush_age = gauge("datanode_flush_age_seconds", "For how long the slowest region has tried to flush")
         self.memory = gauge("datanode_memory_bytes", "What rows take in memory")
         self.memory_budget = gauge("datanode_memory_budget_bytes", "What they may take; past it writes are put off")
         self.read_ahead = gauge(

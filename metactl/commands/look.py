@@ -274,7 +274,7 @@ def stores_(ctx: click.Context, leader: str, yes: bool) -> None:
     with connected(ctx) as client:
         cluster = client.status()
         addresses = list(cluster.stores)
-        if cluster.HasField("stores_at_risk"):
+        if cluster.stores_hidden:
             raise BadInput("stores", "they answer only this standalone itself: its dashboard shows each of them")
         if not addresses:
             raise BadInput("stores", "this cluster keeps its objects in a shared store, and not in its sites")

@@ -71,7 +71,7 @@ class StatusFace:
         except NotLeader:
             reply = await self.of_replica()
         if self._config.object_store.tls and self._stores.addresses:  # its operators cannot ask them
-            reply.stores_at_risk = at_risk(await self.stores())
+            reply.stores_hidden, reply.stores_at_risk = True, at_risk(await self.stores())
         return reply
 
     async def of_leader(self, request: admin_pb2.StatusRequest, context: Any) -> admin_pb2.StatusReply:

@@ -327,6 +327,7 @@ class StatusReply(_message.Message):
     CLOSED_FIELD_NUMBER: _builtins.int
     STUCK_OPENING_FIELD_NUMBER: _builtins.int
     IN_ETCD_FIELD_NUMBER: _builtins.int
+    STORES_HIDDEN_FIELD_NUMBER: _builtins.int
     STORES_AT_RISK_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     revision: _builtins.int
@@ -343,8 +344,10 @@ class StatusReply(_message.Message):
     """how many of the regions in the phase opening wait for an operator"""
     in_etcd: _builtins.bool
     """the state is in etcd, so that one replica is enough"""
+    stores_hidden: _builtins.bool
+    """a standalone is in the stores of three sites, which do not know its operators"""
     stores_at_risk: _builtins.str
-    """Set by a standalone in the stores of three sites, which do not know its operators: what is wrong there, or ""."""
+    """then: what is wrong there, or "" """
     @_builtins.property
     def replicas(self) -> _containers.RepeatedCompositeFieldContainer[Global___Replica]: ...
     @_builtins.property
@@ -391,15 +394,14 @@ class StatusReply(_message.Message):
         closed: _builtins.bool = ...,
         stuck_opening: _builtins.int = ...,
         in_etcd: _builtins.bool = ...,
-        stores_at_risk: _builtins.str | None = ...,
+        stores_hidden: _builtins.bool = ...,
+        stores_at_risk: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_stores_at_risk", b"_stores_at_risk", "stores_at_risk", b"stores_at_risk"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_stores_at_risk", b"_stores_at_risk", "backups", b"backups", "closed", b"closed", "cluster_id", b"cluster_id", "feature_level", b"feature_level", "in_etcd", b"in_etcd", "leader_id", b"leader_id", "lease_ms", b"lease_ms", "nodes", b"nodes", "pauses", b"pauses", "regions", b"regions", "regions_by_phase", b"regions_by_phase", "replicas", b"replicas", "revision", b"revision", "settings", b"settings", "stores", b"stores", "stores_at_risk", b"stores_at_risk", "stuck", b"stuck", "stuck_opening", b"stuck_opening", "tables", b"tables", "term", b"term"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backups", b"backups", "closed", b"closed", "cluster_id", b"cluster_id", "feature_level", b"feature_level", "in_etcd", b"in_etcd", "leader_id", b"leader_id", "lease_ms", b"lease_ms", "nodes", b"nodes", "pauses", b"pauses", "regions", b"regions", "regions_by_phase", b"regions_by_phase", "replicas", b"replicas", "revision", b"revision", "settings", b"settings", "stores", b"stores", "stores_at_risk", b"stores_at_risk", "stores_hidden", b"stores_hidden", "stuck", b"stuck", "stuck_opening", b"stuck_opening", "tables", b"tables", "term", b"term"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType__stores_at_risk: _TypeAlias = _typing.Literal["stores_at_risk"]  # noqa: Y015
-    _WhichOneofArgType__stores_at_risk: _TypeAlias = _typing.Literal["_stores_at_risk", b"_stores_at_risk"]  # noqa: Y015
-    def WhichOneof(self, oneof_group: _WhichOneofArgType__stores_at_risk) -> _WhichOneofReturnType__stores_at_risk | None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___StatusReply: _TypeAlias = StatusReply  # noqa: Y015
 

@@ -219,6 +219,7 @@ class Stored:
     def loses_its_disk(self, store: StoreHost) -> None:
         """Its folder is gone. A file that was there has been in that site, also if it gets its name only now."""
         self._burnt.update(path.name for path in store.bodies.glob("large/*"))
+        self._world.rot.burns(store)
         shutil.rmtree(self._world.folder / store.name)
 
     def watch(self, name: str, machine: Machine) -> None:
@@ -252,9 +253,9 @@ class Stored:
             put(command.key, found[0])
 
     def bear_a_loss(self) -> bool:
-        """Whether `metactl stores` says so; then it has to be true."""
+        """Whether `metactl stores` says so, and no damage misleads it that no store has met. Then it must be true."""
         said = told({store.name: store.status() for store in self._world.stores})
-        if not said.startswith("any one site may be lost"):
+        if not said.startswith("any one site may be lost") or self._world.rot.hides_a_last_copy():
             return False
         services = [store.service for store in self._world.stores if store.service is not None]
         newest = max((service._machine.names for service in services), key=lambda names: names.revision)
@@ -264,7 +265,8 @@ class Stored:
         return True
 
     def _holders(self, file: str) -> list[str]:
-        return [store.name for store in self._world.stores if (store.bodies / "large" / file).exists()]
+        damaged = [damage.store for damage in self._world.rot.left() if damage.body.file == file]
+        return [s.name for s in self._world.stores if s not in damaged and (s.bodies / "large" / file).exists()]
 
     def converged(self) -> bool:
         """Each store is up, and has everything.
@@ -272,15 +274,21 @@ class Stored:
         Sweeps are commands as well, and a store may hear that one was committed when the next one comes: revisions
         may differ for ever.
         """
+        if self._world.rot.left():
+            return False
         found = [store.status() for store in self._world.stores]
         well = [status for status in found if status is not None and not (status.lacking or status.waits_for)]
         return len(well) == len(found) and len({(status.objects, status.bytes) for status in well}) < 2
 
+    def how_they_are(self) -> list[str]:
+        """The damage that is left, and what each store says of itself."""
+        damaged = [f"{damage.key} is damaged in {damage.store.name}" for damage in self._world.rot.left()]
+        return [*damaged, *(str(store.status()).replace("\n", " ") for store in self._world.stores)]
+
     def at_the_end(self) -> None:
         """Everything has healed: all have the same names, and every body is on the disk of each but a witness."""
         if not self.converged():
-            told = [str(store.status()).replace("\n", " ") for store in self._world.stores]
-            self._world.fail(f"the stores lack something at the end: {told}")
+            self._world.fail(f"the stores lack something at the end: {self.how_they_are()}")
             return
         names = [dict(store.service._machine.names.bodies()) for store in self._world.stores]
         if any(other != names[0] for other in names):

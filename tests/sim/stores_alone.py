@@ -78,6 +78,7 @@ class StoresAlone(World):
 
     async def _what_happens(self) -> None:
         self.nemesis.start(self.active_s)
+        self.rot.start()
         await asyncio.sleep(self.active_s)
 
     async def well(self) -> None:
@@ -85,7 +86,7 @@ class StoresAlone(World):
         if not await self.holds_within(
             lambda: self.stored.bear_a_loss() and self.stored.converged(), STORES_S + SETTLE_S
         ):
-            told = [str(store.status()).replace("\n", " ") for store in self.stores]
+            told = self.stored.how_they_are()
             self.fail(f"the stores do not have everything {STORES_S + SETTLE_S:.0f} s after all faults ended: {told}")
 
     async def ends_writing(self) -> None:

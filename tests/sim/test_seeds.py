@@ -39,6 +39,8 @@ def test_nothing_acknowledged_is_lost(first: int) -> None:
     assert failed == {}
     assert sum(r.writes for r in reports) > 100, "the histories must be about something"
     assert sum(r.backups for r in reports), "no backup was taken in any of them"
+    if first == 1 and CHUNK > 1:  # seed 2 is of stores alone
+        assert any("body_healed" in r.marks for r in reports), "no body was damaged and healed in any of them"
 
 
 @pytest.mark.long

@@ -11,6 +11,7 @@ from groundwork.raft import RaftLimits
 from sitestore.agreement import MUCH_S
 from sitestore.copies import COPIED_BYTES_A_SECOND
 from tests.sim.processes import Crashed
+from tests.sim.rot import OF_FILES, OF_SMALL_ONES, is_whole
 from tests.sim.stores import StoreHost
 from tests.sim.stores_alone import StoresAlone
 
@@ -77,6 +78,29 @@ def test_what_was_copied_outlasts_a_power_cut(layout: str) -> None:
             await world.well()
         world.nemesis.sites.all_lose_power()
         await asyncio.sleep(2.0)
+
+    _tell(story, layout)
+
+
+@pytest.mark.parametrize("layout", ["sites", "pair"])
+@pytest.mark.slow
+def test_p1_damage_that_no_client_meets_is_healed(layout: str) -> None:
+    """P1: each kind is found by the store itself, and then the sites that had the good copies may burn."""
+
+    async def story(world: Told) -> None:
+        await asyncio.sleep(3.0)
+        await world.ends_writing()
+        await world.well()
+        for kind in OF_FILES + OF_SMALL_ONES:
+            damage = world.rot.damage(kind)
+            assert damage is not None and not is_whole(damage.store, damage.body)
+            assert world.stored.bear_a_loss() == (layout == "sites")
+            await world.well()
+            assert is_whole(damage.store, damage.body), kind
+        for store in world.stores:
+            world.nemesis.sites.burn(store, 0.0)
+            store.start()
+            await world.well()
 
     _tell(story, layout)
 

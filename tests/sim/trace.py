@@ -107,7 +107,7 @@ class Trace:
 RARE = frozenset(
     {
         "incarnation_over", "disk_full", "disk_has_space_again",
-        "canary_failed",
+        "canary_failed", "body_damaged",
         "snapshot_installed", "snapshot_taken", "flush_put_off", "breaker_decided", "transfer_decided", "clear_decided",
         "credit_decided", "lanes_not_opened", "orders_switch", "orphans_deleted", "region_compacted", "drained",
         "bootstrap_waits", "routes_watch_stalled", "report_rejected", "not_all_flushed", "decision_not_committed",

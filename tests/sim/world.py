@@ -28,6 +28,7 @@ from tests.sim.outages import Outages
 from tests.sim.owners import Owners
 from tests.sim.processes import ClusterLoop, Crashed, SimProcess, current_process
 from tests.sim.raft.crashing_disk import PowerLost
+from tests.sim.rot import Rot
 from tests.sim.stores import NodeStore, Stored, StoreHost
 from tests.sim.trace import Trace
 
@@ -67,6 +68,7 @@ class World:
         numbers = () if self.layout == "shared" else (1, 2, 3)
         self.stores = [StoreHost(self, f"store-{n}", n) for n in numbers]
         self.stored = Stored(self)
+        self.rot = Rot(self)
         self.frontends = [FrontendHost(self, f"frontend-{n}", n) for n in (1, 2)]
         self.healed = HEALED if not self.stores else HEALED._replace(seconds=HEALED.seconds + STORES_S)
         self.clients = Clients(self)
@@ -197,12 +199,14 @@ class World:
         """What the nemesis likes, for so long."""
         first_s = self.active_s * self.calm_at
         self.nemesis.start(first_s)
+        self.rot.start()
         await asyncio.sleep(first_s)
         if self.calm_at < 1.0:
             await self._calm()
             if self.one_dead:
                 await self._one_stays_dead()
             self.nemesis.start(self.active_s - first_s)
+            self.rot.start()
             await asyncio.sleep(self.active_s - first_s)
 
     async def _calm(self) -> None:

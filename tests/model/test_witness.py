@@ -1,9 +1,9 @@
-"""The rules by which a witness gives up a file, each proved needed, and together enough."""
+"""The rules by which a witness gives up a body, each proved needed, and together enough."""
 
 import pytest
 
 from tests.model.search import report, search
-from tests.model.witness_model import WitnessModel, WitnessRules, World
+from tests.model.witness_model import SmallModel, SmallRules, SmallWorld, WitnessModel, WitnessRules, World
 
 pytestmark = pytest.mark.slow
 
@@ -25,3 +25,22 @@ def test_each_rule_is_needed(rule: str) -> None:
     found = search(World(), model.steps, model.good)
     print(*report(f"without {rule}", found), sep="\n")
     assert str(found.broken).startswith("STUCK" if rule == "heals" else "LOST")
+
+
+def test_a_small_body_that_counts_as_lost_comes_back_from_the_witness() -> None:
+    """P1: no order of events loses it, both sites can still get it, and the witness its room."""
+    model = SmallModel(SmallRules())
+    found = search(SmallWorld(), model.steps, model.good)
+    print(*report("a witness gives up a small body", found), sep="\n")
+    assert found.exhausted
+    assert found.broken is None
+    assert found.states > 500
+
+
+@pytest.mark.parametrize("rule", SmallRules._fields)
+def test_each_rule_for_small_bodies_is_needed(rule: str) -> None:
+    """Without any one of the rules the body is lost, or a site never gets it."""
+    model = SmallModel(SmallRules()._replace(**{rule: False}))
+    found = search(SmallWorld(), model.steps, model.good)
+    print(*report(f"without {rule}", found), sep="\n")
+    assert str(found.broken).startswith("STUCK" if rule == "looks_again" else "LOST")

@@ -2,13 +2,16 @@
 
 Any pieces may have gone bad in the two other sites before, unnoticed. Each of them may lose its disk at any moment, the
 second one when no site says that it lacks anything. The witness hears of that too late to make use of it.
+
+The second model is of a small body, which a witness gives up by what the sites say of themselves (`both_have` in
+sitestore/machine.py). It begins while the disk of the witness is not mounted, and that has the last copy.
 """
 
 from collections.abc import Iterator
 from itertools import product
 from typing import NamedTuple
 
-from tests.model.search import Broken, Step
+from tests.model.search import Broken, Step, put_at
 
 PIECES = frozenset((0, 1))
 
@@ -94,3 +97,77 @@ class WitnessModel:
 
 def _is_somewhere(w: World, piece: int) -> bool:
     return w.kept or any(piece in site.whole for site in w.sites)
+
+
+HAS, LACKS, LOST = "has the body", "lacks the body", "counts the body as lost"
+
+
+class SmallRules(NamedTuple):
+    """Each can be left out, to see what it is for."""
+
+    waits: bool = True  # the witness gives up nothing while a site says that it lacks anything
+    asks_while_lost: bool = True  # while bodies count as lost, it asks about each one before it gives that up
+    one_is_enough: bool = True  # it does so also where only one site counts any as lost
+    both: bool = True  # both sites must answer that they have it
+    looks_again: bool = True  # a site looks again for what it counts as lost
+
+
+class SmallWorld(NamedTuple):
+    """What the witness has `heard` of each site, and what each has `said` about the body, may be true no longer."""
+
+    sites: tuple[str, ...] = (LACKS, LACKS)
+    heard: tuple[str | None, ...] = (None, None)
+    said: tuple[bool, ...] = (False, False)
+    mounted: bool = False
+    asks: bool = False
+    kept: bool = True
+    losses: int = 0
+
+
+class SmallModel:
+    """What may happen next to a small body."""
+
+    def __init__(self, rules: SmallRules) -> None:
+        self._rules = rules
+
+    def steps(self, w: SmallWorld) -> Iterator[Step[SmallWorld]]:
+        """Every next event."""
+        for label, following in (*self._at_the_witness(w), *self._at_site(w, 0), *self._at_site(w, 1)):
+            yield label, following if following.kept or HAS in following.sites else Broken("LOST: no site has the body")
+
+    @staticmethod
+    def good(w: SmallWorld) -> bool:
+        """Whether both sites have the body, and the witness has its room."""
+        return not w.kept and w.sites == (HAS, HAS)
+
+    def _at_the_witness(self, w: SmallWorld) -> Iterator[tuple[str, SmallWorld]]:
+        rules = self._rules
+        yield "the witness starts with its disk", SmallWorld(w.sites, mounted=True, kept=w.kept, losses=w.losses)
+        if None in w.heard or (rules.waits and LACKS in w.heard):
+            return
+        if w.asks:
+            if (all if rules.both else any)(w.said):
+                yield "the witness gives up the body by the answers", w._replace(kept=False)
+        elif rules.asks_while_lost and w.heard.count(LOST) >= (1 if rules.one_is_enough else 2):
+            yield "the witness begins to ask about the body", w._replace(asks=True)
+        else:
+            yield "the witness gives up the body without asking", w._replace(kept=False)
+
+    def _at_site(self, w: SmallWorld, number: int) -> Iterator[tuple[str, SmallWorld]]:
+        site, name = w.sites[number], f"site {number}"
+
+        def now(state: str) -> SmallWorld:
+            return w._replace(sites=put_at(w.sites, number, state))
+
+        if w.mounted:
+            yield f"the witness hears that {name} {site}", w._replace(heard=put_at(w.heard, number, site))
+        if w.asks:
+            yield f"{name} answers {site == HAS}", w._replace(said=put_at(w.said, number, site == HAS))
+        if site == LACKS and (HAS in w.sites or (w.mounted and w.kept)):
+            yield f"{name} copies the body", now(HAS)
+        if site == LACKS:  # at any time: the answers that it goes by may be older than the return of the disk
+            yield f"{name} {LOST}", now(LOST)
+        if site == LOST and self._rules.looks_again:
+            yield f"{name} looks for the body again", now(LACKS)
+        if w.losses == 0 or (w.losses == 1 and w.sites == (HAS, HAS)):
+            yield f"{name} loses its disk", now(LACKS)._replace(losses=w.losses + 1)

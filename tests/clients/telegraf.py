@@ -39,12 +39,11 @@ Row = tuple[frozenset[tuple[str, str]], int]  # tags and time
 Fields = dict[str, Any]
 
 
-def command(folder: Path, address: str, interval_s: int) -> list[str]:
-    """Telegraf that writes to a frontend, and beside it to the file `sent.json`. Another frontend was lost."""
+def command(folder: Path, address: str, interval_s: int, lost: str = "") -> list[str]:
+    """Telegraf that writes to a frontend, and beside it to the file `sent.json`. Another one is or gets lost."""
+    lost = lost or f"127.0.0.1:{free_ports(1)[0]}"
     inputs = "\n".join(f"[[inputs.{name}]]" for name in INPUTS)
-    configuration = CONFIGURATION.format(
-        interval_s=interval_s, lost=f"127.0.0.1:{free_ports(1)[0]}", address=address, sent=folder / "sent.json"
-    )
+    configuration = CONFIGURATION.format(interval_s=interval_s, lost=lost, address=address, sent=folder / "sent.json")
     (folder / "telegraf.conf").write_text(configuration + inputs)
     return [str(program("telegraf")), "--config", str(folder / "telegraf.conf")]
 

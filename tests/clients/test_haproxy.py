@@ -12,10 +12,8 @@ from pathlib import Path
 import httpx
 import pytest
 
-from metactl.local.layout import to_toml
+from tests.clients.frontends import frontend
 from tests.clients.works import works
-from tests.integration.agent.harness import CLUSTER_ID
-from tests.integration.cluster.metactl_runner import METACTL
 from tests.integration.frontend.harness import DEADLINE_MS, cluster
 from tests.ports import free_ports
 from tests.programs import running
@@ -52,7 +50,7 @@ async def test_p1_a_writer_who_knows_the_balancer_alone(tmp_path: Path) -> None:
 
     async with cluster(tmp_path) as c, httpx.AsyncClient(timeout=DEADLINE_MS / 1000) as client:
         with ExitStack() as ends:
-            blind = ends.enter_context(_frontend(tmp_path, second, nobody))
+            blind = ends.enter_context(frontend(tmp_path, second, nobody))
             await _listens(second)
             first = f"127.0.0.1:{c.world.http.base_url.port}"
             said = ends.enter_context(_balancer(tmp_path, balancer, first, second))
@@ -60,7 +58,7 @@ async def test_p1_a_writer_who_knows_the_balancer_alone(tmp_path: Path) -> None:
             assert [await write() for _ in range(ROWS)] == ROWS * [0]
             blind.kill()
             blind.wait()
-            again = ends.enter_context(_frontend(tmp_path, second, c.world.replica.address))
+            again = ends.enter_context(frontend(tmp_path, second, c.world.replica.address))
             await _says(said, "frontend-2 is UP")
             for _ in range(ROWS):
                 await write()
@@ -78,8 +76,8 @@ def _balancer(folder: Path, address: str, first: str, second: str) -> Iterator[C
     found = re.search(r"^```text\n(listen .*?)^```", PAGE.read_text(), re.M | re.S)
     assert found is not None
     told = found[1].replace("bind :4000", f"bind {address}")
-    for name, frontend in (("s1", first), ("s2", second)):
-        told = told.replace(f"{name}.example.net:4000", frontend)
+    for name, server in (("s1", first), ("s2", second)):
+        told = told.replace(f"{name}.example.net:4000", server)
     (folder / "haproxy.cfg").write_text(told)
     program = shutil.which("haproxy") or pytest.fail("there is no haproxy on PATH: install Debian's")
     said = folder / "said"
@@ -106,19 +104,6 @@ async def _says(said: Callable[[], str], words: str) -> None:
     while words not in said():
         assert time.monotonic() < give_up, said()
         await asyncio.sleep(0.1)
-
-
-@contextmanager
-def _frontend(folder: Path, address: str, metasrv: str) -> "Iterator[subprocess.Popen[str]]":
-    """A process of its own."""
-    settings = {
-        "cluster_id": CLUSTER_ID, "node_id": "fe-2", "locality": "site-2/zone-a", "http_listen": address,
-        "metasrv": [metasrv],
-    }  # fmt: skip
-    (folder / "frontend.toml").write_text(to_toml(settings))
-    program = METACTL.with_name("metasrv-frontend")
-    with running(str(program), "--config", str(folder / "frontend.toml"), stderr=subprocess.DEVNULL) as process:
-        yield process
 
 
 def _release() -> str:

@@ -1,15 +1,18 @@
-"""Telegraf with the inputs of its stock configuration, by each of its outputs, while a datanode is lost."""
+"""Telegraf with its stock inputs, by each of its outputs, while a frontend and a datanode are lost."""
 
 import asyncio
 import time
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from tests.clients.frontends import PATIENCE_S, frontend, ready, writes_held
 from tests.clients.telegraf import DATABASES, RELEASE, Sent, command, sent_by
 from tests.clients.works import works
 from tests.integration.frontend.harness import World, cluster
+from tests.ports import free_ports
 from tests.programs import running
 from tests.services import ASKED_FOR
 
@@ -20,14 +23,28 @@ pytestmark = [
 
 
 async def test_p1_every_field_of_every_line_is_read_back(tmp_path: Path) -> None:
-    """P1: what Telegraf sent, by any of its three outputs, is there, and the datanode was lost meanwhile."""
+    """P1: what Telegraf sent, by any of its three outputs, is there, though its frontend and a datanode were lost."""
     sent = tmp_path / "sent.json"
     async with cluster(tmp_path, ("dn-1", "dn-2")) as c:
-        address = f"127.0.0.1:{c.world.http.base_url.port}"
-        with running(*command(tmp_path, address, 1)) as telegraf:
-            while not sent.exists() or "system" not in sent.read_text():
+        first, second = (f"127.0.0.1:{port}" for port in free_ports(2))
+        with ExitStack() as ends:
+            lost = ends.enter_context(frontend(tmp_path, first, c.world.replica.address))
+            await ready(first)
+            telegraf = ends.enter_context(running(*command(tmp_path, second, 1, lost=first)))
+            # That table comes last, with its second look.
+            while not sent.exists() or "cpu" not in {table.table for table in sent_by(tmp_path)}:
                 assert telegraf.poll() is None, telegraf.communicate()
                 await asyncio.sleep(0.1)
+            # An output picks its address by chance. The second frontend comes late, so each has used the first one.
+            await _tables_are_made(c.world, tmp_path)
+            await _all_so_far_arrives(c.world, tmp_path)
+            with writes_held(c) as one_waits:
+                await one_waits.wait()
+                ends.enter_context(frontend(tmp_path, second, c.world.replica.address, node_id="fe-3"))
+                await ready(second)
+                lost.kill()
+                lost.wait()
+            await _all_so_far_arrives(c.world, tmp_path)
 
             async def never(*_: Any) -> None:
                 await asyncio.Event().wait()
@@ -37,15 +54,32 @@ async def test_p1_every_field_of_every_line_is_read_back(tmp_path: Path) -> None
             await c.fail_over("dn-1", "dn-2")
             c.nodes["dn-1"].wire.before_write = None  # it has come back, and gets new tables
             await asyncio.sleep(5)
-            tables = sent_by(tmp_path)
-            assert {table.table for table in tables} >= {"cpu", "mem", "system", "swap"}
-            for database in DATABASES:
-                for table in tables:
-                    await _all_arrive(c.world, database, table)
+            assert {table.table for table in sent_by(tmp_path)} >= {"cpu", "mem", "system", "swap"}
+            await _all_so_far_arrives(c.world, tmp_path)
             telegraf.terminate()
             _, said = await asyncio.to_thread(telegraf.communicate)
         assert "will be dropped" not in said, said
-        works("Telegraf", "its outputs influxdb, influxdb_v2 and influxdb_v3, through a failover", RELEASE)
+        works(
+            "Telegraf",
+            "its outputs influxdb, influxdb_v2 and influxdb_v3, through a failover and the loss of a frontend",
+            RELEASE,
+        )
+
+
+async def _tables_are_made(world: World, folder: Path) -> None:
+    """A database, its tables and their columns appear one after the other."""
+    deadline = time.monotonic() + PATIENCE_S
+    for table in sent_by(folder):
+        for database in DATABASES:
+            while (answer := await world.sql(table.question(database))).status_code != 200:
+                assert time.monotonic() < deadline, answer.text
+                await asyncio.sleep(0.1)
+
+
+async def _all_so_far_arrives(world: World, folder: Path) -> None:
+    for table in sent_by(folder):
+        for database in DATABASES:
+            await _all_arrive(world, database, table)
 
 
 async def _all_arrive(world: World, database: str, table: Sent) -> None:

@@ -13,6 +13,7 @@ import pytest
 
 from groundwork.runtime.clock import SystemClock
 from metasrv_frontend.protocols import postgres_session
+from tests.clients.frontends import frontend, ready, writes_held
 from tests.clients.works import works
 from tests.integration.agent.replica import until
 from tests.integration.postgres.harness import Connection, connected, kinds, rows, said
@@ -127,13 +128,29 @@ async def test_queries_with_values(tmp_path: Path) -> None:
         works("psycopg", "queries and inserts with values, as text and binary, prepared statements")
 
 
+@pytest.mark.slow
 async def test_the_next_address_where_a_site_is_lost(tmp_path: Path) -> None:
-    """libpq takes several hosts: who was told both finds the frontend that is left."""
-    async with connected(tmp_path) as (_, _, address):
-        port = address.partition("port=")[2].split()[0]
-        both = f"host=127.0.0.1,127.0.0.1 port={free_ports(1)[0]},{port} user=ann"
+    """libpq takes several hosts. A statement whose frontend dies fails, and the next connection finds the other one."""
+    insert = "INSERT INTO cpu (host, greptime_timestamp) VALUES (%s, 0)"
+    async with connected(tmp_path) as (found, other, _):
+        port, http_port = free_ports(2)
+        http, both = f"127.0.0.1:{http_port}", f"host=127.0.0.1,127.0.0.1 port={port},{other.info.port} user=ann"
+        with frontend(tmp_path, http, found.world.replica.address, postgres_listen=f"127.0.0.1:{port}") as lost:
+            await ready(http)
+            async with await psycopg.AsyncConnection.connect(both, autocommit=True) as client:
+                assert client.info.port == port
+                await client.execute(insert, ["c"])
+                with writes_held(found) as one_waits:
+                    under_way = asyncio.create_task(client.execute(insert, ["d"]))
+                    await one_waits.wait()
+                    lost.kill()
+                    lost.wait()
+                    with pytest.raises(psycopg.OperationalError):
+                        await under_way
         async with await psycopg.AsyncConnection.connect(both, autocommit=True) as client:
-            assert await rows(client, "SELECT count(*) FROM cpu") == [(2,)]
+            assert client.info.port == other.info.port
+            await client.execute(insert, ["d"])
+            assert await rows(client, "SELECT host FROM cpu ORDER BY 1") == [("a",), ("b",), ("c",), ("d",)]
 
 
 async def test_blocks_settings_and_cancelling(tmp_path: Path) -> None:

@@ -85,6 +85,26 @@ async def test_a_standby_holds_what_it_counts_and_shows(bucket: Bucket) -> None:
     await b.kill()
 
 
+async def test_a_standby_is_no_further_behind_than_the_page_says(bucket: Bucket) -> None:
+    """docs/failover.md: 0.1 s, and after a pause longer by as much, up to 2 s. A look at the log takes no time here."""
+    a = await Node(bucket, "a", 1).start()
+    b = await Node(bucket, "b", 2).start()
+    await a.open(10)
+    await told(b, BEAT_MS, a.lane)
+    [warm] = b.engine._orders._warm.of(R).values()
+    # Some pauses end just after a look, which is the worst. Those of 0 show that a standby keeps up again at once.
+    for written, pause_ms in enumerate((2_000, 0, 0, 110, 310, 710, 1_510, 3_110, 0, 0, 13_110, 0), 1):
+        b.engine.read_ahead([Expected(a.lane, (R,))])
+        await b.clock.sleep(pause_ms)
+        await a.put(10, [("h1", written, 1.0)])
+        due_ms = b.clock.now_ms() + min(100 + pause_ms, 2_000)
+        while len(warm.rows) < written:
+            assert b.clock.now_ms() <= due_ms, f"after a pause of {pause_ms} ms"
+            await b.clock.sleep(5)
+    await a.kill()
+    await b.kill()
+
+
 async def full_standby(bucket: Bucket) -> tuple[Node, Node]:
     """An owner at rest, and its standby, whose memory is nearly full of its rows."""
     a = await loaded(bucket)

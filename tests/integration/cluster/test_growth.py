@@ -11,6 +11,7 @@ import urllib.error
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -180,6 +181,24 @@ def test_a_growth_that_broke_off_at_its_last_step_is_typed_again(tmp_path: Path)
     (data / "datanode.new").rmdir()
     with metactl(tmp_path, *grow) as cluster:
         assert big_rows(said(cluster, "write:").split("/")[2]) == ROWS
+
+
+@pytest.mark.long
+@pytest.mark.timeout(500)
+def test_a_growth_is_in_the_audit_of_its_host(tmp_path: Path, host_acts: list[Any]) -> None:
+    """`dev up --from` has its two lines there. What was not confirmed is no act."""
+    data = tmp_path / "data"
+    _, start = prepared(data)
+    with start() as alone:
+        until("it listens", lambda: (tmp_path / "context.json").exists() or alone.poll() is not None)
+    with running("true") as ended:  # the cluster ends with it, and so as soon as it is ready
+        grow = ("dev", "up", "--layout=sites", "--dir", str(tmp_path / "here"), f"--from={data}", f"--pid={ended.pid}")
+        assert "--yes" in in_process(tmp_path, *grow).stderr
+        assert in_process(tmp_path, *grow, "--yes").returncode == 0
+    assert [act["outcome"] for act in host_acts] == ["begun", "done"]
+    for act in host_acts:
+        assert act["what"].endswith(" dev up") and act["arguments"]["standalone"] == str(data)
+        assert act["plan"].startswith(f"move the data of the standalone in {data} into the cluster.")
 
 
 @pytest.mark.long

@@ -4,11 +4,15 @@ import asyncio
 import threading
 from pathlib import Path
 
+import grpc
 import pytest
 from click.testing import CliRunner, Result
 from structlog.testing import capture_logs
 
+from groundwork.protos.metasrv.v1.admin_pb2 import OperateRequest
+from groundwork.protos.metasrv.v1.admin_pb2_grpc import AdminStub
 from groundwork.protos.metasrv.v1.nodes_pb2 import RegionReport, ReportRequest
+from groundwork.runtime.rpc import aio_channel
 from metactl.main import cli
 from metasrv.service import Service
 from tests.integration.metasrv.world import CLUSTER, CPU, beating, datanode, eventually, leader_of, solo, trio
@@ -157,22 +161,30 @@ async def test_a_move_whose_target_starts_again_is_not_called_done(tmp_path: Pat
 
 @pytest.mark.slow
 async def test_the_audit_says_that_leadership_was_not_taken(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The replica answers, but its disk hangs. The record said only "committed"."""
-    async with trio(tmp_path) as (services, _):
+    """The replica answers, but its disk hangs. The record said only "committed". Each retry has its own record."""
+    async with trio(tmp_path) as (services, routes):
         leader, go_on = await leader_of(services), threading.Event()
         await until(lambda: not any(service.waits_for() for service in services), "all are ready")
         other = next(service for service in services if service is not leader)
         monkeypatch.setattr(other.consensus._replica._storage.disk, "sync", lambda _: go_on.wait(60))
+        body = f'{{"to": "{other.config.node_id}"}}'
+        same = OperateRequest(sender=routes.calls.sender, name="transfer-leader", body=body, request_id="1", who="ann")
         try:
+            async with aio_channel(leader.config.listen, None) as channel:
+                for _ in range(2):
+                    with pytest.raises(grpc.aio.AioRpcError, match="did not take over in time"):
+                        await AdminStub(channel).Operate(same, timeout=30)
             assert (await _metactl(leader, "--deadline=4", "transfer-leader", other.config.node_id, "-y")).exit_code
+            await until(lambda: set(_not_taken(leader)) - {"ann"}, "the failure is on record")
+            assert _not_taken(leader).count("ann") == 2
         finally:
             go_on.set()
 
-        def is_on_record() -> bool:
-            outcomes = [act.fields["outcome"] for act in leader.machine.state.acts]
-            return any(outcome.startswith("refused") and "take over in time" in outcome for outcome in outcomes)
 
-        await until(is_on_record, "the failure is on record")
+def _not_taken(leader: Service) -> list[str]:
+    """Who asked, for each transfer that is on record as failed."""
+    refused = [act.fields for act in leader.machine.state.acts if act.fields["outcome"].startswith("refused")]
+    return [act["who"] for act in refused if "take over in time" in act["outcome"]]
 
 
 async def test_who_waits_for_a_rebalance_is_told_how_far_it_is(tmp_path: Path) -> None:

@@ -74,8 +74,22 @@ class Rot:
         if not self._world.trace.open or damage not in self.left():
             return
         if store.status() is not None and (process not in self._rounds or self._rounds[process].done()):
-            self._rounds[process] = process.spawn(store.service._copies.verify_once(), "verify")
+            self._rounds[process] = process.spawn(self._round(store), "verify")
         self._verify_soon(damage)
+
+    async def _round(self, store: "StoreHost") -> None:
+        """It must meet all older damage. The check at the end is not enough: most bodies are deleted by then."""
+        machine, before = store.service._machine, self._unmet(store)
+        names = machine.names
+        await store.service._copies.verify_once()
+        for damage in self._unmet(store):
+            # A snapshot from the leader has it look for all bodies anew, and a round passes those over.
+            if machine.names is names and any(damage is older for older in before):
+                self._world.fail(f"P1: {store.name} has read all that it has, and counts the damaged {damage.key}")
+
+    def _unmet(self, store: "StoreHost") -> list[Damage]:
+        counted = _counted_by(store)
+        return [damage for damage in self.left() if damage.store is store and counted.get(damage.key) == damage.body]
 
     def burns(self, store: "StoreHost") -> None:
         """Its damage goes with its disk, which is no healing."""

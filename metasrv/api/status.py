@@ -33,7 +33,7 @@ from metasrv.core.stores import at_risk
 
 PEER_TIMEOUT_S = 0.5
 PLAN_TIMEOUT_S = 1.5  # where a change is refused for a replica that does not answer
-STUCK_MAX = 100
+STUCK_MAX = UNHEARD_MAX = 100
 WATCH_MS, LEARN_MS = 60_000, 5_000  # between two looks at the others: while all answer, and while one does not
 
 
@@ -48,21 +48,31 @@ class StatusFace:
         self._configured = _configured(parts.config)
         self._localities: dict[str, str] = {}  # of the other replicas, as they last said
         self._unreached: list[str] = []  # they have missed the last two looks
+        self._unheard: list[str] = []  # the same, of datanodes
         self._metrics = parts.metrics
 
     async def watch_peers(self) -> None:
         """Ask the others now and then, for ever.
 
-        Followers need their link only once the leader is lost. A replica in a lost site cannot say where it was.
+        The links of a follower are needed only once the leader is lost. A lost replica cannot say where it was.
         """
-        missed = set[str]()
+        missed, silent = set[str](), set[str]()
         while others := self._peers.others:
             await self._clock.sleep(WATCH_MS if len(self._localities) == len(others) and not missed else LEARN_MS)
             answers = await asyncio.gather(*(self._ask(node_id, PLAN_TIMEOUT_S) for node_id in others))
             before, missed = missed, {one.node_id for one in answers if not one.reachable}
             self._unreached = sorted(before & missed)
             self._metrics.unreached.set(len(self._unreached))
+            before, silent = silent, set(filter(self._is_unheard, self._machine.state.nodes))
+            self._unheard = sorted(before & silent)[:UNHEARD_MAX]
         await asyncio.Future()  # the service ends when one of its tasks does
+
+    def _is_unheard(self, node_id: str) -> bool:
+        """Whether this datanode is up, and its heartbeats do not come here."""
+        node = self._machine.state.nodes.get(node_id)
+        if node is None or node.status is not NodeStatus.UP:
+            return False
+        return self._book.heard_ago_ms(node_id, node.incarnation, self._clock.now_ms()) > WATCH_MS
 
     async def of_cluster(self, request: admin_pb2.StatusRequest, context: Any) -> admin_pb2.StatusReply:
         """The leader's view where there is a leader in reach, else this replica's."""
@@ -173,6 +183,7 @@ class StatusFace:
             frontends_connected=self._frontends.connected,
             had_frontend=self._frontends.had_any,
             unreached=self._unreached,
+            unheard=filter(self._is_unheard, self._unheard),
             by_dev_up=self._by_dev_up,
         )
 

@@ -195,7 +195,15 @@ def _replicas(status: admin_pb2.StatusReply) -> Iterator[Finding]:
 
 
 def _links(status: admin_pb2.StatusReply) -> Iterator[Finding]:
-    """Two replicas that answer, but not each other. Where only one says so, the other one may just have started."""
+    """Links that are cut, although both ends answer. Nobody feels that before the next loss."""
+    heard = {node.node_id for node in status.nodes if node.silent_ms < status.lease_ms}
+    for replica in status.replicas if status.leader_id else ():
+        if unheard := sorted(heard.intersection(replica.unheard)):
+            yield Finding(
+                f"{replica.node_id} gets no heartbeats from {listed(unheard)}, and needs them once another one is lost",
+                f"see that `metasrv` in datanode.toml names {replica.address}, and that no firewall is in between",
+            )
+    # Where only one of two says so, the other one may just have started.
     for one, other in combinations([r for r in status.replicas if not r.leader and not status.in_etcd], 2):
         if one.node_id in other.unreached and other.node_id in one.unreached:
             yield Finding(

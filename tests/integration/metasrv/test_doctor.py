@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from groundwork.client.replica_calls import ReplicaCalls
 from groundwork.client.routes import RouteClient
+from groundwork.core.heartbeat import Heartbeat
 from groundwork.etcd.node import EtcdConsensus
 from groundwork.objects import open_object_store
 from groundwork.runtime.clock import SystemClock
@@ -205,3 +206,24 @@ async def test_a_cut_between_the_followers_is_found(tmp_path: Path, monkeypatch:
             follower.consensus.set_leader(False)
         await eventually(is_found)
         assert two.metrics.registry.get_sample_value("metasrv_replicas_unreached")
+
+
+async def test_a_datanode_that_one_replica_does_not_hear_is_found(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """One that reaches only the leader serves well, until that is lost. The finding ends with the first heartbeat."""
+    monkeypatch.setattr("metasrv.api.status.LEARN_MS", 10)
+    first, second, _ = configs(tmp_path, 3, lease_ms=60_000)
+
+    async def is_found() -> bool:
+        return any("metasrv-2 gets no heartbeats from dn-1" in one.what for one in await _found(first.listen))
+
+    async with replica(first) as leader, replica(second) as follower:
+        await until(lambda: leader.machine.state.cluster_id and follower.machine.state.cluster_id, "both have begun")
+        assert isinstance(follower.consensus, SoloConsensus)
+        follower.consensus.set_leader(False)
+        async with datanode(first.listen, "dn-1"):
+            node = follower.machine.state.nodes["dn-1"] = leader.machine.state.nodes["dn-1"]
+            await eventually(is_found)
+            follower._faces._admin._book.heard(Heartbeat("dn-1", node.incarnation), follower.clock.now_ms())
+            assert not await is_found()

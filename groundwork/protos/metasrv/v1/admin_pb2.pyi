@@ -84,6 +84,7 @@ class Replica(_message.Message):
     FRONTENDS_CONNECTED_FIELD_NUMBER: _builtins.int
     HAD_FRONTEND_FIELD_NUMBER: _builtins.int
     UNREACHED_FIELD_NUMBER: _builtins.int
+    UNHEARD_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     address: _builtins.str
     locality: _builtins.str
@@ -126,6 +127,10 @@ class Replica(_message.Message):
     def unreached(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """the other replicas that have not answered it lately"""
 
+    @_builtins.property
+    def unheard(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """datanodes that are up, and whose heartbeats do not come to it: the first 100"""
+
     def __init__(
         self,
         *,
@@ -150,10 +155,11 @@ class Replica(_message.Message):
         frontends_connected: _builtins.int | None = ...,
         had_frontend: _builtins.bool = ...,
         unreached: _abc.Iterable[_builtins.str] | None = ...,
+        unheard: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_frontends_connected", b"_frontends_connected", "frontends_connected", b"frontends_connected"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_frontends_connected", b"_frontends_connected", "address", b"address", "answer_ms", b"answer_ms", "applied_revision", b"applied_revision", "by_dev_up", b"by_dev_up", "certificate_end_s", b"certificate_end_s", "configured", b"configured", "feature_level", b"feature_level", "free_bytes", b"free_bytes", "frontends", b"frontends", "frontends_connected", b"frontends_connected", "had_frontend", b"had_frontend", "leader", b"leader", "locality", b"locality", "node_id", b"node_id", "reachable", b"reachable", "release", b"release", "store", b"store", "unreached", b"unreached", "waits_for", b"waits_for", "wall_ms", b"wall_ms", "why_no_leader", b"why_no_leader"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_frontends_connected", b"_frontends_connected", "address", b"address", "answer_ms", b"answer_ms", "applied_revision", b"applied_revision", "by_dev_up", b"by_dev_up", "certificate_end_s", b"certificate_end_s", "configured", b"configured", "feature_level", b"feature_level", "free_bytes", b"free_bytes", "frontends", b"frontends", "frontends_connected", b"frontends_connected", "had_frontend", b"had_frontend", "leader", b"leader", "locality", b"locality", "node_id", b"node_id", "reachable", b"reachable", "release", b"release", "store", b"store", "unheard", b"unheard", "unreached", b"unreached", "waits_for", b"waits_for", "wall_ms", b"wall_ms", "why_no_leader", b"why_no_leader"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__frontends_connected: _TypeAlias = _typing.Literal["frontends_connected"]  # noqa: Y015
     _WhichOneofArgType__frontends_connected: _TypeAlias = _typing.Literal["_frontends_connected", b"_frontends_connected"]  # noqa: Y015

@@ -1,18 +1,16 @@
 """An object store as a command uses it: what passes is waited for, and what does not ends the command with a reason."""
 
 import asyncio
-import math
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
-from groundwork.core.errors import AlreadyExists, OutOfReach, Refused, StoreRefused, StoreUnavailable
+from groundwork.core.errors import AlreadyExists, Refused, StoreRefused, StoreUnavailable
 from groundwork.core.ports import Clock, ObjectStore, Workers
 from groundwork.objects.copying import copy_object
 from groundwork.runtime.retry import while_unavailable
 
 T = TypeVar("T")
 PATIENCE_MS = 300_000.0
-OUT_OF_REACH_MS = 30_000.0  # a site that only restarts is back by then
 SILENT_S, SILENT_AGAIN_S = 120.0, 5.0  # when a request without an answer is mentioned, and how often from then on
 PAUSE_MS, PAUSE_MS_MAX = 100.0, 5_000.0
 
@@ -99,39 +97,3 @@ class PatientStore:
 
         until_ms = self._clock.now_ms() + PATIENCE_MS
         return await while_unavailable(self._clock, PAUSE_MS, PAUSE_MS_MAX, ask, self._note, until_ms)
-
-
-class Missing(Exception):
-    """A file that a manifest names cannot be had."""
-
-    def __init__(self, key: str, why: str = "is gone from the store of the cluster") -> None:
-        super().__init__(f"{key} {why}")
-        self.key = key
-
-
-class WithinReach:
-    """The files of one backup. It goes on without those of a site that stays away: the others need it all the more."""
-
-    def __init__(self, store: PatientStore) -> None:
-        self._store = store
-        self._until_ms = math.inf  # one wait does for all files, unless one that was waited for has come
-
-    async def get_part(self, key: str, start: int, end: int) -> bytes:
-        """Raises Missing, and what PatientStore.get_part() does."""
-        store, waited = self._store, False
-
-        async def attempt() -> bytes:
-            nonlocal waited
-            try:
-                return await store._store.get_part(key, start, end)
-            except OutOfReach as error:
-                waited, now_ms = True, store._clock.now_ms()
-                self._until_ms = min(self._until_ms, now_ms + OUT_OF_REACH_MS)
-                if now_ms < self._until_ms:
-                    raise
-                raise Missing(key, "is in no site that answers") from error
-
-        part = await store._while_away(attempt)
-        if waited:
-            self._until_ms = math.inf
-        return part

@@ -30,7 +30,7 @@ from metasrv_backup.core.behind import log_starts
 from metasrv_backup.core.documents import Contents, Copy, File, KeptRegion, Record, Sum, copy_of, reusable
 from metasrv_backup.core.ports import Catalog, Cluster, Held, Logged, Logs, Settled
 from metasrv_backup.core.returning import moment
-from metasrv_backup.patience import Missing, PatientStore, WithinReach
+from metasrv_backup.patience import PatientStore
 from metasrv_backup.shelf import Shelf
 from metasrv_backup.traffic import Traffic, together
 
@@ -61,7 +61,6 @@ class Taking:
         """With `every`, it is looked whether each copy of the last backup is there still."""
         self._cluster, self._cluster_id, self._source, self._logs = cluster, cluster_id, source, logs
         self._shelf, self._traffic, self._clock, self._workers, self._told = shelf, traffic, clock, workers, told
-        self._files = WithinReach(source)
         self._sums, self._every = sums, every
         self._asking = sums  # owners, for checksums that are not known yet
         self.in_its_place = False  # whether it has seen that the backups there are of no other cluster
@@ -179,8 +178,8 @@ class Taking:
                 if summed.epoch > manifest.epoch:  # it has moved: its new lane would go on behind a hole
                     continue
                 found = KeptRegion(_with_epoch(summed, epoch), await self._copies(summed), told)
-            except Missing as gone:
-                missing = gone.key
+            except _Gone as gone:
+                missing = str(gone)
             else:
                 self._summed_already[region_id] = found
                 return found
@@ -235,7 +234,7 @@ class Taking:
             try:
                 manifest = decode_manifest(await self._source.get(key), manifest.region, version)
             except NotFound as error:
-                raise Missing(key) from error
+                raise _Gone(key) from error
         return manifest, told
 
     async def _copies(self, manifest: Manifest, bodies: Mapping[str, bytes] | None = None) -> tuple[Copy, ...]:
@@ -250,9 +249,9 @@ class Taking:
         async with self._traffic.room_for(sst.bytes):
             if body is None:
                 try:
-                    body = await fetch(self._files, sst.key, self._workers)
+                    body = await fetch(self._source, sst.key, self._workers)
                 except (NotFound, Lost) as error:
-                    raise Missing(sst.key) from error
+                    raise _Gone(sst.key) from error
             copy = await self._workers.run(lambda: copy_of(self._number, body))
             await self._shelf.store.put(File(sst.key, copy).key, body)
         self._there[sst.key] = copy
@@ -313,8 +312,8 @@ class Taking:
     async def _logged(self, region: Logged, tables: Mapping[int, Table]) -> KeptRegion:
         try:
             copies = await self._copies(region.manifest, region.bodies)
-        except Missing as gone:
-            return self._earlier(region.manifest.region, tables, str(gone))
+        except _Gone as gone:
+            return self._earlier(region.manifest.region, tables, f"{gone} is gone from the store of the cluster")
         _, told = await self._summed(region.manifest, ask=False)
         return KeptRegion(region.manifest, copies, told, region.lacks)
 
@@ -375,6 +374,10 @@ class Taking:
             log=log_starts(self._held.log, contents.regions),
             clocks=self._held.clocks,
         )
+
+
+class _Gone(Exception):
+    """A file that a manifest names is not there any more."""
 
 
 def _with_epoch(manifest: Manifest, epoch: int) -> Manifest:

@@ -54,10 +54,6 @@ class StoreRefused(StoreUnavailable):
     """The store does not let this process in, and says so. That does not pass by itself: somebody must correct it."""
 
 
-class OutOfReach(StoreUnavailable):
-    """The store works, but no site that answers has this object. One that is away may have it."""
-
-
 class LaneError(MetasrvError):
     """A lane cannot do what was asked."""
 

@@ -19,14 +19,7 @@ from typing import Any, TypeVar
 import grpc
 import grpc.aio
 
-from groundwork.core.errors import (
-    AlreadyExists,
-    Lost,
-    NotFound,
-    OutOfReach,
-    StoreRefused,
-    StoreUnavailable,
-)
+from groundwork.core.errors import AlreadyExists, Lost, NotFound, StoreRefused, StoreUnavailable
 from groundwork.objects.batches import ALONE_MAX, Batches
 from groundwork.objects.keys import check_key, check_prefix
 from groundwork.objects.site import TIMEOUT_S, Site
@@ -218,8 +211,6 @@ class SitesStore:
                 raise StoreRefused(message) from error
             if error.code() is not grpc.StatusCode.ABORTED:  # that is said by a store which works
                 self._failed(site, error)
-            if message.endswith(NO_BODY):
-                raise OutOfReach(message) from error
             raise StoreUnavailable(f"{message}; its outcome is not known") from error
         site.answered()
         return answer

@@ -4,9 +4,8 @@ import asyncio
 
 import pytest
 
-from groundwork.core.errors import OutOfReach
 from metactl.backups import World
-from metasrv_backup.patience import PatientStore, WithinReach
+from metasrv_backup.patience import PatientStore
 from tests.core.backup.world import World as Cluster
 from tests.sim.clock import SimClock, run_sim
 
@@ -44,25 +43,5 @@ def test_a_request_that_hangs_is_mentioned_until_it_is_answered() -> None:
         await PatientStore(world.store, world.clock, said.append).put("a", b"x")
         await asyncio.sleep(600)
         assert ["a mount may hang" in words for words in said] == [True, True]
-
-    run_sim(main())
-
-
-def test_a_site_that_came_back_is_waited_for_the_next_time_too() -> None:
-    """A long backup may meet the restarts of several sites."""
-
-    async def main() -> None:
-        world = Cluster(1)
-        await world.store.create("a", b"x")
-        files = WithinReach(PatientStore(world.store, world.clock, print))
-
-        async def gate(operation: str, key: str, when: str) -> None:
-            if world.clock.now_ms() < back_ms:
-                raise OutOfReach("no site that answers has the body")
-
-        world.store.gate = gate
-        for _ in range(2):
-            back_ms = world.clock.now_ms() + 25_000
-            assert await files.get_part("a", 0, 1) == b"x"
 
     run_sim(main())

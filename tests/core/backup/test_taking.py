@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Sequence
 import pytest
 from msgspec.structs import replace
 
-from groundwork.core.errors import OutOfReach, Refused
+from groundwork.core.errors import Refused
 from groundwork.core.ids import first_token
 from groundwork.core.manifest import Manifest, Sst, manifest_key, sst_key
 from metasrv_backup.core.documents import Record
@@ -203,39 +203,6 @@ def test_a_region_that_lost_a_file_stays_as_it_was() -> None:
             assert contents.regions[0].lacks.startswith(f"this is what backup {first.number} of ")
             assert "is gone from the store of the cluster" in contents.regions[0].lacks
             assert (record.incomplete, world.rows(contents, broken.region)) == (1, [1])
-
-    run_sim(main())
-
-
-@pytest.mark.parametrize(("away_s", "incomplete"), [(20, 0), (3_600, 1)])
-def test_a_file_in_a_site_that_is_away_keeps_no_other_region_from_its_backup(away_s: int, incomplete: int) -> None:
-    """The backups of all tables failed, just when the cluster had no copy to spare."""
-
-    async def main() -> None:
-        world = World(1)
-        for region in world.regions.values():
-            await region.move()
-            region.write()
-        await world.take()
-        for region in world.regions.values():
-            region.write()
-        hit, other, *_ = world.regions.values()
-        await hit.flush()
-        assert hit.manifest is not None
-        away, began_ms = hit.manifest.ssts[-1].key, world.clock.now_ms()
-
-        async def gate(operation: str, key: str, when: str) -> None:
-            if key == away and world.clock.now_ms() < began_ms + 1000 * away_s:
-                raise OutOfReach("no site that answers has the body")
-
-        world.store.gate = gate
-        record = await world.take()
-        assert world.clock.now_ms() - began_ms < 40_000
-        contents = await world.shelf().contents(record)
-        assert record.incomplete == contents.regions[0].lacks.count("is in no site that answers") == incomplete
-        assert [len(world.rows(contents, one.region)) for one in (hit, other)] == [2 - incomplete, 2]
-        await asyncio.sleep(away_s)
-        assert (await world.take()).incomplete == 0
 
     run_sim(main())
 

@@ -12,7 +12,7 @@ import grpc.aio
 import pytest
 from msgspec.structs import replace
 
-from groundwork.core.errors import AlreadyExists, BadInput, Lost, OutOfReach, StoreRefused, StoreUnavailable
+from groundwork.core.errors import AlreadyExists, BadInput, Lost, StoreRefused, StoreUnavailable
 from groundwork.core.ports import ObjectStore
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import ObjectsStub, SitesStub
@@ -246,7 +246,7 @@ def test_a_last_site_that_still_copied_begins_again_without_the_rest(tmp_path: P
         stores.begin_generation(2)
         await stores.start("store-3", "store-2")
         store = stores.client("store-3")
-        with pytest.raises(OutOfReach, match="no site that answers has the body"):
+        with pytest.raises(StoreUnavailable, match="no site that answers has the body"):
             await store.get(missing[0])  # the third one may have it
         await stores.start("store-1")
         await _say(stores, "any one site may be lost; lost for good, since no site has them: 2 objects (1.3 MiB)")

@@ -25,7 +25,6 @@ class RegionLoad(NamedTuple):
     expired: bool = False  # files of it have passed the time to live of their table
     deletes: bool = False  # files that it no longer names have passed their grace
     new_ttl: bool = False  # its table has another time to live than its manifest
-    failed: bool = False  # its last flush did
 
 
 class LaneLoad(NamedTuple):
@@ -51,7 +50,7 @@ class Flush(NamedTuple):
     """Flush this region, for this reason."""
 
     region_id: int
-    reason: str  # size, age, objective, memory, takeover, retry, trim; expired, clean: only files are to go; ttl
+    reason: str  # size, age, objective, memory, takeover, trim; expired, clean: only files are to go; ttl
 
 
 def choose(lanes: Sequence[LaneLoad], regions: Sequence[RegionLoad], limits: FlushLimits) -> list[Flush]:
@@ -75,8 +74,6 @@ def choose(lanes: Sequence[LaneLoad], regions: Sequence[RegionLoad], limits: Flu
             chosen.setdefault(region.region_id, "age")
         elif region.closed_stays and region.last_commit_age_ms >= limits.settle_ms:
             chosen.setdefault(region.region_id, "takeover")
-        elif region.failed:
-            chosen.setdefault(region.region_id, "retry")
     ends = {lane.lane_index: lane.end for lane in lanes}
     for region in regions:
         holds_back = ends.get(region.lane_index, 0) - region.covered > limits.idle_lag_max

@@ -118,7 +118,6 @@ class Upkeep:
         owned = [r for r in self._regions.values() if r.state in TAKES_WRITES and r.lane is not None]
         lanes = [lane.load(context.pace) for lane in context.lanes.values() if lane.is_open]
         loads = [_load(r, now_ms, bool(self._flusher.expired(r))) for r in owned]
-        self.flush_age_ms = max(0.0, now_ms - min((r.flush_began_ms for r in owned), default=now_ms))
         self.replay_ms = 0.0
         for lane in lanes:
             lowest = min((r.covered for r in loads if r.lane_index == lane.lane_index), default=lane.end)
@@ -140,6 +139,8 @@ class Upkeep:
             if due.region_id not in self._busy:
                 self._busy.add(due.region_id)
                 self.spawn(self._maintain(self._regions[due.region_id], due.reason), f"flush {due.region_id}")
+        trying = (r for r in owned if r.flush_began_ms < now_ms and (r.region_id in self._busy or r.flushing.locked()))
+        self.flush_age_ms = now_ms - min((r.flush_began_ms for r in trying), default=now_ms)
         self._tell_failures(now_ms)
         if not self._makes_files and context.memory.emptied():
             self.freed_much()
@@ -170,7 +171,11 @@ class Upkeep:
             elif reason == "clean":
                 await clean(region)
             else:
-                await self.flush(region, reason)
+                try:
+                    await self.flush(region, reason)
+                except StoreUnavailable:
+                    await clean(region)  # the store may be full, and a flush that stays due would always come first
+                    raise
                 self._merge_soon(region)
 
     def _merge_soon(self, region: Region) -> None:
@@ -353,5 +358,5 @@ def _load(region: Region, now_ms: float, expired: bool) -> flush_policy.RegionLo
         region.region_id, region.lane.index, region.unflushed_bytes, now_ms - first_ms if first_ms is not None else 0.0,
         region.stay.covered, any(s.end is not None for s in region.manifest.stays),
         now_ms - max(region.committed_ms, region.claimed_ms), expired, deletes(region, now_ms),
-        region.table.ttl_ms != region.manifest.table.ttl_ms, region.flush_began_ms < now_ms,
+        region.table.ttl_ms != region.manifest.table.ttl_ms,
     )  # fmt: skip

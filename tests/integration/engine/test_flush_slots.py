@@ -196,15 +196,17 @@ async def test_p3_regions_are_flushed_while_their_files_are_merged(bucket: Bucke
     await node.kill()
 
 
-async def test_a_flush_that_fails_is_reported_and_repeated_until_it_succeeds(bucket: Bucket) -> None:
-    """Only the log of the datanode said so. Nothing else makes this flush due, so the alert would outlast its cause."""
+async def test_a_flush_that_fails_is_reported_while_it_is_tried(bucket: Bucket) -> None:
+    """Only the log of the datanode said so. While no flush is due, nobody knows whether it would still fail."""
     gate = Stuck()
-    node = await Node(bucket, "dn-1", 1, replace(QUIET, tick_ms=1_000), gate).start()
+    node = await Node(bucket, "dn-1", 1, replace(QUIET, tick_ms=1_000, flush_age_ms=70_000), gate).start()
     await node.open(10, STUCK)
     await node.put(10, [("h1", 1, 1.0)], STUCK)
     gate.operation = "create"
     assert await _flush(node, STUCK) == [pb.UNKNOWN_OUTCOME]
-    await asyncio.sleep(70)
+    await asyncio.sleep(5)
+    assert node.engine.heartbeat().flush_age_ms == 0
+    await asyncio.sleep(75)
     assert heartbeat_from_wire(heartbeat_to_wire("c1", 1, node.engine.heartbeat())).flush_age_ms > 120_000
     assert _failed_work(node) == {"upkeep"}
     gate.operation = "get"
@@ -212,6 +214,28 @@ async def test_a_flush_that_fails_is_reported_and_repeated_until_it_succeeds(buc
     assert node.engine.heartbeat().flush_age_ms == node.info(STUCK).memtable_bytes == 0
     assert isinstance(await node.scan(10, STUCK), pb.RegionOutcome)
     assert _failed_work(node) == {"upkeep", "scan"}
+    await node.kill()
+
+
+async def test_a_full_store_gets_room_although_a_flush_is_always_due(bucket: Bucket) -> None:
+    """The flush came first each time, so the merged files that had filled the store were never deleted."""
+
+    async def gate(operation: str, key: str, when: str) -> None:
+        is_full = sum(name.endswith(".parquet") for name in bucket.objects) >= 3
+        if (operation, when) == ("create", "before") and key.endswith(".parquet") and is_full:
+            raise StoreUnavailable("no room")
+
+    config = replace(QUIET, tick_ms=1_000, flush_age_ms=5_000, delete_grace_ms=60_000)
+    node = await Node(bucket, "dn-1", 1, config, gate).start()
+    await node.open(10, STUCK)
+    for at in (1, 2):
+        await node.put(10, [("h1", at, 1.0)], STUCK)
+        await node.engine.flush([STUCK], merge=at == 2)
+    await node.put(10, [("h1", 3, 1.0)], STUCK)
+    await asyncio.sleep(30)
+    assert node.info(STUCK).memtable_bytes > 0
+    await asyncio.sleep(60)
+    assert node.info(STUCK).memtable_bytes == 0
     await node.kill()
 
 

@@ -218,6 +218,8 @@ class Engine:
             outcome.message = str(error)
         except (StoreUnavailable, NotFound) as error:  # a file may have been merged and deleted meanwhile
             outcome.outcome, outcome.message = datanode_pb2.UNKNOWN_OUTCOME, str(error)
+            if isinstance(error, NotFound):
+                self._orders.file_lost(region)
         except Damaged as error:
             outcome.outcome, outcome.message = datanode_pb2.READ_ONLY, str(error)
             if isinstance(error, Lost):

@@ -41,9 +41,11 @@ class LostFiles:
         self._looking.add(region.region_id)
         stay = region.stay.key
         try:
+            if not await self._is_there(manifest):
+                return
             with region.reading(sst.key for sst in manifest.ssts):
                 lost = await self._find(manifest) or await self._find(manifest, each_piece=True)
-            if await self._is_gone(manifest):
+            if not await self._is_there(manifest):
                 return
             async with region.committing:
                 if lost and region.state is RegionState.SERVING and region.stays_in(stay):
@@ -52,13 +54,13 @@ class LostFiles:
         finally:
             self._looking.discard(region.region_id)
 
-    async def _is_gone(self, manifest: Manifest) -> bool:
-        """Then its files prove nothing: a disk that is not mounted has no object at all, and that may pass."""
+    async def _is_there(self, manifest: Manifest) -> bool:
+        """Else missing files prove nothing: a disk that is not mounted has no object at all, and that may pass."""
         try:
             await self._context.store.get(manifest_key(manifest.region, manifest.version))
         except (NotFound, Lost, StoreUnavailable) as error:
-            return isinstance(error, NotFound)
-        return False
+            return isinstance(error, Lost)  # the store knows its name
+        return True
 
     async def settle(self, manifest: Manifest, order: Order) -> tuple[Manifest, str]:
         """Give them up if the order accepts them. The manifest then, and what is still lost, or "". Raises Fenced."""

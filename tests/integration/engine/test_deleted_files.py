@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from groundwork.core.ids import region_id
+from groundwork.core.manifest import manifest_folder
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 from metasrv.core import commands as c
 from tests.integration.engine.cluster import V1, Node
@@ -53,4 +54,29 @@ async def test_a_store_that_is_empty_for_a_while_has_lost_nothing(bucket: Bucket
     bucket.objects.update(away)
     assert node.state(REGION) == "serving"
     assert await node.rows(node.info(REGION).epoch, REGION) == ROWS
+    await node.kill()
+
+
+async def test_a_disk_that_returns_during_the_search_has_lost_nothing(bucket: Bucket) -> None:
+    """Its files were missing, and a moment later its manifest was there."""
+    node = await _with_two_files(World(bucket))
+    away = {key: bucket.objects.pop(key) for key in list(bucket.objects)}
+
+    async def gate(operation: str, key: str, when: str) -> None:
+        if key.startswith(manifest_folder(REGION)):
+            bucket.objects.update(away)
+
+    node.store.gate = gate
+    assert isinstance(await node.scan(node.info(REGION).epoch, REGION), pb.RegionOutcome)
+    await asyncio.sleep(1)
+    assert node.state(REGION) == "serving"
+    await node.kill()
+
+
+async def test_a_merge_on_demand_reports_it_too(bucket: Bucket) -> None:
+    """As a query does."""
+    node = await _with_two_files(World(bucket))
+    del bucket.objects[min(key for key in bucket.objects if key.endswith(".parquet"))]
+    await node.engine.flush([REGION], merge=True)
+    await node.until(lambda: node.state(REGION) == "read_only")
     await node.kill()

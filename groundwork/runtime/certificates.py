@@ -7,6 +7,7 @@ import asyncio
 import binascii
 import ssl
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from datetime import UTC, datetime
 from functools import lru_cache, partial
 from pathlib import Path
@@ -25,6 +26,7 @@ SHOWN_S, SHOWN_AT_ONCE = 2.0, 16  # how long somebody may take to show his certi
 _KINDS = frozenset({"unary_unary", "unary_stream", "stream_unary", "stream_stream"})
 _VERSION = 0xA0  # what a part begins with that certificates of the first version do not have
 _last_contexts: dict[TlsConfig, ssl.SSLContext] = {}  # of clients: a process has one or two
+_last_pems: dict[TlsConfig, list[bytes]] = {}  # the same for gRPC, whose channels are made at any time
 _used_ends_s: dict[str, float] = {}  # by the file of a certificate
 _refused: dict[str, float] = {}  # the same, of a new one that lacks its key: that is logged once
 
@@ -65,7 +67,7 @@ def client_context(tls: TlsConfig) -> ssl.SSLContext:
     except OSError:
         return _last_contexts.get(tls) or context(tls, is_server=False)  # which says what is wrong
     try:
-        _last_contexts[tls] = _client_context(tls, pems)
+        _last_contexts[tls], _last_pems[tls] = _client_context(tls, pems), list(pems)
     except BadInput:
         if tls not in _last_contexts:
             raise
@@ -182,15 +184,19 @@ def _paths(tls: TlsConfig) -> tuple[str, str, str]:
 class Files:
     """Those of a certificate, and whether they were renewed. `pems` is what was in them at the last look.
 
-    Raises BadInput where they cannot be used from the start.
+    Raises BadInput where this process has never been able to use them.
     """
 
     def __init__(self, tls: TlsConfig) -> None:
         self.tls = tls
         self._paths = [Path(path) for path in _paths(tls) if path]
         self._times: list[int] = []
-        self.pems: list[bytes] = []
-        self._look()
+        self.pems = _last_pems.get(tls, [])
+        if self.pems:
+            with suppress(BadInput):  # used_end_s() says what is wrong
+                self._look()
+        else:
+            self._look()
 
     def renewed(self) -> bool:
         """Whether they changed since the last look, and can be used. Else those of before are used on."""
@@ -213,7 +219,7 @@ class Files:
         except OSError as error:
             raise BadInput("tls", f"cannot read {error.filename}: {error.strerror}") from error
         context(self.tls, is_server=True)  # half of a new pair would end every connection
-        self.pems = pems
+        self.pems = _last_pems[self.tls] = pems
         return True
 
 

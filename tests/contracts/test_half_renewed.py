@@ -3,6 +3,7 @@
 import asyncio
 import shutil
 from pathlib import Path
+from typing import Any
 
 import pytest
 from prometheus_client import CollectorRegistry
@@ -11,26 +12,27 @@ from groundwork.runtime.calls import plain_calls
 from groundwork.runtime.certificates import end_s, first_end_s
 from groundwork.runtime.pages import CertificateMetrics
 from tests.authority import Authority
-from tests.contracts.answering import Served
+from tests.contracts.answering import Served, homes
 
 
+@homes
 @pytest.mark.parametrize("key_is_gone", [False, True])
-async def test_new_connections_are_made_with_the_old_pair(tmp_path: Path, key_is_gone: bool) -> None:
+async def test_new_connections_are_made_with_the_old_pair(home: Any, tmp_path: Path, key_is_gone: bool) -> None:
     """A frontend reached nobody any more."""
     authority = Authority(tmp_path)
     here, new = authority.issue("here"), authority.issue("new")
 
-    async def ask() -> None:
-        channel = plain_calls(address, here)
+    async def ask(make: Any) -> None:
+        channel = make(address, here)
         assert await channel.unary_unary("/Test/Ask", bytes, bytes)(b"one", timeout=30) == b"one"
         await channel.close()
 
     async with Served().serve(tls=authority.issue("there")) as (address, _):
-        await ask()
+        await ask(plain_calls)
         shutil.copy(new.certificate, here.certificate)
         if key_is_gone:
             await asyncio.to_thread(Path(here.key).unlink)
-        await ask()
+        await ask(home)
 
 
 def test_the_alert_stays_until_the_key_is_there(tmp_path: Path) -> None:

@@ -73,7 +73,9 @@ groups:
             metactl accept-loss REGION --dry-run  # what going on without that would give up, for good
           runbook_url: http://localhost:8000/docs/alerts.html#regionsdamaged
       - alert: NoFrontend
-        expr: sum(metasrv_frontends) == 0 and max(max_over_time(metasrv_frontends[1d])) > 0
+        expr: >-
+          sum(metasrv_frontends) == 0 and max(max_over_time(metasrv_frontends[1d])) > 0
+          and count(metasrv_frontends) == count(metasrv_leader)
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -85,8 +87,8 @@ groups:
           runbook_url: http://localhost:8000/docs/alerts.html#nofrontend
       - alert: RequestsFail
         expr: >-
-          sum by (instance) (rate(frontend_requests_total{status=~"499|503|58030|UNAVAILABLE"}[2m]))
-          > 0.1 * sum by (instance) (rate(frontend_requests_total[2m]))
+          sum by (instance) (increase(frontend_requests_total{status=~"499|503|58030|UNAVAILABLE"}[2m]))
+          > 3 + 0.1 * sum by (instance) (increase(frontend_requests_total[2m]))
         for: 3m
         labels: {severity: critical}
         annotations:
@@ -153,11 +155,11 @@ groups:
             journalctl -u datanode-agent -n 20    # on its host
           runbook_url: http://localhost:8000/docs/alerts.html#flushesfail
       - alert: StoreRequestsFail
-        expr: increase(datanode_failures_total[15m]) > 0
+        expr: increase(datanode_failures_total[15m]) > 2.5
         for: 30m
         labels: {severity: warning}
         annotations:
-          means: For half an hour this datanode could not read, merge or delete some objects. Queries fail, or the store only grows.
+          means: For half an hour this datanode has failed again and again to read, merge or delete objects. Queries fail, or the store only grows.
           look: The label `work` says which. A file may be damaged, or the right to delete may be missing.
           do: |-
             metactl explain DATANODE              # the reason, where it failed within the last minute

@@ -24,7 +24,7 @@ WRONG = {
     "RegionsDamaged": ({"metasrv_regions_stuck": 1}, 1),
     "NoFrontend": ({"metasrv_frontends": "2 0"}, 3),
     "RequestsFail": (
-        {'frontend_requests_total{status="503"}': "0+2", 'frontend_requests_total{status="204"}': "0+9"},
+        {'frontend_requests_total{status="503"}': "0+4", 'frontend_requests_total{status="204"}': "0+9"},
         6,
     ),
     "DatanodeServesNothing": ({"datanode_lease_left_seconds": 0}, 1),
@@ -32,7 +32,7 @@ WRONG = {
     "DatanodeUnwell": ({"metasrv_nodes_unwell": 1}, 2),
     "ObjectStoreAway": ({"datanode_store_probe_age_seconds": 6}, 1),
     "FlushesFail": ({"datanode_flush_age_seconds": 121}, 2),
-    "StoreRequestsFail": ({"datanode_failures_total": "0+1"}, 33),
+    "StoreRequestsFail": ({"datanode_failures_total": "0+1"}, 35),
     "MemoryNearlyFull": ({"datanode_memory_bytes": 95, "datanode_memory_budget_bytes": 100}, 2),
     "MetasrvDiskFull": ({"metasrv_raft_disk_full": 1}, 1),
     "ReplicaHasNoVote": ({"metasrv_raft_no_vote": 1, "metasrv_raft_disk_full": 0}, 6),
@@ -79,7 +79,12 @@ SLOW_BACKUPS = {
     'metasrv_backup_age_seconds{kind="backup"}': 12 * "9 0 " + "290",
     'metasrv_backup_age_seconds{kind="log"}': 5,
 }
-NOTHING_WRONG = (SMALL_WITNESS | {"sitestore_sites_away": 0} | CUT_OFF_FOLLOWER | SLOW_BACKUPS, 30)
+NOW_AND_THEN = {'frontend_requests_total{status="499"}': "0+1", "datanode_failures_total": "0+0.1"}
+HALF_UPGRADED = {"metasrv_frontends": "2 0"}  # the follower above does not count its own yet
+NOTHING_WRONG = (
+    NOW_AND_THEN | HALF_UPGRADED | SMALL_WITNESS | {"sitestore_sites_away": 0} | CUT_OFF_FOLLOWER | SLOW_BACKUPS,
+    40,
+)
 CARRIED = {"ProcessDown": {"job": "metasrv"}}  # labels that an alert has from what is wrong
 
 

@@ -66,7 +66,9 @@ async def test_one_region_takes_only_one_slot(bucket: Bucket) -> None:
     gate = Stuck()
     node = await _started(bucket, gate, slots=2)
     gate.operation = "create"
-    stuck = asyncio.gather(_flush(node, STUCK), _flush(node, STUCK))
+    first = asyncio.create_task(_flush(node, STUCK))
+    await asyncio.sleep(1)  # until it has begun, a second request would only share it
+    stuck = asyncio.gather(first, _flush(node, STUCK))
     await asyncio.sleep(1)
     async with asyncio.timeout(1):
         assert await _flush(node, OTHER) == [pb.DONE]

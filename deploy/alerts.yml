@@ -321,7 +321,10 @@ groups:
         labels: {severity: warning}
         annotations:
           means: The last backup has only the beginning of some regions, since something of them is damaged.
-          look: Which regions, and what is damaged. The next backup has all of them again once that is mended.
+          look: >-
+            Which regions, and what is damaged. The next backup has all of them again once that is mended.
+            The log that a follower has copied may have the missing rows, but it is kept only for an hour.
+            To get them, restore the table under another name, with `--to` a moment before the first incomplete backup.
           do: |-
             metactl backup show PLACE             # each of them, with the reason
             metactl explain REGION                # what may be done about it

@@ -118,6 +118,29 @@ def test_the_log_has_a_column_that_only_the_catalog_of_the_backup_knows(tmp_path
         assert rows(address, "SELECT count(*), sum(more) FROM again") == [[2, 7]], done
 
 
+@pytest.mark.long
+def test_the_copied_log_has_the_rows_of_a_file_that_was_lost_before_any_backup(tmp_path: Path) -> None:
+    """P1: the newest backup lacks them. They come back with a moment before it, as docs/backup.md says."""
+    with database(tmp_path, "first") as address:
+        write(address, 0, 1, 1)
+        settings = [f"{key}={value}" for key, value in environment(tmp_path).items()]
+        kept = tmp_path / "kept"
+        with running("/usr/bin/env", "-i", *settings, str(METACTL), "backup", "follow", str(kept), "--every", "1h"):
+            until("there is a backup", lambda: any(kept.glob("backups/*")))
+            http(address, "/v1/influxdb/write?db=public", "cpu,host=behind v=1i 1")
+            until("it is copied", lambda: any(b"behind" in path.read_bytes() for path in kept.glob("log/*/*/*/*")))
+        backed_up = set((tmp_path / "first").rglob("*.parquet"))
+        http(address, "/v1/sql", "sql=ADMIN flush_table('cpu')")
+        (file,) = set((tmp_path / "first").rglob("*.parquet")) - backed_up
+        file.unlink()
+        moment = datetime.now(UTC).isoformat()
+        taken = in_process(tmp_path, "backup", "create", "kept")
+        assert "incomplete: 1 region" in taken.stdout, taken
+        for name, to, count in (("newest", (), 1), ("earlier", ("--to", moment), 2)):
+            done = in_process(tmp_path, "restore", "kept", *to, "--table", "cpu", "--as", name, "--yes")
+            assert rows(address, f"SELECT count(*) FROM {name}") == [[count]], done
+
+
 @pytest.mark.timeout(300)
 def test_what_was_backed_up_comes_back(tmp_path: Path) -> None:
     """P1: every row acknowledged before a backup is in it, with writers at work; it comes back here and elsewhere."""

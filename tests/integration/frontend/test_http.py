@@ -70,29 +70,23 @@ async def test_all_or_nothing_on_request(own: World) -> None:
     assert await own.rows("SHOW TABLES") == [["cpu"]]
 
 
-async def test_every_path_makes_tables() -> None:
-    """All write paths lead to one place. With no datanode to be reached, 503 names the regions without the rows.
+async def test_every_path_makes_tables(own: World) -> None:
+    """All write paths lead to one place. With no datanode to be reached, 503 names the regions without the rows."""
 
-    That answer comes at the deadline. If the machine is too busy for a short one, all begins anew with a long one.
-    """
-    paths = {f"t{n}": path for n, path in enumerate(WRITE_PATHS)}
-    for deadline in ({"x-deadline-ms": "700"}, ENOUGH):
-        async with world() as own:
-            options: dict[str, Any] = {"params": {"db": "public", "bucket": "b"}, "headers": deadline}
-            writes = (own.write(f"{table},host=a v=1,n=2i 1", path, **options) for table, path in paths.items())
-            answers = await asyncio.gather(*writes)
-            made = await own.rows("SHOW TABLES")
-        assert {answer.status_code for answer in answers} == {503}
-        if all("UNREACHABLE" in answer.text for answer in answers):
-            break
-    for table, answer in zip(paths, answers, strict=True):
+    async def write(table: str, path: str) -> None:
+        answer = await own.write(
+            f"{table},host=a v=1,n=2i 1", path, params={"db": "public", "bucket": "b"}, headers=ENOUGH
+        )
+        assert answer.status_code == 503
         assert answer.headers["retry-after"] == "1"
         body = answer.json()
         assert body["regions_undone"] == 1
         assert body["regions"][0]["table"] == table
         assert body["regions"][0]["reason"] == "UNREACHABLE"
         assert "can be sent again" in body["error"]
-    assert made == [[table] for table in paths]
+
+    await asyncio.gather(*(write(f"t{n}", path) for n, path in enumerate(WRITE_PATHS)))
+    assert await own.rows("SHOW TABLES") == [[f"t{n}"] for n in range(len(WRITE_PATHS))]
 
 
 async def test_gzip_and_limits() -> None:

@@ -43,7 +43,8 @@ def findings(
             )
         ]
     are_down = stores.startswith((STOPPED, REFUSED))
-    of_stores = Finding(f"of the stores, {stores}", "`metactl stores`", "down" if are_down else "weak")
+    cure = "`metactl stores`" if status.stores else "look at their hosts; the dashboard shows each store"
+    of_stores = Finding(f"of the stores, {stores}", cure, "down" if are_down else "weak")
     found = [
         *_leader(status),
         *([of_stores] if are_down else []),  # before the datanodes and regions that wait for them

@@ -311,3 +311,10 @@ def test_stores_that_take_nothing_come_before_what_waits_for_them() -> None:
     first, *_ = findings(_status(nodes=[_node(1, "unwell")], regions_by_phase={"lost": 3}), stores, {}, NOW_S)
     assert first.level == "down" and first.what.startswith("of the stores, nothing can be written")
     assert "begin-again" not in first.what
+
+
+@pytest.mark.parametrize("addresses", [[], ["a", "b", "c"]])
+def test_the_command_for_stores_is_advised_only_where_it_works(addresses: list[str]) -> None:
+    """A standalone names no stores in its status, so `metactl stores` refuses."""
+    [found] = findings(_status(stores=addresses), "no other site may be lost now: site-2 is away", {}, NOW_S)
+    assert ("metactl stores" in found.cure) is bool(addresses)

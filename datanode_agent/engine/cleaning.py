@@ -34,7 +34,7 @@ async def clean(region: Region) -> None:
 
 
 async def _sweep(region: Region, manifest: Manifest, claim_epoch: int) -> None:
-    """Once per claim: unreferenced files of an epoch below it. None of them can be named by anybody again."""
+    """Delete the unreferenced files of earlier epochs, once per claim. No manifest can name them again."""
     named = {s.key for s in manifest.ssts} | {key for _, key in region.doomed} | set(region.readers)
     keys = await region.context.store.list(sst_folder(region.region_id))
     old = [key for key in ssts_below(keys, claim_epoch) if key not in named]
@@ -58,7 +58,7 @@ def _has_old_manifests(region: Region, newest: Manifest | None) -> bool:
 
 
 def _deletable(region: Region, now_ms: float) -> list[tuple[float, str]]:
-    """Of the files that its own versions removed those whose grace is over and that no scan here reads."""
+    """Return the removed files whose grace period is over, unless a scan here still reads them."""
     grace_ms = region.context.config.delete_grace_ms
     return [d for d in region.doomed if now_ms - d[0] >= grace_ms and not region.readers.get(d[1])]
 

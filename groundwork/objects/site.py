@@ -7,9 +7,7 @@ import grpc
 import grpc.aio
 import structlog
 
-from groundwork.core.errors import (
-    ForeignCluster,
-)
+from groundwork.core.errors import ForeignCluster
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import ObjectsStub
 from groundwork.runtime.calls import over_grpc, plain_calls

@@ -117,7 +117,7 @@ class _Connection(H11Protocol):
             self._unread.cancel()
         super().resume_writing()
 
-    def eof_received(self) -> bool:  # type: ignore[override]  # as asyncio has it
+    def eof_received(self) -> bool:  # type: ignore[override]  # uvicorn says None, but asyncio reads the result
         """Stay open for the rest of an answer that is ready. TLS transports cannot stay half open.
 
         Any other request ends here: a client that has left looks the same, and its query must stop.

@@ -150,7 +150,10 @@ class FlightServer(FlightServiceServicer):
             return flight.SchemaResult(schema=_written(await self._schema(flight_sql.unpacked(request.cmd), asker)))
 
     async def DoGet(self, requests: AsyncIterator[flight.Ticket], context: Context) -> None:  # type: ignore[override]
-        """Run a command, and send its rows at the pace of the client. A `yield` could have no time limit."""
+        """Run a command, and send its rows at the pace of the client.
+
+        It uses `context.write`, which can be given a time limit. The generated stub knows only handlers that yield.
+        """
         with self._queries.memory.share() as unread:  # this lasts until the refusal has left, too
             async with self._asked(context) as asker:
                 if not await send_all(self._pieces(await self._only(requests, asker), asker), context, unread):

@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from groundwork.core.ids import region_id
 from groundwork.core.orders import OrderKind
 from groundwork.core.reports import Prepared
@@ -84,6 +86,24 @@ async def test_a_caller_that_gives_up_a_widening_write_fences_no_region(bucket: 
     await a.put(10, [("h1", 1, 2.0, "n", "r")], schema=V2)
     [outcome] = await a.engine.flush([R])
     assert outcome.outcome == pb.DONE and a.state() == "serving", outcome
+    await a.kill()
+
+
+async def test_writes_that_give_up_on_a_hanging_widening_leave_no_tasks_behind(bucket: Bucket) -> None:
+    """Clients try again for as long as the store hangs. All their writes share one commit of the new columns."""
+    gate = Slow("create", "/manifest/")
+    a = await Node(bucket, "a", 1, gate=gate).start()
+    await a.open(10)
+    a.tell(order(OrderKind.OPEN, 10), schema=V2)
+    gate.open.clear()
+    before = len(asyncio.all_tasks())
+    for n in range(50):
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(0.01):
+                await a.write(10, [("h1", n, 1.0, "n", "r")], schema=V2)
+    assert len(asyncio.all_tasks()) < before + 10
+    gate.open.set()
+    await a.put(10, [("h1", 1, 2.0, "n", "r")], schema=V2)
     await a.kill()
 
 

@@ -171,6 +171,8 @@ async def test_a_trim_waits_for_the_store_however_long_it_is_away(bucket: Bucket
     a.faults.unreachable = True
     a.engine.apply(Orders(99, trims=(TrimOrder(a.lane, 4),)))
     await asyncio.sleep(1_200)
+    [failures] = a.engine._context.metrics.failures.labels("trim").collect()
+    assert failures.samples[0].value > 1, "the alert StoreRequestsFail counts these"
     a.faults.heal()
     await a.until(lambda: f"lanes/{a.lane}/{2:020d}" not in bucket.objects, ms=10_000)
     await a.kill()

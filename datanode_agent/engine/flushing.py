@@ -5,7 +5,9 @@ takes it.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+import math
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
+from contextlib import asynccontextmanager
 from typing import Any, NamedTuple, TypeVar
 
 import msgspec
@@ -30,6 +32,7 @@ from datanode_agent.engine.merge import (
 from datanode_agent.engine.old_files import OldFiles
 from datanode_agent.engine.reading import FileSource, Footers, RowGroups, Wanted
 from datanode_agent.engine.region import COMPLETE, OWNS, Region
+from datanode_agent.engine.slots import Slot
 from datanode_agent.engine.sst import SstWriter, by_window, write_sst
 from groundwork.core.errors import AlreadyExists, Damaged, MetasrvError, NotFound
 from groundwork.core.manifest import Manifest, Sst, StayKey, compacted, flushed, sst_key
@@ -90,6 +93,7 @@ class Flusher:
         self._on_fenced = on_fenced
         self._slots = asyncio.Semaphore(context.config.flushes_parallel_max)
         self._merges = asyncio.Semaphore(max(1, context.config.flushes_parallel_max - 1))  # they leave flushes a slot
+        self._retries = asyncio.Semaphore(1)  # for regions whose last flush failed: they take no other slot
         self._running: set[asyncio.Task[Any]] = set()
         # Work that has not begun yet does for all who ask meanwhile. Else each retry of a caller would leave a task.
         self._next_flush: dict[Region, asyncio.Task[bool]] = {}
@@ -137,8 +141,21 @@ class Flusher:
             self._on_fenced(region, "fenced", str(error))
             raise
 
+    @asynccontextmanager
+    async def _turn(self, region: Region) -> AsyncIterator[Slot]:
+        """A slot, and then the right to commit: a new column does not wait for the flushes of other regions."""
+        with Slot(self._context.clock, self._retries if region.flush_began_ms < math.inf else self._slots) as slot:
+            await slot.take()
+            with slot.waiting_for_manifest():
+                await region.committing.acquire()
+            try:
+                await slot.take()
+                yield slot
+            finally:
+                region.committing.release()
+
     async def _flush(self, region: Region, reason: str) -> bool:
-        async with region.flushing, self._slots, region.committing:
+        async with region.flushing, self._turn(region) as slot:
             del self._next_flush[region]  # this one will not have the rows that come from now on
             # A flush covers what former owners wrote, so all of that must be here.
             if region.state not in COMPLETE or region.manifest is None:
@@ -154,7 +171,8 @@ class Flusher:
             try:
                 added = await self._write(region, frozen, table, epoch)
                 following = flushed(manifest, epoch, self._context.unique(), added, frozen.covered, table)
-                written = await self._commit(region, manifest, following)
+                with slot.waiting_for_manifest():
+                    written = await self._commit(region, manifest, following)
             except BaseException as error:
                 region.thaw()
                 if isinstance(error, Damaged) and region.manifest is manifest:
@@ -248,7 +266,8 @@ class Flusher:
         """
         if not self._mergeable(region, files_max):
             return False
-        async with self._merges, self._slots:
+        with Slot(self._context.clock, self._merges, self._slots) as slot:
+            await slot.take()
             chosen = self._mergeable(region, files_max)  # it may have left while this waited
             if not chosen:
                 return False
@@ -264,7 +283,10 @@ class Flusher:
                 if region.stays_in(stay):
                     raise
                 return False  # its next owner may delete them
-            return await outcome_of(self._start(self._commit_merge(region, stay, keys, await self._put_all(made))))
+            added = await self._put_all(made)
+            del made  # its room on the disk is free before the slot is
+            with slot.waiting_for_manifest():
+                return await outcome_of(self._start(self._commit_merge(region, stay, keys, added)))
 
     async def _commit_merge(self, region: Region, stay: StayKey, keys: set[str], added: tuple[Sst, ...]) -> bool:
         async with region.committing:

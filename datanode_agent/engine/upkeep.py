@@ -132,6 +132,7 @@ class Upkeep:
             load
             for region, load in zip(owned, loads, strict=True)
             if region.state is RegionState.SERVING and not region.committing.locked()
+            if not (region.flushing.locked() and region.flush_began_ms < now_ms)  # it failed, and may free no memory
         ]
         for due in flush_policy.choose(lanes, free, limits):
             if len(self._busy) >= context.config.flushes_queued_max:

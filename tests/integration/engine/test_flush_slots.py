@@ -14,7 +14,7 @@ from groundwork.core.manifest import manifest_folder, sst_folder
 from groundwork.core.orders import OrderKind
 from groundwork.core.wire import heartbeat_from_wire, heartbeat_to_wire
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
-from tests.integration.engine.cluster import QUIET, TABLE, Node, order, region_write
+from tests.integration.engine.cluster import QUIET, TABLE, V2, Node, order, region_write
 from tests.sim.objects import Bucket
 
 STUCK, OTHER = region_id(TABLE, 0), region_id(TABLE, 1)
@@ -101,6 +101,55 @@ async def test_a_region_that_cannot_be_flushed_leaves_memory_to_others(
     for _ in range(2):  # it may hold more than two thirds again
         await node.put(10, [("h1", at, 1.0) for at in range(4_500)], STUCK)
     await node.put(10, [("h1", 1, 1.0)], STUCK)
+    await node.kill()
+
+
+@pytest.mark.parametrize(("folder", "after_s"), [(sst_folder, 70), (manifest_folder, 10)])
+async def test_two_regions_that_cannot_be_flushed_leave_the_slots_to_others(
+    bucket: Bucket, folder: Callable[[int], str], after_s: int
+) -> None:
+    """They took both slots again and again for their files, and kept them for ever for their manifests."""
+    stuck, refused = (STUCK, region_id(TABLE, 2)), list[str]()
+
+    async def gate(operation: str, key: str, when: str) -> None:
+        if operation == "create" and key.startswith(tuple(refused)):
+            raise StoreRefused(f"create {key}: access denied")
+
+    config = replace(QUIET, tick_ms=500, flush_bytes=32 << 10, memory_budget_bytes=128 << 10)
+    node = await Node(bucket, "dn-1", 1, config, gate).start()
+    rows = [("h1", at, 1.0) for at in range(2_000)]
+    for region in stuck:
+        await node.open(10, region)
+        refused.append(folder(region))
+        await node.put(10, rows, region)
+    await node.open(10, OTHER)
+    await asyncio.sleep(after_s)
+    await node.put(10, rows[:1_000], OTHER)  # memory is short now, and the other two are larger
+    await node.until(lambda: node.info(OTHER).sst_files == 1, 2_000)
+    refused.clear()
+    assert await _flush(node, *stuck) == [pb.DONE] * 2
+    assert [len(await node.rows(10, region)) for region in stuck] == [len(rows)] * 2
+    await node.kill()
+
+
+@pytest.mark.parametrize("work", ["merge", "new column"])
+async def test_no_slot_is_kept_for_the_manifest_of_other_work(bucket: Bucket, work: str) -> None:
+    """Neither by that work, nor by a flush that waits for it."""
+    gate = Stuck(manifest_folder)
+    node = await _started(bucket, gate)
+    await _write_two_files(node)
+    flusher, region = node.engine._orders.flusher, node.engine._regions[STUCK]
+    node.tell(schema=V2)
+    gate.operation = "create"
+    first = asyncio.create_task(flusher.compact(region) if work == "merge" else flusher.widen(region))
+    await node.until(region.committing.locked)
+    waiting = asyncio.gather(first, _flush(node, STUCK))
+    await node.until(region.flushing.locked)
+    async with asyncio.timeout(15):
+        assert await _flush(node, OTHER) == [pb.DONE]
+    gate.operation = ""
+    assert (await waiting)[1] == [pb.DONE]
+    assert len(await node.rows(10, STUCK)) == 3
     await node.kill()
 
 

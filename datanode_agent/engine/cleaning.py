@@ -2,12 +2,13 @@
 
 It deletes what its own committed versions removed, after a grace period for scans elsewhere. It deletes what its own
 merge made in vain, and files of an epoch below its own claim that no manifest names. It deletes no other files.
+A read-only region deletes only manifests: an old file may have the rows that are lost.
 """
 
 import structlog
 
 from datanode_agent.engine.manifests import Manifests
-from datanode_agent.engine.region import OWNS, Region
+from datanode_agent.engine.region import HAS_STAY, OWNS, Region
 from groundwork.core.manifest import Manifest, sst_folder, ssts_below
 
 log = structlog.get_logger()
@@ -16,12 +17,12 @@ log = structlog.get_logger()
 async def clean(region: Region) -> None:
     """Delete what may be deleted now. Raises StoreUnavailable: the next round goes on."""
     manifest = region.manifest
-    if manifest is None or region.state not in OWNS:
+    if manifest is None or region.state not in HAS_STAY:
         return
     stay, now_ms = region.stay, region.context.clock.now_ms()
     region.cleaned_ms = now_ms
     due = _deletable(region, now_ms)
-    if due:
+    if due and region.state in OWNS:
         await region.context.store.delete([key for _, key in due])
         region.doomed = [d for d in region.doomed if d not in due]
     if _has_old_manifests(region, manifest):
@@ -29,7 +30,7 @@ async def clean(region: Region) -> None:
         region.cleaned_version = manifest.version
     if not region.stays_in(stay.key) or region.manifest is None:
         return  # taken away meanwhile: what is an orphan is for its next owner to say
-    if _sweeps(region, now_ms):
+    if region.state in OWNS and _sweeps(region, now_ms):
         await _sweep(region, region.manifest, stay.epoch)
 
 

@@ -31,7 +31,7 @@ from datanode_agent.engine.merge import (
 )
 from datanode_agent.engine.old_files import OldFiles
 from datanode_agent.engine.reading import FileSource, Footers, RowGroups, Wanted
-from datanode_agent.engine.region import COMPLETE, OWNS, Region
+from datanode_agent.engine.region import OWNS, Region
 from datanode_agent.engine.slots import Slot
 from datanode_agent.engine.sst import SstWriter, by_window, write_sst
 from groundwork.core.errors import AlreadyExists, Damaged, MetasrvError, NotFound
@@ -157,8 +157,7 @@ class Flusher:
     async def _flush(self, region: Region, reason: str) -> bool:
         async with region.flushing, self._turn(region) as slot:
             del self._next_flush[region]  # this one will not have the rows that come from now on
-            # A flush covers what former owners wrote, so all of that must be here.
-            if region.state not in COMPLETE or region.manifest is None:
+            if not region.can_flush or region.manifest is None:
                 raise NotOwned(f"region {region.region_id} is {region.state}: nothing to flush here")
             began_ms = self._context.clock.now_ms()
             frozen = region.freeze()
@@ -176,6 +175,7 @@ class Flusher:
             except BaseException as error:
                 region.thaw()
                 if isinstance(error, Damaged) and region.manifest is manifest:
+                    region.log_is_whole = False
                     self._on_damaged(region, f"its rows cannot be flushed: {error}")
                 raise
             took_ms = self._context.clock.now_ms() - began_ms
@@ -190,6 +190,19 @@ class Flusher:
                 covered=frozen.covered, version=written.version, took_ms=round(took_ms, 1),
             )  # fmt: skip
             return True
+
+    async def free_lane(self, region: Region) -> None:
+        """Cover the own stay of a region with a damaged log. Its other stays are kept. Raises Fenced, NotOwned."""
+        async with region.committing:
+            manifest = region.manifest
+            if manifest is None or region.can_flush or not region.frees_its_lane:
+                return
+            following = flushed(manifest, region.epoch, self._context.unique(), (), region.received)
+            stays = (*(s for s in manifest.stays if s.end is not None), *following.stays)
+            written = await self._commit(region, manifest, msgspec.structs.replace(following, stays=stays))
+            if region.manifest is manifest:
+                region.stand_on(written)
+                region.report_covered()
 
     async def _write(self, region: Region, frozen: Frozen, table: Table, epoch: int) -> tuple[Sst, ...]:
         if not frozen.parts:

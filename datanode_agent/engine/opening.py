@@ -113,7 +113,9 @@ class Opener:
             told = digest(rows)
         elif places:  # so that one acceptance does for both
             _, lost_files = await self._lost_files.settle(manifest, order)
-        lost = "; ".join(filter(None, (lost_files, _not_accepted(order, places))))
+        damage = _not_accepted(order, places)
+        region.log_is_whole = not damage
+        lost = "; ".join(filter(None, (lost_files, damage)))
         region.replayed(rows, told.payload_bytes)
         now_ms = self._context.clock.now_ms()
         return Opened(lost, len(rows), seal_ms, claimed_ms - began_ms - seal_ms, now_ms - claimed_ms)

@@ -27,6 +27,7 @@ TAKES_WRITES = (RegionState.REPLAYING, RegionState.SERVING)
 TAKES_APPENDS = (*TAKES_WRITES, RegionState.STOPPING)  # the last of them have no outcome yet
 COMPLETE = (RegionState.SERVING, RegionState.STOPPING, RegionState.STOPPED)  # it has what former owners wrote, too
 OWNS = (RegionState.REPLAYING, *COMPLETE)
+HAS_STAY = (*OWNS, RegionState.READ_ONLY)
 
 
 class Snapshot(NamedTuple):
@@ -66,6 +67,7 @@ class Region:
         self.pending = 0  # appends whose outcome is not known yet
         self.uncertain = False  # an append ended without a known outcome: it may still become durable
         self.last_position = 0  # the highest position at which an entry of this stay was received
+        self.log_is_whole = False  # all that its stays have, and nobody gave up, is here and can be flushed
         self.committing = asyncio.Lock()
         self.flushing = asyncio.Lock()  # a second flush waits here, and not in one of the few slots
         self.flush_began_ms = math.inf  # when the first flush began since the last one that succeeded
@@ -116,6 +118,16 @@ class Region:
         assert self.lane is not None
         return max(self.lane.end, self.stay.covered)
 
+    @property
+    def can_flush(self) -> bool:
+        """A flush covers what former owners wrote, so all of that must be here. A lost file is not in its way."""
+        return self.state in COMPLETE or (self.state is RegionState.READ_ONLY and self.log_is_whole)
+
+    @property
+    def frees_its_lane(self) -> bool:
+        """Whether it is read-only, and can still cover its own stay: by a flush, or since it has no entry there."""
+        return self.state is RegionState.READ_ONLY and (self.log_is_whole or self.last_position < self.stay.covered)
+
     def stays_in(self, key: StayKey) -> bool:
         """Whether that stay is its own open one still."""
         return self._stay is not None and self._stay.key == key
@@ -156,7 +168,7 @@ class Region:
 
     def receive(self, entry: Entry) -> None:
         """An entry of this region became durable in its lane, acknowledged or not."""
-        if self._stay is None or self.state not in OWNS or entry.position < self._stay.start:
+        if self._stay is None or self.state not in HAS_STAY or entry.position < self._stay.start:
             return
         self.last_position = max(self.last_position, entry.position)
         if entry.kind not in HAS_ROWS:

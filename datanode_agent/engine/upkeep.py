@@ -115,7 +115,9 @@ class Upkeep:
     def consider(self) -> None:
         """Start what is due now."""
         context, now_ms = self._context, self._context.clock.now_ms()
-        owned = [r for r in self._regions.values() if r.state in TAKES_WRITES and r.lane is not None]
+        owned = [
+            r for r in self._regions.values() if r.lane is not None and (r.state in TAKES_WRITES or r.frees_its_lane)
+        ]
         lanes = [lane.load(context.pace) for lane in context.lanes.values() if lane.is_open]
         loads = [_load(r, now_ms, bool(self._flusher.expired(r))) for r in owned]
         self.replay_ms = 0.0
@@ -131,7 +133,7 @@ class Upkeep:
         free = [
             load
             for region, load in zip(owned, loads, strict=True)
-            if region.state is RegionState.SERVING and not region.committing.locked()
+            if region.state is not RegionState.REPLAYING and not region.committing.locked()
             if not (region.flushing.locked() and region.flush_began_ms < now_ms)  # it failed, and may free no memory
         ]
         for due in flush_policy.choose(lanes, free, limits):
@@ -170,6 +172,9 @@ class Upkeep:
             elif reason == "ttl":
                 await self._flusher.widen(region)
             elif reason == "clean":
+                await clean(region)
+            elif region.frees_its_lane and not region.can_flush:
+                await self._flusher.free_lane(region)
                 await clean(region)
             else:
                 try:
@@ -355,9 +360,13 @@ class Upkeep:
 def _load(region: Region, now_ms: float, expired: bool) -> flush_policy.RegionLoad:
     assert region.lane is not None and region.manifest is not None
     first_ms = region.memtable.first_ms
-    return flush_policy.RegionLoad(
+    load = flush_policy.RegionLoad(
         region.region_id, region.lane.index, region.unflushed_bytes, now_ms - first_ms if first_ms is not None else 0.0,
         region.stay.covered, any(s.end is not None for s in region.manifest.stays),
         now_ms - max(region.committed_ms, region.claimed_ms), expired, deletes(region, now_ms),
         region.table.ttl_ms != region.manifest.table.ttl_ms,
     )  # fmt: skip
+    if region.state is not RegionState.READ_ONLY:
+        return load
+    load = load._replace(deletes=False, new_ttl=False)
+    return load if region.can_flush else load._replace(unflushed_bytes=0, closed_stays=False)

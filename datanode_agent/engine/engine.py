@@ -23,6 +23,7 @@ from datanode_agent.engine.metrics import EngineMetrics
 from datanode_agent.engine.orders import OrderExecutor
 from datanode_agent.engine.region import COMPLETE, Region
 from datanode_agent.engine.scanning import Scanner
+from datanode_agent.engine.sst import Undecodable
 from datanode_agent.engine.upkeep import Upkeep
 from datanode_agent.engine.writing import Writer
 from groundwork.core.check import require
@@ -219,11 +220,12 @@ class Engine:
         except (StoreUnavailable, NotFound) as error:  # a file may have been merged and deleted meanwhile
             outcome.outcome, outcome.message = datanode_pb2.UNKNOWN_OUTCOME, str(error)
             if isinstance(error, NotFound):
-                self._orders.file_lost(region)
+                self._orders.file_lost(region, error)
         except Damaged as error:
             outcome.outcome, outcome.message = datanode_pb2.READ_ONLY, str(error)
+            if isinstance(error, Lost | Undecodable):
+                self._orders.file_lost(region, error)
             if isinstance(error, Lost):
-                self._orders.file_lost(region)
                 outcome.message += f"; {way_on(region_id)}"
         return outcome
 

@@ -3,9 +3,13 @@
 A region that meets one serves reads only, and says how much is lost. Once an operator accepts that, it is opened with a
 manifest that names them no more: what its other files have can be read again. Where other files are lost by then than
 those that were accepted, none is given up.
+
+A file that cannot be decoded is a loss of its own, named after its bytes. Two reads of all of it must bring the same
+bytes before it is reported, and two more before it is given up.
 """
 
 import asyncio
+import hashlib
 from collections.abc import Callable
 
 import structlog
@@ -15,15 +19,18 @@ from datanode_agent.core.region_state import RegionState
 from datanode_agent.engine.context import Context
 from datanode_agent.engine.manifests import Manifests
 from datanode_agent.engine.region import Region
+from datanode_agent.engine.sst import Undecodable, is_damaged
 from groundwork.core.errors import Lost, NotFound, StoreUnavailable
 from groundwork.core.manifest import Manifest, Sst, compacted, manifest_key
 from groundwork.core.orders import Order
+from groundwork.objects.copying import fetch
 from groundwork.runtime.retry import while_unavailable
 
 log = structlog.get_logger()
 GETS_MAX = 16
 PIECE_BYTES = 1 << 20  # the stores of three sites keep a file in such pieces, and may have lost any one of them
 LOOK_MS = 10_000.0  # where the store does not say for so long whether a file is lost, it may be there
+READ_AGAIN_MS = 1_000.0  # between two reads of a file that seems damaged
 
 
 class LostFiles:
@@ -32,8 +39,9 @@ class LostFiles:
     def __init__(self, context: Context, manifests: Manifests, on_damaged: Callable[[Region, str], None]) -> None:
         self._context, self._manifests, self._on_damaged = context, manifests, on_damaged
         self._looking: set[int] = set()
+        self._decoding = asyncio.Lock()  # a large file takes room on the disk, and a worker
 
-    async def tell(self, region: Region) -> None:
+    async def tell(self, region: Region, error: Exception) -> None:
         """A scan or a merge has met one: count them, and make the region read-only."""
         manifest = region.manifest
         if region.state is not RegionState.SERVING or manifest is None or region.region_id in self._looking:
@@ -44,15 +52,41 @@ class LostFiles:
             if not await self._is_there(manifest):
                 return
             with region.reading(sst.key for sst in manifest.ssts):
-                lost = await self._find(manifest) or await self._find(manifest, each_piece=True)
+                lost = await self._loss(manifest, error)
             if not await self._is_there(manifest):
                 return
             async with region.committing:
                 if lost and region.state is RegionState.SERVING and region.stays_in(stay):
-                    said = f"{_said(lost, manifest)}; open for reads only until an operator accepts the loss"
-                    self._on_damaged(region, said)
+                    self._on_damaged(region, f"{lost}; open for reads only until an operator accepts the loss")
         finally:
             self._looking.discard(region.region_id)
+
+    async def _loss(self, manifest: Manifest, error: Exception) -> str:
+        """The loss behind that error, for people; "" where none is certain."""
+        if isinstance(error, Undecodable):
+            sst = next((sst for sst in manifest.ssts if sst.key == error.key), None)
+            name = await self._damage(sst) if sst else ""
+            return f"{name}: its file {sst.key} cannot be decoded, {_with_rows([sst])}" if sst and name else ""
+        lost = await self._find(manifest) or await self._find(manifest, each_piece=True)
+        return _said(lost, manifest) if lost else ""
+
+    async def _damage(self, sst: Sst) -> str:
+        """The name of its loss, where it is certain that the file cannot be decoded; else ""."""
+        context = self._context
+
+        async def read() -> str:
+            async with self._decoding:
+                body = await fetch(context.store, sst.key, context.workers)
+                return await context.workers.run(lambda: hashlib.sha256(body).hexdigest() if is_damaged(body) else "")
+
+        try:
+            if first := await read():
+                await context.clock.sleep(READ_AGAIN_MS)
+                if await read() == first:
+                    return loss_name([sst.key, first])
+        except (NotFound, Lost, StoreUnavailable, MemoryError) as error:
+            log.warning("file_not_checked", key=sst.key, why=str(error))
+        return ""
 
     async def _is_there(self, manifest: Manifest) -> bool:
         """Else missing files prove nothing: a disk that is not mounted has no object at all, and that may pass."""
@@ -64,6 +98,10 @@ class LostFiles:
 
     async def settle(self, manifest: Manifest, order: Order) -> tuple[Manifest, str]:
         """Give them up if the order accepts them. The manifest then, and what is still lost, or "". Raises Fenced."""
+        for sst in manifest.ssts:
+            is_reported = any(sst.key in report for report in order.accepted)  # to decode all would take too long
+            if is_reported and (name := await self._damage(sst)) and order.accepts(name):
+                manifest = await self._give_up(manifest, [sst], f"{name}: it cannot be decoded")
         lost = await self._find(manifest)
         if order.had_loss and not order.accepts(_name(lost)):
             lost = await self._find(manifest, each_piece=True)
@@ -71,10 +109,13 @@ class LostFiles:
             return manifest, ""
         if not order.accepts(_name(lost)):
             return manifest, _said(lost, manifest)
+        return await self._give_up(manifest, lost, _said(lost, manifest)), ""
+
+    async def _give_up(self, manifest: Manifest, lost: list[Sst], said: str) -> Manifest:
         keys = {sst.key for sst in lost}
-        log.error("files_given_up", region_id=manifest.region, lost=_said(lost, manifest), first=lost[0].key)
+        log.error("files_given_up", region_id=manifest.region, lost=said, first=lost[0].key)
         # The nonce stays that of the claim: who claims again under this epoch knows by it that the manifest is his.
-        return await self._manifests.commit(compacted(manifest, manifest.epoch, manifest.nonce, keys, ())), ""
+        return await self._manifests.commit(compacted(manifest, manifest.epoch, manifest.nonce, keys, ()))
 
     async def _find(self, manifest: Manifest, each_piece: bool = False) -> list[Sst]:
         """Those that are certainly lost. Nobody waits for a site that is away: what only that has stays named.
@@ -115,6 +156,10 @@ def _name(lost: list[Sst]) -> str:
 
 
 def _said(lost: list[Sst], manifest: Manifest) -> str:
-    rows = sum(sst.rows for sst in lost)
     files = f"{len(lost):,} of its {len(manifest.ssts):,} files are lost"
-    return f"{_name(lost)}: {files}, with {rows:,} row{'s' if rows != 1 else ''}"
+    return f"{_name(lost)}: {files}, {_with_rows(lost)}"
+
+
+def _with_rows(lost: list[Sst]) -> str:
+    rows = sum(sst.rows for sst in lost)
+    return f"with {rows:,} row{'s' if rows != 1 else ''}"

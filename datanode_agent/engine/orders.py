@@ -203,9 +203,9 @@ class OrderExecutor:
         region.failure_told_ms = self._context.clock.now_ms()
         self._context.report(region.failure)
 
-    def file_lost(self, region: Region) -> None:
-        """A scan or a merge has met a file that the object store has lost: the region is to say how much that is."""
-        self._keep(self._lost_files.tell(region), f"lost files {region.region_id}")
+    def file_lost(self, region: Region, error: Exception) -> None:
+        """A scan or a merge has met a file that is lost or damaged: the region is to say how much that is."""
+        self._keep(self._lost_files.tell(region, error), f"lost files {region.region_id}")
 
     async def _report_left(self, report: RegionFailed, lane: OwnLane) -> None:
         """Say also where its stay ended, if a barrier behind its last append comes through soon: then all are settled.

@@ -18,6 +18,7 @@ from datanode_agent.engine.costs import Cost
 from datanode_agent.engine.reading import Footers, RowGroups, Wanted
 from datanode_agent.engine.region import Region
 from datanode_agent.engine.snapshots import held_bytes, in_files, pieces, plan_scan
+from datanode_agent.engine.sst import Undecodable
 from datanode_agent.engine.summing import Summed
 from datanode_agent.engine.turns import NoRoom, Room, Turn
 from datanode_agent.engine.writing import Patience, Writer
@@ -36,7 +37,11 @@ class Scanner:
     """The read path of one engine."""
 
     def __init__(
-        self, context: Context, writer: Writer, file_lost: Callable[[Region], None], freed_much: Callable[[], None]
+        self,
+        context: Context,
+        writer: Writer,
+        file_lost: Callable[[Region, Exception], None],
+        freed_much: Callable[[], None],
     ) -> None:
         """`file_lost` is told of a region that has one; `freed_much` when a long scan is over, and no other runs."""
         self._context, self._file_lost, self._freed_much = context, file_lost, freed_much
@@ -119,8 +124,8 @@ class Scanner:
                 left = self._may_leave(region, request)
                 if left is None and not isinstance(error, NoRoom):
                     self._context.failed("scan", str(error))
-                if left is None and isinstance(error, Lost | NotFound):
-                    self._file_lost(region)
+                if left is None and isinstance(error, Lost | NotFound | Undecodable):
+                    self._file_lost(region, error)
                 if isinstance(error, Lost) or (kind == pb.READ_ONLY and region.state is RegionState.READ_ONLY):
                     refusal.message += f"; {way_on(region.region_id)}"
                 yield pb.ScanReply(refused=left or refusal)

@@ -36,6 +36,14 @@ BATCH_ROWS = 16_384  # encoded at once: the library finds the least and the grea
 SAMPLE_ROWS, REPEATS = 4_096, 3  # of a column whose values repeat so often a dictionary is smaller, and read sooner
 
 
+class Undecodable(Damaged):
+    """What was read of a file is no SST. The next read may bring other bytes."""
+
+    def __init__(self, key: str, why: Exception) -> None:
+        super().__init__(f"{key} is not a readable SST: {why}")
+        self.key = key
+
+
 class SstWriter:
     """One file in the making, of rows that come sorted and none twice. It holds those of two row groups at most.
 
@@ -177,8 +185,19 @@ def read_sst(body: bytes, schema: Schema, columns: Sequence[str], key: str) -> p
         wanted = [name for name in [*columns, *ORDER] if name in present]
         table: Any = file.read(columns=wanted, use_threads=False)
     except (pa.ArrowInvalid, OSError) as error:
-        raise Damaged(f"{key} is not a readable SST: {error}") from error
+        raise Undecodable(key, error) from error
     return conform(table, schema, columns)
+
+
+def is_damaged(body: bytes | memoryview) -> bool:
+    """Whether the library refuses some part of a whole file. It decodes one row group at a time."""
+    try:
+        file = pq.ParquetFile(pa.BufferReader(pa.py_buffer(body)))
+        for group in range(file.num_row_groups):
+            file.read_row_group(group, use_threads=False)
+    except (pa.ArrowInvalid, OSError) as error:
+        return "alloc" not in str(error).lower()  # zstd and Thrift tell of a lack of memory in the same way
+    return False
 
 
 def _orders(table: pa.Table) -> tuple[tuple[int, int], tuple[int, int]]:

@@ -17,6 +17,7 @@ from datanode_agent.engine.flushing import Flusher, NotOwned
 from datanode_agent.engine.lanes import OwnLane
 from datanode_agent.engine.manifests import Fenced
 from datanode_agent.engine.region import TAKES_WRITES, Region
+from datanode_agent.engine.sst import Undecodable
 from datanode_agent.engine.waiting import Changed
 from groundwork.core.errors import Damaged, LaneError, Lost, NotFound, StoreError, StoreUnavailable
 from groundwork.core.ids import Lane
@@ -43,7 +44,7 @@ class Upkeep:
         regions: Mapping[int, Region],
         flusher: Flusher,
         crashed: Crashed,
-        file_lost: Callable[[Region], None],
+        file_lost: Callable[[Region, Exception], None],
     ) -> None:
         self._file_lost = file_lost
         self._context = context
@@ -207,8 +208,8 @@ class Upkeep:
             log.warning("flush_put_off", region_id=region.region_id, why=str(error))
         except (Damaged, NotFound) as error:
             self._context.failed("upkeep", str(error))
-            if isinstance(error, Lost | NotFound):
-                self._file_lost(region)
+            if isinstance(error, Lost | NotFound | Undecodable):
+                self._file_lost(region, error)
             if region.state is RegionState.SERVING:  # else it is read-only since the flush, and has said so
                 log.exception("compaction_failed", region_id=region.region_id, why=str(error))
         finally:

@@ -8,7 +8,7 @@ from when it first saw the step; a new leader counts anew.
 """
 
 from collections import Counter, deque
-from collections.abc import Collection, Container, Hashable, Mapping
+from collections.abc import Container, Hashable, Mapping
 from heapq import nsmallest
 
 from msgspec import Struct
@@ -31,7 +31,7 @@ from metasrv.core.commands import (
 )
 from metasrv.core.commands.drain import stuck_said
 from metasrv.core.decisions import Decision
-from metasrv.core.failed_targets import FailedTargets
+from metasrv.core.failed_targets import FailedTargets, Without
 from metasrv.core.inventory import Inventory
 from metasrv.core.leases import LeaseBook
 from metasrv.core.placement import Capacity, pause_of, paused_tables
@@ -75,16 +75,16 @@ class Procedures:
         seen, self._first_seen = self._first_seen, {}
         out = self._deadlines(now_ms, state, inventory, seen)
         out += self._failed(now_ms, wall_ms, state, inventory, seen)
-        avoided = self._targets.avoided(now_ms, state)
-        if not out:
-            out += self._drains(now_ms, wall_ms, state, inventory, avoided)
+        choices = self._targets.choices(now_ms, state)
+        for without in choices:
+            out = out or self._drains(now_ms, wall_ms, state, inventory, without)
         if not out and not self._is_even(now_ms, state, inventory):
             tried = self._told_lately(now_ms)
-            plan = plan_rebalance(state, inventory, set(tried), avoided)
-            if plan is not None:
+            plans = (plan_rebalance(state, inventory, {*tried, *regions}, nodes) for regions, nodes in choices)
+            if plan := next(filter(None, plans), None):
                 out.append(Decision("migration", plan.sentence, plan.command))
             self._note_moves(now_ms, state, out)
-            revision = -1 if tried or avoided else state.revision
+            revision = -1 if tried or choices[-1].nodes else state.revision
             self._even = (-1 if out else inventory.changes, revision, now_ms + MOVE_AGAIN_MS)
         return out + self._trims(now_ms, state) + (_left_behind(state) if self._alone else [])
 
@@ -141,14 +141,15 @@ class Procedures:
                     self._told[move.region_id] = now_ms, state.regions[move.region_id].lane
 
     def _drains(
-        self, now_ms: float, wall_ms: int, state: ClusterState, inventory: Inventory, avoided: Collection[str]
+        self, now_ms: float, wall_ms: int, state: ClusterState, inventory: Inventory, without: Without
     ) -> list[Decision]:
         room = state.config.moves_max - len(state.migrations)
         out: list[Decision] = []
         if room <= 0 or not state.drains:
             return out
         pool: Capacity | None = None
-        tried, paused = self._told_lately(now_ms), paused_tables(state, wall_ms)
+        tried, paused = without.regions | self._told_lately(now_ms), paused_tables(state, wall_ms)
+        avoided = tuple(without.nodes)
         for node_id, drain in sorted(state.drains.items()):
             if room <= 0 or not state.node_region_count(node_id) or pause_of(state, wall_ms, node_id):
                 continue

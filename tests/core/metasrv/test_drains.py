@@ -6,7 +6,7 @@ from groundwork.core.errors import Refused
 from groundwork.core.reports import RegionFailed
 from metasrv.core import commands as c
 from metasrv.core.failed_targets import BACKOFF_MS_MAX
-from metasrv.core.procedures import ended, running
+from metasrv.core.procedures import MOVE_AGAIN_MS, ended, running
 from metasrv.core.replicated.records import Config
 from tests.core.metasrv.world import Agent, World
 
@@ -244,6 +244,41 @@ def test_a_drain_does_not_wait_for_the_end_of_a_backoff_where_it_cannot_or_need_
     world.propose(plan.command)
     world.run(6_000)
     assert _left(world, "dn-1") == 0
+
+
+def test_regions_that_cannot_move_hold_up_no_other_drain() -> None:
+    """Each datanode that they failed to reach was passed over for all regions, for up to a minute."""
+    world = _three_nodes("cpu")
+    sick = {r for r, region in world.machine.state.regions.items() if region.lane.node_id == "dn-1"}
+    for agent in world.agents.values():
+        agent.refused_regions = sick
+    _drain(world, "dn-1")
+    world.run(50_000)
+    assert sum(event.kind == "migration" for event in world.log) <= 7, "they are tried ever more rarely"
+    _drain(world, "dn-2")
+    world.run(1_000)
+    assert (_left(world, "dn-1"), _left(world, "dn-2")) == (2, 0)
+    sick.clear()
+    world.run(6_000)
+    assert _left(world, "dn-1") == 0
+
+
+def test_a_datanode_gets_its_share_of_the_regions_that_can_move() -> None:
+    """Their moves ran until the deadline. Then the same regions were chosen again."""
+    world = World(config=Config(settle_ms=1_000, prepare_deadline_ms=6_000))
+    world.add("dn-1", "site-1/zone-a")
+    world.run(600)
+    world.create_table("cpu", 8)
+    late = world.add("dn-2", "site-2/zone-a")
+    late.obeys = False
+    world.run(5_000)
+    late.refused_regions = set(world.machine.state.migrations)
+    assert len(late.refused_regions) == 4
+    while world.machine.state.migrations:
+        world.run(100)
+    late.obeys = True
+    world.run(MOVE_AGAIN_MS + 1_000)  # so often it looks whether regions are even
+    assert _left(world, "dn-2") == 4
 
 
 def test_a_move_to_a_datanode_that_is_unwell_is_cancelled() -> None:

@@ -41,6 +41,7 @@ class Agent:
         self.obeys = self.hears = True
         self.open_ms = 50
         self.refuses_moves = False
+        self.refused_regions: set[int] = set()
         self.cut: set[str] = set()  # replicas that do not hear it
         self.append_age_ms = self.probe_age_ms = 0
         self.lane_age_ms: dict[int, int] = {}
@@ -107,7 +108,7 @@ class Agent:
             return None
         self.done.add((*key, order.kind))
         me, region, epoch = (self.node_id, self.incarnation), order.region_id, order.epoch
-        if order.kind is OrderKind.PREPARE and self.refuses_moves:
+        if order.kind is OrderKind.PREPARE and (self.refuses_moves or region in self.refused_regions):
             return RegionFailed(*me, region, epoch, "memory_budget")
         if order.kind is OrderKind.PREPARE:
             return Prepared(*me, region, epoch, order.attempt)

@@ -15,7 +15,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from datanode_agent.engine.merge import Source, conform, in_range, with_tags
-from datanode_agent.engine.sst import GROUP_BYTES, Undecodable
+from datanode_agent.engine.sst import DECODE_ERRORS, GROUP_BYTES, Undecodable
 from groundwork.core.manifest import Sst
 from groundwork.core.table import Schema
 from groundwork.runtime.outcomes import outcome_seen
@@ -139,7 +139,7 @@ class Fetched:
                 )
             columns = [name for name in wanted.columns if name in present] or [wanted.schema.time.name]
             table: Any = self._opened.read_row_groups(self._steps.popleft(), columns=columns, use_threads=False)
-        except (pa.ArrowInvalid, OSError) as error:
+        except DECODE_ERRORS as error:
             raise Undecodable(self._key, error) from error
         rows = in_range(conform(table, wanted.schema, wanted.columns), wanted.schema, wanted.start, wanted.end)
         return with_tags(rows, wanted.tags)
@@ -187,7 +187,7 @@ class RowGroups:
         here = _Parts(size, [(size - len(tail), tail)])
         try:
             footer = pq.read_metadata(here.opened())
-        except (pa.ArrowInvalid, OSError) as error:
+        except DECODE_ERRORS as error:
             raise Undecodable(key, error) from error
         if len(tail) == size:
             self._whole = here

@@ -32,6 +32,7 @@ GROUP_BYTES = 4 << 20  # of one row group, as Arrow holds it: a scan has two of 
 WINDOWS_MAX, WINDOW_FACTOR = 2, 4  # see by_window()
 _DELTA = "DELTA_BINARY_PACKED"  # whole numbers take half the space and half the time to read, whatever they are
 _FLOATS = ("float32", "float64")
+DECODE_ERRORS = (pa.ArrowInvalid, OSError, UnicodeDecodeError)  # the last one for a damaged name of a column
 BATCH_ROWS = 16_384  # encoded at once: the library finds the least and the greatest of each batch at a fixed cost
 SAMPLE_ROWS, REPEATS = 4_096, 3  # of a column whose values repeat so often a dictionary is smaller, and read sooner
 
@@ -184,7 +185,7 @@ def read_sst(body: bytes, schema: Schema, columns: Sequence[str], key: str) -> p
         present = set(file.schema_arrow.names)
         wanted = [name for name in [*columns, *ORDER] if name in present]
         table: Any = file.read(columns=wanted, use_threads=False)
-    except (pa.ArrowInvalid, OSError) as error:
+    except DECODE_ERRORS as error:
         raise Undecodable(key, error) from error
     return conform(table, schema, columns)
 
@@ -195,7 +196,7 @@ def is_damaged(body: bytes | memoryview) -> bool:
         file = pq.ParquetFile(pa.BufferReader(pa.py_buffer(body)))
         for group in range(file.num_row_groups):
             file.read_row_group(group, use_threads=False)
-    except (pa.ArrowInvalid, OSError) as error:
+    except DECODE_ERRORS as error:
         return "alloc" not in str(error).lower()  # zstd and Thrift tell of a lack of memory in the same way
     return False
 

@@ -14,13 +14,18 @@ from tests.sim.objects import Bucket
 
 @pytest.mark.parametrize(
     ("damage", "met_by"),
-    [("cut", "query"), ("empty", "query"), ("page", "query"), ("page", "merge"), ("cut", "demand")],
+    [("cut", "query"), ("empty", "query"), ("name", "query"), ("page", "query"), ("page", "merge"), ("cut", "demand")],
 )
 async def test_an_operator_hears_of_it_and_can_go_on(bucket: Bucket, damage: str, met_by: str) -> None:
     """It only failed queries, and there was no loss to accept."""
     world, a, files = await with_files(bucket, replace(QUIET, tick_ms=50, flush_age_ms=100, files_max=3))
     body, state = bucket.objects[files[0]], world.machine.state
-    bucket.objects[files[0]] = {"cut": body[:-9], "empty": b"", "page": bytes(40) + body[40:]}[damage]
+    bucket.objects[files[0]] = {
+        "cut": body[:-9],
+        "empty": b"",
+        "name": body.replace(b"host", b"\xffost"),
+        "page": bytes(40) + body[40:],
+    }[damage]
     if met_by == "query":
         await a.scan(a.info(R).epoch, R)
     elif met_by == "demand":

@@ -14,6 +14,7 @@ from typing import Any, Generic, NamedTuple, TypeVar
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from datanode_agent.engine.checksums import Checksums, checksums_in, tail_bytes
 from datanode_agent.engine.merge import Source, conform, in_range, with_tags
 from datanode_agent.engine.sst import DECODE_ERRORS, GROUP_BYTES, Undecodable
 from groundwork.core.manifest import Sst
@@ -50,6 +51,11 @@ class _Parts:
 
     def __init__(self, size: int, parts: Sequence[tuple[int, bytes]]) -> None:
         self._size, self._parts, self._at = size, parts, 0
+
+    def check(self, checksums: Checksums) -> None:
+        """Raises OSError where a part is damaged."""
+        for start, body in self._parts:
+            checksums.check(start, body)
 
     def opened(self) -> pa.NativeFile:
         """From its beginning."""
@@ -100,23 +106,30 @@ class _Kept(Generic[T]):
             self._bytes -= self._size(self._kept.popitem(last=False)[1])
 
 
-class Footers(_Kept[pq.FileMetaData]):
+class Footer(NamedTuple):
+    """What the end of a file says of the rest."""
+
+    metadata: pq.FileMetaData
+    checksums: Checksums
+
+
+class Footers(_Kept[Footer]):
     """Those of the large files that were read last: questions come back to the same ones, and files never change.
 
     `series` has which series they hold (skipping.py), in a quarter of that beside them.
     """
 
     def __init__(self, bytes_max: int = FOOTERS_BYTES) -> None:
-        super().__init__(bytes_max, lambda footer: PARSED * footer.serialized_size)
+        super().__init__(
+            bytes_max, lambda footer: PARSED * footer.metadata.serialized_size + len(footer.checksums.sums)
+        )
         self.series = _Kept[pa.Table](bytes_max // 4, lambda keys: TABLE_BYTES + keys.get_total_buffer_size())
 
 
 class Fetched:
     """Row groups whose bytes are here."""
 
-    def __init__(
-        self, key: str, file: _Parts, footer: pq.FileMetaData, steps: Sequence[list[int]], wanted: Wanted
-    ) -> None:
+    def __init__(self, key: str, file: _Parts, footer: Footer, steps: Sequence[list[int]], wanted: Wanted) -> None:
         self._key, self._file, self._footer, self._wanted = key, file, footer, wanted
         self._steps = deque(steps)
         self._opened: pq.ParquetFile | None = None
@@ -130,12 +143,13 @@ class Fetched:
         """On a worker: what is wanted of the next ones. Raises Damaged."""
         wanted = self._wanted
         try:
-            present = set(self._footer.schema.names)  # a column that came later is in no older file
+            present = set(self._footer.metadata.schema.names)  # a column that came later is in no older file
             if self._opened is None:
+                self._file.check(self._footer.checksums)
                 # Tags are quicker to read, to filter and to compare by their numbers in the file's dictionary.
                 tags = [tag.name for tag in wanted.schema.tags if tag.type == "string" and tag.name in present]
                 self._opened = pq.ParquetFile(
-                    self._file.opened(), metadata=self._footer, read_dictionary=tags, pre_buffer=False
+                    self._file.opened(), metadata=self._footer.metadata, read_dictionary=tags, pre_buffer=False
                 )
             columns = [name for name in wanted.columns if name in present] or [wanted.schema.time.name]
             table: Any = self._opened.read_row_groups(self._steps.popleft(), columns=columns, use_threads=False)
@@ -150,7 +164,7 @@ class RowGroups:
 
     def __init__(self, sst: Sst, get_part: GetPart, footers: Footers, wanted: Wanted) -> None:
         self._sst, self._get_part, self.footers, self._wanted = sst, get_part, footers, wanted
-        self._footer: pq.FileMetaData | None = None
+        self._footer: Footer | None = None
         self._runs: Iterator[_Run] = iter(())
         self._whole: _Parts | None = None
         self._ahead: asyncio.Task[Fetched] | None = None
@@ -159,7 +173,7 @@ class RowGroups:
         """Some to be decoded, None behind the last. Raises Damaged, and what `get_part` raises."""
         if self._footer is None:
             self._footer = self.footers.find(self._sst.key) or await self._open()
-            self._runs = _runs(self._footer, self._wanted)
+            self._runs = _runs(self._footer.metadata, self._wanted)
             self._fetch_next()
         if self._ahead is None:
             return None
@@ -171,22 +185,22 @@ class RowGroups:
     def full(self) -> set[str]:
         """The columns that have a value in each row, as the file says. To be asked behind next()."""
         assert self._footer is not None
-        return {field.name for field in self._footer.schema.to_arrow_schema() if not field.nullable}
+        return {field.name for field in self._footer.metadata.schema.to_arrow_schema() if not field.nullable}
 
     def close(self) -> None:
         """No more are wanted."""
         if self._ahead is not None:
             self._ahead.cancel()
 
-    async def _open(self) -> pq.FileMetaData:
+    async def _open(self) -> Footer:
         key, size = self._sst.key, self._sst.bytes
         tail = await self._get_part(key, 0 if size <= WHOLE_BYTES else size - FOOTER_BYTES, size)
-        footer_bytes = 8 + int.from_bytes(tail[-8:-4], "little")
-        if len(tail) < footer_bytes < size:
-            tail = await self._get_part(key, size - footer_bytes, size)
+        if len(tail) < (needed := tail_bytes(tail, size)) < size:
+            tail = await self._get_part(key, size - needed, size)
         here = _Parts(size, [(size - len(tail), tail)])
         try:
-            footer = pq.read_metadata(here.opened())
+            checksums = checksums_in(tail, size)  # first: a damaged footer can make the library end the process
+            footer = Footer(pq.read_metadata(here.opened()), checksums)
         except DECODE_ERRORS as error:
             raise Undecodable(key, error) from error
         if len(tail) == size:
@@ -206,8 +220,9 @@ class RowGroups:
         assert self._footer is not None
         file, key = self._whole, self._sst.key
         if file is None:
-            bodies = await asyncio.gather(*(self._get_part(key, start, end) for start, end in run.spans))
-            file = _Parts(self._sst.bytes, [(start, body) for (start, _), body in zip(run.spans, bodies, strict=True)])
+            spans = [self._footer.checksums.blocks(*span) for span in run.spans]
+            bodies = await asyncio.gather(*(self._get_part(key, start, end) for start, end in spans))
+            file = _Parts(self._sst.bytes, [(start, body) for (start, _), body in zip(spans, bodies, strict=True)])
         return Fetched(key, file, self._footer, run.steps, self._wanted)
 
 

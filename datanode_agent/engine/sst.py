@@ -11,6 +11,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 from numpy.typing import NDArray
 
+from datanode_agent.engine.checksums import SummedSink, checksums_in
 from datanode_agent.engine.merge import (
     EPOCH,
     OP,
@@ -55,7 +56,7 @@ class SstWriter:
         self, schema: Schema, key: str, epoch: int, level: int, full: Collection[str], sink: io.BytesIO | Spool
     ) -> None:
         self._schema, self._key, self._epoch, self._level, self._full = schema, key, epoch, level, full
-        self._sink: Any = sink  # Arrow takes whatever has the methods
+        self._sink: Any = SummedSink(sink)  # Arrow takes whatever has the methods
         self._writer: pq.ParquetWriter | None = None
         self._held: list[pa.Table] = []
         self._held_bytes = self._rows = self._deletions = 0
@@ -75,9 +76,9 @@ class SstWriter:
         self._write()
         if self._writer is None:
             return None
-        self._writer.close()
+        size = self._sink.finish(self._writer)
         return Sst(
-            key=self._key, rows=self._rows, bytes=self._sink.tell(), min_ts=min(self._times), max_ts=max(self._times),
+            key=self._key, rows=self._rows, bytes=size, min_ts=min(self._times), max_ts=max(self._times),
             min_order=min(self._orders), max_order=max(self._orders), level=self._level, epoch=self._epoch,
             deletions=self._deletions,
         )  # fmt: skip
@@ -181,6 +182,7 @@ def by_window(rows: pa.Table, schema: Schema) -> list[pa.Table]:
 def read_sst(body: bytes, schema: Schema, columns: Sequence[str], key: str) -> pa.Table:
     """These columns and the order, in the types of `schema`; what the file is older than is null. Raises Damaged."""
     try:
+        checksums_in(body, len(body)).check(0, body)
         file = pq.ParquetFile(pa.BufferReader(body))
         present = set(file.schema_arrow.names)
         wanted = [name for name in [*columns, *ORDER] if name in present]
@@ -191,8 +193,9 @@ def read_sst(body: bytes, schema: Schema, columns: Sequence[str], key: str) -> p
 
 
 def is_damaged(body: bytes | memoryview) -> bool:
-    """Whether the library refuses some part of a whole file. It decodes one row group at a time."""
+    """Whether a whole file fails its checksums, or the library refuses one of its row groups."""
     try:
+        checksums_in(body, len(body)).check(0, body)
         file = pq.ParquetFile(pa.BufferReader(pa.py_buffer(body)))
         for group in range(file.num_row_groups):
             file.read_row_group(group, use_threads=False)

@@ -14,8 +14,9 @@ from tests.sim.objects import Bucket
 
 @pytest.mark.parametrize(
     ("damage", "met_by"),
-    [("cut", "query"), ("empty", "query"), ("name", "query"), ("page", "query"), ("page", "merge"), ("cut", "demand")],
-)
+    [("cut", "query"), ("empty", "query"), ("name", "query"), ("page", "query"), ("page", "merge"), ("cut", "demand"),
+     ("value", "query"), ("value", "merge")],
+)  # fmt: skip
 async def test_an_operator_hears_of_it_and_can_go_on(bucket: Bucket, damage: str, met_by: str) -> None:
     """It only failed queries, and there was no loss to accept."""
     world, a, files = await with_files(bucket, replace(QUIET, tick_ms=50, flush_age_ms=100, files_max=3))
@@ -24,6 +25,7 @@ async def test_an_operator_hears_of_it_and_can_go_on(bucket: Bucket, damage: str
         "cut": body[:-9],
         "empty": b"",
         "name": body.replace(b"host", b"\xffost"),
+        "value": body.replace(b"h1", b"h3", 1),
         "page": bytes(40) + body[40:],
     }[damage]
     if met_by == "query":

@@ -11,8 +11,9 @@ import pyarrow.parquet as pq
 import pytest
 from msgspec.structs import replace
 
+from datanode_agent.engine.checksums import Checksums
 from datanode_agent.engine.merge import STEP_BYTES
-from datanode_agent.engine.reading import PARSED, Footers
+from datanode_agent.engine.reading import PARSED, Footer, Footers
 from datanode_agent.engine.scanning import LONG_SCAN_BYTES
 from datanode_agent.engine.sst import GROUP_BYTES
 from groundwork.core.large_writes import decode_request, encode_large
@@ -75,15 +76,16 @@ def test_the_cache_of_footers_keeps_its_bound() -> None:
     """Those that nobody asked for the longest go first; one that is too large for it is not kept."""
     sink = pa.BufferOutputStream()
     pq.write_table(pa.table({f"column_{n}": [n] for n in range(20)}), sink)
-    footer = pq.read_metadata(pa.BufferReader(sink.getvalue()))
-    footers = Footers(3 * PARSED * footer.serialized_size)
+    footer = Footer(pq.read_metadata(pa.BufferReader(sink.getvalue())), Checksums(bytes(40)))
+    size = PARSED * footer.metadata.serialized_size + 40
+    footers = Footers(3 * size)
     for key in "abc":
         footers.keep(key, footer)
     footers.keep("c", footer)  # two scans read it at once: it counts once
     assert footers.find("a") is footer
     footers.keep("d", footer)
     assert [key for key in "abcd" if footers.find(key)] == ["a", "c", "d"]
-    small = Footers(PARSED * footer.serialized_size - 1)
+    small = Footers(size - 1)
     small.keep("a", footer)
     assert small.find("a") is None
 

@@ -37,6 +37,7 @@ from groundwork.core.ports import LogStore, ObjectStore, Workers
 from groundwork.core.reports import Report
 from groundwork.objects import generations, open_object_store
 from groundwork.objects.counted import CountedStore
+from groundwork.objects.sites import SitesStore
 from groundwork.protos.metasrv.v1 import nodes_pb2
 from groundwork.runtime.certificates import check_says_role
 from groundwork.runtime.clock import rest
@@ -94,6 +95,7 @@ class Agent:
         self._identity = ExpectedTarget(config.cluster_id, config.node_id, self._lease.left_ms)
         self._link = MetasrvLink(config.metasrv, config.tls, config.cluster_id, config.node_id, self._clock)
         self._incarnation: Incarnation | None = None
+        self._objects: ObjectStore | None = None
         self._registered_before = False
         self._failure = ""  # why the incarnation before this one served nothing
         self._stops_asked = 0
@@ -112,7 +114,8 @@ class Agent:
         # Apart as well: a large write would wait behind every scan, and its lane be given up as one that hangs.
         lanes = ThreadWorkers("lanes", self._config.worker_threads)
         try:
-            store = CountedStore(open_object_store(self._config.object_store, syncs, self._config.tls))
+            self._objects = open_object_store(self._config.object_store, syncs, self._config.tls)
+            store = CountedStore(self._objects)
             store.metrics.register(self._metrics.registry)
             CertificateMetrics(self._metrics.registry, self._config.tls)
             logs = await self._let_in(store, lanes)
@@ -287,7 +290,7 @@ class Agent:
         self._engine.refresh_gauges()
 
     async def _watch_lease(self) -> None:
-        """A log line whenever the lease is lost or there again, and when metasrv cannot be reached any more."""
+        """Log when the lease is lost or back, and when metasrv is not reached. Note which stores are not reached."""
         valid, told, since_ms = False, False, math.inf
         while True:
             trouble, now_ms = self._link.calls.trouble, self._clock.now_ms()
@@ -296,6 +299,8 @@ class Agent:
             if unheard and not told:
                 log.warning("no_replica_answers", reason=trouble)
             told = unheard
+            if isinstance(self._objects, SitesStore):
+                self._engine.stores_unreached = self._objects.unreached()
             left_ms = self._lease.left_ms()
             if (left_ms > 0) is not valid:
                 valid = left_ms > 0

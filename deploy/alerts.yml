@@ -76,18 +76,19 @@ groups:
         expr: >-
           sum(metasrv_frontends) == 0 and max(max_over_time(metasrv_frontends[1d])) > 0
           and count(metasrv_frontends) == count(metasrv_leader)
+          unless count(up{job="metasrv"} == 0) > max(metasrv_replicas_unreached)
         for: 1m
         labels: {severity: critical}
         annotations:
           means: There were frontends, and now none is connected to metasrv. Clients find nobody to ask.
-          look: They are down, or cut off. Or all of them use a replica that Prometheus does not reach.
+          look: They are down, or cut off. Or all of them use a replica that prometheus.yml does not name.
           do: |-
             metactl doctor                        # what else is wrong
             systemctl status metasrv-frontend     # on their hosts
           runbook_url: http://localhost:8000/docs/alerts.html#nofrontend
       - alert: RequestsFail
         expr: >-
-          sum by (instance) (increase(frontend_requests_total{status=~"499|503|58030|UNAVAILABLE"}[2m]))
+          sum by (instance) (increase(frontend_requests_total{status=~"499|503|58030|UNAVAILABLE|DEADLINE_EXCEEDED"}[2m]))
           > 3 + 0.1 * sum by (instance) (increase(frontend_requests_total[2m]))
         for: 3m
         labels: {severity: critical}

@@ -12,7 +12,8 @@ class Metrics:
         self.registry = CollectorRegistry()
         self.requests = Counter(
             "frontend_requests",
-            "Requests answered; face: write, sql, postgres or flight; status: that of HTTP or gRPC, or the SQLSTATE",
+            "Requests answered; face: write, sql, influxql, remote_read, postgres or flight; "
+            "status: that of HTTP or gRPC, or the SQLSTATE",
             ["face", "status"],
             registry=self.registry,
         )

@@ -71,6 +71,7 @@ class Frontend:
         self._waits = RouteWaits(self.routes, clock)
         self._nodes = Datanodes(config.cluster_id, config.tls)
         self._readiness = Readiness(self.routes, self._nodes, clock)
+        self.routes.unreached = self._readiness.unreached
         writer = RegionWriter(self.routes, self._waits, self._nodes, clock, self.metrics)
         owners = Owners(self.routes, self._waits, clock, self.metrics)
         scanner = RegionReader(owners, self._waits, self._nodes, self.metrics)
@@ -90,8 +91,8 @@ class Frontend:
                 Route("/metrics", self._metrics),
                 *WriteApi(receiver, ingest).routes(),
                 *BucketsApi(receiver, self.routes, clock, config).routes(),
-                *QueryApi(receiver, ingest, self._queries, self.routes, clock, config).routes(),
-                *PrometheusApi(receiver, ingest, self._queries, self.routes, clock, config).routes(),
+                *QueryApi(receiver, ingest, self._queries, self.routes, clock, config, self.metrics).routes(),
+                *PrometheusApi(receiver, ingest, self._queries, self.routes, clock, config, self.metrics).routes(),
                 *OtlpApi(receiver, ingest).routes(),
                 *SqlApi(config, self._queries, clock, self._workers, self.metrics).routes(),
             ]

@@ -151,11 +151,14 @@ class Copies:
     async def keep(self, file: str, pieces: AsyncIterator[bytes], gently: bool = False) -> Body:
         """Write a large body to this site's disk; durable when this returns. For `gently`, see LargeFile.add()."""
         self._arriving.add(file)
+        if not gently and not self._witness:  # a witness that stands in does not tell whether it still has its copy
+            self._machine.note_new(file)
         try:
             with self._bodies.taken_in(file) as large:
                 async for piece in pieces:
                     await self._workers.run(lambda piece=piece: large.add(piece, gently))  # type: ignore[misc]
                 await self._workers.run(large.finish)
+                self._machine.note_new(file)
                 return Body(large.size, large.sums, file=file)
         except OSError as error:
             why = DISK_FULL if error.errno in FULL else error.strerror
@@ -309,6 +312,7 @@ class Copies:
                 self._damaged.add(body)
             elif has:
                 return True
+        self._machine.new_files.pop(body.file, None)
         try:
             return await self._copy(key, body)
         except StoreUnavailable as error:

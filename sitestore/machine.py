@@ -13,6 +13,8 @@ from sitestore.core.body import INLINE_BYTES, SEGMENT_BYTES, Body
 from sitestore.core.commands import Command, Create, Outcome
 from sitestore.core.names import Names
 
+NEW_FILES_MAX = 1_000  # some of them never get a name
+
 
 class Machine(StateMachine):
     """`names` is replaced by restore(): do not keep a reference to it.
@@ -27,6 +29,7 @@ class Machine(StateMachine):
         self.names = Names()
         self.unseen: dict[str, Body] = {}
         self.unseen_bytes = 0
+        self.new_files: dict[str, None] = {}  # the oldest first
         self.lost: dict[str, Body] = {}
         self.lost_bytes = 0
         self.has_unseen = Event()
@@ -118,8 +121,20 @@ class Machine(StateMachine):
                 self._seen(key)
 
     def _seen(self, key: str) -> None:
-        body = self.unseen.pop(key, None)
-        self.unseen_bytes -= 0 if body is None else body.size
+        if (body := self.unseen.pop(key, None)) is not None:
+            self.unseen_bytes -= body.size
+            self.new_files.pop(body.file, None)
+
+    def note_new(self, file: str) -> None:
+        """This file is sent here. It counts as new until it was looked for, which only operators are told."""
+        self.new_files[file] = None
+        if len(self.new_files) > NEW_FILES_MAX:
+            del self.new_files[next(iter(self.new_files))]
+
+    @property
+    def lacks_only_new(self) -> bool:
+        """Whether this site has lost none of the `unseen`: it has just written them, or gets their third copy."""
+        return all(body.file in self.new_files for body in self.unseen.values())
 
     def give_up(self, key: str, body: Body) -> None:
         """Look for it no more: no site has it."""

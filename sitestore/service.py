@@ -119,7 +119,7 @@ class Service:
         told = pb.StatusReply(
             node_id=self.config.node_id, leader_id=self._raft.leadership().leader_id or "", revision=names.revision,
             objects=len(names), bytes=names.size, lacking=len(machine.unseen), lacking_bytes=machine.unseen_bytes,
-            lost=len(machine.lost), lost_bytes=machine.lost_bytes,
+            lost=len(machine.lost), lost_bytes=machine.lost_bytes, lacks_only_new=machine.lacks_only_new,
             free_bytes=self._disk.free_bytes(self._folder), waits_for=self.waits_for(),
             witness=machine.is_witness, cluster_id=self._group_id, reserve_bytes=self.config.reserve_bytes,
             process=self._process, witness_id=self.config.witness or "",

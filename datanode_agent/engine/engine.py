@@ -59,6 +59,7 @@ class Engine:
         crashed: Callable[[BaseException], None] = lambda _: None,
     ) -> None:
         """`crashed` is told of a defect behind which the process must not go on."""
+        self.stores_unreached: tuple[str, ...] = ()  # the agent sets it, for the heartbeat
         self._crashed = crashed
         self._context = Context(
             node_id, store, logs, clock, workers, config, lease, report, EngineMetrics(registry),
@@ -264,6 +265,7 @@ class Engine:
             context.node_id, context.incarnation, lanes, age_ms(self._upkeep.probe_ok_ms),
             context.memory.unflushed_bytes, int(self._upkeep.replay_ms), int(context.config.replay_objective_ms),
             hindrance=context.hindrance(now_ms), flush_age_ms=int(self._upkeep.flush_age_ms),
+            stores_unreached=self.stores_unreached,
         )  # fmt: skip
 
     @property

@@ -75,6 +75,8 @@ class RouteClient(CatalogClient):
         self._ahead_ms = Least()  # of the clock of the replica that is watched
         self._ends_s = ends_s
         self._said_ahead_ms = self._said_end_s = 0  # which was told that
+        self.unreached: Callable[[], list[str]] = list  # the datanodes that this program needs and does not reach
+        self._said_unreached: list[str] = []
 
     async def start(self) -> None:
         """Begin to watch, in the background."""
@@ -246,9 +248,9 @@ class RouteClient(CatalogClient):
                 pause_ms = min(2 * pause_ms, REDIAL_MS_MAX)
 
     def _has_news(self) -> bool:
-        """Whether this clock is off, or a certificate was renewed, and the replica does not know yet."""
+        """Whether the replica has yet to hear of a clock that is off, a new certificate, or who is not reached."""
         is_off = abs(self._ahead_ms.value - self._said_ahead_ms) > CLOCK_OFF_MS
-        return is_off or int(self._ends_s()) != self._said_end_s
+        return is_off or int(self._ends_s()) != self._said_end_s or self.unreached() != self._said_unreached
 
     def _counts(self, first: routes_pb2.RoutesEvent) -> bool:
         """Whether to go on from the first event of a stream. A replica that starts is behind until it hears a leader.
@@ -267,10 +269,12 @@ class RouteClient(CatalogClient):
         """Watch one replica until its stream breaks or stalls; whether it sent anything that counts."""
         heard = had_more = False
         began_ms, self._said_end_s = self._clock.now_ms(), int(self._ends_s())
+        self._said_unreached = self.unreached()
         revision = 0 if anew else self.cache.revision
         request = routes_pb2.WatchRequest(
             sender=self.calls.sender, from_revision=revision, generation=revision and self.cache.generation,
             release=release(), clock_ahead_ms=self._said_ahead_ms, certificate_end_s=self._said_end_s,
+            unreached=self._said_unreached,
         )  # fmt: skip
         stream = routes_pb2_grpc.RoutesStub(self.calls.channel(address)).Watch(request)
         try:

@@ -37,6 +37,7 @@ class Heartbeat(Struct, frozen=True):
     release: str = ""  # that it runs
     hindrance: str = ""  # for people: why it has to try a file, a manifest, a seal or a replay again
     flush_age_ms: int = 0  # for how long its slowest region has tried to flush
+    stores_unreached: tuple[str, ...] = ()  # the addresses of stores to which it has had no connection for long
 
     @property
     def open_lanes(self) -> frozenset[int]:

@@ -21,6 +21,7 @@ from groundwork.protos.metasrv.v1 import heartbeat_pb2, nodes_pb2, types_pb2
 _ROLES = frozenset(int(role) for role in ColumnRole)
 _ORDER_KINDS = {int(kind): kind for kind in OrderKind}
 HINDRANCE_BYTES_MAX = 600  # a whole heartbeat has to fit into 4 KiB
+STORES_MAX, ADDRESS_MAX = 3, 100
 RELEASE_MAX = 40  # characters that are kept of the name of one
 
 
@@ -172,6 +173,7 @@ def heartbeat_to_wire(cluster_id: str, number: int, heartbeat: Heartbeat) -> hea
         replay_ms=heartbeat.replay_ms,
         replay_objective_ms=heartbeat.replay_objective_ms,
         flush_age_ms=heartbeat.flush_age_ms,
+        stores_unreached=[address[:ADDRESS_MAX] for address in heartbeat.stores_unreached[:STORES_MAX]],
         hindrance=heartbeat.hindrance.encode(errors="replace")[:HINDRANCE_BYTES_MAX].decode(errors="ignore"),
     )
 
@@ -192,6 +194,7 @@ def heartbeat_from_wire(beat: heartbeat_pb2.BeatRequest) -> Heartbeat:
         beat.release[:RELEASE_MAX] or FIRST_RELEASE,
         beat.hindrance[:HINDRANCE_BYTES_MAX],
         beat.flush_age_ms,
+        tuple(address[:ADDRESS_MAX] for address in beat.stores_unreached[:STORES_MAX]),
     )
 
 

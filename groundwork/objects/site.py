@@ -16,6 +16,7 @@ from groundwork.runtime.rpc_errors import typed
 
 log = structlog.get_logger()
 TIMEOUT_S = 10.0
+UNREACHED_S = 60.0  # far more than a restart of a store takes
 CUT_OFF_S, CUT_OFF_S_MAX = 2.0, 32.0  # a store that failed is not asked for so long; twice that the next time
 
 
@@ -29,6 +30,7 @@ class Site:
         self._pings = ObjectsStub(over_grpc(self.channel))  # else they would wait behind a large answer
         self._again_s, self._pause_s = float("-inf"), CUT_OFF_S
         self._trial: asyncio.Task[bool] | None = None
+        self._connected_s: float | None = None  # when is_unreached() last found it so, or first looked
         self.is_in_doubt = False  # it failed, and has not shown since that it works
         self.waiting: dict[asyncio.Timeout, None] = {}  # the calls that are under way
         self.heard_s = 0.0  # when it last answered, or the first of them began
@@ -69,6 +71,13 @@ class Site:
     def is_there(self) -> bool:
         """Whether it is worth asking: connected, not on trial, and it did not just fail."""
         return self.is_connected and not self.is_on_trial and asyncio.get_running_loop().time() > self._again_s
+
+    def is_unreached(self) -> bool:
+        """Whether it has had no connection for long. Ask every second or so."""
+        now_s = asyncio.get_running_loop().time()
+        if self.is_connected or self._connected_s is None:
+            self._connected_s = now_s
+        return now_s - self._connected_s > UNREACHED_S
 
     def answered(self) -> None:
         """It did what it was asked for."""

@@ -65,6 +65,10 @@ class SitesStore:
         for site in self._sites:
             await site.close()
 
+    def unreached(self) -> tuple[str, ...]:
+        """The addresses to which there has been no connection for long. Ask every second or so."""
+        return tuple(site.address for site in self._sites if site.is_unreached())
+
     async def create(self, key: str, body: bytes | memoryview) -> None:
         check_key(key)
         if len(body) <= self._logged_bytes:

@@ -16,7 +16,7 @@ from metactl.context import connected, console, settings
 from metactl.render import harmless
 from metactl.stores import statuses
 from metasrv.core.findings import findings, well
-from metasrv.core.stores import at_risk
+from metasrv.core.stores import Risk, at_risk
 
 
 @click.command()
@@ -26,7 +26,8 @@ def doctor(ctx: click.Context) -> None:
     mine = settings(ctx)
     with connected(ctx) as client:
         status = client.status()
-    stores = at_risk(statuses(list(status.stores), mine.tls)) if status.stores else status.stores_at_risk
+    told = Risk(status.stores_at_risk, status.stores_down) if status.stores_at_risk else None
+    stores = at_risk(statuses(list(status.stores), mine.tls)) if status.stores else told
     ends_s: dict[str, float] = {}
     if mine.tls is not None:
         addresses = {replica.node_id: replica.address for replica in status.replicas}

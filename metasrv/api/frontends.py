@@ -37,6 +37,7 @@ class Frontends:
             self._here[number] = admin_pb2.Frontend(
                 node_id=check_node_id(name), release=request.release[:RELEASE_MAX] or FIRST_RELEASE,
                 clock_ahead_ms=request.clock_ahead_ms, certificate_end_s=request.certificate_end_s,
+                unreached=map(check_node_id, request.unreached[:TOLD_MAX]),
             )  # fmt: skip
             self.had_any = True
         try:
@@ -45,10 +46,10 @@ class Frontends:
             self._here.pop(number, None)
 
     def odd(self, now_s: float) -> list[admin_pb2.Frontend]:
-        """The first of those that run another release, have another clock, or a certificate that ends soon."""
+        """The first of those with another release, another clock, a certificate that ends soon, or a cut link."""
 
         def is_odd(one: admin_pb2.Frontend) -> bool:
             ends = 0 < one.certificate_end_s < now_s + RENEW_S
-            return ends or one.release != release() or abs(one.clock_ahead_ms) > CLOCK_OFF_MS
+            return ends or bool(one.unreached) or one.release != release() or abs(one.clock_ahead_ms) > CLOCK_OFF_MS
 
         return list(islice(filter(is_odd, self._here.values()), TOLD_MAX))

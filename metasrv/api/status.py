@@ -81,7 +81,9 @@ class StatusFace:
         except NotLeader:
             reply = await self.of_replica()
         if self._config.object_store.tls and self._stores.addresses:  # its operators cannot ask them
-            reply.stores_hidden, reply.stores_at_risk = True, at_risk(await self.stores())
+            reply.stores_hidden = True
+            if risk := at_risk(await self.stores()):
+                reply.stores_at_risk, reply.stores_down = risk
         return reply
 
     async def of_leader(self, request: admin_pb2.StatusRequest, context: Any) -> admin_pb2.StatusReply:
@@ -207,6 +209,7 @@ class StatusFace:
             clock_ahead_ms=beat.clock_ahead_ms,
             release=beat.release,
             flush_age_ms=beat.flush_age_ms,
+            stores_unreached=beat.stores_unreached,
             drain_began_wall_ms=drain.started_wall_ms if drain else 0,
         )
 

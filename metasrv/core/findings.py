@@ -17,7 +17,7 @@ from metasrv.core import chores
 from metasrv.core.cures import Finding, Level, dev_start, for_a_leader, is_here, pasted
 from metasrv.core.replicated.audit import listed, regions_said
 from metasrv.core.sites import ABLE, AWAY, GONE, lost_sites, replicas_needed, site_of, without_room
-from metasrv.core.stores import REFUSED, STOPPED
+from metasrv.core.stores import Risk
 
 DRAIN_S = 15 * 60  # far more than moves take
 FLUSH_MS = 120_000  # two attempts; the alert has the same
@@ -28,9 +28,9 @@ CLUSTER_GIVEN_UP = "this cluster was given up (`metactl meta export`): it takes 
 
 
 def findings(
-    status: admin_pb2.StatusReply, stores: str, certificates_end_s: Mapping[str, float], now_s: float
+    status: admin_pb2.StatusReply, stores: Risk | None, certificates_end_s: Mapping[str, float], now_s: float
 ) -> list[Finding]:
-    """`stores`: their summary where another loss would cost something. Certificates: by whose it is, when it ends.
+    """`stores`: what is wrong with them, if anything. Certificates: by whose it is, when it ends.
 
     `status` has those of replicas and frontends.
     """
@@ -42,12 +42,10 @@ def findings(
                 "down",
             )
         ]
-    are_down = stores.startswith((STOPPED, REFUSED))
-    cure = "`metactl stores`" if status.stores else "look at their hosts; the dashboard shows each store"
-    of_stores = Finding(f"of the stores, {stores}", cure, "down" if are_down else "weak")
+    are_down = stores is not None and stores.are_down
     found = [
         *_leader(status),
-        *([of_stores] if are_down else []),  # before the datanodes and regions that wait for them
+        *(_stores(status, stores) if are_down else []),  # before the datanodes and regions that wait for them
         *_silent(status),
         *_regions(status),
         *_stuck(status),
@@ -57,12 +55,13 @@ def findings(
         *_links(status),
         *_clocks(status),
         *_disks(status),
-        *([of_stores] if stores and not are_down else []),
+        *([] if are_down else _stores(status, stores)),
         *_datanodes(status),
         *_flushes(status),
         *_drains(status, now_s),
         *_room(status),
         *_frontends(status),
+        *_frontend_links(status),
         *_pauses(status, now_s),
         *chores.of_settings(status),
         *chores.of_configured(status),
@@ -85,6 +84,21 @@ def _leader(status: admin_pb2.StatusReply) -> Iterator[Finding]:
         why = next((f"; {r.node_id} says: {r.why_no_leader}" for r in status.replicas if r.why_no_leader), "")
         what = f"no replica of metasrv leads, so nothing is failed over, and writes are refused{why}"
         yield Finding(what, for_a_leader(status), "down")
+
+
+def _stores(status: admin_pb2.StatusReply, risk: Risk | None) -> Iterator[Finding]:
+    """A link to a store is blamed only while the stores themselves are well."""
+    if risk:
+        cure = "`metactl stores`" if status.stores else "look at their hosts; the dashboard shows each store"
+        yield Finding(f"of the stores, {risk.what}", cure, "down" if risk.are_down else "weak")
+        return
+    present = [node for node in status.nodes if node.status not in AWAY]
+    for address in sorted({address for node in present for address in node.stores_unreached}):
+        names = listed([node.node_id for node in present if address in node.stores_unreached])
+        yield Finding(
+            f"the store {address} is not reached by {names}, and may be needed once another store is lost",
+            "see that `object_store.sites` has the right address there, and that no firewall is in between",
+        )
 
 
 def _silent(status: admin_pb2.StatusReply) -> Iterator[Finding]:
@@ -147,6 +161,18 @@ def _frontends(status: admin_pb2.StatusReply) -> Iterator[Finding]:
         yield Finding(what, f"run one in another site, too: {cure}")
     elif not connected and any(replica.had_frontend for replica in status.replicas):
         yield Finding("no frontend is connected to metasrv any more, so clients may find nobody to ask", cure, "down")
+
+
+def _frontend_links(status: admin_pb2.StatusReply) -> Iterator[Finding]:
+    """Datanodes that metasrv hears, so that no failover helps a frontend which does not reach them."""
+    heard = {n.node_id: n.address for n in status.nodes if n.status not in AWAY and n.silent_ms < status.lease_ms}
+    for frontend in (one for replica in status.replicas for one in replica.frontends):
+        if cut := sorted(heard.keys() & frontend.unreached):
+            yield Finding(
+                f"{frontend.node_id} does not reach {listed(cut)}: its requests for the regions there fail",
+                f"try {heard[cut[0]]} from the host of {frontend.node_id}, and look at the firewalls in between",
+                "down",
+            )
 
 
 def _sites(status: admin_pb2.StatusReply) -> Iterator[Finding]:

@@ -155,6 +155,7 @@ class Overview(Struct, frozen=True):
     replicas: Sequence[SeenReplica]
     sites: Sequence[SeenSite]
     stores_told: str
+    stores_hidden: bool  # they are those of a standalone, and do not answer `metactl stores`
     stores: Sequence[SeenStore]
     backups: Sequence[SeenBackup]
     phases: Mapping[str, int]
@@ -191,6 +192,7 @@ def overview(
         ],
         sites=_sites(status, state, decided),
         stores_told=told(stores, status.replicas) if stores else FOR_OPERATORS if status.stores else "",
+        stores_hidden=bool(stores) and not status.stores,
         stores=[_store(address, reply) for address, reply in stores.items()],
         backups=[SeenBackup(b.kind, b.number, b.ended_wall_ms, b.took_ms, b.incomplete) for b in status.backups],
         phases=dict(status.regions_by_phase),

@@ -1,6 +1,7 @@
 """What the stores of the sites say of themselves, in one sentence: `metactl` and the dashboard ask them."""
 
 from collections.abc import Mapping, Sequence
+from typing import Literal, NamedTuple
 
 from groundwork.protos.metasrv.v1.admin_pb2 import Replica
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
@@ -14,8 +15,19 @@ UNHEARD_MS = 3_000  # a store that has not answered another one for less may be 
 Found = Mapping[str, pb.StatusReply | None]  # by address; None for a store that does not answer
 
 
+class Risk(NamedTuple):
+    """What is wrong with the stores. `are_down`: they take no new object."""
+
+    what: str
+    are_down: bool = False
+
+
 def told(found: Found, replicas: Sequence[Replica] = ()) -> str:
     """What another loss would cost. A site takes its replica of metasrv with it, so `replicas` count, too."""
+    return _judged(found, replicas)[1]
+
+
+def _judged(found: Found, replicas: Sequence[Replica] = ()) -> tuple[Literal["down", "weak", "well"], str]:
     answered = [reply for reply in found.values() if reply is not None]
     away = _away(found, answered)
     copying = [
@@ -24,15 +36,18 @@ def told(found: Found, replicas: Sequence[Replica] = ()) -> str:
     waiting = [f"{reply.node_id}: {reply.waits_for}" for reply in answered if reply.waits_for]
     witnesses = [reply.node_id for reply in answered if reply.witness]
     if len(witnesses) > 1:
-        return f"correct `witness`, the same in all three sitestore.toml: {', '.join(witnesses)} say that they are it"
+        return (
+            "weak",
+            f"correct `witness`, the same in all three sitestore.toml: {', '.join(witnesses)} say that they are it",
+        )
     if len({reply.cluster_id for reply in answered}) > 1:
         whose = ", ".join(f"{reply.node_id} is of {reply.cluster_id}" for reply in answered)
         mend = "correct the stranger's sitestore.toml, and set its folder aside if it is of an earlier generation"
-        return f"the stores are not of one cluster and generation: {whose}; {mend}"
+        return "weak", f"the stores are not of one cluster and generation: {whose}; {mend}"
     named = {reply.node_id: reply.witness_id or "none" for reply in answered if reply.HasField("witness_id")}
     if len(set(named.values())) > 1:
         whose = ", ".join(f"{name} has {witness}" for name, witness in named.items())
-        return f"correct `witness`, the same in all three sitestore.toml: {'; '.join([whose, *away])}"
+        return "weak", f"correct `witness`, the same in all three sitestore.toml: {'; '.join([whose, *away])}"
     pair = bool(witnesses)
     both = "both sites that are not the witness" if pair else "all three"
     full = [f"{reply.node_id} has no room for new objects" for reply in answered if _is_full(reply)]
@@ -40,28 +55,34 @@ def told(found: Found, replicas: Sequence[Replica] = ()) -> str:
     reasons = [*away, *unheard, *full, *waiting, *copying]
     why = "; ".join([*reasons, *_lost(answered)])
     if len(away) > 1:
-        return f"{STOPPED} until two sites answer: {why}"
+        return "down", f"{STOPPED} until two sites answer: {why}"
     if answered and all(reply.waits_for and not reply.leader_id for reply in answered):
         empty = "; if two have lost their disks, stop all three and see `metactl begin-again --help`"
-        return f"{STOPPED} until the stores have a leader: {why}{'' if away or full else empty}"
+        return "down", f"{STOPPED} until the stores have a leader: {why}{'' if away or full else empty}"
     if full and len(away) + sum(_is_full(reply) or bool(reply.waits_for) for reply in answered) > 1:
-        return f"{REFUSED} until two sites have room: {why}"
+        return "down", f"{REFUSED} until two sites have room: {why}"
+    # A file gets its name when two sites have it. That holds for as long as no store has lost anything.
+    is_routine = all(reply.lacks_only_new for reply in answered if reply.lacking)
     # While one of a pair copies, what the witness has given up is in one site.
-    if away or unheard or full or waiting or len(copying) > (0 if pair else 1):
-        return f"no other site may be lost now: {'; '.join([*reasons, *_one_copy(answered), *_lost(answered)])}"
+    if away or unheard or full or waiting or (not is_routine and len(copying) > (0 if pair else 1)):
+        why = "; ".join([*reasons, *_one_copy(answered), *_lost(answered)])
+        return "weak", f"no other site may be lost now: {why}"
     if unready := _unready(replicas):
-        return f"no other site may be lost now: {'; '.join(filter(None, (*unready, why)))}"
+        return "weak", f"no other site may be lost now: {'; '.join(filter(None, (*unready, why)))}"
     if len(found) < STORES:
         few = f"`object_store.sites` of metasrv names only {len(found)} of the three stores"
-        return f"whether a site may be lost is not known: {'; '.join(filter(None, (few, why)))}"
-    return f"{ANY_ONE}{f'; {why}' if why else f': every object is in {both}'}"
+        return "weak", f"whether a site may be lost is not known: {'; '.join(filter(None, (few, why)))}"
+    return "well", f"{ANY_ONE}{f'; {why}' if why else f': every object is in {both}'}"
 
 
-def at_risk(found: Found) -> str:
-    """As told(), where another loss would cost something; what is lost; whose disk is nearly full. Else ""."""
-    said = told(found) if found else ANY_ONE
+def at_risk(found: Found) -> Risk | None:
+    """As told(), where another loss would cost something; what is lost; whose disk is nearly full."""
+    if not found:
+        return None
+    how, said = _judged(found)
     lost = _lost([reply for reply in found.values() if reply is not None])
-    return "; ".join([*(lost if said.startswith(ANY_ONE) else [said]), *_full(found)])
+    what = "; ".join([*(lost if how == "well" else [said]), *_full(found)])
+    return Risk(what, how == "down") if what else None
 
 
 def summary(found: Found, replicas: Sequence[Replica] = ()) -> str:

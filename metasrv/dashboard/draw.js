@@ -189,7 +189,7 @@ function safety(seen) {
         last && last.incomplete > 0 && h("strong", null, kind === "backup" ? ", incomplete" : ", failed"),
         last && h("small", null, kind !== "sites" && `number ${last.number}, `, `took ${ago(last.took_ms)}`));
     })),
-    seen.stores_told && h("p", null, sentence(seen.stores_told), " ", withCommands("`metactl stores`")),
+    seen.stores_told && h("p", null, sentence(seen.stores_told), " ", !seen.stores_hidden && withCommands("`metactl stores`")),
     seen.stores.length > 0 && h("ul", { class: "facts" }, seen.stores.map((store) =>
       h("li", { class: store.answers ? "" : "lost" }, h("small", null, store.address), store.node_id || "does not answer",
         store.answers && h("small", null, store.leads && "leads, ", store.witness && "witness of ",

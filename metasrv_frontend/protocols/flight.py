@@ -45,7 +45,7 @@ from metasrv_frontend.core.users import ANYBODY, NotLetIn
 from metasrv_frontend.flow import Flow
 from metasrv_frontend.ingest import Ingest
 from metasrv_frontend.metrics import Metrics
-from metasrv_frontend.protocols.flight_errors import TooManyCalls, status_of
+from metasrv_frontend.protocols.flight_errors import TooManyCalls, status_of, status_of_cancelled
 from metasrv_frontend.protocols.flight_sending import send_all
 from metasrv_frontend.protocols.guard import credentials
 from metasrv_frontend.query import Queries
@@ -239,6 +239,9 @@ class FlightServer(FlightServiceServicer):
                 yield asker
             finally:
                 self._calls -= 1
+        except asyncio.CancelledError:
+            status = status_of_cancelled(context.time_remaining())
+            raise
         except MetasrvError as error:
             status = status_of(error)
             await context.abort(status, str(error))

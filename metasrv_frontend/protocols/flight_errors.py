@@ -9,6 +9,7 @@ from metasrv_frontend.core.users import NotAllowed, NotLetIn
 from metasrv_frontend.protocols.sql_http import code_of
 from metasrv_frontend.users import TooManyTries
 
+EARLY_S = 1.0  # a deadline ends a little sooner for the client than here
 STATUSES = {
     Code.UNSUPPORTED: grpc.StatusCode.UNIMPLEMENTED,
     Code.INTERNAL: grpc.StatusCode.INTERNAL,
@@ -42,3 +43,9 @@ def status_of(error: MetasrvError) -> grpc.StatusCode:
             return grpc.StatusCode.RESOURCE_EXHAUSTED
         case _:
             return STATUSES.get(code_of(error), grpc.StatusCode.INVALID_ARGUMENT)
+
+
+def status_of_cancelled(left_s: float | None) -> grpc.StatusCode:
+    """What the client of a cancelled call has seen. gRPC does not tell whether its deadline was the reason."""
+    is_late = left_s is not None and left_s < EARLY_S
+    return grpc.StatusCode.DEADLINE_EXCEEDED if is_late else grpc.StatusCode.CANCELLED

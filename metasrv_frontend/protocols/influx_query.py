@@ -25,10 +25,12 @@ from metasrv_frontend.core.influxql import Selection, Statement, statements
 from metasrv_frontend.core.session import Session
 from metasrv_frontend.core.sql.quoting import as_text, quoted
 from metasrv_frontend.ingest import IN_PLACE_BYTES_MAX, Ingest
+from metasrv_frontend.metrics import Metrics
 from metasrv_frontend.protocols.databases import database_of
 from metasrv_frontend.protocols.deadlines import deadline_of, left
 from metasrv_frontend.protocols.influx import VERSION_HEADERS
 from metasrv_frontend.protocols.receiver import Receiver
+from metasrv_frontend.protocols.sql_http import counted_as
 from metasrv_frontend.query import Queries
 from metasrv_frontend.selects import Asker, Gone, Result
 
@@ -49,6 +51,7 @@ class QueryApi:
         routes: RouteClient,
         clock: Clock,
         config: FrontendConfig,
+        metrics: Metrics,
     ) -> None:
         self._receiver = receiver
         self._ingest = ingest
@@ -56,6 +59,7 @@ class QueryApi:
         self._routes = routes
         self._clock = clock
         self._config = config
+        self._requests = functools.partial(metrics.requests.labels, "influxql")
 
     def routes(self) -> list[Route]:
         """As InfluxDB 1 has it, and behind the path that GreptimeDB's users give their clients."""
@@ -84,8 +88,10 @@ class QueryApi:
             finally:
                 gone.cancel()
         except (ClientDisconnect, Gone):
+            self._requests("499").inc()
             return Response(status_code=499)
         except MetasrvError as error:
+            self._requests(counted_as(error)).inc()
             return _answer({"error": str(error)}, 400 if isinstance(error, BadInput) else 503)
         return _answer({"results": results})
 
@@ -101,7 +107,9 @@ class QueryApi:
         except Gone:
             raise
         except MetasrvError as error:
+            self._requests(counted_as(error)).inc()
             return {"statement_id": number, "error": str(error)}
+        self._requests("200").inc()
         return {"statement_id": number, "series": series} if series else {"statement_id": number}
 
     async def _series(self, statement: Statement, epoch_ns: int, asker: Asker, room: Room) -> Series:

@@ -23,9 +23,11 @@ from metasrv_frontend.core.refusals import Refusals
 from metasrv_frontend.core.session import Session
 from metasrv_frontend.core.table_rows import TableRows
 from metasrv_frontend.ingest import Ingest, Intake
+from metasrv_frontend.metrics import Metrics
 from metasrv_frontend.protocols.databases import database_of
 from metasrv_frontend.protocols.deadlines import deadline_of, left
 from metasrv_frontend.protocols.receiver import Outcome, Receiver
+from metasrv_frontend.protocols.sql_http import counted_as
 from metasrv_frontend.query import Queries
 from metasrv_frontend.selects import Asker, Gone, Result
 
@@ -46,6 +48,7 @@ class PrometheusApi:
         routes: RouteClient,
         clock: Clock,
         config: FrontendConfig,
+        metrics: Metrics,
     ) -> None:
         self._receiver = receiver
         self._ingest = ingest
@@ -53,6 +56,7 @@ class PrometheusApi:
         self._routes = routes
         self._clock = clock
         self._config = config
+        self._requests = functools.partial(metrics.requests.labels, "remote_read")
 
     def routes(self) -> list[Route]:
         """As GreptimeDB has them."""
@@ -87,11 +91,12 @@ class PrometheusApi:
                 gone.cancel()
             packed = await self._ingest.worked(1 << 20, functools.partial(_packed, results))
         except (ClientDisconnect, Gone):
+            self._requests("499").inc()
             return Response(status_code=499)
-        except (BadInput, TooMuchData) as error:
-            return PlainTextResponse(str(error), 400)
         except MetasrvError as error:
-            return PlainTextResponse(str(error), 503)
+            self._requests(counted_as(error)).inc()
+            return PlainTextResponse(str(error), 400 if isinstance(error, BadInput | TooMuchData) else 503)
+        self._requests("200").inc()
         return Response(packed, headers=PACKED)
 
     async def _result(self, query: wire.Query, asker: Asker) -> wire.QueryResult:

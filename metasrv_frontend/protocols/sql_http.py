@@ -220,6 +220,11 @@ def _refusal(error: MetasrvError, took_ms: float) -> Response:
     return Response(failure(code, str(error), took_ms), status, headers, media_type="application/json")
 
 
+def counted_as(error: MetasrvError) -> str:
+    """The status that SQL over HTTP would have. Other queries over HTTP are counted by it, too."""
+    return str(_status(error)[0])
+
+
 def code_of(error: MetasrvError) -> Code:
     """What kind of refusal it is, for clients of every protocol."""
     return _status(error)[1]

@@ -90,7 +90,6 @@ CARRIED = {"ProcessDown": {"job": "metasrv"}}  # labels that an alert has from w
 
 def test_each_alert_is_raised(tmp_path: Path) -> None:
     """And no other one with it."""
-    promtool = shutil.which("promtool") or pytest.fail("there is no promtool on PATH: install Debian's prometheus")
     every = rules()
     cases: dict[str, list[object]] = {"1m": [], "30m": []}  # by how often rules are computed: days of minutes take long
     causes = [(rule, WRONG[rule["alert"]]) for rule in every]
@@ -113,5 +112,25 @@ def test_each_alert_is_raised(tmp_path: Path) -> None:
     for file, (interval, tests) in zip(files, cases.items(), strict=True):
         found = {"rule_files": [str(RULES)], "evaluation_interval": interval, "tests": tests}
         file.write_text(yaml.safe_dump(found))
+    _check(*files)
+
+
+@pytest.mark.parametrize("is_down", [False, True])
+def test_frontends_may_be_at_a_replica_that_is_not_scraped(tmp_path: Path, is_down: bool) -> None:
+    """That is no outage while the other replicas reach it. A replica that is down has no frontends."""
+    [rule] = [one for one in rules() if one["alert"] == "NoFrontend"]
+    series = WELL | {"metasrv_frontends": "2 0", 'up{job="metasrv"}': 0, "metasrv_replicas_unreached": int(is_down)}
+    expected = [{"exp_labels": rule["labels"], "exp_annotations": rule["annotations"]}] if is_down else []
+    test = {
+        "interval": "1m",
+        "input_series": [{"series": name, "values": f"{value}x4"} for name, value in series.items()],
+        "alert_rule_test": [{"eval_time": "3m", "alertname": "NoFrontend", "exp_alerts": expected}],
+    }
+    (file := tmp_path / "test.yml").write_text(yaml.safe_dump({"rule_files": [str(RULES)], "tests": [test]}))
+    _check(file)
+
+
+def _check(*files: Path) -> None:
+    promtool = shutil.which("promtool") or pytest.fail("there is no promtool on PATH: install Debian's prometheus")
     done = subprocess.run([promtool, "test", "rules", *files], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from functools import partial
 
 import pytest
 
@@ -208,3 +209,26 @@ def test_p1_no_site_may_be_lost_before_the_log_is_applied() -> None:
         await asyncio.sleep(5.0)  # the users notice meanwhile that their connections are gone
 
     _tell(story)
+
+
+@pytest.mark.parametrize("layout", ["sites", "pair"])
+@pytest.mark.slow
+def test_new_files_raise_no_alarm(layout: str) -> None:
+    """Each store counts a new file as lacking until it has looked for it, although two have it by then."""
+
+    async def story(world: Told) -> None:
+        await asyncio.sleep(3.0)
+        await world.ends_writing()
+        await world.well()
+
+        async def put(store: SitesStore, name: str) -> None:
+            for number in range(5):
+                await store.create(f"{name}/{number}", bytes(MESSAGE_BODY_MAX + 1))
+
+        putting = asyncio.gather(*(u.ask(partial(put, u.writer.store, u.name)) for u in world.users))
+        while not putting.done():
+            assert world.stored.bear_a_loss(), world.stored.how_they_are()
+            await asyncio.sleep(0.001)
+        await putting
+
+    _tell(story, layout)

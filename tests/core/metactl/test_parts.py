@@ -28,7 +28,7 @@ from metactl.local.ports import PortHolder
 from metactl.regions import named, one
 from metactl.render import bytes_text, duration_text, show_region
 from metactl.stores import room
-from metasrv.core.stores import at_risk, explained, summary, told
+from metasrv.core.stores import Risk, at_risk, explained, summary, told
 
 SCHEMA = Schema(1, (Column("path", "string", ColumnRole.TAG), Column("t", "timestamp_ns", ColumnRole.TIME)))
 
@@ -274,13 +274,13 @@ def test_a_store_without_room_is_told_of() -> None:
     """Soon it takes no objects, though every one of them is in all three sites. A witness has little room by design."""
     room = {"s1": 300 << 20, "s2": 8 << 30, "s3": 0}
     found = {at: StatusReply(node_id=at, free_bytes=free, witness=at == "s3") for at, free in room.items()}
-    assert at_risk(found) == "s1 has room for 300 MiB"
+    assert at_risk(found) == Risk("s1 has room for 300 MiB")
 
 
 def test_lost_objects_are_told_of_though_all_stores_are_well() -> None:
     """The doctor and the dashboard found nothing wrong."""
     found = {at: StatusReply(node_id=at, free_bytes=8 << 30, lost=2, lost_bytes=1 << 20) for at in ("s1", "s2", "s3")}
-    assert at_risk(found) == "lost for good, since no site has them: 2 objects (1.0 MiB)"
+    assert at_risk(found) == Risk("lost for good, since no site has them: 2 objects (1.0 MiB)")
 
 
 def test_a_full_store_cannot_stand_in_for_another() -> None:
@@ -290,9 +290,10 @@ def test_a_full_store_cannot_stand_in_for_another() -> None:
     )
     found, witness.free_bytes = {"s1": first, "s2": second, "s3": witness}, 1 << 20
     no_room = "store-3 has no room for new objects"
-    assert at_risk(found) == f"no other site may be lost now: {no_room}"
+    assert at_risk(found) == Risk(f"no other site may be lost now: {no_room}")
     refused = "new objects are refused until two sites have room"
     assert told({**found, "s1": None}) == f"{refused}: s1 does not answer; {no_room}"
+    assert at_risk({**found, "s1": None}) == Risk(told({**found, "s1": None}), are_down=True)
     behind = StatusReply(node_id="store-1", free_bytes=8 << 30, waits_for="it missed 544 changes")
     assert told({**found, "s1": behind}) == f"{refused}: {no_room}; store-1: it missed 544 changes"
     second.free_bytes = 0
@@ -312,4 +313,13 @@ def test_nothing_is_said_of_stores_that_were_not_asked() -> None:
     """`object_store.sites` may name fewer than three. The others may lack everything, or be gone."""
     found = {"s1": StatusReply(node_id="store-1", leader_id="store-1", free_bytes=8 << 30)}
     said = "whether a site may be lost is not known: `object_store.sites` of metasrv names only 1 of the three stores"
-    assert told(found) == at_risk(found) == said
+    assert told(found) == said
+    assert at_risk(found) == Risk(said)
+
+
+def test_a_new_file_counts_once_another_store_may_have_lost_it() -> None:
+    """P1: that store may have been one of the two that had it. A store of an older release is taken for such a one."""
+    found = {f"s{n}": StatusReply(node_id=f"store-{n}", lacking=1, lacks_only_new=True) for n in (1, 2, 3)}
+    assert told(found).startswith("any one site may be lost")
+    found["s1"].lacks_only_new = False
+    assert told(found).startswith("no other site may be lost")

@@ -8,7 +8,7 @@ from groundwork.protos.metasrv.v1.admin_pb2 import Backup, Frontend, Node, Pause
 from groundwork.protos.sitestore.v1 import sitestore_pb2
 from metasrv.core.chores import DAY_S
 from metasrv.core.findings import findings
-from metasrv.core.stores import at_risk
+from metasrv.core.stores import Risk, at_risk
 
 NOW_S = 1_000 * DAY_S
 NOW_MS = 1_000 * NOW_S
@@ -50,8 +50,8 @@ def _program(site: int, **other: Any) -> Node:
 
 def test_a_cluster_in_which_all_is_well() -> None:
     """Nothing is found, also where a certificate is good for long, or there is no table to lose."""
-    assert findings(_status(), "", {"metasrv-1": NOW_S + 100 * DAY_S}, NOW_S) == []
-    assert findings(_status(tables=0, backups=[]), "", {}, NOW_S) == []
+    assert findings(_status(), None, {"metasrv-1": NOW_S + 100 * DAY_S}, NOW_S) == []
+    assert findings(_status(tables=0, backups=[]), None, {}, NOW_S) == []
 
 
 @pytest.mark.parametrize(
@@ -217,7 +217,7 @@ def test_a_cluster_in_which_all_is_well() -> None:
 )
 def test_what_is_found(other: dict[str, Any], said: list[str]) -> None:
     """Each thing that is wrong, and only that."""
-    found = findings(_status(**other), "", {}, NOW_S)
+    found = findings(_status(**other), None, {}, NOW_S)
     assert [one.what.startswith(text) for one, text in zip(found, said, strict=True)] == [True] * len(said), found
     assert all(one.cure for one in found)
 
@@ -227,7 +227,7 @@ def test_a_paused_datanode_is_not_to_be_waited_for() -> None:
     nodes = [_program(1, silent_ms=3_500), _node(2), _node(3)]
     for scope, cure in (("node/dn-2", "wait: after 3.0 s"), ("site/site-1", "`metactl resume site/site-1`")):
         pause = Pause(scope=scope, who="ann", expires_wall_ms=1000 * (NOW_S + 600))
-        found = findings(_status(nodes=nodes, lease_ms=3_000, pauses=[pause]), "", {}, NOW_S)
+        found = findings(_status(nodes=nodes, lease_ms=3_000, pauses=[pause]), None, {}, NOW_S)
         assert (found[0].level, found[0].cure.startswith(cure)) == ("down", True), found
 
 
@@ -237,7 +237,7 @@ def test_a_cluster_on_this_machine_has_no_units() -> None:
         replicas = [_host(site, address=f"{address}:{4100 + site}", by_dev_up=True) for site in (1, 2, 3)]
         replicas[2].reachable = False
         gone = _status(replicas=replicas, nodes=[_node(1), _node(2), _node(2, "lost"), _node(3, "lost")])
-        cures = " ".join(one.cure for one in findings(gone, "", {}, NOW_S))
+        cures = " ".join(one.cure for one in findings(gone, None, {}, NOW_S))
         for name in ("metasrv-3", "dn-2", "site-3"):
             assert (f"`metactl dev start {name}`" in cures) is starts, cures
         assert ("systemctl" in cures) is not starts
@@ -250,7 +250,7 @@ def test_a_cluster_on_this_machine_has_no_units() -> None:
 def test_a_name_is_no_command(table: str, typed: str) -> None:
     """Operators paste what they read here, and whoever may write rows chooses the names of tables."""
     pause = Pause(scope=f"table/{table}", who="ann", expires_wall_ms=1000 * (NOW_S + 600))
-    assert findings(_status(pauses=[pause]), "", {}, NOW_S)[0].cure == f"`metactl resume {typed}`"
+    assert findings(_status(pauses=[pause]), None, {}, NOW_S)[0].cure == f"`metactl resume {typed}`"
 
 
 def test_certificates_and_stores() -> None:
@@ -258,7 +258,7 @@ def test_certificates_and_stores() -> None:
     ends_s = {"dn-1": NOW_S + 10 * DAY_S, "dn-2": NOW_S - 1, "dn-3": NOW_S + 31 * DAY_S}
     frontend = Frontend(node_id="fe-1", release="0.1.0", certificate_end_s=NOW_S + 20 * DAY_S)
     status = _status(replicas=[_host(1, frontends=[frontend]), _host(2, certificate_end_s=NOW_S + 3), _host(3)])
-    found = findings(status, "no other site may be lost now: site-2 is away", ends_s, NOW_S)
+    found = findings(status, Risk("no other site may be lost now: site-2 is away"), ends_s, NOW_S)
     assert [one.what for one in found] == [
         "the certificate of dn-2 has ended",
         "of the stores, no other site may be lost now: site-2 is away",
@@ -273,7 +273,7 @@ def test_suspects_that_keep_their_regions_are_down() -> None:
     suspects = [_node(1, "suspect"), _node(2), _node(3)]
     suspects[0].silent_ms = 60_000
     replicas = [Replica(node_id="m-1"), _replica(2), _replica(3)]
-    first, site, *_ = findings(_status(nodes=suspects, replicas=replicas, lease_ms=3_000), "", {}, NOW_S)
+    first, site, *_ = findings(_status(nodes=suspects, replicas=replicas, lease_ms=3_000), None, {}, NOW_S)
     assert (first.level, first.what) == ("down", "dn-1 has been silent for 60.0 s: 40 regions may take no writes")
     assert site.what.endswith("not all of its regions have a new owner")
 
@@ -281,7 +281,7 @@ def test_suspects_that_keep_their_regions_are_down() -> None:
 def test_regions_without_an_owner_lead_to_the_datanode_that_had_them() -> None:
     """Not to one that was failed over long ago, of which there is nothing to explain."""
     nodes = [_node(1, "lost", 0), _node(2), _node(3, "lost", 3)]
-    first, *_ = findings(_status(nodes=nodes, regions_by_phase={"lost": 3}), "", {}, NOW_S)
+    first, *_ = findings(_status(nodes=nodes, regions_by_phase={"lost": 3}), None, {}, NOW_S)
     assert first.cure == "`metactl explain dn-3` says why"
 
 
@@ -289,7 +289,7 @@ def test_regions_without_an_owner_lead_to_the_datanode_that_had_them() -> None:
 def test_frontends_are_missed_only_where_every_replica_counts_them(third: int | None, told: list[str]) -> None:
     """One of an older release does not say, nor does one that is away."""
     replicas = [_host(site, frontends_connected=0, had_frontend=site == 1) for site in (1, 2)]
-    found = findings(_status(replicas=[*replicas, _host(3, frontends_connected=third)]), "", {}, NOW_S)
+    found = findings(_status(replicas=[*replicas, _host(3, frontends_connected=third)]), None, {}, NOW_S)
     assert [one.what.partition(" is connected")[0] for one in found] == told
     assert all((one.level == "down") == (third == 0) for one in found)
 
@@ -300,7 +300,7 @@ def test_a_datanode_is_an_outage_only_while_it_has_regions(trouble: Node) -> Non
     for regions, level in ((0, "weak"), (2, "down")):
         node = _node(1, regions=regions)
         node.MergeFrom(trouble)
-        [found] = findings(_status(nodes=[node, _node(2), _node(3)], lease_ms=3_000), "", {}, NOW_S)
+        [found] = findings(_status(nodes=[node, _node(2), _node(3)], lease_ms=3_000), None, {}, NOW_S)
         assert (found.level, "may take no writes" in found.what) == (level, bool(regions))
 
 
@@ -316,5 +316,18 @@ def test_stores_that_take_nothing_come_before_what_waits_for_them() -> None:
 @pytest.mark.parametrize("addresses", [[], ["a", "b", "c"]])
 def test_the_command_for_stores_is_advised_only_where_it_works(addresses: list[str]) -> None:
     """A standalone names no stores in its status, so `metactl stores` refuses."""
-    [found] = findings(_status(stores=addresses), "no other site may be lost now: site-2 is away", {}, NOW_S)
+    [found] = findings(_status(stores=addresses), Risk("no other site may be lost now: site-2 is away"), {}, NOW_S)
     assert ("metactl stores" in found.cure) is bool(addresses)
+
+
+def test_no_link_is_blamed_while_one_of_its_ends_is_away() -> None:
+    """What is away is told once, and nobody is sent to look for a firewall."""
+    replicas = [_host(1, frontends=[Frontend(node_id="fe-1", unreached=["dn-1"])]), _replica(2), _replica(3)]
+
+    def blamed(risk: Risk | None, **node: Any) -> list[str]:
+        status = _status(replicas=replicas, nodes=[_program(1, stores_unreached=["s2"], **node)], lease_ms=3_000)
+        return [one.level for one in findings(status, risk, {}, NOW_S) if "firewall" in one.cure]
+
+    assert blamed(None) == ["down", "weak"]
+    assert blamed(Risk("s2 does not answer")) == ["down"]
+    assert blamed(None, status="lost") == []

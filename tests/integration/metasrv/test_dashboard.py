@@ -246,6 +246,7 @@ async def test_it_names_a_store_that_is_away_under_tls_too(tmp_path: Path, stand
         found = [one["what"] for one in seen["findings"] if one["what"].startswith("of the stores")]
         told = await StatusFace(parts).of_cluster(StatusRequest(), None)
         assert bool(told.stores_at_risk) is standalone, "the operators of a cluster ask the stores themselves"
+        assert seen["stores_hidden"] is standalone
         return found if sorted(answering) == ["store-1", "store-3"] else []
 
     await stores.stop("store-2")

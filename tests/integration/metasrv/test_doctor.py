@@ -5,6 +5,7 @@ import time
 from contextlib import closing, suppress
 from pathlib import Path
 
+import httpx
 import pytest
 from msgspec.structs import replace
 
@@ -31,9 +32,14 @@ from tests.sim.solo import SoloConsensus
 async def _found(address: str, later_s: float = 0) -> list[Finding]:
     calls = ReplicaCalls([address], CLUSTER)
     try:
-        return findings(await AdminClient(calls).status(), "", {}, time.time() + later_s)
+        return findings(await AdminClient(calls).status(), None, {}, time.time() + later_s)
     finally:
         await calls.close()
+
+
+async def _metrics(service: Service) -> list[str]:
+    async with httpx.AsyncClient(timeout=20, trust_env=False, verify=False) as http:
+        return (await http.get(f"http://{service.config.http_listen}/metrics")).text.splitlines()
 
 
 async def test_etcd_is_named_where_it_keeps_all_from_leading(tmp_path: Path) -> None:
@@ -129,8 +135,10 @@ async def test_it_is_noticed_that_no_frontend_is_left(tmp_path: Path) -> None:
             await frontend.start()
             await frontend.ready()
             assert not await is_noticed()
+            assert "metasrv_frontends 1.0" in await _metrics(service)
             await frontend.stop()
             await eventually(is_noticed)
+            assert "metasrv_frontends 0.0" in await _metrics(service)
 
 
 async def test_the_site_of_a_replica_that_is_away_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -175,12 +175,17 @@ class Frontend(_message.Message):
     RELEASE_FIELD_NUMBER: _builtins.int
     CLOCK_AHEAD_MS_FIELD_NUMBER: _builtins.int
     CERTIFICATE_END_S_FIELD_NUMBER: _builtins.int
+    UNREACHED_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     release: _builtins.str
     clock_ahead_ms: _builtins.int
     """of the clock of the replica that tells of it"""
     certificate_end_s: _builtins.int
     """of the first that ends of its own"""
+    @_builtins.property
+    def unreached(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """datanodes that it needs and does not reach: the first few"""
+
     def __init__(
         self,
         *,
@@ -188,10 +193,11 @@ class Frontend(_message.Message):
         release: _builtins.str = ...,
         clock_ahead_ms: _builtins.int = ...,
         certificate_end_s: _builtins.int = ...,
+        unreached: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["certificate_end_s", b"certificate_end_s", "clock_ahead_ms", b"clock_ahead_ms", "node_id", b"node_id", "release", b"release"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["certificate_end_s", b"certificate_end_s", "clock_ahead_ms", b"clock_ahead_ms", "node_id", b"node_id", "release", b"release", "unreached", b"unreached"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -217,6 +223,7 @@ class Node(_message.Message):
     RELEASE_FIELD_NUMBER: _builtins.int
     DRAIN_BEGAN_WALL_MS_FIELD_NUMBER: _builtins.int
     FLUSH_AGE_MS_FIELD_NUMBER: _builtins.int
+    STORES_UNREACHED_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     incarnation: _builtins.int
     address: _builtins.str
@@ -242,6 +249,10 @@ class Node(_message.Message):
     """for how long its slowest region has tried to flush"""
     @_builtins.property
     def lanes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def stores_unreached(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """the addresses of stores to which it has had no connection for a minute"""
+
     def __init__(
         self,
         *,
@@ -261,10 +272,11 @@ class Node(_message.Message):
         release: _builtins.str = ...,
         drain_began_wall_ms: _builtins.int = ...,
         flush_age_ms: _builtins.int = ...,
+        stores_unreached: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "answer_ms", b"answer_ms", "capacity_regions", b"capacity_regions", "clock_ahead_ms", b"clock_ahead_ms", "drain_began_wall_ms", b"drain_began_wall_ms", "flush_age_ms", b"flush_age_ms", "incarnation", b"incarnation", "lanes", b"lanes", "locality", b"locality", "node_id", b"node_id", "regions", b"regions", "release", b"release", "silent_ms", b"silent_ms", "status", b"status", "unflushed_bytes", b"unflushed_bytes", "why", b"why"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "answer_ms", b"answer_ms", "capacity_regions", b"capacity_regions", "clock_ahead_ms", b"clock_ahead_ms", "drain_began_wall_ms", b"drain_began_wall_ms", "flush_age_ms", b"flush_age_ms", "incarnation", b"incarnation", "lanes", b"lanes", "locality", b"locality", "node_id", b"node_id", "regions", b"regions", "release", b"release", "silent_ms", b"silent_ms", "status", b"status", "stores_unreached", b"stores_unreached", "unflushed_bytes", b"unflushed_bytes", "why", b"why"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -335,6 +347,7 @@ class StatusReply(_message.Message):
     IN_ETCD_FIELD_NUMBER: _builtins.int
     STORES_HIDDEN_FIELD_NUMBER: _builtins.int
     STORES_AT_RISK_FIELD_NUMBER: _builtins.int
+    STORES_DOWN_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     revision: _builtins.int
     term: _builtins.int
@@ -354,6 +367,8 @@ class StatusReply(_message.Message):
     """a standalone is in the stores of three sites, which do not know its operators"""
     stores_at_risk: _builtins.str
     """then: what is wrong there, or "" """
+    stores_down: _builtins.bool
+    """then: they take no new object"""
     @_builtins.property
     def replicas(self) -> _containers.RepeatedCompositeFieldContainer[Global___Replica]: ...
     @_builtins.property
@@ -402,10 +417,11 @@ class StatusReply(_message.Message):
         in_etcd: _builtins.bool = ...,
         stores_hidden: _builtins.bool = ...,
         stores_at_risk: _builtins.str = ...,
+        stores_down: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backups", b"backups", "closed", b"closed", "cluster_id", b"cluster_id", "feature_level", b"feature_level", "in_etcd", b"in_etcd", "leader_id", b"leader_id", "lease_ms", b"lease_ms", "nodes", b"nodes", "pauses", b"pauses", "regions", b"regions", "regions_by_phase", b"regions_by_phase", "replicas", b"replicas", "revision", b"revision", "settings", b"settings", "stores", b"stores", "stores_at_risk", b"stores_at_risk", "stores_hidden", b"stores_hidden", "stuck", b"stuck", "stuck_opening", b"stuck_opening", "tables", b"tables", "term", b"term"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backups", b"backups", "closed", b"closed", "cluster_id", b"cluster_id", "feature_level", b"feature_level", "in_etcd", b"in_etcd", "leader_id", b"leader_id", "lease_ms", b"lease_ms", "nodes", b"nodes", "pauses", b"pauses", "regions", b"regions", "regions_by_phase", b"regions_by_phase", "replicas", b"replicas", "revision", b"revision", "settings", b"settings", "stores", b"stores", "stores_at_risk", b"stores_at_risk", "stores_down", b"stores_down", "stores_hidden", b"stores_hidden", "stuck", b"stuck", "stuck_opening", b"stuck_opening", "tables", b"tables", "term", b"term"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -100,6 +100,7 @@ class BeatRequest(_message.Message):
     RELEASE_FIELD_NUMBER: _builtins.int
     HINDRANCE_FIELD_NUMBER: _builtins.int
     FLUSH_AGE_MS_FIELD_NUMBER: _builtins.int
+    STORES_UNREACHED_FIELD_NUMBER: _builtins.int
     beat: _builtins.int
     """counts up in one process life"""
     store_probe_age_ms: _builtins.int
@@ -126,6 +127,10 @@ class BeatRequest(_message.Message):
     def sender(self) -> _types_pb2.Sender: ...
     @_builtins.property
     def lanes(self) -> _containers.RepeatedCompositeFieldContainer[Global___LaneHealth]: ...
+    @_builtins.property
+    def stores_unreached(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """the addresses of stores to which it has had no connection for a minute"""
+
     def __init__(
         self,
         *,
@@ -143,10 +148,11 @@ class BeatRequest(_message.Message):
         release: _builtins.str = ...,
         hindrance: _builtins.str = ...,
         flush_age_ms: _builtins.int = ...,
+        stores_unreached: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["sender", b"sender"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["answer_ms", b"answer_ms", "beat", b"beat", "clock_ahead_ms", b"clock_ahead_ms", "flush_age_ms", b"flush_age_ms", "hindrance", b"hindrance", "lanes", b"lanes", "led", b"led", "release", b"release", "replay_ms", b"replay_ms", "replay_objective_ms", b"replay_objective_ms", "sender", b"sender", "store_probe_age_ms", b"store_probe_age_ms", "unflushed_bytes", b"unflushed_bytes", "unleased_ms", b"unleased_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["answer_ms", b"answer_ms", "beat", b"beat", "clock_ahead_ms", b"clock_ahead_ms", "flush_age_ms", b"flush_age_ms", "hindrance", b"hindrance", "lanes", b"lanes", "led", b"led", "release", b"release", "replay_ms", b"replay_ms", "replay_objective_ms", b"replay_objective_ms", "sender", b"sender", "store_probe_age_ms", b"store_probe_age_ms", "stores_unreached", b"stores_unreached", "unflushed_bytes", b"unflushed_bytes", "unleased_ms", b"unleased_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -114,6 +114,7 @@ class WatchRequest(_message.Message):
     CLOCK_AHEAD_MS_FIELD_NUMBER: _builtins.int
     CERTIFICATE_END_S_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
+    UNREACHED_FIELD_NUMBER: _builtins.int
     from_revision: _builtins.int
     release: _builtins.str
     """of the program that asks"""
@@ -125,6 +126,10 @@ class WatchRequest(_message.Message):
     """in which `from_revision` was reached; 0: not known"""
     @_builtins.property
     def sender(self) -> _types_pb2.Sender: ...
+    @_builtins.property
+    def unreached(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """datanodes that it needs and does not reach: the first few"""
+
     def __init__(
         self,
         *,
@@ -134,10 +139,11 @@ class WatchRequest(_message.Message):
         clock_ahead_ms: _builtins.int = ...,
         certificate_end_s: _builtins.int = ...,
         generation: _builtins.int = ...,
+        unreached: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["sender", b"sender"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["certificate_end_s", b"certificate_end_s", "clock_ahead_ms", b"clock_ahead_ms", "from_revision", b"from_revision", "generation", b"generation", "release", b"release", "sender", b"sender"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["certificate_end_s", b"certificate_end_s", "clock_ahead_ms", b"clock_ahead_ms", "from_revision", b"from_revision", "generation", b"generation", "release", b"release", "sender", b"sender", "unreached", b"unreached"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

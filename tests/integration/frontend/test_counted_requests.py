@@ -1,0 +1,69 @@
+"""A request that runs out of time at a datanode is counted so that the alert `RequestsFail` sees it."""
+
+import json
+import re
+
+import grpc.aio
+import pytest
+
+from docs.reference import rules
+from groundwork.protos.flight.v1 import flight_pb2, flight_pb2_grpc
+from groundwork.protos.prometheus.v1 import remote_pb2 as wire
+from tests.integration.frontend.harness import World, world
+from tests.integration.frontend.test_metrics import SNAPPY, packed
+from tests.integration.raft.cluster import until
+from tests.ports import free_ports
+
+TABLE = "CREATE TABLE cpu (greptime_timestamp TIMESTAMP(3) TIME INDEX, greptime_value DOUBLE)"
+SHORT = {"x-deadline-ms": "1500"}
+pytestmark = pytest.mark.slow
+
+
+def _failed(w: World, face: str) -> list[bool]:
+    """For each status of that face, in the order in which they came: whether the alert takes it for a failure."""
+    [failures] = re.findall('status=~"(.*?)"', next(r["expr"] for r in rules() if r["alert"] == "RequestsFail"))
+    [family] = w.frontend.metrics.requests.collect()
+    counted = [one.labels for one in family.samples if one.name.endswith("_total") and one.labels["face"] == face]
+    return [bool(re.fullmatch(failures, labels["status"])) for labels in counted]
+
+
+async def _has_a_table(w: World) -> None:
+    """Its datanode does not answer. The engine has started, so no deadline is spent on that."""
+    assert (await w.sql(TABLE)).status_code == 200
+    await w.rows("SELECT 1")
+
+
+async def test_influxql() -> None:
+    """Its errors come inside an answer with status 200. A mistake of the client is no failure."""
+    async with world() as w:
+        await _has_a_table(w)
+        asked = "SHOW DATABASES; DROP DATABASE x; SELECT greptime_value FROM cpu"
+        await w.http.get("/query", params={"q": asked}, headers=SHORT)
+        assert _failed(w, "influxql") == [False, False, True]
+
+
+async def test_remote_read() -> None:
+    """Those that succeed are counted, too, since the alert goes by the share."""
+    async with world() as w:
+        await _has_a_table(w)
+        for name in ("nothing", "cpu"):
+            query = wire.Query(end_timestamp_ms=10**12, matchers=[wire.LabelMatcher(name="__name__", value=name)])
+            body = packed(wire.ReadRequest(queries=[query]))
+            await w.http.post("/v1/prometheus/read", content=body, headers=SNAPPY | SHORT)
+        assert _failed(w, "remote_read") == [False, True]
+
+
+@pytest.mark.parametrize("cancels", [False, True])
+async def test_flight(cancels: bool) -> None:
+    """At its deadline gRPC cancels a call. A client that cancels much earlier may just have seen enough."""
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    async with world(flight_listen=address) as w, grpc.aio.insecure_channel(address) as channel:
+        await _has_a_table(w)
+        ticket = json.dumps({"database": "public", "sql_query": "SELECT * FROM cpu", "query_type": "sql"})
+        stub = flight_pb2_grpc.FlightServiceStub(channel)
+        call = stub.DoGet(iter([flight_pb2.Ticket(ticket=ticket.encode())]), timeout=50 if cancels else 1.5)
+        if cancels:
+            await until(lambda: w.frontend.running_queries, "the query runs")
+            call.cancel()
+        await until(lambda: _failed(w, "flight"), "it is counted")
+        assert _failed(w, "flight") == [not cancels]

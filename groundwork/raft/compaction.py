@@ -56,12 +56,13 @@ class Compaction:
         A full disk postpones it: the journal still holds everything.
         """
         try:
+            # The cut comes a turn after its snapshot. Each waits for two syncs, and a leader must be heard in between.
+            if self._cut_wanted and now_s() >= self._cut_not_before_s:
+                self._cut(in_transfer())
             if self._writer is None and self._due():
                 self._begin()
             elif self._writer is not None and self._writer.step(self._limits.snapshot_turn_ms / 1000):
                 self._done(self._writer)
-            if self._cut_wanted and now_s() >= self._cut_not_before_s:
-                self._cut(in_transfer())
         except DiskFull as error:
             log.warning("snapshot_failed", reason=str(error), retry_s=_RETRY_S)
             self.abort()

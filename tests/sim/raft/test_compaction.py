@@ -1,7 +1,8 @@
 """Snapshots of one's own and for others: in slices, within bounds, and never instead of what is needed."""
 
 import itertools
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -51,6 +52,33 @@ def test_a_snapshot_takes_many_short_turns(told: list[Trio], tmp_path: Path, mon
     trio.crash(A)
     trio.boot(A)
     assert len(trio.machines[A].entries) == frozen_at[0]
+
+
+def test_a_leader_with_a_slow_disk_is_heard_between_its_snapshot_and_the_cut(
+    told: list[Trio], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each takes two syncs. All four in one turn would take longer than its followers wait for it."""
+    trio = Trio(tmp_path, journal_entries_max=20, journal_tail_entries=0)
+    told.append(trio)
+    leader = trio.elect(A)
+    trio.pump()
+
+    def slow(sync: Callable[[object], None], what: object) -> None:
+        trio.now += 0.3
+        sync(what)
+
+    for call in ("sync", "sync_folder"):
+        monkeypatch.setattr(trio.disks[A], call, partial(slow, getattr(trio.disks[A], call)))
+    trio.propose(A, *(b"%d" % number for number in range(30)))
+    heard_s = trio.now
+    for _ in range(10):
+        began_s = trio.now
+        leader.turn()
+        if trio.deliver(A, B):
+            heard_s = began_s
+        assert trio.now - heard_s < leader.config.election_ms_min / 1000
+        trio.deliver(B, A, turn=False)
+    assert leader.journal.first_index > 1
 
 
 def test_big_commands_are_compacted_by_bytes(told: list[Trio], tmp_path: Path) -> None:

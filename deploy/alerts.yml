@@ -397,6 +397,17 @@ groups:
           do: |-
             metactl stores                        # what each lacks; it should become less
           runbook_url: http://localhost:8000/docs/alerts.html#onecopyonly
+      - alert: StoreDiskHangs
+        expr: sitestore_bodies_hang == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          means: A store cannot sync its bodies, so its datanodes use another one. No other site may be lost now.
+          look: Its disk and its memory. It may be unable to cut its log, which then grows. Stop it if memory runs short.
+          do: |-
+            metactl stores                        # whether the other two are well
+            dmesg --level=err,warn | tail         # on its host
+          runbook_url: http://localhost:8000/docs/alerts.html#storediskhangs
       - alert: StoreStaysBehind
         expr: min_over_time(sitestore_lacking_bodies[15m]) > 0 and delta(sitestore_lacking_bodies[15m]) >= 0
         for: 15m

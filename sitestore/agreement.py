@@ -57,8 +57,8 @@ class Agreement:
         return len(self._asked_s) == MUCH and now_s - self._asked_s[0] < MUCH_S
 
     def check_disk(self) -> None:
-        """Raise StoreUnavailable while the log of this site waits for a disk that hangs."""
-        if self._consensus.leadership().why_none == DISK_HANGS:
+        """Raise StoreUnavailable while the log or the bodies of this site wait for a disk that hangs."""
+        if self._consensus.leadership().why_none == DISK_HANGS or self._machine.bodies_hang:
             raise StoreUnavailable(f"this site takes nothing: {DISK_HANGS}")
 
     async def is_led(self) -> None:

@@ -2,12 +2,12 @@
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable, Mapping, Sized
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sized
 from typing import TYPE_CHECKING, Any, cast
 
 import grpc
 
-from groundwork.core.consensus import Consensus
+from groundwork.core.consensus import DISK_HANGS, Consensus
 from groundwork.core.errors import BadInput, NotFound, StoreUnavailable
 from groundwork.objects.keys import check_key, check_prefix
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
@@ -24,6 +24,7 @@ from sitestore.neighbours import LOOK_S, Neighbours
 if TYPE_CHECKING:
     from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import OperatorsAsyncStub
 
+DISK_LOOK_S = 0.5
 GET_BYTES_MAX = 8 << 20
 FETCHED_AT_ONCE = 64  # for one request, of the bodies that this site lacks: each takes a way to another site and back
 KEYS_MAX = 1_000  # in one request
@@ -78,7 +79,7 @@ class Objects(ObjectsServicer):
             async for request in requests:
                 yield request.piece
 
-        body = await self._copies.put_aside(_whole(pieces(), first.size), first.size)
+        body = await self._unless_it_hangs(self._copies.put_aside(_whole(pieces(), first.size), first.size))
         outcome = await self._agreement.commit(Name(first.key, body.file, body.size, body.sums))
         if outcome is Outcome.TOO_OLD:  # not UNAVAILABLE: this store works, and a farther one would take longer still
             await context.abort(
@@ -86,9 +87,27 @@ class Objects(ObjectsServicer):
             )
         yield pb.CreateReply(existed=outcome is Outcome.EXISTED)
 
+    async def _unless_it_hangs(self, putting: Awaitable[Body]) -> Body:
+        """Give a put up when the disk hangs. Its client does not ping a store that answers its other calls."""
+
+        async def watch() -> None:
+            while not self._machine.bodies_hang:  # noqa: ASYNC110  # time alone changes it
+                await asyncio.sleep(DISK_LOOK_S)
+            patience.reschedule(0)
+
+        try:
+            async with asyncio.timeout(None) as patience:
+                watching = asyncio.create_task(watch())
+                return await putting
+        except TimeoutError:
+            raise StoreUnavailable(f"this site could not write it: {DISK_HANGS}") from None
+        finally:
+            watching.cancel()
+
     async def Get(self, request: pb.GetRequest, context: Any) -> pb.GetReply:
-        if request.ping:
+        if not request.keys:  # a ping, or a trial: the client asks whether its calls should come here
             self._agreement.check_disk()
+        if request.ping:
             return pb.GetReply()
         _check_count("keys", request.keys)
         without = self._store_at(request.without)

@@ -23,6 +23,7 @@ from groundwork.core.errors import Refused
 from groundwork.objects.sites import NO_ROOM
 from groundwork.runtime.disk import FULL, Disk, exists, make_folder
 from sitestore.core.body import BLOCK_BYTES, PIECE_BYTES, SEGMENT_BYTES, Body, checksum, is_file_name
+from sitestore.disk_watch import DiskWatch
 
 log = structlog.get_logger()
 SYNC_BYTES = 256 << 10  # a sync of the log waits for all that the disk has to write, so that is kept little
@@ -48,6 +49,7 @@ class Bodies:
         self._syncing: Future[None] | None = None  # the last one that nobody asked for
         self._no_room: dict[int, bytes] = {}  # by place: what the disk was too full for
         self._writer = writer
+        self.watch = DiskWatch()
         self._failed: OSError | None = None
 
     def close(self) -> None:
@@ -96,10 +98,12 @@ class Bodies:
         """
         for number in {body.at // SEGMENT_BYTES for body in found if not body.file} - self._unsynced.keys():
             self._unsynced[number] = self._disk.open(self._segment(number))
+        size = self._unsynced_bytes
         written, self._unsynced, self._unsynced_bytes = list(self._unsynced.values()), {}, 0
         names = self._has_new_names and bool(written)
         self._has_new_names &= not names
 
+        @self.watch.waiting(size)
         def wait() -> None:
             try:
                 for descriptor in written:
@@ -299,7 +303,7 @@ class Bodies:
     @contextmanager
     def taken_in(self, file: str) -> "Iterator[LargeFile]":
         """A large body on its way to the disk. Nothing is left of one that is not finished."""
-        large = LargeFile(self._large / file, self._disk)
+        large = LargeFile(self._large / file, self._disk, self.watch)
         try:
             yield large
         finally:
@@ -325,8 +329,8 @@ class LargeFile:
     another file. If close() waited, it would hold up all syncs. So that worker closes the file itself.
     """
 
-    def __init__(self, path: Path, disk: Disk) -> None:
-        self._path, self._disk = path, disk
+    def __init__(self, path: Path, disk: Disk, watch: DiskWatch | None = None) -> None:
+        self._path, self._disk, self._watch = path, disk, watch or DiskWatch()
         self._part = path.with_name(f"{path.name}.{secrets.token_hex(4)}{_PART}")  # it may arrive twice at once
         self._lock, self._closed = Lock(), False
         self._descriptor = -1
@@ -348,7 +352,7 @@ class LargeFile:
 
     def finish(self) -> None:
         """Durable, and under its name, when it returns."""
-        with self._in_use():
+        with self._in_use(self.size):
             if not self._closed:
                 self._disk.sync(self._descriptor)
                 self._disk.replace(self._part, self._path)
@@ -365,9 +369,9 @@ class LargeFile:
             self._part.unlink(missing_ok=True)
 
     @contextmanager
-    def _in_use(self) -> Iterator[None]:
+    def _in_use(self, unsynced_bytes: int = 0) -> Iterator[None]:
         try:
-            with self._lock:
+            with self._lock, self._watch.waiting(unsynced_bytes):
                 yield
         finally:
             if self._closed:

@@ -41,6 +41,11 @@ class Machine(StateMachine):
         self._waiting: list[tuple[int, int, Future[None]]] = []
         self._count = itertools.count()
 
+    @property
+    def bodies_hang(self) -> bool:
+        """Whether bodies wait for a disk that hangs. The log may work all the same."""
+        return self._bodies.watch.hangs
+
     def apply(self, revision: int, command: bytes) -> Outcome:
         change = self.names.apply(revision, commands.decode(command))
         if change.added is not None:

@@ -24,10 +24,11 @@ class Metrics:
         self.free = gauge("sitestore_free_bytes", "Room that is left on this site's disk")
         self.reserve = gauge("sitestore_reserve_bytes", "Room that this site keeps free: with less it takes no files")
         self.witness = gauge("sitestore_witness", "1 on the witness of a pair, else 0")
+        self.bodies_hang = gauge("sitestore_bodies_hang", "1 while bodies wait for a disk that hangs, else 0")
         self.away = gauge("sitestore_sites_away", "Other sites that do not answer this one")
 
     def refresh(self, status: pb.StatusReply, away: int, one_copy: int) -> None:
-        """Set them all."""
+        """Set those that follow from the status of the sites."""
         self.objects.set(status.objects)
         self.bytes.set(status.bytes)
         self.lacking.set(status.lacking)

@@ -7,6 +7,7 @@ from pathlib import Path
 import grpc.aio
 import structlog
 
+from groundwork.core.consensus import DISK_HANGS
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1 import sitestore_pb2_grpc as pb_grpc
 from groundwork.raft import RaftConfig
@@ -106,6 +107,8 @@ class Service:
         if self._raft.leadership().leader_id is None:
             needs = "two of three sites must be up and reach each other, and all where it is new"
             return f"it hears no leader: {self._raft.leadership().why_none or needs}"
+        if self._machine.bodies_hang:
+            return f"it takes no files: {DISK_HANGS}"
         if not self._raft.counts():
             return "its disk was lost or set back, and it copies everything: until then the store bears no other loss"
         missed = self._neighbours.missed(self._machine.names.revision)
@@ -131,6 +134,7 @@ class Service:
 
     def _refresh(self) -> None:
         self._metrics.refresh(self.status(), self._neighbours.away, self._neighbours.one_copy()[0])
+        self._metrics.bodies_hang.set(self._machine.bodies_hang)
 
     def _readiness(self) -> Readiness:
         why = self.waits_for()

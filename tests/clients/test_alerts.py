@@ -57,6 +57,7 @@ WRONG = {
     "StoreAlone": ({"sitestore_sites_away": 2}, 1),
     "StoreAway": ({"sitestore_sites_away": 1}, 6),
     "OneCopyOnly": ({"sitestore_one_copy_objects": 1}, 11),
+    "StoreDiskHangs": ({"sitestore_bodies_hang": 1}, 3),
     "StoreStaysBehind": ({"sitestore_lacking_bodies": 1}, 17),
     "ObjectsLost": ({"sitestore_lost_objects": 1}, 1),
     "StoreDiskNearlyFull": ({"sitestore_free_bytes": 1_000_000}, 2),

@@ -12,6 +12,7 @@ from structlog.testing import capture_logs
 from groundwork.core.errors import StoreUnavailable
 from groundwork.objects.site import TIMEOUT_S, Site
 from groundwork.objects.sites import SitesStore
+from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from metasrv.core.stores import told
 from tests.integration.raft.cluster import until
 from tests.stores import NAMES, Stores
@@ -61,6 +62,49 @@ async def test_a_client_leaves_a_store_whose_disk_hangs_until_it_works(
             while await store._choose() is not own:
                 await store.list("")
         await store.create("here-again", LARGE)
+
+
+@pytest.mark.slow
+async def test_a_client_leaves_a_store_whose_bodies_hang_while_its_log_works(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The store passed each ping and each trial. So puts waited for their deadline again and again, unreported."""
+    monkeypatch.setattr("groundwork.objects.sites.SILENT_S", 3_600)  # as for a client whose appends are answered
+    stores, go_on = Stores(tmp_path), threading.Event()
+    await stores.start()
+    store, service = stores.client("store-1"), stores.running["store-1"]
+    sync = service._disk.sync
+
+    def hang(descriptor: int) -> None:
+        if "bodies" in Path(f"/proc/self/fd/{descriptor}").readlink().parts:
+            go_on.wait()
+        sync(descriptor)
+
+    def metric() -> float | None:
+        service._refresh()
+        return service._metrics.registry.get_sample_value("sitestore_bodies_hang")
+
+    async with AsyncExitStack() as stack:
+        for end in (stores.stop, stores.hang_up):
+            stack.push_async_callback(end)
+        stack.callback(go_on.set)
+        await store.list("")
+        await until(lambda: all(site.is_there for site in store._sites), "all stores are connected")
+        own, trial = store._sites[0], pb.GetRequest()
+        monkeypatch.setattr(service._disk, "sync", hang)
+
+        with pytest.raises(StoreUnavailable, match="hangs"):
+            await store.create("under-way", LARGE)
+        assert not await own.answers(pb.GetRequest(ping=True))
+        assert not await own.answers(trial)
+        await store.create("elsewhere", LARGE)
+        said = told({name: one.status() for name, one in stores.running.items()})
+        assert "no other site may be lost now: store-1: it takes no files: its disk hangs" in said
+        assert metric() == 1
+
+        go_on.set()
+        await until(lambda: metric() == 0, "its disk works")
+        assert await own.answers(trial)
 
 
 @pytest.mark.slow

@@ -38,6 +38,8 @@ class FrontendConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     postgres_connections_max: int = 200  # clients of PostgreSQL at once; one more is refused
     postgres_logins_max: int = 100  # of those who have not logged in yet; one more ends the connection of the slowest
     postgres_login_ms_max: int = 10_000  # how long a client of PostgreSQL may take to log in
+    # How long the rows of a cursor wait for a client of PostgreSQL to take more of them. Then they are dropped.
+    postgres_cursor_rest_ms_max: int = 3_600_000
     flight_listen: Address = ""  # where clients of Arrow Flight SQL ask, as host:port; nowhere when it is left out
     flight_calls_max: int = 200  # calls of Flight SQL at once; one more is refused
     # The file of those who may come in, one NAME=VERIFIER a line (`metactl user`); a change counts within a second.
@@ -88,7 +90,7 @@ def check_config(config: FrontendConfig) -> FrontendConfig:
     for name in (
         "deadline_ms", "deadline_ms_max", "request_bytes_max", "in_flight_bytes_max", "in_flight_queries_max",
         "query_bytes_max", "queries_bytes_max", "query_rows_max", "postgres_connections_max", "postgres_logins_max",
-        "postgres_login_ms_max", "flight_calls_max", "wrong_passwords_max",
+        "postgres_login_ms_max", "postgres_cursor_rest_ms_max", "flight_calls_max", "wrong_passwords_max",
     ):  # fmt: skip
         if getattr(config, name) < 1:
             raise BadInput(name, "must be at least 1")

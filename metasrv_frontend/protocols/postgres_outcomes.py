@@ -1,5 +1,6 @@
 """What a statement of a PostgreSQL connection came to, and the statements that wait for their rows to be asked for."""
 
+import asyncio
 from contextlib import ExitStack
 from typing import NamedTuple
 
@@ -8,6 +9,7 @@ import pyarrow as pa
 from metasrv_frontend.core.budget import ByteBudget
 from metasrv_frontend.core.postgres.messages import Parse
 from metasrv_frontend.core.postgres.rows import columns_of
+from metasrv_frontend.core.results import Code, QueryFailed
 from metasrv_frontend.core.sql.statements import CopyIn, CopyOut
 from metasrv_frontend.flow import Flow
 from metasrv_frontend.selects import Output, Result, as_arrow
@@ -39,9 +41,29 @@ class Outcome:
         self._flow = flow  # of rows behind those, which `hold` closes
         self._rest: pa.RecordBatch | None = None
         self._sent = 0
+        self._timer: asyncio.TimerHandle | None = None
+        self._expired_after_ms = 0
+
+    def rest(self, ms_max: int) -> None:
+        """Let go of the rows unless more are asked for within this time. After that, next() raises QueryFailed."""
+
+        def expire() -> None:
+            self._expired_after_ms = ms_max
+            self.close()
+
+        self._stop_timer()
+        self._timer = asyncio.get_running_loop().call_later(ms_max / 1000, expire)
+
+    def _stop_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
 
     async def next(self, rows_max: int) -> pa.RecordBatch | None:
         """Some more rows; None at the end. Where they still come, it raises as their query does."""
+        self._stop_timer()
+        if self._expired_after_ms:
+            what = f"the cursor rested for {self._expired_after_ms} ms (postgres_cursor_rest_ms_max)"
+            raise QueryFailed(Code.RESOURCES_EXHAUSTED, f"{what}, so its rows were dropped: run the query again")
         batch = self._rest if self._rest is not None else next(self._batches, None)
         if batch is None and self._flow is not None:
             piece = await anext(self._flow, None)
@@ -55,6 +77,7 @@ class Outcome:
 
     def close(self) -> None:
         """Let go of the rows."""
+        self._stop_timer()
         self._batches, self._rest, self._flow = iter(()), None, None
         self._hold.close()
 

@@ -13,7 +13,7 @@ from groundwork.core.ports import Clock
 from metasrv_frontend.administration import columns_of_order
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.postgres import messages
-from metasrv_frontend.core.postgres.catalog_sql import is_of_system, with_session
+from metasrv_frontend.core.postgres.catalog_sql import can_flow, is_of_system, with_session
 from metasrv_frontend.core.postgres.messages import (
     BadMessage,
     Bind,
@@ -39,7 +39,7 @@ from metasrv_frontend.core.session import Session as Asking
 from metasrv_frontend.core.session import zone_of
 from metasrv_frontend.core.sql.errors import Unsupported
 from metasrv_frontend.core.sql.statements import CopyIn, CopyOut
-from metasrv_frontend.core.sql.text import PLANNED, QUERIES, READS, SHOWS, Statement
+from metasrv_frontend.core.sql.text import QUERIES, READS, SHOWS, Statement
 from metasrv_frontend.core.users import NotLetIn, User
 from metasrv_frontend.flow import Flow
 from metasrv_frontend.metrics import Metrics
@@ -188,6 +188,7 @@ class Session:
         size = len(kept.sql) + sum(len(value or b"") for value in bind.values)
         sql = await self._queries.beside(size, functools.partial(with_values, kept, bind))
         self._check_room(len(self._portals), len(sql))
+        self._forget("P", bind.portal)
         self._portals[bind.portal] = Portal(kept, sql, bind.result_formats, self._described.get(bind.statement))
         self._stream.write(messages.BOUND)
 
@@ -207,10 +208,11 @@ class Session:
         if kind == "P":
             portal = self._portal(name)
             read = [] if portal.outcome is not None or is_empty(portal.sql) else await self._queries.read(portal.sql)
-            if len(read) == 1 and (self._flows(read[0]) or read[0].verb not in SHOWS):
+            if len(read) == 1 and (can_flow(read[0]) or read[0].verb not in SHOWS):
                 schema = await self._columns(portal.sql)
             else:
-                schema = (await self._outcome(portal)).schema
+                schema = (outcome := await self._outcome(portal)).schema
+                outcome.rest(self._config.postgres_cursor_rest_ms_max)
             formats, portal.described = portal.formats, None
             if schema is not None and self._statements.get(portal.statement.name) is portal.statement:
                 self._described[portal.statement.name] = Described(portal.sql, schema)  # JDBC asks of no later portal
@@ -253,6 +255,8 @@ class Session:
             finally:
                 if rows <= 0:
                     outcome.close()
+                else:
+                    outcome.rest(self._config.postgres_cursor_rest_ms_max)
 
     async def _outcome(self, portal: Portal, flows: bool = False) -> Outcome:
         if portal.outcome is None:
@@ -269,7 +273,7 @@ class Session:
         if is_empty(sql):
             return None
         statement = (await self._queries.read(sql))[0]
-        if self._flows(statement):
+        if can_flow(statement):
             statement = await self._plain(statement)
             return await self._within(lambda asker: self._queries.columns(statement, asker))
         if name := config_column(statement.text):  # to describe it must set nothing
@@ -309,10 +313,6 @@ class Session:
     def _complete(self, tag: str) -> None:
         self._stream.write(messages.complete(tag))
         self._metrics.requests.labels("postgres", "00000").inc()
-
-    def _flows(self, statement: Statement) -> bool:
-        """Whether it is a query whose columns are known before, and whose rows can leave while it runs."""
-        return statement.verb in PLANNED and not is_of_system(statement.text)
 
     async def _run(self, statement: Statement, flows: bool = False) -> Outcome:
         """Run a statement, unless it is about this connection alone. With `flows` its rows may still come."""
@@ -371,7 +371,7 @@ class Session:
                 except NoDatabase:
                     raise refused from None
         plain = await self._plain(statement)
-        flows = flows and self._flows(plain)
+        flows = flows and can_flow(plain)
         return await (self._queries.flow(plain, asker) if flows else self._queries.execute(plain, asker))
 
     async def _plain(self, statement: Statement) -> Statement:

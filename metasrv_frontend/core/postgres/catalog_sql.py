@@ -13,6 +13,7 @@ from sqlglot.errors import SqlglotError
 from metasrv_frontend.core.postgres.system_tables import LAYOUT
 from metasrv_frontend.core.results import Code, QueryFailed
 from metasrv_frontend.core.sql.quoting import HIDDEN
+from metasrv_frontend.core.sql.text import PLANNED, Statement
 
 INFORMATION = "information_schema"
 _PREFIX = re.compile(
@@ -61,6 +62,11 @@ def is_of_system(sql: str) -> bool:
     """Whether a query asks PostgreSQL's system tables, or for nothing but what they and the session know."""
     found = {match["word"].lower() for match in _ASKED.finditer(sql) if match["word"]}
     return bool(found - {"from"} if "from" not in found else found & NAMES)
+
+
+def can_flow(statement: Statement) -> bool:
+    """Whether it is a query whose columns are known before, and whose rows can leave while it runs."""
+    return statement.verb in PLANNED and not is_of_system(statement.text)
 
 
 def with_session(sql: str, session: Mapping[str, str]) -> str:

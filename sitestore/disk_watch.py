@@ -11,7 +11,7 @@ from threading import Lock
 from groundwork.runtime.clock import boottime_ms
 
 HANGS_MS = 2_000  # as for a sync of the log
-SYNCED_BYTES_A_SECOND_MIN = 8 << 20
+SYNCED_BYTES_A_SECOND_MIN = 1 << 20  # as slow as the deadline of a put allows
 
 
 class DiskWatch:

@@ -34,6 +34,12 @@ def test_of_one_after_the_other_the_recent_stay() -> None:
     assert staying(records, Rule(1, recent=True), NOW_MS) == {*range(2 * 1440 - 60, 2 * 1440), *hours}
 
 
+def test_the_backup_that_a_proof_would_open_counts_as_recent() -> None:
+    """It is not the last one of its hour."""
+    records = [replace(_taken(n, n / 1440), summed=n == 30) for n in range(600)]
+    assert staying(records, Rule(1, recent=True), NOW_MS) & {29, 30, 31} == {30}
+
+
 def test_a_clock_that_is_ahead_makes_no_other_backup_go() -> None:
     """Neither once it is right again, nor while the datanodes know better."""
     records, wrong = [_taken(n, n / 128) for n in range(3 * 128)], _taken(3 * 128, 1_000)

@@ -80,6 +80,7 @@ async def test_the_largest_entry_passes() -> None:
     await server.stop(None)
 
 
+@pytest.mark.slow
 async def test_t21_both_ends_notice_that_the_other_vanished() -> None:
     """T21: a host that is gone without a FIN: heartbeats, the loop's channels, plain streams and the server hang up."""
     ended, taken = asyncio.Queue[bool](), asyncio.Event()

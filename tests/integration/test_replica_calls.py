@@ -108,6 +108,7 @@ async def test_one_that_is_away_is_passed_over_and_a_refusal_is_an_answer() -> N
         await calls.close()
 
 
+@pytest.mark.slow
 async def test_an_operators_command_does_not_wait_for_a_stopped_replica() -> None:
     """metactl asks by the same client from a thread: the next replica beside the first, and first from then on."""
     good = Replica("good")
@@ -119,6 +120,7 @@ async def test_an_operators_command_does_not_wait_for_a_stopped_replica() -> Non
         await asyncio.to_thread(client.close)
 
 
+@pytest.mark.slow
 def test_nobody_there_is_said_with_the_last_reason() -> None:
     """At the deadline metactl says who was asked, for how long, and what the last one said."""
     client = Metasrv(["127.0.0.1:1"])

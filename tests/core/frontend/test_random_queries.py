@@ -13,6 +13,7 @@ from tests.questions import Questions, oracle, plain
 FIELDS = {"n": "BIGINT", "v": "DOUBLE", "ok": "BOOLEAN", "msg": "STRING"}
 
 
+@pytest.mark.slow
 @pytest.mark.more
 @pytest.mark.parametrize("zone", ["UTC", "Europe/Oslo"])
 def test_any_question(zone: str) -> None:

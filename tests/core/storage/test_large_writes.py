@@ -55,6 +55,7 @@ def test_a_batch_that_lies_askew_is_copied() -> None:
         assert isinstance(decode_request(raw), LargeRequest) == ((len(raw) - LARGE_BYTES) % ALIGNED == 0)
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(200))
 @given(REQUESTS, st.integers(0, 250), st.binary(max_size=3), st.integers(0, 3))
 def test_both_think_the_same_of_a_damaged_message(request: pb.WriteRequest, at: int, put: bytes, cut: int) -> None:

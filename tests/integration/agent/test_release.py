@@ -7,6 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from datanode_agent.agent.folder import DataFolder
 from metasrv.core.replicated.records import NodeStatus
 from tests.integration.agent.harness import CLUSTER_ID, write_config
@@ -51,6 +53,7 @@ for line in sys.stdin:
 """
 
 
+@pytest.mark.slow
 async def test_p3_a_witness_releases_what_is_in_force_once_the_datanode_is_dead(tmp_path: Path) -> None:
     """P3: not before, not what was given back, and whatever is asked of the whole process group meanwhile."""
     async with replica() as one:

@@ -57,6 +57,7 @@ async def test_a_table_as_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
         assert "is a view" in str((await asyncio.to_thread(CliRunner().invoke, export.export, arguments)).exception)
 
 
+@pytest.mark.slow
 async def test_a_table_that_changes_meanwhile(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Files of two tables, or with other columns, were called an export."""
     monkeypatch.setattr(export, "ROWS_A_FILE", 1)

@@ -224,6 +224,7 @@ async def test_it_says_whose_certificate_ends_soon(tmp_path: Path) -> None:
         assert await eventually(told) == {f"the certificate of {name}" for name in whose}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("standalone", [False, True])
 async def test_it_names_a_store_that_is_away_under_tls_too(tmp_path: Path, standalone: bool) -> None:
     """It asked no store then, and said that any one site may be lost while two of them were dead."""

@@ -5,6 +5,8 @@ from collections.abc import Callable
 from contextlib import AsyncExitStack
 from pathlib import Path
 
+import pytest
+
 from groundwork.core.consensus import Applied
 from groundwork.core.errors import NotLeader
 from metasrv.core import commands
@@ -25,6 +27,7 @@ class SlowCommits(SoloConsensus):
         return await super().propose(command, deadline_ms)
 
 
+@pytest.mark.slow
 async def test_t3_commits_slower_than_half_a_lease_put_no_failover_off(tmp_path: Path) -> None:
     """T3: each wait was credited to every datanode, and to say so was a commit too: nobody was ever suspected again."""
     config = configs(tmp_path, 1, LEASE_MS)[0]

@@ -75,6 +75,7 @@ def test_rows_come_and_go(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
+@pytest.mark.slow
 async def test_binary_rows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """As psycopg and asyncpg send and read them; of broken ones the pieces before the mistake are written."""
     monkeypatch.setattr(copying, "PIECE_BYTES", 20_000)

@@ -75,6 +75,7 @@ async def rows_are_as_a_portal_was_described(address: str) -> None:
     writer.close()
 
 
+@pytest.mark.slow
 async def test_queries_with_values(tmp_path: Path) -> None:
     """Text and binary results, values of each type, kept statements, and refusals with their SQLSTATE."""
     async with connected(tmp_path) as (_, client, address):

@@ -12,6 +12,7 @@ from tests.authority import Authority
 from tests.integration.raft.cluster import NAMES, Cluster, run, until
 
 
+@pytest.mark.slow
 def test_t23_all_replicas_restart_at_once(tmp_path: Path) -> None:
     """T23: several times in a row, each time with everything that was acknowledged, and a leader by itself."""
 
@@ -46,6 +47,7 @@ def test_a_leader_whose_successor_does_not_come_leads_on(tmp_path: Path) -> None
     run(tmp_path, story)
 
 
+@pytest.mark.slow
 def test_t14_addresses_come_from_the_configuration_only(tmp_path: Path) -> None:
     """T13, T14: every replica comes back at another address, behind a snapshot, and nobody looks for the old ones."""
 
@@ -87,6 +89,7 @@ def test_a_lagging_replica_is_given_a_snapshot(tmp_path: Path) -> None:
     run(tmp_path, story, journal_entries_max=50, journal_tail_entries=0, chunk_bytes=4096)
 
 
+@pytest.mark.slow
 def test_a_lost_disk_and_a_damaged_one_rejoin(tmp_path: Path) -> None:
     """An empty disk, and a damaged one under --rejoin, are filled by the others, and count again afterwards."""
 

@@ -91,6 +91,7 @@ async def test_p1_a_mistyped_address_of_another_cluster_takes_no_write(tmp_path:
     await asyncio.gather(store.close(), other.close(), ours.stop(), theirs.stop())
 
 
+@pytest.mark.slow
 async def test_a_call_that_takes_long_is_not_given_up_while_its_store_lives(tmp_path: Path) -> None:
     """On a slow link a large body would else be begun again and again, and never arrive."""
     stores = Stores(tmp_path)

@@ -120,6 +120,7 @@ def test_any_site_may_be_lost_with_its_disk(tmp_path: Path) -> None:
     _run(tmp_path, story)
 
 
+@pytest.mark.slow
 def test_a_site_that_was_away_beyond_the_log_catches_up(tmp_path: Path) -> None:
     """P1: names come by a snapshot; what was deleted meanwhile goes, what was written is copied."""
 

@@ -29,6 +29,7 @@ async def _puts_off(store: Service, count: int) -> None:
     assert (store._bodies.files(), store.status().lacking) == (had, count)
 
 
+@pytest.mark.slow
 async def test_files_go_to_the_two_others_until_there_is_room(tmp_path: Path) -> None:
     """Full to the last byte it would leave the majority, and no delete could free it. Its clients notice nothing."""
     async with filled(tmp_path) as stores:
@@ -50,6 +51,7 @@ async def test_files_go_to_the_two_others_until_there_is_room(tmp_path: Path) ->
         assert is_whole(full)
 
 
+@pytest.mark.slow
 async def test_full_sites_heal_and_say_what_is_lost(tmp_path: Path) -> None:
     """P1: disks of one size are full together. Damage must not wait for room, nor a reader for what nobody has."""
     async with filled(tmp_path) as stores:
@@ -73,6 +75,7 @@ async def test_full_sites_heal_and_say_what_is_lost(tmp_path: Path) -> None:
         await until(lambda: is_whole(first), "it is healed")
 
 
+@pytest.mark.slow
 async def test_the_witness_keeps_what_a_full_site_of_a_pair_lacks(tmp_path: Path) -> None:
     """P1: it is the second copy, until that site has room and has copied the file."""
     stores = Stores(tmp_path, witness="store-3")

@@ -67,6 +67,7 @@ async def test_listings_that_do_not_fit_into_one_answer_are_whole_all_the_same(t
     await stores.stop()
 
 
+@pytest.mark.slow
 async def test_objects_that_do_not_fit_into_one_answer_take_no_connections_of_their_own(tmp_path: Path) -> None:
     """The manifests of a wide table are large, and with TLS hundreds of new connections take seconds."""
     stores, more = Stores(tmp_path), 40
@@ -103,6 +104,7 @@ async def test_p3_an_object_that_cannot_be_read_keeps_no_other_from_it(tmp_path:
     await stores.stop()
 
 
+@pytest.mark.slow
 async def test_p3_many_batches_at_once_do_not_break_the_connection_to_the_leader(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -25,6 +25,7 @@ async def test_a_datanode_whose_store_hears_no_leader_goes_to_the_third_site(sta
     assert retried and not [line for line in retried if f" at store-{leading}:" in line]
 
 
+@pytest.mark.slow
 @told(seed=2, datanodes=(1, 2, 3), keys=6, regions=6, layout="sites", unwell_ms=Config().unwell_ms)
 async def test_a_datanode_whose_store_hangs_goes_on_with_another_one(stage: Stage) -> None:
     """It does not wait until the silence has ended its connection, which takes longer than a failover."""

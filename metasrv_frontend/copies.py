@@ -15,7 +15,7 @@ class Copies:
     def __init__(self, store: ObjectStore | None, clock: Clock, bytes_max: int) -> None:
         self._store = store
         self._clock = clock
-        self._bytes_max = bytes_max
+        self.bytes_max = bytes_max
 
     async def save(self, place: str, body: bytes, until_ms: float) -> None:
         """Write a file that is not there yet. Raises BadValue, QueryFailed."""
@@ -33,14 +33,14 @@ class Copies:
         key, store = key_of(place), self._there()
         try:
             async with self._until(until_ms):
-                body = await store.get_part(key, 0, self._bytes_max + 1)
+                body = await store.get_part(key, 0, self.bytes_max + 1)
         except (NotFound, Lost) as error:
             raise BadValue(f"there is no file {key} in the object store") from error
         except (StoreError, TimeoutError) as error:
             raise _unavailable(error) from error
-        if len(body) > self._bytes_max:
+        if len(body) > self.bytes_max:
             raise QueryFailed(
-                Code.RESOURCES_EXHAUSTED, f"{key} has more than {self._bytes_max} bytes (query_bytes_max): split it"
+                Code.RESOURCES_EXHAUSTED, f"{key} has more than {self.bytes_max} bytes (query_bytes_max): split it"
             )
         return body
 

@@ -204,7 +204,8 @@ class Queries(Selects):
         asker.user.check("r")  # anybody may have made the file, and a refusal shows what is in it
         table = await self._catalog.table(copy.table, asker.session, asker.until_ms)
         body = await self._copies.load(copy.place, asker.until_ms)
-        found = await self.beside(len(body), lambda: read_rows(body, copy.form, table.schema, copy.columns))
+        most = self._copies.bytes_max  # a small file may be much work, too
+        found = await self.beside(most, lambda: read_rows(body, copy.form, table.schema, most, copy.columns))
         same = await self._catalog.same(table, asker.until_ms)
         return await self._write_found(same, InsertQuery(copy.table, tuple(found.column_names), ""), found, asker)
 

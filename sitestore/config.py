@@ -16,7 +16,7 @@ from groundwork.runtime.config import (
     TlsConfig,
     load_config,
 )
-from groundwork.runtime.folder import VERSION, FolderOwner, LockedFolder
+from groundwork.runtime.folder import VERSION, WRITE_ANEW, FolderOwner, LockedFolder
 from groundwork.runtime.rpc import check_transport
 
 SITES = 3
@@ -52,7 +52,7 @@ class SitestoreConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 def data_folder(config: SitestoreConfig) -> LockedFolder:
     """Its data folder, which one process at a time can open."""
     mine = FolderOwner("metasrv-sitestore", VERSION, config.cluster_id, config.node_id)
-    return LockedFolder(Path(config.data_dir), "identity.json", mine, "restore it, or start with --rejoin")
+    return LockedFolder(Path(config.data_dir), "identity.json", mine, WRITE_ANEW)
 
 
 def load(path: Path) -> SitestoreConfig:

@@ -78,6 +78,9 @@ class Lost(Damaged):
     """The object store has this name, and is certain that no copy of its bytes is left."""
 
 
+OR_DAMAGED = "If no newer release has run, it is damaged"  # for a version that no checksum covers
+
+
 class NewerFormat(Damaged):
     """A newer release wrote these bytes. They may not be guessed at; that release can read them."""
 

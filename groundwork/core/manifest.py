@@ -22,7 +22,7 @@ import msgspec
 from zlib_ng.zlib_ng import crc32
 
 from groundwork.core.check import require
-from groundwork.core.errors import Damaged, NewerFormat
+from groundwork.core.errors import OR_DAMAGED, Damaged, NewerFormat
 from groundwork.core.ids import Count, Lane, Token, partition_of, table_of
 from groundwork.core.table import Schema, Table
 
@@ -326,7 +326,8 @@ def decode_manifest(body: bytes, region: int, version: int) -> Manifest:
         found = _format.decode(body).format
         if found > FORMAT_VERSION:
             raise NewerFormat(
-                f"{name} has format {found}, and this release knows {FORMAT_VERSION}: run the newer release"
+                f"{name} has format {found}, and this release knows {FORMAT_VERSION}: run the newer release. "
+                f"{OR_DAMAGED}"
             )
         file = _file.decode(body)
         if f"{crc32(file.manifest):08x}" != file.crc:

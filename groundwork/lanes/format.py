@@ -81,12 +81,16 @@ def decode_object(raw: bytes | memoryview, lane: Lane, seq: int) -> LaneObject:
     if len(raw) < HEADER_BYTES:
         return LaneObject(None, raw, f"{len(raw)} bytes are too few for a header")
     mark, kind, pending, index, length, incarnation, found, wall_ms, _ = _HEAD.unpack_from(raw)
+    view = memoryview(raw)
     if mark & 0xFFFFFF == _MAGIC and mark >> 24 > FORMAT_VERSION:
+        # The checksum covers the version. If it fits a known one, no newer release wrote this.
+        known = _MARKS[pending > 0].to_bytes(4, "little") + view[4:56]
+        if crc32(view[HEADER_BYTES:], crc32(known)) == int.from_bytes(view[56:60], "little"):
+            return LaneObject(None, view[HEADER_BYTES:], "fails its checksum")
         raise NewerFormat(
             f"object {seq} of lane {lane} has format {mark >> 24}, and this release knows {FORMAT_VERSION}:"
             " run the newer release"
         )
-    view = memoryview(raw)
     if mark not in _MARKS:
         return LaneObject(None, view, "no object of a lane")
     if length != len(raw) - HEADER_BYTES:

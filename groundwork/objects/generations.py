@@ -9,7 +9,15 @@ from typing import Protocol
 
 import msgspec
 
-from groundwork.core.errors import AlreadyExists, BadInput, Damaged, ForeignCluster, NotFound, StoreUnavailable
+from groundwork.core.errors import (
+    OR_DAMAGED,
+    AlreadyExists,
+    BadInput,
+    Damaged,
+    ForeignCluster,
+    NotFound,
+    StoreUnavailable,
+)
 from groundwork.objects.manifests import Readable
 
 PREFIX = "cluster/generations/"
@@ -100,13 +108,22 @@ async def _read(store: Readable, key: str, cluster_id: str) -> Marker:
         marker = msgspec.json.decode(await store.get(key), type=Marker)
     except NotFound as error:  # the store has just named it, and markers are never deleted
         raise StoreUnavailable(f"{key} is said to exist, and cannot be read yet") from error
-    except msgspec.DecodeError as error:
-        raise Damaged(f"{key} is not a generation marker: {error}") from error
-    if marker.format != FORMAT or marker.version > VERSION:
-        raise BadInput("object_store", f"{key} is of version {marker.version}, newer than {VERSION}: upgrade metasrv")
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise Damaged(f"{key} is not a generation marker: {error}. {_cure(key, cluster_id)}") from error
+    if marker.version > VERSION:
+        raise BadInput(
+            "object_store", f"{key} is of version {marker.version}, newer than {VERSION}: upgrade metasrv. {OR_DAMAGED}"
+        )
+    if marker.format != FORMAT or key_of(marker.generation) != key:
+        raise Damaged(f"{key} is damaged: it says {marker.format!r} {marker.generation}. {_cure(key, cluster_id)}")
     if marker.cluster_id != cluster_id:
         raise ForeignCluster(
             f"cluster_id: the object store belongs to cluster {marker.cluster_id}, this is {cluster_id}: "
             "correct cluster_id, or use an object store (or prefix) of its own"
         )
     return marker
+
+
+def _cure(key: str, cluster_id: str) -> str:
+    whole = msgspec.json.encode(Marker(FORMAT, VERSION, cluster_id, int(key.removeprefix(PREFIX)))).decode()
+    return f'If this is the store of cluster {cluster_id}, correct it to {whole}, and keep its "by" if it has one'

@@ -7,7 +7,7 @@ from typing import TypeVar
 import msgspec
 from zlib_ng.zlib_ng import crc32
 
-from groundwork.core.errors import Damaged, NewerFormat
+from groundwork.core.errors import OR_DAMAGED, Damaged, NewerFormat
 
 VERSION = 1
 _HEAD = struct.Struct("<7sBI")
@@ -57,7 +57,9 @@ def decode(key: str, raw: bytes, kind: type[T]) -> T:
         raise Damaged(f"{key} is no part of the metadata: restore a backup")
     _, version, crc = _HEAD.unpack_from(raw)
     if version > VERSION:
-        raise NewerFormat(f"{key} has format {version}, and this release knows {VERSION}: run the newer release")
+        raise NewerFormat(
+            f"{key} has format {version}, and this release knows {VERSION}: run the newer release. {OR_DAMAGED}"
+        )
     body = memoryview(raw)[_HEAD.size :]
     if crc32(body) != crc:
         raise Damaged(f"{key} fails its checksum: restore a backup")

@@ -23,7 +23,7 @@ import msgspec
 from zlib_ng.zlib_ng import crc32
 
 from groundwork.core.check import require
-from groundwork.core.errors import Damaged, ForeignCluster, NewerFormat
+from groundwork.core.errors import OR_DAMAGED, Damaged, ForeignCluster, NewerFormat
 from groundwork.raft import frames
 from groundwork.raft.foreign import advice
 from groundwork.raft.library import LibraryJournal
@@ -42,6 +42,7 @@ WHAT_TO_DO = (
     "This replica does not start, because its votes and promises cannot be trusted any more. The other replicas hold "
     "the same data: start it once with --rejoin to set the damaged files aside and copy everything from them"
 )
+IF_NEWER = f"run the newer release. {OR_DAMAGED}: move the data_dir aside, and start with --rejoin"
 
 
 class Membership(IntEnum):
@@ -104,10 +105,12 @@ class Journal(LibraryJournal):  # type: ignore[misc]
         return journal
 
     def _replay(self, data: bytes) -> None:
-        offset = self._check_header(data)
+        offset = first = self._check_header(data)
         while (found := frames.frame_at(data, offset)) and found[0] == offset:
             self._replay_records(found[1], offset)
             offset += frames.HEAD.size + len(found[1])
+        if offset == first:  # no crash tears that frame: it is durable before the file has its name
+            raise Damaged(f"{self._path}: the first frame is cut short, or fails its checksum. {WHAT_TO_DO}")
         self._size = self._room = offset
         if offset < len(data):
             # A bad frame is a torn end, unless a good one follows: that was written after a sync.
@@ -123,10 +126,8 @@ class Journal(LibraryJournal):  # type: ignore[misc]
         _, version, length, crc = _HEAD.unpack_from(data)
         header = data[_HEAD.size : _HEAD.size + length]
         if version > VERSION:
-            raise NewerFormat(
-                f"{self._path} has format {version}, and this release knows {VERSION}: run the newer release"
-            )
-        if crc32(header) != crc:
+            raise NewerFormat(f"{self._path} has format {version}, and this release knows {VERSION}: {IF_NEWER}")
+        if not header or crc32(header) != crc:
             raise Damaged(f"{self._path}: the header fails its checksum. {WHAT_TO_DO}")
         if header != self._header:
             cluster_id, node_id = msgspec.msgpack.decode(header, type=tuple[str, str])

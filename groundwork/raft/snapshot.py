@@ -16,7 +16,7 @@ from zlib_ng.zlib_ng import crc32
 from groundwork.core.check import require
 from groundwork.core.errors import Damaged, ForeignCluster, NewerFormat
 from groundwork.raft.foreign import advice
-from groundwork.raft.journal import WHAT_TO_DO, DiskFull
+from groundwork.raft.journal import IF_NEWER, WHAT_TO_DO, DiskFull
 from groundwork.raft.library import now_s
 from groundwork.runtime.disk import FULL, Disk
 
@@ -145,8 +145,8 @@ def _read_header(path: Path, cluster_id: str) -> SnapshotInfo:
         _, version, length, crc = _HEAD.unpack(head)
         header = file.read(length)
     if version > VERSION:
-        raise NewerFormat(f"{path} has format {version}, and this release knows {VERSION}: run the newer release")
-    if crc32(header) != crc:
+        raise NewerFormat(f"{path} has format {version}, and this release knows {VERSION}: {IF_NEWER}")
+    if not header or crc32(header) != crc:
         raise Damaged(f"{path}: the header fails its checksum. {WHAT_TO_DO}")
     found, index, term = msgspec.msgpack.decode(header, type=tuple[str, int, int])
     if found != cluster_id:

@@ -9,6 +9,7 @@ from groundwork.core.errors import BadInput
 from groundwork.runtime.disk import Disk, make_folder
 
 VERSION = 1
+WRITE_ANEW = "if the configuration is that of the last start in this folder, delete this file, and it is written anew"
 T = TypeVar("T")
 
 
@@ -68,7 +69,7 @@ class LockedFolder:
             return msgspec.json.decode(path.read_bytes(), type=kind)
         except FileNotFoundError:
             return None
-        except (OSError, msgspec.DecodeError) as error:
+        except (OSError, msgspec.DecodeError, UnicodeDecodeError) as error:
             raise BadInput("data_dir", f"{path} cannot be read ({error}): {self._cure}") from error
 
     def write(self, path: Path, record: msgspec.Struct) -> None:

@@ -7,7 +7,7 @@ import msgspec
 
 from groundwork.core.errors import BadInput
 from groundwork.runtime.disk import exists
-from groundwork.runtime.folder import VERSION, FolderOwner, LockedFolder
+from groundwork.runtime.folder import VERSION, WRITE_ANEW, FolderOwner, LockedFolder
 
 FORMAT = "metasrv-folder"
 PEERS = "peers.json"
@@ -25,7 +25,7 @@ class DataFolder(LockedFolder):
 
     def __init__(self, path: Path, cluster_id: str, node_id: str) -> None:
         mine = FolderOwner(FORMAT, VERSION, cluster_id, node_id)
-        super().__init__(path, "identity.json", mine, "restore it, or start with --rejoin")
+        super().__init__(path, "identity.json", mine, WRITE_ANEW)
 
     def check_peers(self, generation: int, names: Iterable[str]) -> None:
         """Raises BadInput where the names differ from those written down: there could be two majorities."""

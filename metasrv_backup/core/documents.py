@@ -26,7 +26,7 @@ from msgspec.structs import replace
 from zlib_ng.zlib_ng import crc32
 
 from groundwork.core.database import Database
-from groundwork.core.errors import Damaged, NewerFormat
+from groundwork.core.errors import OR_DAMAGED, Damaged, NewerFormat
 from groundwork.core.ids import Count, Lane, Name
 from groundwork.core.manifest import Manifest, Stay
 from groundwork.core.table import Table
@@ -293,7 +293,7 @@ def decode(body: bytes, kind: type[T], name: str, advice: str = "") -> T:
         version = msgspec.json.decode(body, type=_Format).format
         if version > FORMAT_VERSION:
             raise NewerFormat(
-                f"{name} has format {version}, and this release knows {FORMAT_VERSION}: run the newer one"
+                f"{name} has format {version}, and this release knows {FORMAT_VERSION}: run the newer one. {OR_DAMAGED}"
             )
         document = msgspec.json.decode(body, type=_Document)
         if f"{crc32(document.backup):08x}" != document.crc:

@@ -148,7 +148,7 @@ def as_file(stream: bytes, form: str) -> bytes:
         if form == "csv":
             pa.csv.write_csv(pa.Table.from_arrays(list(map(_in_csv, table.columns)), table.column_names), sink)
         else:
-            pa.parquet.write_table(table, sink)
+            pa.parquet.write_table(table, sink, write_page_checksum=True)
     except (pa.ArrowInvalid, pa.ArrowNotImplementedError) as error:
         raise QueryFailed(Code.UNSUPPORTED, f"{form} cannot hold a column ({error}): cast it to text") from error
     return sink.getvalue()

@@ -18,7 +18,7 @@ SCHEMA = Schema(1, (Column("ts", "timestamp_ns", ColumnRole.TIME), Column("note"
     "read",
     [
         lambda text: read_rows(text, CopyForm(csv=True, delimiter=",", null=""), ("ts", "note")),
-        lambda text: copying.read_rows(b"ts,note\n" + text, "csv", SCHEMA),
+        lambda text: copying.read_rows(b"ts,note\n" + text, "csv", SCHEMA, 1 << 20),
     ],
     ids=["client", "file"],
 )

@@ -1,6 +1,7 @@
 """What COPY reads of a file is what the file has, or it is refused."""
 
 import io
+from contextlib import suppress
 from datetime import datetime
 from decimal import Decimal
 from typing import Any
@@ -16,12 +17,13 @@ from metasrv_frontend.core.session import TableName
 from metasrv_frontend.core.sql.errors import BadValue
 from metasrv_frontend.core.sql.inserts import found_to_batch
 from metasrv_frontend.core.sql.statements import InsertQuery
+from tests.flips import flips
 
 
 def _stored(body: bytes, form: str, kind: ColumnType) -> "pa.Array[Any]":
     """The values of v, in a table that has only that and its time."""
     schema = Schema(1, (Column("ts", "timestamp_ms", ColumnRole.TIME), Column("v", kind, ColumnRole.FIELD)))
-    found = read_rows(body, form, schema)
+    found = read_rows(body, form, schema, 1 << 20)
     insert = InsertQuery(TableName("public", "t"), tuple(found.column_names), "")
     return found_to_batch(insert, found, schema, "UTC", 0).column("v")
 
@@ -75,3 +77,31 @@ def test_rows_without_a_time_do_not_replace_one_another_in_silence(body: bytes) 
     with pytest.raises(BadValue, match="rows have no ts"):
         _stored(body, "csv", "int64")
     assert _stored(b"ts,v\n,1\n5,2\n", "csv", "int64").to_pylist() == [1, 2], "one such row replaces none"
+
+
+def test_a_flipped_bit_in_the_values_of_our_own_parquet_is_refused() -> None:
+    """COPY TO gives each page a checksum, and COPY FROM checks it."""
+    body = as_file(arrow_stream(_table(pa.array(["Oslo"]))), "parquet")
+    for bad in flips(body, body.index(b"Oslo"), body.index(b"Oslo") + 4):
+        with pytest.raises(BadValue, match="checksum"):
+            _stored(bad, "parquet", "string")
+
+
+@pytest.mark.parametrize("form", ["csv", pytest.param("parquet", marks=pytest.mark.slow)])
+def test_a_damaged_file_gives_valid_rows_or_is_refused(form: str) -> None:
+    """A file without checksums may give other values. It gives no broken array, and no error of a library."""
+    body = b"ts,v\n1,a\n" if form == "csv" else _parquet(pa.array(["a", "b", "c"]).dictionary_encode())
+    schema = Schema(1, (Column("ts", "timestamp_ms", ColumnRole.TIME),))
+    for bad in flips(body):
+        with suppress(BadValue):
+            found = read_rows(bad, form, schema, 1 << 20, ["v"])
+            found.validate(full=True)
+            assert form == "csv" or found.num_rows == 3
+
+
+@pytest.mark.parametrize("values", [pa.nulls(600_000), pa.array(["x" * 1_000] * 5_000).dictionary_encode()])
+def test_a_small_file_does_not_unpack_without_end(values: "pa.Array[Any]") -> None:
+    """A few hundred bytes can stand for more rows than the frontend has memory for."""
+    pq.write_table(pa.table({"v": values}), sink := io.BytesIO())
+    with pytest.raises(BadValue, match="query_bytes_max"):
+        _stored(sink.getvalue(), "parquet", "string")

@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from zlib_ng.zlib_ng import crc32
 
 from groundwork.core.check import InvariantViolated
 from groundwork.core.errors import AlreadyExists, Damaged, NewerFormat, StoreUnavailable, Trimmed
@@ -11,6 +12,7 @@ from groundwork.lanes.format import FORMAT_VERSION, ObjectKind, encode_object
 from groundwork.lanes.objects import ObjectsLog
 from groundwork.lanes.places import WINDOW_MAX, LaneLimits
 from tests.core.storage.lane_world import LANE, World
+from tests.flips import flips
 from tests.sim.clock import SimClock, run_sim
 from tests.sim.objects import Bucket, Faults, SimObjectStore
 from tests.sim.workers import InlineWorkers
@@ -48,11 +50,9 @@ async def test_every_flipped_bit_is_found() -> None:
     world = World()
     await _lane_of(world, 1)
     whole = world.bucket.objects[_key(1)]
-    for at in [n for n in range(len(whole)) if not 60 <= n < 64 and n != 3]:
-        flipped = bytearray(whole)
-        flipped[at] ^= 1
-        world.bucket.objects[_key(1)] = bytes(flipped)
-        assert [c.damage is None for c in await _read(world.process(), 1, 2)] == [False], at
+    for flipped in (*flips(whole, 0, 60), *flips(whole, 64)):
+        world.bucket.objects[_key(1)] = flipped
+        assert [c.damage is None for c in await _read(world.process(), 1, 2)] == [False], flipped
 
 
 async def test_an_object_that_was_moved_is_damage() -> None:
@@ -69,6 +69,7 @@ async def test_a_newer_releases_object_is_refused_with_a_message() -> None:
     await _lane_of(world, 1)
     raw = bytearray(world.bucket.objects[_key(1)])
     raw[3] = FORMAT_VERSION + 1
+    raw[56:60] = crc32(raw[:56] + raw[64:]).to_bytes(4, "little")
     world.bucket.objects[_key(1)] = bytes(raw)
     with pytest.raises(NewerFormat, match="run the newer release"):
         await _read(world.process(), 1, 2)

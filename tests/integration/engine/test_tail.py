@@ -3,6 +3,8 @@
 import asyncio
 import itertools
 
+from zlib_ng.zlib_ng import crc32
+
 from groundwork.core.orders import OrderKind
 from groundwork.core.reports import Prepared, RegionFailed
 from groundwork.lanes.format import FORMAT_VERSION, ObjectKind, encode_object
@@ -20,6 +22,7 @@ async def test_a_target_that_cannot_read_the_owners_lane_says_so_at_once(bucket:
     await b.until(lambda: any(isinstance(r, Prepared) for r in b.reports))
     newer = bytearray(encode_object(ObjectKind.DATA, a.lane, 2, bytes(16), [b"what a newer release writes"]))
     newer[3] = FORMAT_VERSION + 1
+    newer[56:60] = crc32(newer[:56] + newer[64:]).to_bytes(4, "little")
     await a.store.create(f"lanes/{a.lane}/{2:020d}", bytes(newer))
     await b.until(lambda: b.state() == "failed", ms=5_000)
     failed = b.last(RegionFailed)

@@ -360,3 +360,25 @@ def test_another_version_of_the_library_refuses_to_start(tmp_path: Path) -> None
     guard.check_source(tmp_path, known)
     with pytest.raises(InvariantViolated):
         guard.check_class(object)
+
+
+@pytest.mark.slow
+def test_a_journal_without_its_first_frame_is_damaged(journal: Journal, tmp_path: Path) -> None:
+    """P1: that frame is durable before the file has its name. Without it, the replica would count as a new one."""
+    path = tmp_path / "journal"
+    journal.rewrite()
+    whole = path.read_bytes()
+    for length in range(whole.rindex(b"\xf5fr\xa1")):
+        for bad in (whole[:length], whole[:length] + bytes(len(whole))):
+            path.write_bytes(bad)
+            with pytest.raises(Damaged, match="--rejoin"):
+                again(path)
+            assert path.read_bytes() == bad
+
+
+def test_a_snapshot_whose_header_is_zeros_is_damaged(tmp_path: Path) -> None:
+    """The checksum of no bytes is zero, too."""
+    path = tmp_path / "snapshot"
+    path.write_bytes(b"msrvsnp\n" + bytes(100))
+    with pytest.raises(Damaged, match="--rejoin"):
+        inspect(path, CLUSTER)

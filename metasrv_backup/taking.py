@@ -14,6 +14,7 @@ another process was faster than.
 """
 
 import secrets
+from collections import Counter
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
@@ -24,6 +25,7 @@ from groundwork.core.ids import table_of
 from groundwork.core.manifest import Manifest, Sst, decode_manifest, manifest_key
 from groundwork.core.ports import Clock, Workers
 from groundwork.core.table import Table
+from groundwork.objects.checksums import seems_whole
 from groundwork.objects.copying import fetch
 from groundwork.objects.manifests import newest_manifest
 from metasrv_backup.core.behind import log_starts
@@ -37,6 +39,7 @@ from metasrv_backup.traffic import Traffic, together
 REGIONS_AT_ONCE = 8
 LOOK_AGAIN_MS, CATALOG_MS_MAX = 100, 60_000
 SUMS_MAX = 3  # how often an owner is asked, where files go before they were copied
+BAD_READS_MAX = 2  # of one file: else each flush during a long read would have it read again
 LOG_FILES_MAX = 50  # of a region without an owner that is written to all the same: then they become one
 ATTEMPTS_MAX = 5  # where others finish backups in the same place
 ASKING_ATTEMPTS_MAX = 2  # of these: who takes longer to read a region than a follower for a round, never comes first
@@ -71,6 +74,7 @@ class Taking:
         self._held = Held({}, {}, {})
         self._summed_already: dict[int, KeptRegion] = {}
         self._there: dict[str, Copy] = {}
+        self._bad_reads = Counter[str]()
         self._progress = Progress(0, 0, 0, 0)
 
     async def run(self) -> Record:
@@ -243,15 +247,20 @@ class Taking:
         return tuple(await together(self._copy(sst, made.get(sst.key)) for sst in manifest.ssts))
 
     async def _copy(self, sst: Sst, body: bytes | memoryview | None) -> Copy:
-        there = self._there.get(sst.key)
-        if there is not None:
+        if (there := self._there.get(sst.key)) is not None:
             return there
+        damage = f"{sst.key} is damaged in the store of the cluster"
+        if self._bad_reads[sst.key] >= BAD_READS_MAX:
+            raise Damaged(damage)
         async with self._traffic.room_for(sst.bytes):
             if body is None:
                 try:
                     body = await fetch(self._source, sst.key, self._workers)
                 except (NotFound, Lost) as error:
                     raise _Gone(sst.key) from error
+                if not await self._workers.run(lambda: seems_whole(body, sst.bytes)):  # no later backup reads it again
+                    self._bad_reads[sst.key] += 1
+                    raise Damaged(damage)
             copy = await self._workers.run(lambda: copy_of(self._number, body))
             await self._shelf.store.put(File(sst.key, copy).key, body)
         self._there[sst.key] = copy
@@ -314,6 +323,8 @@ class Taking:
             copies = await self._copies(region.manifest, region.bodies)
         except _Gone as gone:
             return self._earlier(region.manifest.region, tables, f"{gone} is gone from the store of the cluster")
+        except Damaged as error:
+            return self._earlier(region.manifest.region, tables, str(error))
         _, told = await self._summed(region.manifest, ask=False)
         return KeptRegion(region.manifest, copies, told, region.lacks)
 
@@ -329,7 +340,9 @@ class Taking:
         """As the last backup has it, or else nothing of it."""
         before = self._before.get(region_id)
         if before is None or self._newest is None or not self._is_there(before):
-            return KeptRegion(_empty(region_id, tables), (), lacks=f"nothing of it could be read: {why}")
+            table = tables[table_of(region_id)].as_stored()
+            empty = Manifest(region=region_id, version=0, epoch=0, owner="", nonce="", table=table)
+            return KeptRegion(empty, (), lacks=f"nothing of it could be read: {why}")
         then = f"this is what backup {self._newest.number} of {moment(self._newest.began_ms)} UTC has of it"
         return before if before.lacks else replace(before, lacks=f"{then}: {why}")
 
@@ -383,9 +396,3 @@ class _Gone(Exception):
 def _with_epoch(manifest: Manifest, epoch: int) -> Manifest:
     """With that of its owner, who has a later one where the region was to move and stayed: so has what he writes."""
     return replace(manifest, epoch=max(manifest.epoch, epoch))
-
-
-def _empty(region_id: int, tables: Mapping[int, Table]) -> Manifest:
-    """Of a region that never had an owner."""
-    table = tables[table_of(region_id)].as_stored()
-    return Manifest(region=region_id, version=0, epoch=0, owner="", nonce="", table=table)

@@ -24,7 +24,7 @@ class EngineConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     # Regions whose manifests are read, and claimed, at once in a failover. 0 means 128 in a bucket, where each needs a
     # connection, and 1,024 in the other stores, which take them in batches.
     opens_parallel_max: int = 0
-    flushes_parallel_max: int = 2  # flushes and merges that run at once; of several, merges leave one to flushes
+    flushes_parallel_max: int = 2  # flushes and merges at once, and as many retries; merges leave one of several free
     files_max: int = 8  # files of like size that a region may have before they are merged
     file_bytes_max: int = 128 << 20  # a file this large is merged no more
     delete_grace_ms: float = 60_000  # how long a merged file is kept: a scan elsewhere may still read it

@@ -93,7 +93,7 @@ class Flusher:
         self._on_fenced = on_fenced
         self._slots = asyncio.Semaphore(context.config.flushes_parallel_max)
         self._merges = asyncio.Semaphore(max(1, context.config.flushes_parallel_max - 1))  # they leave flushes a slot
-        self._retries = asyncio.Semaphore(1)  # for regions whose last flush failed: they take no other slot
+        self._retries = asyncio.Semaphore(context.config.flushes_parallel_max)  # for regions whose last flush failed
         self._running: set[asyncio.Task[Any]] = set()
         # Work that has not begun yet does for all who ask meanwhile. Else each retry of a caller would leave a task.
         self._next_flush: dict[Region, asyncio.Task[bool]] = {}

@@ -14,11 +14,11 @@ from typing import Any, Generic, NamedTuple, TypeVar
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from datanode_agent.engine.checksums import Checksums, checksums_in, tail_bytes
 from datanode_agent.engine.merge import Source, conform, in_range, with_tags
 from datanode_agent.engine.sst import DECODE_ERRORS, GROUP_BYTES, Undecodable
 from groundwork.core.manifest import Sst
 from groundwork.core.table import Schema
+from groundwork.objects.checksums import Checksums, checksums_in, tail_bytes
 from groundwork.runtime.outcomes import outcome_seen
 
 T = TypeVar("T")

@@ -11,7 +11,6 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 from numpy.typing import NDArray
 
-from datanode_agent.engine.checksums import SummedSink, checksums_in
 from datanode_agent.engine.merge import (
     EPOCH,
     OP,
@@ -27,6 +26,7 @@ from datanode_agent.engine.merge import (
 from groundwork.core.errors import Damaged
 from groundwork.core.manifest import Sst
 from groundwork.core.table import TIME_UNITS_NS, Schema
+from groundwork.objects.checksums import SummedSink, checksums_in
 from groundwork.runtime.spool import Spool
 
 GROUP_BYTES = 4 << 20  # of one row group, as Arrow holds it: a scan has two of each file that it merges
@@ -76,7 +76,7 @@ class SstWriter:
         self._write()
         if self._writer is None:
             return None
-        size = self._sink.finish(self._writer)
+        size = self._sink.finish(self._writer.close)
         return Sst(
             key=self._key, rows=self._rows, bytes=size, min_ts=min(self._times), max_ts=max(self._times),
             min_order=min(self._orders), max_order=max(self._orders), level=self._level, epoch=self._epoch,

@@ -80,7 +80,7 @@ def of_region(state: ClusterState, region_id: int, region: RegionRecord, invento
     name, owner = f"Region {region_text(region_id)}", region.lane.node_id
     node = state.nodes.get(owner)
     if state.reads_only(region_id):
-        return f"{name} takes no writes, since some of its entries are damaged: an operator has to decide."
+        return f"{name} takes no writes, since some of its rows are damaged or gone: an operator has to decide."
     match state.phase_of(region):
         case Phase.LOST:
             return f"{name} takes no reads and no writes: {owner} is gone, and no other datanode has it yet."

@@ -25,9 +25,7 @@ def test_a_large_file_is_never_in_memory() -> None:
         for region in world.regions.values():
             await region.move()
         region.write()
-        await region.flush()
-        (key,) = (key for key in world.live.objects if "/sst/" in key)
-        world.live.objects[key] = LARGE
+        await region.flush(LARGE)
         shelf = world.shelf(gate=before_put)
         tracemalloc.start()
         record = await world.taking(shelf, again=True).run()

@@ -100,19 +100,19 @@ class Region:
             self.acknowledged += 1
             self.memory.append(self.acknowledged)
 
-    async def _file(self, rows: list[int], epoch: int) -> Sst:
+    async def _file(self, rows: list[int], epoch: int, body: bytes = b"") -> Sst:
         self.files += 1
-        key, body = sst_key(self.region, epoch, f"{self.files:x}"), json.dumps(rows).encode()
+        key, body = sst_key(self.region, epoch, f"{self.files:x}"), body or json.dumps(rows).encode()
         await self.world.store.create(key, body)
         return Sst(key, len(rows), len(body), rows[0], rows[-1], (epoch, rows[0]), (epoch, rows[-1]), epoch=epoch)
 
-    async def flush(self) -> bool:
-        """Everything acknowledged so far; False where it was dropped."""
+    async def flush(self, body: bytes = b"") -> bool:
+        """Everything acknowledged so far; False where it was dropped. A `body` stands in for the rows."""
         async with self.busy:
             if self.manifest is None or self.manifest.tombstone:
                 return False
             rows, covered = list(self.memory), self.acknowledged + 1
-            added = (await self._file(rows, self.epoch),) if rows else ()
+            added = (await self._file(rows, self.epoch, body),) if rows else ()
             await self._commit(flushed(self.manifest, self.epoch, "n", added, covered, self.table))
             self.memory = self.memory[len(rows) :]
             return True

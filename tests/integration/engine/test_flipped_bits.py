@@ -10,11 +10,11 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from datanode_agent.engine.checksums import BLOCK_BYTES, Checksums, SummedSink, checksums_in
 from datanode_agent.engine.merge import ORDER
 from datanode_agent.engine.reading import FOOTER_BYTES, WHOLE_BYTES, Footers, RowGroups, Wanted
 from datanode_agent.engine.sst import Undecodable, is_damaged
 from groundwork.core.manifest import Sst
+from groundwork.objects.checksums import BLOCK_BYTES, Checksums, SummedSink, checksums_in
 from tests.effort import LONG
 from tests.integration.engine.cluster import V1, Node
 from tests.sim.objects import Bucket
@@ -57,7 +57,7 @@ def summed(rows: pa.Table, note: str = "") -> bytes:
     writer = pq.ParquetWriter(sink, rows.schema, compression="none", use_dictionary=False, write_statistics=False)
     writer.write_table(rows)
     writer.add_key_value_metadata({"note": note})
-    assert sink.finish(writer) == file.tell()
+    assert sink.finish(writer.close) == file.tell()
     return file.getvalue()
 
 

@@ -132,6 +132,20 @@ async def test_two_regions_that_cannot_be_flushed_leave_the_slots_to_others(
     await node.kill()
 
 
+async def test_after_an_outage_a_stuck_region_holds_up_no_other(bucket: Bucket) -> None:
+    """All flushes had failed, so all regions shared one slot. The stuck one kept that for a minute."""
+    gate = Stuck(lambda _: "regions/")
+    node = await _started(bucket, gate, slots=2)
+    gate.operation = "create"
+    assert await _flush(node, STUCK, OTHER) == [pb.UNKNOWN_OUTCOME] * 2
+    node.store.gate = gate = Stuck()
+    gate.operation = "create"
+    flushing = asyncio.create_task(_flush(node, STUCK, OTHER))
+    await node.until(lambda: node.info(OTHER).sst_files == 1, 2_000)
+    assert await flushing == [pb.UNKNOWN_OUTCOME, pb.DONE]
+    await node.kill()
+
+
 @pytest.mark.parametrize("work", ["merge", "new column"])
 async def test_no_slot_is_kept_for_the_manifest_of_other_work(bucket: Bucket, work: str) -> None:
     """Neither by that work, nor by a flush that waits for it."""

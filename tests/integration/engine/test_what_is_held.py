@@ -11,12 +11,12 @@ import pyarrow.parquet as pq
 import pytest
 from msgspec.structs import replace
 
-from datanode_agent.engine.checksums import Checksums
 from datanode_agent.engine.merge import STEP_BYTES
 from datanode_agent.engine.reading import PARSED, Footer, Footers
 from datanode_agent.engine.scanning import LONG_SCAN_BYTES
 from datanode_agent.engine.sst import GROUP_BYTES
 from groundwork.core.large_writes import decode_request, encode_large
+from groundwork.objects.checksums import Checksums
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 from tests.integration.engine.cluster import QUIET, V2, Node, R, region_write
 from tests.integration.engine.test_fragments import asked

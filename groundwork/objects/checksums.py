@@ -8,9 +8,9 @@ Parquet's own checksums would not do: they leave out the footer and the headers 
 
 import io
 import math
+from collections.abc import Callable
 from typing import NamedTuple
 
-import pyarrow.parquet as pq
 from zlib_ng.zlib_ng import crc32
 
 from groundwork.runtime.spool import Spool
@@ -38,10 +38,10 @@ class SummedSink:
             self._last += piece
         return len(piece)
 
-    def finish(self, writer: pq.ParquetWriter) -> int:
+    def finish(self, close_writer: Callable[[], None]) -> int:
         """Close the writer, and put the checksums before its footer. Returns the size of the file."""
         self._last = bytearray()
-        writer.close()
+        close_writer()
         last = memoryview(self._last)
         footer = last[-_footer_bytes(last) :]
         self._add_pages(last[: -len(footer)])
@@ -97,6 +97,15 @@ def checksums_in(tail: Bytes, size: int) -> Checksums:
     if marked != _marked(sums, tail[footer_at:]):
         raise OSError("its footer fails its checksum")
     return Checksums(sums, size + sums_at)
+
+
+def seems_whole(body: Bytes, size: int) -> bool:
+    """Whether a file has that size, and fails no checksum. Zeros at its end would hide that it had any."""
+    try:
+        checksums_in(body, len(body)).check(0, body)
+    except OSError:
+        return False
+    return len(body) == size and any(body[-4:])
 
 
 def _footer_bytes(tail: Bytes) -> int:

@@ -324,8 +324,8 @@ groups:
           means: The last backup has only the beginning of some regions, since something of them is damaged.
           look: >-
             Which regions, and what is damaged. The next backup has all of them again once that is mended.
-            The log that a follower has copied may have the missing rows, but it is kept only for an hour.
-            To get them, restore the table under another name, with `--to` a moment before the first incomplete backup.
+            The backup may have rows that the cluster lost, from the log that a follower has copied.
+            To get them, restore the table under another name before you accept the loss.
           do: |-
             metactl backup show PLACE             # each of them, with the reason
             metactl explain REGION                # what may be done about it

@@ -34,13 +34,14 @@ from metactl.context import Settings, read_context
 from metactl.stores import room, statuses
 from metasrv_backup.archive import KeptLog, NotInStore
 from metasrv_backup.cluster import RunningCluster
+from metasrv_backup.core.behind import RESUMABLE
 from metasrv_backup.core.documents import RECORDS, Record
 from metasrv_backup.core.ports import Logged
 from metasrv_backup.patience import PATIENCE_MS, PatientStore
 from metasrv_backup.shelf import Shelf
 
 if TYPE_CHECKING:
-    from groundwork.core.entry import Entry
+    from datanode_agent.engine.offline import Offline
 
 T = TypeVar("T")
 THREADS = 8
@@ -116,11 +117,10 @@ class StoreLogs:
             await self._workers.run(partial(import_module, "datanode_agent.engine.offline"))
             from datanode_agent.engine.offline import as_flushed, read_offline
         async for found in read_offline(self._lanes, manifests):
-            found = found._replace(rows=self._counting(found.manifest, found.rows))
-            yield Logged(*await self._workers.run(partial(as_flushed, found)))
+            yield Logged(*await self._workers.run(partial(as_flushed, self._counting(found))))
 
-    def _counting(self, manifest: Manifest, rows: "list[Entry]") -> "list[Entry]":
-        return rows
+    def _counting(self, found: "Offline") -> "Offline":
+        return found
 
 
 class KeptLogs(StoreLogs):
@@ -134,9 +134,13 @@ class KeptLogs(StoreLogs):
         """As the port has it."""
         return await self._kept.behind(record, manifests)
 
-    def _counting(self, manifest: Manifest, rows: "list[Entry]") -> "list[Entry]":
+    def _counting(self, found: "Offline") -> "Offline":
         """Up to the last epoch that is known: with a later one it may have been in another lane before."""
-        return [row for row in rows if row.epoch <= manifest.epoch]
+        manifest, rows = found.manifest, found.rows
+        known = found._replace(rows=[row for row in rows if row.epoch <= manifest.epoch])
+        if manifest.nonce == RESUMABLE and len(known.rows) < len(rows):  # the next backup must not go on behind them
+            return known._replace(lacks="its log goes on under an owner that the follower has not noted")
+        return known
 
 
 class Surroundings(NamedTuple):

@@ -20,6 +20,7 @@ from groundwork.core.ports import Workers
 from groundwork.core.table import Table
 from groundwork.objects.manifests import newest_manifest
 from metasrv_backup.checking import bring_back
+from metasrv_backup.core.behind import goes_on
 from metasrv_backup.core.documents import File, Record
 from metasrv_backup.core.ports import Catalog, Cluster, Logged, LogsBehind
 from metasrv_backup.core.returning import Return, first_manifest, new_key, title
@@ -203,8 +204,8 @@ class Restoring:
         if self._log is None:
             return ()
         table = one.table.as_stored()
-        whole = (msgspec.structs.replace(kept.manifest, table=table) for kept in one.regions if not kept.lacks)
-        return await self._log.behind(self._record, whole)
+        manifests = (msgspec.structs.replace(kept.manifest, table=table) for kept in one.regions if goes_on(kept))
+        return await self._log.behind(self._record, manifests)
 
     async def _with_log(self, one: Return, behind: Sequence[Manifest], table: Table) -> list[Manifest]:
         """The manifest of each region, with files for what the log has behind it: these are in the store then."""

@@ -30,9 +30,11 @@ from groundwork.objects.copying import fetch
 from groundwork.objects.manifests import newest_manifest
 from metasrv_backup.core.behind import log_starts
 from metasrv_backup.core.documents import Contents, Copy, File, KeptRegion, Record, Sum, copy_of, reusable
-from metasrv_backup.core.ports import Catalog, Cluster, Held, Logged, Logs, Settled
+from metasrv_backup.core.manifests import empty_manifest, with_epoch
+from metasrv_backup.core.ports import Catalog, Cluster, Held, Logged, Logs, LogsBehind, Settled
 from metasrv_backup.core.returning import moment
 from metasrv_backup.patience import PatientStore
+from metasrv_backup.rescuing import rescued
 from metasrv_backup.shelf import Shelf
 from metasrv_backup.traffic import Traffic, together
 
@@ -58,13 +60,14 @@ class Taking:
     """One backup."""
 
     def __init__(
-        self, cluster: Cluster, cluster_id: str, source: PatientStore, logs: Logs, shelf: Shelf, traffic: Traffic,
-        clock: Clock, workers: Workers, told: Callable[[Progress], None], sums: bool = True, every: bool = True,
+        self, cluster: Cluster, cluster_id: str, source: PatientStore, logs: Logs, copied: LogsBehind, shelf: Shelf,
+        traffic: Traffic, clock: Clock, workers: Workers, told: Callable[[Progress], None], sums: bool = True,
+        every: bool = True,
     ) -> None:  # fmt: skip
         """With `every`, it is looked whether each copy of the last backup is there still."""
         self._cluster, self._cluster_id, self._source, self._logs = cluster, cluster_id, source, logs
         self._shelf, self._traffic, self._clock, self._workers, self._told = shelf, traffic, clock, workers, told
-        self._sums, self._every = sums, every
+        self._copied, self._sums, self._every = copied, sums, every
         self._asking = sums  # owners, for checksums that are not known yet
         self.in_its_place = False  # whether it has seen that the backups there are of no other cluster
         self._number = 1
@@ -152,7 +155,7 @@ class Taking:
                 self._done(1)
 
         await together(work() for _ in range(REGIONS_AT_ONCE))
-        return found | await self._without_owners(unowned, tables)
+        return found | await self._with_copied_log(await self._without_owners(unowned, tables), tables)
 
     def _done(self, regions: int) -> None:
         self._progress = self._progress._replace(regions=self._progress.regions + regions)
@@ -181,7 +184,7 @@ class Taking:
                 summed, told = await self._summed(manifest, attempt <= SUMS_MAX)
                 if summed.epoch > manifest.epoch:  # it has moved: its new lane would go on behind a hole
                     continue
-                found = KeptRegion(_with_epoch(summed, epoch), await self._copies(summed), told)
+                found = KeptRegion(with_epoch(summed, epoch), await self._copies(summed), told)
             except _Gone as gone:
                 missing = str(gone)
             else:
@@ -211,14 +214,15 @@ class Taking:
 
     def _whole(self, region_id: int) -> KeptRegion | None:
         """What the last backup has of it, if that lacks nothing."""
-        before = self._before.get(region_id)
-        if before is None or before.lacks or not self._is_there(before):
+        before = self._last_of(region_id)
+        if before is None or before.lacks:
             return None
         return before if before.sum or not self._sums else None
 
-    def _is_there(self, region: KeptRegion) -> bool:
-        """Whether all its copies are: these very ones, for a file whose copy was lost may have a new one by now."""
-        return all(self._there.get(name) == copy for name, copy in region.files())
+    def _last_of(self, region_id: int) -> KeptRegion | None:
+        """What the last backup has of it, if these very copies are there: a lost one may have been made anew."""
+        region = self._before.get(region_id)
+        return region if region and all(self._there.get(name) == copy for name, copy in region.files()) else None
 
     async def _summed(self, manifest: Manifest, ask: bool) -> tuple[Manifest, Sum | None]:
         """What its owner has in those files, with the manifest that it looked at: a newer one, perhaps.
@@ -296,7 +300,11 @@ class Taking:
                 if await self._was_elsewhere(asked[region_id], region.manifest):
                     region_ids.append(region_id)
                     continue
-                kept = await self._logged(region, tables)
+                last = self._last_of(region_id)
+                if region.lacks and last is not None and last.manifest.highest >= region.manifest.highest:
+                    kept = replace(last, lacks=region.lacks)  # else each round would copy files that it does not name
+                else:
+                    kept = await self._logged(region, tables)
                 if kept.lacks and tried.get(region_id) != version:
                     tried[region_id] = version
                     region_ids.append(region_id)
@@ -304,6 +312,14 @@ class Taking:
                     found[region_id] = kept
         self._done(len(found))
         return found
+
+    async def _with_copied_log(self, now: dict[int, KeptRegion], tables: Mapping[int, Table]) -> dict[int, KeptRegion]:
+        """The last backup and the log behind it may have more of an incomplete region than the cluster has."""
+        before = [kept for region_id in now if now[region_id].lacks and (kept := self._last_of(region_id))]
+        if before and self._newest is not None:
+            async for region in rescued(self._copied, self._newest, before, now, tables):
+                now[region.manifest.region] = await self._logged(region, tables)
+        return now
 
     async def _was_elsewhere(self, asked: Manifest, found: Manifest) -> bool:
         """Whether the region left its lane and came back while that was read: the rows in between are in another one.
@@ -330,19 +346,17 @@ class Taking:
 
     def _read_so_far(self, manifest: Manifest) -> Manifest:
         """With what the last backup made of its log, where the owner has committed nothing since: it goes on there."""
-        before = self._before.get(manifest.region)
-        if before is None or before.lacks or before.manifest.version != manifest.version or not self._is_there(before):
+        before = self._last_of(manifest.region)
+        if before is None or before.lacks or before.manifest.version != manifest.version:
             return manifest
         more = len(before.manifest.ssts) - len(manifest.ssts)
         return before.manifest if more < LOG_FILES_MAX and before.manifest.epoch >= manifest.epoch else manifest
 
     def _earlier(self, region_id: int, tables: Mapping[int, Table], why: str) -> KeptRegion:
         """As the last backup has it, or else nothing of it."""
-        before = self._before.get(region_id)
-        if before is None or self._newest is None or not self._is_there(before):
-            table = tables[table_of(region_id)].as_stored()
-            empty = Manifest(region=region_id, version=0, epoch=0, owner="", nonce="", table=table)
-            return KeptRegion(empty, (), lacks=f"nothing of it could be read: {why}")
+        before = self._last_of(region_id)
+        if before is None or self._newest is None:
+            return KeptRegion(empty_manifest(region_id, tables), (), lacks=f"nothing of it could be read: {why}")
         then = f"this is what backup {self._newest.number} of {moment(self._newest.began_ms)} UTC has of it"
         return before if before.lacks else replace(before, lacks=f"{then}: {why}")
 
@@ -391,8 +405,3 @@ class Taking:
 
 class _Gone(Exception):
     """A file that a manifest names is not there any more."""
-
-
-def _with_epoch(manifest: Manifest, epoch: int) -> Manifest:
-    """With that of its owner, who has a later one where the region was to move and stayed: so has what he writes."""
-    return replace(manifest, epoch=max(manifest.epoch, epoch))

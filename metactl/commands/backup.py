@@ -149,7 +149,8 @@ def _taking(
     world: "World", there: "Surroundings", shelf: "Shelf", bytes_a_second: int, told: Callable[["Progress"], None],
     sums: bool, every: bool = True,
 ) -> "Taking":  # fmt: skip
-    from metactl.backups import StoreLogs
+    from metactl.backups import KeptLogs, StoreLogs
+    from metasrv_backup.archive import KeptLog
     from metasrv_backup.taking import Taking
     from metasrv_backup.traffic import Traffic
 
@@ -159,6 +160,7 @@ def _taking(
         there.cluster_id,
         there.store,
         StoreLogs(there.lanes, world.workers),
+        KeptLogs(KeptLog(shelf), world.workers),
         shelf,
         traffic,
         world.clock,

@@ -17,6 +17,9 @@ from groundwork.core.manifest import Manifest, Stay
 from metasrv_backup.core.documents import KeptRegion, Move, number_of
 
 LOG = "log/"
+# The nonce of an incomplete region's manifest whose stay says exactly where its files end. Older releases refuse a new
+# field, and pass over this.
+RESUMABLE = "resumable"
 
 
 class Piece(NamedTuple):
@@ -83,12 +86,17 @@ def stays_of(versions: Sequence[Manifest]) -> tuple[Stay, ...]:
 def log_starts(told: Mapping[Lane, int], regions: Iterable[KeptRegion]) -> tuple[tuple[Lane, Count], ...]:
     """From where on each lane has what the files of these regions lack: as its datanode told, else by their manifests.
 
-    A datanode that did not answer may take writes all the same. Nothing comes back behind an incomplete region.
+    A datanode that did not answer may take writes all the same. An incomplete region does not count.
     """
     covered: dict[Lane, int] = {}
     for stay in (stay for region in regions if not region.lacks for stay in region.manifest.stays if stay.end is None):
         covered[stay.lane] = min(stay.covered, covered.get(stay.lane, stay.covered))
     return tuple(sorted({**covered, **told}.items()))
+
+
+def goes_on(region: KeptRegion) -> bool:
+    """Whether the log can be replayed behind its files without a hole."""
+    return not region.lacks or region.manifest.nonce == RESUMABLE
 
 
 def behind_files(manifest: Manifest, log: Sequence[tuple[Lane, Count]], moves: Iterable[Move]) -> Manifest | None:
@@ -101,6 +109,8 @@ def behind_files(manifest: Manifest, log: Sequence[tuple[Lane, Count]], moves: I
     first = next((stay for stay in manifest.stays if stay.end is None), None)
     if first is None:
         return None
+    if manifest.nonce == RESUMABLE:  # its files may end before those of the whole regions
+        starts[first.lane] = first.covered
     stays, epoch = [replace(first, covered=max(first.covered, starts.get(first.lane, 0)))], manifest.epoch
     for move in sorted(moves, key=lambda move: move.epoch):
         if generation_of(move.epoch) > generation_of(manifest.epoch):

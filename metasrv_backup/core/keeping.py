@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
+from itertools import pairwise
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -9,13 +10,14 @@ from msgspec.structs import replace
 from metasrv_backup.core.documents import Contents, File, KeptRegion, Record, file_of
 
 HOUR_MS = 3_600_000
+MENDED_MS, MENDED_MAX = 7 * 24 * HOUR_MS, 24
 
 
 class Rule(NamedTuple):
     """How many stay: the last ones, and of so many days, weeks and months that have any the last one each (UTC).
 
     `recent`: and all of the hour before the newest one, and the last one of each hour of the day before it.
-    So do the one on which that hour builds, and the one that a proof would open.
+    So do the one on which that hour builds, the one that a proof would open, and those around a mended region.
     """
 
     last: int
@@ -66,7 +68,18 @@ def _by_time(records: Sequence[Record], rule: Rule) -> set[int]:
         found.update({record.began_ms // HOUR_MS: record.number for record in day}.values())
         found.update(record.number for record in day if newest_ms - record.began_ms < HOUR_MS)
         found.update(record.number for record in (before_last_hour(records), to_prove(records)) if record)
+        found.update(_around_mends(records))
     return found
+
+
+def _around_mends(records: Sequence[Record]) -> set[int]:
+    """A region is whole again once its loss is accepted. The backup before that may have the last copy of its rows.
+
+    The one after it stays, too: only the two together show what happened.
+    """
+    week = (record for record in records if records[-1].began_ms - record.began_ms < MENDED_MS)
+    pairs = [(one, after) for one, after in pairwise(week) if after.incomplete < one.incomplete]
+    return {record.number for pair in pairs[-MENDED_MAX:] for record in pair}
 
 
 def before_last_hour(records: Sequence[Record]) -> Record | None:

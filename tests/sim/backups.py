@@ -22,6 +22,7 @@ from groundwork.runtime.rpc import use_transport
 from metactl.backups import KeptLogs, LanesHere, StoreLogs
 from metasrv_backup.archive import Archive, KeptLog, Placement
 from metasrv_backup.cluster import RunningCluster
+from metasrv_backup.core.behind import goes_on
 from metasrv_backup.core.documents import Contents, File
 from metasrv_backup.core.returning import returns
 from metasrv_backup.patience import PatientStore
@@ -143,8 +144,9 @@ class _Program:
     async def take(self) -> None:
         """A backup; and now and then one comes back, under another name."""
         of, least, known = self._of, self._of.told(), Placement.of(self._cluster)
+        copied = KeptLogs(KeptLog(self._shelf), self._workers)
         taking = Taking(
-            self._cluster, CLUSTER, self._source, StoreLogs(self._lanes, self._workers), self._shelf,
+            self._cluster, CLUSTER, self._source, StoreLogs(self._lanes, self._workers), copied, self._shelf,
             Traffic(self._clock), self._clock, self._workers, _nothing, sums=of.world.seed % 2 == 0,
         )  # fmt: skip
         record = await taking.run()
@@ -178,7 +180,7 @@ class _Program:
         to_ms = self._of.moment()
         log = KeptLog(self._shelf, to_ms)
         kept_ms, logs = await log.kept_ms(record, self._clock), KeptLogs(log, self._workers)
-        manifests = [region.manifest for region in contents.regions if not region.lacks]
+        manifests = [region.manifest for region in contents.regions if goes_on(region)]
         async for logged in logs.flushed(await logs.behind(record, manifests)):
             _read(logged.manifest, logged.bodies, rows)
         self._of.logged += sum(map(len, rows.values())) - before

@@ -56,3 +56,13 @@ def test_what_has_checksums_is_proven() -> None:
     records = [replace(_taken(1, 0.0), summed=True), _taken(2, 0.1), _taken(3, 0.9)]
     assert to_prove(records).number == 1
     assert to_prove([*records, _taken(4, 1.1)]).number == 4
+
+
+def test_the_last_backup_before_a_loss_was_accepted_stays_for_a_week() -> None:
+    """It may have rows from the copied log that no other one has. Another incomplete one does not take its place."""
+    records = [replace(_taken(n, n / 1440), incomplete=int(n in (1, 2, 5))) for n in range(6)]
+    for day in range(2, 9):
+        records.append(replace(_taken(10 + day, day), incomplete=1))
+        numbers = staying(records, Rule(1, recent=True), NOW_MS)
+        records = [record for record in records if record.number in numbers]
+        assert numbers & {1, 2} == ({2} if day < 8 else set())

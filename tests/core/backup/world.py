@@ -30,6 +30,8 @@ from groundwork.core.manifest import (
 )
 from groundwork.core.table import Column, ColumnRole, Schema, Table
 from groundwork.runtime.outcomes import outcome_of
+from metactl.backups import KeptLogs
+from metasrv_backup.archive import KeptLog
 from metasrv_backup.core.documents import Clocks, Contents, File, Record, Sum
 from metasrv_backup.core.keeping import Rule, staying
 from metasrv_backup.core.ports import Catalog, Held, Logged, Settled
@@ -319,6 +321,7 @@ class World:
             CLUSTER,
             source,
             self,
+            KeptLogs(KeptLog(shelf), InlineWorkers()),
             shelf,
             traffic,
             self.clock,

@@ -1,0 +1,66 @@
+"""What the copied log has of an incomplete region becomes files of the backup.
+
+That log may be the last copy of some rows, and it is pruned after an hour. Each backup goes on where the one before it
+ended, up to the first gap. So the region is still the beginning of what it acknowledged, without a hole.
+"""
+
+from collections.abc import AsyncIterator, Mapping, Sequence
+
+from msgspec.structs import replace
+
+from groundwork.core.errors import Damaged
+from groundwork.core.ids import table_of
+from groundwork.core.manifest import Manifest
+from groundwork.core.table import Table
+from metasrv_backup.core.behind import RESUMABLE, behind_files, goes_on
+from metasrv_backup.core.documents import KeptRegion, Record
+from metasrv_backup.core.ports import Logged, LogsBehind
+
+FILES_MAX = 1_000  # made of the log of one region: nothing merges them
+ADDED = "; rows from the copied log were added"
+
+
+async def rescued(
+    log: LogsBehind, last: Record, before: Sequence[KeptRegion], now: Mapping[int, KeptRegion],
+    tables: Mapping[int, Table],
+) -> AsyncIterator[Logged]:  # fmt: skip
+    """These regions of the last backup, with the log behind them. Without those of which `now` has more."""
+    earlier = {kept.manifest.region: kept for kept in before}
+    starts = {region: _start(kept, last, tables[table_of(region)]) for region, kept in earlier.items()}
+    async for manifest, bodies, _ in _read_on(log, last, starts):
+        found = now[manifest.region]
+        if manifest.highest >= found.manifest.highest:
+            added = ADDED if bodies or earlier[manifest.region].lacks.endswith(ADDED) else ""
+            yield Logged(manifest, bodies, found.lacks.removesuffix(ADDED) + added)
+
+
+def _start(kept: KeptRegion, last: Record, table: Table) -> Manifest:
+    """Its manifest with the newest columns. It is marked where it is known at which position its log goes on."""
+    start = behind_files(kept.manifest, last.log, ()) if goes_on(kept) else None
+    if start is None:
+        return kept.manifest
+    is_newer = table.schema.version > start.schema.version
+    return replace(start, nonce=RESUMABLE, table=table.as_stored() if is_newer else start.table)
+
+
+async def _read_on(log: LogsBehind, last: Record, starts: Mapping[int, Manifest]) -> AsyncIterator[Logged]:
+    """Each of them once: with more rows, or as it was."""
+    left = dict(starts)
+    try:
+        behind = await log.behind(last, filter(_takes_more, starts.values()))
+    except Damaged:  # a note of moves must not stop the backups of all other regions; a restore names it
+        behind = ()
+    async for logged in log.flushed(behind):
+        if not logged.lacks:
+            yield logged
+        elif logged.bodies:  # it broke off, and its stays do not say where
+            yield logged._replace(manifest=replace(logged.manifest, nonce=""))
+        else:
+            continue
+        del left[logged.manifest.region]
+    for manifest in left.values():
+        yield Logged(manifest, {}, "")
+
+
+def _takes_more(manifest: Manifest) -> bool:
+    return manifest.nonce == RESUMABLE and sum("log-" in sst.key for sst in manifest.ssts) < FILES_MAX

@@ -308,12 +308,16 @@ groups:
             systemctl restart metasrv-backup-follow
           runbook_url: http://localhost:8000/docs/alerts.html#backupsstopped
       - alert: LogNotCopied
-        expr: max(metasrv_backup_age_seconds{kind="log"} and on(instance) topk(1, metasrv_leader)) > 30 and max(metasrv_backup_age_seconds{kind="backup"} and on(instance) topk(1, metasrv_leader)) < 60
+        # Backups come often, or within the last day the log was copied well behind one. With Kafka it never is.
+        expr: >-
+          max(metasrv_backup_age_seconds{kind="log"} and on(instance) topk(1, metasrv_leader)) > 30
+          and (max(metasrv_backup_age_seconds{kind="backup"} and on(instance) topk(1, metasrv_leader)) < 60
+          or max_over_time((min(metasrv_backup_age_seconds{kind="backup"}) - min(metasrv_backup_age_seconds{kind="log"} < 30))[1d:1m]) > 30)
         for: 2m
         labels: {severity: warning}
         annotations:
-          means: Backups come all the time, and the log behind them is not copied. A disaster costs what came since the last one.
-          look: What the follower says of the log.
+          means: The log behind the backups is not copied any more. A disaster may cost what came since the last backup.
+          look: Whether the follower runs, and what it says of the log. If it was stopped on purpose, this ends within a day.
           do: |-
             journalctl -u metasrv-backup-follow -n 20
           runbook_url: http://localhost:8000/docs/alerts.html#lognotcopied

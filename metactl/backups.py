@@ -2,7 +2,7 @@
 
 import os
 import shutil
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable, Sequence
 from contextlib import aclosing, asynccontextmanager
 from functools import partial
 from importlib import import_module
@@ -37,7 +37,7 @@ from metasrv_backup.cluster import RunningCluster
 from metasrv_backup.core.behind import RESUMABLE
 from metasrv_backup.core.documents import RECORDS, Record
 from metasrv_backup.core.ports import Logged
-from metasrv_backup.patience import PATIENCE_MS, PatientStore
+from metasrv_backup.patience import PATIENCE_MS, PatientStore, unless_it_hangs
 from metasrv_backup.shelf import Shelf
 
 if TYPE_CHECKING:
@@ -68,6 +68,11 @@ class LanesHere(ObjectsLog):
 
     async def read(self, lane: Lane, start: int, end: int | None) -> AsyncIterator[Chunk]:
         """As the port has it. Raises Trimmed for a lane that was never opened in this store, too."""
+        async with aclosing(self._chunks(lane, start, end)) as chunks:
+            while (chunk := await unless_it_hangs(anext(chunks, None), lambda _: None)) is not None:
+                yield chunk
+
+    async def _chunks(self, lane: Lane, start: int, end: int | None) -> AsyncGenerator[Chunk, None]:
         opened, *_ = await self._places.fetch_run(lane, 0, 1, self._places.deadline_ms())
         if opened is None and await self._patiently(partial(self._places.highest, lane, 1)) is None:
             raise NotInStore(f"lane {lane} is not in the object store: {IN_KAFKA}")
@@ -180,6 +185,15 @@ class World:
 
         Where nothing `changes`, its disk may be one that is only read.
         """
+        config, store = await self._on_a_worker(partial(self._open, text, endpoint, new, changes))
+        shelf = Shelf(PatientStore(store, self.clock, self._waits), text, on_a_disk=bool(config.directory))
+        if await shelf.store.list(PREFIX):
+            raise BadInput("PLACE", f"{text} is the object store of a cluster, not one for backups: name another place")
+        if new and _share_a_disk(config.directory, self._own.directory):
+            _say(f"{text} is on the disk that has the data, too, and is lost with it: better keep backups elsewhere")
+        return shelf
+
+    def _open(self, text: str, endpoint: str, new: bool, changes: bool) -> tuple[ObjectStoreConfig, ObjectStore]:
         config = place(text, endpoint)
         if not new:
             _check_there(config)
@@ -190,12 +204,11 @@ class World:
                 store = open_object_store(config, self.workers)
         except BadInput as error:  # it speaks of a configuration file
             raise BadInput("PLACE", str(error).removeprefix(f"{error.field}: ")) from error
-        shelf = Shelf(PatientStore(store, self.clock, self._waits), text, on_a_disk=bool(config.directory))
-        if await shelf.store.list(PREFIX):
-            raise BadInput("PLACE", f"{text} is the object store of a cluster, not one for backups: name another place")
-        if new and _share_a_disk(config.directory, self._own.directory):
-            _say(f"{text} is on the disk that has the data, too, and is lost with it: better keep backups elsewhere")
-        return shelf
+        return config, store
+
+    async def _on_a_worker(self, work: Callable[[], T]) -> T:
+        """For the first look at a directory, which may hang."""
+        return await unless_it_hangs(self.workers.run(work), self._waits)
 
     def check_room(self, text: str, endpoint: str) -> None:
         """Raises BadInput where that place is too full for the record of a proof: it would be read for nothing."""
@@ -220,9 +233,10 @@ class World:
         addresses, _ = settings.addresses()
         path = config or _configuration()
         found = load_config(path, StoreSettings)
-        _check_account(found.object_store)
+        await self._on_a_worker(partial(_check_account, found.object_store))
         self._own = found.object_store
-        store = open_object_store(found.object_store, self.workers, found.tls)
+        opening = partial(open_object_store, found.object_store, self.workers, found.tls)
+        store = await self._on_a_worker(opening) if found.object_store.directory else opening()
         routes = RouteClient(addresses, found.cluster_id, settings.tls, self.clock)
         patient = PatientStore(store, self.clock, self._waits)
         check = partial(_check_same, path, found)

@@ -12,7 +12,32 @@ from groundwork.runtime.retry import while_unavailable
 T = TypeVar("T")
 PATIENCE_MS = 300_000.0
 SILENT_S, SILENT_AGAIN_S = 120.0, 5.0  # when a request without an answer is mentioned, and how often from then on
+SILENT_S_MAX = 3_600.0  # one request may carry a large file over a slow line
 PAUSE_MS, PAUSE_MS_MAX = 100.0, 5_000.0
+
+
+async def unless_it_hangs(request: Awaitable[T], note: Callable[[str], None]) -> T:
+    """Its answer. `note` is told while that is late. Raises StoreUnavailable after SILENT_S_MAX."""
+    timer: asyncio.TimerHandle
+
+    def silent() -> None:
+        nonlocal timer
+        note("a request has had no answer for more than two minutes; a disk or a mount may hang")
+        timer = asyncio.get_running_loop().call_later(SILENT_AGAIN_S, silent)
+
+    timer = asyncio.get_running_loop().call_later(SILENT_S, silent)
+    try:
+        async with asyncio.timeout(SILENT_S_MAX) as limit:
+            return await request
+    except TimeoutError as error:
+        if not limit.expired():
+            raise
+        raise StoreUnavailable(
+            "a request has had no answer for an hour, and was given up; a disk or a mount may hang. Look at those of"
+            " the backups and of the cluster's object store"
+        ) from error
+    finally:
+        timer.cancel()
 
 
 class PatientStore:
@@ -80,20 +105,10 @@ class PatientStore:
 
     async def _while_away(self, attempt: Callable[[], Awaitable[T]]) -> T:
         async def ask() -> T:
-            timer: asyncio.TimerHandle
-
-            def silent() -> None:
-                nonlocal timer
-                self._note("a request has had no answer for more than two minutes; a disk or a mount may hang")
-                timer = asyncio.get_running_loop().call_later(SILENT_AGAIN_S, silent)
-
-            timer = asyncio.get_running_loop().call_later(SILENT_S, silent)
             try:
-                return await attempt()
+                return await unless_it_hangs(attempt(), self._note)
             except StoreRefused as error:
                 raise Refused("store", str(error)) from error
-            finally:
-                timer.cancel()
 
         until_ms = self._clock.now_ms() + PATIENCE_MS
         return await while_unavailable(self._clock, PAUSE_MS, PAUSE_MS_MAX, ask, self._note, until_ms)

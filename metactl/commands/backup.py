@@ -3,6 +3,7 @@
 import logging
 import re
 import sys
+import threading
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -32,6 +33,7 @@ _UNITS = {"KB": 10**3, "MB": 10**6, "GB": 10**9}
 LINE_CHARS = 150
 NAMED_MAX = 20  # of the regions that are incomplete
 EVERY_MS_MIN = 1_000
+CLOSE_S = 60.0  # for workers to finish their files at the end: one may hang in a mount
 
 
 def speed(text: str) -> int:
@@ -69,7 +71,9 @@ def run(work: Callable[["World"], Awaitable[None]], interrupted: str = "nothing 
         try:
             await work(world)
         finally:
-            world.workers.close()
+            closing = threading.Thread(target=world.workers.close, daemon=True)
+            closing.start()
+            closing.join(CLOSE_S)
 
     with errors_alone():
         try:

@@ -3,6 +3,7 @@
 import shutil
 import subprocess
 from pathlib import Path
+from typing import Any
 
 import pytest
 import yaml  # type: ignore[import-untyped]
@@ -64,6 +65,13 @@ WRONG = {
 }
 # A datanode whose death was witnessed stays `released` when it is failed over.
 ALSO_WRONG = {
+    "LogNotCopied": (
+        {
+            'metasrv_backup_age_seconds{kind="backup"}': "0+60",
+            'metasrv_backup_age_seconds{kind="log"}': "5x5 65+60",
+        },
+        9,
+    ),
     "DatanodeAway": ({'metasrv_nodes{status="released"}': 1}, 11),
     "StoreDiskNearlyFull": ({"sitestore_free_bytes": 9 << 30, "sitestore_reserve_bytes": 10 << 30}, 2),
 }
@@ -86,6 +94,11 @@ NOTHING_WRONG = (
     NOW_AND_THEN | HALF_UPGRADED | SMALL_WITNESS | {"sitestore_sites_away": 0} | CUT_OFF_FOLLOWER | SLOW_BACKUPS,
     40,
 )
+# With the log in Kafka, its age counts from the beginning of the last backup.
+SLOW_WITH_KAFKA = {
+    'metasrv_backup_age_seconds{kind="backup"}': "0+60x9 0+60",
+    'metasrv_backup_age_seconds{kind="log"}': "3+60x9 3+60",
+}
 CARRIED = {"ProcessDown": {"job": "metasrv"}}  # labels that an alert has from what is wrong
 
 
@@ -95,7 +108,8 @@ def test_each_alert_is_raised(tmp_path: Path) -> None:
     cases: dict[str, list[object]] = {"1m": [], "30m": []}  # by how often rules are computed: days of minutes take long
     causes = [(rule, WRONG[rule["alert"]]) for rule in every]
     causes += [(rule, ALSO_WRONG[rule["alert"]]) for rule in every if rule["alert"] in ALSO_WRONG]
-    for rule, (wrong, minutes) in [*causes, ({"alert": "none", "labels": {}, "annotations": {}}, NOTHING_WRONG)]:
+    none: dict[str, Any] = {"alert": "none", "labels": {}, "annotations": {}}
+    for rule, (wrong, minutes) in [*causes, (none, NOTHING_WRONG), (none, (SLOW_WITH_KAFKA, 18))]:
         series = (WELL if wrong else {}) | wrong
         expected = {
             "exp_labels": rule["labels"] | CARRIED.get(rule["alert"], {}),

@@ -1,6 +1,8 @@
 """What metactl says of a place that holds no backup, or a damaged one. None of it needs a cluster."""
 
 import asyncio
+import os
+import threading
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
@@ -9,8 +11,9 @@ from typing import Any
 import click
 import pytest
 
-from groundwork.core.errors import BadInput
+from groundwork.core.errors import BadInput, StoreUnavailable
 from metactl.backups import World as CommandWorld
+from metactl.commands.backup import run
 from metactl.commands.restore import _of_backup, proof
 from metasrv_backup.core.documents import Copy, File
 from metasrv_backup.patience import PatientStore
@@ -151,3 +154,28 @@ def test_a_backup_that_is_pruned_during_its_proof_is_not_called_damaged() -> Non
     with closing(command.workers), pytest.raises(BadInput, match="there is no backup 1 in kept"):
         asyncio.run(_of_backup(click.Context(proof), command, shelf, 1))
     assert not [key for key in bucket.objects if key.startswith("proofs/")]
+
+
+@pytest.mark.parametrize("call", ["lstat", "scandir"])
+def test_a_command_ends_though_its_place_hangs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, call: str) -> None:
+    """While it is opened, or later. The thread that hangs is not waited for."""
+    real, mended, answered = getattr(os, call), threading.Event(), threading.Event()
+
+    def hangs(path: Any, **options: Any) -> Any:
+        if str(path).startswith(str(tmp_path)) and not answered.is_set():
+            mended.wait(10)
+            answered.set()
+        return real(path, **options)
+
+    async def work(world: CommandWorld) -> None:
+        await world.shelf(str(tmp_path), "")
+
+    (tmp_path / "backups").mkdir()
+    monkeypatch.setattr(os, call, hangs)
+    monkeypatch.setattr("metasrv_backup.patience.SILENT_S_MAX", 0.2)
+    monkeypatch.setattr("metasrv_backup.patience.PATIENCE_MS", 0)
+    monkeypatch.setattr("metactl.commands.backup.CLOSE_S", 0)
+    with pytest.raises(StoreUnavailable, match="a mount may hang"):
+        run(work)
+    assert not answered.is_set()
+    mended.set()

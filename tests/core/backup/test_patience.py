@@ -4,10 +4,13 @@ import asyncio
 
 import pytest
 
-from metactl.backups import World
+from groundwork.core.errors import StoreUnavailable
+from groundwork.core.ids import Lane
+from metactl.backups import LanesHere, World
 from metasrv_backup.patience import PatientStore
 from tests.core.backup.world import World as Cluster
 from tests.sim.clock import SimClock, run_sim
+from tests.sim.workers import InlineWorkers
 
 
 def test_only_a_store_that_stays_away_is_told(capsys: pytest.CaptureFixture[str]) -> None:
@@ -43,5 +46,20 @@ def test_a_request_that_hangs_is_mentioned_until_it_is_answered() -> None:
         await PatientStore(world.store, world.clock, said.append).put("a", b"x")
         await asyncio.sleep(600)
         assert ["a mount may hang" in words for words in said] == [True, True]
+
+    run_sim(main())
+
+
+def test_a_request_that_hangs_is_given_up_after_an_hour() -> None:
+    """A nightly backup that never ends keeps all later ones from starting."""
+
+    async def main() -> None:
+        world = Cluster(1)
+        world.store.gate = lambda *_: asyncio.sleep(7_200)
+        with pytest.raises(StoreUnavailable, match="no answer for an hour"):
+            await PatientStore(world.store, world.clock, lambda _: None).put("a", b"x")
+        assert world.clock.now_ms() == pytest.approx(3_600_000)
+        with pytest.raises(StoreUnavailable, match="no answer for an hour"):
+            await anext(LanesHere(world.store, world.clock, InlineWorkers()).read(Lane("dn-1", 1, 0), 1, None))
 
     run_sim(main())

@@ -9,6 +9,7 @@ import pytest
 from datanode_agent.engine.sst import read_sst
 from groundwork.core.errors import Unknown
 from groundwork.core.manifest import sst_folder
+from groundwork.core.orders import OrderKind
 from groundwork.objects.manifests import newest_manifest
 from metactl.backups import KeptLogs, LanesHere, StoreLogs
 from metasrv_backup.archive import Archive, KeptLog, Placement
@@ -22,7 +23,7 @@ from metasrv_backup.taking import Taking
 from metasrv_backup.traffic import Traffic
 from tests.core.backup.test_restoring import Target
 from tests.core.backup.world import CLUSTER, World
-from tests.integration.engine.cluster import TABLE, Node, R
+from tests.integration.engine.cluster import TABLE, Node, R, order
 from tests.sim.objects import Bucket
 from tests.sim.workers import InlineWorkers
 
@@ -63,10 +64,9 @@ class Followed(Target):
             await self.node.put(self.epoch, [("h", value, float(value))])
             await self.archive.copy()
 
-    async def move(self, to: Node | None = None) -> None:
-        """To that datanode, or to a new one. The routes do not know it yet."""
-        if to is None:
-            self.nodes.append(to := await Node(self.live, "b", 2).start())
+    async def move(self) -> None:
+        """To a new datanode. The routes do not know it yet."""
+        self.nodes.append(to := await Node(self.live, "b", 2).start())
         await to.open(self.epoch + 1, R, ends=[(self.node.lane, self.epoch, self.node.info().lane_end)])
         self.node, self.epoch = to, self.epoch + 1
 
@@ -180,11 +180,13 @@ async def test_rows_of_an_unknown_epoch_are_not_passed_over(bucket: Bucket) -> N
     """The region was to move and stayed. The follower hears of that only after a backup."""
     async with _followed(bucket) as one:
         await one.take()
-        one.epoch = 6
-        await one.node.open(6)
+        one.node.tell(order(OrderKind.STOP, 5, attempt=6))
+        await one.node.until(lambda: one.node.state() == "stopped")
+        one.epoch = 7
+        one.node.tell(order(OrderKind.RESUME, 7))
         await one.write(4)
         await one.take()
-        one.routed = 6
+        one.routed = 7
         await one.write(5)
         await one.take()
         assert await one.restored() == [1, 2, 3, 4, 5]

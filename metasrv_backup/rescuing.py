@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from groundwork.core.errors import Damaged
+from groundwork.core.errors import Damaged, Refused, StoreUnavailable
 from groundwork.core.ids import table_of
 from groundwork.core.manifest import Manifest
 from groundwork.core.table import Table
@@ -18,6 +18,7 @@ from metasrv_backup.core.ports import Logged, LogsBehind
 
 FILES_MAX = 1_000  # made of the log of one region: nothing merges them
 ADDED = "; rows from the copied log were added"
+UNREAD = "; the copied log cannot be read: "
 
 
 async def rescued(
@@ -27,11 +28,11 @@ async def rescued(
     """These regions of the last backup, with the log behind them. Without those of which `now` has more."""
     earlier = {kept.manifest.region: kept for kept in before}
     starts = {region: _start(kept, last, tables[table_of(region)]) for region, kept in earlier.items()}
-    async for manifest, bodies, _ in _read_on(log, last, starts):
+    async for manifest, bodies, unread in _read_on(log, last, starts):
         found = now[manifest.region]
         if manifest.highest >= found.manifest.highest:
             added = ADDED if bodies or earlier[manifest.region].lacks.endswith(ADDED) else ""
-            yield Logged(manifest, bodies, found.lacks.removesuffix(ADDED) + added)
+            yield Logged(manifest, bodies, found.lacks.removesuffix(ADDED).partition(UNREAD)[0] + unread + added)
 
 
 def _start(kept: KeptRegion, last: Record, table: Table) -> Manifest:
@@ -44,22 +45,18 @@ def _start(kept: KeptRegion, last: Record, table: Table) -> Manifest:
 
 
 async def _read_on(log: LogsBehind, last: Record, starts: Mapping[int, Manifest]) -> AsyncIterator[Logged]:
-    """Each of them once: with more rows, or as it was."""
-    left = dict(starts)
+    """Each of them once: with more rows, or as it was. It lacks something only where the log cannot be read."""
+    left, unread = dict(starts), ""
     try:
-        behind = await log.behind(last, filter(_takes_more, starts.values()))
-    except Damaged:  # a note of moves must not stop the backups of all other regions; a restore names it
-        behind = ()
-    async for logged in log.flushed(behind):
-        if not logged.lacks:
-            yield logged
-        elif logged.bodies:  # it broke off, and its stays do not say where
-            yield logged._replace(manifest=replace(logged.manifest, nonce=""))
-        else:
-            continue
-        del left[logged.manifest.region]
+        async for manifest, bodies, broke in log.flushed(await log.behind(last, filter(_takes_more, starts.values()))):
+            if bodies or not broke:
+                del left[manifest.region]
+                # Where it broke off, its stays do not say at which position.
+                yield Logged(replace(manifest, nonce="") if broke else manifest, bodies, "")
+    except (Damaged, Refused, StoreUnavailable) as error:  # one bad object must not stop the backups of all regions
+        unread = f"{UNREAD}{error}"
     for manifest in left.values():
-        yield Logged(manifest, {}, "")
+        yield Logged(manifest, {}, unread)
 
 
 def _takes_more(manifest: Manifest) -> bool:

@@ -151,7 +151,9 @@ def as_flushed(found: Offline) -> tuple[Manifest, dict[str, bytes], str]:
         added.append(replace(sst, key=key))
     covered = next((stay.covered for stay in manifest.stays if stay.end is None), 0)
     following = flushed(manifest, epoch, manifest.nonce, tuple(added), covered if lacks else max(covered, found.until))
-    return replace(following, version=manifest.version), bodies, lacks
+    # A first file leaves out deletions. They count here, since a backup tells the longer of two beginnings by this.
+    highest = max([following.highest, *((row.epoch, row.sequence + row.rows - 1) for row in rows[-1:])])
+    return replace(following, version=manifest.version, highest=highest), bodies, lacks
 
 
 def _readable(found: Offline) -> tuple[list[Entry], str]:

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from datanode_agent.engine.sst import read_sst
-from groundwork.core.errors import Unknown
+from groundwork.core.errors import StoreRefused, StoreUnavailable, Unknown
 from groundwork.core.manifest import sst_folder
 from groundwork.core.orders import OrderKind
 from groundwork.objects.manifests import newest_manifest
@@ -99,14 +99,14 @@ class Followed(Target):
 
 
 @asynccontextmanager
-async def _followed(bucket: Bucket) -> AsyncIterator[Followed]:
+async def _followed(bucket: Bucket, first: Collection[int] = (1,)) -> AsyncIterator[Followed]:
     """Row 1 is in a backup, and rows 2 and 3 are in the copied log. From now on the store loses each file."""
     node = await Node(bucket, "a", 1).start()
     await node.open(5)
     one, manifest = Followed(node, bucket), await newest_manifest(node.store, R)
     assert manifest is not None
     one.tables[TABLE] = manifest.table
-    await one.write(1)
+    await one.write(*first)
     await one.take()
     await one.write(2, 3)
     one.loses_files = True
@@ -199,6 +199,39 @@ async def test_a_damaged_note_of_moves_stops_no_backup(bucket: Bucket) -> None:
         assert (await one.take()).rows == 1
         await one.shelf.store.delete([f"{MOVES}1-ab"])
         assert (await one.take()).rows == 3
+
+
+@pytest.mark.parametrize("error", [None, StoreUnavailable, StoreRefused], ids=["format", "bad sector", "no right"])
+async def test_a_piece_that_cannot_be_read_stops_no_backup(bucket: Bucket, error: type[Exception] | None) -> None:
+    """The backups say so. The rows are taken once it can be read."""
+    async with _followed(bucket) as one:
+        backups, key = one.world.backups, (await one.shelf.keys("log/"))[0]
+        whole = backups.objects[key]
+
+        def fail(asked: str) -> None:
+            if error is not None and asked == key:
+                raise error(key)
+
+        backups.on_get, backups.objects[key] = fail, whole[:3] + b"\xff" + whole[4:]
+        for _ in range(2):
+            [kept] = (await one.shelf.contents(await one.take())).regions
+            assert kept.lacks.count("the copied log cannot be read") == 1
+        backups.on_get, backups.objects[key] = None, whole
+        [kept] = (await one.shelf.contents(await one.take())).regions
+        assert "cannot be read" not in kept.lacks
+        assert await one.restored() == [1, 2, 3]
+
+
+@pytest.mark.parametrize("copied", [True, False], ids=["in the copy", "in the store"])
+async def test_a_deletion_counts_though_no_file_has_it(bucket: Bucket, copied: bool) -> None:
+    """The first file of a region has no deletions. The beginning that ends with one is the longer all the same."""
+    async with _followed(bucket, first=()) as one:
+        await one.node.put(5, [("h", 3, None)], deletes=True)
+        await (one.archive.copy() if copied else one.node.put(5, [("h", 4, 4.0)]))
+        key = f"lanes/{one.node.lane}/{one.node.info().lane_end - 1:020d}"
+        one.reached, bucket.objects[key] = False, bucket.objects[key][:-9] + b"\xff" * 9
+        assert (await one.take()).incomplete
+        assert await one.restored() == [2]
 
 
 async def test_the_files_of_a_region_have_a_limit(bucket: Bucket, monkeypatch: pytest.MonkeyPatch) -> None:

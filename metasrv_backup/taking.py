@@ -21,17 +21,17 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from groundwork.core.errors import BadInput, Damaged, Lost, NewerFormat, NotFound, Refused, Unknown
-from groundwork.core.ids import table_of
 from groundwork.core.manifest import Manifest, Sst, decode_manifest, manifest_key
 from groundwork.core.ports import Clock, Workers
 from groundwork.core.table import Table
 from groundwork.objects.checksums import seems_whole
 from groundwork.objects.copying import fetch
 from groundwork.objects.manifests import newest_manifest
+from metasrv_backup.catalog import catalog_behind
 from metasrv_backup.core.behind import log_starts
 from metasrv_backup.core.documents import Contents, Copy, File, KeptRegion, Record, Sum, copy_of, reusable
 from metasrv_backup.core.manifests import empty_manifest, with_epoch
-from metasrv_backup.core.ports import Catalog, Cluster, Held, Logged, Logs, LogsBehind, Settled
+from metasrv_backup.core.ports import Cluster, Held, Logged, Logs, LogsBehind, Settled
 from metasrv_backup.core.returning import moment
 from metasrv_backup.patience import PatientStore
 from metasrv_backup.rescuing import rescued
@@ -39,7 +39,6 @@ from metasrv_backup.shelf import Shelf
 from metasrv_backup.traffic import Traffic, together
 
 REGIONS_AT_ONCE = 8
-LOOK_AGAIN_MS, CATALOG_MS_MAX = 100, 60_000
 SUMS_MAX = 3  # how often an owner is asked, where files go before they were copied
 BAD_READS_MAX = 2  # of one file: else each flush during a long read would have it read again
 LOG_FILES_MAX = 50  # of a region without an owner that is written to all the same: then they become one
@@ -99,12 +98,12 @@ class Taking:
         self._progress = Progress(0, len(region_ids), 0, 0)
         self._held = await self._cluster.held(region_ids)
         regions = await self._all(region_ids, before.tables)
-        catalog = await self._catalog_behind(regions)
+        catalog = await catalog_behind(self._cluster, self._clock, regions)
         if before.tables.keys() - catalog.tables.keys():  # a new table may have taken the rows of a dropped one
             new = [r for key, table in catalog.tables.items() if key not in before.tables for r in table.region_ids]
             self._progress = self._progress._replace(of_regions=len(region_ids) + len(new))
             regions |= await self._all(new, catalog.tables)
-            catalog = await self._catalog_behind(regions)
+            catalog = await catalog_behind(self._cluster, self._clock, regions)
         contents = catalog.contents(regions)
         record = self._record(contents, began_ms)
         await self._shelf.finish(record, contents, self._newest)
@@ -360,23 +359,7 @@ class Taking:
         then = f"this is what backup {self._newest.number} of {moment(self._newest.began_ms)} UTC has of it"
         return before if before.lacks else replace(before, lacks=f"{then}: {why}")
 
-    # ---------------------------------------------------------------- tables
-
-    async def _catalog_behind(self, regions: Mapping[int, KeptRegion]) -> Catalog:
-        """The catalog, at least as new as what the manifests know: their files may have columns that came meanwhile."""
-        needed: dict[int, int] = {}
-        for region_id, region in regions.items():
-            table_id = table_of(region_id)
-            needed[table_id] = max(needed.get(table_id, 0), region.manifest.schema.version)
-        until_ms = self._clock.now_ms() + CATALOG_MS_MAX
-        while True:
-            catalog = await self._cluster.catalog()
-            known = {table_id: table.schema.version for table_id, table in catalog.tables.items()}
-            if all(known.get(table_id, version) >= version for table_id, version in needed.items()):
-                return catalog
-            if self._clock.now_ms() > until_ms:
-                raise Unknown("no replica of metasrv that answers knows the newest columns: no backup was made")
-            await self._clock.sleep(LOOK_AGAIN_MS)
+    # ---------------------------------------------------------------- the record
 
     def _record(self, contents: Contents, began_ms: int) -> Record:
         ssts = [sst for region in contents.regions for sst in region.manifest.ssts]

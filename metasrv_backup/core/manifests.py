@@ -10,7 +10,7 @@ from groundwork.core.table import Table
 
 
 def with_epoch(manifest: Manifest, epoch: int) -> Manifest:
-    """With that of its owner, who has a later one where the region was to move and stayed: so has what he writes."""
+    """With the epoch under which its owner writes. That is a later one where the region was to move, and stayed."""
     return replace(manifest, epoch=max(manifest.epoch, epoch))
 
 

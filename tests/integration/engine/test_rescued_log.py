@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager
 
 import pytest
+from zlib_ng.zlib_ng import crc32
 
 from datanode_agent.engine.sst import read_sst
 from groundwork.core.errors import StoreRefused, StoreUnavailable, Unknown
@@ -201,7 +202,9 @@ async def test_a_damaged_note_of_moves_stops_no_backup(bucket: Bucket) -> None:
         assert (await one.take()).rows == 3
 
 
-@pytest.mark.parametrize("error", [None, StoreUnavailable, StoreRefused], ids=["format", "bad sector", "no right"])
+@pytest.mark.parametrize(
+    "error", [None, StoreUnavailable, StoreRefused], ids=["newer format", "bad sector", "no right"]
+)
 async def test_a_piece_that_cannot_be_read_stops_no_backup(bucket: Bucket, error: type[Exception] | None) -> None:
     """The backups say so. The rows are taken once it can be read."""
     async with _followed(bucket) as one:
@@ -212,7 +215,9 @@ async def test_a_piece_that_cannot_be_read_stops_no_backup(bucket: Bucket, error
             if error is not None and asked == key:
                 raise error(key)
 
-        backups.on_get, backups.objects[key] = fail, whole[:3] + b"\xff" + whole[4:]
+        newer = bytearray(whole[:3] + b"\xff" + whole[4:])
+        newer[56:60] = crc32(newer[:56] + newer[64:]).to_bytes(4, "little")
+        backups.on_get, backups.objects[key] = fail, bytes(newer)
         for _ in range(2):
             [kept] = (await one.shelf.contents(await one.take())).regions
             assert kept.lacks.count("the copied log cannot be read") == 1

@@ -77,8 +77,8 @@ async def test_engines_that_were_killed_while_they_waited() -> None:
         assert await w.rows("SELECT 1") == [[1]]
         [template] = [p for p in psutil.Process().children() if "metasrv_frontend.query_engine.engine" in p.cmdline()]
         engine = template.children()[-1]
-        engine.kill()
         handle = open_handle(engine.pid)  # readable when its last thread has ended
+        engine.kill()
         await asyncio.to_thread(wait_for_end, handle)
         os.close(handle)
         assert await w.rows("SELECT 2") == [[2]]

@@ -1,6 +1,7 @@
 """`metactl backup` and `metactl restore` on real processes: taken while somebody writes, and brought back elsewhere."""
 
 import json
+import shutil
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -120,7 +121,7 @@ def test_the_log_has_a_column_that_only_the_catalog_of_the_backup_knows(tmp_path
 
 @pytest.mark.long
 def test_the_copied_log_has_the_rows_of_a_file_that_was_lost_before_any_backup(tmp_path: Path) -> None:
-    """P1: the newest backup lacks them. They come back with a moment before it, as docs/backup.md says."""
+    """P1: the next backup takes them from there, so they come back also after that log is gone."""
     with database(tmp_path, "first") as address:
         write(address, 0, 1, 1)
         settings = [f"{key}={value}" for key, value in environment(tmp_path).items()]
@@ -136,9 +137,11 @@ def test_the_copied_log_has_the_rows_of_a_file_that_was_lost_before_any_backup(t
         moment = datetime.now(UTC).isoformat()
         taken = in_process(tmp_path, "backup", "create", "kept")
         assert "incomplete: 1 region" in taken.stdout, taken
-        for name, to, count in (("newest", (), 1), ("earlier", ("--to", moment), 2)):
+        for name, to in (("newest", ()), ("earlier", ("--to", moment)), ("pruned", ())):
+            if name == "pruned":
+                shutil.rmtree(kept / "log")
             done = in_process(tmp_path, "restore", "kept", *to, "--table", "cpu", "--as", name, "--yes")
-            assert rows(address, f"SELECT count(*) FROM {name}") == [[count]], done
+            assert rows(address, f"SELECT count(*) FROM {name}") == [[2]], done
 
 
 @pytest.mark.timeout(300)

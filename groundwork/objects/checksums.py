@@ -31,7 +31,7 @@ class SummedSink:
         self._last: bytearray | None = None  # what the writer sends while it closes
 
     def write(self, piece: Bytes) -> int:
-        """All of it."""
+        """Take the whole piece, and return its length."""
         if self._last is None:
             self._add_pages(memoryview(piece))
         else:
@@ -59,7 +59,7 @@ class SummedSink:
 
 
 class Checksums(NamedTuple):
-    """Those of one file. A file of release 0.5 has none, and passes every check."""
+    """The checksums of one file. A file of release 0.5 has none, and passes every check."""
 
     sums: bytes = b""
     pages_end: int = 0
@@ -82,13 +82,13 @@ class Checksums(NamedTuple):
 
 
 def tail_bytes(tail: Bytes, size: int) -> int:
-    """How many bytes follow the pages, in a file of that size which ends so."""
+    """How many bytes follow the pages of a file. `tail` is its end, and `size` its whole length."""
     behind_sums = len(MARK) + SUM_BYTES + _footer_bytes(tail)
     return SUM_BYTES * math.ceil((size - behind_sums) / (BLOCK_BYTES + SUM_BYTES)) + behind_sums
 
 
 def checksums_in(tail: Bytes, size: int) -> Checksums:
-    """From at least tail_bytes() of a file. Raises OSError where they or the footer are damaged."""
+    """Read the checksums from the last tail_bytes() of a file. Raises OSError if they or the footer are damaged."""
     sums_at, footer_at = -tail_bytes(tail, size), -_footer_bytes(tail)
     mark_at = footer_at - SUM_BYTES - len(MARK)
     sums, marked = bytes(tail[sums_at:mark_at]), bytes(tail[mark_at:footer_at])
@@ -109,7 +109,7 @@ def seems_whole(body: Bytes, size: int) -> bool:
 
 
 def _footer_bytes(tail: Bytes) -> int:
-    """With its length and the four letters that end each Parquet file."""
+    """The size of the footer, with the eight bytes that end each Parquet file."""
     return 8 + int.from_bytes(tail[-8:-4], "little")
 
 

@@ -71,13 +71,19 @@ async def test_a_caller_that_gives_up_a_merge_fences_no_region(bucket: Bucket) -
     await a.kill()
 
 
-async def test_a_caller_that_gives_up_a_widening_write_fences_no_region(bucket: Bucket) -> None:
-    """The first write in a newer schema is cancelled while the manifest's put lands: the region serves on."""
+async def _before_a_widening(bucket: Bucket) -> tuple[Node, Slow]:
+    """A datanode that has heard of new columns. Its next manifest waits at the gate."""
     gate = Slow("create", "/manifest/")
     a = await Node(bucket, "a", 1, gate=gate).start()
     await a.open(10)
     a.tell(order(OrderKind.OPEN, 10), schema=V2)
     gate.open.clear()
+    return a, gate
+
+
+async def test_a_caller_that_gives_up_a_widening_write_fences_no_region(bucket: Bucket) -> None:
+    """The first write in a newer schema is cancelled while the manifest's put lands: the region serves on."""
+    a, gate = await _before_a_widening(bucket)
     writing = asyncio.create_task(a.write(10, [("h1", 1, 1.0, "n", "r")], schema=V2))
     await gate.reached.wait()
     writing.cancel()
@@ -91,11 +97,7 @@ async def test_a_caller_that_gives_up_a_widening_write_fences_no_region(bucket: 
 
 async def test_writes_that_give_up_on_a_hanging_widening_leave_no_tasks_behind(bucket: Bucket) -> None:
     """Clients try again for as long as the store hangs. All their writes share one commit of the new columns."""
-    gate = Slow("create", "/manifest/")
-    a = await Node(bucket, "a", 1, gate=gate).start()
-    await a.open(10)
-    a.tell(order(OrderKind.OPEN, 10), schema=V2)
-    gate.open.clear()
+    a, gate = await _before_a_widening(bucket)
     before = len(asyncio.all_tasks())
     for n in range(50):
         with pytest.raises(TimeoutError):

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from datanode_agent.engine.reading import WHOLE_BYTES
 from groundwork.core.errors import Refused
 from groundwork.core.ids import region_id
 from groundwork.core.wire import table_from_wire
@@ -151,6 +152,42 @@ def test_a_cluster_gets_the_next_release(releases: tuple[Path, Path], tmp_path: 
         ports.close()
 
 
+def _start(alone: Single, data: str, sources: Path) -> None:
+    alone.kill()
+    alone._environment["PYTHONPATH"] = str(sources)
+    alone.start("--data", data, "--port", str(alone.port))
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_each_release_reads_and_merges_the_files_of_the_other(releases: tuple[Path, Path], tmp_path: Path) -> None:
+    """P1: that holds for small files, which are fetched whole, and for large ones, which are fetched in parts."""
+    old, new = releases
+    data, chance, rows = tmp_path / "data", random.Random(1), list[list[str]]()
+
+    def files() -> set[Path]:
+        return set(data.rglob("*.parquet"))
+
+    with closing(Single(tmp_path)) as alone:
+        for sources in (old, new, old, new):
+            _start(alone, str(data), sources)
+            run_sql(alone.address, "CREATE TABLE IF NOT EXISTS t (word STRING, ts TIMESTAMP TIME INDEX)")
+            assert run_sql(alone.address, "SELECT word FROM t ORDER BY ts") == rows
+            before = files()
+            run_sql(alone.address, "ADMIN compact_table('t')")
+            assert bool(files() - before) == bool(rows)
+            assert run_sql(alone.address, "SELECT word FROM t ORDER BY ts") == rows
+            for count in (1, 6):
+                before = files()
+                for _ in range(count):
+                    word = chance.randbytes(WHOLE_BYTES // 5).hex()
+                    run_sql(alone.address, f"INSERT INTO t VALUES ('{word}', {len(rows)})")
+                    rows.append([word])
+                run_sql(alone.address, "ADMIN flush_table('t')")
+                (flushed,) = files() - before
+                assert (flushed.stat().st_size > WHOLE_BYTES) == (count > 1)
+
+
 @pytest.mark.long
 @pytest.mark.timeout(900)
 def test_a_standalone_gets_the_next_release(releases: tuple[Path, Path], tmp_path: Path) -> None:
@@ -158,14 +195,8 @@ def test_a_standalone_gets_the_next_release(releases: tuple[Path, Path], tmp_pat
     old, new = releases
     data, backups = str(tmp_path / "data"), str(tmp_path / "backups")
     with closing(Single(tmp_path)) as alone:
-
-        def start(sources: Path) -> None:
-            alone.kill()
-            alone._environment["PYTHONPATH"] = str(sources)
-            alone.start("--data", data, "--port", str(alone.port))
-
         for number, sources in enumerate((old, new, old, new)):
-            start(sources)
+            _start(alone, data, sources)
             if not number:
                 run_sql(alone.address, "CREATE TABLE t (n BIGINT, ts TIMESTAMP TIME INDEX)")
             run_sql(alone.address, f"INSERT INTO t VALUES ({number}, {number})")
@@ -188,7 +219,7 @@ def test_a_standalone_gets_the_next_release(releases: tuple[Path, Path], tmp_pat
         alone.command("activate", "--yes")
         until("its lanes have the new format, without a restart", lambda: FORMAT_VERSION in formats_of_lanes())
         with pytest.raises(DrillFailed, match=SAYS):
-            start(old)
+            _start(alone, data, old)
 
 
 @pytest.mark.long

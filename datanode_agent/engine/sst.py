@@ -2,7 +2,7 @@
 
 import io
 import math
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 from typing import Any
 
 import numpy as np
@@ -11,18 +11,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 from numpy.typing import NDArray
 
-from datanode_agent.engine.merge import (
-    EPOCH,
-    OP,
-    ORDER,
-    SEQUENCE,
-    Op,
-    coded,
-    conform,
-    plain_bytes,
-    plain_bytes_beyond,
-    times,
-)
+from datanode_agent.engine.merge import EPOCH, OP, SEQUENCE, Op, coded, plain_bytes, plain_bytes_beyond, times
 from groundwork.core.errors import Damaged
 from groundwork.core.manifest import Sst
 from groundwork.core.table import TIME_UNITS_NS, Schema
@@ -177,19 +166,6 @@ def by_window(rows: pa.Table, schema: Schema) -> list[pa.Table]:
     if len(windows) == 1:
         return [rows]
     return [rows.filter(pa.array(minutes // length == window)) for window in windows]
-
-
-def read_sst(body: bytes, schema: Schema, columns: Sequence[str], key: str) -> pa.Table:
-    """These columns and the order, in the types of `schema`; what the file is older than is null. Raises Damaged."""
-    try:
-        checksums_in(body, len(body)).check(0, body)
-        file = pq.ParquetFile(pa.BufferReader(body))
-        present = set(file.schema_arrow.names)
-        wanted = [name for name in [*columns, *ORDER] if name in present]
-        table: Any = file.read(columns=wanted, use_threads=False)
-    except DECODE_ERRORS as error:
-        raise Undecodable(key, error) from error
-    return conform(table, schema, columns)
 
 
 def is_damaged(body: bytes | memoryview) -> bool:

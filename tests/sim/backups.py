@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING
 
 import pyarrow as pa
 
-from datanode_agent.engine.sst import read_sst
 from groundwork.client.routes import RouteClient
 from groundwork.core.errors import MetasrvError, NotFound
 from groundwork.core.manifest import Manifest
@@ -35,6 +34,7 @@ from tests.sim.hosts import CLUSTER, RESTART_S
 from tests.sim.objects import Bucket, Faults, SimObjectStore
 from tests.sim.processes import SimProcess
 from tests.sim.workers import InlineWorkers
+from tests.ssts import read_sst
 
 if TYPE_CHECKING:
     from tests.sim.world import World
@@ -221,8 +221,8 @@ class _Program:
 
 
 def _read(manifest: Manifest, bodies: Mapping[str, bytes], rows: Rows) -> None:
-    for name, body in bodies.items():
-        found = read_sst(body, manifest.schema, ["key", "ts"], name)
+    for body in bodies.values():
+        found = read_sst(body, manifest.schema, ["key", "ts"])
         times = found.column("ts").cast(pa.int64()).to_pylist()
         for key, time in zip(found.column("key").to_pylist(), times, strict=True):
             rows.setdefault(key, set()).add(time)

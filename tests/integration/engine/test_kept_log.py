@@ -5,7 +5,6 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from datanode_agent.engine.sst import read_sst
 from groundwork.core.ids import Lane, region_id
 from groundwork.core.manifest import Manifest
 from groundwork.core.orders import OrderKind
@@ -19,6 +18,7 @@ from metasrv_backup.traffic import Traffic
 from tests.integration.engine.cluster import TABLE, Node, R, order
 from tests.sim.objects import Bucket, Faults, SimObjectStore
 from tests.sim.workers import InlineWorkers
+from tests.ssts import read_sst
 
 S = region_id(TABLE, 1)
 
@@ -75,7 +75,7 @@ class Kept:
         found = dict[int, list[float]]()
         async for region in logs.flushed(await logs.behind(self.record, self.manifests)):
             assert bool(region.lacks) is bool(lacks) and lacks in region.lacks
-            tables = [read_sst(body, region.manifest.schema, ["value"], key) for key, body in region.bodies.items()]
+            tables = [read_sst(body, region.manifest.schema, ["value"]) for body in region.bodies.values()]
             found[region.manifest.region] = [value for one in tables for value in one.column("value").to_pylist()]
         return found
 

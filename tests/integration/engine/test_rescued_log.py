@@ -7,7 +7,6 @@ from contextlib import asynccontextmanager
 import pytest
 from zlib_ng.zlib_ng import crc32
 
-from datanode_agent.engine.sst import read_sst
 from groundwork.core.errors import StoreRefused, StoreUnavailable, Unknown
 from groundwork.core.manifest import sst_folder
 from groundwork.core.orders import OrderKind
@@ -27,6 +26,7 @@ from tests.core.backup.world import CLUSTER, World
 from tests.integration.engine.cluster import TABLE, Node, R, order
 from tests.sim.objects import Bucket
 from tests.sim.workers import InlineWorkers
+from tests.ssts import read_sst
 
 
 class Followed(Target):
@@ -95,7 +95,7 @@ class Followed(Target):
         await restoring.run(returns(await self.shelf.contents(record)), ())
         manifest = await newest_manifest(to.store, to.tables[1].region_ids[0])
         assert manifest is not None
-        files = [read_sst(to.bucket.objects[sst.key], manifest.schema, ["value"], sst.key) for sst in manifest.ssts]
+        files = [read_sst(to.bucket.objects[sst.key], manifest.schema, ["value"]) for sst in manifest.ssts]
         return sorted(value for file in files for value in file.column("value").to_pylist())
 
 

@@ -11,10 +11,10 @@ from hypothesis import strategies as st
 from datanode_agent.engine.flushing import Target
 from datanode_agent.engine.memtable import Live, Part, stack
 from datanode_agent.engine.merge import EPOCH, SEQUENCE, merged, without_deletions
-from datanode_agent.engine.sst import read_sst
 from groundwork.core.arrow import arrow_schema
 from groundwork.core.table import TIME_MIN, Column, ColumnRole, MergeMode, Schema
 from tests.effort import examples
+from tests.ssts import read_sst
 
 COLUMNS = (
     Column("a", "string", ColumnRole.TAG),
@@ -111,7 +111,7 @@ def through_a_file(rows: pa.Table, schema: Schema, oldest: bool) -> pa.Table | N
     """As a flush or a compaction writes them, read back; None where nothing is left."""
     tables = []
     for body, stats in Target(schema, 1, "name", 3, 0, oldest, TIME_MIN).write(rows):
-        table = read_sst(body, schema, NAMES, stats.key)
+        table = read_sst(body, schema, NAMES)
         orders = list(zip(table[EPOCH].to_pylist(), table[SEQUENCE].to_pylist(), strict=True))
         assert (stats.rows, stats.min_order, stats.max_order) == (table.num_rows, min(orders), max(orders))
         assert stats.deletions == table.num_rows - without_deletions(table).num_rows

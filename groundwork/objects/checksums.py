@@ -16,6 +16,7 @@ from zlib_ng.zlib_ng import crc32
 from groundwork.runtime.spool import Spool
 
 MARK = b"\x89metasrv sums 1\n"
+FOOTER_BEGINS = (b"\x15\x02\x19", b"\x15\x04\x19")  # in Thrift: version 1 or 2, and then the list of columns
 BLOCK_BYTES, SUM_BYTES = 4096, 4
 Bytes = bytes | memoryview
 
@@ -100,12 +101,19 @@ def checksums_in(tail: Bytes, size: int) -> Checksums:
 
 
 def seems_whole(body: Bytes, size: int) -> bool:
-    """Whether a file has that size, and fails no checksum. Zeros at its end would hide that it had any."""
+    """Whether a file has that size, and fails no checksum."""
     try:
-        checksums_in(body, len(body)).check(0, body)
+        checksums = checksums_in(body, len(body))
+        checksums.check(0, body)
     except OSError:
         return False
-    return len(body) == size and any(body[-4:])
+    return len(body) == size and (bool(checksums.sums) or _has_a_footer(body))
+
+
+def _has_a_footer(body: Bytes) -> bool:
+    """Damage that takes the mark hides that there were checksums. It seldom spares the bytes just behind the mark."""
+    at = len(body) - _footer_bytes(body)
+    return at > 0 and bytes(body[at : at + 3]) in FOOTER_BEGINS and body[-4:] == b"PAR1"
 
 
 def _footer_bytes(tail: Bytes) -> int:

@@ -2,6 +2,7 @@
 
 import pytest
 
+from groundwork.objects.checksums import MARK
 from metasrv_backup.core.documents import File
 from tests.core.backup.world import World
 from tests.integration.engine.test_flipped_bits import flushed_file
@@ -9,7 +10,7 @@ from tests.sim.clock import run_sim
 from tests.sim.objects import Bucket
 
 
-@pytest.mark.parametrize("damage", ["page", "footer", "cut", "zeros"])
+@pytest.mark.parametrize("damage", ["page", "footer", "cut", "zeros", "mark", "length", "ones"])
 def test_a_file_that_rots_before_its_first_backup_is_copied_once_it_is_whole(damage: str) -> None:
     """The backup counted as complete, and each later one had the damage, also after the file was mended."""
 
@@ -23,12 +24,15 @@ def test_a_file_that_rots_before_its_first_backup_is_copied_once_it_is_whole(dam
         broken.write()
         await broken.flush(body)
         assert broken.manifest is not None
-        sst = broken.manifest.ssts[-1]
+        sst, mark = broken.manifest.ssts[-1], body.index(MARK)
         world.live.objects[sst.key] = {
             "page": body.replace(b"h1", b"h3", 1),
             "footer": body.replace(b"host", b"hosu"),
             "cut": body[:-9],
             "zeros": bytes(len(body)),
+            "mark": body[: mark - 100] + bytes(200) + body[mark + 100 :],
+            "length": body[:-8] + bytes([body[-8] ^ 1]) + body[-7:],
+            "ones": b"\xff" * len(body),
         }[damage]
         read = list[str]()
         world.live.on_get = read.append

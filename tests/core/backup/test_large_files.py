@@ -4,11 +4,12 @@ import os
 import tracemalloc
 
 from groundwork.objects.copying import PART_BYTES
+from tests.core.backup.files import FOOTER
 from tests.core.backup.test_restoring import Target
 from tests.core.backup.world import World
 from tests.sim.clock import run_sim
 
-LARGE = os.urandom(PART_BYTES) * 8
+LARGE = (os.urandom(PART_BYTES) * 8)[len(FOOTER) :] + FOOTER
 
 
 def test_a_large_file_is_never_in_memory() -> None:

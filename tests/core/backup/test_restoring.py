@@ -1,7 +1,6 @@
 """A restore that is interrupted, and begun again, until it is done."""
 
 import asyncio
-import json
 from collections.abc import Callable, Collection
 
 import pytest
@@ -18,6 +17,7 @@ from metasrv_backup.patience import PatientStore
 from metasrv_backup.restoring import Restoring
 from metasrv_backup.traffic import Traffic
 from metasrv_backup.trial import copying_ms
+from tests.core.backup.files import rows_in
 from tests.core.backup.world import World
 from tests.sim.clock import run_sim
 from tests.sim.objects import Bucket, Faults, Gate, SimObjectStore
@@ -117,7 +117,7 @@ class Target:
         """What a region has."""
         manifest = await newest_manifest(self.store, region)
         assert manifest is not None
-        return sorted(row for sst in manifest.ssts for row in json.loads(self.bucket.objects[sst.key]))
+        return sorted(row for sst in manifest.ssts for row in rows_in(self.bucket.objects[sst.key]))
 
 
 def test_it_goes_on_where_it_was_interrupted() -> None:

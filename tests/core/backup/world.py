@@ -5,7 +5,6 @@ other by the rules of groundwork/core/manifest.py, as on a datanode.
 """
 
 import asyncio
-import json
 import random
 from collections.abc import AsyncIterator, Collection, Iterable, Sequence
 
@@ -40,6 +39,7 @@ from metasrv_backup.pruning import prune
 from metasrv_backup.shelf import Shelf
 from metasrv_backup.taking import Taking
 from metasrv_backup.traffic import Traffic
+from tests.core.backup.files import file_of, rows_in
 from tests.sim.clock import SimClock
 from tests.sim.objects import Bucket, Faults, Gate, SimObjectStore
 from tests.sim.workers import InlineWorkers
@@ -104,7 +104,7 @@ class Region:
 
     async def _file(self, rows: list[int], epoch: int, body: bytes = b"") -> Sst:
         self.files += 1
-        key, body = sst_key(self.region, epoch, f"{self.files:x}"), body or json.dumps(rows).encode()
+        key, body = sst_key(self.region, epoch, f"{self.files:x}"), body or file_of(rows)
         await self.world.store.create(key, body)
         return Sst(key, len(rows), len(body), rows[0], rows[-1], (epoch, rows[0]), (epoch, rows[-1]), epoch=epoch)
 
@@ -125,7 +125,7 @@ class Region:
             if self.manifest is None or len(self.manifest.ssts) < 2:
                 return
             old = in_order(self.manifest.ssts)
-            rows = [row for sst in old for row in json.loads(self.world.live.objects[sst.key])]
+            rows = [row for sst in old for row in rows_in(self.world.live.objects[sst.key])]
             keys = [sst.key for sst in old]
             await self._commit(compacted(self.manifest, self.epoch, "n", keys, (await self._file(rows, self.epoch),)))
         await asyncio.sleep(self.world.random.choice((0, 0.01, 0.2)))
@@ -218,7 +218,7 @@ class World:
         manifest = self.regions[region].manifest
         if manifest is None or manifest.tombstone:
             return None
-        rows = [row for sst in manifest.ssts for row in json.loads(self.live.objects[sst.key])]
+        rows = [row for sst in manifest.ssts for row in rows_in(self.live.objects[sst.key])]
         await asyncio.sleep(self.random.choice((0, 0.02, 0.1)))
         if self.random.random() < 0.1:
             return 1, Sum(0, 0)  # a former owner, who knows only the first manifest
@@ -241,7 +241,7 @@ class World:
             if rows:
                 key, body = (
                     sst_key(manifest.region, manifest.epoch, f"log-{start}-{rows[-1]}"),
-                    json.dumps(rows).encode(),
+                    file_of(rows),
                 )
                 order = (manifest.epoch, rows[0]), (manifest.epoch, rows[-1])
                 added, bodies = (Sst(key, len(rows), len(body), rows[0], rows[-1], *order),), {key: body}
@@ -354,7 +354,7 @@ class World:
         for file in kept.files():
             body = self.backups.objects.get(File(*file).key)
             assert body is not None, f"GONE: {File(*file).key}"
-            found += json.loads(body)
+            found += rows_in(body)
         assert sorted(found) == list(range(1, len(found) + 1)), f"a HOLE in region {region}: {sorted(found)}"
         return found
 

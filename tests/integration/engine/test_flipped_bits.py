@@ -14,7 +14,7 @@ from datanode_agent.engine.merge import ORDER
 from datanode_agent.engine.reading import FOOTER_BYTES, WHOLE_BYTES, Footers, RowGroups, Wanted
 from datanode_agent.engine.sst import Undecodable, is_damaged
 from groundwork.core.manifest import Sst
-from groundwork.objects.checksums import BLOCK_BYTES, Checksums, SummedSink, checksums_in
+from groundwork.objects.checksums import BLOCK_BYTES, Checksums, SummedSink, checksums_in, seems_whole
 from tests.effort import LONG
 from tests.integration.engine.cluster import V1, Node
 from tests.sim.objects import Bucket
@@ -129,6 +129,7 @@ async def test_files_with_and_without_checksums_are_plain_parquet(bucket: Bucket
     footer = body[-8 - pq.read_metadata(pa.BufferReader(body)).serialized_size :]
     older = body[: checksums_in(body, len(body)).pages_end] + footer
     assert checksums_in(older, len(older)) == Checksums() and not is_damaged(older)
+    assert seems_whole(older, len(older)) and not seems_whole(older[:-4] + bytes(4), len(older))
     assert (rows := await read(body)) and await read(older) == rows
     assert pq.ParquetFile(pa.BufferReader(body)).read() == pq.ParquetFile(pa.BufferReader(older)).read()
     (path := tmp_path / "file.parquet").write_bytes(body)

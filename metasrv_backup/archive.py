@@ -9,11 +9,11 @@ Up to when all of it is copied is noted beside it. Without such a note, only wha
 """
 
 import secrets
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from itertools import chain
 from typing import NamedTuple
 
-from groundwork.core.errors import Damaged, MetasrvError, Trimmed
+from groundwork.core.errors import Damaged, MetasrvError, Refused, StoreUnavailable, Trimmed
 from groundwork.core.ids import Lane, table_of
 from groundwork.core.manifest import Manifest
 from groundwork.core.ports import Chunk, Clock, LogReader
@@ -242,8 +242,9 @@ class KeptLog:
     Whatever the clock of its datanode did meanwhile, that is the beginning of the lane, without a hole.
     """
 
-    def __init__(self, shelf: Shelf, to_ms: int | None = None) -> None:
-        self._shelf, self._to_ms = shelf, to_ms
+    def __init__(self, shelf: Shelf, to_ms: int | None = None, advice: Callable[[str], str] = lambda _: "") -> None:
+        """`advice` says how to do without the object that has this key."""
+        self._shelf, self._to_ms, self._advice = shelf, to_ms, advice
         self._moves: dict[int, list[Move]] | None = None
         self._seen: dict[Lane, list[Piece]] = {}
         self._read, self._read_bytes = dict[str, bytes](), 0  # pieces by their keys: each table asks for the same
@@ -269,10 +270,9 @@ class KeptLog:
         """By region; read once."""
         if self._moves is None:
             moves: dict[int, list[Move]] = {}
-            advice = "Name a backup by its number: then it comes back without the log behind it"
             keys = await self._shelf.keys(MOVES)
-            for key, body in zip(keys, await self._shelf.store.get_many(keys), strict=True):
-                for move in decode(body, Moves, key, advice).regions if body is not None else ():
+            for key, body in zip(keys, await together(map(self._get, keys)), strict=True):
+                for move in decode(body, Moves, key, self._advice(key)).regions if body is not None else ():
                     moves.setdefault(move.region, []).append(move)
             self._moves = moves
         return self._moves
@@ -287,7 +287,7 @@ class KeptLog:
                 if position == start < stop:
                     yield Chunk(position, found.body, None, found.wall_ms)
                     start += 1
-            if start < piece.end:
+            if start < piece.end or start == stop:
                 break
         # Nobody knows when the commits of a gap were written, unless one before it was too late already.
         too_late = any(piece.start <= start and piece.end > last.position for piece in known)
@@ -310,9 +310,9 @@ class KeptLog:
         return max(record.began_ms, min(note.until_ms, self._to_ms or note.until_ms))
 
     async def _note(self, record: Record, clock: Clock) -> Copied | None:
-        """None, too, where it cannot be read: no row needs it, so it must not stop a restore."""
+        """None, too, where it is damaged: no row needs it, so it must not stop a restore."""
         while key := note_for(record.number, await self._shelf.keys(COPIED), clock.wall_ms()):
-            (body,) = await self._shelf.store.get_many([key])
+            body = await self._get(key)
             if body is not None:  # else a newer one took its place
                 try:
                     return decode(body, Copied, key)
@@ -349,11 +349,20 @@ class KeptLog:
         """Up to the first that is not whole."""
         raw = self._read.get(piece.key)
         if raw is None:
-            (raw,) = await self._shelf.store.get_many([piece.key])
+            raw = await self._get(piece.key)
             if raw and piece.key not in self._read and self._read_bytes + len(raw) <= READ_BYTES_MAX:
                 self._read[piece.key] = raw
                 self._read_bytes += len(raw)
         return [found for found in decode_segment(raw or b"", piece.lane, piece.start) if found is not None]
+
+    async def _get(self, key: str) -> bytes | None:
+        """None where it is gone. One that cannot be read is not taken for gone: its store may only be away."""
+        try:
+            return (await self._shelf.store.get_many([key]))[0]
+        except (Refused, StoreUnavailable) as error:
+            if advice := self._advice(key):
+                error.args = (f"{error}. {advice}",)
+            raise
 
     async def _pieces(self, lane: Lane) -> list[Piece]:
         """As the plan of a restore found them: what is copied later stays away, and what is pruned is missed."""

@@ -1,7 +1,9 @@
 """`metactl restore` and `metactl proof`: what backups are for."""
 
+import shlex
 from collections.abc import Sequence
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -207,11 +209,22 @@ async def _chosen(
     record = await shelf.record()
     if to_ms is not None:
         record = complete_at(await shelf.records(), to_ms, world.clock.wall_ms())
-    log = KeptLog(shelf, to_ms)
+    log = KeptLog(shelf, to_ms, partial(_ways_around, shelf.name, record.number))
     kept_ms = await log.kept_ms(record, world.clock)
     newest_ms = await log.newest_ms(record)
     logs = KeptLogs(log, world.workers) if newest_ms else None
     return record, kept_ms, newest_ms, logs
+
+
+def _ways_around(place: str, number: int, key: str) -> str:
+    """What to do about an object of the copied log that cannot be read. A restore passes over a name with `.bad`."""
+    path = f"{place.rstrip('/')}/{key}"
+    how = f"rename {path} to end in .bad" if ":/" in place else f"`{shlex.join(['mv', path, f'{path}.bad'])}`"
+    return (
+        f"If only this object is bad, set it aside, and repeat the restore: {how}. That brings back the most, but rows"
+        f" after the moment of the new plan may be missing. Or do without the log: `metactl restore"
+        f" {shlex.quote(place)} {number}`, with your other options except --to"
+    )
 
 
 class _Proof(click.Command):

@@ -1,9 +1,11 @@
 """A document of one backup cannot be read: the others come back, new ones are taken, and the error says what to do."""
 
+from typing import Any, cast
+
 import pytest
 
 from groundwork.core.errors import Damaged
-from metasrv_backup.archive import KeptLog
+from metactl.commands.restore import _chosen
 from metasrv_backup.core.documents import CONTENTS, MOVES, STAYING, record_key
 from metasrv_backup.pruning import prune
 from tests.core.backup.world import World
@@ -63,7 +65,8 @@ def test_a_damaged_list_says_how_to_do_without_it() -> None:
         world.backups.objects |= {f"{STAYING}0000000002-0a": b"", f"{MOVES}1-0a": b""}
         with pytest.raises(Damaged, match="Delete it from backups"):
             await world.shelf().record(1)
-        with pytest.raises(Damaged, match="by its number"):
-            await KeptLog(world.shelf()).newest_ms(record)
+        del world.backups.objects[f"{STAYING}0000000002-0a"]
+        with pytest.raises(Damaged, match=f"`metactl restore backups {record.number}`"):
+            await _chosen(cast(Any, world), world.shelf(), None, None)
 
     run_sim(main())

@@ -33,7 +33,7 @@ _UNITS = {"KB": 10**3, "MB": 10**6, "GB": 10**9}
 LINE_CHARS = 150
 NAMED_MAX = 20  # of the regions that are incomplete
 EVERY_MS_MIN = 1_000
-CLOSE_S = 60.0  # for workers to finish their files at the end: one may hang in a mount
+QUIET_S, CLOSE_S = 2.0, 58.0  # for workers to finish their files at the end: one may hang in a mount
 
 
 def speed(text: str) -> int:
@@ -73,7 +73,10 @@ def run(work: Callable[["World"], Awaitable[None]], interrupted: str = "nothing 
         finally:
             closing = threading.Thread(target=world.workers.close, daemon=True)
             closing.start()
-            closing.join(CLOSE_S)
+            closing.join(QUIET_S)
+            if closing.is_alive():
+                click.echo("ends within a minute: it waits for a file, and a disk or a mount may hang", err=True)
+                closing.join(CLOSE_S)
 
     with errors_alone():
         try:

@@ -157,7 +157,9 @@ def test_a_backup_that_is_pruned_during_its_proof_is_not_called_damaged() -> Non
 
 
 @pytest.mark.parametrize("call", ["lstat", "scandir"])
-def test_a_command_ends_though_its_place_hangs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, call: str) -> None:
+def test_a_command_ends_though_its_place_hangs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], call: str
+) -> None:
     """While it is opened, or later. The thread that hangs is not waited for."""
     real, mended, answered = getattr(os, call), threading.Event(), threading.Event()
 
@@ -175,7 +177,9 @@ def test_a_command_ends_though_its_place_hangs(tmp_path: Path, monkeypatch: pyte
     monkeypatch.setattr("metasrv_backup.patience.SILENT_S_MAX", 0.2)
     monkeypatch.setattr("metasrv_backup.patience.PATIENCE_MS", 0)
     monkeypatch.setattr("metactl.commands.backup.CLOSE_S", 0)
+    monkeypatch.setattr("metactl.commands.backup.QUIET_S", 0)
     with pytest.raises(StoreUnavailable, match="a mount may hang"):
         run(work)
     assert not answered.is_set()
     mended.set()
+    assert "ends within a minute" in capsys.readouterr().err

@@ -3,8 +3,10 @@
 import io
 import re
 from collections.abc import Sequence
+from typing import Any
 
 import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.csv
 import pyarrow.parquet
 
@@ -13,7 +15,9 @@ from groundwork.core.table import Schema
 from metasrv_frontend.core.sql.errors import BadValue
 
 UNPACKED_TIMES_MAX = 4  # the rows of a file may take so many times the bytes that the file may have
-_ROWS_AT_ONCE = 1024
+_ROWS_AT_ONCE = 1 << 17  # many, since Arrow copies the whole dictionary of a column for each batch
+_UNKNOWN_ROWS_AT_ONCE = 1024  # where nothing tells how long the texts are
+_ARRAY_BYTES_MIN = 512  # about what Arrow needs for an array of one value
 _PLACE = re.compile(r"/*((?:[\w=-][\w.=-]*/)*[\w=-][\w.=-]*)")
 
 
@@ -45,7 +49,7 @@ def read_rows(body: bytes, form: str, schema: Schema, bytes_max: int, columns: S
     Raises BadValue.
     """
     try:
-        found = _parquet(body, schema, bytes_max) if form == "parquet" else _csv(body, schema)
+        found = _parquet(body, schema, bytes_max, columns) if form == "parquet" else _csv(body, schema)
         names = found.column_names  # which may be no text
     except (pa.ArrowException, UnicodeDecodeError, OSError) as error:
         raise BadValue(f"the file cannot be read as {form}: {error}") from error
@@ -67,10 +71,15 @@ def _csv(body: bytes, schema: Schema) -> pa.Table:
     return pa.csv.read_csv(io.BytesIO(body), read_options=whole, parse_options=newlines, convert_options=texts)
 
 
-def _parquet(body: bytes, schema: Schema, bytes_max: int) -> pa.Table:
+def _parquet(body: bytes, schema: Schema, bytes_max: int, columns: Sequence[str]) -> pa.Table:
     """Spark keeps times as INT96. Read as nanoseconds, the year 9999 would wrap around without a word."""
-    file = pa.parquet.ParquetFile(io.BytesIO(body), coerce_int96_timestamp_unit="us", page_checksum_verification=True)
-    found = _unpacked(file, UNPACKED_TIMES_MAX * bytes_max)
+    file = pa.parquet.ParquetFile(
+        pa.BufferReader(body), coerce_int96_timestamp_unit="us", page_checksum_verification=True, pre_buffer=False
+    )
+    for field in file.schema_arrow:  # one row of a list may have any number of values
+        if getattr(field.type, "storage_type", field.type).num_fields and (field.name in columns or not columns):
+            raise BadValue(f"column {field.name!r} is a {field.type}, which no table holds: name only other columns")
+    found = _unpacked(file, body, UNPACKED_TIMES_MAX * bytes_max)
     stored = (file.schema.column(place) for place in range(len(file.schema)))
     finest = {column.name for column in schema.columns if column.type == "timestamp_ns"}
     for name in finest & {column.path for column in stored if column.physical_type == "INT96"}:
@@ -80,19 +89,55 @@ def _parquet(body: bytes, schema: Schema, bytes_max: int) -> pa.Table:
     return found
 
 
-def _unpacked(file: pa.parquet.ParquetFile, bytes_max: int) -> pa.Table:
-    """Little by little, since a few bytes can stand for any number of rows. Each value counts at least 8 bytes."""
+def _unpacked(file: pa.parquet.ParquetFile, body: bytes, bytes_max: int) -> pa.Table:
+    """The columns that are not nested. A few bytes can stand for any number of rows. Each value counts at least 8."""
+    stored = enumerate(map(file.schema.column, range(len(file.schema))))
+    flat = {place: one for place, one in stored if one.path == one.name and not one.max_repetition_level}
+    # Do not ask a group for its column(): where the footer is damaged, Arrow ends the process.
+    groups = [file.metadata.row_group(at) for at in range(file.num_row_groups)]
+    row_bytes = sum(
+        max(8, one.length or 0) if one.physical_type == "FIXED_LEN_BYTE_ARRAY" else 8 for one in flat.values()
+    )
+    _check_size(sum(max(0, group.total_byte_size, group.num_rows * row_bytes) for group in groups), bytes_max)
+    texts = [place for place, one in flat.items() if one.physical_type == "BYTE_ARRAY"]
+    coded: Any = pa.parquet.ParquetReader()
+    coded.open(pa.BufferReader(body), metadata=file.metadata, read_dictionary=texts, arrow_extensions_enabled=False)
     batches, size = [], 0
-    for batch in file.iter_batches(_ROWS_AT_ONCE, use_threads=False) if len(file.schema) else ():
-        batch.validate(full=True)
-        plain = [one.dictionary_decode() if isinstance(one, pa.DictionaryArray) else one for one in batch.columns]
-        size += sum(max(one.get_total_buffer_size(), 8 * len(one)) for one in plain)
-        if size > bytes_max:
-            raise BadValue(
-                f"the file unpacks to over {bytes_max} bytes ({UNPACKED_TIMES_MAX} times query_bytes_max): split it"
-            )
-        batches.append(pa.RecordBatch.from_arrays(plain, batch.schema.names))
+    for at, group in enumerate(groups if flat else ()):
+        rows = bytes_max // max(1, group.total_byte_size)  # so many fit even if each repeats all that the group has
+        if rows * 8 < group.num_rows:  # a few batches cost less than a look at the dictionaries
+            rows = _rows_that_fit(coded, at, texts, bytes_max // 8)  # the last batch comes on top of the limit
+        rows = max(1, min(rows, group.num_rows, _ROWS_AT_ONCE))
+        for batch in file.reader.iter_batches(rows, [at], list(flat), use_threads=False):
+            batch.validate(full=True)
+            plain = [one.dictionary_decode() if isinstance(one, pa.DictionaryArray) else one for one in batch.columns]
+            size += sum(max(one.get_total_buffer_size(), 8 * len(one), _ARRAY_BYTES_MIN) for one in plain)
+            _check_size(size, bytes_max)
+            batches.append(pa.RecordBatch.from_arrays(plain, batch.schema.names))
     found = pa.Table.from_batches(batches, None if batches else file.schema_arrow)
-    if found.num_rows != file.metadata.num_rows:
+    all_nested = len(file.schema) and not flat  # the caller will miss the columns that it named
+    if found.num_rows != file.metadata.num_rows and not all_nested:
         raise BadValue(f"the file is damaged: it has {found.num_rows} rows, and says {file.metadata.num_rows}")
     return found
+
+
+def _rows_that_fit(coded: pa.parquet.ParquetReader, group: int, texts: list[int], bytes_max: int) -> int:
+    """Each row may repeat the longest text of each dictionary. The first row brings the whole dictionary with it."""
+    rows, row_bytes = _ROWS_AT_ONCE, 1
+    for place in texts:
+        try:
+            first: Any = next(coded.iter_batches(1, [group], [place], use_threads=False))[0]
+        except (OSError, StopIteration):  # a DELTA encoding, or damage that the real read will report
+            first = None
+        if hasattr(first, "dictionary"):
+            row_bytes += pc.max(pc.binary_length(first.dictionary)).as_py() or 0
+        else:
+            rows = _UNKNOWN_ROWS_AT_ONCE
+    return min(rows, bytes_max // row_bytes)
+
+
+def _check_size(size: int, bytes_max: int) -> None:
+    if size > bytes_max:
+        raise BadValue(
+            f"the file unpacks to over {bytes_max} bytes ({UNPACKED_TIMES_MAX} times query_bytes_max): split it"
+        )

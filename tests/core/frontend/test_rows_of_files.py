@@ -1,6 +1,8 @@
 """What COPY reads of a file is what the file has, or it is refused."""
 
 import io
+import subprocess
+import sys
 from contextlib import suppress
 from datetime import datetime
 from decimal import Decimal
@@ -105,3 +107,61 @@ def test_a_small_file_does_not_unpack_without_end(values: "pa.Array[Any]") -> No
     pq.write_table(pa.table({"v": values}), sink := io.BytesIO())
     with pytest.raises(BadValue, match="query_bytes_max"):
         _stored(sink.getvalue(), "parquet", "string")
+
+
+_PEAK = """
+import sys, pyarrow
+from metasrv_frontend.core.copying import BadValue, read_rows
+from groundwork.core.table import Column, ColumnRole, Schema
+schema = Schema(1, (Column("ts", "timestamp_ms", ColumnRole.TIME),))
+try:
+    print(read_rows(sys.stdin.buffer.read(), "parquet", schema, 1 << 20, sys.argv[1:]).column_names)
+except BadValue as error:
+    print(error)
+print(pyarrow.default_memory_pool().max_memory())
+"""
+
+
+def _huge(shape: str) -> bytes:
+    """A small file whose column v has 40 MB."""
+    if shape == "one text":
+        return _parquet(pa.array(["x" * 40_000_000]), compression="zstd")
+    if shape == "list":
+        return _parquet(pa.ListArray.from_arrays([0, 5_000_000], pa.repeat(0, 5_000_000)))
+    if shape == "fixed":
+        return _parquet(pa.array([b"x" * 100_000] * 400, pa.binary(100_000)))
+    values = pa.DictionaryArray.from_arrays(pa.array([None, 0] + [1] * 400), pa.array(["", "x" * 100_000]))
+    return _parquet(values, store_schema=shape == "categories")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("shape", "column", "told"),
+    [
+        *((shape, "v", "query_bytes_max") for shape in ("one text", "repeated", "categories", "fixed")),
+        ("list", "v", "name only other columns"),
+        ("list", "ts", "['ts']"),
+    ],
+)
+def test_huge_values_are_not_unpacked(shape: str, column: str, told: str) -> None:
+    """The limit is 4 MiB. Only a new process can tell the most memory that Arrow has held for one file."""
+    ran = subprocess.run([sys.executable, "-c", _PEAK, column], input=_huge(shape), capture_output=True, check=True)
+    outcome, peak = ran.stdout.decode().splitlines()
+    assert int(peak) < 24 << 20
+    assert told in outcome
+
+
+def test_categories_are_read_in_large_batches() -> None:
+    """Arrow copies and checks all categories for each batch, which made small batches very slow."""
+    body = _parquet(pa.array(map(str, range(50_000))).dictionary_encode())
+    schema = Schema(1, (Column("ts", "timestamp_ms", ColumnRole.TIME),))
+    assert read_rows(body, "parquet", schema, 1 << 20)["v"].num_chunks == 1
+
+
+@pytest.mark.parametrize("encoding", [None, "PLAIN", "DELTA_BYTE_ARRAY", "DELTA_LENGTH_BYTE_ARRAY"])
+def test_one_long_text_among_short_ones_is_read(encoding: str | None) -> None:
+    """The limit counts what the rows have, in each encoding and in each group of rows."""
+    values = [None, "x" * 100_000, *map(str, range(5_000))]
+    options = {"use_dictionary": False, "column_encoding": {"v": encoding}} if encoding else {}
+    body = _parquet(pa.array(values), row_group_size=2_000, **options)
+    assert _stored(body, "parquet", "string").to_pylist() == values

@@ -160,10 +160,11 @@ def _start(alone: Single, data: str, sources: Path) -> None:
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
-def test_each_release_reads_and_merges_the_files_of_the_other(releases: tuple[Path, Path], tmp_path: Path) -> None:
-    """P1: that holds for small files, which are fetched whole, and for large ones, which are fetched in parts."""
+def test_each_release_works_with_the_files_of_the_other(releases: tuple[Path, Path], tmp_path: Path) -> None:
+    """P1: it reads them, backs them up and merges them. Small files are fetched whole, and large ones in parts."""
     old, new = releases
     data, chance, rows = tmp_path / "data", random.Random(1), list[list[str]]()
+    left = set[bytes]()  # the files that the other release has flushed
 
     def files() -> set[Path]:
         return set(data.rglob("*.parquet"))
@@ -173,6 +174,10 @@ def test_each_release_reads_and_merges_the_files_of_the_other(releases: tuple[Pa
             _start(alone, str(data), sources)
             run_sql(alone.address, "CREATE TABLE IF NOT EXISTS t (word STRING, ts TIMESTAMP TIME INDEX)")
             assert run_sql(alone.address, "SELECT word FROM t ORDER BY ts") == rows
+            backups = tmp_path / f"backups-{len(rows)}"
+            alone.command("backup", "create", str(backups))
+            assert left <= {copy.read_bytes() for copy in backups.rglob("*.parquet.*")}
+            left.clear()
             before = files()
             run_sql(alone.address, "ADMIN compact_table('t')")
             assert bool(files() - before) == bool(rows)
@@ -186,6 +191,7 @@ def test_each_release_reads_and_merges_the_files_of_the_other(releases: tuple[Pa
                 run_sql(alone.address, "ADMIN flush_table('t')")
                 (flushed,) = files() - before
                 assert (flushed.stat().st_size > WHOLE_BYTES) == (count > 1)
+                left.add(flushed.read_bytes())
 
 
 @pytest.mark.long

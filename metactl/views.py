@@ -11,7 +11,7 @@ from groundwork.protos.metasrv.v1 import admin_pb2, catalog_pb2, routes_pb2, typ
 from metactl import regions
 from metactl.render import bytes_text, grid, show_region, styled
 from metasrv.core.cures import NO_STATE
-from metasrv.core.findings import CLUSTER_GIVEN_UP
+from metasrv.core.findings import CLUSTER_GIVEN_UP, of_losses
 from metasrv.core.stores import Found, told
 
 
@@ -41,6 +41,7 @@ def status(reply: admin_pb2.StatusReply, now_s: float) -> list[Group | str]:
         found.append("no replica of metasrv leads: `metactl doctor`")
     elif not all(r.reachable for r in reply.replicas):
         found.append("not every replica of metasrv answers: `metactl doctor`")
+    found += [f"{one.what}: `metactl doctor`" for one in of_losses(reply)]
     columns = ["replica", "locality", "address", "role", "answers", "revision", "level"]
     found.append(grid(title, columns, replicas, ["revision"]))
     if reply.revision:

@@ -48,7 +48,7 @@ def findings(
         *(_stores(status, stores) if are_down else []),  # before the datanodes and regions that wait for them
         *_silent(status),
         *_regions(status),
-        *_stuck(status),
+        *of_losses(status),
         *_opening(status),
         *_sites(status),
         *_replicas(status),
@@ -132,7 +132,7 @@ def _regions(status: admin_pb2.StatusReply) -> Iterator[Finding]:
         yield Finding(f"{lost:,} regions have no owner, and take no writes", f"`metactl {look}` says why", "down")
 
 
-def _stuck(status: admin_pb2.StatusReply) -> Iterator[Finding]:
+def of_losses(status: admin_pb2.StatusReply) -> Iterator[Finding]:
     """No retry and no failover helps: what they need is damaged or gone."""
     if status.stuck:
         names = [region_text(region_id) for region_id in status.stuck]

@@ -5,6 +5,7 @@ import os
 import subprocess
 from pathlib import Path
 
+import httpx
 import pytest
 
 from groundwork.core.ids import region_id
@@ -46,6 +47,21 @@ async def test_p1_a_yes_accepts_only_the_plan_that_was_shown(tmp_path: Path) -> 
             said, _ = await asking.communicate()
         assert not service.machine.state.losses
         assert asking.returncode == 2 and b"all of it" in said
+
+
+async def test_a_read_only_region_is_not_counted_as_serving(tmp_path: Path) -> None:
+    """The first line of `status` tells of it. The dashboard counts as `status` does."""
+    async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1") as one, beating(one):
+        await routes.create_table("cpu", CPU, partitions=2)
+        for region in (R, R + 1):
+            await one.serve(region, epoch=service.machine.state.regions[region].epoch)
+        await _report(service, one, RegionReport.Failed(kind="damaged", read_only=True))
+        said = " ".join((await _metactl(service, "status")).output.split())
+        assert "(1 read-only, 1 serving)" in said
+        assert said.startswith("nothing can be written to region 1.0 until an operator decides")
+        async with httpx.AsyncClient(timeout=20, trust_env=False, verify=False) as http:
+            seen = (await http.get(f"http://{service.config.http_listen}/v1/overview")).json()
+        assert seen["phases"] == {"read-only": 1, "serving": 1}
 
 
 async def test_doctor_lists_a_closed_region_once(tmp_path: Path) -> None:

@@ -35,7 +35,10 @@ class AcceptLossRequest(Request, frozen=True):
         if why := _why_not(state, self.region_id):
             raise Refused("conflict", why)
         node_id, lost = region.lane.node_id, state.failures[self.region_id].message
-        said = f"Region {name} gives up what is damaged or gone, for good, and serves on {node_id}: {lost}"
+        said = (
+            f"Region {name} gives up what is still damaged or gone, for good, and serves on {node_id}."
+            f" It looks again first. A file that was put back is kept, even if it is in this earlier report: {lost}"
+        )
         steps = (PlanStep(self.region_id, node_id, node_id, "accept the loss"),)
         return Plan(said, AcceptReportedLoss(region_id=self.region_id, lost=lost), steps)
 

@@ -102,3 +102,12 @@ async def test_a_dry_run_says_that_the_level_is_not_active(tmp_path: Path) -> No
         done = await _metactl(service, "accept-loss", "1.0", "--dry-run")
         said = " ".join(done.output.split())
         assert (done.exit_code, "`metactl activate`" in said, "a little" in said) == (2, True, True), said
+
+
+async def test_the_plan_says_that_a_file_which_is_back_is_kept(tmp_path: Path) -> None:
+    """metasrv has only the old report. An operator who had put the file back read that it would be given up."""
+    async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1") as one, beating(one):
+        await routes.create_table("cpu", CPU)
+        await _report(service, one, RegionReport.Failed(kind="damaged", read_only=True, message="a file is lost"))
+        said = " ".join((await _metactl(service, "accept-loss", "1.0", "--dry-run")).output.split())
+        assert "A file that was put back is kept" in said and "earlier report: a file is lost" in said

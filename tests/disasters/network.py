@@ -24,6 +24,7 @@ CLONE_NEWNET = 0x40000000
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x0001, 0x1000  # linux/if_tun.h
 BAD_LINE = 100  # the routing table of what has to pass this program
 PACKET_BYTES = 1 << 16
+SPARE_HOST = 4  # a network like that of a site, for a program whose links alone are to fail
 Way = tuple[int, int]
 
 
@@ -38,7 +39,7 @@ class Network:
         _begin()
         Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
         self._sites: dict[int, int] = {}
-        for site in SITES:
+        for site in (*SITES, SPARE_HOST):
             self._add(site)
         self._line = os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK)
         fcntl.ioctl(self._line, TUNSETIFF, struct.pack("16sH22x", b"line", IFF_TUN | IFF_NO_PI))
@@ -86,6 +87,10 @@ class Network:
     def cut(self, *ways: Way) -> None:
         """Nothing passes there from now on."""
         self._rule("priority 1 blackhole", *ways)
+
+    def drop_port(self, way: Way, address: str) -> None:
+        """As a firewall does it: nothing passes there to the port of this address, and nobody is told."""
+        self._rule(f"ipproto tcp dport {address.rpartition(':')[2]} priority 1 blackhole", way)
 
     def lose_some(self, *ways: Way) -> None:
         """Some of the packets there are lost from now on."""

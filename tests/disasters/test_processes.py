@@ -1,15 +1,25 @@
 """Disasters of a whole cluster over three sites, on processes; tests/sim/traps/test_disasters.py has them simulated."""
 
 import asyncio
+import json
 import socket
 import time
 from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
+from metactl.drill.inputs import create_table_sql
+from metactl.drill.sql import run_sql
+from metactl.local.cluster import Cluster
+from metactl.local.layout import Layout, LocalTiming, plan_layout, ports_needed
+from metactl.main import cli
 from tests.disasters import DISASTERS, OF_A_PAIR, SLOW_S
-from tests.disasters.network import Network, Way, address_of
-from tests.disasters.processes import Processes
+from tests.disasters.network import SPARE_HOST, Network, Way, address_of
+from tests.disasters.processes import PATIENCE_S, REGIONS, Processes
+from tests.ports import free_ports
 from tests.services import ASKED_FOR
 from tests.upgrade.sources import last_release
 
@@ -74,6 +84,44 @@ async def test_the_faults_of_links_happen(network: Network) -> None:
         network.mend()
     for way in ((1, 2), (2, 3)):
         assert len(await _passes(network, way, PACKETS)) == PACKETS
+
+
+def _doctor_says(layout: Layout, *beginnings: str) -> None:
+    """Wait until it finds these, and nothing else but chores."""
+    words = [f"--metasrv={','.join(layout.metasrv_addresses)}", "-o", "json", "doctor"]
+    began_s = time.monotonic()
+    while True:
+        done = CliRunner().invoke(cli, words)
+        found = [one["what"] for one in json.loads(done.stdout) if one["level"] in ("down", "weak")]
+        if len(found) == len(beginnings) and all(map(str.startswith, found, beginnings)):
+            break
+        assert time.monotonic() - began_s < PATIENCE_S, found
+        time.sleep(1)
+    print(f"{time.monotonic() - began_s:6.1f} s  {found}")
+
+
+def test_doctor_finds_links_that_drop_packets(network: Network, tmp_path: Path) -> None:
+    """No connection is refused or closed, and no client asks meanwhile. The findings end once packets pass again."""
+    layout = plan_layout(tmp_path, free_ports(ports_needed(stores="sites")), LocalTiming(), stores="sites")
+    members = (replace(one, site=SPARE_HOST) if one.name == "dn-1" else one for one in layout.members)
+    layout = network.between_sites(replace(layout, members=tuple(members)))
+    layout.write()
+    frontend, datanode, store = map(layout.member, ("fe-1", "dn-3", "store-3"))
+    with Cluster(layout) as cluster:
+        for member in layout.members:
+            with network.inside(member.site):
+                cluster.spawn(member.name)
+        cluster.wait_ready(None, PATIENCE_S)
+        run_sql(frontend.http, create_table_sql("cpu", REGIONS))
+        _doctor_says(layout)
+        run_sql(frontend.http, "SELECT count(*) FROM cpu")  # a frontend watches only the datanodes that it has asked
+        try:
+            network.drop_port((frontend.site, datanode.site), datanode.listen)
+            network.drop_port((SPARE_HOST, store.site), store.listen)
+            _doctor_says(layout, "fe-1 does not reach dn-3:", f"the store {store.listen} is not reached by dn-1,")
+        finally:
+            network.mend()
+        _doctor_says(layout)
 
 
 @pytest.fixture(scope="module")

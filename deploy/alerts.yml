@@ -73,10 +73,12 @@ groups:
             metactl accept-loss REGION --dry-run  # what going on without that would give up, for good
           runbook_url: http://localhost:8000/docs/alerts.html#regionsdamaged
       - alert: NoFrontend
+        # A replica that lives and is not scraped may have them all. The others know that, up to a minute later.
         expr: >-
-          sum(metasrv_frontends) == 0 and max(max_over_time(metasrv_frontends[1d])) > 0
+          sum(metasrv_frontends) == 0
+          and (max(max_over_time(metasrv_frontends[1d])) > 0 or max(max_over_time(metasrv_frontends_elsewhere[1d])) > 0)
           and count(metasrv_frontends) == count(metasrv_leader)
-          unless count(up{job="metasrv"} == 0) > max(metasrv_replicas_unreached)
+          unless (count(up{job="metasrv"} == 0) > max(metasrv_replicas_unreached) unless max(metasrv_frontends_elsewhere) == 0)
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -294,15 +296,18 @@ groups:
             systemctl start metasrv-backup        # takes one now
           runbook_url: http://localhost:8000/docs/alerts.html#backuptooold
       - alert: BackupsStopped
+        # The median is the usual time between two backups: the age a minute before each new one.
         expr: >-
           max(resets(metasrv_backup_age_seconds{kind="backup"}[2d])) > 10
           and max(metasrv_backup_age_seconds{kind="backup"} and on(instance) topk(1, metasrv_leader)) > 60
           unless (min(metasrv_backup_age_seconds{kind="log"}) < 30 and min(metasrv_backup_age_seconds{kind="backup"}) < 3600)
+          unless min(metasrv_backup_age_seconds{kind="backup"}) < 60 + 1.5 * quantile_over_time(0.5,
+          (min(metasrv_backup_age_seconds{kind="backup"} offset 1m) and min(metasrv_backup_age_seconds{kind="backup"}) < 60)[2d:1m])
         for: 1m
         labels: {severity: warning}
         annotations:
           means: Backups were taken all the time, and no more come. A disaster may cost what is written since the last one.
-          look: The follower on the host that takes backups, and whether the place of the backups has room. While the log is copied, this waits for an hour.
+          look: The follower on the host that takes backups, and whether the place of the backups has room. This waits for one and a half times the usual gap between the backups of the last two days. While the log is copied, it waits at least an hour.
           do: |-
             systemctl status metasrv-backup-follow
             systemctl restart metasrv-backup-follow

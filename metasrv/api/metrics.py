@@ -67,6 +67,10 @@ class Metrics:
         self.in_flight = gauge("metasrv_proposals_in_flight", "Commands proposed and not yet applied")
         self.leader = gauge("metasrv_leader", "1 on the replica that leads, else 0")
         self.frontends = gauge("metasrv_frontends", "Frontends that hear of routes from this replica")
+        self.frontends_elsewhere = gauge(
+            "metasrv_frontends_elsewhere",
+            "Frontends of the other replicas, asked each minute; NaN if one is too old to say",
+        )
         self.unreached = gauge("metasrv_replicas_unreached", "Other replicas that have not answered this one lately")
         self.term = gauge("metasrv_term", "The Raft term as this replica knows it")
         self.revision = gauge(

@@ -1,6 +1,7 @@
 """Status: what this replica knows of the cluster, and the view of all replicas put together."""
 
 import asyncio
+import math
 import os
 import shutil
 from collections.abc import Callable
@@ -64,6 +65,9 @@ class StatusFace:
             before, missed = missed, {one.node_id for one in answers if not one.reachable}
             self._unreached = sorted(before & missed)
             self._metrics.unreached.set(len(self._unreached))
+            all_say = all(one.HasField("frontends_connected") for one in answers if one.reachable)  # 0.5 does not
+            elsewhere = sum(one.frontends_connected for one in answers)
+            self._metrics.frontends_elsewhere.set(elsewhere if all_say else math.nan)
             before, silent = silent, set(filter(self._is_unheard, self._machine.state.nodes))
             self._unheard = sorted(before & silent)[:UNHEARD_MAX]
         await asyncio.Future()  # the service ends when one of its tasks does

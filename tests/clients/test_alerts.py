@@ -130,18 +130,57 @@ def test_each_alert_is_raised(tmp_path: Path) -> None:
     _check(*files)
 
 
-@pytest.mark.parametrize("is_down", [False, True])
-def test_frontends_may_be_at_a_replica_that_is_not_scraped(tmp_path: Path, is_down: bool) -> None:
-    """That is no outage while the other replicas reach it. A replica that is down has no frontends."""
-    [rule] = [one for one in rules() if one["alert"] == "NoFrontend"]
-    series = WELL | {"metasrv_frontends": "2 0", 'up{job="metasrv"}': 0, "metasrv_replicas_unreached": int(is_down)}
-    expected = [{"exp_labels": rule["labels"], "exp_annotations": rule["annotations"]}] if is_down else []
+@pytest.mark.parametrize(
+    ("here", "elsewhere", "is_down", "comes"),
+    [
+        ("2 0x4", "2x5", False, False),
+        ("2 0x4", "NaN NaN NaN NaN", False, False),
+        ("2 0x4", "0x5", True, True),
+        ("2 0x4", "0x5", False, True),
+        ("0x5", "2 0x4", False, True),
+    ],
+    ids=["it has them", "it does not say", "it is down", "it has none", "it had all"],
+)
+def test_frontends_may_be_at_a_replica_that_is_not_scraped(
+    tmp_path: Path, here: str, elsewhere: str, is_down: bool, comes: bool
+) -> None:
+    """The other replicas tell whether it has any. A replica that is down has none."""
+    series = {
+        "metasrv_frontends": here,
+        "metasrv_frontends_elsewhere": elsewhere,
+        'up{job="metasrv"}': "0x5",
+        "metasrv_replicas_unreached": f"{int(is_down)}x5",
+    }
+    _check_one(tmp_path, "NoFrontend", series, {3: comes})
+
+
+@pytest.mark.parametrize(("every", "is_log_copied", "late"), [(1, False, 4), (10, False, 18), (90, True, 138)])
+def test_backups_are_late_by_their_own_rhythm(tmp_path: Path, every: int, is_log_copied: bool, late: int) -> None:
+    """Times are minutes. Neither a long pause nor a nightly backup in between changes what is usual."""
+    gaps = [200, *12 * [every], 1, every]
+    ages = " ".join(f"{50 - number}+60x{gap - 1}" for number, gap in enumerate([*gaps, late + 1]))
+    last = sum(gaps)
+    series = {
+        'metasrv_backup_age_seconds{kind="backup"}': ages,
+        'metasrv_backup_age_seconds{kind="log"}': f"5x{last + late}" if is_log_copied else ages,
+    }
+    _check_one(tmp_path, "BackupsStopped", series, {last - 1: False, last + late: True})
+
+
+def _check_one(folder: Path, name: str, series: dict[str, str], comes: dict[int, bool]) -> None:
+    """`comes` says for some minutes whether the alert is raised then."""
+    [rule] = [one for one in rules() if one["alert"] == name]
+    raised = [{"exp_labels": rule["labels"], "exp_annotations": rule["annotations"]}]
+    series = series | {"metasrv_leader": f"1x{max(comes)}"}
     test = {
         "interval": "1m",
-        "input_series": [{"series": name, "values": f"{value}x4"} for name, value in series.items()],
-        "alert_rule_test": [{"eval_time": "3m", "alertname": "NoFrontend", "exp_alerts": expected}],
+        "input_series": [{"series": one, "values": values} for one, values in series.items()],
+        "alert_rule_test": [
+            {"eval_time": f"{at}m", "alertname": name, "exp_alerts": raised if comes[at] else []} for at in comes
+        ],
     }
-    (file := tmp_path / "test.yml").write_text(yaml.safe_dump({"rule_files": [str(RULES)], "tests": [test]}))
+    (alone := folder / "rule.yml").write_text(yaml.safe_dump({"groups": [{"name": name, "rules": [rule]}]}))
+    (file := folder / "test.yml").write_text(yaml.safe_dump({"rule_files": [str(alone)], "tests": [test]}))
     _check(file)
 
 

@@ -141,6 +141,21 @@ async def test_it_is_noticed_that_no_frontend_is_left(tmp_path: Path) -> None:
             assert "metasrv_frontends 0.0" in await _metrics(service)
 
 
+async def test_a_replica_counts_the_frontends_of_the_others(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Prometheus may not reach those others. The third replica is down, and has none."""
+    monkeypatch.setattr("metasrv.api.status.LEARN_MS", 10)
+    first, second, _ = configs(tmp_path, 3)
+    async with replica(first), replica(second) as other:
+        sample = other.metrics.registry.get_sample_value
+        frontend = RouteClient([first.listen], CLUSTER, node_id="fe-1")
+        await frontend.start()
+        try:
+            await until(lambda: sample("metasrv_frontends_elsewhere") == 1, "it is counted")
+        finally:
+            await frontend.stop()
+        await until(lambda: sample("metasrv_frontends_elsewhere") == 0, "it is gone")
+
+
 async def test_the_site_of_a_replica_that_is_away_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nobody has looked before. The third site has no datanode, so nothing else says which one is lost."""
     monkeypatch.setattr("metasrv.api.status.LEARN_MS", 10)

@@ -199,12 +199,18 @@ def test_a_long_journal_is_cut_into_frames_that_are_read_back(
         journal.sync()
 
 
-def test_damage_in_a_journal_that_was_cut_is_no_torn_end(journal: Journal, tmp_path: Path) -> None:
+@pytest.mark.parametrize("size", [1, 2_000], ids=["in the first frame", "in a later frame"])
+def test_damage_in_a_journal_that_was_cut_is_no_torn_end(
+    journal: Journal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, size: int
+) -> None:
     """P1: nothing was written behind the cut yet; entries, term and vote must not vanish as if they had never been."""
+    monkeypatch.setattr("groundwork.raft.frames.FRAME_BYTES_MAX", 4_000)
+    journal.add(bytes(size), 12, 3)
+    journal.add(b"\0the last entry", 13, 3)
     journal.setRaftCommitIndex(8)
     journal.cut_front(2)
     data = bytearray((tmp_path / "journal").read_bytes())
-    data[data.index(b"entry 9")] ^= 4
+    data[data.index(b"the last entry")] ^= 4
     (tmp_path / "journal").write_bytes(data)
     with pytest.raises(Damaged, match="--rejoin"):
         again(tmp_path / "journal")

@@ -104,18 +104,23 @@ async def test_a_region_that_cannot_be_flushed_leaves_memory_to_others(
     await node.kill()
 
 
-@pytest.mark.parametrize(("folder", "after_s"), [(sst_folder, 70), (manifest_folder, 10)])
-async def test_two_regions_that_cannot_be_flushed_leave_the_slots_to_others(
-    bucket: Bucket, folder: Callable[[int], str], after_s: int
+@pytest.mark.parametrize(
+    ("folder", "count", "after_s"), [(sst_folder, 2, 70), (sst_folder, 3, 140), (manifest_folder, 2, 10)]
+)
+async def test_regions_that_cannot_be_flushed_leave_the_slots_to_others(
+    bucket: Bucket, folder: Callable[[int], str], count: int, after_s: int
 ) -> None:
-    """They took both slots again and again for their files, and kept them for ever for their manifests."""
-    stuck, refused = (STUCK, region_id(TABLE, 2)), list[str]()
+    """They took both slots again and again for their files, and kept them for ever for their manifests.
+
+    A third one waits for its next attempt. It was chosen to free memory, which it cannot.
+    """
+    stuck, refused = [region_id(TABLE, 2 + n) for n in range(count)], list[str]()
 
     async def gate(operation: str, key: str, when: str) -> None:
         if operation == "create" and key.startswith(tuple(refused)):
             raise StoreRefused(f"create {key}: access denied")
 
-    config = replace(QUIET, tick_ms=500, flush_bytes=32 << 10, memory_budget_bytes=128 << 10)
+    config = replace(QUIET, tick_ms=500, flush_bytes=32 << 10, memory_budget_bytes=count * (60 << 10))
     node = await Node(bucket, "dn-1", 1, config, gate).start()
     rows = [("h1", at, 1.0) for at in range(2_000)]
     for region in stuck:
@@ -124,11 +129,11 @@ async def test_two_regions_that_cannot_be_flushed_leave_the_slots_to_others(
         await node.put(10, rows, region)
     await node.open(10, OTHER)
     await asyncio.sleep(after_s)
-    await node.put(10, rows[:1_000], OTHER)  # memory is short now, and the other two are larger
+    await node.put(10, rows[:1_000], OTHER)  # memory is short now, and the others are larger
     await node.until(lambda: node.info(OTHER).sst_files == 1, 2_000)
     refused.clear()
-    assert await _flush(node, *stuck) == [pb.DONE] * 2
-    assert [len(await node.rows(10, region)) for region in stuck] == [len(rows)] * 2
+    assert await _flush(node, *stuck) == [pb.DONE] * count
+    assert [len(await node.rows(10, region)) for region in stuck] == [len(rows)] * count
     await node.kill()
 
 

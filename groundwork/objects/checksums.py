@@ -101,7 +101,7 @@ def checksums_in(tail: Bytes, size: int) -> Checksums:
 
 
 def seems_whole(body: Bytes, size: int) -> bool:
-    """Whether a file has that size, and fails no checksum."""
+    """Whether a file has that size and passes its checksums. A file without checksums must at least have a footer."""
     try:
         checksums = checksums_in(body, len(body))
         checksums.check(0, body)
@@ -111,7 +111,7 @@ def seems_whole(body: Bytes, size: int) -> bool:
 
 
 def _has_a_footer(body: Bytes) -> bool:
-    """Damage that takes the mark hides that there were checksums. It seldom spares the bytes just behind the mark."""
+    """Whether the footer begins and ends as in Parquet. Damage that destroys MARK mostly hits its beginning, too."""
     at = len(body) - _footer_bytes(body)
     return at > 0 and bytes(body[at : at + 3]) in FOOTER_BEGINS and body[-4:] == b"PAR1"
 

@@ -90,7 +90,7 @@ def _parquet(body: bytes, schema: Schema, bytes_max: int, columns: Sequence[str]
 
 
 def _unpacked(file: pa.parquet.ParquetFile, body: bytes, bytes_max: int) -> pa.Table:
-    """The columns that are not nested. A few bytes can stand for any number of rows. Each value counts at least 8."""
+    """Read the columns that are not nested, within `bytes_max`. Each value counts as at least 8 bytes."""
     stored = enumerate(map(file.schema.column, range(len(file.schema))))
     flat = {place: one for place, one in stored if one.path == one.name and not one.max_repetition_level}
     # Do not ask a group for its column(): where the footer is damaged, Arrow ends the process.

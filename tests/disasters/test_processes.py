@@ -96,7 +96,7 @@ def _doctor_says(layout: Layout, *beginnings: str) -> None:
         if len(found) == len(beginnings) and all(map(str.startswith, found, beginnings)):
             break
         assert time.monotonic() - began_s < PATIENCE_S, found
-        time.sleep(1)
+        time.sleep(1)  # until() would ask twenty times as often, and each `doctor` calls all replicas and stores
     print(f"{time.monotonic() - began_s:6.1f} s  {found}")
 
 

@@ -32,11 +32,12 @@ from groundwork.runtime.extras import brought_by
 from groundwork.runtime.workers import ThreadWorkers
 from metactl.context import Settings, read_context
 from metactl.stores import room, statuses
-from metasrv_backup.archive import KeptLog, NotInStore
+from metasrv_backup.archive import NotInStore
 from metasrv_backup.cluster import RunningCluster
 from metasrv_backup.core.behind import RESUMABLE
 from metasrv_backup.core.documents import RECORDS, Record
 from metasrv_backup.core.ports import Logged
+from metasrv_backup.kept_log import KeptLog
 from metasrv_backup.patience import PATIENCE_MS, PatientStore, unless_it_hangs
 from metasrv_backup.shelf import Shelf
 

@@ -157,7 +157,7 @@ def _taking(
     sums: bool, every: bool = True,
 ) -> "Taking":  # fmt: skip
     from metactl.backups import KeptLogs, StoreLogs
-    from metasrv_backup.archive import KeptLog
+    from metasrv_backup.kept_log import KeptLog
     from metasrv_backup.taking import Taking
     from metasrv_backup.traffic import Traffic
 

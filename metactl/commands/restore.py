@@ -200,8 +200,8 @@ async def _chosen(
     One that was named by its number has no log.
     """
     from metactl.backups import KeptLogs
-    from metasrv_backup.archive import KeptLog
     from metasrv_backup.core.returning import complete_at
+    from metasrv_backup.kept_log import KeptLog
 
     if number is not None:
         record = await shelf.record(number)
@@ -270,9 +270,9 @@ def proof(ctx: click.Context, place: str, number: int | None, endpoint: str, sit
 
 async def _of_backup(ctx: click.Context, world: "World", shelf: "Shelf", number: int | None) -> None:
     from metactl.proving import prove
-    from metasrv_backup.archive import all_kept_ms
     from metasrv_backup.core.keeping import to_prove
     from metasrv_backup.core.pages import of_backup
+    from metasrv_backup.kept_log import all_kept_ms
 
     kept_ms = await all_kept_ms(shelf, world.clock)
     record = await shelf.record(number) if number is not None else to_prove(await shelf.records())

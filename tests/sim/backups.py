@@ -19,11 +19,12 @@ from groundwork.core.manifest import Manifest
 from groundwork.objects.manifests import newest_manifest
 from groundwork.runtime.rpc import use_transport
 from metactl.backups import KeptLogs, LanesHere, StoreLogs
-from metasrv_backup.archive import Archive, KeptLog, Placement
+from metasrv_backup.archive import Archive, Placement
 from metasrv_backup.cluster import RunningCluster
 from metasrv_backup.core.behind import goes_on
 from metasrv_backup.core.documents import Contents, File
 from metasrv_backup.core.returning import returns
+from metasrv_backup.kept_log import KeptLog
 from metasrv_backup.patience import PatientStore
 from metasrv_backup.restoring import Restoring
 from metasrv_backup.shelf import Shelf

@@ -8,9 +8,9 @@ from groundwork.core.errors import StoreRefused
 from groundwork.core.ids import Lane
 from groundwork.lanes.format import NONCE_BYTES, ObjectKind, encode_object
 from metactl.commands.restore import _as_of, _chosen
-from metasrv_backup.archive import all_kept_ms
 from metasrv_backup.core.behind import LOG
 from metasrv_backup.core.documents import Clocks, Record, encode, record_key
+from metasrv_backup.kept_log import all_kept_ms
 from metasrv_backup.pruning import prune
 from tests.core.backup.test_following import _follow
 from tests.core.backup.world import World

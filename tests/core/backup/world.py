@@ -30,10 +30,10 @@ from groundwork.core.manifest import (
 from groundwork.core.table import Column, ColumnRole, Schema, Table
 from groundwork.runtime.outcomes import outcome_of
 from metactl.backups import KeptLogs
-from metasrv_backup.archive import KeptLog
 from metasrv_backup.core.documents import Clocks, Contents, File, Record, Sum
 from metasrv_backup.core.keeping import Rule, staying
 from metasrv_backup.core.ports import Catalog, Held, Logged, Settled
+from metasrv_backup.kept_log import KeptLog
 from metasrv_backup.patience import PatientStore
 from metasrv_backup.pruning import prune
 from metasrv_backup.shelf import Shelf

@@ -10,8 +10,9 @@ from groundwork.core.manifest import Manifest
 from groundwork.core.orders import OrderKind
 from groundwork.objects.manifests import newest_manifest
 from metactl.backups import KeptLogs, LanesHere
-from metasrv_backup.archive import Archive, KeptLog, Placement
+from metasrv_backup.archive import Archive, Placement
 from metasrv_backup.core.documents import Record
+from metasrv_backup.kept_log import KeptLog
 from metasrv_backup.patience import PatientStore
 from metasrv_backup.shelf import Shelf
 from metasrv_backup.traffic import Traffic
@@ -180,7 +181,7 @@ async def test_a_log_that_is_pruned_during_a_restore_is_told(
 
     What was read before, and fits into memory, is not read again.
     """
-    monkeypatch.setattr("metasrv_backup.archive.READ_BYTES_MAX", 1 << 20 if fits else 0)
+    monkeypatch.setattr("metasrv_backup.kept_log.READ_BYTES_MAX", 1 << 20 if fits else 0)
     kept = await _kept(bucket)
     await kept.node.put(5, [("h", 3, 3.0)], S)
     await kept.archive.copy()

@@ -22,11 +22,12 @@ from groundwork.objects.manifests import newest_manifest
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 from metactl.backups import KeptLogs, LanesHere, StoreLogs
 from metactl.proving import prove
-from metasrv_backup.archive import Archive, KeptLog, Placement
+from metasrv_backup.archive import Archive, Placement
 from metasrv_backup.checking import damage
 from metasrv_backup.core.documents import MOVES, File, KeptRegion, Record
 from metasrv_backup.core.keeping import FOLLOWED, staying
 from metasrv_backup.core.returning import complete_at, returns
+from metasrv_backup.kept_log import KeptLog
 from metasrv_backup.patience import PatientStore
 from metasrv_backup.pruning import prune
 from metasrv_backup.restoring import Restoring

@@ -12,10 +12,11 @@ from groundwork.core.manifest import sst_folder
 from groundwork.core.orders import OrderKind
 from groundwork.objects.manifests import newest_manifest
 from metactl.backups import KeptLogs, LanesHere, StoreLogs
-from metasrv_backup.archive import Archive, KeptLog, Placement
+from metasrv_backup.archive import Archive, Placement
 from metasrv_backup.core.documents import MOVES, Record
 from metasrv_backup.core.ports import Held
 from metasrv_backup.core.returning import returns
+from metasrv_backup.kept_log import KeptLog
 from metasrv_backup.patience import PatientStore
 from metasrv_backup.pruning import prune
 from metasrv_backup.restoring import Restoring

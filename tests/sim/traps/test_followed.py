@@ -3,8 +3,8 @@
 from groundwork.client.routes import RouteClient
 from groundwork.runtime.rpc import use_transport
 from metactl.backups import KeptLogs
-from metasrv_backup.archive import KeptLog
 from metasrv_backup.cluster import RunningCluster
+from metasrv_backup.kept_log import KeptLog
 from tests.sim.backups import READY_MS, _Program, _read
 from tests.sim.clock import SimClock
 from tests.sim.hosts import CLUSTER

@@ -365,8 +365,8 @@ groups:
         expr: max(metasrv_proof_faults and on(instance) topk(1, metasrv_leader)) > 0
         labels: {severity: warning}
         annotations:
-          means: The last backup that was opened is not what it was, or the loss of a site would cost something.
-          look: The page of that proof, under `proofs/` in PLACE. It names each region.
+          means: The last proof found damage in a backup or in the copied log, or the loss of a site would cost something.
+          look: The page of that proof, under `proofs/` in PLACE. It names each region, and each damaged object of the log.
           do: |-
             metactl doctor                        # which of the two
             metactl backup create PLACE           # a new one

@@ -8,7 +8,7 @@ from datanode_agent.engine.summing import Summed
 from groundwork.core.errors import Damaged, NotFound
 from groundwork.core.ids import partition_of
 from groundwork.core.ports import Clock, Workers
-from metasrv_backup.checking import check_copy
+from metasrv_backup.checking import check_copy, check_log
 from metasrv_backup.core.documents import Contents, File, KeptRegion, Proof, ProvenTable, Record
 from metasrv_backup.core.returning import returns, title
 from metasrv_backup.shelf import Shelf
@@ -21,7 +21,8 @@ async def prove(
 ) -> Proof:  # fmt: skip
     """Region by region, so it holds no more than a scan of one. `told` gets the regions so far.
 
-    What was written before `kept_ms` would have come back, had everything been lost now.
+    What was written before `kept_ms` would have come back, had everything been lost now. That counts on the copied log,
+    so all of it is read, too. Where it is damaged, only this backup is sure.
     """
     began_ms, began_wall_ms, traffic = clock.now_ms(), clock.wall_ms(), Traffic(clock)
     wrong, tables, done = list[str](), list[ProvenTable](), 0
@@ -43,6 +44,10 @@ async def prove(
             done += 1
             told(done)
         tables.append(ProvenTable(title(one.table), len(one.regions), compared, rows))
+    log = await check_log(shelf, traffic, workers, lambda _: None)
+    if log.damaged:
+        wrong.append(log.complaint())
+        kept_ms = min(kept_ms, record.began_ms)
     return Proof(
         number=record.number,
         cluster_id=record.cluster_id,

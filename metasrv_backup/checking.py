@@ -1,19 +1,25 @@
-"""Reading the copies of a backup again: the name of each says what is in it."""
+"""Reading the copies of a backup again, and the copied log: the name of each says what is in it."""
 
 import hashlib
 from collections.abc import Callable
 from functools import partial
+from typing import NamedTuple
 
-from groundwork.core.errors import Damaged, NotFound
+from groundwork.core.errors import Damaged, NewerFormat, NotFound
 from groundwork.core.ports import Workers
+from groundwork.core.words import counted
+from groundwork.lanes.format import decode_segment
 from groundwork.objects.copying import fetch
-from metasrv_backup.core.documents import Contents, File
+from metasrv_backup.core.behind import LOG, piece_of
+from metasrv_backup.core.documents import MOVES, Contents, File, Moves, decode
 from metasrv_backup.core.returning import returns, title
 from metasrv_backup.patience import PatientStore
 from metasrv_backup.shelf import Shelf
 from metasrv_backup.traffic import Traffic, together
 
 PIECE_BYTES = 2 << 20
+LOG_READERS = 8  # each holds one piece of the log
+NAMED_MAX = 10
 
 
 async def read_copy(store: PatientStore, file: File, workers: Workers) -> bytes | memoryview:
@@ -85,3 +91,54 @@ async def damage(
         if wrong:
             found[title(one.table)] = wrong
     return found
+
+
+class CheckedLog(NamedTuple):
+    """The pieces of the copied log and the notes of moves: how many were read, and the keys of the damaged ones."""
+
+    objects: int
+    damaged: list[str]
+
+    def complaint(self) -> str:
+        """For people; "" where nothing is damaged."""
+        if not self.damaged:
+            return ""
+        return (
+            f"the copied log is damaged in {len(self.damaged):,} of {counted(self.objects, 'object')}"
+            f" ({', '.join(self.damaged[:NAMED_MAX])}). A restore that needs one of them lacks rows, or fails. A backup"
+            " that is named by its number needs none. Check the disk, take a new backup, and then delete these objects"
+        )
+
+
+async def check_log(shelf: Shelf, traffic: Traffic, workers: Workers, told: Callable[[int], None]) -> CheckedLog:
+    """Read all of the copied log. What is pruned meanwhile does not count. `told` gets the objects so far."""
+    waiting, read, damaged = iter([*await shelf.keys(MOVES), *await shelf.keys(LOG)]), 0, list[str]()
+
+    async def work() -> None:
+        nonlocal read
+        for key in waiting:
+            (body,) = await shelf.store.get_many([key])
+            if body is None:
+                continue
+            async with traffic.room_for(len(body)):  # only now its size is known
+                if not await workers.run(partial(_is_whole, key, body)):
+                    damaged.append(key)
+            read += 1
+            told(read)
+
+    await together(work() for _ in range(LOG_READERS))
+    return CheckedLog(read, sorted(damaged))
+
+
+def _is_whole(key: str, body: bytes) -> bool:
+    """Raises NewerFormat."""
+    if key.startswith(LOG):
+        piece = piece_of(key)
+        return len(decode_segment(body, piece.lane, piece.start)) == piece.end - piece.start
+    try:
+        decode(body, Moves, key)
+    except NewerFormat:
+        raise
+    except Damaged:
+        return False
+    return True

@@ -7,7 +7,7 @@ import threading
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, ClassVar
+from typing import TYPE_CHECKING
 
 import click
 import msgspec
@@ -21,6 +21,7 @@ from groundwork.runtime.host_audit import audited
 from metactl import render
 from metactl.commands.operate import DURATION
 from metactl.context import console, settings
+from metactl.progress import Line
 
 if TYPE_CHECKING:
     from metactl.backups import Surroundings, World
@@ -30,7 +31,6 @@ if TYPE_CHECKING:
 
 _SPEED = re.compile(r"(\d+)(KB|MB|GB)")
 _UNITS = {"KB": 10**3, "MB": 10**6, "GB": 10**9}
-LINE_CHARS = 150
 NAMED_MAX = 20  # of the regions that are incomplete
 EVERY_MS_MIN = 1_000
 QUIET_S, CLOSE_S = 2.0, 58.0  # for workers to finish their files at the end: one may hang in a mount
@@ -101,28 +101,6 @@ def errors_alone() -> Iterator[None]:
         yield
     finally:
         structlog.reset_defaults()
-
-
-class Line:
-    """One line that tells how far it is, where a person looks; the last is left there."""
-
-    _open: ClassVar[bool] = False
-
-    def __init__(self) -> None:
-        self._shown = sys.stderr.isatty()
-
-    def tell(self, text: str) -> None:
-        """Instead of what it said."""
-        if self._shown:
-            click.echo(f"\r{text[:LINE_CHARS]:<{LINE_CHARS}}", nl=False, err=True)
-            Line._open = True
-
-    @classmethod
-    def end(cls) -> None:
-        """What comes next begins on a line of its own."""
-        if cls._open:
-            click.echo(err=True)
-        cls._open = False
 
 
 @backup.command()
@@ -288,20 +266,23 @@ def show(ctx: click.Context, place: str, number: int | None, endpoint: str) -> N
 @rate
 @click.pass_context
 def verify(ctx: click.Context, place: str, number: int | None, endpoint: str, rate: str) -> None:
-    """Read every file of a backup, the last one unless told, and say which are missing or altered."""
+    """Read every file of a backup, the last one unless told, and say which are missing or altered.
+
+    Without a NUMBER it also reads the log that `backup follow` has copied.
+    """
     bytes_a_second = speed(rate)
 
     async def work(world: "World") -> None:
-        from metasrv_backup.checking import damage
+        from metasrv_backup.checking import check_log, damage
         from metasrv_backup.core.returning import incomplete, returns
         from metasrv_backup.traffic import Traffic
 
         shelf = await world.shelf(place, endpoint)
         record = await shelf.record(number)
-        line = Line()
+        line, traffic = Line(), Traffic(world.clock, bytes_a_second)
         contents = await shelf.contents(record)
         found = await damage(
-            shelf, contents, Traffic(world.clock, bytes_a_second), world.workers,
+            shelf, contents, traffic, world.workers,
             lambda read: line.tell(f"read {render.bytes_text(read)} of {render.bytes_text(record.bytes)}"),
         )  # fmt: skip
         line.end()
@@ -315,6 +296,17 @@ def verify(ctx: click.Context, place: str, number: int | None, endpoint: str, ra
             )
         _say(ctx, record, f"every file of backup {record.number} is whole: {_has(record)}")
         say_incomplete(incomplete(returns(contents)), err=settings(ctx).output == "json")
+        if number is None:
+            log = await check_log(
+                shelf, traffic, world.workers,
+                lambda read: line.tell(f"read {counted(read, 'object')} of the copied log"),
+            )  # fmt: skip
+            line.end()
+            if log.damaged:
+                raise Damaged(log.complaint())
+            if log.objects:
+                said = f"the copied log is whole: {counted(log.objects, 'object')}"
+                click.echo(said, err=settings(ctx).output == "json")
 
     run(work)
 

@@ -16,7 +16,6 @@ from groundwork.runtime.confirming import confirm
 from groundwork.runtime.extras import brought_by
 from metactl import render
 from metactl.commands.backup import (
-    Line,
     as_json,
     config,
     endpoint,
@@ -30,6 +29,7 @@ from metactl.commands.backup import (
 from metactl.commands.operate import Form
 from metactl.commands.schedule import schedule_proofs
 from metactl.context import connected, settings
+from metactl.progress import Line
 from metactl.stores import statuses
 
 if TYPE_CHECKING:

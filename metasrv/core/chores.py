@@ -4,6 +4,7 @@ import re
 from collections.abc import Iterator, Mapping
 
 from groundwork.core.levels import FIRST_RELEASE
+from groundwork.core.words import counted
 from groundwork.protos.metasrv.v1 import admin_pb2
 from metasrv.core.cures import Finding
 from metasrv.core.replicated.audit import listed, regions_said
@@ -83,7 +84,7 @@ def of_backups(status: admin_pb2.StatusReply, now_s: float) -> Iterator[Finding]
         said = "it is not proven that the loss of each site would be borne"
         yield Finding(said, "`metactl proof PLACE --sites` says why")
     if "proof" in wrong:
-        said = f"the last backup that was opened is not what it was, in {regions_said(wrong['proof'])}"
+        said = f"the last proof of a backup found {counted(wrong['proof'], 'fault')}: see its page in PLACE/proofs"
         yield Finding(said, "`metactl backup create PLACE`, then `metactl proof PLACE`")
     if "backup" not in ended_s:
         said = "there is no backup: a table that is dropped is gone for ever"

@@ -196,7 +196,7 @@ class Proof(Struct, frozen=True, forbid_unknown_fields=True):
     took_ms: Count
     kept_ms: Count  # what was written before would have come back, had everything been lost when the proof began
     tables: tuple[ProvenTable, ...]
-    wrong: tuple[str, ...]  # a sentence for each region that is not as it was
+    wrong: tuple[str, ...]  # a sentence for each region that is not as it was, and one for a damaged log
 
 
 class SiteLoss(Struct, frozen=True, forbid_unknown_fields=True):

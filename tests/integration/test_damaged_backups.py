@@ -15,10 +15,12 @@ from groundwork.core.errors import BadInput, StoreUnavailable
 from metactl.backups import World as CommandWorld
 from metactl.commands.backup import run
 from metactl.commands.restore import _of_backup, proof
-from metasrv_backup.core.documents import Copy, File
+from metasrv_backup.core.behind import LOG
+from metasrv_backup.core.documents import MOVES, Copy, File
 from metasrv_backup.patience import PatientStore
 from metasrv_backup.pruning import prune
 from metasrv_backup.shelf import Shelf
+from tests.core.backup.test_loss import BUSY, Lanes
 from tests.core.backup.world import World
 from tests.integration.cluster.metactl_runner import in_process
 from tests.sim.clock import run_sim
@@ -37,7 +39,11 @@ def backup_in(folder: Path, backups: int = 1) -> None:
             await world.take()
         return world.backups.objects
 
-    for key, body in run_sim(main()).items():
+    _write(folder, run_sim(main()))
+
+
+def _write(folder: Path, objects: dict[str, bytes]) -> None:
+    for key, body in objects.items():
         path = folder / key
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(body)
@@ -85,6 +91,27 @@ def test_one_line_says_what_is_wrong(tmp_path: Path, damage: Callable[[Path], ob
     assert done.returncode in (1, 2)
     assert said.replace("PLACE", str(place)) in done.stderr
     assert (done.stderr.count("\n"), done.stdout) == (1, "")
+
+
+@pytest.mark.parametrize("folder", [LOG, MOVES])
+def test_verify_reads_the_copied_log(tmp_path: Path, folder: str) -> None:
+    """A backup that is named by its number needs no log, so that is not read then."""
+
+    async def followed() -> dict[str, bytes]:
+        world = await Lanes().start()
+        await world.follow()
+        await world.append(BUSY)
+        await next(iter(world.regions.values())).move()
+        await world.append(BUSY)
+        return world.backups.objects
+
+    _write(tmp_path, objects := run_sim(followed()))
+    assert "the copied log is whole: 3 objects" in in_process(tmp_path, "backup", "verify", str(tmp_path)).stdout
+    key = min(key for key in objects if key.startswith(folder))
+    (tmp_path / key).write_bytes(objects[key][:-3] + b"!" + objects[key][-2:])
+    done = in_process(tmp_path, "backup", "verify", str(tmp_path))
+    assert (done.returncode, f"damaged in 1 of 3 objects ({key})" in done.stderr) == (1, True), done
+    assert in_process(tmp_path, "backup", "verify", str(tmp_path), "1").returncode == 0
 
 
 def test_pruning_frees_what_nobody_needs(tmp_path: Path) -> None:

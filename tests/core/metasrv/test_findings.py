@@ -202,7 +202,7 @@ def test_a_cluster_in_which_all_is_well() -> None:
             },
             [
                 "it is not proven that the loss of each site",
-                "the last backup that was opened is not what it was, in 1 region",
+                "the last proof of a backup found 1 fault",
             ],
         ),
         (

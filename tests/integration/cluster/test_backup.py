@@ -88,6 +88,7 @@ def test_a_moment_comes_back(tmp_path: Path) -> None:
             http(address, "/v1/influxdb/write?db=public", "cpu,host=behind v=1i 2")
             until("both are copied", lambda: copied(b"behind"))
             http(address, "/v1/sql", "sql=DROP TABLE cpu")
+        assert "the copied log is whole" in in_process(tmp_path, "backup", "verify", "kept").stdout
         plan = in_process(tmp_path, "restore", "kept", "--to", moment, "--table", "cpu", "--yes")
         asked = f"s before {moment[:10]} {moment[11:19]}; clocks differed by up to "
         assert (plan.returncode, asked in plan.stdout) == (0, True), plan
@@ -196,7 +197,7 @@ def test_what_was_backed_up_comes_back(tmp_path: Path) -> None:
         file.write_bytes(whole + b"x")
         failed = in_process(tmp_path, "proof", "kept")
         assert (failed.returncode, "2 failed its proof" in failed.stderr) == (1, True), failed
-        assert "that was opened is not what it was, in 1 region" in in_process(tmp_path, "doctor").stdout
+        assert "the last proof of a backup found 1 fault" in in_process(tmp_path, "doctor").stdout
         file.write_bytes(whole)
     with database(tmp_path, "second") as address:
         assert "done" in ask("restore", "kept", "--yes")

@@ -4,15 +4,19 @@ import asyncio
 import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Any
 
 import pytest
 
 from groundwork.core.errors import MetasrvError, StoreRefused, StoreUnavailable
 from metactl.commands.restore import _chosen
+from metactl.proving import prove
+from metasrv_backup.checking import check_log
 from metasrv_backup.core.behind import LOG, piece_of
 from metasrv_backup.core.documents import COPIED, MOVES
 from metasrv_backup.core.returning import returns
+from metasrv_backup.kept_log import all_kept_ms
 from metasrv_backup.restoring import Restoring
 from tests.core.backup.test_restoring import Target
 from tests.integration.engine.cluster import V1
@@ -100,3 +104,26 @@ async def test_an_earlier_moment_does_not_need_it(bucket: Bucket) -> None:
         _fails(one, last.key, StoreUnavailable)
         to_ms = last.earliest_ms - 1
         assert await _restore(one, Target(one.world), to_ms=to_ms) == ([1, 2, 3], to_ms, False)
+
+
+async def test_p1_a_proof_does_not_count_on_a_log_that_is_damaged(bucket: Bucket) -> None:
+    """P1: it said that only some seconds would be lost, and a restore ended at the damage."""
+    async with _three_pieces(bucket) as one:
+        record, objects = await one.shelf.record(), one.world.backups.objects
+        contents, kept_ms = await one.shelf.contents(record), await all_kept_ms(one.shelf, one.node.clock)
+        proving = partial(prove, one.shelf, record, contents, kept_ms, one.node.clock, one.workers, lambda _: None)
+        whole = await proving()
+        assert not whole.wrong and whole.kept_ms > record.began_ms
+        key = (await one.shelf.keys(LOG))[-2]
+        objects[key] = objects[key][:-1]
+        damaged = await proving()
+        assert [key in said for said in damaged.wrong] == [True]
+        assert damaged.kept_ms == record.began_ms
+
+
+async def test_log_that_is_pruned_while_it_is_checked_is_not_damaged(bucket: Bucket) -> None:
+    """A follower prunes every ten minutes, also during a proof."""
+    async with _three_pieces(bucket) as one:
+        keys = await one.shelf.keys(LOG)
+        one.world.backups.on_get = lambda _: one.world.backups.objects.pop(keys[0], None)
+        assert await check_log(one.shelf, one.traffic, one.workers, lambda _: None) == (len(keys) - 1, [])

@@ -1,11 +1,13 @@
 """The log of one replica on its disk: entries, term, vote and standing in one append-only, checksummed file.
 
 One call of sync() writes one frame and waits for the medium: so of several frames only the last can be torn by a
-crash. A bad frame with a good one behind it was durable once and is damage. Truncations are records, not rewrites;
-cutting the front writes a new file beside the old one and renames it. Behind the last frame lie zeros: where the file
-has its size already, a sync has to wait for the frame alone, and not for the file system's own log.
+crash. A bad frame with a good one behind it was durable once and is damage. So a durable frame gets a receipt behind
+it: a frame that only repeats term and vote. Nobody waits for that, and the next frame takes its place.
 
-    file   = magic, version u16, length u16, crc u32, header (msgpack: cluster id, node id); frame*
+Truncations are records, not rewrites; cutting the front writes a new file beside the old one and renames it. Behind the
+last frame lie zeros: where the file has its size already, a sync need not wait for the file system's own log.
+
+    file   = a header (journal_header.py), frame*
     frame  = a header (frames.py), record*
     record = 'B' index u64 term u64                 the log starts over after this entry, which a snapshot covers
            | 'E' index u64 term u64 length u32 payload
@@ -19,30 +21,19 @@ from enum import IntEnum
 from pathlib import Path
 from typing import Any, NamedTuple
 
-import msgspec
-from zlib_ng.zlib_ng import crc32
-
 from groundwork.core.check import require
-from groundwork.core.errors import OR_DAMAGED, Damaged, ForeignCluster, NewerFormat
-from groundwork.raft import frames
-from groundwork.raft.foreign import advice
+from groundwork.core.errors import Damaged
+from groundwork.raft import frames, journal_header
+from groundwork.raft.journal_header import WHAT_TO_DO
 from groundwork.raft.library import LibraryJournal
 from groundwork.runtime.disk import FULL, Disk
 
 ROOM_BYTES = 256 << 10  # of zeros, behind a frame of less than a quarter of that
-MAGIC = b"msrvlog\n"
-VERSION = 1
 NO_OP = b"\x01"
-_HEAD = struct.Struct("<8sHHI")
 _ENTRY = struct.Struct("<cQQI")
 _BASE = struct.Struct("<cQQ")
 _TRUNCATE = struct.Struct("<cQ")
 _META = struct.Struct("<cQBB")
-WHAT_TO_DO = (
-    "This replica does not start, because its votes and promises cannot be trusted any more. The other replicas hold "
-    "the same data: start it once with --rejoin to set the damaged files aside and copy everything from them"
-)
-IF_NEWER = f"run the newer release. {OR_DAMAGED}: move the data_dir aside, and start with --rejoin"
 
 
 class Membership(IntEnum):
@@ -70,7 +61,6 @@ class Journal(LibraryJournal):  # type: ignore[misc]
 
     def __init__(self, path: Path, cluster_id: str, node_id: str, disk: Disk) -> None:
         self._path = path
-        self._header = msgspec.msgpack.encode([cluster_id, node_id])
         self._cluster_id, self._node_id = cluster_id, node_id
         self._disk = disk
         self._entries: list[LogEntry] = [LogEntry(NO_OP, 1, 0)]
@@ -105,8 +95,10 @@ class Journal(LibraryJournal):  # type: ignore[misc]
         return journal
 
     def _replay(self, data: bytes) -> None:
-        offset = first = self._check_header(data)
+        offset = first = journal_header.check(data, self._path, self._cluster_id, self._node_id)
+        has_receipt = False
         while (found := frames.frame_at(data, offset)) and found[0] == offset:
+            has_receipt = found[1] == self._meta()
             self._replay_records(found[1], offset)
             offset += frames.HEAD.size + len(found[1])
         if offset == first:  # no crash tears that frame: it is durable before the file has its name
@@ -119,23 +111,8 @@ class Journal(LibraryJournal):  # type: ignore[misc]
             self._disk.truncate(self._descriptor, offset)
         # Whoever wrote the last frame may have been killed before its sync: it counts here once it is durable.
         self._disk.sync(self._descriptor)
-
-    def _check_header(self, data: bytes) -> int:
-        if len(data) < _HEAD.size or not data.startswith(MAGIC):
-            raise Damaged(f"{self._path} is not a journal. {WHAT_TO_DO}")
-        _, version, length, crc = _HEAD.unpack_from(data)
-        header = data[_HEAD.size : _HEAD.size + length]
-        if version > VERSION:
-            raise NewerFormat(f"{self._path} has format {version}, and this release knows {VERSION}: {IF_NEWER}")
-        if not header or crc32(header) != crc:
-            raise Damaged(f"{self._path}: the header fails its checksum. {WHAT_TO_DO}")
-        if header != self._header:
-            cluster_id, node_id = msgspec.msgpack.decode(header, type=tuple[str, str])
-            raise ForeignCluster(
-                f"{self._path} belongs to replica {node_id} of cluster {cluster_id}, not to {self._node_id} of "
-                f"{self._cluster_id}. Nothing was changed. {advice(cluster_id, self._cluster_id)}"
-            )
-        return _HEAD.size + int(length)
+        if not has_receipt:
+            self._write_receipt()
 
     def _replay_records(self, body: bytes, at: int) -> None:
         position = 0
@@ -300,11 +277,21 @@ class Journal(LibraryJournal):  # type: ignore[misc]
                 raise
             self._disk.truncate(self._descriptor, self._size)
             self._room = self._size
+            self._write_receipt()
             raise DiskFull(str(error)) from error
         self._disk.sync(self._descriptor)
         self._size, self._room = end, max(self._room, end + len(zeros))
         self._records = []
+        self._write_receipt()
         return True
+
+    def _write_receipt(self) -> None:
+        """Only after a sync: before it, a power loss could keep the receipt and tear the frame."""
+        try:
+            self._disk.write(self._descriptor, frames.frame(self._meta(), self._size), self._size)
+        except OSError as error:
+            if error.errno not in FULL:  # the next frame finds a full disk, too, and says so
+                raise
 
     def reset(self, index: int, term: int) -> None:
         """Start over after a snapshot that this log does not reach, or contradicts."""
@@ -333,7 +320,7 @@ class Journal(LibraryJournal):  # type: ignore[misc]
     def rewrite(self) -> None:
         """Write what is in memory to a new file and put it in place of the old one. Raises DiskFull."""
         temporary = self._path.with_name(self._path.name + ".new")
-        data = bytearray(_HEAD.pack(MAGIC, VERSION, len(self._header), crc32(self._header)) + self._header)
+        data = bytearray(journal_header.encode(self._cluster_id, self._node_id))
         for body in self._rewritten():
             data += frames.frame(body, len(data))
         descriptor = -1
@@ -362,7 +349,7 @@ class Journal(LibraryJournal):  # type: ignore[misc]
         other.close()
 
     def _rewritten(self) -> Iterator[bytes]:
-        """The frames of a new file. The last one only repeats: damage before it is not taken for a torn end."""
+        """The frames of a new file. The last one is a receipt: no crash tears this file."""
         records, size = [self._meta(), _BASE.pack(b"B", self.first_index, self._entries[0].term)], 0
         for entry in self._entries[1:]:
             if size > frames.FRAME_BYTES_MAX // 4:

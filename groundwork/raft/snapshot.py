@@ -16,7 +16,8 @@ from zlib_ng.zlib_ng import crc32
 from groundwork.core.check import require
 from groundwork.core.errors import Damaged, ForeignCluster, NewerFormat
 from groundwork.raft.foreign import advice
-from groundwork.raft.journal import IF_NEWER, WHAT_TO_DO, DiskFull
+from groundwork.raft.journal import DiskFull
+from groundwork.raft.journal_header import IF_NEWER, WHAT_TO_DO
 from groundwork.raft.library import now_s
 from groundwork.runtime.disk import FULL, Disk
 

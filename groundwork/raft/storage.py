@@ -7,7 +7,8 @@ import structlog
 
 from groundwork.core.errors import BadInput, Damaged, NewerFormat, StoreUnavailable
 from groundwork.raft.config import RaftConfig
-from groundwork.raft.journal import WHAT_TO_DO, DiskFull, Journal, Membership
+from groundwork.raft.journal import DiskFull, Journal, Membership
+from groundwork.raft.journal_header import WHAT_TO_DO
 from groundwork.raft.snapshot import SnapshotInfo, inspect
 from groundwork.runtime.disk import Disk, exists, make_folder
 

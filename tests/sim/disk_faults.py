@@ -1,8 +1,8 @@
 """What the nemesis does to the disks of metasrv's replicas.
 
 A lost disk and a damaged one are as many as Raft bears: one at a time, and only while what the two others have on their
-disks is whole. What no program can tell from something harmless is not made: a flip in a journal's last frame looks
-like a tail that a power loss tore, and a flip under a live process is met when the file is read again.
+disks is whole. What no program can tell from something harmless is not made: a flip in a journal's last frame, which
+is mostly a receipt, looks like a torn tail; and a flip under a live process is met when the file is read again.
 """
 
 import shutil

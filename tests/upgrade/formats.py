@@ -29,7 +29,7 @@ from groundwork.protos.metasrv.v1 import (
 )
 from groundwork.protos.raft.v1 import raft_pb2
 from groundwork.protos.sitestore.v1 import sitestore_pb2
-from groundwork.raft import frames, journal, snapshot
+from groundwork.raft import frames, journal, journal_header, snapshot
 from groundwork.runtime import served_calls, streams
 from metasrv.core import commands
 from metasrv.core.replicated import snapshots
@@ -58,8 +58,8 @@ SUBJECTS: dict[str, tuple[int, typing.Sequence[Any]]] = {
     "lanes": (lanes.FORMAT_VERSION, [lanes._HEAD, lanes.ObjectKind]),
     "log of a standalone": (owned.VERSION, [owned._HEAD, owned.Record, owned.Snapshot]),
     "logs of replicas": (
-        journal.VERSION,
-        [journal._HEAD, journal._ENTRY, journal._BASE, journal._TRUNCATE, journal._META, frames.HEAD],
+        journal_header.VERSION,
+        [journal_header._HEAD, journal._ENTRY, journal._BASE, journal._TRUNCATE, journal._META, frames.HEAD],
     ),
     "snapshots of replicas": (snapshot.VERSION, [snapshot._HEAD, snapshot._SLICE]),
     "calls": (1, [streams._LENGTH, served_calls.HEAD, served_calls.TAKEN, served_calls.Failure]),

@@ -21,6 +21,7 @@ from groundwork.runtime.disk import Disk
 from tests.sim.raft.crashing_disk import CrashingDisk, PowerLost
 
 CLUSTER, NODE = "c" * 32, "metasrv-1"
+RECEIPT_BYTES = 40  # with a vote for metasrv-2
 
 
 @pytest.fixture
@@ -100,7 +101,7 @@ def test_a_torn_tail_is_cut_at_every_length(journal: Journal, tmp_path: Path) ->
         for tail in (b"", bytes(50)):
             path.write_bytes(whole[:length] + tail)
             assert again(path) == (list(range(1, 10)), 3, "metasrv-2")
-            assert path.stat().st_size == last
+            assert path.stat().st_size == last + RECEIPT_BYTES
 
 
 @pytest.mark.parametrize("damage", ["flip", "zero", "hole"])
@@ -128,7 +129,7 @@ def test_a_copied_frame_is_not_taken_for_a_frame(journal: Journal, tmp_path: Pat
     journal.sync()
     os.truncate(path, journal.size_bytes - 1)
     assert again(path)[0] == list(range(1, 12))
-    assert path.stat().st_size == size
+    assert path.stat().st_size == size + RECEIPT_BYTES
 
 
 def test_foreign_and_newer_journals_are_refused(journal: Journal, tmp_path: Path) -> None:

@@ -1,0 +1,65 @@
+"""The receipt behind the last frame of a journal tells damage from a write that a crash tore."""
+
+import os
+import random
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from groundwork.core.errors import Damaged
+from groundwork.raft.journal import Journal
+from tests.integration.raft.test_files import CLUSTER, NODE, RECEIPT_BYTES, again, journal
+from tests.sim.raft.crashing_disk import CrashingDisk, PowerLost
+
+__all__ = ["journal"]  # a fixture
+
+
+@pytest.mark.parametrize("receipt", ["written after the sync", "written at a start"])
+@pytest.mark.parametrize("promise", ["an entry", "a vote"])
+def test_damage_in_the_last_frame_is_no_torn_end(journal: Journal, tmp_path: Path, promise: str, receipt: str) -> None:
+    """P1: the replica started as if it had never promised that, and could help to elect a leader without it."""
+    path, start = tmp_path / "journal", journal.size_bytes
+    if promise == "a vote":
+        journal.setCurrentTerm(4, "metasrv-3")
+    else:
+        journal.add(b"\0acknowledged", 12, 3)
+    journal.sync()
+    if receipt == "written at a start":  # a power loss took the first one
+        os.truncate(path, journal.size_bytes)
+        again(path)
+    whole = path.read_bytes()[: journal.size_bytes + RECEIPT_BYTES]
+    for at in range(start, journal.size_bytes):
+        path.write_bytes(whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :])
+        with pytest.raises(Damaged, match="--rejoin"):
+            again(path)
+
+
+def test_a_receipt_may_be_torn_or_damaged(journal: Journal, tmp_path: Path) -> None:
+    """Nothing is lost with it. A start writes it anew, and a start that finds it adds nothing."""
+    path = tmp_path / "journal"
+    whole = path.read_bytes()[: journal.size_bytes + RECEIPT_BYTES]
+    for at in range(journal.size_bytes, len(whole)):
+        for left in (whole[:at], whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :], whole):
+            path.write_bytes(left)
+            assert again(path) == (list(range(1, 12)), 3, "metasrv-2")
+            assert path.read_bytes() == whole
+
+
+def test_no_power_loss_looks_like_damage(journal: Journal, tmp_path: Path) -> None:
+    """At any step of three syncs, whichever of the unsynced writes reach the disk. What was synced is there."""
+    path = tmp_path / "journal"
+    before = path.read_bytes()
+    for seed in range(200):
+        path.write_bytes(before)
+        chance = random.Random(seed)
+        disk, synced = CrashingDisk(chance), 11
+        opened = Journal.open(path, CLUSTER, NODE, disk)
+        disk.steps_left = seed % 10
+        with suppress(PowerLost):
+            for index in range(12, 15):
+                opened.add(chance.randbytes(chance.choice((1, 100, 70_000))), index, 3)
+                opened.sync()
+                synced = index
+        disk.lose_unsynced()
+        assert again(path)[0][-1] in (synced, synced + 1), seed

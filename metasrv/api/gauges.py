@@ -43,8 +43,8 @@ def refresh_gauges(parts: Parts) -> None:
         counts[node.status] += 1
     for status, n in counts.items():
         metrics.nodes.labels(status.name.lower()).set(n)
-    for phase, n in state.phases().items():
-        metrics.regions.labels(phase.name.lower()).set(n)
+    for phase, n in state.shown_phases().items():
+        metrics.regions.labels(phase).set(n)
     metrics.stuck.set(len(undecided(state)))
     over = sum(lane.over for lane in state.lanes.values())
     metrics.lanes.labels("over").set(over)

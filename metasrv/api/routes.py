@@ -65,6 +65,8 @@ class Routes(RoutesServicer):
         elif not request.region_ids:
             raise BadInput("table", "name a table or region_ids")
         reply.routes.extend(map(route_to_wire, routes_of(state, request.region_ids)))
+        if state.failures:
+            reply.read_only.extend(r.region_id for r in reply.routes if state.serves_reads_only(r.region_id))
         return reply
 
     def _routes_in(self, table: TableRecord, tags: dict[str, str]) -> list[Any]:

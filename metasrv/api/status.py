@@ -30,7 +30,6 @@ from metasrv.core.cures import DEV_STATE_FILE
 from metasrv.core.inventory import NodeView
 from metasrv.core.procedures import undecided
 from metasrv.core.replicated.records import NodeRecord, NodeStatus
-from metasrv.core.replicated.state import ClusterState
 from metasrv.core.stores import at_risk
 
 PEER_TIMEOUT_S = 0.5
@@ -109,7 +108,7 @@ class StatusFace:
             replicas=[self._myself()],
             tables=sum(1 for t in state.tables.values() if not t.dropping),
             regions=len(state.regions),
-            regions_by_phase=_by_phase(state),
+            regions_by_phase={name: n for name, n in state.shown_phases().items() if n},
             lease_ms=state.config.lease_ms,
             # Those of a standalone ask for a certificate that its operators do not have.
             stores=[] if self._config.object_store.tls else sorted(self._config.object_store.sites),
@@ -261,15 +260,6 @@ class StatusFace:
         found.answer_ms = int(self._clock.now_ms() - asked_ms)
         self._localities[node_id] = found.locality
         return found
-
-
-def _by_phase(state: ClusterState) -> dict[str, int]:
-    """Regions that are read-only for a loss are counted apart: people take "serving" to mean that all is well."""
-    counts = {phase.name.lower(): n for phase, n in state.phases().items()}
-    read_only = filter(state.reads_only, state.failures)
-    counts["read-only"] = sum(state.phase_of(state.regions[r]) is Phase.SERVING for r in read_only)
-    counts["serving"] -= counts["read-only"]
-    return {name: n for name, n in counts.items() if n}
 
 
 def _configured(config: MetasrvConfig) -> dict[str, float]:

@@ -144,6 +144,10 @@ class ClusterState:
         failure = self.failures.get(region_id)
         return failure is not None and failure.read_only
 
+    def serves_reads_only(self, region_id: int) -> bool:
+        """Whether its phase is "serving", though it refuses writes."""
+        return self.reads_only(region_id) and self.phase_of(self.regions[region_id]) is Phase.SERVING
+
     def is_undecided(self, region_id: int) -> bool:
         """Whether it takes no writes until an operator decides. It may have failed anew after an acceptance."""
         failure = self.failures.get(region_id)
@@ -159,6 +163,12 @@ class ClusterState:
             for phase in Phase:
                 counts[Phase.LOST if over else phase] += by_phase[phase]
         return counts
+
+    def shown_phases(self) -> dict[str, int]:
+        """The same for people, who take "serving" to mean that all is well: read-only regions are counted apart."""
+        counts = {phase.name.lower(): n for phase, n in self.phases().items()}
+        read_only = sum(map(self.serves_reads_only, self.failures))
+        return counts | {"serving": counts["serving"] - read_only, "read-only": read_only}
 
     def trim_limit(self, lane: Lane) -> int:
         """The highest position below which nothing in the lane is needed by any stay.

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import re
 import subprocess
 from pathlib import Path
 
@@ -50,7 +51,7 @@ async def test_p1_a_yes_accepts_only_the_plan_that_was_shown(tmp_path: Path) -> 
 
 
 async def test_a_read_only_region_is_not_counted_as_serving(tmp_path: Path) -> None:
-    """The first line of `status` tells of it. The dashboard counts as `status` does."""
+    """The first line of `status` tells of it. The dashboard and the metrics count alike, and `routes` names it."""
     async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1") as one, beating(one):
         await routes.create_table("cpu", CPU, partitions=2)
         for region in (R, R + 1):
@@ -61,7 +62,13 @@ async def test_a_read_only_region_is_not_counted_as_serving(tmp_path: Path) -> N
         assert said.startswith("nothing can be written to region 1.0 until an operator decides")
         async with httpx.AsyncClient(timeout=20, trust_env=False, verify=False) as http:
             seen = (await http.get(f"http://{service.config.http_listen}/v1/overview")).json()
+            found = (await http.get(f"http://{service.config.http_listen}/v1/routes?table=cpu")).json()
+            metrics = (await http.get(f"http://{service.config.http_listen}/metrics")).text
         assert seen["phases"] == {"read-only": 1, "serving": 1}
+        assert found["read_only"] == [R]
+        assert all(f'metasrv_regions{{phase="{phase}"}} 1.0' in metrics for phase in ("read-only", "serving"))
+        shown = re.findall(r"(1\.\d) .* ([A-Z-]+) ", (await _metactl(service, "routes", "cpu")).output)
+        assert shown == [("1.0", "READ-ONLY"), ("1.1", "SERVING")]
 
 
 async def test_doctor_lists_a_closed_region_once(tmp_path: Path) -> None:

@@ -17,6 +17,7 @@ log = structlog.get_logger()
 _RETRY_S = 10.0
 _BYTES_AGAIN_S = 1.0
 _TRANSFER_PATIENCE = 4  # the journal may grow to so many times its limit while a follower receives a snapshot
+_WAIT_PATIENCE = 4  # and by so many times its limit while a snapshot waits for the state machine
 
 
 class Compaction:
@@ -38,6 +39,7 @@ class Compaction:
         self._writer: SnapshotWriter | None = None
         self._not_before_s = self._cut_not_before_s = 0.0
         self._cut_wanted = False
+        self._waits_since: tuple[int, int] | None = None  # entries and bytes of the journal when the wait began
         self.snapshot = snapshot
 
     @property
@@ -49,6 +51,15 @@ class Compaction:
     def idle(self) -> bool:
         """Whether there is nothing to do now."""
         return self._writer is None and not self._cut_wanted and not self._due()
+
+    @property
+    def overrun(self) -> bool:
+        """Whether the journal, which is all in memory, must grow no more until a snapshot that waits has ended."""
+        if self._writer is None or self._waits_since is None:
+            return False
+        (entries, size), limits = self._waits_since, self._limits
+        many = len(self._journal) - entries > _WAIT_PATIENCE * limits.journal_entries_max
+        return many or self._journal.payload_bytes - size > _WAIT_PATIENCE * limits.journal_bytes_max
 
     def step(self, in_transfer: Callable[[], int | None]) -> None:
         """A slice of work. `in_transfer` gives the lowest snapshot that a follower is receiving.
@@ -63,6 +74,10 @@ class Compaction:
                 self._begin()
             elif self._writer is not None and self._writer.step(self._limits.snapshot_turn_ms / 1000):
                 self._done(self._writer)
+            if self._writer is None or not self._writer.waits:
+                self._waits_since = None
+            elif self._waits_since is None:
+                self._waits_since = len(self._journal), self._journal.payload_bytes
         except DiskFull as error:
             log.warning("snapshot_failed", reason=str(error), retry_s=_RETRY_S)
             self.abort()

@@ -188,7 +188,7 @@ class Replica:
                 self._filters.post(peer, question)
         before = self.core.term
         self.core.tick(self._ballot.may_elect)
-        self._hangs = False
+        self._hangs = self._compaction.overrun  # then it waits for the disk of its state machine
         if self.core.term > before:
             self._metrics.elections.inc()
         if self.core.leads:

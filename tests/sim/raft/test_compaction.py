@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from groundwork.core.consensus import Applied
+from groundwork.core.consensus import DISK_HANGS, Applied
 from tests.sim.raft.crashing_disk import PowerLost
-from tests.sim.raft.trio import A, B, C, Trio
+from tests.sim.raft.trio import NAMES, A, B, C, Trio
 
 
 @pytest.fixture
@@ -320,3 +320,38 @@ def test_p1_a_follower_that_is_killed_while_it_restores_keeps_its_journal(
     trio.pump(seconds=3)
     assert trio.machines[C].commands == trio.machines[A].commands
     assert any(command.startswith(b"in its journal") for command in trio.machines[C].dropped)
+
+
+@pytest.mark.parametrize("limit", [{"journal_entries_max": 20}, {"journal_bytes_max": 2_000}], ids=["entries", "bytes"])
+@pytest.mark.parametrize("stuck", [A, B], ids=["the leader", "a follower"])
+def test_a_snapshot_that_waits_does_not_let_the_journal_grow_for_ever(
+    told: list[Trio], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, stuck: str, limit: dict[str, int]
+) -> None:
+    """As that of a store whose bodies hang. The others go on, and it catches up once the wait is over."""
+    trio, hangs = Trio(tmp_path, journal_tail_entries=4, **limit), True
+    told.append(trio)
+    replica, snapshot = trio.replicas[stuck], trio.machines[stuck].snapshot
+
+    def waiting(slices: Iterator[bytes]) -> Iterator[bytes]:
+        yield from slices
+        while hangs:
+            yield b""
+
+    def write(rounds: int) -> None:
+        for _ in range(rounds):
+            leader = next((name for name in NAMES if trio.replicas[name].leadership().is_leader), A)
+            trio.propose(leader, *[bytes(100)] * 5)
+            trio.pump()
+
+    monkeypatch.setattr(trio.machines[stuck], "snapshot", lambda: waiting(snapshot()))
+    trio.elect(A)
+    write(15)
+    assert not replica.leadership().why_none, "a shorter wait costs no vote"
+    write(45)
+    assert len(replica.journal) < 130
+    assert replica.leadership()[1:] == (None, False, DISK_HANGS)
+    assert len(trio.machines[C].commands) > 250
+    hangs = False
+    trio.pump(seconds=10)
+    assert not replica.leadership().why_none
+    assert trio.machines[stuck].commands == trio.machines[C].commands

@@ -15,6 +15,7 @@ from metasrv_frontend.core.sql.errors import Unsupported
 from metasrv_frontend.core.sql.finer_bounds import Change, changed, tree_of, with_comparisons
 from metasrv_frontend.core.sql.misread import check_conditions
 from metasrv_frontend.core.sql.nodes import name_of
+from metasrv_frontend.core.sql.quantified import with_subqueries_apart
 from metasrv_frontend.core.sql.quoting import quoted
 from metasrv_frontend.core.sql.text import Statement, statements
 
@@ -31,6 +32,7 @@ _BY_NAMES = re.compile(r"\b(?:using|natural)\b", re.IGNORECASE)
 _SPAN = r"(?:interval\b(?:\s*+'[^']*+')?\s*+\w*+|'[^']*+'\s*+(?:::|as)\s*+interval)"
 _COMPARED_SPAN = re.compile(rf"(?:[<>=]|between|\bin)[\s(-]*+(?:cast\s*+\()?{_SPAN}|{_SPAN}[\s)]*+[<>=]", re.IGNORECASE)
 _DISTINCT_FROM = re.compile(r"\bdistinct\s*+(?:from\b|--|/\*)", re.IGNORECASE)
+_TO_TIMESTAMP = re.compile(r"\bto_timestamp\s*+\(", re.IGNORECASE)
 _EPOCH = re.compile(r"epoch", re.IGNORECASE)
 _DIFFERENCE = re.compile(r"-(?!\s*+(?:\d|interval\b))", re.IGNORECASE)
 _PART_OF_DAY = re.compile(r"hour|min|sec|\d\s*+(?:h|hrs?|m|[mun]?s)\b|\.", re.IGNORECASE)
@@ -48,12 +50,26 @@ def check_words(statement: Statement) -> None:
     for misread, said in _MISREAD.items():
         if misread in present:
             raise Unsupported(said)
+    if TokenType.WINDOW in kinds:
+        _check_windows(statement.words)
+
+
+def _check_windows(words: Sequence[Token]) -> None:
+    """In `OVER (w ORDER BY ts)` the engine passes over `w`, and so over its PARTITION BY."""
+    opened = [place for place in range(2, len(words) - 1) if words[place].token_type is TokenType.L_PAREN]
+    names = {words[place - 2].text.lower() for place in opened if words[place - 1].token_type is TokenType.ALIAS}
+    for before, first in ((words[place - 1], words[place + 1]) for place in opened):
+        if before.token_type in (TokenType.OVER, TokenType.ALIAS) and first.text.lower() in names:
+            raise Unsupported(
+                f"a window that builds on another one is not supported: write all of it, or OVER {first.text} alone"
+            )
 
 
 def with_usual_meanings(sql: str, tables: Iterable[Table]) -> str:
     """The same query over these tables, as the engine gets it right. Raises Unsupported."""
     columns = [column for table in tables for column in table.schema.columns]
     check_conditions(sql)
+    sql = with_subqueries_apart(sql)
     if _ODD_SPAN.search(sql):
         sql = changed(sql, _plain_spans(statements(sql)[0].words))
     if _DISTINCT_FROM.search(sql):
@@ -64,6 +80,9 @@ def with_usual_meanings(sql: str, tables: Iterable[Table]) -> str:
         stored = {one.name for one in columns} - {one.alias for one in tree.find_all(exp.Alias) if one.find(exp.Sub)}
         calls = tree.find_all(exp.Extract, exp.Anonymous)
         sql = changed(sql, [change for call in calls for change in _epoch(call, stored)])
+    if _TO_TIMESTAMP.search(sql) and (tree := tree_of(sql)):
+        floats = {one.name for one in columns if "float" in one.type}
+        sql = changed(sql, [change for call in tree.find_all(exp.Anonymous) for change in _rounded(call, floats)])
     if _COMPARED_SPAN.search(sql):
         sql = with_comparisons(sql, partial(_spans, sql))
     if "~" in sql or "regexp_like" in sql.lower():
@@ -187,6 +206,27 @@ def _epoch(call: exp.Expr, stored: set[str]) -> Iterator[Change]:
     if named and part.name.lower() == "epoch" and given and "place" in given[0].meta and not given[0].is_string:
         start, stop = given[0].meta["place"]
         yield from ((start, start, " ("), (stop, stop, ") + INTERVAL '0 seconds'"))
+
+
+def _rounded(call: exp.Anonymous, floats: set[str]) -> Iterator[Change]:
+    """The engine makes .000999936 of to_timestamp(1700000000.001), and a column cuts that to the millisecond before."""
+    if call.name.lower() == "to_timestamp" and len(call.expressions) == 1 and "end" in call.meta:
+        [given] = call.expressions
+        if "place" in given.meta and _is_float(given, floats):
+            (start, stop), named = given.meta["place"], call.meta["end"] + 1
+            yield named, named, "_micros"
+            yield from ((start, start, "CAST(round(("), (stop, stop, ") * 1e6) AS BIGINT)"))
+
+
+def _is_float(value: exp.Expr, floats: set[str]) -> bool:
+    """Whether it plainly is one, or arithmetic with one."""
+    arithmetic = (exp.Add, exp.Sub, exp.Mul, exp.Div, exp.Neg, exp.Paren)
+    return any(
+        (isinstance(part, exp.Literal) and part.is_number and not part.is_int)
+        or (isinstance(part, exp.Column) and name_of(part.this) in floats)
+        or (isinstance(part, exp.Cast) and part.to.is_type(*exp.DataType.REAL_TYPES))
+        for part in value.walk(prune=lambda part: not isinstance(part, arithmetic))
+    )
 
 
 def _spans(sql: str, compared: exp.Expr) -> Change | None:

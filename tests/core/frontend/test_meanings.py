@@ -53,6 +53,7 @@ def first_row(sql: str) -> list[Any]:
         (f"SELECT * FROM {Z} LEFT JOIN {A} USING (k)", [1, 2, None]),
         (f"SELECT coalesce(z.k, a.k) AS k FROM {Z} FULL JOIN {A} USING (k) ORDER BY k DESC", [3]),
         (f"SELECT n FROM {SORTED} LIMIT 1", [3]),
+        (f"SELECT sum(n) OVER w, sum(n) OVER (ORDER BY n) AS b FROM {SORTED} WINDOW w AS () ORDER BY n", [6, 1]),
         (f"SELECT n FROM {SORTED} WHERE n < 3", [2]),
         ("""SELECT to_char(DATE '2024-05-01', 'YYYY-"Q"Q "day" FMDD')""", ["2024-Q2 day 1"]),
     ],
@@ -81,6 +82,9 @@ def test_the_epoch_of_a_stored_time_costs_no_more() -> None:
         f"SELECT * FROM {Z} RIGHT JOIN {A} USING (k)",
         f"SELECT * FROM {Z} NATURAL LEFT JOIN {A}",
         "SELECT to_char(now(), 'WW')",
+        "SELECT sum(v) OVER (w ORDER BY ts) FROM cpu WINDOW w AS (PARTITION BY host)",
+        "SELECT sum(v) OVER u FROM cpu WINDOW w AS (PARTITION BY host), u AS (W ORDER BY ts)",
+        "SELECT 1 FROM cpu WHERE v >= ALL (SELECT v FROM cpu) AND ARRAY[host] @> ARRAY['b']",
     ],
 )
 def test_what_would_be_answered_wrongly_is_refused(sql: str) -> None:
@@ -114,3 +118,25 @@ def test_other_regular_expressions_cost_no_more() -> None:
     """The engine makes `=` of the values of a variable of Grafana, and regions are chosen by that."""
     sql = r"SELECT '~', 1 FROM t WHERE host ~ '^(web\-1|a\.b)$' AND regexp_like(host, '\d', 'i')"
     assert with_usual_meanings(sql, [DAYS]) == sql
+
+
+@pytest.mark.parametrize(
+    "condition",
+    [
+        "v >= ALL (SELECT v FROM t)",
+        "v >= ALL(SELECT v AS v FROM t)",
+        "v + 0 > ALL (SELECT t.v FROM t WHERE h = 'a')",
+        "v = /* one */ SOME ((SELECT * FROM (SELECT v FROM t) WHERE v > 6))",
+        "v = ANY (SELECT DISTINCT v FROM t ORDER BY v DESC LIMIT 1)",
+        "v = -- one\n ANY (SELECT v FROM t WHERE v > 6 UNION SELECT 0)",
+        "v = ANY (SELECT v FROM t WHERE v >= ALL (SELECT v FROM t))",
+        "v = ANY (WITH u AS (SELECT v FROM t) SELECT v FROM u WHERE v > 6)",
+        "h = 'b' AND v >= ALL (SELECT v FROM t AS u WHERE u.h = t.h)",
+        "h = 'b' AND v >= ALL (SELECT v AS w FROM t AS u WHERE u.h = t.h) AND h = ANY (ARRAY['b'])",
+        "true GROUP BY v HAVING max(v) >= ALL (SELECT max(v) FROM t GROUP BY h)",
+    ],
+)
+def test_any_and_all_of_the_same_column(condition: str) -> None:
+    """The engine compared the inner column with itself, and found all rows or none."""
+    rows = "WITH t AS (SELECT * FROM (VALUES ('a', 1), ('a', 5), ('b', 3), ('b', 9)) AS r (h, v))"
+    assert first_row(f"{rows} SELECT array_agg(v) FROM (SELECT v FROM t WHERE {condition})") == [[9]]

@@ -58,6 +58,16 @@ async def test_seconds_since_1970_are_the_same_in_every_zone(tmp_path: Path) -> 
             assert await c.world.rows(asked) == [[1]], given
 
 
+async def test_seconds_with_a_fraction_keep_their_millisecond(tmp_path: Path) -> None:
+    """P1: many became the millisecond before, and so their rows replaced other ones."""
+    async with cluster(tmp_path) as c:
+        many = "SELECT to_timestamp(1700000000 + value / 1000.0), value FROM generate_series(2, 999)"
+        await c.world.sql(f"{NEW_YORK}{TABLE}; INSERT INTO t (ts, n) {many}")
+        await c.world.sql("INSERT INTO t (ts, n) VALUES (to_timestamp(1700000000.001), 1)")
+        assert await c.world.rows("SELECT ts, n FROM t ORDER BY 1") == [[17 * 10**11 + n, n] for n in range(1, 1000)]
+        assert await c.world.rows("SELECT n FROM t WHERE ts = to_timestamp(1700000000.123)") == [[123]]
+
+
 async def test_a_number_that_is_cast_to_a_decimal_keeps_its_digits(tmp_path: Path) -> None:
     """So SQLAlchemy writes each value for such a column. By way of a float it was 1234567.889999999868600320."""
     async with cluster(tmp_path) as c:

@@ -55,3 +55,11 @@ async def test_all_of_a_statement_counts(tmp_path: Path) -> None:
         assert await w.rows(f"{wide}; SELECT v FROM f") == [[1_234_567.891]]
         both = "INSERT INTO f (ts) SELECT 2 UNION ALL VALUES (3); SELECT ts FROM f ORDER BY 1"
         assert await w.rows(both) == [[1], [2], [3]]
+
+
+async def test_a_deletion_by_all_of_its_own_table(tmp_path: Path) -> None:
+    """It deleted every row."""
+    async with cluster(tmp_path) as c:
+        last = "SELECT host FROM r WHERE ts >= ALL (SELECT ts FROM r)"
+        await c.world.sql(f"{MADE.format('public')}; DELETE FROM r WHERE host IN ({last})")
+        assert await c.world.rows("SELECT host FROM r ORDER BY 1") == [["a"], ["b"], ["c"]]

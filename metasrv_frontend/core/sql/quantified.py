@@ -1,0 +1,61 @@
+"""Comparisons with ANY, SOME or ALL of a subquery, written so that the engine gets them right.
+
+Where both sides have one name, as in `v >= ALL (SELECT v FROM t)` over t, it compares the inner value with itself. So
+the column of the subquery gets a name that nothing else has.
+"""
+
+import re
+from collections.abc import Iterator
+
+from sqlglot import TokenType, exp
+
+from metasrv_frontend.core.sql.errors import Unsupported
+from metasrv_frontend.core.sql.finer_bounds import Change, changed, tree_of
+from metasrv_frontend.core.sql.text import statements
+
+_MAY_HAVE_ONE = re.compile(r"(?:[<>=\r\n]|\*/)[^\S\r\n]*+(?:any|some|all)\b", re.IGNORECASE)
+_QUANTIFIERS = (TokenType.ANY, TokenType.SOME, TokenType.ALL)
+_OPERATORS = (TokenType.EQ, TokenType.NEQ, TokenType.LT, TokenType.LTE, TokenType.GT, TokenType.GTE)
+
+
+def with_subqueries_apart(sql: str) -> str:
+    """The same query. Raises Unsupported where it has such a comparison, and cannot be parsed here."""
+    if not _MAY_HAVE_ONE.search(sql) or not _has_one(sql):
+        return sql
+    tree = tree_of(sql)
+    if tree is None:
+        raise Unsupported("ANY or ALL of a subquery is not supported in this query: write IN, EXISTS, min() or max()")
+    found = enumerate(filter(_is_quantifier, tree.walk()))
+    return changed(sql, [change for number, one in found for change in _renamed(sql, one, f'"compared:{number}"')])
+
+
+def _has_one(sql: str) -> bool:
+    kinds = [word.token_type for word in statements(sql)[0].words if word.token_type is not TokenType.L_PAREN]
+    return any(
+        operator in _OPERATORS and word in _QUANTIFIERS and first in (TokenType.SELECT, TokenType.WITH)
+        for operator, word, first in zip(kinds, kinds[1:], kinds[2:], strict=False)
+    )
+
+
+def _is_quantifier(node: exp.Expr) -> bool:
+    """Before two brackets, the parser takes ALL and SOME for the names of functions."""
+    is_call = isinstance(node, exp.Anonymous) and node.name.lower() in ("all", "some") and len(node.expressions) == 1
+    return is_call or isinstance(node, exp.Any | exp.All)
+
+
+def _renamed(sql: str, quantified: exp.Expr, name: str) -> Iterator[Change]:
+    """By AS where that is enough. Otherwise by a query around it, which fails if it names columns of the outer one."""
+    query = (quantified.expressions or [quantified.this])[0].unnest()
+    if not isinstance(query, exp.Query) or "place" not in quantified.meta or quantified.parent is None:
+        return
+    column = query.expressions[0] if isinstance(query, exp.Select) and len(query.expressions) == 1 else None
+    if column is not None and column.alias:
+        if all(one.name.lower() != column.alias.lower() for one in quantified.parent.this.find_all(exp.Column)):
+            return
+    elif column is not None and not column.is_star and not query.args.get("order"):
+        end = column.meta["end of column"]
+        yield end, end, f" AS {name} "
+        return
+    start, stop = quantified.meta["place"]
+    start += len("some" if sql[start].lower() == "s" else "any")
+    yield from ((start, start, " (SELECT * FROM "), (stop, stop, f" AS {name} ({name})) "))

@@ -63,3 +63,13 @@ def test_a_hexadecimal_number_is_not_stored_as_another() -> None:
         column_array(["'+0xFFFFFFFF'"], column, "UTC", 0)
     rows = parse_lines(b"t,n=0xFFFFFFFF v=1 1\nt,n=-1 v=1 2", "ns", 0, refusals)["t"]
     assert list(fitting(rows, (column, TIME), refusals).times_ns) == [2]
+
+
+def test_a_float_is_stored_as_the_decimal_that_it_is_shown_as() -> None:
+    """As by `INSERT ... SELECT 1234567890.12`. Digits that the column does not have are rounded."""
+    given = [1234567890.12, -1.5e20, 1e-10, 0.12345678906, 1e-50, None]
+    stored = ["1234567890.12", "-1.5e20", "1e-10", "0.1234567891", "0"]
+    schema = Schema(1, (Column("d", "decimal(38,10)", ColumnRole.TAG), TIME))
+    found = pa.table({"d": given, "ts": range(len(given))})
+    batch = found_to_batch(InsertQuery(TableName("", "t"), ("d", "ts"), ""), found, schema, "UTC", 0)
+    assert batch["d"].to_pylist() == [*map(Decimal, stored), None]

@@ -37,9 +37,10 @@ def key_of(place: str) -> str:
 
 def check_quotes(text: bytes, delimiter: str) -> None:
     """Raise BadValue where a value of CSV begins with a quote that has no end: Arrow would take all the rest for it."""
-    within = rb"[^%s\r\n]" % re.escape(delimiter.encode())  # a quote behind such a character begins no value
-    closed = rb'(?:[^"]++|(?<=%s)"|"(?:[^"]++|"")*+")*+' % within
-    if text.count(b'"') % 2 and not re.fullmatch(closed, text):
+    ends = rf"\x{ord(delimiter):02x}\r\n"
+    value = rf'(?:"(?:[^"]|"")*")?(?:[^"{ends}][^{ends}]*)?'  # a quote that begins no value is a part of it
+    whole = rf"^{value}(?:[{ends}]{value})*$"  # for Arrow to match: Python would hold up the event loop meanwhile
+    if b'"' in text and not pc.match_substring_regex(pa.scalar(text, pa.large_binary()), whole).as_py():
         raise BadValue("the rows cannot be read: a quote has no end")
 
 

@@ -24,6 +24,7 @@ SCHEMA = Schema(1, (Column("ts", "timestamp_ns", ColumnRole.TIME), Column("note"
 )
 def test_a_quote_without_an_end_is_refused(read: Callable[[bytes], pa.Table]) -> None:
     """One within a value begins nothing, and is a part of it."""
-    with pytest.raises(BadValue, match="a quote has no end"):
-        read(b'1,"open\n2,lost\n')
+    for text in (b'1,"open\n2,lost\n', b'0,5" disk\n1,"open\n2,lost\n', b'1,"open""\n2,lost\n'):
+        with pytest.raises(BadValue, match="a quote has no end"):
+            read(text)
     assert read(b'1,5" disk\n2,"a ""b"",\nc"\n')["note"].to_pylist() == ['5" disk', 'a "b",\nc']

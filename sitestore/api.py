@@ -112,6 +112,7 @@ class Objects(ObjectsServicer):
         _check_count("keys", request.keys)
         without = self._store_at(request.without)
         await self._agreement.caught_up()
+        await self._copies.second_look.at(request.keys)
         reply, left, wanted = pb.GetReply(), GET_BYTES_MAX, list[tuple[str, Body, pb.Found]]()
         for key in request.keys:
             body = self._machine.names.find(key)
@@ -143,6 +144,7 @@ class Objects(ObjectsServicer):
     async def Read(self, request: pb.ReadRequest, context: Any) -> AsyncIterator[pb.Piece]:
         without = self._store_at(request.without)
         await self._agreement.caught_up()
+        await self._copies.second_look.at([request.key])
         body = self._machine.names.find(request.key)
         if body is None:
             raise NotFound(f"{request.key} does not exist")

@@ -28,6 +28,7 @@ from sitestore.core.body import PIECE_BYTES, Body, check_file, file_name
 from sitestore.core.commands import RaiseFloor
 from sitestore.machine import Machine
 from sitestore.pace import Pace
+from sitestore.second_look import SecondLook
 from sitestore.sources import Sources
 
 log = structlog.get_logger()
@@ -86,6 +87,7 @@ class Copies:
         self._damaged: set[Body] = set()
         self._put_off: set[Body] = set()  # those that this site lacks, and had no room for
         self._sources = Sources(sites)
+        self.second_look = SecondLook(machine, bodies, workers, self._sources, cluster_id)
         self._copying, self._verifying = Pace(COPIED_BYTES_A_SECOND), Pace(VERIFIED_BYTES_A_SECOND)
 
     # ---------------------------------------------------------------- putting aside
@@ -327,7 +329,7 @@ class Copies:
     async def _give_up_if_lost(self, key: str, body: Body, number: int) -> None:
         if await self._is_lost(key, body, number):
             log.warning("body_lost", key=key, size=body.size, means="every site says that it lacks it")
-            self._machine.give_up(key, body)
+            self._machine.give_up(key, body, number)
 
     async def _copy(self, key: str, body: Body) -> bool:
         """Whether it is here now: the disk may be full. Raises StoreUnavailable; Refused where a file must wait."""
@@ -358,7 +360,7 @@ class Copies:
         """A disk may be back that has them. This does not wait for verify(), whose round may take days. For ever."""
         while True:
             await asyncio.sleep(VERIFY_S)
-            self._machine.look_for(dict(self._machine.lost))
+            self._machine.look_for_lost()
 
     async def verify(self) -> None:
         """Read everything that is on this disk, slowly: what is damaged is copied anew. For ever."""

@@ -30,7 +30,7 @@ class Machine(StateMachine):
         self.unseen: dict[str, Body] = {}
         self.unseen_bytes = 0
         self.new_files: dict[str, None] = {}  # the oldest first
-        self.lost: dict[str, Body] = {}
+        self.lost: dict[str, tuple[Body, int]] = {}  # each with a piece that no site has
         self.lost_bytes = 0
         self.has_unseen = Event()
         self.is_witness = is_witness
@@ -141,16 +141,21 @@ class Machine(StateMachine):
         """Whether this site has lost none of the `unseen`: it has just written them, or gets their third copy."""
         return all(body.file in self.new_files for body in self.unseen.values())
 
-    def give_up(self, key: str, body: Body) -> None:
-        """Look for it no more: no site has it."""
+    def give_up(self, key: str, body: Body, piece: int) -> None:
+        """Look for it no more: no site has that piece of it."""
         if self.unseen.get(key) == body:
             self._seen(key)
-            self.lost[key] = body
+            self.lost[key] = body, piece
             self.lost_bytes += body.size
 
     def _not_lost(self, key: str) -> None:
-        body = self.lost.pop(key, None)
-        self.lost_bytes -= 0 if body is None else body.size
+        if key in self.lost:
+            self.lost_bytes -= self.lost.pop(key)[0].size
+
+    def look_for_lost(self) -> None:
+        """A disk may be back that has them."""
+        if self.lost:
+            self.look_for({key: body for key, (body, _) in self.lost.items()})
 
     def both_have(self, revision: int, but_for_lost: bool = False) -> None:
         """The two other sites have all bodies that were named up to there: a witness gives up the small ones.

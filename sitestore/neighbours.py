@@ -25,7 +25,7 @@ class Neighbours:
     """`status` is that of this site; `others` are the other sites, by their names.
 
     A witness is told by `both_have` up to where both others have everything. `catch_up` returns when this site has
-    applied what it missed.
+    applied what it missed. `restarted` is called when another site has a new process, and so perhaps another disk.
     """
 
     def __init__(
@@ -35,7 +35,9 @@ class Neighbours:
         reserve_bytes: int,
         both_have: Callable[[int], None],
         catch_up: Callable[[], Awaitable[None]],
+        restarted: Callable[[], None] = lambda: None,
     ) -> None:
+        self._restarted, self._processes = restarted, dict[str, str]()
         self._status, self._others, self._reserve_bytes = status, others, reserve_bytes
         self._both_have, self._catch_up = both_have, catch_up
         self._had = self._have = -1  # the place in the log that the others had reached a look ago, and have now
@@ -146,5 +148,8 @@ class Neighbours:
         except grpc.aio.AioRpcError:
             self.heard[name] = None
             return
+        if self._processes.setdefault(name, reply.process) != reply.process:
+            self._processes[name] = reply.process
+            self._restarted()
         # What another cluster's store has is no reason for a witness to give up anything.
         self.heard[name] = reply if reply.cluster_id == self._status().cluster_id else None

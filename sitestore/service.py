@@ -70,7 +70,12 @@ class Service:
             peer: pb_grpc.OperatorsStub(channel) for peer, channel in self._channels.items()
         }
         self._neighbours = Neighbours(
-            self.status, operators, config.reserve_bytes, self._both_have, agreement.caught_up
+            self.status,
+            operators,
+            config.reserve_bytes,
+            self._both_have,
+            agreement.caught_up,
+            self._machine.look_for_lost,
         )
         complete = self._neighbours.complete
         self._witness = Witness(self._machine, self._bodies, self._workers, sites, complete, self._group_id)

@@ -1,8 +1,9 @@
 """Bytes on a disk go bad, or go away and come back: each store mends its own copy."""
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -91,6 +92,41 @@ async def test_what_is_lost_is_looked_for_while_all_else_is_read(
         assert is_whole(store)
 
 
+async def _lose_the_file(stores: Stores, folder: Path) -> Callable[[str], object]:
+    """Until store-1 counts it as lost. What is returned puts it back into a site."""
+    store = stores.running["store-1"]
+    (file,) = store._bodies.files()
+    for name in NAMES:
+        (folder / name / "bodies" / "large" / file).rename(folder / name / "aside")
+    with pytest.raises((StoreUnavailable, Lost)):
+        await stores.client("store-1").get_part("large", 0, 10)
+    await until(lambda: all(one.status().lost for one in stores.running.values()), "it counts as lost")
+    return lambda name: (folder / name / "aside").rename(folder / name / "bodies" / "large" / file)
+
+
+@pytest.mark.parametrize(("site", "whole"), [("store-1", False), ("store-2", False), ("store-2", True)])
+async def test_p1_no_reader_is_told_of_a_loss_that_is_over(tmp_path: Path, site: str, whole: bool) -> None:
+    """P1: for an hour the store said that no site has the file, and `accept-loss` gave up its rows on that word."""
+    async with filled(tmp_path) as stores:
+        put_back, client = await _lose_the_file(stores, tmp_path), stores.client("store-1")
+        read = partial(client.get, "large") if whole else partial(client.get_part, "large", 0, len(BODIES["large"]))
+        with pytest.raises(Lost):
+            await read()
+        put_back(site)
+        assert await read() == BODIES["large"]
+
+
+@pytest.mark.slow
+async def test_what_is_lost_is_looked_for_when_another_store_starts(tmp_path: Path) -> None:
+    """Its disk may be mounted again. Until that is copied, the last copy is on it."""
+    async with filled(tmp_path) as stores:
+        put_back = await _lose_the_file(stores, tmp_path)
+        await stores.running.pop("store-2").stop()
+        put_back("store-2")
+        await stores.start("store-2")
+        await until(lambda: all(map(is_whole, stores.running.values())), "all have it")
+
+
 @pytest.mark.slow
 async def test_damage_that_another_site_meets_is_healed(tmp_path: Path) -> None:
     """Nobody reads at store-2 but store-1, which asks it first."""
@@ -153,6 +189,8 @@ async def test_a_witness_keeps_a_small_body_that_the_others_count_as_lost(tmp_pa
         (tmp_path / "store-3").rename(tmp_path / "not-mounted")
         await stores.start()
         await until(lambda: [sites[name].status().lost for name in NAMES] == [1, 1, 0], "both count it as lost")
+        for name in ("store-1", "store-2"):  # the witness must not depend on how soon they look again
+            sites[name]._neighbours._restarted = lambda: None
         await stores.lose("store-3")
         (tmp_path / "not-mounted").rename(tmp_path / "store-3")
         await stores.start("store-3")
@@ -164,7 +202,7 @@ async def test_a_witness_keeps_a_small_body_that_the_others_count_as_lost(tmp_pa
         await until(lambda: kept() <= {"lost"}, "the witness has given up all others")
         assert kept() == {"lost"}
         for name in ("store-1", "store-2"):
-            sites[name]._machine.look_for(dict(sites[name]._machine.lost))  # as each does every hour
+            sites[name]._machine.look_for_lost()
         await until(lambda: not kept(), "the witness has given up that one, too")
         assert is_whole(sites["store-1"]) and is_whole(sites["store-2"])
     finally:

@@ -134,7 +134,8 @@ def of_stores(found: Found, replicas: Sequence[admin_pb2.Replica] = ()) -> Group
         if r is not None else (names.get(address, "?"), address, "away", "", "", "", "") for address, r in found.items()
     ]  # fmt: skip
     columns = ["store", "address", "role", "objects", "size", "lacks", "room"]
-    kept = bytes_text(max((reply.reserve_bytes for reply in found.values() if reply is not None), default=0))
+    reserves = {reply.reserve_bytes for reply in found.values() if reply is not None}
+    kept = f"{'up to ' if len(reserves) > 1 else ''}{bytes_text(max(reserves, default=0))}"
     room = f"room is for new objects; beside it each store keeps {kept} free, to be able to delete"
     return grid(f"{told(found, replicas)}\n{room}", columns, rows, ["objects", "size", "room"])
 

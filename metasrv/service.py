@@ -124,7 +124,7 @@ class Service:
         if not self._tasks:
             return self.consensus.leadership().why_none or "it reads its state"
         if leader_id is None:
-            needs = "a majority must be up and reach each other, and all where the cluster is new"
+            needs = "a majority must be up and reach each other, and all while one has an empty folder"
             return f"it hears no leader: {self.consensus.leadership().why_none or needs}"
         if not self.machine.state.cluster_id:
             return self._not_begun or f"{leader_id}, which leads, has not begun the cluster yet: see why there"

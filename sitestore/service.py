@@ -110,7 +110,7 @@ class Service:
         if not self._tasks:
             return "it reads its names from disk"
         if self._raft.leadership().leader_id is None:
-            needs = "two of three sites must be up and reach each other, and all where it is new"
+            needs = "two of three sites must be up and reach each other, and all three while one has an empty folder"
             return f"it hears no leader: {self._raft.leadership().why_none or needs}"
         if self._machine.bodies_hang:
             return f"it takes no files: {DISK_HANGS}"

@@ -65,7 +65,7 @@ def _judged(found: Found, replicas: Sequence[Replica] = ()) -> tuple[Literal["do
     is_routine = all(reply.lacks_only_new for reply in answered if reply.lacking)
     # While one of a pair copies, what the witness has given up is in one site.
     if away or unheard or full or waiting or (not is_routine and len(copying) > (0 if pair else 1)):
-        why = "; ".join([*reasons, *_one_copy(answered), *_lost(answered)])
+        why = "; ".join([*reasons, *(_only_away(answered) if away else ()), *_one_copy(answered), *_lost(answered)])
         return "weak", f"no other site may be lost now: {why}"
     if unready := _unready(replicas):
         return "weak", f"no other site may be lost now: {'; '.join(filter(None, (*unready, why)))}"
@@ -96,7 +96,7 @@ def explained(name: str, found: Found) -> list[str]:
     for reply in answered:
         if reply.node_id == name:
             return [*_present(reply), f"Of all stores: {summary(found)}."]
-    silent = {site.node_id: site for reply in answered for site in reply.away}
+    silent = {site.node_id: site for site in _silent(answered)}
     if name not in silent:
         return []
     by = " and ".join(sorted(r.node_id for r in answered if any(site.node_id == name for site in r.away)))
@@ -137,9 +137,14 @@ def _objects(count: int, size: int) -> str:
     return f"{count:,} object{'s' if count > 1 else ''} ({_size(size)})"
 
 
+def _silent(answered: Sequence[pb.StatusReply]) -> list[pb.Away]:
+    """The longest silence last: a store that has just started knows only of the end of it."""
+    return sorted((site for reply in answered for site in reply.away), key=lambda site: site.ms)
+
+
 def _away(found: Found, answered: Sequence[pb.StatusReply]) -> list[str]:
     """Whoever does not answer here; for how long, as those know who do."""
-    silent = {site.address: site for reply in answered for site in sorted(reply.away, key=lambda site: site.ms)}
+    silent = {site.address: site for site in _silent(answered)}
     said = []
     for address in (address for address, reply in found.items() if reply is None):
         site = silent.get(address)
@@ -166,6 +171,16 @@ def _unheard(answered: Sequence[pb.StatusReply]) -> list[str]:
         for site in reply.away
         if site.node_id in names and site.ms >= UNHEARD_MS
     ]
+
+
+def _only_away(answered: Sequence[pb.StatusReply]) -> list[str]:
+    """What all stores with data that answer may lack. Whoever replaced the disk of the third one would lose it."""
+    lacking = [(0, 0) if r.lacks_only_new else (r.lacking, r.lacking_bytes) for r in answered if not r.witness]
+    count, size = min(lacking, default=(0, 0))
+    if not count:
+        return []
+    many = _objects(count, size)
+    return [f"keep the disk of the store that is away: up to {many} may be only there, and reads of those fail"]
 
 
 def _one_copy(answered: Sequence[pb.StatusReply]) -> list[str]:

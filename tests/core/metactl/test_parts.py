@@ -260,6 +260,23 @@ def test_operators_read_which_store_is_away_since_when_and_what_one_site_alone_h
     )
 
 
+def test_a_restart_does_not_make_an_old_outage_look_new() -> None:
+    """Each store counts from its own start."""
+    found: dict[str, StatusReply | None] = {"s1": None}
+    for name, minutes in (("s2", 12), ("s3", 0)):
+        found[name] = StatusReply(node_id=name, away=[Away(node_id="store-1", address="s1", ms=minutes * MINUTE_MS)])
+    assert "away for 12 min" in told(found)
+    assert "for 12 min" in explained("store-1", found)[0]
+
+
+@pytest.mark.parametrize("only_new", [False, True])
+def test_a_disk_that_may_have_the_last_copies_is_to_be_kept(only_new: bool) -> None:
+    """P1: one of a pair went away while the other one filled a new disk. Files that were just written are no reason."""
+    filling = StatusReply(node_id="store-1", lacking=4, lacks_only_new=only_new)
+    said = told({"s1": filling, "s2": None, "s3": StatusReply(node_id="store-3", witness=True)})
+    assert ("keep the disk of the store that is away: up to 4 objects" in said) is not only_new
+
+
 def test_what_the_stores_of_three_sites_take() -> None:
     """As much as two of them do, above what they keep free: a restore would end in refusals. A witness has no say."""
     stores = [StatusReply(free_bytes=gib << 30, reserve_bytes=1 << 30) for gib in (3, 8, 5)]

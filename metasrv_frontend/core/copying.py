@@ -1,5 +1,6 @@
 """The files of COPY: CSV with a line of names, and Parquet."""
 
+import codecs
 import io
 import re
 from collections.abc import Sequence
@@ -40,6 +41,7 @@ def check_quotes(text: bytes, delimiter: str) -> None:
     ends = rf"\x{ord(delimiter):02x}\r\n"
     value = rf'(?:"(?:[^"]|"")*")?(?:[^"{ends}][^{ends}]*)?'  # a quote that begins no value is a part of it
     whole = rf"^{value}(?:[{ends}]{value})*$"  # for Arrow to match: Python would hold up the event loop meanwhile
+    text = text.removeprefix(codecs.BOM_UTF8)  # as Arrow does
     if b'"' in text and not pc.match_substring_regex(pa.scalar(text, pa.large_binary()), whole).as_py():
         raise BadValue("the rows cannot be read: a quote has no end")
 

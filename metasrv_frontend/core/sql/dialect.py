@@ -89,7 +89,9 @@ class StatementParser(PartsParser):
     RANGE_PARSERS: ClassVar = {**PartsParser.RANGE_PARSERS, TokenType.TILDE: PartsParser.RANGE_PARSERS[TokenType.RLIKE]}
 
     def _parse_statement(self) -> Any:
-        """One of ours, in place of a tree."""
+        """One of ours, in place of a tree. Within one, as behind WITH, only a query can stand."""
+        if self._index:
+            return self._parse_select() or self.expected("a query")
         self._advance()
         read: Callable[[StatementParser], Parsed] = self.STATEMENT_PARSERS[self._prev.token_type]
         return read(self)

@@ -42,7 +42,7 @@ Change = tuple[int, int, str]  # from a place of the text up to another: what st
 
 
 class _Placing(BoundedParser):
-    """Notes where in the text each side of a comparison is, and where each column of a result ends."""
+    """Notes where each side of a comparison and each subquery is, and where each column of a result ends."""
 
     FUNCTIONS: ClassVar = {}  # the engine knows what they take
     LAMBDA_ARG_TERMINATORS: ClassVar = frozenset()  # an argument of one word is read as any other, and gets its place
@@ -54,6 +54,13 @@ class _Placing(BoundedParser):
         found = super()._parse_bitwise()
         if found is not None:
             found.meta["place"] = (start, self._prev.end + 1)
+        return found
+
+    def _parse_paren(self) -> Any:
+        start = self._curr.start if self._curr else 0
+        found = super()._parse_paren()
+        if isinstance(found, exp.Subquery):
+            found.meta["brackets"] = (start, self._prev.end + 1)
         return found
 
     def _parse_expression(self) -> Any:

@@ -4,13 +4,14 @@ A query is parsed for that only where its text has the words of such a case. One
 """
 
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from functools import partial
 from itertools import pairwise, takewhile
 
 from sqlglot import Token, TokenType, exp
 
 from groundwork.core.table import Column, Table
+from metasrv_frontend.core.sql.correlated import with_safe_subqueries
 from metasrv_frontend.core.sql.errors import Unsupported
 from metasrv_frontend.core.sql.finer_bounds import Change, changed, tree_of, with_comparisons
 from metasrv_frontend.core.sql.misread import check_conditions
@@ -65,10 +66,11 @@ def _check_windows(words: Sequence[Token]) -> None:
             )
 
 
-def with_usual_meanings(sql: str, tables: Iterable[Table]) -> str:
+def with_usual_meanings(sql: str, tables: Collection[Table]) -> str:
     """The same query over these tables, as the engine gets it right. Raises Unsupported."""
     columns = [column for table in tables for column in table.schema.columns]
     check_conditions(sql)
+    sql = with_safe_subqueries(sql, tables)
     sql = with_subqueries_apart(sql)
     if _ODD_SPAN.search(sql):
         sql = changed(sql, _plain_spans(statements(sql)[0].words))

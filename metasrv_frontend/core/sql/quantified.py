@@ -25,7 +25,7 @@ def with_subqueries_apart(sql: str) -> str:
     tree = tree_of(sql)
     if tree is None:
         raise Unsupported("ANY or ALL of a subquery is not supported in this query: write IN, EXISTS, min() or max()")
-    found = enumerate(filter(_is_quantifier, tree.walk()))
+    found = enumerate(filter(is_quantifier, tree.walk()))
     return changed(sql, [change for number, one in found for change in _renamed(sql, one, f'"compared:{number}"')])
 
 
@@ -37,7 +37,7 @@ def _has_one(sql: str) -> bool:
     )
 
 
-def _is_quantifier(node: exp.Expr) -> bool:
+def is_quantifier(node: exp.Expr) -> bool:
     """Before two brackets, the parser takes ALL and SOME for the names of functions."""
     is_call = isinstance(node, exp.Anonymous) and node.name.lower() in ("all", "some") and len(node.expressions) == 1
     return is_call or isinstance(node, exp.Any | exp.All)
@@ -46,16 +46,20 @@ def _is_quantifier(node: exp.Expr) -> bool:
 def _renamed(sql: str, quantified: exp.Expr, name: str) -> Iterator[Change]:
     """By AS where that is enough. Otherwise by a query around it, which fails if it names columns of the outer one."""
     query = (quantified.expressions or [quantified.this])[0].unnest()
-    if not isinstance(query, exp.Query) or "place" not in quantified.meta or quantified.parent is None:
+    if not isinstance(query, exp.Query) or "place" not in quantified.meta:
         return
     column = query.expressions[0] if isinstance(query, exp.Select) and len(query.expressions) == 1 else None
-    if column is not None and column.alias:
-        if all(one.name.lower() != column.alias.lower() for one in quantified.parent.this.find_all(exp.Column)):
-            return
-    elif column is not None and not column.is_star and not query.args.get("order"):
+    if column is not None and not column.is_star and not _may_be_named(query, column):
         end = column.meta["end of column"]
-        yield end, end, f" AS {name} "
+        yield (column.args["alias"].meta["start"], end, f" {name} ") if column.alias else (end, end, f" AS {name} ")
         return
     start, stop = quantified.meta["place"]
     start += len("some" if sql[start].lower() == "s" else "any")
     yield from ((start, start, " (SELECT * FROM "), (stop, stop, f" AS {name} ({name})) "))
+
+
+def _may_be_named(query: exp.Expr, column: exp.Expr) -> bool:
+    """Whether a clause of the query may count on the name that its column has."""
+    clauses = filter(None, map(query.args.get, ("group", "having") if column.alias else ()))
+    names = {one.name.lower() for clause in clauses for one in clause.find_all(exp.Column) if not one.table}
+    return bool(query.args.get("order")) or column.alias.lower() in names

@@ -28,3 +28,9 @@ def test_a_quote_without_an_end_is_refused(read: Callable[[bytes], pa.Table]) ->
         with pytest.raises(BadValue, match="a quote has no end"):
             read(text)
     assert read(b'1,5" disk\n2,"a ""b"",\nc"\n')["note"].to_pylist() == ['5" disk', 'a "b",\nc']
+
+
+def test_a_byte_order_mark_is_no_part_of_the_first_value() -> None:
+    """So the quote behind it begins one."""
+    found = read_rows(b'\xef\xbb\xbf"a,",1\n', CopyForm(csv=True, delimiter=",", null=""), ("note", "ts"))
+    assert found["note"].to_pylist() == ["a,"]

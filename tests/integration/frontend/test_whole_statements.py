@@ -17,6 +17,9 @@ REFUSED = (
     ("DELETE FROM r BEFORE (TIMESTAMP => '1960-01-01')", "name is NAME"),
     ("DELETE FROM r WHERE EXISTS (SELECT 1 FROM r u WHERE u.host = r.host LIMIT 1 OFFSET 1)", "OFFSET within EXISTS"),
     ("DELETE FROM r WHERE EXISTS (SELECT 1 FROM r u WHERE u.host = r.host LIMIT 1, 1)", "OFFSET within EXISTS"),
+    ("DELETE FROM r WHERE true NOT IN (SELECT ok FROM r)", "a constant before NOT IN"),
+    ("DELETE FROM r WHERE 1 IN (SELECT rank() OVER (ORDER BY ts) FROM r u WHERE u.host = r.host)", "has a window"),
+    ("DELETE FROM r WHERE host IN (WITH gone AS (DELETE FROM r) SELECT 'a')", "a query"),
     ("DELETE FROM r WHERE (host, ok) IS NOT NULL", "of a row"),
     ("DELETE FROM r WHERE length(host) >> 1 & 1 = 1", "write brackets"),
     ("DELETE FROM r WHERE 1 IN (CASE WHEN ok THEN 1 END, 2)", "list of IN"),
@@ -63,3 +66,11 @@ async def test_a_deletion_by_all_of_its_own_table(tmp_path: Path) -> None:
         last = "SELECT host FROM r WHERE ts >= ALL (SELECT ts FROM r)"
         await c.world.sql(f"{MADE.format('public')}; DELETE FROM r WHERE host IN ({last})")
         assert await c.world.rows("SELECT host FROM r ORDER BY 1") == [["a"], ["b"], ["c"]]
+
+
+async def test_a_deletion_with_a_named_query(tmp_path: Path) -> None:
+    """It ended the connection."""
+    async with cluster(tmp_path) as c:
+        named = "WITH gone AS (SELECT 'b' AS host UNION SELECT 'c') SELECT host FROM gone"
+        await c.world.sql(f"{MADE.format('public')}; DELETE FROM r WHERE host IN ({named})")
+        assert await c.world.rows("SELECT host FROM r ORDER BY 1") == [["a"], ["d"]]

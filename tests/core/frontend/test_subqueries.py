@@ -1,0 +1,159 @@
+"""Subqueries of many shapes, each in many places: a query is answered as DuckDB answers it, or it is refused."""
+
+import itertools
+from collections import Counter
+from collections.abc import Iterator
+from typing import Any
+
+import duckdb
+import pyarrow as pa
+import pytest
+
+from groundwork.core.table import Column, ColumnRole, Schema, Table
+from metasrv_frontend.core.results import QueryFailed
+from metasrv_frontend.core.session import Session
+from metasrv_frontend.core.sql.errors import Unsupported
+from metasrv_frontend.query_engine.engine import QueryEngine
+from metasrv_frontend.query_engine.wire import Query
+from metasrv_frontend.selects import _with_exact_bounds
+
+SCHEMA = Schema(1, (
+    Column("h", "string", ColumnRole.TAG), Column("ts", "timestamp_ns", ColumnRole.TIME),
+    Column("v", "int64", ColumnRole.FIELD), Column("n", "int64", ColumnRole.FIELD),
+))  # fmt: skip
+ROWS = {
+    "t": ("aaabbbcee", [1, 2, 4, 1, 3, 5, 2, 6, 7], [1, 5, 3, 7, None, 2, 5, 0, 2], [1, 1, 2, 2, 2, None, 3, 4, 0]),
+    "u": ("aaabbde", [0, 2, 3, 2, 4, 1, 6], [1, 3, 3, 7, 5, 3, 2], [1, 1, 2, 2, None, 4, 0]),
+}
+TABLES = tuple(Table(number, name, SCHEMA, (), 1) for number, name in enumerate(ROWS, 1))
+BATCHES = {
+    name: pa.record_batch([list(h), pa.array(ts, pa.timestamp("ns")), v, n], ["h", "ts", "v", "n"])
+    for name, (h, ts, v, n) in ROWS.items()
+}
+# The inner table is w, and the outer one t.
+CONDITIONS = (
+    "w.v > 1", "w.h = t.h", "w.ts < t.ts", "w.h = t.h AND w.ts <= t.ts", "(w.h = t.h OR w.v = t.n)", "t.v > 2",
+    "w.n = t.n + 1",
+)  # fmt: skip
+SOURCES = (
+    "u AS w WHERE {0}", "t AS w WHERE {0}", "(SELECT * FROM u AS w WHERE {0}) AS w",
+    "u JOIN t AS w ON w.n = u.n AND {0}", "u JOIN t AS w ON w.n = u.n WHERE {0}",
+    "u AS w JOIN u ON w.h = u.h WHERE {0} AND u.ts > t.ts AND u.v <> t.n",
+    "u LEFT JOIN (SELECT * FROM u AS w WHERE {0}) AS w ON w.n = u.n", "u LEFT JOIN u AS w ON w.v = u.n WHERE {0}",
+    "u AS w WHERE EXISTS (SELECT 1 FROM u WHERE u.n = w.n AND {0})",
+)  # fmt: skip
+SUBQUERIES = (
+    "w.v AS x FROM {0}", "w.n AS x FROM {0}", "DISTINCT w.n AS x FROM {0}", "max(w.v) AS x FROM {0}",
+    "count(*) AS x FROM {0}", "coalesce(sum(w.v), 0) AS x FROM {0}", "count(*) AS x FROM {0} HAVING count(*) < 2",
+    "max(w.v) AS x FROM {0} HAVING max(w.v) > 2", "count(*) AS x FROM {0} GROUP BY w.n",
+    "max(w.v) AS x FROM {0} GROUP BY w.h HAVING count(*) > 1", "rank() OVER (ORDER BY w.ts) AS x FROM {0}",
+    "w.v AS x FROM {0} ORDER BY 1 DESC NULLS LAST LIMIT 1", "w.v AS x FROM {0} UNION SELECT 2",
+    "x FROM (SELECT count(*) AS x FROM {0}) AS y", "count(DISTINCT w.v) AS x FROM {0}",
+)  # fmt: skip
+CONDITIONS_WITH = (
+    "t.v IN ({0})", "t.n NOT IN ({0})", "0 IN ({0})", "3 NOT IN ({0})", "EXISTS ({0})", "NOT EXISTS ({0})",
+    "t.v >= ALL ({0})", "t.n <> ALL ({0})", "t.v = ANY ({0})", "t.v >= ({0})", "({0}) IS NULL",
+    "(t.h = 'c' OR t.v IN ({0}))", "(t.h = 'c' OR NOT EXISTS ({0}))",
+)  # fmt: skip
+QUERIES = (
+    *(f"SELECT h, ts FROM t WHERE {condition}" for condition in CONDITIONS_WITH),
+    "SELECT h, ts, ({0}) AS x FROM t", "SELECT t.h, t.ts, x FROM t, LATERAL ({0}) AS l",
+    "SELECT t.h, t.ts, x FROM t LEFT JOIN LATERAL ({0}) AS l ON true",
+    "SELECT t.h, t.ts FROM u AS o JOIN t ON o.h = t.h AND NOT EXISTS ({0})",
+    "SELECT t.h, t.ts FROM u AS o JOIN t ON o.h = t.h AND t.v >= ALL ({0})",
+    "SELECT t.h, t.ts FROM u AS o LEFT JOIN t ON o.h = t.h AND t.v IN ({0})",
+)  # fmt: skip
+
+
+def queries() -> Iterator[str]:
+    """Each with each."""
+    for query, subquery, source, condition in itertools.product(QUERIES, SUBQUERIES, SOURCES, CONDITIONS):
+        yield query.format("SELECT " + subquery.format(source.format(condition)))
+
+
+def duckdbs_answer(sql: str) -> pa.Table | None:
+    """None where a subquery for one value has several rows."""
+    with duckdb.connect(config={"threads": 1}) as connection:
+        for name, batch in BATCHES.items():
+            connection.from_arrow(pa.Table.from_batches([batch])).create(name)
+        try:
+            return connection.sql(sql).to_arrow_table()
+        except duckdb.InvalidInputException:
+            return None
+
+
+def rows(table: pa.Table) -> Counter[tuple[Any, ...]]:
+    """In no order."""
+    return Counter(zip(*(column.cast(pa.string()).to_pylist() for column in table.columns), strict=True))
+
+
+def outcome(sql: str) -> str:
+    """Right, wrong or refused."""
+    try:
+        query = _with_exact_bounds(Query(sql, TABLES, Session()))
+        ours = QueryEngine(1 << 26).run(query, {table.table_id: [[BATCHES[table.name]]] for table in TABLES})
+    except (Unsupported, QueryFailed):
+        return "refused"
+    theirs = duckdbs_answer(sql)
+    return "right" if theirs is not None and rows(ours) == rows(theirs) else "wrong"
+
+
+@pytest.mark.parametrize("one_of", [199, pytest.param(1, marks=[pytest.mark.long, pytest.mark.timeout(1_200)])])
+def test_none_is_answered_wrongly(one_of: int) -> None:
+    """The engine by itself gets more than a fifth of those wrong that it answers. To refuse all would be no cure."""
+    found = {sql: outcome(sql) for sql in itertools.islice(queries(), 0, None, one_of)}
+    assert [sql for sql, how in found.items() if how == "wrong"] == []
+    assert Counter(found.values())["right"] > len(found) / 10
+
+
+@pytest.mark.parametrize(
+    "condition",
+    [
+        "ts = (SELECT max(ts) FROM t AS w WHERE w.h = t.h)",
+        "ts IN (SELECT max(ts) FROM t AS w WHERE w.h = t.h)",
+        "v > (SELECT avg(v) FROM t AS w WHERE w.h = t.h)",
+        "v >= ALL (SELECT w.v AS v FROM t AS w WHERE w.h = t.h)",
+        "v = ANY (SELECT n + 1 AS k FROM t GROUP BY k)",
+        "NOT EXISTS (SELECT 1 FROM t AS w WHERE w.h = t.h AND w.ts > t.ts)",
+        "h NOT IN (SELECT h FROM u)",
+        "EXISTS ((SELECT v FROM u)) AND v = (SELECT 5 UNION (SELECT 5))",
+        "EXISTS (SELECT 1 FROM (SELECT h AS k, rank() OVER (ORDER BY ts) AS r FROM u) AS y WHERE k = h AND r = 1)",
+        "v IN (SELECT count(*) FROM (SELECT h FROM u WHERE v > 1) AS y GROUP BY h)",
+        "ts > (SELECT ts FROM u ORDER BY ts LIMIT 1 OFFSET 2) AND h > (SELECT h FROM u WHERE v = 1)",
+        "(SELECT v > 0 FROM u WHERE v = 7) AND array_has((SELECT [v, 2] FROM u WHERE v = 7), v)",
+        "ts - (SELECT INTERVAL '1 day') < ts AND v = (SELECT NULL) IS NULL",
+        "(SELECT c FROM (SELECT h, count(*) AS c FROM u GROUP BY h) AS y WHERE h = 'z') IS NULL",
+        "(SELECT count(*) OVER () FROM u WHERE v > 100) IS NULL",
+        "(SELECT 1 FROM u WHERE v > 100) + 1 IS NULL",
+        "(SELECT count(*) FROM u WHERE u.h = t.h GROUP BY u.h) IS NULL",
+        "coalesce((SELECT count(*) FROM u WHERE u.h = t.h GROUP BY u.h), 5) = 5",
+        "(SELECT 1 FROM u WHERE v > 100) IN (1, 2) IS NULL",
+    ],
+)
+def test_what_people_often_write_is_answered(condition: str) -> None:
+    """The last row of each host, rows without a partner, and a value of no row."""
+    assert outcome(f"SELECT h, ts FROM t WHERE {condition}") == "right"
+
+
+@pytest.mark.parametrize(
+    ("condition", "why"),
+    [
+        ("v IN (SELECT rank() OVER (ORDER BY ts) FROM u WHERE u.h = t.h)", "has a window"),
+        ("v IN (SELECT rank() OVER (ORDER BY at) FROM (SELECT h AS k, ts AS at FROM u) AS y WHERE k = h)", "a window"),
+        ("EXISTS (SELECT 1 FROM u JOIN t AS w ON w.n = u.n AND w.h = t.h WHERE u.h = 'd')", "in or below ON"),
+        ("EXISTS (SELECT 1 FROM u LEFT JOIN (SELECT * FROM u WHERE h = t.h) AS w ON w.n = u.n)", "an outer join"),
+        ("EXISTS (SELECT 1 FROM u, u AS w WHERE u.ts < t.ts AND w.ts > t.ts)", "two columns named ts"),
+        ("v IN (SELECT u.v FROM u JOIN u AS w ON w.h = u.h WHERE w.v > t.v)", "two columns named v"),
+        ("n NOT IN (SELECT n FROM u WHERE u.ts > t.ts)", "behind NOT IN"),
+        ("3 NOT IN (SELECT n FROM u)", "a constant before NOT IN"),
+        ("0 IN (SELECT count(*) FROM u WHERE u.h = t.h)", "an aggregate in this place"),
+        ("EXISTS (SELECT 1 FROM u WHERE u.h = t.h HAVING count(*) < 2)", "an aggregate in this place"),
+        ("2 IN (SELECT count(*) FROM u WHERE u.ts < t.ts GROUP BY h)", "other than by ="),
+        ("h IN (SELECT u.h FROM u JOIN u AS w ON u.v >= ALL (SELECT v FROM u))", "of a subquery in ON"),
+        ("v IN (SELECT (SELECT sum(1) OVER w WINDOW w AS ()) FROM u WINDOW w AS (ORDER BY v))", "has WINDOW itself"),
+    ],
+)
+def test_a_refusal_says_what_is_in_the_way(condition: str, why: str) -> None:
+    """P1: as the condition of a DELETE, such a subquery removed rows that it did not name."""
+    with pytest.raises(Unsupported, match=f"{why}.* is not supported: write"):
+        _with_exact_bounds(Query(f"SELECT h, ts FROM t WHERE {condition}", TABLES, Session()))

@@ -65,6 +65,7 @@ class Journal(LibraryJournal):  # type: ignore[misc]
         self._disk = disk
         self._entries: list[LogEntry] = [LogEntry(NO_OP, 1, 0)]
         self._term, self._vote, self._standing = 0, "", Membership.BLANK
+        self._receipt = b""  # term, vote and standing as the disk has them: those in memory may be ahead
         self._records: list[bytes] = []
         self._deferred: int | None = None
         self._descriptor = -1
@@ -111,6 +112,7 @@ class Journal(LibraryJournal):  # type: ignore[misc]
             self._disk.truncate(self._descriptor, offset)
         # Whoever wrote the last frame may have been killed before its sync: it counts here once it is durable.
         self._disk.sync(self._descriptor)
+        self._receipt = self._meta()
         if not has_receipt:
             self._write_receipt()
 
@@ -281,14 +283,14 @@ class Journal(LibraryJournal):  # type: ignore[misc]
             raise DiskFull(str(error)) from error
         self._disk.sync(self._descriptor)
         self._size, self._room = end, max(self._room, end + len(zeros))
-        self._records = []
+        self._records, self._receipt = [], self._meta()
         self._write_receipt()
         return True
 
     def _write_receipt(self) -> None:
         """Only after a sync: before it, a power loss could keep the receipt and tear the frame."""
         try:
-            self._disk.write(self._descriptor, frames.frame(self._meta(), self._size), self._size)
+            self._disk.write(self._descriptor, frames.frame(self._receipt, self._size), self._size)
         except OSError as error:
             if error.errno not in FULL:  # the next frame finds a full disk, too, and says so
                 raise
@@ -338,7 +340,7 @@ class Journal(LibraryJournal):  # type: ignore[misc]
         self._disk.replace(temporary, self._path)
         if self._descriptor >= 0:
             self._disk.close(self._descriptor)
-        self._descriptor, self._records = descriptor, []
+        self._descriptor, self._records, self._receipt = descriptor, [], self._meta()
         self._size = self._room = len(data)
 
     def copy(self, path: Path, cluster_id: str, node_id: str) -> None:

@@ -1,14 +1,16 @@
 """The receipt behind the last frame of a journal tells damage from a write that a crash tore."""
 
+import errno
 import os
 import random
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
 
 from groundwork.core.errors import Damaged
-from groundwork.raft.journal import Journal
+from groundwork.raft.journal import DiskFull, Journal, Membership
+from groundwork.runtime.disk import Disk
 from tests.integration.raft.test_files import CLUSTER, NODE, RECEIPT_BYTES, again, journal
 from tests.sim.raft.crashing_disk import CrashingDisk, PowerLost
 
@@ -63,3 +65,32 @@ def test_no_power_loss_looks_like_damage(journal: Journal, tmp_path: Path) -> No
                 synced = index
         disk.lose_unsynced()
         assert again(path)[0][-1] in (synced, synced + 1), seed
+
+
+@pytest.mark.parametrize("before", ["a sync", "a start", "a cut"])
+def test_a_full_disk_gets_no_receipt_for_what_it_did_not_take(journal: Journal, tmp_path: Path, before: str) -> None:
+    """P1: a replica that rejoins would have its vote back after a restart, without the entries that earned it."""
+
+    class Tight(Disk):
+        """It has room for a receipt only."""
+
+        def write(self, descriptor: int, data: bytes, offset: int) -> None:
+            if len(data) > RECEIPT_BYTES:
+                raise OSError(errno.ENOSPC, "No space left on device")
+            super().write(descriptor, data, offset)
+
+    journal.set_standing(Membership.REJOINING)
+    if before == "a cut":
+        journal.rewrite()
+    journal.sync()
+    if before == "a start":
+        journal = Journal.open(tmp_path / "journal", CLUSTER, NODE, Disk())
+    journal._disk = Tight()
+    journal.add(bytes(100), 12, 3)
+    journal.set_standing(Membership.JOINED)
+    with pytest.raises(DiskFull):
+        journal.sync()
+    assert (tmp_path / "journal").stat().st_size == journal.size_bytes + RECEIPT_BYTES
+    journal.close()
+    with closing(Journal.open(tmp_path / "journal", CLUSTER, NODE, Disk())) as found:
+        assert (found.last_index, found.standing) == (11, Membership.REJOINING)

@@ -412,7 +412,7 @@ groups:
         labels: {severity: warning}
         annotations:
           means: A store cannot sync its bodies, so its datanodes use another one. No other site may be lost now.
-          look: Its disk. It cannot cut its log meanwhile, and stops voting once that has grown by 256 MiB or 80,000 entries.
+          look: Its disk. It cannot cut its log meanwhile, and stops voting once that has grown to 256 MiB or 80,000 entries.
           do: |-
             metactl stores                        # whether the other two are well
             dmesg --level=err,warn | tail         # on its host

@@ -51,7 +51,7 @@ class Service:
             cluster_id=self._group_id, node_id=config.node_id, peers=config.peers, data_dir=self._folder / "raft",
             election_ms_min=ELECTION_MS_MIN, election_ms_max=ELECTION_MS_MAX, tls=config.tls, rejoin=rejoin,
             tells_commits=False,  # whoever reads asks for confirm() first
-            wants_to_lead=lambda: self._agreement.is_asked_much,
+            wants_to_lead=lambda: self._agreement.is_asked_much, machine_hangs=lambda: self._machine.bodies_hang,
         )  # fmt: skip
         self._raft = around.consensus(told, self._machine, self._metrics.registry)
         self._channels: dict[str, grpc.aio.Channel] = {

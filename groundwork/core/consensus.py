@@ -43,7 +43,6 @@ class StateMachine(Protocol):
         """The state as of this call, in slices; applies may go on between two slices without showing in them.
 
         An empty slice says that the next one is not there yet. The log is cut only after the last one.
-        If it grows by several times its limit meanwhile, the replica takes no part until then.
         """
         ...
 

@@ -16,8 +16,7 @@ from groundwork.runtime.disk import Disk
 log = structlog.get_logger()
 _RETRY_S = 10.0
 _BYTES_AGAIN_S = 1.0
-_TRANSFER_PATIENCE = 4  # the journal may grow to so many times its limit while a follower receives a snapshot
-_WAIT_PATIENCE = 4  # and by so many times its limit while a snapshot waits for the state machine
+_PATIENCE = 4  # the journal may grow to so many times its limit while it cannot be cut
 
 
 class Compaction:
@@ -35,11 +34,10 @@ class Compaction:
     ) -> None:
         self._limits, self._cluster_id = config.limits, config.cluster_id
         self._core, self._journal, self._machine = core, journal, machine
-        self._path, self._disk = path, disk
+        self._path, self._disk, self._machine_hangs = path, disk, config.machine_hangs
         self._writer: SnapshotWriter | None = None
         self._not_before_s = self._cut_not_before_s = 0.0
         self._cut_wanted = False
-        self._waits_since: tuple[int, int] | None = None  # entries and bytes of the journal when the wait began
         self.snapshot = snapshot
 
     @property
@@ -54,12 +52,8 @@ class Compaction:
 
     @property
     def overrun(self) -> bool:
-        """Whether the journal, which is all in memory, must grow no more until a snapshot that waits has ended."""
-        if self._writer is None or self._waits_since is None:
-            return False
-        (entries, size), limits = self._waits_since, self._limits
-        many = len(self._journal) - entries > _WAIT_PATIENCE * limits.journal_entries_max
-        return many or self._journal.payload_bytes - size > _WAIT_PATIENCE * limits.journal_bytes_max
+        """Whether the journal, which is all in memory, must grow no more: no snapshot ends while the machine hangs."""
+        return not self._is_patient() and self._machine_hangs()
 
     def step(self, in_transfer: Callable[[], int | None]) -> None:
         """A slice of work. `in_transfer` gives the lowest snapshot that a follower is receiving.
@@ -74,10 +68,6 @@ class Compaction:
                 self._begin()
             elif self._writer is not None and self._writer.step(self._limits.snapshot_turn_ms / 1000):
                 self._done(self._writer)
-            if self._writer is None or not self._writer.waits:
-                self._waits_since = None
-            elif self._waits_since is None:
-                self._waits_since = len(self._journal), self._journal.payload_bytes
         except DiskFull as error:
             log.warning("snapshot_failed", reason=str(error), retry_s=_RETRY_S)
             self.abort()
@@ -128,10 +118,10 @@ class Compaction:
         self._cut_wanted = below < wanted
 
     def _is_patient(self) -> bool:
-        """Whether the journal is kept for a follower that receives a snapshot."""
+        """Whether the journal may grow on, as for a follower that receives a snapshot."""
         journal, limits = self._journal, self._limits
-        few = len(journal) < _TRANSFER_PATIENCE * limits.journal_entries_max
-        return few and journal.payload_bytes < _TRANSFER_PATIENCE * limits.journal_bytes_max
+        few = len(journal) < _PATIENCE * limits.journal_entries_max
+        return few and journal.payload_bytes < _PATIENCE * limits.journal_bytes_max
 
     def _tail_start(self, index: int) -> int:
         """Where to cut: a tail below the snapshot stays, bounded in entries and in bytes."""

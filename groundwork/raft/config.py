@@ -54,6 +54,8 @@ class RaftConfig(msgspec.Struct, frozen=True):
     entry, with a heartbeat, and when confirm() is called anywhere."""
     wants_to_lead: Callable[[], bool] | None = None
     """Who does, stands for election before those who do not."""
+    machine_hangs: Callable[[], bool] = lambda: False
+    """Whether a disk of the state machine hangs. Meanwhile the replica takes entries only up to a limit."""
     tls: TlsConfig | None = None
     rejoin: bool = False
     """Start over with an empty journal when it is missing or damaged, and vote only after having caught up."""

@@ -1,21 +1,25 @@
 """A store whose disk hangs still runs, and answers whatever needs no disk."""
 
 import asyncio
+import errno
 import socket
 import threading
 from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 from structlog.testing import capture_logs
 
+from groundwork.core.consensus import DISK_HANGS
 from groundwork.core.errors import StoreUnavailable
 from groundwork.objects.site import TIMEOUT_S, Site
 from groundwork.objects.sites import SitesStore
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
+from groundwork.runtime.disk import Disk
 from metasrv.core.stores import told
 from tests.integration.raft.cluster import until
-from tests.stores import NAMES, Stores
+from tests.stores import LIMITS, NAMES, Stores
 
 LARGE = bytes(600_000)
 
@@ -123,3 +127,41 @@ async def test_a_client_leaves_a_silent_store_although_it_is_not_connected_to_th
         stack.push_async_callback(store.close)
         store._sites = [Site(address, None) for address in addresses]
         assert await store._hangs(store._sites[0])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("trouble", ["hang", "have no room"])
+async def test_a_log_that_cannot_be_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, trouble: str) -> None:
+    """It stops growing while bodies hang. Where they have no room it goes on: only a store that hears can mend that."""
+    stores, go_on = Stores(tmp_path, replace(LIMITS, journal_entries_max=20, journal_tail_entries=2)), threading.Event()
+
+    class Troubled(Disk):
+        """Under the bodies alone."""
+
+        def write(self, descriptor: int, data: bytes, offset: int) -> None:
+            if trouble == "have no room" and not go_on.is_set():
+                raise OSError(errno.ENOSPC, "No space left on device")
+            super().write(descriptor, data, offset)
+
+        def sync(self, descriptor: int) -> None:
+            if trouble == "hang":
+                go_on.wait()
+            super().sync(descriptor)
+
+    await stores.start()
+    async with AsyncExitStack() as stack:
+        for end in (stores.stop, stores.hang_up):
+            stack.push_async_callback(end)
+        stack.callback(go_on.set)
+        leader = stores.running["store-1"].status().leader_id
+        store, service = stores.client(leader), next(one for name, one in stores.running.items() if name != leader)
+        monkeypatch.setattr(service._bodies, "_disk", Troubled())
+        for number in range(120):
+            await store.create(f"small/{number}", bytes(5_000))
+        if trouble == "hang":
+            await until(lambda: service._raft.leadership().why_none == DISK_HANGS, "it takes no more")
+        else:
+            await until(lambda: service.status().objects == 120, "it has taken all")
+        await store.create("last", bytes(5_000))
+        go_on.set()
+        await until(lambda: service.status().objects == 121 and not service.status().lacking, "it has caught up")

@@ -328,13 +328,14 @@ def test_a_snapshot_that_waits_does_not_let_the_journal_grow_for_ever(
     told: list[Trio], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, stuck: str, limit: dict[str, int]
 ) -> None:
     """As that of a store whose bodies hang. The others go on, and it catches up once the wait is over."""
-    trio, hangs = Trio(tmp_path, journal_tail_entries=4, **limit), True
+    trio = Trio(tmp_path, journal_tail_entries=4, **limit)
+    trio.hanging.add(stuck)
     told.append(trio)
     replica, snapshot = trio.replicas[stuck], trio.machines[stuck].snapshot
 
     def waiting(slices: Iterator[bytes]) -> Iterator[bytes]:
         yield from slices
-        while hangs:
+        while trio.hanging:
             yield b""
 
     def write(rounds: int) -> None:
@@ -345,13 +346,13 @@ def test_a_snapshot_that_waits_does_not_let_the_journal_grow_for_ever(
 
     monkeypatch.setattr(trio.machines[stuck], "snapshot", lambda: waiting(snapshot()))
     trio.elect(A)
-    write(15)
+    write(10)
     assert not replica.leadership().why_none, "a shorter wait costs no vote"
-    write(45)
-    assert len(replica.journal) < 130
+    write(50)
+    assert len(replica.journal) < 100
     assert replica.leadership()[1:] == (None, False, DISK_HANGS)
     assert len(trio.machines[C].commands) > 250
-    hangs = False
+    trio.hanging.clear()
     trio.pump(seconds=10)
     assert not replica.leadership().why_none
     assert trio.machines[stuck].commands == trio.machines[C].commands

@@ -34,6 +34,7 @@ class Trio:
         self.replicas: dict[str, Replica] = {}
         self.machines: dict[str, Ledger] = {}
         self.disks: dict[str, CrashingDisk] = {}
+        self.hanging: set[str] = set()  # whose state machine waits for a disk
         for name in peers:
             self.boot(name)
 
@@ -48,6 +49,7 @@ class Trio:
             election_ms_max=2000,
             append_period_ms=100,
             rejoin=rejoin,
+            machine_hangs=lambda: name in self.hanging,
             limits=RaftLimits(**self.limits),
         )
         self.machines[name] = Ledger()

@@ -14,8 +14,9 @@ from groundwork.core.table import Table
 from metasrv_frontend.core.sql.errors import Unsupported
 from metasrv_frontend.core.sql.finer_bounds import changed, tree_of
 from metasrv_frontend.core.sql.quantified import is_quantifier
-from metasrv_frontend.core.sql.scopes import SOURCES, Place, Placed, Resolved, placed, resolved
+from metasrv_frontend.core.sql.scopes import SOURCES, Place, Placed, Resolved, Scopes, placed
 
+PARTS_MAX = 500
 _SELECT = re.compile(r"\bselect\b", re.IGNORECASE)
 _DERIVED = re.compile(r"(?<!distinct )\b(?:from|join|as)\s*+\(\s*+select\b", re.IGNORECASE)
 _AGGREGATE = re.compile(
@@ -34,13 +35,18 @@ def with_safe_subqueries(sql: str, tables: Iterable[Table]) -> str:
     if len(_SELECT.findall(sql)) - len(_DERIVED.findall(sql)) < 2 or (tree := tree_of(sql)) is None:
         return sql
     parts = list(placed(tree))
-    columns = list(resolved(parts, tables))
+    _check_count(sum(isinstance(node, exp.Subquery | exp.Exists | exp.Join | exp.CTE) for node, _ in parts))
+    try:
+        columns = list(Scopes(parts, tables).resolved(parts))
+    except RecursionError as error:
+        raise Unsupported("so long a chain of queries in WITH is not supported: write fewer of them") from error
     steps = defaultdict[int, set[str]](set)  # by SELECT
     for part in parts:
         _check_part(part)
         if part.places:
             steps[id(part.places[0].select)].add(_step(part.node))
     outer = [column for column in columns if column.crossed]
+    _check_count(len(outer))
     for one in outer:
         if "on" in (place.clause for place in (one.owner, *one.crossed)):
             raise _refused(one, "in or below ON", "write that condition in WHERE, or in a subquery in FROM")
@@ -53,6 +59,12 @@ def with_safe_subqueries(sql: str, tables: Iterable[Table]) -> str:
     )
 
 
+def _check_count(count: int) -> None:
+    """For each of these, a way through the whole tree may be needed."""
+    if count > PARTS_MAX:
+        raise Unsupported(f"a query has at most {PARTS_MAX} subqueries and joins, and as many outer columns: split it")
+
+
 def _may_have_no_row(subquery: exp.Expr, steps: Mapping[int, set[str]]) -> bool:
     """Of one that stands for a value. It is null then, which the engine rules out if its column is never null."""
     select = subquery.this
@@ -60,7 +72,10 @@ def _may_have_no_row(subquery: exp.Expr, steps: Mapping[int, set[str]]) -> bool:
         return False
     if not isinstance(subquery.find_ancestor(exp.Select, exp.SetOperation), exp.Select):
         return False
-    is_output = subquery.arg_key == "expressions" and isinstance(subquery.parent, exp.Select)  # which names it
+    whole = subquery
+    while isinstance(whole.parent, exp.Cast | exp.Paren | exp.Subquery):
+        whole = whole.parent
+    is_output = whole.arg_key == "expressions" and isinstance(whole.parent, exp.Select)  # its name would change
     only_aggregates = "aggregate" in steps[id(select)] and not (select.args.get("group") or select.args.get("having"))
     return not is_output and (not only_aggregates or "window" in steps[id(select)])
 
@@ -104,7 +119,7 @@ def _check_steps(outer: Resolved, place: Place, steps: set[str]) -> None:
         raise _refused(outer, "behind NOT IN", "write NOT EXISTS, or <> ALL")
     only_tested = isinstance(user, exp.In | exp.Exists) or is_quantifier(user)
     groups = select.args.get("group") or "aggregate" in steps or (select.args.get("distinct") and not only_tested)
-    if groups and not _is_key(outer.column):
+    if groups and not isinstance(outer.crossed[0].condition, exp.EQ):
         raise _refused(outer, "other than by =, and has groups, aggregates or DISTINCT,", _JOIN)
     if "aggregate" in steps and not select.args.get("group") and not _keeps_empty_group(select, user):
         raise _refused(
@@ -124,22 +139,15 @@ def _user(select: exp.Select) -> exp.Expr:
 
 
 def _is_denied(condition: exp.Expr) -> bool:
-    return isinstance(condition.find_ancestor(exp.Not, exp.Select), exp.Not)
-
-
-def _is_key(column: exp.Column) -> bool:
-    """Whether it is in an equality that all rows of its SELECT must meet."""
-    node = column.find_ancestor(exp.Predicate, exp.Select)
-    above = node.parent if isinstance(node, exp.EQ) else None
-    while isinstance(above, exp.And | exp.Paren):
-        above = above.parent
-    return isinstance(above, exp.Where)
+    """Whether a NOT stands before it, other than that of IS NOT NULL."""
+    above = condition.find_ancestor(exp.Not, exp.Select)
+    return isinstance(above, exp.Not) and not (isinstance(above.this, exp.Is) and above.this.expression == exp.Null())
 
 
 def _keeps_empty_group(select: exp.Select, user: exp.Expr) -> bool:
     """An aggregate of no rows is one row. The join has none, which the engine makes up for only in some places."""
     if isinstance(user, exp.In):
-        value = select.expressions[0].unalias()
+        value = next((one.unalias() for one in select.expressions), None)
         return isinstance(value, exp.Anonymous) and value.name.lower() in _NULL_OF_NO_ROWS
     if isinstance(user, exp.Lateral):
         return not select.args.get("having")
@@ -155,26 +163,16 @@ def _is_value(user: exp.Expr) -> bool:
 
 def _check_names(outer: Sequence[Resolved], columns: Sequence[Resolved]) -> None:
     """The columns that the join needs of a subquery lose the names of their tables."""
-    conditions = {id(_condition(one.column)) for one in outer}
+    conditions = {id(one.crossed[0].condition) for one in outer if one.crossed[0].condition}
     correlated = {id(one.crossed[0].select): one for one in outer}
+    with_result = {key for key, one in correlated.items() if not isinstance(_user(one.crossed[0].select), exp.Exists)}
     seen: dict[tuple[int, str], str] = {}
     for one in columns:
-        select, clause = one.owner
+        select, clause, condition = one.owner
         if one.crossed or id(select) not in correlated:
             continue
-        is_result = (
-            clause == "expressions" and one.column.parent is select and not isinstance(_user(select), exp.Exists)
-        )
-        needed = is_result or id(_condition(one.column)) in conditions
+        is_result = clause == "expressions" and one.column.parent is select and id(select) in with_result
+        needed = is_result or id(condition) in conditions
         if needed and seen.setdefault((id(select), one.column.name.lower()), one.source) != one.source:
             instead = "write a subquery in FROM that gives one of them another name"
             raise _refused(correlated[id(select)], f"and needs two columns named {one.column.name}", instead)
-
-
-def _condition(node: exp.Expr) -> exp.Expr:
-    """The whole condition between two ANDs of a WHERE that this is a part of."""
-    found = node
-    while node.parent is not None and not isinstance(node.parent, exp.Where | exp.Select):
-        node = node.parent
-        found = found if isinstance(node, exp.And | exp.Paren) else node
-    return found

@@ -11,6 +11,7 @@ from sqlglot import TokenType, exp
 
 from metasrv_frontend.core.sql.errors import Unsupported
 from metasrv_frontend.core.sql.finer_bounds import Change, changed, tree_of
+from metasrv_frontend.core.sql.scopes import AFTER_RESULT
 from metasrv_frontend.core.sql.text import statements
 
 _MAY_HAVE_ONE = re.compile(r"(?:[<>=\r\n]|\*/)[^\S\r\n]*+(?:any|some|all)\b", re.IGNORECASE)
@@ -60,6 +61,6 @@ def _renamed(sql: str, quantified: exp.Expr, name: str) -> Iterator[Change]:
 
 def _may_be_named(query: exp.Expr, column: exp.Expr) -> bool:
     """Whether a clause of the query may count on the name that its column has."""
-    clauses = filter(None, map(query.args.get, ("group", "having") if column.alias else ()))
+    clauses = filter(None, map(query.args.get, AFTER_RESULT if column.alias else ()))
     names = {one.name.lower() for clause in clauses for one in clause.find_all(exp.Column) if not one.table}
     return bool(query.args.get("order")) or column.alias.lower() in names

@@ -12,6 +12,7 @@ import pytest
 from groundwork.core.table import Column, ColumnRole, Schema, Table
 from metasrv_frontend.core.results import QueryFailed
 from metasrv_frontend.core.session import Session
+from metasrv_frontend.core.sql.correlated import PARTS_MAX, with_safe_subqueries
 from metasrv_frontend.core.sql.errors import Unsupported
 from metasrv_frontend.query_engine.engine import QueryEngine
 from metasrv_frontend.query_engine.wire import Query
@@ -116,6 +117,13 @@ def test_none_is_answered_wrongly(one_of: int) -> None:
         "v = ANY (SELECT n + 1 AS k FROM t GROUP BY k)",
         "NOT EXISTS (SELECT 1 FROM t AS w WHERE w.h = t.h AND w.ts > t.ts)",
         "h NOT IN (SELECT h FROM u)",
+        "v NOT IN (WITH u AS (SELECT v AS k FROM u WHERE n > 1) SELECT k FROM u)",
+        "v IN (SELECT n AS V FROM (SELECT n FROM u) AS x GROUP BY n ORDER BY v)",
+        "v NOT IN (SELECT v FROM (SELECT (v) FROM u) AS x)",
+        "v NOT IN (SELECT v FROM (SELECT * FROM (SELECT * FROM u) AS y) AS x)",
+        "v NOT IN (SELECT n FROM (VALUES (1), (2)) AS x (n))",
+        "v NOT IN (WITH RECURSIVE r (n) AS (SELECT 1 AS n UNION ALL SELECT n + 1 FROM r WHERE n < 3) SELECT n FROM r)",
+        "v = ANY (SELECT DISTINCT ON (k) v AS k FROM u)",
         "EXISTS ((SELECT v FROM u)) AND v = (SELECT 5 UNION (SELECT 5))",
         "EXISTS (SELECT 1 FROM (SELECT h AS k, rank() OVER (ORDER BY ts) AS r FROM u) AS y WHERE k = h AND r = 1)",
         "v IN (SELECT count(*) FROM (SELECT h FROM u WHERE v > 1) AS y GROUP BY h)",
@@ -145,6 +153,9 @@ def test_what_people_often_write_is_answered(condition: str) -> None:
         ("EXISTS (SELECT 1 FROM u, u AS w WHERE u.ts < t.ts AND w.ts > t.ts)", "two columns named ts"),
         ("v IN (SELECT u.v FROM u JOIN u AS w ON w.h = u.h WHERE w.v > t.v)", "two columns named v"),
         ("n NOT IN (SELECT n FROM u WHERE u.ts > t.ts)", "behind NOT IN"),
+        ("0 IN (SELECT count(*) FROM (VALUES ('a')) AS x (k) WHERE k = h)", "an aggregate"),
+        ("0 IN (SELECT count(*) FROM (SELECT h AS k FROM u UNION SELECT 'z') AS x WHERE k = h)", "an aggregate"),
+        ("0 IN (WITH y AS (SELECT h AS k FROM u) SELECT count(*) FROM (SELECT * FROM y) x WHERE k = h)", "aggregate"),
         ("3 NOT IN (SELECT n FROM u)", "a constant before NOT IN"),
         ("0 IN (SELECT count(*) FROM u WHERE u.h = t.h)", "an aggregate in this place"),
         ("EXISTS (SELECT 1 FROM u WHERE u.h = t.h HAVING count(*) < 2)", "an aggregate in this place"),
@@ -157,3 +168,11 @@ def test_a_refusal_says_what_is_in_the_way(condition: str, why: str) -> None:
     """P1: as the condition of a DELETE, such a subquery removed rows that it did not name."""
     with pytest.raises(Unsupported, match=f"{why}.* is not supported: write"):
         _with_exact_bounds(Query(f"SELECT h, ts FROM t WHERE {condition}", TABLES, Session()))
+
+
+@pytest.mark.parametrize("condition", ["v = (SELECT 1) OR ", "u.h = t.h AND "])
+def test_what_is_looked_at_has_a_limit(condition: str) -> None:
+    """The time would grow with the square of their number."""
+    sql = f"SELECT h FROM t WHERE EXISTS (SELECT 1 FROM u WHERE {condition * (PARTS_MAX + 1)} true)"
+    with pytest.raises(Unsupported, match="split it"):
+        with_safe_subqueries(sql, TABLES)

@@ -29,7 +29,7 @@ class SecondLook:
         self._sources, self._cluster_id = sources, cluster_id
 
     async def at(self, keys: Iterable[str]) -> None:
-        """Those among these that count as lost do so no more, if any site has the piece that was missed."""
+        """Ask again for the lost bodies of these keys. One is lost no more if any site has the missing piece."""
         lost = [key for key in keys if key in self._machine.lost]
         if not lost:
             return

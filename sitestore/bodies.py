@@ -67,21 +67,28 @@ class Bodies:
 
         False where the disk is full: then it is kept in memory, and has to be written again.
         """
-        number = body.at // SEGMENT_BYTES
+        return self._write(body.at, content)
+
+    def write_again(self) -> bool:
+        """Write what the disk was too full for; whether all of it has found room."""
+        return all(self._write(at, self._no_room[at]) for at in list(self._no_room))
+
+    def _write(self, at: int, content: bytes) -> bool:
+        number = at // SEGMENT_BYTES
         try:
             if number not in self._unsynced:
                 path = self._segment(number)
                 is_new = not exists(path)
                 self._has_new_names |= is_new
                 self._unsynced[number] = self._disk.open(path, create=is_new)
-            self._disk.write(self._unsynced[number], content, body.at % SEGMENT_BYTES)
+            self._disk.write(self._unsynced[number], content, at % SEGMENT_BYTES)
         except OSError as error:
             if error.errno not in FULL:
                 raise
-            self._no_room[body.at] = content
+            self._no_room[at] = content
             return False
-        self._no_room.pop(body.at, None)
-        self._unsynced_bytes += _in_blocks(body.size)
+        self._no_room.pop(at, None)
+        self._unsynced_bytes += _in_blocks(len(content))
         if self._unsynced_bytes > SYNC_BYTES and (self._syncing is None or self._syncing.done()):
             self._syncing = self.sync()
         return True
@@ -269,12 +276,16 @@ class Bodies:
 
     # ---------------------------------------------------------------- large bodies
 
+    def free_bytes(self) -> int:
+        """The room on their disk."""
+        return self._disk.free_bytes(self._folder)
+
     def has_room(self, size: int = 0) -> bool:
         """Whether another one may come. The reserve is for the log: without that, nothing could be deleted here.
 
         The last one may take half of it, so that a site which takes no more is one that is seen to be full.
         """
-        left = self._disk.free_bytes(self._folder) - self._coming_bytes
+        left = self.free_bytes() - self._coming_bytes
         return left >= self._reserve_bytes and left - size >= self._reserve_bytes // 2
 
     @contextmanager

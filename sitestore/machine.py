@@ -6,7 +6,7 @@ from asyncio import Event, Future, get_running_loop
 from collections import OrderedDict, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 
-from groundwork.core.consensus import StateMachine
+from groundwork.core.consensus import DISK_FULL, DISK_HANGS, StateMachine
 from sitestore.bodies import Bodies
 from sitestore.core import commands
 from sitestore.core.body import INLINE_BYTES, SEGMENT_BYTES, Body
@@ -45,6 +45,12 @@ class Machine(StateMachine):
     def bodies_hang(self) -> bool:
         """Whether bodies wait for a disk that hangs. The log may work all the same."""
         return self._bodies.watch.hangs
+
+    def try_disk(self) -> str:
+        """Write again what found no room, and say why no snapshot can end now, or ""."""
+        if self.bodies_hang:
+            return DISK_HANGS
+        return "" if self._bodies.write_again() else DISK_FULL
 
     def apply(self, revision: int, command: bytes) -> Outcome:
         change = self.names.apply(revision, commands.decode(command))

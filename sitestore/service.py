@@ -51,7 +51,7 @@ class Service:
             cluster_id=self._group_id, node_id=config.node_id, peers=config.peers, data_dir=self._folder / "raft",
             election_ms_min=ELECTION_MS_MIN, election_ms_max=ELECTION_MS_MAX, tls=config.tls, rejoin=rejoin,
             tells_commits=False,  # whoever reads asks for confirm() first
-            wants_to_lead=lambda: self._agreement.is_asked_much, machine_hangs=lambda: self._machine.bodies_hang,
+            wants_to_lead=lambda: self._agreement.is_asked_much, try_machine=self._machine.try_disk,
         )  # fmt: skip
         self._raft = around.consensus(told, self._machine, self._metrics.registry)
         self._channels: dict[str, grpc.aio.Channel] = {
@@ -124,11 +124,12 @@ class Service:
     def status(self) -> pb.StatusReply:
         """This site as it is now."""
         machine, names = self._machine, self._machine.names
+        free_bytes = min(self._disk.free_bytes(self._folder), self._bodies.free_bytes())  # these may be two disks
         told = pb.StatusReply(
             node_id=self.config.node_id, leader_id=self._raft.leadership().leader_id or "", revision=names.revision,
             objects=len(names), bytes=names.size, lacking=len(machine.unseen), lacking_bytes=machine.unseen_bytes,
             lost=len(machine.lost), lost_bytes=machine.lost_bytes, lacks_only_new=machine.lacks_only_new,
-            free_bytes=self._disk.free_bytes(self._folder), waits_for=self.waits_for(),
+            free_bytes=free_bytes, waits_for=self.waits_for(),
             witness=machine.is_witness, cluster_id=self._group_id, reserve_bytes=self.config.reserve_bytes,
             process=self._process, witness_id=self.config.witness or "",
         )  # fmt: skip

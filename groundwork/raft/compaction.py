@@ -34,7 +34,7 @@ class Compaction:
     ) -> None:
         self._limits, self._cluster_id = config.limits, config.cluster_id
         self._core, self._journal, self._machine = core, journal, machine
-        self._path, self._disk, self._machine_hangs = path, disk, config.machine_hangs
+        self._path, self._disk, self._try_machine = path, disk, config.try_machine
         self._writer: SnapshotWriter | None = None
         self._not_before_s = self._cut_not_before_s = 0.0
         self._cut_wanted = False
@@ -50,10 +50,9 @@ class Compaction:
         """Whether there is nothing to do now."""
         return self._writer is None and not self._cut_wanted and not self._due()
 
-    @property
-    def overrun(self) -> bool:
-        """Whether the journal, which is all in memory, must grow no more: no snapshot ends while the machine hangs."""
-        return not self._is_patient() and self._machine_hangs()
+    def overrun(self) -> str:
+        """Why the journal, which is all in memory, must grow no more; "" while it may."""
+        return "" if self._is_patient() else self._try_machine()
 
     def step(self, in_transfer: Callable[[], int | None]) -> None:
         """A slice of work. `in_transfer` gives the lowest snapshot that a follower is receiving.

@@ -54,8 +54,9 @@ class RaftConfig(msgspec.Struct, frozen=True):
     entry, with a heartbeat, and when confirm() is called anywhere."""
     wants_to_lead: Callable[[], bool] | None = None
     """Who does, stands for election before those who do not."""
-    machine_hangs: Callable[[], bool] = lambda: False
-    """Whether a disk of the state machine hangs. Meanwhile the replica takes entries only up to a limit."""
+    try_machine: Callable[[], str] = lambda: ""
+    """Tries the disk of the state machine, and says why no snapshot can end now, or "". It is called once the journal
+    is far above its limit. While it gives a reason the replica hears nobody, so it must get on without the others."""
     tls: TlsConfig | None = None
     rejoin: bool = False
     """Start over with an empty journal when it is missing or damaged, and vote only after having caught up."""

@@ -75,7 +75,8 @@ class Replica:
         self._no_space: DiskFull | None = None
         self._served_s = now_s()
         # With news a turn is wanted at once. Whoever reads wants the followers told what is committed.
-        self._hangs = self._news = self.paused = self._reads = self._led = False
+        self._news = self.paused = self._reads = self._led = False
+        self._stuck = ""  # why it hears nobody, while it waits for a disk
         metrics.follow(lambda: self.core.raftLastApplied, lambda: self.journal.size_bytes)
 
     # ---------------------------------------------------------------- what happens to a replica
@@ -93,7 +94,7 @@ class Replica:
 
     def receive(self, peer: str, messages: Sequence[pb.Message]) -> bool:
         """Messages from `peer`, in order, for the next turn; whether that should be now. Signs of life need none."""
-        if self._hangs:  # all that the others write meanwhile would pile up here
+        if self._stuck:  # all that the others write meanwhile would pile up here
             return False
         at_rest = not (self._inbox or self._filters.out or self.journal.dirty or self._full)
         if at_rest and self.signs.repeated(peer, messages):
@@ -131,7 +132,7 @@ class Replica:
 
     def leadership(self) -> Leadership:
         """Who leads, as known here."""
-        why_none = DISK_FULL if self._full else DISK_HANGS if self._hangs else ""
+        why_none = DISK_FULL if self._full else self._stuck
         if not why_none and self.journal.standing is Membership.REJOINING:
             why_none = REJOINS
         return Leadership(self.core.term, self._leader_id, self.core.leads_and_applied and not why_none, why_none)
@@ -139,7 +140,7 @@ class Replica:
     @property
     def _leader_id(self) -> str | None:
         """None where it was silent for so long that an election was due: it may be gone, or this replica cut off."""
-        return self.core.leader_id if (self.core.leads or self._ballot.hears_leader) and not self._hangs else None
+        return self.core.leader_id if (self.core.leads or self._ballot.hears_leader) and not self._stuck else None
 
     def best_follower(self) -> str | None:
         """Who could take over soonest, of those with a stream."""
@@ -179,7 +180,7 @@ class Replica:
                 self._handle(peer, message)
             except BadInput as error:
                 log.warning("raft_message_refused", peer=peer, reason=str(error))
-        if self._hangs and self.core.leads:  # what it heard last is from before, and it has missed any election since
+        if self._stuck and self.core.leads:  # what it heard last is from before, and it has missed any election since
             self.core.step_down()
         self._news, more = False, self._filters.begin_turn()
         question = self._ballot.before_tick(self.core)
@@ -188,7 +189,7 @@ class Replica:
                 self._filters.post(peer, question)
         before = self.core.term
         self.core.tick(self._ballot.may_elect)
-        self._hangs = self._compaction.overrun  # then it waits for the disk of its state machine
+        self._stuck = self._compaction.overrun()  # then it waits for the disk of its state machine
         if self.core.term > before:
             self._metrics.elections.inc()
         if self.core.leads:
@@ -221,7 +222,7 @@ class Replica:
 
     def hang(self) -> None:
         """A sync takes so long that others may lead by now: this replica hears nothing of them until it is done."""
-        self._hangs = self._news = True
+        self._stuck, self._news = DISK_HANGS, True
         self._fail()
 
     def finish(self) -> None:

@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 from structlog.testing import capture_logs
 
-from groundwork.core.consensus import DISK_HANGS
+from groundwork.core.consensus import DISK_FULL, DISK_HANGS
 from groundwork.core.errors import StoreUnavailable
 from groundwork.objects.site import TIMEOUT_S, Site
 from groundwork.objects.sites import SitesStore
@@ -132,14 +132,17 @@ async def test_a_client_leaves_a_silent_store_although_it_is_not_connected_to_th
 @pytest.mark.slow
 @pytest.mark.parametrize("trouble", ["hang", "have no room"])
 async def test_a_log_that_cannot_be_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, trouble: str) -> None:
-    """It stops growing while bodies hang. Where they have no room it goes on: only a store that hears can mend that."""
+    """It stops growing while the bodies, on a disk of their own, cannot be written. Then the store catches up."""
     stores, go_on = Stores(tmp_path, replace(LIMITS, journal_entries_max=20, journal_tail_entries=2)), threading.Event()
 
     class Troubled(Disk):
         """Under the bodies alone."""
 
+        def free_bytes(self, folder: Path) -> int:
+            return 0 if trouble == "have no room" and not go_on.is_set() else super().free_bytes(folder)
+
         def write(self, descriptor: int, data: bytes, offset: int) -> None:
-            if trouble == "have no room" and not go_on.is_set():
+            if not self.free_bytes(tmp_path):
                 raise OSError(errno.ENOSPC, "No space left on device")
             super().write(descriptor, data, offset)
 
@@ -158,10 +161,9 @@ async def test_a_log_that_cannot_be_cut(tmp_path: Path, monkeypatch: pytest.Monk
         monkeypatch.setattr(service._bodies, "_disk", Troubled())
         for number in range(120):
             await store.create(f"small/{number}", bytes(5_000))
-        if trouble == "hang":
-            await until(lambda: service._raft.leadership().why_none == DISK_HANGS, "it takes no more")
-        else:
-            await until(lambda: service.status().objects == 120, "it has taken all")
+        why = DISK_HANGS if trouble == "hang" else DISK_FULL
+        await until(lambda: why in service.status().waits_for and not service.status().leader_id, "it takes no more")
+        assert (service.status().free_bytes == 0) is (trouble == "have no room")
         await store.create("last", bytes(5_000))
         go_on.set()
         await until(lambda: service.status().objects == 121 and not service.status().lacking, "it has caught up")

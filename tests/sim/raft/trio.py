@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from prometheus_client import CollectorRegistry
 
-from groundwork.core.consensus import Applied
+from groundwork.core.consensus import DISK_HANGS, Applied
 from groundwork.core.errors import MetasrvError
 from groundwork.protos.raft.v1 import raft_pb2 as pb
 from groundwork.raft import library
@@ -49,7 +49,7 @@ class Trio:
             election_ms_max=2000,
             append_period_ms=100,
             rejoin=rejoin,
-            machine_hangs=lambda: name in self.hanging,
+            try_machine=lambda: DISK_HANGS if name in self.hanging else "",
             limits=RaftLimits(**self.limits),
         )
         self.machines[name] = Ledger()

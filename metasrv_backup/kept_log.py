@@ -20,7 +20,7 @@ from metasrv_backup.core.behind import (
     up_to,
     without_gaps,
 )
-from metasrv_backup.core.documents import COPIED, MOVES, Copied, Move, Moves, Record, decode
+from metasrv_backup.core.documents import COPIED, MOVES, Copied, Move, Moves, Record, decode, number_of
 from metasrv_backup.shelf import Shelf
 from metasrv_backup.traffic import together
 
@@ -93,6 +93,20 @@ class KeptLog:
         at_gap = not too_late and any(piece.start > start for piece in known)
         if start != end and (start < last.wanted or at_gap):
             raise Trimmed(f"what lane {lane} had at position {start} is gone from the backups, or was altered")
+
+    async def passed_over(self, record: Record) -> list[str]:
+        """The keys of the objects that were set aside, and may have rows behind this backup or lead to some.
+
+        Nothing else shows that the last piece of a lane is missing, or a note of moves.
+        """
+        starts = dict(record.log)
+
+        def is_needed(piece: Piece) -> bool:
+            is_behind = piece.end > starts[piece.lane] if piece.lane in starts else piece.copied_ms >= record.began_ms
+            return is_behind and (self._to_ms is None or piece.earliest_ms <= self._to_ms)
+
+        moves = [key for key in await self._shelf.set_aside(MOVES) if number_of(key) >= record.began_ms]
+        return moves + [key for key in await self._shelf.set_aside(LOG) if is_needed(piece_of(key))]
 
     async def kept_ms(self, record: Record, clock: Clock) -> int:
         """Everything that was acknowledged before this moment comes back with that backup, but for what that lacks.

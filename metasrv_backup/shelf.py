@@ -31,6 +31,7 @@ from metasrv_backup.core.pages import page
 from metasrv_backup.patience import PatientStore
 
 AT_ONCE = 100
+SET_ASIDE = ".bad"  # an operator adds this to the name of an object that cannot be read
 # Several, since another writer may take the room of one before a list does.
 SPARES, SPARE_BYTES = tuple(f"{SPARE}{n}" for n in range(4)), 256 << 10
 _NOTHING = ("", Contents((), (), ()))
@@ -56,6 +57,11 @@ class Shelf:
     async def keys(self, prefix: str) -> list[str]:
         """Sorted, and without what others have put there, as programs do on a share: that is left alone."""
         return [key for key in await self.store.list(prefix) if _OURS.fullmatch(key)]
+
+    async def set_aside(self, prefix: str) -> list[str]:
+        """The former keys of what an operator has renamed, and has not put back."""
+        keys = await self.store.list(prefix)
+        return sorted(filter(_OURS.fullmatch, {key.removesuffix(SET_ASIDE) for key in keys}.difference(keys)))
 
     async def newest(self) -> tuple[int, Record | None]:
         """The number of the last backup that was finished, 0 before the first; and the last record that can be read."""

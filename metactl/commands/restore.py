@@ -88,7 +88,7 @@ def restore(ctx: click.Context, place: str, number: int | None, to_ms: int | Non
 
         shelf = await world.shelf(place, endpoint)
         record, as_of_ms, newest_ms, log = await _chosen(world, shelf, number, to_ms)
-        contents = await shelf.contents(record)
+        contents, aside = await shelf.contents(record), [] if number else await _passed_over(shelf, record, to_ms)
         if database:
             contents = of_database(contents, database, new_name)
         wanted, databases = returns(contents, tables, new_name), () if tables else contents.databases
@@ -111,7 +111,7 @@ def restore(ctx: click.Context, place: str, number: int | None, to_ms: int | Non
             else:
                 takes = render.duration_text(await _copying_ms(world, shelf, there, wanted, bytes_a_second))
                 click.echo(f"copying its files takes {takes}", err=settings(ctx).output == "json")
-            say_incomplete(incomplete(wanted), err=settings(ctx).output == "json")
+            say_incomplete([*aside, *incomplete(wanted)], err=settings(ctx).output == "json")
             _say_expired(expired(wanted, record.began_ms, world.clock.wall_ms()), err=settings(ctx).output == "json")
             if dry_run:
                 return
@@ -121,7 +121,7 @@ def restore(ctx: click.Context, place: str, number: int | None, to_ms: int | Non
         line.end()
         took_s = (world.clock.now_ms() - began_ms) / 1000
         click.echo(f"done in {took_s:,.1f} s: {counted(len(wanted), 'table')} came back")
-        say_incomplete(restoring.lacking, err=settings(ctx).output == "json")
+        say_incomplete([*aside, *restoring.lacking], err=settings(ctx).output == "json")
 
     run(work, "type the same again, and it goes on")
 
@@ -214,6 +214,13 @@ async def _chosen(
     newest_ms = await log.newest_ms(record)
     logs = KeptLogs(log, world.workers) if newest_ms else None
     return record, kept_ms, newest_ms, logs
+
+
+async def _passed_over(shelf: "Shelf", record: "Record", to_ms: int | None) -> list[str]:
+    from metasrv_backup.kept_log import KeptLog
+
+    keys = await KeptLog(shelf, to_ms).passed_over(record)
+    return [f"{key} was set aside, so rows after the moment of the plan may be missing" for key in keys]
 
 
 def _ways_around(place: str, number: int, key: str) -> str:

@@ -8,9 +8,10 @@ from functools import partial
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from groundwork.core.errors import MetasrvError, StoreRefused, StoreUnavailable
-from metactl.commands.restore import _chosen
+from metactl.commands.restore import _chosen, _passed_over
 from metactl.proving import prove
 from metasrv_backup.checking import check_log
 from metasrv_backup.core.behind import LOG, piece_of
@@ -39,14 +40,15 @@ async def _three_pieces(bucket: Bucket) -> AsyncIterator[Followed]:
 async def _restore(
     one: Any, to: Target, number: int | None = None, to_ms: int | None = None
 ) -> tuple[list[float], int, bool]:
-    """The rows, the moment of the plan, and whether the region is called incomplete."""
+    """The rows, the moment of the plan, and whether it is called incomplete."""
     record, as_of_ms, _, log = await _chosen(one, one.shelf, number, to_ms)
     restoring = Restoring(to, to.store, one.shelf, record, log, one.traffic, one.workers, lambda _: None, to_ms)
     wanted = returns(await one.shelf.contents(record))
     await restoring.check(wanted, (), whole=True)
     await restoring.run(wanted, ())
     files = [read_sst(body, V1, ["value"]) for key, body in to.bucket.objects.items() if "/sst/" in key]
-    return sorted(row for file in files for row in file.column("value").to_pylist()), as_of_ms, bool(restoring.lacking)
+    incomplete = bool(restoring.lacking or await _passed_over(one.shelf, record, to_ms))
+    return sorted(row for file in files for row in file.column("value").to_pylist()), as_of_ms, incomplete
 
 
 def _fails(one: Followed, key: str, error: type[Exception]) -> None:
@@ -71,7 +73,7 @@ async def _follow_the_advice(one: Followed) -> tuple[list[float], int, bool]:
 @pytest.mark.parametrize("error", [StoreUnavailable, StoreRefused])
 @pytest.mark.parametrize(
     ("folder", "at", "rows", "incomplete"),
-    [(LOG, -2, [1, 2], True), (LOG, -1, [1, 2, 3], False), (COPIED, 0, [1, 2, 3, 4], False)],
+    [(LOG, -2, [1, 2], True), (LOG, -1, [1, 2, 3], True), (COPIED, 0, [1, 2, 3, 4], False)],
 )
 async def test_all_before_it_comes_back(
     bucket: Bucket, error: type[Exception], folder: str, at: int, rows: list[int], incomplete: bool
@@ -93,8 +95,8 @@ async def test_without_a_note_of_moves_the_region_ends_where_it_moved(bucket: Bu
         assert (await _restore(one, Target(one.world)))[0] == [1, 2, 3, 4, 5]
         (note,) = await one.shelf.keys(MOVES)
         one.world.backups.objects[note] = b"rot"
-        rows, as_of_ms, _ = await _follow_the_advice(one)
-        assert rows == [1, 2, 3, 4] and as_of_ms < moved_ms
+        rows, as_of_ms, incomplete = await _follow_the_advice(one)
+        assert rows == [1, 2, 3, 4] and as_of_ms < moved_ms and incomplete
 
 
 async def test_an_earlier_moment_does_not_need_it(bucket: Bucket) -> None:
@@ -104,6 +106,19 @@ async def test_an_earlier_moment_does_not_need_it(bucket: Bucket) -> None:
         _fails(one, last.key, StoreUnavailable)
         to_ms = last.earliest_ms - 1
         assert await _restore(one, Target(one.world), to_ms=to_ms) == ([1, 2, 3], to_ms, False)
+
+
+async def test_only_a_piece_that_is_missed_is_reported(bucket: Bucket) -> None:
+    """Nothing prunes what was set aside. It must not make each later restore look incomplete."""
+    async with _three_pieces(bucket) as one:
+        last, objects = piece_of((await one.shelf.keys(LOG))[-1]), one.world.backups.objects
+        record = await one.shelf.record()
+        objects[f"{last.key}.bad"] = objects[f"{LOG}notes.bad"] = objects[f"{MOVES}0-ab.bad"] = b"rot"
+        assert not await _passed_over(one.shelf, record, None), "a whole copy was put back"
+        del objects[last.key]
+        assert [last.key in said for said in await _passed_over(one.shelf, record, None)] == [True]
+        assert not await _passed_over(one.shelf, record, last.earliest_ms - 1)
+        assert not await _passed_over(one.shelf, replace(record, log=((last.lane, last.end),)), None)
 
 
 async def test_p1_a_proof_does_not_count_on_a_log_that_is_damaged(bucket: Bucket) -> None:

@@ -24,7 +24,7 @@ from metactl.regions import by_name, named
 from metasrv.core.commands import cut
 from metasrv.core.cures import NO_STATE
 from metasrv.core.replicated.audit import regions_said
-from metasrv.core.stores import FOR_OPERATORS, explained, summary, told
+from metasrv.core.stores import FOR_OPERATORS, explained, hindrance, summary, told
 
 WATCH_S = 1.0
 Answer = tuple[Any, list[Group | str]]
@@ -154,7 +154,6 @@ def explain(ctx: click.Context, subject: str) -> None:
 
 
 def _explained(client: Metasrv, subject: str, tls: TlsConfig | None) -> admin_pb2.ExplainReply:
-    """Of a table, how many of its regions serve, and why the first that does not is as it is."""
     now = client.status()
     if not now.revision:  # as after a power cut, when the stores may be what it waits for
         if sentences := _of_store(subject, now, tls):
@@ -170,6 +169,15 @@ def _explained(client: Metasrv, subject: str, tls: TlsConfig | None) -> admin_pb
                 if not (sentences := _of_store(subject, now, tls)):
                     raise
                 return admin_pb2.ExplainReply(sentences=sentences)
+    reply = _of_regions(client, subject, now)
+    with suppress(BadInput):  # a reader's certificate may not ask the stores
+        if now.stores and (said := hindrance(stores.statuses(now.stores, tls))):
+            reply.sentences.insert(0, said)
+    return reply
+
+
+def _of_regions(client: Metasrv, subject: str, now: admin_pb2.StatusReply) -> admin_pb2.ExplainReply:
+    """Of a table, how many of its regions serve, and why the first that does not is as it is."""
     regions = named(subject, client.tables)
     routes = client.routes(region_ids=regions).routes if len(regions) > 1 else ()
     heard = now.nodes if now.leader_id else ()  # only a leader knows who is silent

@@ -36,12 +36,14 @@ def dev_start(names: Sequence[str]) -> str:
     return ", ".join(f"`metactl dev start {name}`" for name in names)
 
 
-def for_a_leader(status: admin_pb2.StatusReply) -> str:
+def for_a_leader(status: admin_pb2.StatusReply, stores_are_down: bool) -> str:
     """Where none leads. A replica may know of a cause that no start mends, such as etcd or its disk."""
     away = [replica.node_id for replica in status.replicas if not replica.reachable]
     start = "start the replicas that are away, or mend the network between the sites"
     if away and is_here(status):
         start = dev_start(away)
+    if away and stores_are_down:
+        return f"mend the stores first: a replica that starts is silent until they work. If none leads then: {start}"
     if not any(replica.why_no_leader for replica in status.replicas):
         return f"{start}. {WHY_SILENT}" if away and not is_here(status) else start
     mend = "mend what it names, as docs/troubleshooting.md says under `it hears no leader`"

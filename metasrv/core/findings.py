@@ -44,7 +44,7 @@ def findings(
         ]
     are_down = stores is not None and stores.are_down
     found = [
-        *_leader(status),
+        *_leader(status, are_down),
         *(_stores(status, stores) if are_down else []),  # before the datanodes and regions that wait for them
         *_silent(status),
         *_regions(status),
@@ -79,11 +79,11 @@ def well(status: admin_pb2.StatusReply) -> str:
     return "nothing to mend: any one site may be lost" if len(status.replicas) > 1 else "all is well"
 
 
-def _leader(status: admin_pb2.StatusReply) -> Iterator[Finding]:
+def _leader(status: admin_pb2.StatusReply, stores_are_down: bool) -> Iterator[Finding]:
     if not status.leader_id:
         why = next((f"; {r.node_id} says: {r.why_no_leader}" for r in status.replicas if r.why_no_leader), "")
         what = f"no replica of metasrv leads, so nothing is failed over, and writes are refused{why}"
-        yield Finding(what, for_a_leader(status), "down")
+        yield Finding(what, for_a_leader(status, stores_are_down), "down")
 
 
 def _stores(status: admin_pb2.StatusReply, risk: Risk | None) -> Iterator[Finding]:

@@ -90,6 +90,19 @@ def summary(found: Found, replicas: Sequence[Replica] = ()) -> str:
     return "; ".join([told(found, replicas), *_full(found)])
 
 
+def hindrance(found: Found) -> str:
+    """What fails for the stores' sake although every region has an owner, in a sentence; "" where nothing is known."""
+    answered = [reply for reply in found.values() if reply is not None]
+    if not answered:  # only who asks may be cut off
+        return ""
+    how, said = _judged(found)
+    if how == "down":
+        return f"Of the stores, {said}."
+    if len(answered) < len(found) and (only_away := _only_away(answered)):
+        return f"Some reads may fail, although their regions serve: {'; '.join([*_away(found, answered), *only_away])}."
+    return ""
+
+
 def explained(name: str, found: Found) -> list[str]:
     """How the store of that name is, in sentences; none where no store has it."""
     answered = [reply for reply in found.values() if reply is not None]

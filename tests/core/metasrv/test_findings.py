@@ -331,3 +331,11 @@ def test_no_link_is_blamed_while_one_of_its_ends_is_away() -> None:
     assert blamed(None) == ["down", "weak"]
     assert blamed(Risk("s2 does not answer")) == ["down"]
     assert blamed(None, status="lost") == []
+
+
+@pytest.mark.parametrize("are_down", [False, True])
+def test_a_replica_that_waits_for_the_stores_is_not_just_to_be_started(are_down: bool) -> None:
+    """One site is away, and another one has a new disk. The replica there runs already."""
+    status = _status(leader_id="", replicas=[_replica(1), Replica(node_id="metasrv-2"), Replica(node_id="metasrv-3")])
+    first, *_ = findings(status, Risk("store-2 is away", are_down), {}, NOW_S)
+    assert first.cure.startswith("mend the stores first" if are_down else "start the replicas")

@@ -7,16 +7,31 @@ from pathlib import Path
 import grpc
 import pytest
 from click.testing import CliRunner, Result
+from msgspec.structs import force_setattr
 from structlog.testing import capture_logs
 
+from groundwork.core.errors import StoreUnavailable
 from groundwork.protos.metasrv.v1.admin_pb2 import OperateRequest
 from groundwork.protos.metasrv.v1.admin_pb2_grpc import AdminStub
 from groundwork.protos.metasrv.v1.nodes_pb2 import RegionReport, ReportRequest
 from groundwork.runtime.rpc import aio_channel
 from metactl.main import cli
 from metasrv.service import Service
-from tests.integration.metasrv.world import CLUSTER, CPU, beating, datanode, eventually, leader_of, solo, trio
+from tests.integration.metasrv.world import (
+    CLUSTER,
+    CPU,
+    beating,
+    client,
+    configs,
+    datanode,
+    eventually,
+    leader_of,
+    replica,
+    solo,
+    trio,
+)
 from tests.integration.raft.cluster import until
+from tests.integration.sites.test_healing import damage, filled
 
 
 async def _metactl(service: Service, *typed: str) -> Result:
@@ -197,3 +212,25 @@ async def test_who_waits_for_a_rebalance_is_told_how_far_it_is(tmp_path: Path) -
         async with datanode(service.config.listen, "dn-2") as two, beating(two):
             waited = await _metactl(service, *typed)
         assert (waited.exit_code, "not done within" in waited.output) == (1, True), waited.output
+
+
+@pytest.mark.slow
+async def test_explain_tells_of_files_that_only_an_absent_site_has(tmp_path: Path) -> None:
+    """It said only that all regions take reads, while queries failed."""
+    [config] = configs(tmp_path, 1)
+    async with filled(tmp_path) as stores, replica(config) as service, client([config.listen]) as routes:
+        force_setattr(config.object_store, "sites", tuple(one.listen for one in stores.configs.values()))
+        await routes.ready()
+        async with datanode(config.listen, "dn-1") as one, beating(one):
+            await routes.create_table("cpu", CPU, partitions=2)
+            leader = stores.running["store-1"].status().leader_id
+            await stores.stop(next(name for name in stores.running if name != leader))
+            assert "reads may fail" not in (await _metactl(service, "explain", "cpu")).output
+            for name in stores.running:
+                damage(stores, name)
+            with pytest.raises(StoreUnavailable):
+                await stores.client(leader).get("large")
+            for subject in ("cpu", "cpu.0"):
+                assert (await _metactl(service, "explain", subject)).output.startswith("Some reads may fail")
+            await stores.stop(leader)
+            assert (await _metactl(service, "explain", "cpu")).output.startswith("Of the stores, nothing can be")

@@ -16,7 +16,7 @@ from sqlglot.errors import SqlglotError
 from sqlglot.parser import IsPredicatePrecedence
 
 from groundwork.core.table import TIME_UNITS_NS, Table
-from metasrv_frontend.core.sql.dialect import QUERY_WORDS, People, StatementParser
+from metasrv_frontend.core.sql.dialect import People, StatementParser
 from metasrv_frontend.core.sql.errors import SqlSyntax, Unsupported
 from metasrv_frontend.core.sql.parts import BoundedParser
 from metasrv_frontend.core.sql.text import SQL_BYTES_MAX, statements
@@ -107,10 +107,9 @@ def comparisons(tree: exp.Expr) -> Iterable[exp.Expr]:
 
 def tree_of(sql: str) -> exp.Expr | None:
     """Of a query, with the places of its parts; None where it cannot be read here."""
-    words = list(statements(sql)[0].words)
-    begin = next((place for place, word in enumerate(words) if word.token_type in QUERY_WORDS), 0)  # behind EXPLAIN
+    statement = statements(sql)[0]
     try:
-        (tree,) = _Placing(dialect=People).parse(words[begin:], sql)
+        (tree,) = _Placing(dialect=People).parse(list(statement.words[statement.query_start :]), sql)
     except (SqlglotError, SqlSyntax, ValueError, RecursionError):
         return None
     return tree

@@ -8,7 +8,7 @@ from typing import NamedTuple, cast
 from sqlglot import Token, TokenType
 from sqlglot.errors import SqlglotError, TokenError
 
-from metasrv_frontend.core.sql.dialect import People, StatementParser
+from metasrv_frontend.core.sql.dialect import QUERY_WORDS, People, StatementParser
 from metasrv_frontend.core.sql.errors import SqlSyntax, Unsupported
 from metasrv_frontend.core.sql.parts import NOT_SUPPORTED
 from metasrv_frontend.core.sql.plain_inserts import plain_insert
@@ -54,9 +54,19 @@ class Statement(NamedTuple):
         return self.words[0].text.upper()
 
     @property
+    def query_start(self) -> int:
+        """The place of the first word of a query, behind EXPLAIN and its options."""
+        begins = (*QUERY_WORDS, TokenType.VALUES, TokenType.FROM)
+        for place, (word, behind) in enumerate(pairwise(self.words)):
+            if (behind if word.token_type is TokenType.L_PAREN else word).token_type in begins:
+                return place
+        return 0
+
+    @property
     def analyzes(self) -> bool:
         """Whether an EXPLAIN runs the query, too."""
-        return any(word.text.upper() == "ANALYZE" for word in self.words[1:3])
+        options = pairwise(word.text.upper() for word in self.words[: self.query_start + 1])
+        return any(name == "ANALYZE" and value not in ("FALSE", "OFF", "0") for name, value in options)
 
     def names(self) -> set[str]:
         """What may be a table's name in it: lower case unless quoted."""

@@ -14,6 +14,7 @@ from metasrv_frontend.core.results import QueryFailed
 from metasrv_frontend.core.session import Session
 from metasrv_frontend.core.sql.correlated import PARTS_MAX, with_safe_subqueries
 from metasrv_frontend.core.sql.errors import Unsupported
+from metasrv_frontend.core.sql.text import statements
 from metasrv_frontend.query_engine.engine import QueryEngine
 from metasrv_frontend.query_engine.wire import Query
 from metasrv_frontend.selects import _with_exact_bounds
@@ -176,3 +177,15 @@ def test_what_is_looked_at_has_a_limit(condition: str) -> None:
     sql = f"SELECT h FROM t WHERE EXISTS (SELECT 1 FROM u WHERE {condition * (PARTS_MAX + 1)} true)"
     with pytest.raises(Unsupported, match="split it"):
         with_safe_subqueries(sql, TABLES)
+
+
+@pytest.mark.parametrize(
+    ("options", "runs"),
+    [("", False), ("ANALYZE", True), ("(ANALYZE)", True), ("(VERBOSE, ANALYZE on)", True), ("(ANALYZE false)", False)],
+)
+def test_the_options_of_explain_are_no_part_of_its_query(options: str, runs: bool) -> None:
+    """It explains the query that would run without it, also where both are in brackets."""
+    sql = "(SELECT h FROM t WHERE v >= ALL (SELECT v FROM t))"
+    alone, explained = (_with_exact_bounds(Query(one, TABLES, Session())) for one in (sql, f"EXPLAIN {options} {sql}"))
+    assert explained.sql == f"EXPLAIN {options} {alone.sql}"
+    assert statements(explained.sql)[0].analyzes == runs

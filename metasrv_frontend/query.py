@@ -17,11 +17,11 @@ from metasrv_frontend.catalog import Catalog
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.copies import Copies
 from metasrv_frontend.core import listings
-from metasrv_frontend.core.copying import read_rows
+from metasrv_frontend.core.copying import file_of, read_rows
 from metasrv_frontend.core.information_schema import Known
 from metasrv_frontend.core.postgres import binary_copying, copying
 from metasrv_frontend.core.postgres.settings import session_words
-from metasrv_frontend.core.results import Code, NoSuchTable, QueryFailed, arrow_stream, as_file
+from metasrv_frontend.core.results import Code, NoSuchTable, QueryFailed
 from metasrv_frontend.core.rows import Piece, check_cells, check_tags, partitions_of_batch, rows_at_once, split
 from metasrv_frontend.core.session import Session, TableName, zone_of
 from metasrv_frontend.core.sql.errors import BadValue, NoColumn, Unsupported
@@ -195,7 +195,7 @@ class Queries(Selects):
         """Write what a query finds into a file; how many rows."""
         asker.user.check("r")
         found = await self.table(copy.sql, asker)
-        made = await self.beside(found.nbytes, lambda: as_file(arrow_stream(found), copy.form))
+        made = await self.beside(found.nbytes, lambda: file_of(found, copy.form, asker.session.zone))
         await self._copies.save(copy.place, made, asker.until_ms)
         return found.num_rows
 

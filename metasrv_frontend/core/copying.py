@@ -13,6 +13,8 @@ import pyarrow.parquet
 
 from groundwork.core.manifest import COPIES_FOLDER
 from groundwork.core.table import Schema
+from metasrv_frontend.core.results import arrow_stream, as_file
+from metasrv_frontend.core.session import UTC
 from metasrv_frontend.core.sql.errors import BadValue
 
 UNPACKED_TIMES_MAX = 4  # the rows of a file may take so many times the bytes that the file may have
@@ -44,6 +46,18 @@ def check_quotes(text: bytes, delimiter: str) -> None:
     text = text.removeprefix(codecs.BOM_UTF8)  # as Arrow does
     if b'"' in text and not pc.match_substring_regex(pa.scalar(text, pa.large_binary()), whole).as_py():
         raise BadValue("the rows cannot be read: a quote has no end")
+
+
+def file_of(rows: pa.Table, form: str, zone: str) -> bytes:
+    """What COPY TO writes in a session of this zone. Raises QueryFailed.
+
+    In UTC the engine's times have no zone, so CSV gets a Z behind them. Arrow takes 20 times as long to write a zone.
+    """
+    for place, field in enumerate(rows.schema if form == "csv" and zone == UTC else ()):
+        if isinstance(field.type, pa.TimestampType) and field.type.tz is None:
+            texts: Any = rows[place].cast(pa.string())
+            rows = rows.set_column(place, field.name, pc.binary_join_element_wise(texts, pa.scalar("Z"), pa.scalar("")))
+    return as_file(arrow_stream(rows), form)
 
 
 def read_rows(body: bytes, form: str, schema: Schema, bytes_max: int, columns: Sequence[str] = ()) -> pa.Table:

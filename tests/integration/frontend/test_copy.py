@@ -2,7 +2,10 @@
 
 import asyncio
 import os
+from itertools import permutations
 from pathlib import Path
+
+import pytest
 
 from groundwork.runtime.config import ObjectStoreConfig
 from metasrv_frontend.service import WORKER_THREADS
@@ -61,3 +64,14 @@ async def test_a_mount_that_hangs_stops_nothing_but_copy(tmp_path: Path) -> None
         finally:
             with pipe.open("r+b", buffering=0):
                 await copying
+
+
+@pytest.mark.slow
+async def test_times_come_back_in_a_session_of_another_zone(tmp_path: Path) -> None:
+    """P1: a time in CSV says its zone. Without that, it was read as a time of day in the zone of the reader."""
+    async with cluster(tmp_path, object_store=ObjectStoreConfig(directory=str(tmp_path / "objects"))) as c:
+        await c.world.sql(MADE)
+        for name, (writer, reader) in enumerate(permutations(("UTC", "Asia/Tokyo"))):
+            sql = f"""SET TIME ZONE '{writer}'; COPY t TO '{name}.csv'; SET TIME ZONE '{reader}';
+                TRUNCATE again; COPY again FROM '{name}.csv'; SELECT ts FROM again ORDER BY ts"""
+            assert await c.world.rows(sql) == [[1], [2]]

@@ -110,7 +110,7 @@ def _unpacked(file: pa.parquet.ParquetFile, body: bytes, bytes_max: int) -> pa.T
     """Read the columns that are not nested, within `bytes_max`. Each value counts as at least 8 bytes."""
     stored = enumerate(map(file.schema.column, range(len(file.schema))))
     flat = {place: one for place, one in stored if one.path == one.name and not one.max_repetition_level}
-    # Do not ask a group for its column(): where the footer is damaged, Arrow ends the process.
+    # Do not ask a group for its column() yet: where the footer is damaged, Arrow ends the process.
     groups = [file.metadata.row_group(at) for at in range(file.num_row_groups)]
     row_bytes = sum(
         max(8, one.length or 0) if one.physical_type == "FIXED_LEN_BYTE_ARRAY" else 8 for one in flat.values()
@@ -123,6 +123,7 @@ def _unpacked(file: pa.parquet.ParquetFile, body: bytes, bytes_max: int) -> pa.T
     for at, group in enumerate(groups if flat else ()):
         rows = bytes_max // max(1, group.total_byte_size)  # so many fit even if each repeats all that the group has
         if rows * 8 < group.num_rows:  # a few batches cost less than a look at the dictionaries
+            _check_prefixed(file, at, texts, bytes_max)
             rows = _rows_that_fit(coded, at, texts, bytes_max // 8)  # the last batch comes on top of the limit
         rows = max(1, min(rows, group.num_rows, _ROWS_AT_ONCE))
         for batch in file.reader.iter_batches(rows, [at], list(flat), use_threads=False):
@@ -136,6 +137,21 @@ def _unpacked(file: pa.parquet.ParquetFile, body: bytes, bytes_max: int) -> pa.T
     if found.num_rows != file.metadata.num_rows and not all_nested:
         raise BadValue(f"the file is damaged: it has {found.num_rows} rows, and says {file.metadata.num_rows}")
     return found
+
+
+def _check_prefixed(file: pa.parquet.ParquetFile, group: int, texts: list[int], bytes_max: int) -> None:
+    """In DELTA_BYTE_ARRAY each row may repeat all that its column stores. So those are measured first, in few rows."""
+    size = 0
+    for place in texts:
+        # Once Arrow has read a row of the column, it has accepted what the footer says of it.
+        if next(file.reader.iter_batches(1, [group], [place], use_threads=False), None) is None:
+            continue
+        stored = file.metadata.row_group(group).column(place)
+        if "DELTA_BYTE_ARRAY" in stored.encodings:
+            rows = max(1, min(bytes_max // max(1, stored.total_uncompressed_size), _UNKNOWN_ROWS_AT_ONCE))
+            for batch in file.reader.iter_batches(rows, [group], [place], use_threads=False):
+                size += max(batch.get_total_buffer_size(), _ARRAY_BYTES_MIN)
+                _check_size(size, bytes_max)
 
 
 def _rows_that_fit(coded: pa.parquet.ParquetReader, group: int, texts: list[int], bytes_max: int) -> int:

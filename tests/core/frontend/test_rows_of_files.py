@@ -128,6 +128,9 @@ def _huge(shape: str) -> bytes:
         return _parquet(pa.array(["x" * 40_000_000]), compression="zstd")
     if shape == "list":
         return _parquet(pa.ListArray.from_arrays([0, 5_000_000], pa.repeat(0, 5_000_000)))
+    if shape == "prefixes":
+        texts = pa.array([None, ""] + ["x" * 100_000] * 400)
+        return _parquet(texts, use_dictionary=False, column_encoding={"v": "DELTA_BYTE_ARRAY"})
     if shape == "fixed":
         return _parquet(pa.array([b"x" * 100_000] * 400, pa.binary(100_000)))
     values = pa.DictionaryArray.from_arrays(pa.array([None, 0] + [1] * 400), pa.array(["", "x" * 100_000]))
@@ -138,7 +141,7 @@ def _huge(shape: str) -> bytes:
 @pytest.mark.parametrize(
     ("shape", "column", "told"),
     [
-        *((shape, "v", "query_bytes_max") for shape in ("one text", "repeated", "categories", "fixed")),
+        *((shape, "v", "query_bytes_max") for shape in ("one text", "repeated", "categories", "fixed", "prefixes")),
         ("list", "v", "name only other columns"),
         ("list", "ts", "['ts']"),
     ],
@@ -165,3 +168,14 @@ def test_one_long_text_among_short_ones_is_read(encoding: str | None) -> None:
     options = {"use_dictionary": False, "column_encoding": {"v": encoding}} if encoding else {}
     body = _parquet(pa.array(values), row_group_size=2_000, **options)
     assert _stored(body, "parquet", "string").to_pylist() == values
+
+
+@pytest.mark.slow
+def test_a_damaged_footer_does_not_end_the_process_that_measures_texts() -> None:
+    """Arrow ends it when it is asked about a damaged column that it has not read. The low limit has them measured."""
+    values = pa.table({"v": ["x" * 1_000, *"ab" * 100]})
+    options: Any = {"use_dictionary": False, "store_schema": False, "write_statistics": False, "compression": "zstd"}
+    pq.write_table(values, sink := io.BytesIO(), column_encoding="DELTA_BYTE_ARRAY", **options)
+    for bad in flips(sink.getvalue()):
+        with suppress(BadValue):
+            read_rows(bad, "parquet", Schema(1, (Column("ts", "timestamp_ms", ColumnRole.TIME),)), 4_000)

@@ -21,13 +21,15 @@ from metasrv_frontend.core.explaining import Sent, in_words
 from metasrv_frontend.core.information_schema import streams
 from metasrv_frontend.core.postgres.catalog_sql import with_session
 from metasrv_frontend.core.postgres.settings import session_words
-from metasrv_frontend.core.pushdown import Planned, Read, Split, reads_of
+from metasrv_frontend.core.pushdown import Planned, Read, Split, reads_of, regions_apart
 from metasrv_frontend.core.results import Code, NoSuchTable, QueryFailed, arrow_stream
 from metasrv_frontend.core.session import UTC, Session, TableName
 from metasrv_frontend.core.sql.aligned import Aligned
 from metasrv_frontend.core.sql.decimal_bounds import with_exact_numbers
+from metasrv_frontend.core.sql.errors import Unchecked
 from metasrv_frontend.core.sql.finer_bounds import with_exact_bounds
 from metasrv_frontend.core.sql.meanings import with_unique_names, with_usual_meanings
+from metasrv_frontend.core.sql.scopes import Readable
 from metasrv_frontend.core.sql.spellings import with_engine_names
 from metasrv_frontend.core.sql.text import Statement, statements
 from metasrv_frontend.core.sql.whole_times import times_of, with_days, with_whole_times
@@ -236,7 +238,7 @@ class Selects:
         try:
             return await self._run(statement, query, planned, asker, flow)
         except TooMuchData:
-            regions = [] if flow is None else _regions_apart(query, planned)
+            regions = [] if flow is None else regions_apart(query.tables, planned)
             if len(regions) < 2:
                 raise
             for region in regions:
@@ -312,7 +314,11 @@ class Selects:
     async def _exact(self, query: Query) -> Query:
         """As the engine gets it. A view keeps the text that was written."""
         size = len(query.sql) + sum(len(view.sql) for view in query.views)
-        return await self.beside(size, functools.partial(_with_exact_bounds, query))
+        try:
+            return await self.beside(size, functools.partial(_with_exact_bounds, query))
+        except Unchecked:
+            await self._engines.plan(query)  # it may raise a better reason: a view not yet known, ALIGN, or bad syntax
+            raise
 
     async def _in_steps(self, statement: Statement, asker: Asker) -> str:
         """The ordinary SQL of RANGE ... ALIGN."""
@@ -366,24 +372,14 @@ def _check_same(table: Table, query: Query) -> None:
 
 def _with_exact_bounds(query: Query) -> Query:
     kinds = [] if query.session.zone == UTC else kinds_of_columns(query.tables, (view.sql for view in query.views))
+    readable = Readable(query.tables, query.session.database, query.views, query.system)
 
     def exact(sql: str) -> str:
-        sql = with_usual_meanings(sql, query.tables)
+        sql = with_usual_meanings(sql, query.tables, readable)
         sql = with_exact_numbers(with_exact_bounds(sql, query.tables), query.tables)
         return sql if query.session.zone == UTC else with_times_of_the_zone(sql, kinds)
 
     return replace(query, sql=exact(query.sql), views=tuple(view._replace(sql=exact(view.sql)) for view in query.views))
-
-
-def _regions_apart(query: Query, planned: Planned) -> list[Planned]:
-    """The same for each region alone, where the answer is all that these send, one behind the other."""
-    if not planned.split.apart:
-        return []
-    table_id = planned.split.parts[0].table_id
-    need = planned.needs[table_id]
-    [table] = (table for table in query.tables if table.table_id == table_id)
-    partitions = range(table.partitions) if need.partitions is None else sorted(need.partitions)
-    return [planned._replace(needs={table_id: need._replace(partitions=frozenset([one]))}) for one in partitions]
 
 
 async def _give(flow: Flow, data: dict[int, list[Sent]], budget: Share, piece: bytes) -> None:

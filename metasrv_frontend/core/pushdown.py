@@ -274,3 +274,14 @@ def _conjunction_range(expression: Any, time: str) -> tuple[int, int]:
         part_low, part_high = _time_range(part, time)
         low, high = max(low, part_low), min(high, part_high)
     return low, max(low, high)
+
+
+def regions_apart(tables: Iterable[Table], planned: Planned) -> list[Planned]:
+    """The same for each region alone, where the answer is all that these send, one behind the other."""
+    if not planned.split.apart:
+        return []
+    table_id = planned.split.parts[0].table_id
+    need = planned.needs[table_id]
+    [table] = (table for table in tables if table.table_id == table_id)
+    partitions = range(table.partitions) if need.partitions is None else sorted(need.partitions)
+    return [planned._replace(needs={table_id: need._replace(partitions=frozenset([one]))}) for one in partitions]

@@ -6,19 +6,22 @@ steps that had to come after them. So such a condition belongs in WHERE, with on
 
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
-from sqlglot import exp
+from sqlglot import TokenType, exp
 
-from groundwork.core.table import Table
-from metasrv_frontend.core.sql.errors import Unsupported
+from metasrv_frontend.core.sql.errors import Unchecked, Unsupported
 from metasrv_frontend.core.sql.finer_bounds import changed, tree_of
 from metasrv_frontend.core.sql.quantified import is_quantifier
-from metasrv_frontend.core.sql.scopes import SOURCES, Place, Placed, Resolved, Scopes, placed
+from metasrv_frontend.core.sql.scopes import SOURCES, Place, Placed, Readable, Resolved, Scopes, placed
+from metasrv_frontend.core.sql.text import statements
 
 PARTS_MAX = 500
-_SELECT = re.compile(r"\bselect\b", re.IGNORECASE)
-_DERIVED = re.compile(r"(?<!distinct )\b(?:from|join|as)\s*+\(\s*+select\b", re.IGNORECASE)
+_SELECT = re.compile(r"select\b|\|>", re.IGNORECASE)
+_BEFORE_TABLE = frozenset(
+    {TokenType.FROM, TokenType.JOIN, TokenType.ALIAS, TokenType.UNION, TokenType.INTERSECT, TokenType.EXCEPT,
+     TokenType.L_PAREN}
+)  # fmt: skip
 _AGGREGATE = re.compile(
     r"count|m(?:in|ax|ean|edian)|sum|avg|corr|(?:any|first|last|nth)_value|\w+_(?:agg|cont)|bool_(?:and|or)"
     r"|bit_(?:and|x?or)|(?:approx|regr)_\w+|(?:stddev|var|covar)(?:_\w+)?"
@@ -27,17 +30,23 @@ _NULL_OF_NO_ROWS = ("min", "max", "sum", "avg")
 _JOIN = "write the subquery without the outer column, and join it"
 
 
-def with_safe_subqueries(sql: str, tables: Iterable[Table]) -> str:
+def with_safe_subqueries(sql: str, readable: Readable) -> str:
     """The same query. Raises Unsupported, with what to write instead.
 
     Where all subqueries stand for tables, nothing is parsed.
     """
-    if len(_SELECT.findall(sql)) - len(_DERIVED.findall(sql)) < 2 or (tree := tree_of(sql)) is None:
+    kinds = [word.token_type for word in statements(sql)[0].words] if len(_SELECT.findall(sql)) > 1 else []
+    if not _has_subquery(kinds):
         return sql
+    if TokenType.PIPE_GT in kinds or (tree := tree_of(sql)) is None:  # of pipes, the parser makes another query
+        raise Unchecked(
+            "a subquery in a query that the frontend cannot parse is not supported: write a join, or do without "
+            "rare syntax, such as @>, |>, X'00' or very many brackets within each other"
+        )
     parts = list(placed(tree))
     _check_count(sum(isinstance(node, exp.Subquery | exp.Exists | exp.Join | exp.CTE) for node, _ in parts))
     try:
-        columns = list(Scopes(parts, tables).resolved(parts))
+        columns = list(Scopes(parts, readable).resolved(parts))
     except RecursionError as error:
         raise Unsupported("so long a chain of queries in WITH is not supported: write fewer of them") from error
     steps = defaultdict[int, set[str]](set)  # by SELECT
@@ -57,6 +66,21 @@ def with_safe_subqueries(sql: str, tables: Iterable[Table]) -> str:
     return changed(
         sql, [put for start, stop in spans for put in ((start, start, " nullif("), (stop, stop, ", NULL) "))]
     )
+
+
+def _has_subquery(kinds: Sequence[TokenType]) -> bool:
+    """Whether these words have one that does not plainly stand for a table."""
+    depth = 0  # of brackets, from the first one that may hold a value
+    for first, before, kind in zip([None, None, *kinds], [TokenType.L_PAREN, *kinds], kinds, strict=False):
+        if kind is TokenType.L_PAREN:
+            is_table = before in _BEFORE_TABLE and first is not TokenType.DISTINCT
+            if depth or not (is_table or (first, before) == (TokenType.UNION, TokenType.ALL)):
+                depth += 1
+        elif depth and kind is TokenType.R_PAREN:
+            depth -= 1
+        elif depth and kind in (TokenType.SELECT, TokenType.PIPE_GT):
+            return True
+    return False
 
 
 def _check_count(count: int) -> None:
@@ -81,6 +105,11 @@ def _may_have_no_row(subquery: exp.Expr, steps: Mapping[int, set[str]]) -> bool:
 
 
 def _refused(outer: Resolved, where: str, instead: str) -> Unsupported:
+    if not outer.is_sure:
+        return Unchecked(
+            f"a subquery that may name the outer column {outer.column.sql()} {where} is not supported: {instead}. "
+            "If it is an inner column, give its table a name that no other has, and write that before it"
+        )
     return Unsupported(
         f"a subquery that names the outer column {outer.column.sql()} {where} is not supported: {instead}"
     )

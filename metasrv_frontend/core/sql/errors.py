@@ -14,6 +14,10 @@ class Unsupported(SqlSyntax):
     """A statement, or a part of one, that is well known elsewhere, and not here."""
 
 
+class Unchecked(Unsupported):
+    """A query of which the frontend knows too little to say that the engine would answer it rightly."""
+
+
 class NoColumn(SqlSyntax):
     """A statement names a column that is not there."""
 

@@ -1,6 +1,7 @@
 """Queries that the engine would answer otherwise than PostgreSQL, without a word: they are written anew, or refused.
 
-A query is parsed for that only where its text has the words of such a case. One that cannot be parsed stays as it is.
+A query is parsed for that only where its text has the words of such a case. One that cannot be parsed stays as it is,
+unless it has a subquery to check.
 """
 
 import re
@@ -18,6 +19,7 @@ from metasrv_frontend.core.sql.misread import check_conditions
 from metasrv_frontend.core.sql.nodes import name_of
 from metasrv_frontend.core.sql.quantified import with_subqueries_apart
 from metasrv_frontend.core.sql.quoting import quoted
+from metasrv_frontend.core.sql.scopes import Readable
 from metasrv_frontend.core.sql.text import Statement, statements
 
 # By a word, or by two that follow each other.
@@ -66,11 +68,11 @@ def _check_windows(words: Sequence[Token]) -> None:
             )
 
 
-def with_usual_meanings(sql: str, tables: Collection[Table]) -> str:
+def with_usual_meanings(sql: str, tables: Collection[Table], readable: Readable | None = None) -> str:
     """The same query over these tables, as the engine gets it right. Raises Unsupported."""
     columns = [column for table in tables for column in table.schema.columns]
     check_conditions(sql)
-    sql = with_safe_subqueries(sql, tables)
+    sql = with_safe_subqueries(sql, readable or Readable(tables))
     sql = with_subqueries_apart(sql)
     if _ODD_SPAN.search(sql):
         sql = changed(sql, _plain_spans(statements(sql)[0].words))

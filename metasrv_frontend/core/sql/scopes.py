@@ -1,17 +1,20 @@
 """Which SELECT a column belongs to. One that a subquery takes from a query around it is an outer reference."""
 
-from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Iterator
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Set
 from typing import NamedTuple
 
+import pyarrow as pa
 from sqlglot import exp
 
-from groundwork.core.table import Table
+from groundwork.core.table import DATABASE, Table
+from metasrv_frontend.core.sql.finer_bounds import tree_of
 from metasrv_frontend.core.sql.nodes import name_of
 
 SOURCES = ("from_", "joins", "with_")  # a subquery in these clauses does not see the tables beside it
 AFTER_RESULT = ("distinct", "group", "having", "qualify", "order")  # these may name a column of the result
-Columns = Collection[str] | None  # None: they are not known, as those of a view
+Columns = Set[str | None]  # the names that a source surely has, and None if it may have others
+_UNKNOWN: Columns = frozenset([None])
 
 
 class Place(NamedTuple):
@@ -36,6 +39,7 @@ class Resolved(NamedTuple):
     source: str
     crossed: tuple[Place, ...]
     owner: Place
+    is_sure: bool  # no nearer source may have it
 
 
 def placed(tree: exp.Expr) -> Iterator[Placed]:
@@ -61,78 +65,127 @@ def _narrowed(place: Place, node: exp.Expr) -> Place:
     return place
 
 
-class Scopes:
-    """What each SELECT of a query reads. A column without a table's name is of the nearest source that may have it."""
+class Readable:
+    """The tables and views that a query may read, as `Query` has them. A view is parsed once, when it is asked for."""
 
-    def __init__(self, parts: Collection[Placed], tables: Iterable[Table]) -> None:
-        self._tables = {table.name: {one.name for one in table.schema.columns} for table in tables}
-        named = [node for node, _ in parts if isinstance(node, exp.CTE)]
-        times = Counter([*map(_alias, named), *self._tables])
-        self._named = {_alias(node): node if times[_alias(node)] == 1 else None for node in named}  # None: ambiguous
-        self._sources = defaultdict[int, dict[str, exp.Expr]](dict)  # by SELECT, then by their names
-        self._having: dict[int, dict[str | None, str]] = {}  # by SELECT: the source of each name, and of any (None)
+    def __init__(
+        self,
+        tables: Iterable[Table],
+        database: str = DATABASE,
+        views: Iterable[tuple[str, str, str]] = (),
+        system: Mapping[str, bytes] | None = None,
+    ) -> None:
+        self._database, self._system = database, system or {}
+        self._tables = {(table.database, table.name): table for table in tables}
+        self._views: dict[tuple[str, str], str | Columns] = {view[:2]: view[2] for view in views}
+
+    def columns(self, database: str, name: str) -> Columns:
+        """Those of a view come from its query, since a star in that follows the changes of its table."""
+        key = (database or self._database, name)
+        if key in self._tables:
+            return {one.name for one in self._tables[key].schema.columns}
+        if stream := self._system.get(".".join(key)):
+            return set(pa.ipc.open_stream(stream).schema.names)
+        if isinstance(found := self._views.get(key, _UNKNOWN), str):
+            tree = tree_of(found)
+            found = self._views[key] = Scopes(placed(tree), self).columns(tree) if tree else _UNKNOWN
+        return found
+
+
+class Scopes:
+    """What each SELECT of a query reads."""
+
+    def __init__(self, parts: Iterable[Placed], readable: Readable) -> None:
+        self._readable = readable
+        self._named: dict[int, dict[str, exp.Expr]] = {}  # by part: the queries of WITH that it sees
+        self._sources = defaultdict[tuple[int, str], list[exp.Expr]](list)  # by SELECT and name; "" has all
+        self._having: dict[tuple[int, str, str], dict[str | None, str]] = {}
         self._found: dict[int, Columns] = {}
         for node, places in parts:
-            is_source = isinstance(node, exp.Table | exp.Subquery | exp.UDTF) and not isinstance(node.parent, exp.CTE)
+            self._named[id(node)] = self._seen_by(node)
+            is_read = isinstance(node, exp.Table) or isinstance(node.parent, exp.From | exp.Join) or _alias(node)
+            is_source = is_read and isinstance(node, exp.Table | exp.Subquery | exp.UDTF)
             if is_source and places and places[0].clause in SOURCES:
-                name = name_of(node.this) if isinstance(node.this, exp.Identifier) else ""
-                self._sources[id(places[0].select)][_alias(node) or name] = node
+                for name in {"", _source_name(node)}:
+                    self._sources[id(places[0].select), name].append(node)
+
+    def _seen_by(self, node: exp.Expr) -> dict[str, exp.Expr]:
+        """A query of WITH sees those before it, and with RECURSIVE itself."""
+        if isinstance(node, exp.With) and node.parent:
+            return self._named.get(id(node.parent.parent), {})
+        seen, new = self._named.get(id(node.parent), {}), getattr(node.args.get("with_"), "expressions", ())
+        if isinstance(node.parent, exp.With):
+            new = node.parent.expressions[: (node.index or 0) + node.parent.recursive]
+        return seen | {_alias(one): one for one in new} if new else seen
 
     def resolved(self, parts: Iterable[Placed]) -> Iterator[Resolved]:
-        """The columns among these."""
-        results: dict[int, set[str]] = {}  # by SELECT
+        """The columns among these. Each comes once for every SELECT that may have it, up to one that surely does."""
+        results: dict[int, Columns] = {}  # by SELECT
         for node, places in parts:
             if not (isinstance(node, exp.Column) and isinstance(node.this, exp.Identifier)):
                 continue
+            name, table, is_sure = name_of(node.this), _part(node, "table"), True
             for depth, place in enumerate(places):
                 if depth and place.clause in SOURCES:
                     continue
-                source = self._source(node, place.select)
-                if source is None and not node.table and place.clause in AFTER_RESULT:
+                having = self._sources_of_names(place.select, table, _part(node, "db"))
+                source = having.get(name)
+                if source is None and not table and place.clause in AFTER_RESULT:
                     if id(place.select) not in results:
                         results[id(place.select)] = _names(place.select)
-                    source = "" if name_of(node.this) in results[id(place.select)] else None
+                    source = "" if name in results[id(place.select)] else None
                 if source is not None:
-                    yield Resolved(node, source, places[:depth], place)
+                    yield Resolved(node, source, places[:depth], place, is_sure)
                     break
+                if None in having or (table and having):
+                    yield Resolved(node, table or having[None], places[:depth], place, is_sure)
+                    is_sure = False
 
-    def _source(self, column: exp.Column, select: exp.Select) -> str | None:
-        sources, name = self._sources[id(select)], name_of(column.this)
-        if column.table:
-            return table if (table := name_of(column.args["table"])) in sources else None
-        if id(select) not in self._having:
-            found = ((source, self._columns(node)) for source, node in sources.items())
-            self._having[id(select)] = {one: source for source, all_of in found for one in _or_any(all_of)}
-        having = self._having[id(select)]
-        return having.get(name, having.get(None))
+    def _sources_of_names(self, select: exp.Select, table: str, database: str = "") -> dict[str | None, str]:
+        """For the columns that a SELECT reads of this table, or of all."""
+        if (key := (id(select), table, database)) not in self._having:
+            sources = (one for one in self._sources[key[:2]] if not database or _part(one, "db") in ("", database))
+            self._having[key] = {name: _source_name(one) for one in sources for name in self.columns(one)}
+        return self._having[key]
 
-    def _columns(self, source: exp.Expr) -> Columns:
-        """It may give too many, as where an alias renames them."""
+    def columns(self, source: exp.Expr) -> Columns:
+        """Of a table or a query. An alias names all of them or none: the engine takes no other."""
         if id(source) not in self._found:
-            self._found[id(source)] = None  # for a query that names itself
-            alias, found = source.args.get("alias"), self._read_by(source)
-            given = set(map(name_of, alias.columns)) if isinstance(alias, exp.TableAlias) else set()
-            self._found[id(source)] = None if found is None else {*found, *given}
+            self._found[id(source)] = _UNKNOWN  # for a query that names itself
+            alias = source.args.get("alias")
+            given = alias.columns if isinstance(alias, exp.TableAlias) else ()
+            self._found[id(source)] = set(map(name_of, given)) if given else self._read_by(source)
         return self._found[id(source)]
 
     def _read_by(self, source: exp.Expr) -> Columns:
+        while isinstance(source, exp.SetOperation) and not source.args.get("by_name"):
+            source = source.this
         if isinstance(source, exp.Values):
             return {f"column{number}" for number, _ in enumerate(source.expressions[0].expressions, 1)}
-        if isinstance(source.this, exp.Identifier):
-            if (name := name_of(source.this)) not in self._named:
-                return self._tables.get(name)
-            return None if (named := self._named[name]) is None else self._columns(named)
-        query = source.this
-        while isinstance(query, exp.Subquery | exp.SetOperation):
-            query = query.this
-        if not isinstance(query, exp.Select):
-            return None
-        below = [self._columns(one) for one in self._sources[id(query)].values()] if query.is_star else []
-        return None if None in below else _names(query).union(*filter(None, below))
+        if isinstance(source, exp.Table) and (name := _part(source, "this")):
+            named = None if source.db else self._named[id(source)].get(name)
+            return self.columns(named) if named else self._readable.columns(_part(source, "db"), name)
+        if isinstance(source, exp.Subquery | exp.CTE | exp.Lateral) and isinstance(source.this, exp.Query):
+            return self.columns(source.this)
+        if not isinstance(source, exp.Select):
+            return _UNKNOWN
+        tables = {_part(one, "table") for one in source.expressions if _is_plain_star(one)}
+        return _names(source).union(*(self._sources_of_names(source, table) for table in tables))
 
 
-def _or_any(columns: Columns) -> Collection[str | None]:
-    return [None] if columns is None else columns
+def _is_plain_star(column: exp.Expr) -> bool:
+    """It has no EXCLUDE or the like."""
+    star = column.this if isinstance(column, exp.Column) else column
+    return isinstance(star, exp.Star) and not any(star.args.values())
+
+
+def _part(node: exp.Expr, key: str) -> str:
+    """One part of its name, or nothing."""
+    return name_of(part) if isinstance(part := node.args.get(key), exp.Identifier) else ""
+
+
+def _source_name(source: exp.Expr) -> str:
+    return _alias(source) or _part(source, "this")
 
 
 def _alias(node: exp.Expr) -> str:
@@ -140,7 +193,7 @@ def _alias(node: exp.Expr) -> str:
     return name_of(alias.this) if isinstance(alias, exp.TableAlias) and alias.this else ""
 
 
-def _names(select: exp.Select) -> set[str]:
-    """Of the columns of its result, but for those of a star."""
-    names = (one.args.get("alias") or one.unnest().this for one in select.expressions)
-    return {name_of(name) for name in names if isinstance(name, exp.Identifier)}
+def _names(select: exp.Select) -> set[str | None]:
+    """Of the columns of its result, but for those of a plain star. None is for those that the engine names."""
+    columns = (one for one in select.expressions if not _is_plain_star(one))
+    return {_part(one, "alias") or _alias(one) or _part(one.unnest(), "this") or None for one in columns}

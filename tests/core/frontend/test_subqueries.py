@@ -14,9 +14,10 @@ from metasrv_frontend.core.results import QueryFailed
 from metasrv_frontend.core.session import Session
 from metasrv_frontend.core.sql.correlated import PARTS_MAX, with_safe_subqueries
 from metasrv_frontend.core.sql.errors import Unsupported
+from metasrv_frontend.core.sql.scopes import Readable
 from metasrv_frontend.core.sql.text import statements
 from metasrv_frontend.query_engine.engine import QueryEngine
-from metasrv_frontend.query_engine.wire import Query
+from metasrv_frontend.query_engine.wire import Query, ViewText
 from metasrv_frontend.selects import _with_exact_bounds
 
 SCHEMA = Schema(1, (
@@ -32,6 +33,9 @@ BATCHES = {
     name: pa.record_batch([list(h), pa.array(ts, pa.timestamp("ns")), v, n], ["h", "ts", "v", "n"])
     for name, (h, ts, v, n) in ROWS.items()
 }
+VIEWS = (
+    ViewText("public", "keys", "SELECT h AS k, v FROM u"), ViewText("public", "again", "SELECT * FROM keys"),
+)  # fmt: skip
 # The inner table is w, and the outer one t.
 CONDITIONS = (
     "w.v > 1", "w.h = t.h", "w.ts < t.ts", "w.h = t.h AND w.ts <= t.ts", "(w.h = t.h OR w.v = t.n)", "t.v > 2",
@@ -78,6 +82,8 @@ def duckdbs_answer(sql: str) -> pa.Table | None:
     with duckdb.connect(config={"threads": 1}) as connection:
         for name, batch in BATCHES.items():
             connection.from_arrow(pa.Table.from_batches([batch])).create(name)
+        for view in VIEWS:
+            connection.sql(view.sql).create_view(view.name)
         try:
             return connection.sql(sql).to_arrow_table()
         except duckdb.InvalidInputException:
@@ -92,7 +98,7 @@ def rows(table: pa.Table) -> Counter[tuple[Any, ...]]:
 def outcome(sql: str) -> str:
     """Right, wrong or refused."""
     try:
-        query = _with_exact_bounds(Query(sql, TABLES, Session()))
+        query = _with_exact_bounds(Query(sql, TABLES, Session(), views=VIEWS))
         ours = QueryEngine(1 << 26).run(query, {table.table_id: [[BATCHES[table.name]]] for table in TABLES})
     except (Unsupported, QueryFailed):
         return "refused"
@@ -118,6 +124,10 @@ def test_none_is_answered_wrongly(one_of: int) -> None:
         "v = ANY (SELECT n + 1 AS k FROM t GROUP BY k)",
         "NOT EXISTS (SELECT 1 FROM t AS w WHERE w.h = t.h AND w.ts > t.ts)",
         "h NOT IN (SELECT h FROM u)",
+        "v NOT IN (SELECT v FROM again) AND v < (SELECT max(v) FROM again WHERE k = h)",
+        "v NOT IN (SELECT v FROM generate_series(1, 3) AS x (v))",
+        "v NOT IN (SELECT x.v FROM (SELECT * EXCLUDE (n) FROM u) AS x)",
+        "[v] @> [1] AND h <> '(select' UNION ALL (SELECT h, ts FROM (SELECT * FROM u) AS x)",
         "v NOT IN (WITH u AS (SELECT v AS k FROM u WHERE n > 1) SELECT k FROM u)",
         "v IN (SELECT n AS V FROM (SELECT n FROM u) AS x GROUP BY n ORDER BY v)",
         "v NOT IN (SELECT v FROM (SELECT (v) FROM u) AS x)",
@@ -171,12 +181,44 @@ def test_a_refusal_says_what_is_in_the_way(condition: str, why: str) -> None:
         _with_exact_bounds(Query(f"SELECT h, ts FROM t WHERE {condition}", TABLES, Session()))
 
 
+@pytest.mark.parametrize(
+    "source",
+    [
+        "again WHERE k = h",
+        "unnest([1, 2]) AS x (k) WHERE k = v",
+        "u AS x (a, b, c, d) WHERE a = h",
+        "(SELECT * EXCLUDE (v) FROM u) AS x WHERE n = v",
+        "(SELECT keys.* FROM keys, u) AS x WHERE k = h",
+        "((SELECT h AS k FROM u) UNION (SELECT h FROM u)) AS x WHERE k = h",
+        "keys AS t WHERE k = t.h",
+        "(WITH u AS (SELECT h AS k FROM u) SELECT * FROM u) AS x WHERE k = h",
+        "u WHERE u.h = t.h AND [u.v] @> [1]",
+        f"u WHERE u.h = t.h AND {'(' * 42}true{')' * 42}",
+    ],
+)
+def test_no_outer_column_is_overlooked(source: str) -> None:
+    """P1: also beside a source whose columns are not plain to see, and where only the engine can parse the query."""
+    assert outcome(f"SELECT h FROM t WHERE 0 IN (SELECT count(*) FROM {source})") == "refused"
+
+
+def test_a_table_of_another_database_hides_no_outer_one() -> None:
+    """Both have one name, and the same columns."""
+    sql = "SELECT h FROM public.t WHERE 0 IN (SELECT count(*) FROM lab.t WHERE lab.t.h = public.t.h)"
+    with pytest.raises(Unsupported, match="names the outer column"):
+        with_safe_subqueries(sql, Readable([*TABLES, Table(3, "t", SCHEMA, database="lab")]))
+
+
+def test_a_comment_hides_no_subquery() -> None:
+    """It passed for one that stands for a table."""
+    assert outcome("SELECT h FROM t WHERE 0 IN -- from\n(SELECT count(*) FROM u WHERE u.h = t.h)") == "refused"
+
+
 @pytest.mark.parametrize("condition", ["v = (SELECT 1) OR ", "u.h = t.h AND "])
 def test_what_is_looked_at_has_a_limit(condition: str) -> None:
     """The time would grow with the square of their number."""
     sql = f"SELECT h FROM t WHERE EXISTS (SELECT 1 FROM u WHERE {condition * (PARTS_MAX + 1)} true)"
     with pytest.raises(Unsupported, match="split it"):
-        with_safe_subqueries(sql, TABLES)
+        with_safe_subqueries(sql, Readable(TABLES))
 
 
 @pytest.mark.parametrize(

@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from groundwork.core.database import View
 from tests.integration.frontend.harness import cluster
 from tests.integration.postgres.harness import connected, rows
@@ -105,3 +107,22 @@ async def test_a_view_as_an_older_release_kept_it(tmp_path: Path) -> None:
         query = "SELECT s FROM public.t WHERE s <> E'c' /* a remark */ AND ts >= '1970-01-01 00:00:01.0005'"
         await w.frontend.routes.create_view(View("old", query, ()))
         assert await w.rows("SELECT * FROM old") == [["b"]]
+
+
+@pytest.mark.slow
+async def test_subqueries_are_checked_once_all_is_known(tmp_path: Path) -> None:
+    """P1: the DELETE removed rows that it did not name. Views, and what ALIGN means, are learnt while planning."""
+    async with cluster(tmp_path) as c:
+        w = c.world
+        await w.sql(MADE)
+        for sql, why in (
+            ("DELETE FROM cpu WHERE NOT EXISTS (SELECT count(*) FROM hosts WHERE most = v)", "the outer column v"),
+            ("SELECT v FROM cpu WHERE v NOT IN (SELECT v FROM nothing)", "Table not found"),
+            ("SELECT v FROM cpu WHERE v IN (SELECT 1 +)", "ParserError"),
+        ):
+            assert why in (await w.sql(sql)).text
+        assert await w.rows("SELECT v FROM cpu WHERE v NOT IN (SELECT v FROM busy)") == [[1.0]]
+        assert await w.rows("SELECT max(v) RANGE '1s' FROM cpu WHERE v < (SELECT 4) ALIGN '1s'") == [[3.0]]
+        tables = """SELECT table_name FROM information_schema.tables WHERE table_schema = 'public'
+                AND table_name NOT IN (SELECT table_name FROM information_schema.views)"""
+        assert await w.rows(tables) == [["cpu"]]

@@ -88,7 +88,7 @@ def rewritten(sql: str, session: Mapping[str, str], settings: Mapping[str, str])
     plain = _PREFIX.sub(lambda found: found["hidden"] or "", sql)
     try:
         query = parse_one(plain, dialect="postgres")
-    except (SqlglotError, ValueError, RecursionError) as error:
+    except (SqlglotError, ValueError, RecursionError, AttributeError) as error:  # the last is for `|> LIMIT 1`
         raise QueryFailed(Code.INVALID_SYNTAX, " ".join(str(error).split())) from error
     if not isinstance(query, exp.Query):
         raise QueryFailed(Code.UNSUPPORTED, "the system tables can only be read")

@@ -46,6 +46,12 @@ class BoundedParser(Parser):
             raise SqlSyntax("the statement can be read in too many ways: put fewer brackets into each other")
         super()._advance(times)
 
+    def _parse_pipe_syntax_limit(self, query: exp.Select) -> exp.Select:
+        """Read `|> LIMIT 1`, on which sqlglot raises an AttributeError."""
+        query.set("limit", self._parse_limit())
+        query.set("offset", self._parse_offset())
+        return query
+
 
 class PartsParser(BoundedParser):
     """What it does not know it refuses, where other dialects of sqlglot keep it as text."""

@@ -18,6 +18,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute
 
+from metasrv_frontend.core.early_times import cut_to
 from metasrv_frontend.core.postgres.messages import Column
 from metasrv_frontend.core.sql.errors import BadValue
 
@@ -154,7 +155,7 @@ def written(values: Array, exact: bool = False) -> Array:
         return _written_floats(values)
     if isinstance(arrow, pa.TimestampType):
         kind = arrow if exact and arrow.unit == "ns" else pa.timestamp("us", arrow.tz)
-        return _written_times(values.cast(kind, safe=False), arrow.tz)
+        return _written_times(cut_to(values, kind.unit).cast(kind, safe=False), arrow.tz)
     if pa.types.is_time(arrow):
         return _trimmed(values.cast(pa.time64("us"), safe=False).cast(pa.string())).cast(pa.binary())
     if pa.types.is_integer(arrow) or pa.types.is_date(arrow) or pa.types.is_null(arrow):
@@ -274,7 +275,8 @@ def _binary(values: Array) -> Array:
     if kind is _TEXT or pa.types.is_binary(arrow) or kind.oid == 17:
         return written(values) if kind is _TEXT else values.cast(pa.binary())
     if isinstance(arrow, pa.TimestampType):
-        numbers = _numbers(values.cast(pa.timestamp("us", arrow.tz), safe=False).cast(pa.int64())) - UNIX_TO_2000_US
+        times = cut_to(values, "us").cast(pa.timestamp("us", arrow.tz), safe=False)
+        numbers = _numbers(times.cast(pa.int64())) - UNIX_TO_2000_US
     elif pa.types.is_time(arrow):
         numbers = _numbers(values.cast(pa.time64("us"), safe=False).cast(pa.int64()))
     elif pa.types.is_date(arrow):

@@ -9,6 +9,7 @@ import pyarrow.compute
 from groundwork.core.arrow import arrow_schema, arrow_type
 from groundwork.core.table import Column, Schema
 from metasrv_frontend.core.decimals import checked_cast
+from metasrv_frontend.core.early_times import cut_to
 from metasrv_frontend.core.sql.errors import BadValue, NoColumn, SqlSyntax
 from metasrv_frontend.core.sql.statements import Insert, InsertQuery
 from metasrv_frontend.core.sql.values import DEFAULT, NOT_OF_TYPE, NULL, column_array, is_plain, of_text, plain_of
@@ -119,9 +120,10 @@ def _fitted(array: "pa.Array[Any]", column: Column, zone: str) -> "pa.Array[Any]
         if column.type.startswith("decimal"):
             return checked_cast(array, arrow_type(column.type))
         # What is finer than the column keeps is cut off; a time that it cannot hold is refused.
-        fitted: pa.Array[Any] = pc.cast(
-            array, options=pc.CastOptions(arrow_type(column.type), allow_time_truncate=True)
-        )
+        kind = arrow_type(column.type)
+        if pa.types.is_timestamp(array.type) and isinstance(kind, pa.TimestampType):
+            array = cut_to(array, kind.unit)
+        fitted: pa.Array[Any] = pc.cast(array, options=pc.CastOptions(kind, allow_time_truncate=True))
         if column.type == "float32" and pa.types.is_float64(array.type):
             too_big = array.filter(pc.and_(pc.is_inf(fitted), pc.is_finite(array)))
             if len(too_big):

@@ -1,6 +1,6 @@
 """Times long ago, of which the casts of Arrow make other times without a word."""
 
-from typing import Any
+from typing import Any, Literal
 
 import pyarrow as pa
 import pyarrow.compute
@@ -8,9 +8,10 @@ import pyarrow.compute
 from groundwork.core.table import TIME_UNITS_NS
 
 pc: Any = pyarrow.compute  # whose types do not know all that it takes
+_WHOLE_MINUTES_SINCE_NS = 3 * 365 * 86_400 * 10**9  # Liberia was the last to have an offset with seconds, until 1972
 
 
-def cut_to(times: Any, unit: str) -> Any:
+def cut_to(times: Any, unit: Literal["s", "ms", "us", "ns"]) -> Any:
     """Without what is finer than this unit of Arrow. A cast cuts towards 1970, which makes an earlier time later."""
     step = TIME_UNITS_NS[f"timestamp_{unit}"] // TIME_UNITS_NS[f"timestamp_{times.type.unit}"]
     if step <= 1:
@@ -19,3 +20,17 @@ def cut_to(times: Any, unit: str) -> Any:
     cut = pc.divide(numbers, step)
     is_later = pc.greater(pc.multiply(cut, step), numbers)
     return pc.subtract(cut, is_later.cast(pa.int64())).cast(pa.timestamp(unit, times.type.tz))
+
+
+def fit_for_text(times: Any) -> Any:
+    """The same times, or their texts where Arrow would write wrong ones.
+
+    It leaves out the seconds of an offset, such as +00:53:28 in Berlin until 1893. Those times are written in UTC.
+    """
+    unit = times.type.unit
+    earliest = pc.min(times).value if times.type.tz else None
+    if earliest is None or earliest * TIME_UNITS_NS[f"timestamp_{unit}"] >= _WHOLE_MINUTES_SINCE_NS:
+        return times
+    in_utc = times.cast(pa.timestamp(unit, "UTC"))
+    is_odd = pc.not_equal(pc.second(pc.local_timestamp(times)), pc.second(in_utc))
+    return pc.if_else(is_odd, in_utc.cast(pa.string()), times.cast(pa.string())) if pc.any(is_odd).as_py() else times

@@ -18,7 +18,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute
 
-from metasrv_frontend.core.early_times import cut_to
+from metasrv_frontend.core.early_times import cut_to, fit_for_text
 from metasrv_frontend.core.postgres.messages import Column
 from metasrv_frontend.core.sql.errors import BadValue
 
@@ -179,7 +179,7 @@ def _written_floats(values: Array) -> Array:
 
 
 def _written_times(values: Array, zone: str | None) -> Array:
-    text = values.cast(pa.string())
+    text = fit_for_text(values).cast(pa.string())
     if zone is None:
         return _trimmed(text).cast(pa.binary())
     text = pc.replace_substring(text, "Z", "+0000")  # which is how Arrow writes it for UTC

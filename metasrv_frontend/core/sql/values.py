@@ -17,6 +17,7 @@ from sqlglot import exp
 from groundwork.core.arrow import arrow_type
 from groundwork.core.table import TIME_UNITS_NS, Column, ColumnRole, ColumnType
 from metasrv_frontend.core.decimals import checked_cast
+from metasrv_frontend.core.early_times import fit_for_text
 from metasrv_frontend.core.line_values import TIME_NS_MAX
 from metasrv_frontend.core.sql.errors import BadValue, Unsupported
 from metasrv_frontend.core.sql.nodes import Source
@@ -86,6 +87,8 @@ def plain_of(scalar: "pa.Scalar[Any]") -> str:
         return NULL
     if pa.types.is_binary(kind) or pa.types.is_large_binary(kind) or pa.types.is_binary_view(kind):
         return f"'\\x{scalar.as_py().hex()}'"
+    if pa.types.is_timestamp(kind):
+        scalar = fit_for_text(pa.repeat(cast(Any, scalar), 1))[0]
     text = str(scalar.cast(pa.string()).as_py())
     return text if pa.types.is_integer(kind) else "'" + text.replace("'", "''") + "'"
 

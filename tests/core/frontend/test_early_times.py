@@ -5,10 +5,12 @@ from typing import Any
 import pyarrow as pa
 
 from groundwork.core.table import Column, ColumnRole, Schema
+from metasrv_frontend.core.copying import file_of, read_rows
 from metasrv_frontend.core.postgres.rows import written
 from metasrv_frontend.core.session import TableName
 from metasrv_frontend.core.sql.inserts import found_to_batch
 from metasrv_frontend.core.sql.statements import InsertQuery
+from metasrv_frontend.core.sql.values import plain_of
 
 SCHEMA = Schema(1, (Column("ts", "timestamp_s", ColumnRole.TIME),))
 
@@ -23,3 +25,13 @@ def test_a_finer_time_is_cut_to_the_earlier_one() -> None:
     times = pa.array([-1, -(10**9), 1, 1 - 2**63], pa.timestamp("ns"))
     assert _stored_s(times) == _stored_s(times.cast(pa.string())) == [-1, -1, 0, -9_223_372_037]
     assert written(pa.array([-1, None], times.type)).to_pylist() == [b"1969-12-31 23:59:59.999999", None]
+
+
+def test_the_text_of_a_time_whose_zone_was_odd_seconds_from_utc() -> None:
+    """In 1880 Berlin was 53 minutes and 28 seconds ahead. Other times keep their zone."""
+    seconds = [-2_840_140_800, -3_600]
+    times = pa.array(seconds, pa.timestamp("s", "Europe/Berlin"))
+    assert written(times).to_pylist() == [b"1880-01-01 00:00:00+00", b"1970-01-01 00:00:00+01"]
+    assert _stored_s([plain_of(one).strip("'") for one in times]) == seconds
+    file = file_of(pa.table({"ts": times}), "csv", "Europe/Berlin")
+    assert _stored_s(read_rows(file, "csv", SCHEMA, 1 << 20)["ts"]) == seconds

@@ -38,6 +38,7 @@ _FORMS: dict[type[exp.Expr], str] = {
     exp.NullSafeEQ: "({since} AND {until}) IS TRUE", exp.NullSafeNEQ: "({since} AND {until}) IS NOT TRUE",
 }  # fmt: skip
 _FLIPPED: dict[type[exp.Expr], type[exp.Expr]] = {exp.GTE: exp.LTE, exp.LTE: exp.GTE, exp.LT: exp.GT, exp.GT: exp.LT}
+_UNRESERVED = {TokenType.ALTER, TokenType.DROP, TokenType.INSERT, TokenType.ROLLBACK}  # names of columns in PostgreSQL
 Change = tuple[int, int, str]  # from a place of the text up to another: what stands there instead
 
 
@@ -47,6 +48,7 @@ class _Placing(BoundedParser):
     FUNCTIONS: ClassVar = {}  # the engine knows what they take
     LAMBDA_ARG_TERMINATORS: ClassVar = frozenset()  # an argument of one word is read as any other, and gets its place
     RANGE_PARSERS: ClassVar = StatementParser.RANGE_PARSERS  # with `~`
+    ID_VAR_TOKENS: ClassVar = BoundedParser.ID_VAR_TOKENS | _UNRESERVED
     IS_PREDICATE_PRECEDENCE = IsPredicatePrecedence.LOW  # `a < b IS TRUE` is `(a < b) IS TRUE`
 
     def _parse_bitwise(self) -> Any:

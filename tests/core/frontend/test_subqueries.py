@@ -124,6 +124,7 @@ def test_none_is_answered_wrongly(one_of: int) -> None:
         "v = ANY (SELECT n + 1 AS k FROM t GROUP BY k)",
         "NOT EXISTS (SELECT 1 FROM t AS w WHERE w.h = t.h AND w.ts > t.ts)",
         "h NOT IN (SELECT h FROM u)",
+        "v IN (SELECT drop + insert FROM u AS x (alter, rollback, drop, insert) WHERE (alter > '') ORDER BY rollback)",
         "v NOT IN (SELECT v FROM again) AND v < (SELECT max(v) FROM again WHERE k = h)",
         "v NOT IN (SELECT v FROM generate_series(1, 3) AS x (v))",
         "v NOT IN (SELECT x.v FROM (SELECT * EXCLUDE (n) FROM u) AS x)",

@@ -10,6 +10,7 @@ import pytest
 from tests.programs import running
 
 SMALL = {
+    "endurance": "--minutes 0.3",
     "handshakes": "20",
     "leader": "10000",
     "migration": "--migrations 2",

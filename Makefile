@@ -54,7 +54,7 @@ demo: $(STAMP) ## lose a site on this machine and watch nothing get lost (ARGS='
 	@$(BIN)/metactl demo $(ARGS)
 
 test: $(STAMP) ## run the tests, but for the slow ones and those of `make check`
-	@$(PYTEST) -n $(WORKERS) --ignore=tests/house -m 'not slow' $(ARGS)
+	@$(PYTEST) -n $(WORKERS) --dist=worksteal --ignore=tests/house -m 'not slow' $(ARGS)
 
 test-slow: $(STAMP) ## the tests that take several seconds each: wide searches, long waits, and bounds on memory and requests
 	@$(PYTEST) -n $(WORKERS) --ignore=tests/house -m slow $(ARGS)

@@ -15,6 +15,7 @@ from groundwork.core.table import Column, Table
 from metasrv_frontend.core.sql.correlated import with_safe_subqueries
 from metasrv_frontend.core.sql.errors import Unsupported
 from metasrv_frontend.core.sql.finer_bounds import Change, changed, tree_of, with_comparisons
+from metasrv_frontend.core.sql.lists import with_lists_apart
 from metasrv_frontend.core.sql.misread import check_conditions
 from metasrv_frontend.core.sql.nodes import name_of
 from metasrv_frontend.core.sql.quantified import with_subqueries_apart
@@ -74,6 +75,7 @@ def with_usual_meanings(sql: str, tables: Collection[Table], readable: Readable 
     check_conditions(sql)
     sql = with_safe_subqueries(sql, readable or Readable(tables))
     sql = with_subqueries_apart(sql)
+    sql = with_lists_apart(sql)
     if _ODD_SPAN.search(sql):
         sql = changed(sql, _plain_spans(statements(sql)[0].words))
     if _DISTINCT_FROM.search(sql):

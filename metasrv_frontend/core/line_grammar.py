@@ -18,8 +18,8 @@ _BARE = re.compile(rb"[^, \n\r\t\0]++")
 # A field without escapes: most of those in lines that have a string.
 _SIMPLE_FIELD = re.compile(rb'([^\\,= \n"]++)=(?:"([^"\\]*+)"|([^, \n\r\t\0"]++))(?=[, \n\r\t\0]|\Z)')
 SPACES = re.compile(rb" +")
-# One line, good or bad: up to the first line end that is not in a string. Strings are there only after the first space.
-LINE = re.compile(rb'(?:[^\\ \n]++|\\[^\n]|\\)*+(?:[^"\n]++|"(?:[^"\\]++|\\.)*+")*+', re.DOTALL)
+# One line, good or bad: up to the first line end that is not in a string. A string follows a = behind the first space.
+_LINE = re.compile(rb'(?:[^\\ \n]++|\\[^\n]|\\)*+(?:[^\\=\n]++|\\=?|=(?!")|="(?:[^"\\]++|\\.)*+")*+', re.DOTALL)
 END = re.compile(rb"[ \t\r\0]*(?:\n|\Z)")
 _UNESCAPE_NAME = re.compile(rb"\\([,= ])")
 _UNESCAPE_MEASUREMENT = re.compile(rb"\\([, ])")
@@ -74,6 +74,12 @@ def stamp(body: bytes, position: int, number: int) -> tuple[bytes, int]:
     if ended is None:
         raise BadLine(number, f"unexpected {show(body[position : position + 20])} after the timestamp")
     return found, max(ended.end(), position + 1)
+
+
+def behind_bad_line(body: bytes, start: int) -> int:
+    """Where the next line begins. A string that does not end takes the rest: text is never read as lines."""
+    end = whole.end() if (whole := _LINE.match(body, start)) else start
+    return len(body) if body[end : end + 1] == b"=" else end + 1
 
 
 def spaces(body: bytes, position: int, number: int, otherwise: str) -> int:

@@ -236,9 +236,9 @@ class _Parser:
             raise BadLine(number, f"there are no fields after {show(parts[0])}")
         raise BadLine(number, f"unexpected {show(parts[3])} after the timestamp (an unescaped space?)")
 
-    def _refuse(self, bad: BadLine, table: TableRows | None) -> None:
+    def _refuse(self, bad: BadLine, table: TableRows | None, following: int = 0) -> None:
         """A line that is not written. The row that it began in a table is finished, and marked."""
-        self._refusals.add(bad.line, bad.reason)
+        self._refusals.add(bad.line, bad.reason, following)
         if table is not None:
             self._bad_rows.setdefault(table.name, []).append(len(table.row_series))
             self._finish_row(table, 0, -1, b"", bad.line)
@@ -332,11 +332,8 @@ class _Parser:
                 refuse_length(body[start:position], number)
             self._finish_row(table, series, filled, stamp, number)
         except BadLine as bad:
-            self._refuse(bad, table)
-            whole = grammar.LINE.match(body, start)
-            end = whole.end() if whole else start
-            # A string that does not end takes the rest with it: what may be text is never taken for lines.
-            return len(body) if body[end : end + 1] == b'"' else end + 1
+            position = grammar.behind_bad_line(body, start)
+            self._refuse(bad, table, body.count(b"\n", start, position - 1))
         return position
 
     def _exact_fields(self, body: bytes, table: TableRows, position: int, number: int) -> tuple[int, int]:

@@ -56,9 +56,11 @@ class Refusals:
         self.count = 0
         self.listed: list[Refusal] = []
 
-    def add(self, line: int, reason: str) -> None:
-        """Refuse one line, or raise BadLine."""
-        self.count += 1
+    def add(self, line: int, reason: str, following: int = 0) -> None:
+        """Refuse one line, and so many behind it that a string of it reaches into. Or raise BadLine."""
+        self.count += 1 + following
+        if following:
+            reason += f"; a string in it goes on to line {line + following}, so those lines are not written either"
         if len(self.listed) < LISTED_MAX:
             self.listed.append(Refusal(line, reason))
         if not self.partial:

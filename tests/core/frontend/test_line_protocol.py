@@ -356,6 +356,10 @@ def shown(table: TableRows) -> Any:
         ("m f=1 1\nm f=x 2\nm f=3 3", [1, 3], [2]),
         ('m f="a\nm f=1 9" x\nm f=3 3', [3], [1]),  # the second line is the end of a string: it is text
         ('m f="a" 1\nm f="b\nm f=1 9\nm f=2 2', [1], [2]),  # a string that does not end takes all that follows
+        ('m,t=5 1/4" f=1 1\nm f=2 2', [2], [1]),  # only a quote behind = opens one
+        ('m f="he said "hi" 1\nm f="ok" 2', [2], [1]),
+        ('m f=1" 1\nm f=2 2', [2], [1]),
+        ('m a\\="=x 1\nm f=2 2', [2], [1]),
         ('m,t="q f=oops 1\nm f=2 2', [2], [1]),  # a quote in a tag opens nothing
         (r'm f="a\"' + '\nm f=1 9" 8\nm f=2 x\nm f=3 3', [8, 3], [3]),
         ("m,a=1,a=2 f=1 1\nm f=2 2", [2], [1]),
@@ -368,3 +372,14 @@ def test_where_a_bad_line_ends(body: str, good: list[int], bad: list[int]) -> No
     tables = parse_lines(body.encode(), refusals=refusals)
     assert list(tables["m"].times_ns) == good
     assert [refusal.line for refusal in refusals.listed] == bad
+
+
+@pytest.mark.parametrize("end", ["", "\n"])
+@pytest.mark.parametrize(("third", "good", "last"), [("m f=3 3", [], 4), ('m s="c" 3', [4], 3)])
+def test_the_lines_that_a_string_takes_are_counted(third: str, good: list[int], last: int, end: str) -> None:
+    """The answer says that all others were written, so it must count each line that was not."""
+    refusals = Refusals()
+    tables = parse_lines(f'm s="C:\\" 1\nm f=2 2\n{third}\nm f=4 4{end}'.encode(), refusals=refusals)
+    assert [time for table in tables.values() for time in table.times_ns] == good
+    assert refusals.count == 4 - len(good)
+    assert f"goes on to line {last}," in refusals.said("line")

@@ -12,6 +12,7 @@ from groundwork.core.arrow import arrow_type
 from groundwork.core.table import COLUMNS_MAX, Column, ColumnRole, Table
 from metasrv_frontend.core.decimals import checked_cast
 from metasrv_frontend.core.refusals import Refusals
+from metasrv_frontend.core.sql.values import NOT_OF_TYPE, of_text
 from metasrv_frontend.core.table_rows import FieldColumn, TableRows
 
 
@@ -113,8 +114,10 @@ def _not_of_type(texts: set[str], column: Column) -> set[str]:
 
     def readable(some: list[str]) -> bool:
         try:
-            checked_cast(pa.array(some, pa.string()), arrow_type(column.type))
-        except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
+            checked_cast(array := pa.array(some, pa.string()), arrow_type(column.type))
+            if column.type == "json" or "float" in column.type:  # a cast takes any text for JSON, and 1e999 for a float
+                of_text(array, column.type)
+        except NOT_OF_TYPE:
             return False
         return True
 

@@ -6,6 +6,7 @@ histogram becomes the tables `_bucket`, `_sum` and `_count`, and `_min` and `_ma
 """
 
 import base64
+import math
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate
@@ -144,6 +145,8 @@ def _plain(value: AnyValue) -> object:
             return {pair.key: _plain(pair.value) for pair in value.kvlist_value.values}
         case "bytes_value":
             return base64.b64encode(value.bytes_value).decode()
+        case "double_value" if not math.isfinite(value.double_value):  # as JSON, all three would be null
+            return str(value.double_value).replace("inf", "Infinity").replace("nan", "NaN")
         case None:
             return None
         case kind:

@@ -115,6 +115,9 @@ def test_a_value_that_its_column_would_spoil_is_refused(kind: str, good: str, ba
     """As INSERT refuses it: a float does not become infinite, and a column of JSON has nothing else."""
     found, refused = written(f"m x={good} 1\nm x={bad} 2", Column("x", kind, ColumnRole.FIELD))
     assert (len(found), [line for line, _ in refused]) == (1, [2])
+    body = f"m,x={good} v=1 1\nm,x={bad} v=2 2".replace('"', "")
+    found, refused = written(body, Column("x", kind, ColumnRole.TAG))
+    assert (len(found), [line for line, _ in refused]) == (1, [2])
 
 
 def test_the_numbers_in_json_are_not_converted() -> None:

@@ -84,3 +84,10 @@ def test_a_series_with_two_labels_of_one_name_is_refused() -> None:
     refusals = Refusals()
     tables = prometheus.rows_of(wire.WriteRequest(timeseries=series), refusals)
     assert (tables["m"].tags, [refusal.line for refusal in refusals.listed]) == ({"a": ["1"]}, [1])
+
+
+def test_attributes_that_json_has_no_number_for_stay_apart() -> None:
+    """P1: as one tag, their data points would replace one another."""
+    odd = ["Infinity", "-Infinity", "NaN"]
+    points = [POINT | {"attributes": [{"key": "d", "value": {"doubleValue": value}}]} for value in odd]
+    assert list(otlp.rows_of(request_of("gauge", points), Refusals())["m"].tags["d"]) == odd

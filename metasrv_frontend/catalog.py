@@ -11,7 +11,7 @@ from groundwork.core.ports import Clock
 from groundwork.core.table import INFORMATION_SCHEMA, Column, Table
 from metasrv_frontend.core.information_schema import Known
 from metasrv_frontend.core.results import Code, NoDatabase, NoSuchTable, QueryFailed
-from metasrv_frontend.core.session import Session, TableName
+from metasrv_frontend.core.session import Session, TableName, new_database
 from metasrv_frontend.core.sql.statements import (
     AddColumns,
     AlterTable,
@@ -161,7 +161,7 @@ class Catalog:
             raise QueryFailed(Code.DATABASE_ALREADY_EXISTS, f"{INFORMATION_SCHEMA} is there in every cluster")
         try:
             await self._routes.create_database(
-                create.name, ttl_ms=create.ttl_ms, if_not_exists=create.if_not_exists,
+                new_database(create.name), ttl_ms=create.ttl_ms, if_not_exists=create.if_not_exists,
                 deadline_ms=self._left_ms(until_ms),
             )  # fmt: skip
         except Refused as refused:

@@ -21,6 +21,7 @@ from metasrv_frontend.core.fitting import columns_for, fits, fitting, new_column
 from metasrv_frontend.core.line_protocol import parse_lines
 from metasrv_frontend.core.refusals import Refusals
 from metasrv_frontend.core.rows import Piece, pieces_of_rows
+from metasrv_frontend.core.session import new_database
 from metasrv_frontend.core.table_rows import TableRows
 from metasrv_frontend.regions.writer import RegionWriter, Undone
 from metasrv_frontend.traces import step
@@ -225,7 +226,8 @@ class Ingest:
         except (BadInput, Refused) as error:
             if not (isinstance(error, Refused) and error.kind == "no_database"):
                 return _refusal(error)
-            await self._routes.create_database(intake.database, if_not_exists=True, deadline_ms=self._left_ms(intake))
+            name = new_database(intake.database)
+            await self._routes.create_database(name, if_not_exists=True, deadline_ms=self._left_ms(intake))
         return ""
 
     def _left_ms(self, intake: Intake) -> float:

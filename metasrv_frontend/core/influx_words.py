@@ -17,6 +17,7 @@ _TOKEN = re.compile(
     )""",
     re.VERBOSE,
 )
+_COMMENT = re.compile(r"\s*+(?:--[^\n]*|/\*.*?(?:\*/|(?P<open>\Z)))", re.DOTALL)
 _PATTERN = re.compile(r"\s*/((?:[^/\\]|\\.)*)/")
 # "host"::tag, as Grafana writes it: no name is both a tag and a field here. `::integer` would change a value.
 _KIND = re.compile(r"::(?:tag|field|float|string|boolean)\b", re.IGNORECASE)
@@ -123,6 +124,11 @@ def tokens_of(text: str) -> list[Token]:
     found: list[Token] = []
     text, at = text.rstrip(), 0
     while at < len(text):
+        if comment := _COMMENT.match(text, at):
+            if comment.lastgroup:
+                raise BadInput("q", "a comment has no end: close it with */")
+            at = comment.end()
+            continue
         match = None
         if found and found[-1].is_word("=~", "!~"):
             match = _PATTERN.match(text, at)

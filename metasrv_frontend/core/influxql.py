@@ -30,7 +30,7 @@ _SELECTORS = {
 _CHANGES = {
     "difference": "{more}", "non_negative_difference": "CASE WHEN {more} >= 0 THEN {more} END",
     "derivative": "{rate}", "non_negative_derivative": "CASE WHEN {rate} >= 0 THEN {rate} END",
-    "cumulative_sum": "sum({value}) OVER ({order})",
+    "cumulative_sum": "sum({value}) OVER ({order} ROWS UNBOUNDED PRECEDING)",
     "moving_average": "CASE WHEN count({value}) OVER ({few}) = {count} THEN avg({value}) OVER ({few}) END",
 }  # fmt: skip
 WORDS_MAX = 5_000  # between SELECT and FROM: nothing else is served while they are translated

@@ -8,7 +8,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from groundwork.core.errors import BadInput
-from groundwork.core.table import DATABASE
+from groundwork.core.table import DATABASE, INFORMATION_SCHEMA
 
 CATALOG = "greptime"  # the first of three parts of a table's name
 STORED = "stored"  # the catalog in which the query of a DELETE finds tables with their expired rows
@@ -24,6 +24,20 @@ class TableName(NamedTuple):
 
     def __str__(self) -> str:
         return ".".join(part for part in self if part)
+
+
+def database_named(text: str) -> str:
+    """The one that a request of HTTP means. Clients of GreptimeDB write the catalog before it."""
+    return text.removeprefix(f"{CATALOG}-") or DATABASE
+
+
+def new_database(name: str) -> str:
+    """The same name. Raises BadInput where others would get the rows or the questions that are meant for it."""
+    if name == INFORMATION_SCHEMA:
+        raise BadInput("database", f"{name} has the system's tables, and takes no others: choose another name")
+    if name.startswith(f"{CATALOG}-"):
+        raise BadInput("database", f"over HTTP, {name!r} means {database_named(name)!r}: choose another name")
+    return name
 
 
 def zone_of(text: str) -> str:

@@ -3,8 +3,8 @@
 from starlette.requests import Request
 
 from groundwork.core.errors import BadInput
-from groundwork.core.table import DATABASE, NAME_BYTES_MAX
-from metasrv_frontend.core.session import CATALOG
+from groundwork.core.table import NAME_BYTES_MAX
+from metasrv_frontend.core.session import database_named
 
 
 def database_of(request: Request) -> str:
@@ -13,7 +13,7 @@ def database_of(request: Request) -> str:
     named = (
         asked.get("db") or asked.get("bucket", "").partition("/")[0] or request.headers.get("x-greptime-db-name", "")
     )
-    name = named.removeprefix(f"{CATALOG}-") or DATABASE
+    name = database_named(named)
     if len(name.encode()) > NAME_BYTES_MAX:
         raise BadInput("db", f"a name of {len(name.encode())} bytes; at most {NAME_BYTES_MAX}")
     return name

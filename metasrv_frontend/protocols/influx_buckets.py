@@ -13,6 +13,7 @@ from groundwork.core.database import Database
 from groundwork.core.errors import BadInput, MetasrvError, Refused
 from groundwork.core.ports import Clock
 from metasrv_frontend.config import FrontendConfig
+from metasrv_frontend.core.session import new_database
 from metasrv_frontend.protocols.deadlines import deadline_of
 from metasrv_frontend.protocols.receiver import Receiver
 
@@ -95,7 +96,7 @@ class BucketsApi:
         if made.ttl_ms and wanted.name.partition("/")[2] not in ("", "autogen"):
             raise BadInput("name", f"all retention policies of {made.name!r} are one bucket here: name it without one")
         left_ms = max(1.0, until_ms - self._clock.now_ms())
-        await self._routes.create_database(made.name, ttl_ms=made.ttl_ms, deadline_ms=left_ms)
+        await self._routes.create_database(new_database(made.name), ttl_ms=made.ttl_ms, deadline_ms=left_ms)
         return JSONResponse(_bucket(made), 201)
 
     async def _drop(self, request: Request, until_ms: float) -> Response:

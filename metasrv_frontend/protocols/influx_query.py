@@ -22,7 +22,7 @@ from metasrv_frontend.core.influx_conditions import condition_of
 from metasrv_frontend.core.influx_results import EPOCHS_NS, Room, series_of
 from metasrv_frontend.core.influx_words import Words
 from metasrv_frontend.core.influxql import Selection, Statement, statements
-from metasrv_frontend.core.session import Session
+from metasrv_frontend.core.session import Session, database_named, new_database
 from metasrv_frontend.core.sql.quoting import as_text, quoted
 from metasrv_frontend.ingest import IN_PLACE_BYTES_MAX, Ingest
 from metasrv_frontend.metrics import Metrics
@@ -81,7 +81,7 @@ class QueryApi:
             read = await self._ingest.worked(len(text), functools.partial(statements, text))
             gone = asyncio.create_task(left(request))
             try:
-                session = Session(asked.get("db") or database_of(request))
+                session = Session(database_named(asked["db"]) if asked.get("db") else database_of(request))
                 asker = Asker(session, False, True, until_ms, gone, request.state.user)
                 room = Room(self._config.query_rows_max)
                 results = [await self._result(n, s, request, asked, asker, room) for n, s in enumerate(read)]
@@ -117,7 +117,7 @@ class QueryApi:
         await self._routes.ready(left_ms)
         match statement.what:
             case "CREATE DATABASE":
-                name, ttl_ms = words.name(), _duration_ms(words)
+                name, ttl_ms = new_database(words.name()), _duration_ms(words)
                 words.end(QUOTE_IT)
                 await self._routes.create_database(name, ttl_ms=ttl_ms, if_not_exists=True, deadline_ms=left_ms)
                 return []

@@ -17,12 +17,11 @@ from starlette.types import Receive, Scope, Send
 from groundwork.core.arrow import END_OF_STREAM
 from groundwork.core.errors import BadInput, ConsensusError, ForeignCluster, MetasrvError, Refused
 from groundwork.core.ports import Clock, Workers
-from groundwork.core.table import DATABASE
 from metasrv_frontend.bodies import TooLarge, TooSlow, UnknownEncoding, read_body
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.budget import Overloaded, TooMuchData
 from metasrv_frontend.core.results import Code, QueryFailed, as_file, check_rows, failure, records, success
-from metasrv_frontend.core.session import CATALOG, Session, zone_of
+from metasrv_frontend.core.session import Session, database_named, zone_of
 from metasrv_frontend.core.sql.errors import BadValue, NoColumn, SqlSyntax, Unsupported
 from metasrv_frontend.core.sql.text import PLANNED, READS, SQL_BYTES_MAX, Statement
 from metasrv_frontend.core.users import NotAllowed
@@ -96,7 +95,7 @@ class SqlApi:
         A client of HTTP 1.0 could not tell half of these from all, so it gets the whole at once.
         """
         named = asked.get("db") or request.headers.get("x-greptime-db-name", "")
-        database = named.removeprefix(f"{CATALOG}-") or DATABASE
+        database = database_named(named)
         session = Session(database, zone_of(request.headers.get("x-greptime-timezone", "")))
         gone = asyncio.create_task(left(request))  # which ends with the answer
         strong, arrow = asked.get("consistency") == "strong", asked.get("format") in FILES

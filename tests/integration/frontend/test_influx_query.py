@@ -209,3 +209,34 @@ async def test_tags_that_are_no_text(tmp_path: Path) -> None:
         assert (await ask(w, "SELECT sum(v) FROM t WHERE shard != 1"))[0]["values"][0][1] == 5
         (listed,) = await ask(w, "SHOW TAG VALUES FROM public.autogen.t WITH KEY = shard", db="other")
         assert listed["values"] == [["shard", "0"], ["shard", "1"], ["shard", "2"]]
+
+
+async def test_comments_and_rows_of_one_time(tmp_path: Path) -> None:
+    """Two minus signs begin a comment, but not in a text or a pattern. A running sum takes one row after another."""
+    async with cluster(tmp_path) as c:
+        w = c.world
+        assert (await w.write("m,h=a--b v=1,w=9 1\nm,h=c v=2 2\nm,h=d v=2 2", "/write")).status_code == 204
+        for q, values in [
+            ("SELECT sum(v)\n-- + sum(w)\nFROM m -- all", [5.0]),
+            ("/* a\nb */ SELECT sum(v) /* + 1 */ FROM m WHERE h = 'a--b' AND h =~ /a--b/", [1.0]),
+            ("SELECT cumulative_sum(v) FROM m", [1.0, 3.0, 5.0]),
+        ]:
+            (found,) = await ask(w, q)
+            assert [value for _, value in found["values"]] == values, q
+        assert "no end" in (await w.http.get("/query", params={"q": "SELECT v FROM m /* WHERE"})).text
+
+
+async def test_a_name_that_means_another_database(tmp_path: Path) -> None:
+    """Writes and questions go to the same one, and no way makes a database that they would pass by."""
+    async with cluster(tmp_path) as c:
+        w = c.world
+        assert (await w.write("m v=1 1", "/write", params={"db": "greptime-prod"})).status_code == 204
+        assert len(await ask(w, "SELECT v FROM m", db="greptime-prod")) == 1
+        for answer in (
+            await w.sql('CREATE DATABASE "greptime-x"'),
+            await w.http.post("/query", data={"q": 'CREATE DATABASE "greptime-x"'}),
+            await w.http.post("/api/v2/buckets", json={"name": "greptime-x"}),
+            await w.write("tables v=1 1", "/write", params={"db": "information_schema"}),
+        ):
+            assert "choose another name" in answer.text
+        assert (await ask(w, "SHOW DATABASES"))[0]["values"] == [["prod"], ["public"]]

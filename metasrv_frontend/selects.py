@@ -302,7 +302,7 @@ class Selects:
                 elif refused.code in (Code.PLAN_QUERY, Code.ENGINE_EXECUTE_QUERY):
                     text = with_days(statement, query.tables, str(refused))
                     if text == statement.text:
-                        text = with_whole_times(statement, times_of(query.tables))
+                        text = with_whole_times(statement, times_of(query.tables, str(refused)))
                 else:
                     raise
                 if text == statement.text:

@@ -12,7 +12,16 @@ from metasrv_frontend.core.decimals import checked_cast
 from metasrv_frontend.core.early_times import cut_to
 from metasrv_frontend.core.sql.errors import BadValue, NoColumn, SqlSyntax
 from metasrv_frontend.core.sql.statements import Insert, InsertQuery
-from metasrv_frontend.core.sql.values import DEFAULT, NOT_OF_TYPE, NULL, column_array, is_plain, of_text, plain_of
+from metasrv_frontend.core.sql.values import (
+    ABSENT,
+    DEFAULT,
+    NOT_OF_TYPE,
+    NULL,
+    column_array,
+    is_plain,
+    of_text,
+    plain_of,
+)
 
 pc: Any = pyarrow.compute  # whose types do not know all that it takes
 T = TypeVar("T")
@@ -52,7 +61,11 @@ def rows_to_batch(insert: Insert, schema: Schema, zone: str, now_ns: int) -> pa.
     given = _by_name(insert, insert.values, schema)
     absent = [DEFAULT] * len(insert.values[0])
     arrays = [column_array(given.get(column.name, absent), column, zone, now_ns) for column in schema.columns]
-    return pa.RecordBatch.from_arrays(arrays, schema=arrow_schema(schema))
+    batch = pa.RecordBatch.from_arrays(arrays, schema=arrow_schema(schema))
+    timeless = [row for row, value in enumerate(given.get(schema.time.name, absent)) if value in ABSENT]
+    if len(timeless) > 1:
+        _check_timeless(batch.take(timeless), schema)
+    return batch
 
 
 def found_to_batch(insert: InsertQuery, found: pa.Table, schema: Schema, zone: str, now_ns: int) -> pa.RecordBatch:
@@ -70,13 +83,16 @@ def found_to_batch(insert: InsertQuery, found: pa.Table, schema: Schema, zone: s
             arrays.append(pa.repeat(column_array([DEFAULT], column, zone, now_ns)[0], found.num_rows))
     batch, times = pa.RecordBatch.from_arrays(arrays, schema=arrow_schema(schema)), given.get(schema.time.name)
     if times is None or times.null_count:
-        timeless = batch if times is None else batch.filter(times.combine_chunks().is_null())
-        if replaced := _replaced(timeless, schema):
-            raise BadValue(
-                f"{replaced + 1:,} or more rows have no {schema.time.name}. All would get the present, and replace one "
-                "another, since they have the same tags: give each its time"
-            )
+        _check_timeless(batch if times is None else batch.filter(times.combine_chunks().is_null()), schema)
     return batch
+
+
+def _check_timeless(batch: pa.RecordBatch, schema: Schema) -> None:
+    if replaced := _replaced(batch, schema):
+        raise BadValue(
+            f"{replaced + 1:,} or more rows have no {schema.time.name}. All would get the present, and replace one "
+            "another, since they have the same tags: give each its time"
+        )
 
 
 def _replaced(batch: pa.RecordBatch, schema: Schema) -> int:

@@ -31,6 +31,7 @@ QUOTES = "'\""
 NOT_OF_TYPE = (pa.ArrowInvalid, pa.ArrowNotImplementedError, msgspec.DecodeError, ValueError, OverflowError)
 _PLAIN = re.compile(PLAIN, re.IGNORECASE)
 _NULLS = frozenset(map("".join, itertools.product("nN", "uU", "lL", "lL")))  # quicker than upper() of each value
+ABSENT = _NULLS | {DEFAULT}
 _CLOCKS = ("NOW", "CURRENT_TIMESTAMP", "LOCALTIMESTAMP")
 _ZONED = r"(?::\d\d|T\d\d)(?:\.\d+)?(?:Z|[+-]\d\d(?::?\d\d)?)$"
 ZONE_OF_DAY = r" [+-]\d\d(:\d\d){0,2}$"  # JDBC sends it behind a day, and PostgreSQL passes over it

@@ -25,18 +25,23 @@ _COMPARISONS = frozenset(
 )  # fmt: skip
 _BEFORE_BOUNDS = _COMPARISONS | {TokenType.BETWEEN, TokenType.AND}
 _TO_THE_MINUTE = re.compile(r"(\d{4}-\d\d-\d\d[ T]\d\d:\d\d)(\s*(?:Z|UTC|[+-]\d\d(?::?\d\d)?))?", re.IGNORECASE)
+_UNIT = re.compile(r"Timestamp\(([mµn]?s)\b")
 _TIME_TYPES = frozenset({TokenType.TIMESTAMP, TokenType.TIMESTAMPTZ, TokenType.DATETIME})
 
 
-def times_of(tables: Iterable[Table]) -> dict[str, ColumnType]:
-    """The columns of these tables that are times, by name; none that is one thing here and another there."""
+def times_of(tables: Iterable[Table], refusal: str = "") -> dict[str, ColumnType]:
+    """The columns of these tables that are times, by name; none that is one thing here and another there.
+
+    An alias may have another column's name. So where the engine refused a number beside a time, and some columns
+    have the unit of that time, only these count.
+    """
     kinds: dict[str, set[ColumnType]] = {}
     for table in tables:
         for column in table.schema.columns:
             kinds.setdefault(column.name, set()).add(column.type)
-    return {
-        name: next(iter(found)) for name, found in kinds.items() if len(found) == 1 and found <= TIME_UNITS_NS.keys()
-    }
+    refused = {f"timestamp_{unit.replace('µ', 'u')}" for unit in _UNIT.findall(refusal) if "Int64" in refusal}
+    wanted = refused & set().union(*kinds.values()) or TIME_UNITS_NS.keys()
+    return {name: next(iter(found)) for name, found in kinds.items() if len(found) == 1 and found <= wanted}
 
 
 def with_whole_times(statement: Statement, times: Mapping[str, ColumnType]) -> str:

@@ -122,3 +122,26 @@ async def test_all_rows_are_deleted_however_many_writes_that_takes(
         assert await c.world.rows("DELETE FROM z WHERE ts = 1 OR ts = 4; SELECT count(*) FROM z") == [[2]]
         monkeypatch.setattr("metasrv_frontend.core.rows.CELLS_MAX", 2)
         assert await c.world.rows("TRUNCATE z; SELECT count(*) FROM z") == [[0]]
+
+
+async def test_rows_without_a_time_do_not_replace_one_another(tmp_path: Path) -> None:
+    """P1: all rows of one INSERT get the same present time."""
+    async with cluster(tmp_path) as c:
+        w = c.world
+        await w.rows("CREATE TABLE t (h STRING PRIMARY KEY, ts TIMESTAMP TIME INDEX, v INT); SELECT 1")
+        for values in ("(h, v) VALUES ('a', 1), ('a', 2)", "VALUES ('a', null, 1), ('b', 5, 2), ('a', DEFAULT, 3)"):
+            assert "give each its time" in (await w.sql(f"INSERT INTO t {values}")).text
+        taken = "INSERT INTO t VALUES ('a', NULL, 1), ('b', NULL, 2), ('a', 5, 3), ('a', 5, 4)"
+        assert await w.rows(f"{taken}; SELECT v FROM t ORDER BY v") == [[1], [2], [4]]
+
+
+async def test_a_number_beside_a_time_is_never_in_the_unit_of_another_column(tmp_path: Path) -> None:
+    """An alias may give a column the name of another one."""
+    async with cluster(tmp_path) as c:
+        w = c.world
+        made = "CREATE TABLE t (ts TIMESTAMP(3) TIME INDEX, seen TIMESTAMP(0), fine TIMESTAMP(6))"
+        both = "SELECT count(*) FROM t WHERE ts = 7 AND seen BETWEEN 6 AND 8 AND 7 = fine"
+        assert await w.rows(f"{made}; INSERT INTO t VALUES (7, 7, 7); {both}") == [[1]]
+        steps = "SELECT count(*) FROM (SELECT date_bin('1 second', ts) AS ts FROM t) WHERE ts = 0"
+        assert await w.rows(steps) == [[1]]
+        assert (await w.sql("SELECT * FROM (SELECT seen AS ts FROM t) WHERE ts > 8")).status_code == 400

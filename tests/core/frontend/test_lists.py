@@ -13,6 +13,7 @@ SECOND = ("v IN (3, 7)", 't."v" NOT IN (3, 7)', "V IN (2, 3, 4, 5, 6)", "(v) NOT
 PLACES = (
     "SELECT h, ts FROM t WHERE {0}", "SELECT h, ts FROM t WHERE NOT ({0})", "SELECT h, ts, {0} AS b FROM t",
     "SELECT h, ts FROM t WHERE ({0}) IS NOT TRUE", "SELECT {0} AS b, count(*) FROM t GROUP BY {0}",
+    "SELECT v FROM t GROUP BY v HAVING {0}", "SELECT h, ts, one FROM t LEFT JOIN (SELECT 1 AS one) x ON {0}",
 )  # fmt: skip
 
 
@@ -28,8 +29,34 @@ def test_nulls_count_in_both_lists(one_of: int) -> None:
     assert [sql for sql in itertools.islice(queries(), 0, None, one_of) if outcome(sql) != "right"] == []
 
 
-@pytest.mark.parametrize("condition", ["(h IN ('a') OR h IN ('b')) AND v > 1", "h NOT IN ('a') AND v NOT IN (1)"])
-def test_other_lists_stay_as_they_are(condition: str) -> None:
+@pytest.mark.parametrize(
+    "rest",
+    [
+        "t WHERE v IN (1, 3, 5, 7) AND v IN (length(h), 2, 8, 9)",
+        "t WHERE 1 IN (v, 9) AND 1 IN (length(h), 8)",
+        "(SELECT * FROM t WHERE v IN (1, 3, 5, 7)) x WHERE v IN (length(h), 2, 8, 9)",
+        "t WHERE v /* one */ NOT IN (1, 2) OR v -- two\n NOT IN (3, 4)",
+        "t WHERE NOT (v IN (1, 2) AND (3 = t.v OR (4 = v)))",
+        "t WHERE v + 1 NOT IN (1, 2) OR (t.v+1) NOT IN (3, 4)",
+        '(SELECT h, ts, v AS "my v.2" FROM t) x WHERE "my v.2" NOT IN (1, 2) OR x."my v.2"NOT IN (3, 4)',
+    ],
+)
+def test_other_spellings_and_lists_with_columns(rest: str) -> None:
+    """Each of these was answered wrongly."""
+    assert outcome(f"SELECT h, ts FROM {rest}") == "right"
+
+
+@pytest.mark.parametrize(
+    "rest",
+    [
+        "WHERE (h IN ('a') OR h IN ('b')) AND v > 1",
+        "WHERE h NOT IN ('a') AND v NOT IN (1)",
+        "JOIN u ON t.h = u.h AND t.h IN ('a', 'b') AND u.h IN ('a', 'b')",
+        "JOIN u ON t.h = u.h AND t.h NOT IN ('a', 'b') WHERE t.v > 1 OR u.v > 1",
+        "GROUP BY h HAVING h IN ('a') OR h IN ('b')",
+    ],
+)
+def test_other_lists_stay_as_they_are(rest: str) -> None:
     """They choose the regions and the files that are read."""
-    sql = f"SELECT h FROM t WHERE {condition}"
+    sql = f"SELECT t.h FROM t {rest}"
     assert with_lists_apart(sql) == sql

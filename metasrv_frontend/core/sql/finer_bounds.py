@@ -38,7 +38,10 @@ _FORMS: dict[type[exp.Expr], str] = {
     exp.NullSafeEQ: "({since} AND {until}) IS TRUE", exp.NullSafeNEQ: "({since} AND {until}) IS NOT TRUE",
 }  # fmt: skip
 _FLIPPED: dict[type[exp.Expr], type[exp.Expr]] = {exp.GTE: exp.LTE, exp.LTE: exp.GTE, exp.LT: exp.GT, exp.GT: exp.LT}
-_UNRESERVED = {TokenType.ALTER, TokenType.DROP, TokenType.INSERT, TokenType.ROLLBACK}  # names of columns in PostgreSQL
+_UNRESERVED = {  # names of columns in PostgreSQL
+    TokenType.ALTER, TokenType.DROP, TokenType.GLOB, TokenType.INSERT, TokenType.REVOKE, TokenType.RLIKE,
+    TokenType.ROLLBACK,
+}  # fmt: skip
 Change = tuple[int, int, str]  # from a place of the text up to another: what stands there instead
 
 

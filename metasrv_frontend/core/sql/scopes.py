@@ -108,6 +108,8 @@ class Scopes:
             if is_source and places and places[0].clause in SOURCES:
                 for name in {"", _source_name(node)}:
                     self._sources[id(places[0].select), name].append(node)
+                if any(join.kind in ("SEMI", "ANTI") for join in places[0].select.args.get("joins") or ()):
+                    self._found[id(node)] = _UNKNOWN  # only ON sees both sides of such a join
 
     def _seen_by(self, node: exp.Expr) -> dict[str, exp.Expr]:
         """A query of WITH sees those before it, and with RECURSIVE itself."""

@@ -192,6 +192,7 @@ def test_a_refusal_says_what_is_in_the_way(condition: str, why: str) -> None:
         "(SELECT keys.* FROM keys, u) AS x WHERE k = h",
         "((SELECT h AS k FROM u) UNION (SELECT h FROM u)) AS x WHERE k = h",
         "keys AS t WHERE k = t.h",
+        "(SELECT v AS k, h FROM u) AS x LEFT SEMI JOIN t AS y ON y.h = x.h WHERE k = n",
         "(WITH u AS (SELECT h AS k FROM u) SELECT * FROM u) AS x WHERE k = h",
         "u WHERE u.h = t.h AND [u.v] @> [1]",
         f"u WHERE u.h = t.h AND {'(' * 42}true{')' * 42}",

@@ -20,6 +20,7 @@ from metasrv_frontend.core.sql.errors import BadValue
 UNPACKED_TIMES_MAX = 4  # the rows of a file may take so many times the bytes that the file may have
 _ROWS_AT_ONCE = 1 << 17  # many, since Arrow copies the whole dictionary of a column for each batch
 _UNKNOWN_ROWS_AT_ONCE = 1024  # where nothing tells how long the texts are
+_MEASURED_BATCHES_MAX = 1_000_000  # of one column in a group of rows: they take some seconds
 _ARRAY_BYTES_MIN = 512  # about what Arrow needs for an array of one value
 _PLACE = re.compile(r"/*((?:[\w=-][\w.=-]*/)*[\w=-][\w.=-]*)")
 
@@ -149,8 +150,13 @@ def _check_prefixed(file: pa.parquet.ParquetFile, group: int, texts: list[int], 
         stored = file.metadata.row_group(group).column(place)
         if "DELTA_BYTE_ARRAY" in stored.encodings:
             rows = max(1, min(bytes_max // max(1, stored.total_uncompressed_size), _UNKNOWN_ROWS_AT_ONCE))
+            if file.metadata.row_group(group).num_rows > rows * _MEASURED_BATCHES_MAX:
+                raise BadValue(
+                    "a group of rows has too many texts in the encoding DELTA_BYTE_ARRAY to be measured: "
+                    "write the file with smaller groups, or in another encoding"
+                )
             for batch in file.reader.iter_batches(rows, [group], [place], use_threads=False):
-                size += max(batch.get_total_buffer_size(), _ARRAY_BYTES_MIN)
+                size += batch.get_total_buffer_size()
                 _check_size(size, bytes_max)
 
 

@@ -170,6 +170,17 @@ def test_one_long_text_among_short_ones_is_read(encoding: str | None) -> None:
     assert _stored(body, "parquet", "string").to_pylist() == values
 
 
+def test_many_short_texts_with_prefixes_count_by_their_size(monkeypatch: pytest.MonkeyPatch) -> None:
+    """They are measured a few at a time. Where that would take too long, the refusal says so."""
+    values = pa.array([f"{n * 7919 % 10007:05}{'x' * 35}" for n in range(8_000)])
+    body = _parquet(values, use_dictionary=False, column_encoding={"v": "DELTA_BYTE_ARRAY"})
+    schema = Schema(1, (Column("ts", "timestamp_ms", ColumnRole.TIME),))
+    assert read_rows(body, "parquet", schema, 200_000).num_rows == len(values)
+    monkeypatch.setattr("metasrv_frontend.core.copying._MEASURED_BATCHES_MAX", 100)
+    with pytest.raises(BadValue, match="smaller groups"):
+        read_rows(body, "parquet", schema, 200_000)
+
+
 @pytest.mark.slow
 def test_a_damaged_footer_does_not_end_the_process_that_measures_texts() -> None:
     """Arrow ends it when it is asked about a damaged column that it has not read. The low limit has them measured."""

@@ -6,7 +6,7 @@ from asyncio import Event, Future, get_running_loop
 from collections import OrderedDict, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 
-from groundwork.core.consensus import DISK_FULL, DISK_HANGS, StateMachine
+from groundwork.core.consensus import DISK_HANGS, StateMachine
 from sitestore.bodies import Bodies
 from sitestore.core import commands
 from sitestore.core.body import INLINE_BYTES, SEGMENT_BYTES, Body
@@ -14,6 +14,7 @@ from sitestore.core.commands import Command, Create, Outcome
 from sitestore.core.names import Names
 
 NEW_FILES_MAX = 1_000  # some of them never get a name
+BODIES_FULL = "the disk of its folder bodies is full; enlarge that disk, or replace this store"
 
 
 class Machine(StateMachine):
@@ -50,7 +51,7 @@ class Machine(StateMachine):
         """Write again what found no room, and say why no snapshot can end now, or ""."""
         if self.bodies_hang:
             return DISK_HANGS
-        return "" if self._bodies.write_again() else DISK_FULL
+        return "" if self._bodies.write_again() else BODIES_FULL
 
     def apply(self, revision: int, command: bytes) -> Outcome:
         change = self.names.apply(revision, commands.decode(command))

@@ -124,7 +124,9 @@ class Service:
     def status(self) -> pb.StatusReply:
         """This site as it is now."""
         machine, names = self._machine, self._machine.names
-        free_bytes = min(self._disk.free_bytes(self._folder), self._bodies.free_bytes())  # these may be two disks
+        free_bytes = self._disk.free_bytes(self._folder)
+        if not machine.bodies_hang:  # they may have a disk of their own
+            free_bytes = min(free_bytes, self._bodies.free_bytes())
         told = pb.StatusReply(
             node_id=self.config.node_id, leader_id=self._raft.leadership().leader_id or "", revision=names.revision,
             objects=len(names), bytes=names.size, lacking=len(machine.unseen), lacking_bytes=machine.unseen_bytes,

@@ -11,13 +11,14 @@ import pytest
 from msgspec.structs import replace
 from structlog.testing import capture_logs
 
-from groundwork.core.consensus import DISK_FULL, DISK_HANGS
+from groundwork.core.consensus import DISK_HANGS
 from groundwork.core.errors import StoreUnavailable
 from groundwork.objects.site import TIMEOUT_S, Site
 from groundwork.objects.sites import SitesStore
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.runtime.disk import Disk
 from metasrv.core.stores import told
+from sitestore.machine import BODIES_FULL
 from tests.integration.raft.cluster import until
 from tests.stores import LIMITS, NAMES, Stores
 
@@ -161,7 +162,7 @@ async def test_a_log_that_cannot_be_cut(tmp_path: Path, monkeypatch: pytest.Monk
         monkeypatch.setattr(service._bodies, "_disk", Troubled())
         for number in range(120):
             await store.create(f"small/{number}", bytes(5_000))
-        why = DISK_HANGS if trouble == "hang" else DISK_FULL
+        why = DISK_HANGS if trouble == "hang" else BODIES_FULL
         await until(lambda: why in service.status().waits_for and not service.status().leader_id, "it takes no more")
         assert (service.status().free_bytes == 0) is (trouble == "have no room")
         await store.create("last", bytes(5_000))

@@ -1,6 +1,7 @@
 """How the three sites are, as each of them knows it: what they lack, what they missed, and how much room they have.
 
 New objects are refused while fewer than two sites have room. Deleting needs some, too: full disks would stay full.
+Manifests may use a part of the reserve, since no region opens, expires or is dropped without a new one.
 A site that is away, or answers and does not keep up, has no room: else a witness would fill up to the last byte, and
 take the majority with it.
 """
@@ -18,6 +19,7 @@ from groundwork.protos.sitestore.v1 import sitestore_pb2_grpc as pb_grpc
 LOOK_S = 1.0
 FIRST_LOOK_S = 0.25  # until this site has caught up
 COPIES_MIN = 2
+KEPT_FROM_MANIFESTS = 0.25  # of the reserve; the last large body may leave only half of it
 AWAY_S = 5.0  # one that is silent, or not ready, for less may be slow, and is not full for that
 
 
@@ -50,7 +52,8 @@ class Neighbours:
         self._few = (0, 0)
         self._few_s: float | None = None
 
-        self._is_full = dict.fromkeys(others, False)  # as last heard; and of this site, from the first look on
+        # Free bytes and reserve, as last heard; and of this site, from the first look on.
+        self._room = dict.fromkeys(others, (0, 0))
 
     def missed(self, revision: int) -> int | None:
         """How many changes behind `revision` the others had applied a look ago; None until that is known."""
@@ -88,14 +91,15 @@ class Neighbours:
             status.away.add(node_id=name, address=addresses[name], ms=int(1000 * (now_s - since_s)))
         return status
 
-    def check_room(self) -> None:
+    def check_room(self, is_manifest: bool = False) -> None:
         """Raise StoreUnavailable while no new object may come."""
-        full = {name for name, is_full in self._is_full.items() if is_full}
+        part = KEPT_FROM_MANIFESTS if is_manifest else 1
+        full = {name for name, (free, reserve) in self._room.items() if free < reserve * part}
         if not full:
             return  # where two are away, that is the reason, and the log tells it
         now_s = asyncio.get_running_loop().time()
         away = {name for name, since_s in self._unready_s.items() if now_s - since_s >= AWAY_S}
-        if len(self._is_full.keys() - full - away) < COPIES_MIN:
+        if len(self._room.keys() - full - away) < COPIES_MIN:
             room = f"room beyond their reserve_bytes: make some at {' or '.join(sorted(full))}"
             raise StoreUnavailable(f"fewer than two sites have {room}, or bring back the site that is away or behind")
 
@@ -130,7 +134,7 @@ class Neighbours:
 
     def _note_room(self, name: str, site: pb.StatusReply) -> None:
         """Each has a reserve of its own: that of a witness may be small. An older release does not tell it."""
-        self._is_full[name] = site.free_bytes < (site.reserve_bytes or self._reserve_bytes)
+        self._room[name] = (site.free_bytes, site.reserve_bytes or self._reserve_bytes)
 
     def complete(self) -> int:
         """The place in the log up to which both others have every body on their disks, and keep it.

@@ -182,6 +182,7 @@ class Upkeep:
                     await self.flush(region, reason)
                 except StoreUnavailable:
                     await clean(region)  # the store may be full, and a flush that stays due would always come first
+                    await self._flusher.expire(region)
                     raise
                 self._merge_soon(region)
 

@@ -128,6 +128,10 @@ def version_of(key: str) -> int:
     return int(key.rpartition("/")[2])
 
 
+def is_manifest(key: str) -> bool:
+    return _MANIFEST.search(key) is not None
+
+
 def manifests_among(keys: Iterable[str]) -> list[str]:
     """Of a listing. What a person has left in the folder, such as a copy, is neither read nor deleted."""
     return [key for key in keys if _MANIFEST.search(key)]

@@ -14,7 +14,7 @@ from groundwork.core.manifest import manifest_folder, sst_folder
 from groundwork.core.orders import OrderKind
 from groundwork.core.wire import heartbeat_from_wire, heartbeat_to_wire
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
-from tests.integration.engine.cluster import QUIET, TABLE, V2, Node, order, region_write
+from tests.integration.engine.cluster import QUIET, TABLE, V1, V2, Node, order, region_write
 from tests.sim.objects import Bucket
 
 STUCK, OTHER = region_id(TABLE, 0), region_id(TABLE, 1)
@@ -305,6 +305,29 @@ async def test_a_full_store_gets_room_although_a_flush_is_always_due(bucket: Buc
     await asyncio.sleep(30)
     assert node.info(STUCK).memtable_bytes > 0
     await asyncio.sleep(60)
+    assert node.info(STUCK).memtable_bytes == 0
+    await node.kill()
+
+
+async def test_files_expire_in_a_full_store_although_a_flush_is_always_due(bucket: Bucket) -> None:
+    """An operator lowers the time to live to make room. The newest rows are not past it, and wait for that room."""
+
+    async def gate(operation: str, key: str, when: str) -> None:
+        is_full = any(name.endswith(".parquet") for name in bucket.objects)
+        if (operation, when) == ("create", "before") and key.endswith(".parquet") and is_full:
+            raise StoreUnavailable("no room")
+
+    config = replace(QUIET, tick_ms=1_000, flush_age_ms=5_000, delete_grace_ms=60_000)
+    node = await Node(bucket, "dn-1", 1, config, gate).start()
+    await node.open(10, STUCK)
+    await node.put(10, [("h1", 1, 1.0)], STUCK)
+    await node.engine.flush([STUCK])
+    await node.put(10, [("h1", 1 << 62, 1.0)], STUCK)
+    await asyncio.sleep(10)
+    node.tell(schema=replace(V1, version=V1.version + 1), ttl_ms=1)
+    await asyncio.sleep(30)
+    assert node.info(STUCK).memtable_bytes > 0
+    await asyncio.sleep(120)
     assert node.info(STUCK).memtable_bytes == 0
     await node.kill()
 

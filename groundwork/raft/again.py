@@ -2,11 +2,14 @@
 
 All that the one that is left has counts as committed, in a new generation. That is a part of the replicas' common id,
 which keeps the lost ones out, should they come back: they may have acknowledged what this one never got.
+
+Two replicas may each be taken for the last one. Their generations have one number, and other entries under the same
+terms, which Raft would take for the same. So each folder names its origin, and replicas of two origins stay apart.
 """
 
 import shutil
 import socket
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Protocol
@@ -16,7 +19,7 @@ from groundwork.raft.config import RaftConfig
 from groundwork.raft.core import COMMAND
 from groundwork.raft.journal import DiskFull, Journal, Membership
 from groundwork.raft.snapshot import SnapshotWriter, slices
-from groundwork.raft.storage import Storage, open_storage
+from groundwork.raft.storage import ORIGIN, Storage, open_storage
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.disk import Disk, exists, make_folder, sync_folder
 
@@ -92,7 +95,7 @@ class NextGeneration:
         shutil.rmtree(self.folder, ignore_errors=True)  # of an attempt that broke off
         with self._opened() as storage:
             try:
-                _write(storage, first, group_id(config.cluster_id, self.number), self.folder, config.peers)
+                _write(storage, first, group_id(config.cluster_id, self.number), self.folder, config)
             except (DiskFull, OSError) as error:
                 raise BadInput(
                     "data_dir",
@@ -172,14 +175,15 @@ def _answers(address: str) -> bool:
     return True
 
 
-def _write(storage: Storage, first: Sequence[bytes], group: str, folder: Path, names: Iterable[str]) -> None:
+def _write(storage: Storage, first: Sequence[bytes], group: str, folder: Path, config: Configured) -> None:
     """Write the folder of each replica of the new generation. What is in `storage` stays as it is."""
     journal, disk = storage.journal, storage.disk
     for command in first:  # in memory only: the old file stays as it is
         journal.add(bytes((COMMAND,)) + command, journal.last_index + 1, journal.getCurrentTerm())
-    for node_id in names:
+    for node_id in config.peers:
         place = folder / node_id / "raft"
         make_folder(place)
+        disk.put(place / ORIGIN, config.node_id.encode())
         if storage.snapshot is not None:
             index, term, state = storage.snapshot.index, storage.snapshot.term, slices(storage.snapshot_path)
             writer = SnapshotWriter(place / "snapshot", group, index, term, state, disk)

@@ -13,6 +13,8 @@ from groundwork.core.errors import BadInput, ForeignCluster, MetasrvError
 from groundwork.protos.raft.v1 import raft_pb2 as pb
 from groundwork.raft import codec
 from groundwork.raft.config import RaftConfig
+from groundwork.raft.storage import ORIGIN
+from groundwork.runtime.disk import exists
 from groundwork.runtime.rpc import MESSAGE_BYTES_MAX
 from groundwork.runtime.streams import Receive, Stream, connect
 
@@ -39,10 +41,13 @@ class Network:
         self._incoming: dict[str, Stream] = {}
         self._said: dict[str, tuple[Sequence[pb.Message], bytes]] = {}  # by peer: the last, if it is short
         self._running = False
+        self._origin = ""  # a replica that was filled by the others has none
 
     def start(self) -> None:
         """Dial the other replicas, and go on dialling."""
         self._running = True
+        if exists(path := self._config.data_dir / ORIGIN):
+            self._origin = path.read_text(errors="replace")
         for peer in self._config.others:
             task = asyncio.create_task(self._dial(peer), name=f"raft-{peer}")
             task.add_done_callback(self._ended)
@@ -110,7 +115,7 @@ class Network:
         answers = asyncio.Queue[bytes | None]()
         stream = await connect(address, self._config.tls, peer, PURPOSE, answers.put_nowait)
         try:
-            stream.send(self._frame(peer, [pb.Message(hello=pb.Hello())]))
+            stream.send(self._frame(peer, [pb.Message(hello=pb.Hello(origin=self._origin))]))
             async with asyncio.timeout(_ANSWER_S):
                 answer = await answers.get()
             if answer is None:
@@ -156,6 +161,7 @@ class Network:
                 frame = codec.read_frame(body)
                 codec.check_frame(frame, self._config.cluster_id, peer, self._config.node_id)
                 if peer is None:
+                    self._check_origin(frame)
                     peer = self._admit(frame.from_id, stream)
                 else:
                     messages = frame.messages
@@ -169,6 +175,15 @@ class Network:
                 stream.close()
 
         return receive
+
+    def _check_origin(self, first: pb.Frame) -> None:
+        theirs = first.messages[0].hello.origin if first.messages else ""
+        if theirs and self._origin and theirs != self._origin:
+            raise ForeignCluster(
+                f"`begin-again` was typed on two hosts: {first.from_id} began with the state of {theirs}, and "
+                f"{self._config.node_id} with that of {self._origin}. Keep the state that has more rows. "
+                "Move the other data_dir aside, and start it with the folder that the kept host made for it"
+            )
 
     def _admit(self, peer: str, stream: Stream) -> str:
         if peer not in self._config.others:

@@ -14,6 +14,7 @@ from groundwork.runtime.disk import Disk, exists, make_folder
 
 log = structlog.get_logger()
 BEGINS = "begins"  # the file of a replica that is given the state of another home, until there is a log beside it
+ORIGIN = "origin"  # the file that names the replica from whose state `begin-again` made this folder
 
 
 @dataclass

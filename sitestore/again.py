@@ -11,7 +11,8 @@ from sitestore.core.names import Names
 LOST = (
     "Lost is what only the two other sites had. That is every row that they acknowledged since this site last heard "
     "them, and no command can count those. A backup may have them: see `metactl restore --to`. Lost are also the "
-    "files that this site still had to copy. `metactl stores` counts these, once all three stores are up."
+    "files that this site still had to copy. `metactl stores` counts these, once all three stores are up. "
+    "Rows, columns and tables that were deleted in that time may be back: delete them again."
 )
 
 

@@ -8,7 +8,11 @@ def advice(found: str, configured: str) -> str:
         return "Correct data_dir, node_id or cluster_id"
     differs = f"The folder is of generation {held}, and the configuration says {told}"
     if held > told:
-        return f"{differs}. Keep the folder, and write `generation = {held}` into the configuration"
+        return (
+            f"{differs}. If both other hosts came back and work in generation {told}, they have the newer state: "
+            "move data_dir aside, and start with an empty one. "
+            f"Otherwise keep the folder, and write `generation = {held}` into the configuration"
+        )
     return (
         f"{differs}. Do not delete it: it may be the only copy. If this is a metasrv whose metadata were just "
         "exported, run `metactl meta import` here. Otherwise, if no host has a later generation, write "

@@ -9,6 +9,7 @@ from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 STORES = 3
 ANY_ONE = "any one site may be lost"
 STOPPED, REFUSED = "nothing can be written or read", "new objects are refused"
+FOR_GOOD = "; if both are lost for good, see `metactl begin-again --help`"
 FOR_OPERATORS = "what each store has is for operators"
 ROOM_BYTES_MIN = 4 << 30  # below it a store soon takes no more objects; the alert has the same
 UNHEARD_MS = 3_000  # a store that has not answered another one for less may be busy, or have just begun
@@ -42,8 +43,7 @@ def _judged(found: Found, replicas: Sequence[Replica] = ()) -> tuple[Literal["do
         )
     if len({reply.cluster_id for reply in answered}) > 1:
         whose = ", ".join(f"{reply.node_id} is of {reply.cluster_id}" for reply in answered)
-        mend = "correct the stranger's sitestore.toml, and set its folder aside if it is of an earlier generation"
-        return "weak", f"the stores are not of one cluster and generation: {whose}; {mend}"
+        return "weak", f"the stores are not of one cluster and generation: {whose}; {_for_strangers(answered)}"
     named = {reply.node_id: reply.witness_id or "none" for reply in answered if reply.HasField("witness_id")}
     if len(set(named.values())) > 1:
         whose = ", ".join(f"{name} has {witness}" for name, witness in named.items())
@@ -55,7 +55,7 @@ def _judged(found: Found, replicas: Sequence[Replica] = ()) -> tuple[Literal["do
     reasons = [*away, *unheard, *full, *waiting, *copying]
     why = "; ".join([*reasons, *_lost(answered)])
     if len(away) > 1:
-        return "down", f"{STOPPED} until two sites answer: {why}"
+        return "down", f"{STOPPED} until two sites answer: {why}{FOR_GOOD if answered else ''}"
     if answered and all(reply.waits_for and not reply.leader_id for reply in answered):
         empty = "; if two have lost their disks, stop all three and see `metactl begin-again --help`"
         return "down", f"{STOPPED} until the stores have a leader: {why}{'' if away or full else empty}"
@@ -73,6 +73,17 @@ def _judged(found: Found, replicas: Sequence[Replica] = ()) -> tuple[Literal["do
         few = f"`object_store.sites` of metasrv names only {len(found)} of the three stores"
         return "weak", f"whether a site may be lost is not known: {'; '.join(filter(None, (few, why)))}"
     return "well", f"{ANY_ONE}{f'; {why}' if why else f': every object is in {both}'}"
+
+
+def _for_strangers(answered: Sequence[pb.StatusReply]) -> str:
+    """Two that work together have taken rows since, also where they are of the earlier generation."""
+    led = [reply for reply in answered if reply.leader_id]
+    if len(led) > 1 and len({reply.cluster_id for reply in led}) == 1:
+        return (
+            f"keep {' and '.join(reply.node_id for reply in led)}, which work together: give the third their "
+            "cluster_id and generation, move its data_dir aside, and start it with an empty one"
+        )
+    return "correct the stranger's sitestore.toml, delete no folder, and do what its log says then"
 
 
 def at_risk(found: Found) -> Risk | None:

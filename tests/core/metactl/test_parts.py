@@ -256,7 +256,7 @@ def test_operators_read_which_store_is_away_since_when_and_what_one_site_alone_h
     assert explained("dn-1", found) == []
     assert told({"s1": None, "s2": None, "s3": StatusReply(node_id="store-3", waits_for="it hears no leader")}) == (
         "nothing can be written or read until two sites answer: s1 does not answer; s2 does not answer;"
-        " store-3: it hears no leader"
+        " store-3: it hears no leader; if both are lost for good, see `metactl begin-again --help`"
     )
 
 

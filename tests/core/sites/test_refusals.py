@@ -200,3 +200,13 @@ def test_a_store_that_hears_no_leader_may_be_a_stranger() -> None:
     assert told(found).startswith("nothing can be written or read until the stores have a leader: store-1: it hears no")
     found["store-2"].cluster_id = "a.2"
     assert "not of one cluster and generation: store-1 is of a, store-2 is of a.2, store-3 is of a;" in told(found)
+
+
+@pytest.mark.parametrize("stranger", ["a", "a.3"])
+def test_two_stores_that_work_together_are_kept(stranger: str) -> None:
+    """P1: hosts that were given up may come back and take rows. Then the later generation is the one to go."""
+    found = {name: StatusReply(node_id=name, cluster_id="a.2", leader_id="store-2") for name in PEERS}
+    found["store-1"] = StatusReply(node_id="store-1", cluster_id=stranger)
+    assert "keep store-2 and store-3, which work together" in told(found)
+    found["store-1"].leader_id = "store-1"  # with two new hosts
+    assert "delete no folder" in told(found)

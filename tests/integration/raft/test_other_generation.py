@@ -19,7 +19,7 @@ CLUSTER, PEERS = "c" * 32, {"metasrv-1": "127.0.0.1:1"}
     [
         (1, group_id(CLUSTER, 2), "only copy.*meta import.*`generation = 1`.*move data_dir aside"),
         (9, group_id(CLUSTER, 10), "only copy.*meta import.*`generation = 9`.*move data_dir aside"),
-        (2, CLUSTER, "Keep the folder, and write `generation = 2` into the configuration$"),
+        (2, CLUSTER, "came back and work in generation 1.*Otherwise keep the folder, and write `generation = 2`"),
         (1, group_id("d" * 32, 2), "Correct data_dir, node_id or cluster_id$"),
     ],
 )

@@ -16,8 +16,8 @@ from typing import Any, Protocol, Self, get_args
 import grpc
 import structlog
 
-from groundwork.core.errors import BadInput
-from groundwork.runtime.clock import boottime_ms
+from groundwork.core.errors import BadInput, PermissionDenied
+from groundwork.runtime.clock import SystemClock, boottime_ms
 from groundwork.runtime.config import Access, Role, TlsConfig, role_name
 
 log = structlog.get_logger()
@@ -100,8 +100,18 @@ def check_says_role(tls: TlsConfig | None, access: Access) -> None:
 
 
 def _own(path: Path) -> bytes:
-    """The first certificate of a PEM file, as DER: a program's own comes before those that signed it."""
-    return binascii.a2b_base64(path.read_bytes().partition(b"-----BEGIN CERTIFICATE-----")[2].partition(b"-----END")[0])
+    return _first(path.read_bytes())
+
+
+def _first(pem: bytes) -> bytes:
+    """The first certificate, as DER: a program's own comes before those that signed it."""
+    return binascii.a2b_base64(pem.partition(b"-----BEGIN CERTIFICATE-----")[2].partition(b"-----END")[0])
+
+
+def check_resumed(pem: bytes) -> None:
+    """Raise PermissionDenied where this certificate has ended. gRPC lets TLS resume a session without a look at it."""
+    if not pem or 1_000 * _end_s(_first(pem)) < SystemClock().wall_ms():
+        raise PermissionDenied("the certificate of this session has ended: `metactl pki renew`, and connect anew")
 
 
 def end_s(path: Path) -> float:

@@ -10,6 +10,7 @@ import grpc.aio
 import structlog
 
 from groundwork.core.errors import MetasrvError
+from groundwork.runtime.certificates import check_resumed
 from groundwork.runtime.rpc_errors import describe, trailing
 from groundwork.runtime.token_names import check_not_ended
 
@@ -105,10 +106,13 @@ def _encoding(serializer: Callable[[Any], bytes] | None) -> Callable[[Any], byte
 def certificate_names(auth_context: Mapping[str, Any]) -> set[str] | None:
     """The names on the other side's certificate; None where the connection is plain text.
 
-    Raises PermissionDenied where they are those of an access token that has ended.
+    Raises PermissionDenied where they are those of an access token that has ended, or of a resumed session whose
+    certificate has.
     """
     if b"".join(auth_context.get("transport_security_type", [])) != b"ssl":
         return None
+    if b"true" in auth_context.get("ssl_session_reused", []):
+        check_resumed(b"".join(auth_context.get("x509_pem_cert", [])))
     found = [*auth_context.get("x509_subject_alternative_name", []), *auth_context.get("x509_common_name", [])]
     names = {name.decode(errors="replace") for name in found}
     check_not_ended(names)

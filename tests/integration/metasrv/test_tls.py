@@ -3,8 +3,11 @@
 import asyncio
 import contextlib
 import json
+import socket
 import ssl
+import time
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import grpc
@@ -195,6 +198,44 @@ def test_each_connection_shows_its_certificate(tmp_path: Path) -> None:
     asking.maximum_version = ssl.TLSVersion.TLSv1_2
     with pytest.raises(ssl.SSLError, match="UNSUPPORTED_PROTOCOL"):
         connect(None)
+
+
+def _called(asking: ssl.SSLContext, address: str, session: ssl.SSLSession | None) -> tuple[bytes, Any]:
+    """What a call of gRPC is answered, and its session. It is made by hand, since gRPC's client resumes none."""
+
+    def frame(kind: int, flags: int, stream: int, body: bytes) -> bytes:
+        return len(body).to_bytes(3) + bytes([kind, flags]) + stream.to_bytes(4) + body
+
+    host, port = address.split(":")
+    heads = {":method": "POST", ":scheme": "https", ":path": "/metasrv.v1.Admin/Procedures", ":authority": host,
+             "content-type": "application/grpc", "te": "trailers"}  # fmt: skip
+    packed = b"".join(bytes([0, len(k), *k.encode(), len(v), *v.encode()]) for k, v in heads.items())
+    call = frame(4, 0, 0, b"") + frame(1, 4, 1, packed) + frame(0, 1, 1, bytes(5))
+    plain, answer = socket.create_connection((host, int(port)), 20), b""
+    with asking.wrap_socket(plain, server_hostname=host, session=session) as link:
+        link.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + call)
+        with link.makefile("rb") as read:
+            while head := read.read(9):
+                answer += read.read(int.from_bytes(head[:3]))
+                if head[3] == 1 and head[4] & 1:  # the headers that end the call
+                    break
+        assert link.session_reused is (session is not None)
+        return answer, link.session
+
+
+async def test_a_session_is_not_resumed_beyond_its_certificate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The server of gRPC gives out tickets for two days, and that cannot be turned off."""
+    authority = Authority(tmp_path)
+    config = msgspec.structs.replace(configs(tmp_path, 1)[0], tls=authority.issue("metasrv-1"))
+    asking = context(authority.issue("ann", "operator"), is_server=False)
+    asking.set_alpn_protocols(["h2"])
+    async with replica(config):
+        _, session = await asyncio.to_thread(_called, asking, config.listen, None)
+        answer, session = await asyncio.to_thread(_called, asking, config.listen, session)
+        assert b"has ended" not in answer
+        later = SimpleNamespace(wall_ms=lambda: 1_000 * (time.time() + 36 * 3_600))
+        monkeypatch.setattr("groundwork.runtime.certificates.SystemClock", lambda: later)
+        assert b"has ended" in (await asyncio.to_thread(_called, asking, config.listen, session))[0]
 
 
 async def test_pages_tell_no_more_than_a_role_may_know(tmp_path: Path) -> None:

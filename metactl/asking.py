@@ -119,9 +119,14 @@ class Metasrv:
         """What happened after a revision, or what operators did; with `follow` until close()."""
         if follow:
             self.status()  # where nobody answers from the start that is said, and not waited for in silence
-        found = self._calls.events(from_revision, follow=follow, acts=acts, generation=generation, missed=tell_missed)
+        found = self._calls.events(
+            from_revision, follow=follow, acts=acts, generation=generation, missed=tell_missed, unreached=self._warn
+        )
         while (event := self._run(_next(found))) is not None:
             yield event
+
+    def _warn(self, why: str) -> None:
+        print(f"no replica answers, so nothing is told until one does: {why}{self._hint(why)}", file=sys.stderr)
 
     def _run(self, work: Coroutine[Any, Any, R]) -> R:
         """Its result, for a thread that waits. What interrupts the wait ends the work."""

@@ -199,14 +199,15 @@ class ReplicaCalls:
 
     async def events(
         self, from_revision: int = 0, *, follow: bool = False, acts: bool = False, generation: int = 0,
-        missed: Callable[[int], None] = lambda _: None,
+        missed: Callable[[int], None] = lambda _: None, unreached: Callable[[str], None] = lambda _: None,
     ) -> AsyncIterator[admin_pb2.Event]:  # fmt: skip
         """What happened after a revision, or what operators did, going on at another replica when a stream breaks.
 
         A generation above `generation` is told from its beginning, since it may use revisions again.
         With `follow` it ends only when these calls are closed. It turns to the next replica every few seconds then: one
         that is cut off is silent, like one that has nothing to tell. `missed` hears a revision behind which events may
-        be gone, since they were taken too slowly. Raises as call() does.
+        be gone, since they were taken too slowly. `unreached` hears why, once all replicas have failed three times in
+        a row. Raises as call() does.
         """
         turn = broken = told = 0  # `told` are the events of that revision which were heard: one may have many
         while not self.closed:
@@ -238,10 +239,12 @@ class ReplicaCalls:
                     raise
             except grpc.aio.AioRpcError as error:
                 raise_if_cancelled()
-                broken += 1
-                reason = typed(error)
+                is_quiet = follow and error.code() is grpc.StatusCode.DEADLINE_EXCEEDED
+                broken, reason = 0 if is_quiet else broken + 1, typed(error)
                 if not isinstance(reason, Unknown) or (not follow and broken >= 3 * len(self.addresses)):
                     raise reason from error
+                if broken == 3 * len(self.addresses):
+                    unreached(f"{address}: {reason}")
             else:
                 if not follow:
                     return

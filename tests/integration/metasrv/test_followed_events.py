@@ -89,3 +89,18 @@ async def test_an_export_of_the_audit_goes_on_in_the_next_generation(tmp_path: P
         act = json.loads(await audit(f"--since={exported}", "--generation=1"))
         assert (act["what"], act["generation"]) == ("set", 2)
         assert not await audit(f"--since={act['revision']}", "--generation=2")
+
+
+async def test_who_reaches_no_replica_any_more_hears_so(tmp_path: Path) -> None:
+    """As after his certificate has ended. An export would stop growing without a word. A quiet cluster is no reason."""
+    unreached = asyncio.Queue[str]()
+    async with solo(tmp_path) as (service, _):
+        calls = ReplicaCalls([service.config.listen], CLUSTER)
+        events = calls.events(service.machine.state.revision + 50, follow=True, unreached=unreached.put_nowait)
+        waiting = asyncio.ensure_future(anext(events, None))
+        await asyncio.wait([waiting], timeout=1.4)  # three of its streams end meanwhile
+        assert unreached.empty()
+    async with asyncio.timeout(30):
+        assert service.config.listen in await unreached.get()
+    await calls.close()
+    await waiting

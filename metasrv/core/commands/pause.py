@@ -31,25 +31,25 @@ class PauseRequest(Request, frozen=True):
 
     def plan(self, state: ClusterState, inventory: Inventory, by: Caller) -> Plan:
         """Whoever mistypes a name must not believe that it is paused."""
-        kind, _, name = self.scope.partition("/")
+        scope = _in_full(self.scope, state)
+        kind, _, name = scope.partition("/")
         known = {
             "site": {Locality.parse(node.locality).site for node in state.nodes.values()},
             "node": set(state.nodes),
             "table": {table.title for table in state.tables.values()},
         }
-        is_plain = kind == "table" and state.table_named(name) is not None  # a name with a slash, without `public/`
-        if self.scope != "cluster" and name not in known.get(kind, ()) and not is_plain:
+        if scope != "cluster" and name not in known.get(kind, ()):
             there = listed(sorted(known[kind])) if kind in known else SCOPES
             raise BadInput("scope", f"{self.scope!r} does not exist; there is {there or 'none'}")
         if not 0 < self.for_ms <= PAUSE_MS_MAX:
             raise BadInput("for", f"{self.for_ms:,} ms is not from 1 ms to a week: a pause must end")
-        sentence = f"No rebalancing, and no failover or drain within {self.scope}, for {self.for_ms / 1000:.0f} s."
-        old = state.pauses.get(self.scope)
+        sentence = f"No rebalancing, and no failover or drain within {scope}, for {self.for_ms / 1000:.0f} s."
+        old = state.pauses.get(scope)
         if old and old.expires_wall_ms > by.wall_ms:
             whose = f"{old.who or 'somebody'} ({old.reason or 'no reason given'})"
             left_s = (old.expires_wall_ms - by.wall_ms) / 1000
             sentence += f" This replaces the pause by {whose}, which has {left_s:,.0f} s left."
-        return Plan(sentence, Pause(scope=self.scope, for_ms=self.for_ms, reason=self.reason))
+        return Plan(sentence, Pause(scope=scope, for_ms=self.for_ms, reason=self.reason))
 
 
 @operation("resume")
@@ -60,9 +60,17 @@ class ResumeRequest(Request, frozen=True):
 
     def plan(self, state: ClusterState, inventory: Inventory, by: Caller) -> Plan:
         """Refused for what is not paused."""
-        if self.scope not in state.pauses:
+        scope = self.scope if self.scope in state.pauses else _in_full(self.scope, state)
+        if scope not in state.pauses:
             raise Refused("not_found", f"{self.scope} is not paused")
-        return Plan(f"The pause of {self.scope} ends.", Resume(scope=self.scope))
+        return Plan(f"The pause of {scope} ends.", Resume(scope=scope))
+
+
+def _in_full(scope: str, state: ClusterState) -> str:
+    """A table's name with a slash gets `public/` before it. Only under that name does a pause keep it from a rename."""
+    kind, _, name = scope.partition("/")
+    tables = state.tables_in_scope(name) if kind == "table" else []
+    return f"table/{tables[0].title}" if len(tables) == 1 else scope
 
 
 class Pause(Command, frozen=True, kw_only=True):

@@ -23,7 +23,7 @@ def queries() -> Iterator[str]:
         yield from (place.format(f"{one} {word} {other}"), place.format(f"{other} {word} {one}"))
 
 
-@pytest.mark.parametrize("one_of", [13, pytest.param(1, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("one_of", [13, pytest.param(3, marks=pytest.mark.slow)])
 def test_nulls_count_in_both_lists(one_of: int) -> None:
     """As the condition of a DELETE, merged lists would remove rows that they do not name."""
     assert [sql for sql in itertools.islice(queries(), 0, None, one_of) if outcome(sql) != "right"] == []

@@ -67,7 +67,7 @@ class Endpoint:
                 connection.request("POST", self._path, body, {"content-type": "application/json", **headers})
                 answer = connection.getresponse()
                 return answer.status, answer.read(SAID_BYTES_MAX).decode(errors="replace").strip()
-        except (OSError, http.client.HTTPException) as error:
+        except (OSError, ValueError, http.client.HTTPException) as error:
             return 0, str(error) or type(error).__name__
         finally:
             connection.close()

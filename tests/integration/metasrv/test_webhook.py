@@ -230,6 +230,22 @@ def test_a_url_that_cannot_work_is_refused_at_once(url: str, tmp_path: Path) -> 
     assert "secret" not in str(refused.value)
 
 
+def test_an_answer_that_is_no_http_is_none(tmp_path: Path) -> None:
+    """For a piece of a negative size, Python raises ValueError."""
+
+    def answer() -> None:
+        with server.accept()[0] as connection:
+            connection.sendall(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n-5\r\n")
+            while connection.recv(1 << 16):
+                pass
+
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        sender = threading.Thread(target=answer, daemon=True)
+        sender.start()
+        assert Receiver(f"http://127.0.0.1:{server.getsockname()[1]}/", _secret(tmp_path), 5).tell("1", 0, b"")[0] == 0
+        sender.join()
+
+
 def test_an_answer_that_trickles_is_given_up(tmp_path: Path) -> None:
     """Each byte comes in time, and the whole answer does not."""
 

@@ -71,9 +71,9 @@ class Objects(ObjectsServicer):
     async def Put(self, requests: AsyncIterator[pb.PutRequest], context: Any) -> AsyncIterator[pb.CreateReply]:
         first = await anext(aiter(requests))
         check_key(first.key)
+        self._agreement.check_disk()
         if not first.size:
             raise BadInput("size", "an empty body is created, and not put in pieces")
-        self._agreement.check_disk()
         self._neighbours.check_room()
         await self._agreement.is_led()
 

@@ -182,7 +182,8 @@ class Upkeep:
                     await self.flush(region, reason)
                 except StoreUnavailable:
                     await clean(region)  # the store may be full, and a flush that stays due would always come first
-                    await self._flusher.expire(region)
+                    if not region.doomed:  # a manifest may wait for the room that these files are going to make
+                        await self._flusher.expire(region)
                     raise
                 self._merge_soon(region)
 

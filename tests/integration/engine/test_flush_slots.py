@@ -332,6 +332,30 @@ async def test_files_expire_in_a_full_store_although_a_flush_is_always_due(bucke
     await node.kill()
 
 
+async def test_no_expiry_holds_up_the_deletes_that_make_room_for_it(bucket: Bucket) -> None:
+    """A full directory takes no manifest either, and the merged files are still in their grace when a flush fails."""
+    is_small = False
+
+    async def gate(operation: str, key: str, when: str) -> None:
+        is_full = is_small and sum(name.endswith(".parquet") for name in bucket.objects) >= 3
+        if (operation, when) == ("create", "before") and key.startswith("regions/") and is_full:
+            raise StoreUnavailable("no room")
+
+    config = replace(QUIET, tick_ms=1_000, flush_age_ms=5_000, delete_grace_ms=150_000)
+    node = await Node(bucket, "dn-1", 1, config, gate).start()
+    await node.open(10, STUCK)
+    for at in (1, 2):
+        await node.put(10, [("h1", at, 1.0)], STUCK)
+        await node.engine.flush([STUCK], merge=at == 2)
+    await node.put(10, [("h1", 1 << 62, 1.0)], STUCK)
+    is_small = True
+    await asyncio.sleep(10)
+    node.tell(schema=replace(V1, version=V1.version + 1), ttl_ms=1)
+    await asyncio.sleep(300)
+    assert node.info(STUCK).memtable_bytes == 0
+    await node.kill()
+
+
 def _failed_work(node: Node) -> set[str]:
     [counter] = node.engine._context.metrics.failures.collect()
     return {one.labels["work"] for one in counter.samples if one.value and one.name.endswith("_total")}

@@ -58,7 +58,8 @@ def _around(node: exp.Expr) -> exp.Expr | None:
 
 def _key(value: exp.Expr) -> frozenset[str]:
     """The same for all ways to write one value."""
-    return frozenset(column.name.lower() for column in value.find_all(exp.Column))
+    parts = value.walk(prune=lambda part: isinstance(part, exp.In))  # else a chain of them takes quadratic time
+    return frozenset(part.name.lower() for part in parts if isinstance(part, exp.Column))
 
 
 def _endangered(tree: exp.Expr) -> Iterator[exp.In]:
@@ -66,7 +67,7 @@ def _endangered(tree: exp.Expr) -> Iterator[exp.In]:
     left = [(tree, False, False)]
     while left:
         node, is_joined, is_plain = left.pop()
-        is_plain |= node.arg_key == "on" or isinstance(node.parent, exp.Where | exp.Having)
+        is_plain |= node.arg_key == "on" or isinstance(node.parent, exp.Where)  # HAVING must repeat GROUP BY
         if isinstance(node, exp.In) and node.expressions and ((is_joined and not is_plain) or _has_column(node)):
             yield node
         is_joined = isinstance(node, exp.Connector) or (is_joined and isinstance(node, exp.Paren | exp.Not))
@@ -75,4 +76,5 @@ def _endangered(tree: exp.Expr) -> Iterator[exp.In]:
 
 
 def _has_column(listed: exp.In) -> bool:
-    return any(one.find(exp.Column) for one in listed.expressions)
+    """Or a function, such as count(*)."""
+    return any(one.find(exp.Column, exp.AggFunc, exp.Anonymous) for one in listed.expressions)

@@ -46,6 +46,12 @@ def test_other_spellings_and_lists_with_columns(rest: str) -> None:
     assert outcome(f"SELECT h, ts FROM {rest}") == "right"
 
 
+def test_having() -> None:
+    """It may have an aggregate in a list, or repeat a list of the result."""
+    assert outcome("SELECT v FROM t GROUP BY v HAVING v IN (1, 3) AND v IN (count(*), 2)") == "right"
+    assert outcome("SELECT v IN (1, 3) OR n > 5 AS b FROM t GROUP BY 1 HAVING v IN (1, 3) OR n > 5") == "right"
+
+
 @pytest.mark.parametrize(
     "rest",
     [
@@ -53,7 +59,6 @@ def test_other_spellings_and_lists_with_columns(rest: str) -> None:
         "WHERE h NOT IN ('a') AND v NOT IN (1)",
         "JOIN u ON t.h = u.h AND t.h IN ('a', 'b') AND u.h IN ('a', 'b')",
         "JOIN u ON t.h = u.h AND t.h NOT IN ('a', 'b') WHERE t.v > 1 OR u.v > 1",
-        "GROUP BY h HAVING h IN ('a') OR h IN ('b')",
     ],
 )
 def test_other_lists_stay_as_they_are(rest: str) -> None:

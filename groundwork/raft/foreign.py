@@ -9,8 +9,8 @@ def advice(found: str, configured: str) -> str:
     differs = f"The folder is of generation {held}, and the configuration says {told}"
     if held > told:
         return (
-            f"{differs}. If both other hosts came back and work in generation {told}, they have the newer state: "
-            "move data_dir aside, and start with an empty one. "
+            f"{differs}. If both other hosts came back and work in generation {told} with the disks that they had "
+            f"last, and generation {held} has never served, move data_dir aside, and start with an empty one. "
             f"Otherwise keep the folder, and write `generation = {held}` into the configuration"
         )
     return (

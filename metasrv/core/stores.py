@@ -76,12 +76,13 @@ def _judged(found: Found, replicas: Sequence[Replica] = ()) -> tuple[Literal["do
 
 
 def _for_strangers(answered: Sequence[pb.StatusReply]) -> str:
-    """Two that work together have taken rows since, also where they are of the earlier generation."""
+    """Two that work together may have the newer rows, also where they are of the earlier generation."""
     led = [reply for reply in answered if reply.leader_id]
     if len(led) > 1 and len({reply.cluster_id for reply in led}) == 1:
         return (
-            f"keep {' and '.join(reply.node_id for reply in led)}, which work together: give the third their "
-            "cluster_id and generation, move its data_dir aside, and start it with an empty one"
+            f"{' and '.join(reply.node_id for reply in led)} work together. If they have the newest rows, give the "
+            "third their cluster_id and generation, move its data_dir aside, and start it with an empty one. If they "
+            "came back with older disks, or a later generation has taken rows, stop them"
         )
     return "correct the stranger's sitestore.toml, delete no folder, and do what its log says then"
 

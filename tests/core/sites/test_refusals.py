@@ -203,10 +203,10 @@ def test_a_store_that_hears_no_leader_may_be_a_stranger() -> None:
 
 
 @pytest.mark.parametrize("stranger", ["a", "a.3"])
-def test_two_stores_that_work_together_are_kept(stranger: str) -> None:
+def test_two_stores_that_work_together_are_not_given_up_unseen(stranger: str) -> None:
     """P1: hosts that were given up may come back and take rows. Then the later generation is the one to go."""
     found = {name: StatusReply(node_id=name, cluster_id="a.2", leader_id="store-2") for name in PEERS}
     found["store-1"] = StatusReply(node_id="store-1", cluster_id=stranger)
-    assert "keep store-2 and store-3, which work together" in told(found)
+    assert "store-2 and store-3 work together. If they have the newest rows, give the third" in told(found)
     found["store-1"].leader_id = "store-1"  # with two new hosts
     assert "delete no folder" in told(found)

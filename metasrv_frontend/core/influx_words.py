@@ -17,7 +17,7 @@ _TOKEN = re.compile(
     )""",
     re.VERBOSE,
 )
-_COMMENT = re.compile(r"\s*+(?:--[^\n]*|/\*.*?(?:\*/|(?P<open>\Z)))", re.DOTALL)
+_COMMENT = re.compile(r"\s*+(?:--[^\r\n]*|/\*.*?(?:\*/|(?P<open>\Z)))", re.DOTALL)
 _PATTERN = re.compile(r"\s*/((?:[^/\\]|\\.)*)/")
 # "host"::tag, as Grafana writes it: no name is both a tag and a field here. `::integer` would change a value.
 _KIND = re.compile(r"::(?:tag|field|float|string|boolean)\b", re.IGNORECASE)

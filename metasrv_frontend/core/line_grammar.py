@@ -77,7 +77,7 @@ def stamp(body: bytes, position: int, number: int) -> tuple[bytes, int]:
 
 
 def behind_bad_line(body: bytes, start: int) -> int:
-    """Where the next line begins. A string that does not end takes the rest: text is never read as lines."""
+    """Where the next line begins. A string that does not end takes the rest, which may be its text."""
     end = whole.end() if (whole := _LINE.match(body, start)) else start
     return len(body) if body[end : end + 1] == b"=" else end + 1
 

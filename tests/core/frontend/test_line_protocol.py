@@ -367,7 +367,7 @@ def shown(table: TableRows) -> Any:
     ],
 )
 def test_where_a_bad_line_ends(body: str, good: list[int], bad: list[int]) -> None:
-    """Text inside a string never becomes a row, whatever is wrong around it."""
+    """Text between the quotes of a string does not become a row, whatever is wrong around it."""
     refusals = Refusals()
     tables = parse_lines(body.encode(), refusals=refusals)
     assert list(tables["m"].times_ns) == good

@@ -135,7 +135,7 @@ async def test_rows_without_a_time_do_not_replace_one_another(tmp_path: Path) ->
         assert await w.rows(f"{taken}; SELECT v FROM t ORDER BY v") == [[1], [2], [4]]
 
 
-async def test_a_number_beside_a_time_is_never_in_the_unit_of_another_column(tmp_path: Path) -> None:
+async def test_a_number_beside_a_time_is_in_the_unit_of_its_column(tmp_path: Path) -> None:
     """An alias may give a column the name of another one."""
     async with cluster(tmp_path) as c:
         w = c.world

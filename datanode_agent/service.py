@@ -290,8 +290,8 @@ class Agent:
         self._engine.refresh_gauges()
 
     async def _watch_lease(self) -> None:
-        """Log when the lease is lost or back, and when metasrv is not reached. Note which stores are not reached."""
-        valid, told, since_ms = False, False, math.inf
+        """Log when the lease is lost or back, and when metasrv is not reached. Note how the stores are."""
+        valid, told, since_ms, refusals = False, False, math.inf, 0
         while True:
             trouble, now_ms = self._link.calls.trouble, self._clock.now_ms()
             since_ms = min(since_ms, now_ms) if trouble else math.inf
@@ -301,6 +301,8 @@ class Agent:
             told = unheard
             if isinstance(self._objects, SitesStore):
                 self._engine.stores_unreached = self._objects.unreached()
+                if refusals < self._objects.refusals_for_room:
+                    refusals, self._engine.stores_full_ms = self._objects.refusals_for_room, now_ms
             left_ms = self._lease.left_ms()
             if (left_ms > 0) is not valid:
                 valid = left_ms > 0

@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Mapping
 import grpc.aio
 
 from groundwork.core.errors import StoreUnavailable
+from groundwork.objects.sites import ALL_FULL
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1 import sitestore_pb2_grpc as pb_grpc
 
@@ -100,8 +101,8 @@ class Neighbours:
         now_s = asyncio.get_running_loop().time()
         away = {name for name, since_s in self._unready_s.items() if now_s - since_s >= AWAY_S}
         if len(self._room.keys() - full - away) < COPIES_MIN:
-            room = f"room beyond their reserve_bytes: make some at {' or '.join(sorted(full))}"
-            raise StoreUnavailable(f"fewer than two sites have {room}, or bring back the site that is away or behind")
+            cure = f"make some at {' or '.join(sorted(full))}, or bring back the site that is away or behind"
+            raise StoreUnavailable(f"{ALL_FULL}: {cure}")
 
     async def watch(self) -> None:
         """Ask them again and again. For ever."""

@@ -60,6 +60,8 @@ class Engine:
     ) -> None:
         """`crashed` is told of a defect behind which the process must not go on."""
         self.stores_unreached: tuple[str, ...] = ()  # the agent sets it, for the heartbeat
+        # This, too. An append that waits for room does not hang: a failover would only put off the deletes.
+        self.stores_full_ms = float("-inf")
         self._crashed = crashed
         self._context = Context(
             node_id, store, logs, clock, workers, config, lease, report, EngineMetrics(registry),
@@ -257,8 +259,9 @@ class Engine:
         def age_ms(since_ms: float) -> int:
             return max(0, int(now_ms - since_ms))
 
+        full_ms = self.stores_full_ms if context.logs.in_store else float("-inf")
         lanes = tuple(
-            LaneHealth(lane.index, lane.is_open and not lane.sealed, age_ms(lane.proven_ms))
+            LaneHealth(lane.index, lane.is_open and not lane.sealed, age_ms(max(lane.proven_ms, full_ms)))
             for lane in list(context.lanes.values())
         )
         return Heartbeat(

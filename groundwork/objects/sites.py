@@ -36,6 +36,7 @@ LOOK_AGAIN_S = 0.1
 SILENT_S, PING_S = 0.75, 0.5  # calls wait and none is answered: then it is pinged, and has so long to answer that
 NO_ROOM = "no_room"  # the kind of refusal by which a store that works sends a large body on to the next one
 NO_BODY = "no site that answers has the body"
+ALL_FULL = "fewer than two sites have room beyond their reserve_bytes"
 _REFUSALS = frozenset({grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.INVALID_ARGUMENT})
 _NO_END = (1 << 64) - 1
 T = TypeVar("T")
@@ -55,6 +56,7 @@ class SitesStore:
         self._addresses, self._tls, self._logged_bytes = addresses, tls, logged_bytes
         self._without, self._cluster_id = without, ""
         self._sites: list[Site] = []
+        self.refusals_for_room = 0  # each store would have said the same, to anybody
         self._tried = asyncio.Event()
         self._creates = Batches(self._create, self._create_many, alone_max)
         self._gets = Batches(self._look_at, self._look_at_many, alone_max)
@@ -211,6 +213,7 @@ class SitesStore:
             if getattr(typed(error), "kind", "") == NO_ROOM and len(full) + 1 < len(self._sites):
                 return await self._ask(what, call, (*full, site))  # nothing was begun there
             message = f"{what} at {site.address}: {error.details()}"
+            self.refusals_for_room += ALL_FULL in message
             if error.code() in _REFUSALS:
                 raise StoreRefused(message) from error
             if error.code() is not grpc.StatusCode.ABORTED:  # that is said by a store which works

@@ -47,7 +47,8 @@ class Network:
         """Dial the other replicas, and go on dialling."""
         self._running = True
         if exists(path := self._config.data_dir / ORIGIN):
-            self._origin = path.read_text(errors="replace")
+            origin = path.read_text(errors="replace")
+            self._origin = origin if origin in self._config.peers else ""  # a damaged one must keep nobody out
         for peer in self._config.others:
             task = asyncio.create_task(self._dial(peer), name=f"raft-{peer}")
             task.add_done_callback(self._ended)

@@ -12,6 +12,7 @@ import os
 import random
 import resource
 import signal
+import sys
 import syslog
 import zlib
 from collections import Counter
@@ -41,6 +42,11 @@ structlog.configure(
         structlog.dev.ConsoleRenderer(colors=False, exception_formatter=structlog.dev.plain_traceback),
     ]
 )
+
+
+def pytest_runtest_logstart() -> None:
+    """Servers log past sys.stdout, where a test may collect what a command prints. Each test gets this anew."""
+    structlog.configure(logger_factory=structlog.WriteLoggerFactory(sys.__stdout__))
 
 
 def pytest_sessionstart() -> None:

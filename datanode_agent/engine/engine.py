@@ -60,7 +60,7 @@ class Engine:
     ) -> None:
         """`crashed` is told of a defect behind which the process must not go on."""
         self.stores_unreached: tuple[str, ...] = ()  # the agent sets it, for the heartbeat
-        # This, too. An append that waits for room does not hang: a failover would only put off the deletes.
+        # When the stores last said that they are full. The agent sets it. A failover would only put off the deletes.
         self.stores_full_ms = float("-inf")
         self._crashed = crashed
         self._context = Context(

@@ -16,6 +16,12 @@ class Metrics:
         self.incarnation = Gauge(
             "datanode_incarnation", "Token of the registration in force; a new one for each start", registry=r
         )
+        self.directory_room = Gauge(
+            "datanode_directory_room_bytes",
+            "Where the object store is a directory: the room on its disk beyond the reserve. At 0 rows are refused",
+            ["directory"],
+            registry=r,
+        )
         self.registrations = Counter("datanode_registrations", "Registrations of this process", registry=r)
         self.beats_sent = Gauge("datanode_beats_sent", "Heartbeats sent by this process", registry=r)
         self.beats_answered = Counter(

@@ -9,7 +9,6 @@ import asyncio
 import contextlib
 import functools
 import math
-import secrets
 
 import structlog
 
@@ -23,21 +22,13 @@ from datanode_agent.environment import Environment, of_this_machine
 from datanode_agent.logs import open_logs
 from datanode_agent.metrics import Metrics
 from datanode_agent.server import DatanodeServicer, ExpectedTarget
-from groundwork.core.errors import (
-    AlreadyExists,
-    BadInput,
-    ForeignCluster,
-    MetasrvError,
-    Refused,
-    StoreRefused,
-    StoreUnavailable,
-)
+from datanode_agent.stores import check_access, watch_store
+from groundwork.core.errors import BadInput, ForeignCluster, MetasrvError, Refused
 from groundwork.core.levels import FEATURE_LEVEL
 from groundwork.core.ports import LogStore, ObjectStore, Workers
 from groundwork.core.reports import Report
 from groundwork.objects import generations, open_object_store
 from groundwork.objects.counted import CountedStore
-from groundwork.objects.sites import SitesStore
 from groundwork.protos.metasrv.v1 import nodes_pb2
 from groundwork.runtime.certificates import check_says_role
 from groundwork.runtime.clock import rest
@@ -62,9 +53,6 @@ DRAIN_LOOK_MS, DRAIN_ASK_MS = 50.0, 1_000.0
 ALONE_ANSWERS = 3  # in a row end a drain: a new leader may not have heard of the other datanodes yet
 STORE_THREADS = 32
 _SERVER_ENDED = "the gRPC server ended by itself. The datanode ends too, so that others get its regions: start it again"
-_UNSAFE = (
-    "two datanodes could own a region at once, and rows would be lost. Use one with conditional writes, as S3 has them"
-)
 
 
 class DatanodeReadiness(Readiness, frozen=True):
@@ -114,7 +102,7 @@ class Agent:
         # Apart as well: a large write would wait behind every scan, and its lane be given up as one that hangs.
         lanes = ThreadWorkers("lanes", self._config.worker_threads)
         try:
-            self._objects = open_object_store(self._config.object_store, syncs, self._config.tls)
+            self._objects = open_object_store(self._config.object_store, syncs, self._config.tls, keeps_reserve=True)
             store = CountedStore(self._objects)
             store.metrics.register(self._metrics.registry)
             CertificateMetrics(self._metrics.registry, self._config.tls)
@@ -196,13 +184,15 @@ class Agent:
     async def _live_until_stopped(self, server_ended: asyncio.Task[bool]) -> int:
         assert self._crash is not None
         watch = asyncio.create_task(self._watch_lease(), name="lease")
+        store = asyncio.create_task(watch_store(self._objects, self._engine, self._metrics, self._clock), name="store")
         life = asyncio.create_task(self._live(), name="life")
         stop = asyncio.create_task(self._stop.wait(), name="stop")
+        tasks = (life, stop, watch, store)
         try:
-            await asyncio.wait((life, stop, watch, self._crash, server_ended), return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait((*tasks, self._crash, server_ended), return_when=asyncio.FIRST_COMPLETED)
             if server_ended.done():
                 raise RuntimeError(_SERVER_ENDED) from server_ended.exception()
-            for ended in (self._crash, watch):
+            for ended in (self._crash, watch, store):
                 if ended.done():
                     ended.result()
             if life.done():
@@ -210,9 +200,9 @@ class Agent:
             await self._stop_gracefully(life)
             return EXIT_OK
         finally:
-            for task in (life, stop, watch):
+            for task in tasks:
                 task.cancel()
-            await asyncio.gather(life, stop, watch, return_exceptions=True)
+            await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _live(self) -> int:
         """Register and serve, again and again; an exit status when that has an end."""
@@ -290,8 +280,8 @@ class Agent:
         self._engine.refresh_gauges()
 
     async def _watch_lease(self) -> None:
-        """Log when the lease is lost or back, and when metasrv is not reached. Note how the stores are."""
-        valid, told, since_ms, refusals = False, False, math.inf, 0
+        """Log when the lease is lost or back, and when metasrv is not reached."""
+        valid, told, since_ms = False, False, math.inf
         while True:
             trouble, now_ms = self._link.calls.trouble, self._clock.now_ms()
             since_ms = min(since_ms, now_ms) if trouble else math.inf
@@ -299,10 +289,6 @@ class Agent:
             if unheard and not told:
                 log.warning("no_replica_answers", reason=trouble)
             told = unheard
-            if isinstance(self._objects, SitesStore):
-                self._engine.stores_unreached = self._objects.unreached()
-                if refusals < self._objects.refusals_for_room:
-                    refusals, self._engine.stores_full_ms = self._objects.refusals_for_room, now_ms
             left_ms = self._lease.left_ms()
             if (left_ms > 0) is not valid:
                 valid = left_ms > 0
@@ -376,24 +362,3 @@ class Agent:
                 async with asyncio.timeout(DRAIN_LOOK_MS / 1000):
                     await self._hurry.wait()
         log.info("drained", regions_left=len(self._engine.regions()))
-
-
-async def check_access(store: ObjectStore, node_id: str) -> None:
-    """Do everything once that a datanode needs. Raises BadInput where the store refuses any of it, or does it wrongly.
-
-    A store that does not answer now may do so later.
-    """
-    key = f"probes/{node_id}-{secrets.token_hex(8)}"
-    try:
-        await store.create(key, b"")
-        with contextlib.suppress(AlreadyExists):
-            await store.create(key, b"")
-            raise BadInput("object_store", f"it replaces objects that exist, though asked not to: {_UNSAFE}")
-        await store.get(key)
-        if key not in await store.list("probes/"):
-            raise BadInput("object_store", f"it does not list what was just written: {_UNSAFE}")
-        await store.delete([key])
-    except StoreRefused as error:
-        raise BadInput("object_store", str(error)) from error
-    except StoreUnavailable as error:
-        log.warning("object_store_unavailable", why=str(error), means="it registers, and opens its lanes when it can")

@@ -452,3 +452,14 @@ groups:
             df -h /var/lib/sitestore
             metactl tables                        # what there is
           runbook_url: http://localhost:8000/docs/alerts.html#storedisknearlyfull
+      - alert: DirectoryNearlyFull
+        expr: min by (directory) (datanode_directory_room_bytes) < 2 * 1024 * 1024 * 1024
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          means: The directory that has all data soon takes no more rows. Reads go on then.
+          look: The file system of `object_store.directory`. Rows go by a time to live, or by dropping what nobody needs.
+          do: |-
+            metactl doctor                        # whether rows are refused already
+            metactl tables                        # what there is
+          runbook_url: http://localhost:8000/docs/alerts.html#directorynearlyfull

@@ -60,8 +60,6 @@ class Engine:
     ) -> None:
         """`crashed` is told of a defect behind which the process must not go on."""
         self.stores_unreached: tuple[str, ...] = ()  # the agent sets it, for the heartbeat
-        # When the stores last said that they are full. The agent sets it. A failover would only put off the deletes.
-        self.stores_full_ms = float("-inf")
         self._crashed = crashed
         self._context = Context(
             node_id, store, logs, clock, workers, config, lease, report, EngineMetrics(registry),
@@ -259,7 +257,8 @@ class Engine:
         def age_ms(since_ms: float) -> int:
             return max(0, int(now_ms - since_ms))
 
-        full_ms = self.stores_full_ms if context.logs.in_store else float("-inf")
+        # A full store makes no lane unwell: a failover would only put off the deletes.
+        full_ms = context.full_ms if context.logs.in_store else float("-inf")
         lanes = tuple(
             LaneHealth(lane.index, lane.is_open and not lane.sealed, age_ms(max(lane.proven_ms, full_ms)))
             for lane in list(context.lanes.values())
@@ -268,8 +267,12 @@ class Engine:
             context.node_id, context.incarnation, lanes, age_ms(self._upkeep.probe_ok_ms),
             context.memory.unflushed_bytes, int(self._upkeep.replay_ms), int(context.config.replay_objective_ms),
             hindrance=context.hindrance(now_ms), flush_age_ms=int(self._upkeep.flush_age_ms),
-            stores_unreached=self.stores_unreached,
+            stores_unreached=self.stores_unreached, store_is_full=context.is_full(now_ms),
         )  # fmt: skip
+
+    def found_full(self) -> None:
+        """The object store has no room for rows just now."""
+        self._context.full_ms = self._context.clock.now_ms()
 
     @property
     def out_of_lanes(self) -> bool:

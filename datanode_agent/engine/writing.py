@@ -29,6 +29,7 @@ from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 from groundwork.runtime.outcomes import outcome_seen
 
 WAITS = (RegionState.OPENING, RegionState.REPLAYING, RegionState.PREPARING)
+STUCK_MS = 500  # an append that has waited so long in a full store waits for room
 WAITING_PART = 4  # of the memory budget: the writes that wait for regions to open hold no more than one such part
 LATE_MS = 200  # for how long the outcome of a write is held back by other writes of its request that wait
 
@@ -221,17 +222,8 @@ class Writer:
         if write.deletes and len(schema.tags) < len(region.schema.tags):  # without the new ones it names other rows
             outcome.outcome, outcome.message = pb.BAD_REQUEST, "the table has got a tag meanwhile: delete again"
             return outcome
-        if not self._context.memory.admits(size):
-            outcome.outcome, outcome.retry_after_ms = pb.OVERLOADED, self._context.memory.retry_after_ms(size)
-            outcome.message = "the memory budget is used up until memtables are flushed; try again"
-            return outcome
-        flushing_ms = came_ms - region.flush_began_ms
-        if len(self._regions) > 1 and self._context.memory.crowds_out(region.unflushed_bytes, flushing_ms):
-            outcome.outcome, outcome.retry_after_ms = pb.OVERLOADED, 100
-            outcome.message = (
-                f"the region has not finished a flush for {flushing_ms / 1000:.0f} s, and the rest of the memory budget"
-                f" is kept for others; try again, and see `metactl explain {self._context.node_id}` if this lasts"
-            )
+        if lack := self._lack_of_room(region, size, came_ms):
+            outcome.outcome, (outcome.retry_after_ms, outcome.message) = pb.OVERLOADED, lack
             return outcome
         # Waiting for a schema gave up the loop: look again, and from here to the append there is no await.
         refusal, _ = self._look(write.region_id, self._regions.get(write.region_id), write.epoch, TAKES_WRITES)
@@ -244,6 +236,23 @@ class Writer:
             outcome.outcome, outcome.message = pb.UNKNOWN_OUTCOME, "its deadline passed while it waited on the datanode"
             return outcome
         return await self._append(region, write, body, batch, outcome)
+
+    def _lack_of_room(self, region: Region, size: int, came_ms: float) -> tuple[int, str] | None:
+        """After how many ms a write should come again, and why; None where there is room for it."""
+        context, lane = self._context, region.lane
+        if context.is_full(came_ms) and context.logs.in_store and lane and lane.hangs_since(came_ms - STUCK_MS):
+            return STUCK_MS, "the object store is full: drop a table, lower a time to live, or enlarge the disk"
+        if not context.memory.admits(size):
+            return context.memory.retry_after_ms(
+                size
+            ), "the memory budget is used up until memtables are flushed; try again"
+        flushing_ms = came_ms - region.flush_began_ms
+        if len(self._regions) > 1 and context.memory.crowds_out(region.unflushed_bytes, flushing_ms):
+            return 100, (
+                f"the region has not finished a flush for {flushing_ms / 1000:.0f} s, and the rest of the memory budget"
+                f" is kept for others; try again, and see `metactl explain {context.node_id}` if this lasts"
+            )
+        return None
 
     async def _schema(self, region: Region, version: int, patience: Patience) -> Schema | None:
         assert region.manifest is not None

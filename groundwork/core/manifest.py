@@ -146,6 +146,10 @@ def sst_key(region: int, epoch: int, uid: str) -> str:
     return f"{sst_folder(region)}{epoch:016x}-{uid}.parquet"
 
 
+def is_sst(key: str) -> bool:
+    return _SST.search(key) is not None
+
+
 def ssts_below(keys: Iterable[str], epoch: int) -> list[str]:
     """Those of a listing that are SSTs, and were written under a lower epoch."""
     return [key for key in keys if (sst := _SST.search(key)) and int(sst[1], 16) < epoch]

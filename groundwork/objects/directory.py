@@ -23,7 +23,8 @@ from groundwork.core.errors import AlreadyExists, BadInput, NotFound, StoreUnava
 from groundwork.core.ports import Workers
 from groundwork.objects.batches import Batches, BatchWorkers
 from groundwork.objects.keys import check_key, check_prefix
-from groundwork.runtime.disk import make_folder, sync_folder
+from groundwork.objects.reserve import Reserve
+from groundwork.runtime.disk import FULL, make_folder, sync_folder
 from groundwork.runtime.file_system import is_worth_a_whole_sync, sync_whole, watched
 
 log = structlog.get_logger()
@@ -43,6 +44,7 @@ class _File:
     pieces: Iterable[bytes | memoryview]
     folder: str
     temporary: str
+    size: int  # 0 where the pieces are still to come
     existed: bool = False
     error: Exception | None = None  # in a batch: why it is left behind
 
@@ -55,11 +57,16 @@ class _File:
 class DirectoryStore:
     """The ObjectStore port on a directory. Any number of processes may share it."""
 
-    def __init__(self, root: Path, workers: Workers, only_read: bool = False) -> None:
-        """With `only_read` the directory may be one that nobody may write to. Else it is made where it is not there."""
-        self._root = str(root)
+    def __init__(self, root: Path, workers: Workers, only_read: bool = False, keeps_reserve: bool = False) -> None:
+        """With `only_read` the directory may be one that nobody may write to. Else it is made where it is not there.
+
+        With `keeps_reserve`, create() leaves some room on the disk (reserve.py).
+        """
+        self.refusals_for_room = 0  # of objects of lanes: whoever shares the directory would have met the same
+        self.root = str(root)
+        self._reserve, self._keeps_reserve = Reserve(self.root), keeps_reserve
         self._workers = workers
-        self._temporary = f"{self._root}/{_TEMPORARY}"
+        self._temporary = f"{self.root}/{_TEMPORARY}"
         self._name = f"{self._temporary}/{secrets.token_hex(8)}-"
         self._count = itertools.count()  # next() on it is one step, also for many threads
         self._durable: set[str] = set()  # folders whose own names are known to be durable
@@ -89,7 +96,7 @@ class DirectoryStore:
         check_key(key)
         piece = memoryview(bytearray(PIECE_BYTES))
         try:
-            descriptor = os.open(f"{self._root}/{key}", os.O_RDONLY)
+            descriptor = os.open(f"{self.root}/{key}", os.O_RDONLY)
             try:
                 while size := os.readv(descriptor, [piece]):
                     yield piece[:size]
@@ -120,13 +127,20 @@ class DirectoryStore:
             check_key(key)
         await self._workers.run(lambda: self._delete(keys))
 
-    async def _create_many(self, batch: Sequence[New]) -> Sequence[Exception | None]:
-        if not await self._workers.run(lambda: is_worth_a_whole_sync(self._root, len(batch))):
-            return await self._together.each(self._create_one, batch)
-        files = [self._file(key, (body,)) for key, body in batch]
+    async def room_bytes(self) -> int:
+        """How much room its disk has beyond the reserve. Raises StoreUnavailable."""
         try:
-            with watched(self._root) as descriptor:
-                await self._create_together(files, lambda: sync_whole(self._root, descriptor))
+            return max(0, await self._workers.run(self._reserve.look))
+        except OSError as error:
+            raise StoreUnavailable(f"cannot look at the disk of {self.root}: {error.strerror}") from error
+
+    async def _create_many(self, batch: Sequence[New]) -> Sequence[Exception | None]:
+        if not await self._workers.run(lambda: is_worth_a_whole_sync(self.root, len(batch))):
+            return await self._together.each(self._create_one, batch)
+        files = [self._file(key, (body,), len(body)) for key, body in batch]
+        try:
+            with watched(self.root) as descriptor:
+                await self._create_together(files, lambda: sync_whole(self.root, descriptor))
         except OSError as error:
             await self._together.each(_File.drop, files)
             return [_unavailable("create", file.key, error) for file in files]
@@ -153,7 +167,7 @@ class DirectoryStore:
             await self._workers.run(sync)
         except OSError:
             self._lost.update(file.folder for file in files)  # as in _sync_folder()
-            log.exception("folder_sync_failed", folder=self._root)
+            log.exception("folder_sync_failed", folder=self.root)
             raise
 
     def _sweep(self) -> None:
@@ -175,8 +189,8 @@ class DirectoryStore:
 
     # ---------------------------------------------------------------- blocking, on a worker
 
-    def _create(self, key: str, pieces: Iterable[bytes | memoryview]) -> None:
-        file = self._file(key, pieces)
+    def _create(self, key: str, pieces: Iterable[bytes | memoryview], size: int = 0) -> None:
+        file = self._file(key, pieces, size)
         try:
             self._put_aside(file, sync=True)
             self._give_name(file)
@@ -188,22 +202,26 @@ class DirectoryStore:
             raise AlreadyExists(f"{key} exists")
 
     def _create_one(self, new: New) -> None:
-        self._create(new[0], (new[1],))
+        self._create(new[0], (new[1],), len(new[1]))
 
-    def _file(self, key: str, pieces: Iterable[bytes | memoryview]) -> _File:
-        return _File(key, pieces, f"{self._root}/{key}".rpartition("/")[0], f"{self._name}{next(self._count)}")
+    def _file(self, key: str, pieces: Iterable[bytes | memoryview], size: int) -> _File:
+        return _File(key, pieces, f"{self.root}/{key}".rpartition("/")[0], f"{self._name}{next(self._count)}", size)
 
     def _put_aside(self, file: _File, sync: bool = False) -> None:
-        self._make_folder(file.folder)
         try:
+            if self._keeps_reserve:
+                self._reserve.check(file.key, file.size)
+            self._make_folder(file.folder)
             _write(file.temporary, file.pieces, sync)
-        except BaseException:
+        except BaseException as error:
+            if isinstance(error, OSError) and error.errno in FULL and file.key.startswith("lanes/"):
+                self.refusals_for_room += 1
             file.drop()
             raise
 
     def _give_name(self, file: _File) -> None:
         try:
-            os.link(file.temporary, f"{self._root}/{file.key}")
+            os.link(file.temporary, f"{self.root}/{file.key}")
         except FileExistsError:
             file.existed = True
         finally:
@@ -213,7 +231,7 @@ class DirectoryStore:
         """Create a folder and those above it; each name is durable before anything is put under it."""
         if folder in self._durable:
             return
-        if len(folder) > len(self._root):
+        if len(folder) > len(self.root):
             parent = folder.rpartition("/")[0]
             self._make_folder(parent)
             try:
@@ -236,7 +254,7 @@ class DirectoryStore:
 
     def _get(self, key: str, start: int = 0, end: int | None = None) -> bytes:
         try:
-            return _read(f"{self._root}/{key}", start, end)
+            return _read(f"{self.root}/{key}", start, end)
         except OSError as error:
             raise _unread(key, error) from error
 
@@ -256,7 +274,7 @@ class DirectoryStore:
         return sorted(found)
 
     def _walk(self, prefix: str, start_after: str, found: Keys) -> None:
-        folder = f"{self._root}/{prefix}".removesuffix("/")
+        folder = f"{self.root}/{prefix}".removesuffix("/")
         try:
             entries = os.scandir(folder)
         except (FileNotFoundError, NotADirectoryError):
@@ -278,7 +296,7 @@ class DirectoryStore:
     def _delete(self, keys: Sequence[str]) -> None:
         folders: set[str] = set()
         for key in keys:
-            path = f"{self._root}/{key}"
+            path = f"{self.root}/{key}"
             try:
                 Path(path).unlink()
             except (FileNotFoundError, NotADirectoryError):

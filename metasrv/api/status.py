@@ -214,6 +214,7 @@ class StatusFace:
             release=beat.release,
             flush_age_ms=beat.flush_age_ms,
             stores_unreached=beat.stores_unreached,
+            store_is_full=beat.store_is_full,
             drain_began_wall_ms=drain.started_wall_ms if drain else 0,
         )
 

@@ -62,6 +62,7 @@ WRONG = {
     "StoreStaysBehind": ({"sitestore_lacking_bodies": 1}, 17),
     "ObjectsLost": ({"sitestore_lost_objects": 1}, 1),
     "StoreDiskNearlyFull": ({"sitestore_free_bytes": 1_000_000}, 2),
+    "DirectoryNearlyFull": ({'datanode_directory_room_bytes{directory="/data"}': 0}, 2),
 }
 # A datanode whose death was witnessed stays `released` when it is failed over.
 ALSO_WRONG = {
@@ -99,7 +100,8 @@ SLOW_WITH_KAFKA = {
     'metasrv_backup_age_seconds{kind="backup"}': "0+60x9 0+60",
     'metasrv_backup_age_seconds{kind="log"}': "3+60x9 3+60",
 }
-CARRIED = {"ProcessDown": {"job": "metasrv"}}  # labels that an alert has from what is wrong
+# Labels that an alert has from what is wrong.
+CARRIED = {"ProcessDown": {"job": "metasrv"}, "DirectoryNearlyFull": {"directory": "/data"}}
 
 
 def test_each_alert_is_raised(tmp_path: Path) -> None:

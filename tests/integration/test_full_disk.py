@@ -18,6 +18,7 @@ from metasrv_backup.patience import PatientStore
 from tests.integration.cluster.metactl_runner import in_process
 from tests.integration.cluster.test_backup import database, rows
 from tests.integration.cluster.test_dev_cluster import http
+from tests.integration.small_disk import small_disk
 from tests.integration.test_damaged_backups import backup_in
 
 MIB = 1 << 20
@@ -26,13 +27,8 @@ MIB = 1 << 20
 @pytest.fixture
 def disk(tmp_path: Path) -> Iterator[Path]:
     """A disk of 4 MiB."""
-    made = os.geteuid() == 0 and subprocess.run(
-        ["mount", "-t", "tmpfs", "-o", "size=4m,nr_inodes=100", "tmpfs", tmp_path], check=False
-    )
-    if not made or made.returncode:
-        pytest.skip("nobody lets this process mount a disk")
-    yield tmp_path
-    subprocess.run(["umount", tmp_path], check=True)
+    with small_disk(tmp_path, "size=4m,nr_inodes=100"):
+        yield tmp_path
 
 
 async def test_it_goes_on_when_there_is_room(disk: Path) -> None:

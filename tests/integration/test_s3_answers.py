@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from datanode_agent.service import check_access
+from datanode_agent.stores import check_access
 from groundwork.core.errors import AlreadyExists, BadInput, NotFound, StoreRefused, StoreUnavailable
 from groundwork.objects import s3
 from groundwork.objects.s3 import ObstoreStore, open_s3

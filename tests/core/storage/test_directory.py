@@ -55,7 +55,7 @@ def calls(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[str]]:
 
 def test_a_name_is_not_visible_before_its_bytes_are_durable(store: DirectoryStore, calls: list[str]) -> None:
     """The bytes are synced, then the link makes the name, then the folder is synced; new folders before that."""
-    root = store._root
+    root = store.root
     asyncio.run(store.create("a/b/one", b"x"))
     assert calls[:2] == [f"sync {root}", f"sync {root}/a"]
     assert calls[2].startswith(f"sync {root}/.tmp/")
@@ -70,7 +70,7 @@ def test_a_name_is_not_visible_before_its_bytes_are_durable(store: DirectoryStor
 
 def test_a_folder_in_which_an_object_was_found_is_durable(store: DirectoryStore, calls: list[str]) -> None:
     """The next owner of a region syncs no folder above it. An empty one may be that of a process that was killed."""
-    root = store._root
+    root = store.root
     asyncio.run(store.create("a/b/one", b"x"))
     Path(root, "a", "empty").mkdir()
     other = DirectoryStore(Path(root), InlineWorkers())
@@ -100,7 +100,7 @@ def test_a_name_that_exists_is_durable_too_once_that_is_said(store: DirectorySto
     calls.clear()
     with pytest.raises(AlreadyExists):
         asyncio.run(store.create("a/one", b"y"))
-    assert calls[-1] == f"sync {store._root}/a"
+    assert calls[-1] == f"sync {store.root}/a"
 
 
 def _new_replica(folder: Path) -> None:

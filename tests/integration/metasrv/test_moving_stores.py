@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from datanode_agent.service import check_access
+from datanode_agent.stores import check_access
 from groundwork.core.errors import BadInput
 from groundwork.objects import generations
 from groundwork.owned import OwnedLog

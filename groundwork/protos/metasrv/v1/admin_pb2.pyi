@@ -224,6 +224,7 @@ class Node(_message.Message):
     DRAIN_BEGAN_WALL_MS_FIELD_NUMBER: _builtins.int
     FLUSH_AGE_MS_FIELD_NUMBER: _builtins.int
     STORES_UNREACHED_FIELD_NUMBER: _builtins.int
+    STORE_IS_FULL_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     incarnation: _builtins.int
     address: _builtins.str
@@ -247,6 +248,8 @@ class Node(_message.Message):
     """0: it has no drain"""
     flush_age_ms: _builtins.int
     """for how long its slowest region has tried to flush"""
+    store_is_full: _builtins.bool
+    """the object store had no room for its rows a moment ago"""
     @_builtins.property
     def lanes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -273,10 +276,11 @@ class Node(_message.Message):
         drain_began_wall_ms: _builtins.int = ...,
         flush_age_ms: _builtins.int = ...,
         stores_unreached: _abc.Iterable[_builtins.str] | None = ...,
+        store_is_full: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "answer_ms", b"answer_ms", "capacity_regions", b"capacity_regions", "clock_ahead_ms", b"clock_ahead_ms", "drain_began_wall_ms", b"drain_began_wall_ms", "flush_age_ms", b"flush_age_ms", "incarnation", b"incarnation", "lanes", b"lanes", "locality", b"locality", "node_id", b"node_id", "regions", b"regions", "release", b"release", "silent_ms", b"silent_ms", "status", b"status", "stores_unreached", b"stores_unreached", "unflushed_bytes", b"unflushed_bytes", "why", b"why"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "answer_ms", b"answer_ms", "capacity_regions", b"capacity_regions", "clock_ahead_ms", b"clock_ahead_ms", "drain_began_wall_ms", b"drain_began_wall_ms", "flush_age_ms", b"flush_age_ms", "incarnation", b"incarnation", "lanes", b"lanes", "locality", b"locality", "node_id", b"node_id", "regions", b"regions", "release", b"release", "silent_ms", b"silent_ms", "status", b"status", "store_is_full", b"store_is_full", "stores_unreached", b"stores_unreached", "unflushed_bytes", b"unflushed_bytes", "why", b"why"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

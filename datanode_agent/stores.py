@@ -1,0 +1,72 @@
+"""What the agent finds out about its object store: whether it may be used, and whether it has room."""
+
+import asyncio
+import contextlib
+import math
+import secrets
+
+import structlog
+
+from datanode_agent.engine.engine import Engine
+from datanode_agent.metrics import Metrics
+from groundwork.core.errors import AlreadyExists, BadInput, StoreRefused, StoreUnavailable
+from groundwork.core.ports import Clock, ObjectStore
+from groundwork.objects.directory import DirectoryStore
+from groundwork.objects.sites import SitesStore
+from groundwork.runtime.clock import rest
+
+log = structlog.get_logger()
+WATCH_MS = 500.0
+MEASURE_MS = 5_000.0  # between two looks at the disk of a directory
+_UNSAFE = (
+    "two datanodes could own a region at once, and rows would be lost. Use one with conditional writes, as S3 has them"
+)
+
+
+async def check_access(store: ObjectStore, node_id: str) -> None:
+    """Do everything once that a datanode needs. Raises BadInput where the store refuses any of it, or does it wrongly.
+
+    A store that does not answer now may do so later.
+    """
+    key = f"probes/{node_id}-{secrets.token_hex(8)}"
+    try:
+        await store.create(key, b"")
+        with contextlib.suppress(AlreadyExists):
+            await store.create(key, b"")
+            raise BadInput("object_store", f"it replaces objects that exist, though asked not to: {_UNSAFE}")
+        await store.get(key)
+        if key not in await store.list("probes/"):
+            raise BadInput("object_store", f"it does not list what was just written: {_UNSAFE}")
+        await store.delete([key])
+    except StoreRefused as error:
+        raise BadInput("object_store", str(error)) from error
+    except StoreUnavailable as error:
+        log.warning("object_store_unavailable", why=str(error), means="it registers, and opens its lanes when it can")
+
+
+async def watch_store(store: ObjectStore | None, engine: Engine, metrics: Metrics, clock: Clock) -> None:
+    """Until cancelled: tell the engine how the stores of the sites are, or the disk of the directory."""
+    refusals, measured_ms = 0, -math.inf
+    while isinstance(store, SitesStore | DirectoryStore):
+        now_ms = clock.now_ms()
+        if refusals < store.refusals_for_room:
+            refusals = store.refusals_for_room
+            engine.found_full()
+        if isinstance(store, SitesStore):
+            engine.stores_unreached = store.unreached()
+        elif now_ms - measured_ms >= MEASURE_MS:
+            measured_ms = now_ms
+            await _measure(store, engine, metrics)
+        await clock.sleep(rest(WATCH_MS, clock.now_ms()))
+    await asyncio.Event().wait()  # a bucket has nothing to tell
+
+
+async def _measure(store: DirectoryStore, engine: Engine, metrics: Metrics) -> None:
+    try:
+        room_bytes = await store.room_bytes()
+    except StoreUnavailable as error:
+        log.warning("room_not_measured", why=str(error))
+        return
+    metrics.directory_room.labels(store.root).set(room_bytes)
+    if not room_bytes:
+        engine.found_full()

@@ -1,0 +1,58 @@
+"""A directory keeps room for making room."""
+
+import asyncio
+import shutil
+from pathlib import Path
+
+import pytest
+
+from groundwork.core.entry import Entry, EntryKind, encode
+from groundwork.core.errors import StoreUnavailable
+from groundwork.core.ids import Lane
+from groundwork.core.manifest import manifest_key, sst_key
+from groundwork.lanes.format import HEADER_BYTES
+from groundwork.objects.directory import DirectoryStore
+from groundwork.objects.reserve import RESERVE_BYTES
+from tests.sim.workers import InlineWorkers
+
+LARGE_DISK = 1 << 40
+CANARY_BYTES = HEADER_BYTES + len(encode(Entry(EntryKind.CANARY, 0, 0, 0, 0, 0, b""), Lane("a", 1, 0)))
+OBJECTS = {
+    "rows": ("lanes/a/1", 1_000), "sst": (sst_key(1, 1, "a"), 1_000), "manifest": (manifest_key(1, 1), 1 << 20),
+    "canary": ("lanes/a/2", CANARY_BYTES),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("total", "free", "refused"),
+    [
+        (LARGE_DISK, RESERVE_BYTES + 1_000, set()),
+        (LARGE_DISK, RESERVE_BYTES + 999, {"rows"}),
+        (LARGE_DISK, RESERVE_BYTES // 2 + 1_000, {"rows"}),
+        (LARGE_DISK, RESERVE_BYTES // 2 + 999, {"rows", "sst"}),
+        (100 << 20, 11 << 20, set()),
+        (100 << 20, 9 << 20, {"rows"}),
+        (0, 0, set()),  # a file system that tells no size
+    ],
+)
+async def test_rows_are_refused_first(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, total: int, free: int, refused: set[str]
+) -> None:
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: (total, total - free, free))
+    store = DirectoryStore(tmp_path, InlineWorkers(), keeps_reserve=True)
+    creates = (store.create(key, bytes(size)) for key, size in OBJECTS.values())
+    errors = dict(zip(OBJECTS, await asyncio.gather(*creates, return_exceptions=True), strict=True))
+    assert {kind for kind, error in errors.items() if error} == refused
+    assert all(isinstance(errors[kind], StoreUnavailable) and "full" in str(errors[kind]) for kind in refused)
+    assert await store.list("") == sorted(key for kind, (key, _) in OBJECTS.items() if kind not in refused)
+    assert store.refusals_for_room == ("rows" in refused)  # a merge that does not fit says nothing about the lanes
+
+
+async def test_a_large_object_does_not_go_by_an_old_look(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    store = DirectoryStore(tmp_path, InlineWorkers(), keeps_reserve=True)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: (LARGE_DISK, 0, LARGE_DISK))
+    assert await store.room_bytes() == LARGE_DISK - RESERVE_BYTES
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: (LARGE_DISK, LARGE_DISK, 0))
+    with pytest.raises(StoreUnavailable, match="full"):
+        await store.create(sst_key(1, 1, "a"), bytes(2 << 20))
+    assert await store.room_bytes() == 0

@@ -31,13 +31,15 @@ async def test_no_call_leaves_or_returns_half_an_object(tmp_path: Path) -> None:
     address = stores.configs["store-1"].listen
     async with aio_channel(address, None) as channel:
 
-        async def half():  # type: ignore[no-untyped-def]
-            yield pb.PutRequest(key="half", size=2 * MIB, piece=bytes(MIB))
+        async def half(size: int = 2 * MIB):  # type: ignore[no-untyped-def]
+            yield pb.PutRequest(key="half", size=size, piece=bytes(size // 2))
 
         plain = plain_calls(address, None)
         for home in (channel, plain):
             with pytest.raises(grpc.aio.AioRpcError, match="only 1048576 of 2097152 bytes came"):
                 await upload(ObjectsStub(home).Put, half())
+            with pytest.raises(grpc.aio.AioRpcError, match="an empty body is created"):
+                await upload(ObjectsStub(home).Put, half(0))
         await plain.close()
         store = stores.client()
         assert await store.list("") == []

@@ -7,6 +7,7 @@ from pathlib import Path
 from structlog.testing import capture_logs
 
 from groundwork.raft.again import begin_again
+from groundwork.raft.storage import ORIGIN
 from sitestore.environment import of_this_machine
 from sitestore.service import Service
 from tests.integration.raft.cluster import until
@@ -37,6 +38,21 @@ async def test_p1_replicas_that_began_with_two_states_stay_apart(tmp_path: Path)
         assert not stores.running["store-1"].status().leader_id
         await stores.lose("store-1")
         await stores.start("store-1")
+        await ledger.check(stores.client("store-1"))
+    finally:
+        await stores.stop()
+
+
+async def test_a_damaged_origin_keeps_nobody_out(tmp_path: Path) -> None:
+    """It names no replica, so it does not tell of a second `begin-again`."""
+    stores, ledger = Stores(tmp_path), Ledger()
+    await stores.start()
+    try:
+        await ledger.write(stores.client(), "x", 2)
+        await stores.stop()
+        (tmp_path / "store-1" / "raft" / ORIGIN).write_bytes(b"st\xffre-2")
+        (tmp_path / "store-2" / "raft" / ORIGIN).write_text("store-2")
+        await stores.start("store-1", "store-2")
         await ledger.check(stores.client("store-1"))
     finally:
         await stores.stop()

@@ -41,6 +41,22 @@ async def test_expired_rows_are_not_shown_and_their_files_go(bucket: Bucket) -> 
     await a.kill()
 
 
+async def test_p1_nothing_expires_without_a_lease(bucket: Bucket) -> None:
+    """P1: the time to live was raised while the datanode was cut off. Neither files nor a flush may lose the rows."""
+    a = await Node(bucket, "a", 1, msgspec.structs.replace(QUIET, tick_ms=100)).start()
+    await a.open(10, ttl_ms=10_000)
+    await a.put(10, [("in a file", a.clock.wall_ms() * 1_000_000, 1.0)])
+    await a.engine.flush([])
+    await a.put(10, [("in memory", a.clock.wall_ms() * 1_000_000, 1.0)])
+    a.lease.on = False
+    await asyncio.sleep(20)  # of virtual time
+    await a.engine.flush([])
+    a.tell(schema=msgspec.structs.replace(V1, version=2), ttl_ms=90_000)
+    a.lease.on = True
+    assert [host for host, _, _ in await a.rows(10)] == ["in a file", "in memory"]
+    await a.kill()
+
+
 async def test_p1_a_new_time_to_live_reaches_the_manifest_without_a_write(bucket: Bucket) -> None:
     """P1: metasrv may begin again from a state that has the former one. Only manifests can tell it better."""
     a = await Node(bucket, "a", 1, msgspec.structs.replace(QUIET, tick_ms=100)).start()

@@ -4,7 +4,7 @@ A few bytes of Arrow can stand for very many: nulls take none, a dictionary repe
 compressed. So rows become SQL part by part, and each step has a limit.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 import msgspec
@@ -14,7 +14,7 @@ from google.protobuf.message import Message
 from groundwork.core.arrow import END_OF_STREAM, is_compressed
 from groundwork.core.errors import BadInput
 from groundwork.protos.flight.v1 import sql_pb2 as wire
-from metasrv_frontend.core.postgres.parameters import bound, is_insert, literal, numbered, parameters
+from metasrv_frontend.core.postgres.parameters import bound, literal, numbered, parameters, plain_places
 from metasrv_frontend.core.postgres.rows import kind_of
 from metasrv_frontend.core.spelled_out import viewed_bytes
 from metasrv_frontend.core.sql.plain_inserts import head_of
@@ -94,7 +94,7 @@ def in_parts(statement: Prepared, rows: pa.Table) -> Iterator[Prepared]:
         raise BadInput("rows", f"each has {rows.num_columns} values, and the statement has places for {places}")
     part: list[list[str]] = []
     size = 0
-    for row, row_size in _rows(rows, is_insert(statement.sql)):
+    for row, row_size in _rows(rows, plain_places(statement.sql)):
         if part and size + row_size > INSERT_BYTES:
             yield Prepared(statement.sql, part)
             part, size = [], 0
@@ -103,10 +103,10 @@ def in_parts(statement: Prepared, rows: pa.Table) -> Iterator[Prepared]:
     yield Prepared(statement.sql, part)
 
 
-def _rows(rows: pa.Table, plain: bool) -> Iterator[tuple[list[str], int]]:
+def _rows(rows: pa.Table, is_plain: Callable[[int], bool]) -> Iterator[tuple[list[str], int]]:
     """The values of each row as SQL, and their size with what stands between them."""
     for batch in rows.to_reader(max(1, VALUES_AT_ONCE // rows.num_columns)) if rows.num_columns else ():
-        columns = [_literals(column, plain) for column in batch.columns]
+        columns = [_literals(column, is_plain(place)) for place, column in enumerate(batch.columns, 1)]
         for _ in range(batch.num_rows):
             row, size = [], len("(),\n")
             for column in columns:
@@ -118,6 +118,8 @@ def _rows(rows: pa.Table, plain: bool) -> Iterator[tuple[list[str], int]]:
 
 
 def _literals(column: "pa.Array[Any]", plain: bool) -> Iterator[str]:
+    if isinstance(column, pa.DictionaryArray) and pa.types.is_timestamp(column.type.value_type):
+        column = column.dictionary_decode()
     if pa.types.is_timestamp(column.type):  # to the nanosecond, which Python's own times do not have
         texts = column.cast(pa.timestamp(column.type.unit)).cast(pa.string()).to_pylist()
         name, behind = ("TIMESTAMPTZ", "Z'") if column.type.tz else ("TIMESTAMP", "'")

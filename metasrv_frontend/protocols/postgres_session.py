@@ -129,6 +129,8 @@ class Session:
         self._stream.write(refusal(error))
 
     async def _answer(self, message: Message) -> None:
+        if isinstance(message, Query | Execute):
+            self._user()  # who was removed gets no more rows of a portal, either
         match message:
             case Query(sql):
                 await self._simple(sql)
@@ -145,8 +147,6 @@ class Session:
                 self._stream.write(messages.CLOSED)
             case Password():
                 raise BadMessage("nobody asked for a password")
-            case _:
-                pass
 
     async def _simple(self, sql: str) -> None:
         if is_empty(sql):
@@ -231,13 +231,13 @@ class Session:
         if all(kept.types) and len(kept.types) >= count:
             return kept
         self._check_room(0, 0)  # the types of others have grown, too
-        session = Asking(self._settings.schema)
+        session = Asking(self._settings.schema, zone_of(self._settings.get("TimeZone")))
         tables = [
             t
             for statement in await self._queries.read(kept.sql)
             for t in await self._queries.tables_of(statement, session)
         ]
-        told = parameter_types(kept.sql, count, column_types(tables))
+        told = parameter_types(kept.sql, count, column_types(tables, session.zone))
         given = [*kept.types, *[0] * (count - len(kept.types))]
         return kept._replace(types=array("I", (own or found for own, found in zip(given, told, strict=True))))
 

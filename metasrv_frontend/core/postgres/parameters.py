@@ -5,12 +5,13 @@ import decimal
 import itertools
 import re
 import struct
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from groundwork.core.errors import BadInput
 from metasrv_frontend.core.postgres.messages import BadMessage, Bind, Parse
 from metasrv_frontend.core.postgres.rows import INT8, INTERVAL, NUMERIC, TEXT, TIMESTAMP, TIMESTAMPTZ
 from metasrv_frontend.core.sql.errors import SqlSyntax
+from metasrv_frontend.core.sql.plain_inserts import head_of
 from metasrv_frontend.core.sql.quoting import HIDDEN
 from metasrv_frontend.core.sql.text import SQL_BYTES_MAX
 from metasrv_frontend.core.sql.values import DAY_WITH_ZONE, ZONE_OF_DAY
@@ -21,6 +22,9 @@ ZERO_GROUPS_MAX = 100  # of four digits, between a number and its point: more th
 _PARTS = re.compile(HIDDEN + r"|(?<![\w$])\$(?P<number>[1-9][0-9]{0,4})\b", re.DOTALL | re.VERBOSE)
 _CAST = re.compile(r"\s*+::")
 _MARKS = re.compile(HIDDEN + r"|\?", re.DOTALL | re.VERBOSE)
+_WORDS = re.compile(HIDDEN + r"|\$[1-9][0-9]{0,4}\b|\w[\w$]*+|\S", re.DOTALL | re.VERBOSE)
+_ONLY_PLACES = re.compile(r"(?:\(\s*+\$\d++\s*+(?:,\s*+\$\d++\s*+)*+\)[\s,;]*+)++")  # it spares reading the words
+_BEHIND_A_VALUE = frozenset({",", ")", ";", "AS", "FROM"})
 _EMPTY = re.compile(r"(?:\s++|;|--[^\n]*+|/\*(?>.*?(?:\*/|\Z)))*+", re.DOTALL)
 BOOL, BYTEA, INT2, INT4, OID, FLOAT4, FLOAT8, DATE, UNKNOWN = 16, 17, 21, 23, 26, 700, 701, 1082, 705
 _INTEGERS = {INT2: ">h", INT4: ">i", INT8: ">q", OID: ">I"}
@@ -48,8 +52,8 @@ def with_values(kept: Parse, bind: Bind) -> str:
     formats = bind.formats * len(bind.values) if len(bind.formats) == 1 else bind.formats or (0,) * len(bind.values)
     if len(formats) != len(bind.values):
         raise BadMessage(f"{len(formats)} formats for {len(bind.values)} values")
-    plain, values = is_insert(kept.sql), zip(bind.values, types, map(bool, formats), strict=False)
-    return bound(kept.sql, [literal(*one, plain) for one in values])
+    is_plain, values = plain_places(kept.sql), zip(bind.values, types, map(bool, formats), strict=False)
+    return bound(kept.sql, [literal(*one, is_plain(place)) for place, one in enumerate(values, 1)])
 
 
 def bound(sql: str, literals: Sequence[str]) -> str:
@@ -81,10 +85,26 @@ def numbered(sql: str) -> str:
     return _MARKS.sub(lambda found: f"${next(count)}" if found[0] == "?" else found[0], sql)
 
 
-def is_insert(sql: str) -> bool:
-    """Whether its values are plain ones, to be kept as they are."""
+def plain_places(sql: str) -> Callable[[int], bool]:
+    """Tells which `$n` an INSERT stores as they are. All others keep their types, since something is done with them."""
     start = _EMPTY.match(sql)
-    return start is not None and sql[start.end() :][:6].upper() == "INSERT"
+    if start is None or sql[start.end() :][:6].upper() != "INSERT":
+        return lambda _: False
+    typed = set() if _ONLY_PLACES.fullmatch(sql, head_of(sql)) else set(_in_expressions(sql))
+    return lambda place: place not in typed
+
+
+def _in_expressions(sql: str) -> Iterator[int]:
+    """Each `$n` of an INSERT that is not a whole value of a row, nor a whole column of its query."""
+    words = [found[0].upper() for found in _WORDS.finditer(sql) if not found[0].startswith(("--", "/*"))]
+    depth, listed_at = 0, -1  # the depth of brackets at which values are listed
+    for before, word, behind in zip(["", *words], words, [*words[1:], ";"], strict=False):
+        depth += (word == "(") - (word == ")")
+        if not depth:
+            listed_at = {"VALUES": 1, "SELECT": 0, "FROM": -1}.get(word, listed_at)
+        is_whole = depth == listed_at and before in ("(", ",", "SELECT") and behind in _BEHIND_A_VALUE
+        if word[0] == "$" and word[1:].isdecimal() and not is_whole:
+            yield int(word[1:])
 
 
 def literal(value: bytes | None, kind: int, binary: bool, plain: bool = False) -> str:

@@ -11,8 +11,9 @@ import pyarrow as pa
 
 from groundwork.core.arrow import arrow_schema
 from groundwork.core.table import Column, ColumnRole, Table
-from metasrv_frontend.core.postgres.rows import kind_of
+from metasrv_frontend.core.postgres.rows import TIMESTAMP, TIMESTAMPTZ, kind_of
 from metasrv_frontend.core.postgres.system_columns import COLUMNS
+from metasrv_frontend.core.session import UTC
 from metasrv_frontend.core.views import ListedView
 
 PG_CATALOG, PG_CLASS, PUBLIC, OWNER, HEAP, BTREE = 11, 1259, 2200, 10, 2, 403
@@ -264,12 +265,15 @@ def _information(tables: Sequence[Table], views: Sequence[ListedView], database:
     }  # fmt: skip
 
 
-def column_types(tables: Iterable[Table]) -> dict[str, int]:
-    """The number of each column's type, by its name: of these tables, and of the system tables."""
+def column_types(tables: Iterable[Table], zone: str) -> dict[str, int]:
+    """The number of each column's type, by its name: of these tables, and of the system tables.
+
+    A time is described as it is in results, so that a client can send back what it has read.
+    """
     found = {column: kind_of(_ARROW[kind]).oid for columns in LAYOUT.values() for column, kind in columns}
     for info in tables:
         found |= {field.name: kind_of(field.type).oid for field in arrow_schema(info.schema)}
-    return found
+    return {column: TIMESTAMPTZ if kind == TIMESTAMP and zone != UTC else kind for column, kind in found.items()}
 
 
 def _type_of(info: Table, place: int) -> Type:

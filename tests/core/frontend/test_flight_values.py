@@ -44,6 +44,26 @@ def test_a_time_of_flight_keeps_its_zone() -> None:
     assert statement.rows == [["TIMESTAMPTZ '1970-01-01 00:00:00Z'", "TIMESTAMP '1970-01-01 00:00:00'"]]
 
 
+@pytest.mark.parametrize(
+    ("rest", "typed"),
+    [
+        ("VALUES ($1, $2)", [False, False]),
+        ("(a, b) VALUES (now(), /* ( */ $1), ('(', $2);", [False, False]),
+        ("VALUES ($1, date_trunc('day', $2))", [False, True]),
+        ("VALUES ($1 - interval '1 day', $2::date)", [True, True]),
+        ("VALUES ($1, $2, coalesce($1, now()))", [True, False]),
+        ("SELECT $1 AS a, coalesce(b, $2) FROM u", [False, True]),
+        ("SELECT a, $1 FROM u WHERE ts IN (a, $2)", [False, True]),
+        ("SELECT * FROM (VALUES ($1, $2))", [True, True]),
+    ],
+)
+def test_a_time_keeps_its_type_where_an_insert_computes_with_it(rest: str, typed: list[bool]) -> None:
+    """As text it lost its zone there, and another time was stored."""
+    times = pa.array([1], pa.timestamp("ns", "UTC"))
+    (row,) = with_values(prepared(f"INSERT INTO t {rest}"), pa.table({"a": times, "b": times.dictionary_encode()})).rows
+    assert row == [f"{'TIMESTAMPTZ ' * one}'1970-01-01 00:00:00.000000001Z'" for one in typed]
+
+
 @pytest.mark.parametrize("end", ["", ";", " -- of today", "; -- of today", "; SELECT 1"])
 def test_every_row_of_flight_is_inserted(end: str) -> None:
     """Whatever stands behind the values of the statement."""

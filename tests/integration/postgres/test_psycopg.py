@@ -31,6 +31,15 @@ async def a_time_with_a_zone_is_that_moment(client: Connection) -> None:
         found = await rows(client, f"SELECT host FROM cpu WHERE greptime_timestamp = {mark} ORDER BY 1", moment)
         assert found == [("a",), ("c'",), ("z",)]
     assert await rows(client, "SELECT greptime_timestamp FROM cpu WHERE host = 'z'") == [(moment,)]
+    for number, value in enumerate(("date_trunc('second', %s)", "coalesce(%s, now())", "%s - interval '0 days'")):
+        for row in (f"VALUES ('v{number}', {value})", f"SELECT 's{number}', {value}"):
+            await client.execute(f"INSERT INTO cpu (host, greptime_timestamp) {row}", [moment])
+    assert await rows(client, "SELECT greptime_timestamp FROM cpu WHERE host ~ '^[vs][0-9]'") == [(moment,)] * 6
+    await client.execute("DELETE FROM cpu WHERE host ~ '^[vs][0-9]'")
+    await client.execute("CREATE TABLE days (ts TIMESTAMP TIME INDEX, d DATE)")
+    await client.execute("INSERT INTO days VALUES (1, coalesce(%s, NULL))", [TIME.date()])
+    assert await rows(client, "SELECT d FROM days") == [(TIME.date(),)]
+    await client.execute("DROP TABLE days")
 
 
 async def rows_are_as_they_were_described(address: str) -> None:
@@ -43,6 +52,10 @@ async def rows_are_as_they_were_described(address: str) -> None:
     with pytest.raises(asyncpg.PostgresError, match="was described"):
         await client.fetch("SELECT i + $1 FROM n", 2**31 - 1)
     assert await client.fetchval("SELECT v FROM n") == 2.0
+    for zone in ("Europe/Berlin", "UTC"):  # a time that it has read can be sent back
+        await client.execute(f"SET TimeZone = '{zone}'")
+        read = await client.fetchval(f"SELECT ts FROM n -- {zone}")
+        assert await client.fetchval(f"SELECT count(*) FROM n WHERE ts = $1 -- {zone}", read) == 1
     await client.execute(
         "DROP TABLE n; CREATE TABLE n (ts TIMESTAMP TIME INDEX, v BIGINT); INSERT INTO n VALUES (1, 3)"
     )

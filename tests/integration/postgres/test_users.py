@@ -99,7 +99,7 @@ async def test_users_and_tls(tmp_path: Path) -> None:
                     with pytest.raises(psycopg.errors.InvalidPassword, match="no user bob any more"):
                         async with asyncio.timeout(30):  # the file is looked at once a second
                             while True:
-                                await bob.execute("SELECT 1")
+                                await bob.execute("SHOW TimeZone")  # not even what the connection knows by itself
                     await copy.write("late\n")
             assert bob.closed
         words = set()

@@ -80,7 +80,10 @@ class Restoring:
         lacking = {title(one.table) for one in wanted} - set(map(title, catalog.tables.values()))
         of_wanted = set(map(self._mark, wanted))
         begun = {table_id for table_id in own if marks[table_id] in of_wanted}
-        unfinished = bool(begun and (lacking or begun - catalog.tables.keys()))  # else it ended while its marks went
+        views = {(database.name, view.name) for database in catalog.databases.values() for view in database.views}
+        coming = {(database.name, view.name) for database in databases for view in database.views}
+        # With nothing to do, it ended while its marks went.
+        unfinished = bool(begun and (lacking or coming - views or begun - catalog.tables.keys()))
         if whole and others and not unfinished:
             raise Refused(
                 "not_empty",
@@ -91,10 +94,8 @@ class Restoring:
         unknown = {one.table.database for one in wanted} - catalog.databases.keys() - {one.name for one in databases}
         if unknown:
             raise Refused("no_database", f"there is no database {min(unknown)}: create it first")
-        views = {(database.name, view.name) for database in catalog.databases.values() for view in database.views}
         taken = [f"table {title(one.table)}" for one in wanted if title(one.table) in others]
         taken += (f"view {title(one.table)}" for one in wanted if (one.table.database, one.table.name) in views)
-        coming = {(database.name, view.name) for database in databases for view in database.views}
         taken += (f"table {title(one)}" for one in catalog.tables.values() if (one.database, one.name) in coming)
         if taken:
             then = MAKE_WAY if unfinished else "have it come back under another name, by --as"

@@ -4,7 +4,7 @@
 its rules.
 """
 
-from groundwork.owned.log import OwnedLog, cluster_of, has_log, is_elsewhere, still_to_come, while_moving
+from groundwork.owned.log import OwnedLog, cluster_of, has_log, still_to_come, while_moving
 from groundwork.owned.node import StoreConsensus
 
-__all__ = ["OwnedLog", "StoreConsensus", "cluster_of", "has_log", "is_elsewhere", "still_to_come", "while_moving"]
+__all__ = ["OwnedLog", "StoreConsensus", "cluster_of", "has_log", "still_to_come", "while_moving"]

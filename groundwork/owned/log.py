@@ -101,14 +101,6 @@ async def cluster_of(store: ObjectStore, new: str) -> str:
     return decode(FIRST, found, Record).cluster_id
 
 
-async def is_elsewhere(store: ObjectStore) -> bool:
-    """Whether a cluster went on with the state of a standalone, and has not put its own here since."""
-    records, snapshots = await store.list(LOG), await store.list(SNAPSHOTS)
-    if not records or (snapshots and snapshots[-1].removeprefix(SNAPSHOTS) > records[-1].removeprefix(LOG)):
-        return False
-    return decode(records[-1], await store.get(records[-1]), Record).kind is Kind.END
-
-
 class OwnedLog:
     """The log as one process sees it. `owner` says who that is, to the one that it replaces and to people.
 
@@ -303,8 +295,15 @@ class OwnedLog:
 
     async def append(self, commands: list[bytes]) -> list[Applied]:
         """Make commands durable, and apply them. One call at a time. Raises Replaced."""
-        record = Record(Kind.COMMANDS, self._cluster_id, self._process, self._owner, commands)
-        key, body = _key(self._next), encode(record)
+        await self._put(Kind.COMMANDS, commands)
+        return self._apply(commands)
+
+    async def give_up(self) -> None:
+        """End it as finish() does, but only where nobody has taken it over since. Raises Replaced."""
+        await self._put(Kind.END, [])
+
+    async def _put(self, kind: Kind, commands: list[bytes]) -> None:
+        key, body = _key(self._next), encode(Record(kind, self._cluster_id, self._process, self._owner, commands))
         while True:
             try:
                 await self._patiently(lambda: self._store.create(key, body))
@@ -313,7 +312,6 @@ class OwnedLog:
                 if await self._is_mine(key):
                     break  # of which nobody answered
         self._next += 1
-        return self._apply(commands)
 
     def _apply(self, commands: list[bytes]) -> list[Applied]:
         applied = []

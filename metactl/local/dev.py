@@ -17,7 +17,7 @@ import msgspec
 import psutil
 from rich.console import Console
 
-from groundwork.core.errors import BadInput
+from groundwork.core.errors import BadInput, ForeignCluster
 from groundwork.runtime.config import EtcdConfig, KafkaConfig, ObjectStoreConfig, load_config
 from groundwork.runtime.confirming import confirm
 from groundwork.runtime.disk import exists
@@ -29,7 +29,7 @@ from metactl.local.layout import Layout, LocalTiming, StoreKind, how_to_talk, pl
 from metactl.local.members import start_asked
 from metactl.local.moving import SETTINGS
 from metactl.local.ports import PortHolder
-from metactl.local.shared import check_log, cluster_in, needs_its_cluster
+from metactl.local.shared import check_log, cluster_in, generation_in, needs_its_cluster
 from metasrv.core.cures import DEV_STATE_FILE
 
 DEFAULT = Path(".metasrv-dev")
@@ -55,6 +55,7 @@ class LocalCluster(msgspec.Struct, frozen=True):
     kafka: KafkaConfig | None = None
     etcd: EtcdConfig | None = None
     standalone: str = ""  # the folder of the one whose data it went on with
+    grows: bool = False  # not all of those data may be here yet
 
     @property
     def runs(self) -> bool:
@@ -119,6 +120,10 @@ def _layout(
         raise BadInput("--log", f"the data in {folder} has its log beside it: leave it out, or name another --dir")
     if before is not None and etcd is not None and before.etcd is None:
         raise BadInput("--meta", f"the state of {folder} is on disks: leave it out, or name another --dir")
+    if before is not None and standalone is None and (unfinished := _unfinished(folder, before)):
+        raise BadInput("--from", unfinished)
+    if before is not None and objects is not None and objects != before.objects:
+        _check_store(folder, before, objects)
     if standalone is not None:
         _check_from(standalone, folder, before, kafka)
         check_same_state(standalone, 1, etcd is not None)
@@ -141,8 +146,24 @@ def _layout(
     )  # fmt: skip
     return layout, LocalCluster(
         FORMAT_VERSION, layout.cluster_id, taken, timing, objects=objects, stores=stores, kafka=kafka, etcd=etcd,
-        standalone=grown,
+        standalone=grown, grows=standalone is not None,
     )  # fmt: skip
+
+
+def _check_store(folder: Path, before: LocalCluster, objects: ObjectStoreConfig) -> None:
+    """Raises BadInput where the store is another cluster's."""
+    try:
+        generation_in(objects, before.cluster_id)
+    except ForeignCluster as error:
+        raise BadInput("--store", f"{folder} has another cluster than this store: name another --dir") from error
+
+
+def _unfinished(folder: Path, state: LocalCluster) -> str:
+    """What to type where a standalone has not arrived yet, else "". An empty cluster would begin under its id."""
+    standalone = Path(state.standalone)
+    if not state.grows or not exists(standalone / SETTINGS[0]) or settings_of(standalone).object_store.sites:
+        return ""
+    return f"the standalone has not arrived in {folder} yet: metactl dev up --dir {folder} --from {standalone}"
 
 
 class _Replica(msgspec.Struct):
@@ -182,13 +203,15 @@ def run(folder: Path, timing: LocalTiming, console: Console, objects: ObjectStor
             confirm(yes, plan_of(standalone))
         state = msgspec.structs.replace(state, supervisor_pid=os.getpid(), supervisor_since=_since_boot_s(os.getpid()))
         with Cluster(layout) as cluster:
-            _write_state(folder, state)
+            known = read_state(folder) or state  # a store that is new counts once the cluster has run on it
+            _write_state(folder, msgspec.structs.replace(state, objects=known.objects))
             console.print(f"starting {layout.said} in {folder}", markup=False)
             if standalone is None:
                 cluster.start()
             else:
                 with audited(plan_of(standalone)):
                     start_from(standalone, cluster, lambda said: console.print(said, markup=False, soft_wrap=True))
+                _write_state(folder, state := msgspec.structs.replace(state, grows=False))
             signal.signal(signal.SIGTERM, lambda *_: ended.set())  # not sooner: a move would go on to its end
             cluster.wait_ready(deadline_s=UP_DEADLINE_S)
             path = write_context(SavedContext(layout.cluster_id, layout.metasrv_addresses, str(folder.resolve())))
@@ -286,7 +309,8 @@ def status(folder: Path, console: Console) -> None:
     if state is None:
         raise BadInput("--dir", f"no cluster in {folder}: metactl dev up --dir {folder}")
     if not state.runs:
-        console.print(f"the cluster in {folder} does not run; its data is there: metactl dev up --dir {folder}")
+        then = _unfinished(folder, state) or f"its data is there: metactl dev up --dir {folder}"
+        console.print(f"the cluster in {folder} does not run; {then}")
         return
     layout = plan_layout(folder, state.ports, state.timing, cluster_id=state.cluster_id, stores=state.stores)
     for member in layout.members:

@@ -3,6 +3,9 @@
 Where that is interrupted, the same goes on by itself when it is done again. Until the end the standalone may also be
 started as before. The end is an END in its log (groundwork/owned), which is written when all is there: from then on
 nobody can start on the old data, and what is left is to say where the new ones are.
+
+A standalone may run on the same store without this folder, so its locks do not prove that nobody writes. Before the
+last copy, the move takes the log over and seals the lanes. Its END must follow its own mark at once.
 """
 
 import asyncio
@@ -22,11 +25,15 @@ import uvloop
 
 from datanode_agent.config import load as load_datanode
 from groundwork.core.errors import BadInput, Lost, NotFound, StoreUnavailable
+from groundwork.core.ids import Lane
 from groundwork.core.manifest import COPIES_FOLDER
 from groundwork.core.ports import ObjectStore, Workers
+from groundwork.lanes.objects import ObjectsLog
+from groundwork.lanes.places import LaneStore
 from groundwork.objects import open_object_store
 from groundwork.objects.copying import fetch
 from groundwork.owned import OwnedLog, cluster_of
+from groundwork.owned.ended import went_into
 from groundwork.owned.log import COME, FIRST, LOG, MOVER, MOVING
 from groundwork.runtime.accounts import Owner
 from groundwork.runtime.clock import SystemClock
@@ -34,6 +41,7 @@ from groundwork.runtime.config import ObjectStoreConfig
 from groundwork.runtime.confirming import confirm
 from groundwork.runtime.disk import Disk
 from groundwork.runtime.host_audit import audited
+from groundwork.runtime.turns import Replaced
 from groundwork.runtime.workers import ThreadWorkers
 from metactl.local.layout import section_of, to_toml
 from metasrv.config import MetasrvConfig
@@ -158,6 +166,7 @@ class Move:
     ) -> None:  # fmt: skip
         self._cluster_id, self._folder, self._datanode = replica.cluster_id, Path(replica.data_dir), datanode
         self._in_doubt = True  # whether the target may have a name without what the source has under it
+        self._mirrored: list[str] = []  # what the source had when it was last copied
         self.clock, self.say, self._waits = SystemClock(), say, ""
         self._from, self._to, self._workers = source, target, workers
         self.source = PatientStore(source, self.clock, self.waits_for)
@@ -205,8 +214,8 @@ class Move:
         await self.target.delete([self._mark])
         self.say("everything is in the store")
 
-    def _log(self) -> OwnedLog:
-        return OwnedLog(self._from, self.clock, Machine(), self._cluster_id, MOVER)
+    def _log(self, machine: Machine | None = None) -> OwnedLog:
+        return OwnedLog(self._from, self.clock, machine or Machine(), self._cluster_id, MOVER)
 
     async def _is_over(self) -> bool:
         """Whether this was done before, up to the end of the old log."""
@@ -215,7 +224,7 @@ class Move:
         if log.ended_by is None:
             return False
         _check_ended(log)
-        if await cluster_of(self._to, "") != self._cluster_id:
+        if await cluster_of(self._to, "") != self._cluster_id or not await went_into(self._from, self._to):
             end = (await self.source.list(LOG))[-1]
             raise BadInput(
                 str(self._folder.parent),
@@ -230,6 +239,7 @@ class Move:
         if self._in_doubt:
             await self._delete_wrong()
         there, held = set(await self.target.list("")), await self.source.list("")
+        self._mirrored = held
         await self.target.delete(sorted(key for key in there.difference(held) if not key.startswith(OWN)))
         wanted = [key for key in held if not key.startswith(LAST)]
         await _each(self.put, [key for key in wanted if key not in there])
@@ -263,13 +273,27 @@ class Move:
         return time.monotonic() - began_s + LOOK_S
 
     async def _finish(self) -> None:
-        await self._mirror()
-        for key in await self.source.list(""):
-            if key.startswith(LAST):
-                await self.put(key)
-        log = self._log()
-        await log.finish()
-        _check_ended(log)
+        log = self._log(machine := Machine())
+        await log.take_over()
+        await self._seal(list(machine.state.lanes))
+        try:
+            await self._mirror()
+            while await self.source.list("") != self._mirrored:  # who was put out may still flush
+                await log.look()
+                await self._mirror()
+            for key in self._mirrored:
+                if key.startswith(LAST):
+                    await self.put(key)
+            await log.give_up()
+        except Replaced as error:
+            again = f"{error} has taken it over meanwhile, so nothing is moved: stop that, and type the same again"
+            raise BadInput("--data", again) from error
+
+    async def _seal(self, lanes: list[Lane]) -> None:
+        """A datanode acknowledges for as long as its lease lasts. A log in Kafka stays where it is, and needs none."""
+        firsts = await self.source.get_many([LaneStore.key(lane, 0) for lane in lanes])
+        opened = [lane for lane, first in zip(lanes, firsts, strict=True) if first is not None]
+        await asyncio.gather(*map(ObjectsLog(self._from, self.clock, self._workers).seal, opened))
 
     @contextlib.asynccontextmanager
     async def _stopped(self, ask: str) -> AsyncIterator[None]:

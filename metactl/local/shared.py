@@ -17,7 +17,8 @@ from groundwork.lanes.format import ObjectKind, decode_object
 from groundwork.lanes.places import LaneStore
 from groundwork.objects import generations, open_object_store
 from groundwork.objects.manifests import newest_manifest
-from groundwork.owned import cluster_of, is_elsewhere
+from groundwork.owned import cluster_of
+from groundwork.owned.ended import is_elsewhere
 from groundwork.owned.log import FIRST, MOVING
 from groundwork.runtime.config import ObjectStoreConfig
 from groundwork.runtime.disk import is_folder

@@ -14,7 +14,7 @@ from rich.console import Console
 
 from datanode_agent.config import load as load_datanode
 from groundwork.core.errors import BadInput
-from groundwork.objects import open_object_store
+from groundwork.objects import generations, open_object_store
 from groundwork.owned import OwnedLog
 from groundwork.owned.log import MOVER
 from groundwork.runtime.clock import SystemClock
@@ -56,7 +56,9 @@ def _grown(here: Path, data: Path) -> None:
     """What `metactl dev up --from` has written when it begins to copy."""
     write_settings(data, 4000)
     here.mkdir()
-    state = LocalCluster(1, settings_of(data).cluster_id, [], LocalTiming(), stores="sites", standalone=str(data))
+    state = LocalCluster(
+        1, settings_of(data).cluster_id, [], LocalTiming(), stores="sites", standalone=str(data), grows=True
+    )
     (here / "cluster.json").write_bytes(msgspec.json.encode(state))
 
 
@@ -224,3 +226,26 @@ def test_down_without_up_is_no_error(tmp_path: Path) -> None:
     """Ending what does not run is fine; asking for its status is not."""
     assert in_process(tmp_path, "dev", "down").returncode == 0
     assert in_process(tmp_path, "dev", "status").returncode == 2
+
+
+def test_no_empty_cluster_begins_where_a_standalone_has_not_arrived(tmp_path: Path) -> None:
+    """It had the id of the standalone, which ran on, and its backups went into the same place."""
+    here, data = tmp_path / "here", tmp_path / "data"
+    _grown(here, data)
+    refused = in_process(tmp_path, "dev", "up", "--dir", "here")
+    assert (refused.returncode, f"--from {data}" in refused.stderr) == (2, True), refused
+    assert "--from" in in_process(tmp_path, "dev", "status", "--dir", "here").stdout
+
+
+def test_a_cluster_does_not_take_the_store_of_another_one(tmp_path: Path) -> None:
+    """It failed to start there, and had forgotten its own store by then."""
+    here, data = tmp_path / "here", tmp_path / "data"
+    write_settings(data, 4000)
+    told = settings_of(data)
+    with closing(ThreadWorkers("store", 1)) as workers:
+        asyncio.run(generations.begin(open_object_store(told.object_store, workers), told.cluster_id, 1))
+    here.mkdir()
+    (here / "cluster.json").write_bytes(before := msgspec.json.encode(LocalCluster(1, "c" * 32, [], LocalTiming())))
+    refused = in_process(tmp_path, "dev", "up", "--dir", "here", "--store", told.object_store.directory)
+    assert (refused.returncode, "name another --dir" in refused.stderr) == (2, True), refused
+    assert (here / "cluster.json").read_bytes() == before

@@ -10,6 +10,9 @@ import pytest
 
 from datanode_agent.stores import check_access
 from groundwork.core.errors import BadInput
+from groundwork.core.ids import Lane
+from groundwork.lanes.format import ObjectKind, encode_object
+from groundwork.lanes.places import LaneStore
 from groundwork.objects import generations
 from groundwork.owned import OwnedLog
 from groundwork.owned.log import FIRST, LOG, MOVING
@@ -121,8 +124,8 @@ def test_who_interrupts_a_move_is_told_how_it_goes_on(tmp_path: Path) -> None:
     with pytest.raises(Killed):
         moving(tmp_path, source, target, killed, said.append)
     moving(tmp_path, source, target, say=said.append)
-    first, second = (text for text in said if text.endswith("objects are there"))
-    assert first == second != "0 objects are there"
+    first, second = (int(text.split()[0]) for text in said if text.endswith("objects are there"))
+    assert 0 < first == second - 1  # the first attempt has left its mark in the log
     with pytest.raises(KeyboardInterrupt, match="type the same again, and it goes on"):
         whole("--store", interrupted())
 
@@ -227,3 +230,67 @@ def test_who_has_emptied_the_new_store_too_late_is_told_the_way_back(tmp_path: P
         moving(tmp_path, source, Bucket())
     del source.objects[re.findall(r"delete (\S+)", str(refused.value))[0]]
     asyncio.run(standalone.live(source))
+
+
+def test_p1_a_standalone_that_runs_without_the_folder_is_put_out_first(tmp_path: Path) -> None:
+    """It holds none of the locks. It writes rows until its lane is sealed, and flushes once more after that."""
+    source, target, acknowledged = Bucket(), Bucket(), list[str]()
+    lane, store, late = Lane("dn-1", 0, 0), SimObjectStore(source), ["regions/manifest", "regions/sst"]
+
+    async def take_over() -> None:
+        nonlocal lane
+        log = OwnedLog(store, SystemClock(), machine := Machine(), CLUSTER, "another standalone")
+        await log.take_over()
+        register = c.Register(
+            node_id="dn-1", folder_id="f", locality="a/b", address="a:1", lanes=1, capacity_regions=1, wall_ms=0
+        )  # fmt: skip
+        await log.append([c.encode(register)])
+        (lane,) = machine.state.lanes
+        await store.create(LaneStore.key(lane, 0), encode_object(ObjectKind.OPEN, lane, 0, bytes(16), []))
+
+    async def meanwhile(operation: str, key: str, moment: str) -> None:
+        at = len(acknowledged) + 1
+        if (operation, moment, key) == ("list", "after", ""):
+            if LaneStore.key(lane, at) not in source.objects:
+                acknowledged.append(LaneStore.key(lane, at))
+                source.objects[acknowledged[-1]] = encode_object(ObjectKind.DATA, lane, at, bytes(16), [])
+                assert at < 100, "nobody stops it"
+            elif late:
+                source.objects[late.pop()] = b"flushed"
+
+    asyncio.run(Standalone().live(source))
+    asyncio.run(take_over())
+    moving(tmp_path, source, target, meanwhile)
+    assert acknowledged and {*acknowledged, "regions/manifest", "regions/sst"} <= target.objects.keys()
+
+
+def test_p1_a_move_does_not_end_a_log_that_was_taken_from_it(tmp_path: Path) -> None:
+    """A standalone starts when all is copied. Its rows would stay behind."""
+    source, target, standalone = Bucket(), Bucket(), Standalone()
+    asyncio.run(standalone.live(source))
+
+    async def meanwhile(operation: str, key: str, moment: str) -> None:
+        if (operation, moment, key) == ("create", "after", FIRST):
+            await standalone.live(source)
+
+    with pytest.raises(BadInput, match="a standalone has taken it over meanwhile"):
+        moving(tmp_path, source, target, meanwhile)
+    moving(tmp_path, source, target)
+    asyncio.run(standalone.live(target))
+
+
+def test_p1_a_store_that_was_given_up_is_not_taken_for_the_one_that_has_all(tmp_path: Path) -> None:
+    """A move into it was killed at its very end. Later the standalone moved into another one."""
+    source, given_up, standalone = Bucket(), Bucket(), Standalone()
+    asyncio.run(standalone.live(source))
+
+    async def killed(operation: str, key: str, moment: str) -> None:
+        if FIRST in given_up.objects:
+            raise Killed
+
+    with pytest.raises(Killed):
+        moving(tmp_path, source, given_up, killed)
+    asyncio.run(standalone.live(source))
+    moving(tmp_path, source, Bucket())
+    with pytest.raises(BadInput, match="another store than this one"):
+        moving(tmp_path, source, given_up)

@@ -17,7 +17,7 @@ from groundwork.runtime.clock import rest
 
 log = structlog.get_logger()
 WATCH_MS = 500.0
-MEASURE_MS = 5_000.0  # between two looks at the disk of a directory
+MEASURE_MS = 5_000.0  # between two looks at the disk of a directory that has room
 _UNSAFE = (
     "two datanodes could own a region at once, and rows would be lost. Use one with conditional writes, as S3 has them"
 )
@@ -54,7 +54,7 @@ async def watch_store(store: ObjectStore | None, engine: Engine, metrics: Metric
             engine.found_full()
         if isinstance(store, SitesStore):
             engine.stores_unreached = store.unreached()
-        elif now_ms - measured_ms >= MEASURE_MS:
+        elif store.is_full or now_ms - measured_ms >= MEASURE_MS:
             measured_ms = now_ms
             await _measure(store, engine, metrics)
         await clock.sleep(rest(WATCH_MS, clock.now_ms()))
@@ -68,5 +68,4 @@ async def _measure(store: DirectoryStore, engine: Engine, metrics: Metrics) -> N
         log.warning("room_not_measured", why=str(error))
         return
     metrics.directory_room.labels(store.root).set(room_bytes)
-    if not room_bytes:
-        engine.found_full()
+    engine.takes_rows(room_bytes > 0)

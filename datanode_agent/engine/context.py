@@ -16,7 +16,6 @@ from groundwork.core.ports import Clock, LogStore, ObjectStore, Workers
 from groundwork.core.reports import Report
 from groundwork.core.table import Table
 
-FULL_MS = 7_000.0  # longer than from one look at the disk to the next
 HINDRANCE_MS = 60_000  # longer than from one failed attempt to the next: a seal tries for 30 s
 
 
@@ -49,7 +48,8 @@ class Context:
     pace: ReplayPace = field(default_factory=ReplayPace)
     used_ms: float = 0.0  # when somebody last wrote, read, or had something opened here
     doubted_ms: float = -math.inf  # when metasrv last asked for proofs
-    full_ms: float = -math.inf  # when the object store was last found to have no room for rows
+    full_ms: float = -math.inf  # when the object store last refused an object for lack of room
+    has_room: bool = True  # unless the object store is a directory that has only its reserve left
     _names: int = 0
     _hindered: tuple[str, float] = ("", 0.0)  # why, and until when that is told
 
@@ -61,10 +61,6 @@ class Context:
     def used(self) -> None:
         """Somebody needs the object store now."""
         self.used_ms = self.clock.now_ms()
-
-    def is_full(self, now_ms: float) -> bool:
-        """Whether the object store had no room for rows a moment ago."""
-        return now_ms - self.full_ms < FULL_MS
 
     def hindered(self, why: str) -> None:
         """A file, a manifest, a seal or a replay has to be tried again."""

@@ -34,7 +34,7 @@ from datanode_agent.engine.reading import FileSource, Footers, RowGroups, Wanted
 from datanode_agent.engine.region import OWNS, Region
 from datanode_agent.engine.slots import Slot
 from datanode_agent.engine.sst import SstWriter, by_window, write_sst
-from groundwork.core.errors import AlreadyExists, Damaged, MetasrvError, NotFound
+from groundwork.core.errors import AlreadyExists, Damaged, MetasrvError, NotFound, StoreUnavailable
 from groundwork.core.manifest import Manifest, Sst, StayKey, compacted, flushed, sst_key
 from groundwork.core.table import TIME_MAX, TIME_MIN, Schema, Table
 from groundwork.runtime.outcomes import outcome_of, outcome_seen
@@ -250,7 +250,12 @@ class Flusher:
         return await self._put_all(await self._context.workers.run(lambda: target.write(rows())))
 
     async def _put_all(self, made: Sequence[tuple[bytes | memoryview, Sst]]) -> tuple[Sst, ...]:
-        await asyncio.gather(*(self._put(stats.key, body) for body, stats in made))
+        try:
+            await asyncio.gather(*(self._put(stats.key, body) for body, stats in made))
+        except StoreUnavailable:
+            if len(made) > 1:  # the next attempt has other names, and the small ones of each would fill the disk
+                await self._context.store.delete([stats.key for _, stats in made])
+            raise
         return tuple(stats for _, stats in made)
 
     async def _put(self, key: str, body: bytes | memoryview) -> None:

@@ -29,6 +29,7 @@ from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 from groundwork.runtime.outcomes import outcome_seen
 
 WAITS = (RegionState.OPENING, RegionState.REPLAYING, RegionState.PREPARING)
+REFUSED_MS = 3_000  # an append that found no room is tried again much sooner
 STUCK_MS = 500  # an append that has waited so long in a full store waits for room
 WAITING_PART = 4  # of the memory budget: the writes that wait for regions to open hold no more than one such part
 LATE_MS = 200  # for how long the outcome of a write is held back by other writes of its request that wait
@@ -240,7 +241,8 @@ class Writer:
     def _lack_of_room(self, region: Region, size: int, came_ms: float) -> tuple[int, str] | None:
         """After how many ms a write should come again, and why; None where there is room for it."""
         context, lane = self._context, region.lane
-        if context.is_full(came_ms) and context.logs.in_store and lane and lane.hangs_since(came_ms - STUCK_MS):
+        was_refused = context.logs.in_store and came_ms - context.full_ms < REFUSED_MS
+        if not context.has_room or (was_refused and lane and lane.hangs_since(came_ms - STUCK_MS)):
             return STUCK_MS, "the object store is full: drop a table, lower a time to live, or enlarge the disk"
         if not context.memory.admits(size):
             return context.memory.retry_after_ms(

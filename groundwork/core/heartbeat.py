@@ -38,7 +38,7 @@ class Heartbeat(Struct, frozen=True):
     hindrance: str = ""  # for people: why it has to try a file, a manifest, a seal or a replay again
     flush_age_ms: int = 0  # for how long its slowest region has tried to flush
     stores_unreached: tuple[str, ...] = ()  # the addresses of stores to which it has had no connection for long
-    store_is_full: bool = False  # the object store had no room for rows a moment ago
+    store_is_full: bool = False  # it is a directory, and has only its reserve left
 
     @property
     def open_lanes(self) -> frozenset[int]:

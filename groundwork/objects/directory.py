@@ -23,7 +23,7 @@ from groundwork.core.errors import AlreadyExists, BadInput, NotFound, StoreUnava
 from groundwork.core.ports import Workers
 from groundwork.objects.batches import Batches, BatchWorkers
 from groundwork.objects.keys import check_key, check_prefix
-from groundwork.objects.reserve import Reserve
+from groundwork.objects.reserve import LANES, Reserve
 from groundwork.runtime.disk import FULL, make_folder, sync_folder
 from groundwork.runtime.file_system import is_worth_a_whole_sync, sync_whole, watched
 
@@ -127,6 +127,11 @@ class DirectoryStore:
             check_key(key)
         await self._workers.run(lambda: self._delete(keys))
 
+    @property
+    def is_full(self) -> bool:
+        """Whether only the reserve was left when room_bytes() or a create last looked."""
+        return self._reserve.room_bytes <= 0
+
     async def room_bytes(self) -> int:
         """How much room its disk has beyond the reserve. Raises StoreUnavailable."""
         try:
@@ -214,7 +219,7 @@ class DirectoryStore:
             self._make_folder(file.folder)
             _write(file.temporary, file.pieces, sync)
         except BaseException as error:
-            if isinstance(error, OSError) and error.errno in FULL and file.key.startswith("lanes/"):
+            if isinstance(error, OSError) and error.errno in FULL and file.key.startswith(LANES):
                 self.refusals_for_room += 1
             file.drop()
             raise

@@ -8,8 +8,8 @@ from groundwork.core.manifest import is_manifest, is_sst
 RESERVE_BYTES = 512 << 20
 DISK_PART_MAX = 10  # a small disk keeps a tenth of itself
 MARK_BYTES_MAX = 256  # a seal, a marker or a canary is smaller, and an entry with a row is larger
-SMALL_BYTES = 1 << 20
-PLENTY_BYTES = 8 << 30  # small objects do not take so much before the next look(): a datanode asks every few seconds
+LANES = "lanes/"
+PLENTY_BYTES = 8 << 30  # lanes do not take so much before the next look(): a datanode asks every few seconds
 
 
 class Reserve:
@@ -18,24 +18,27 @@ class Reserve:
     def __init__(self, folder: str) -> None:
         self._folder = folder
         self._reserve_bytes = 0
-        self._room_bytes = 0
+        self.room_bytes = 1  # at the last look(); before the first one there is some
 
     def look(self) -> int:
         """How much room there is beyond the reserve; below 0 where that is being used. Raises OSError."""
         total, _, free = shutil.disk_usage(self._folder)
         self._reserve_bytes = min(RESERVE_BYTES, total // DISK_PART_MAX)
-        self._room_bytes = room = free - self._reserve_bytes if total else PLENTY_BYTES  # some tell no size at all
+        self.room_bytes = room = free - self._reserve_bytes if total else PLENTY_BYTES  # some tell no size at all
         return room
 
     def check(self, key: str, size: int) -> None:
         """Raise OSError, as a full disk does, where an object may not have the room that it needs.
 
         Manifests and marks may use all of the reserve. SSTs may use half, since the log goes once they are there.
+        Lanes may use a quarter. Their datanode takes no more rows by then, but what is under way should land:
+        strong reads and moves wait behind it.
         """
+        is_of_lane = key.startswith(LANES)
         if size <= MARK_BYTES_MAX or is_manifest(key):
             return
-        if size <= SMALL_BYTES and self._room_bytes >= PLENTY_BYTES:
+        if is_of_lane and self.room_bytes >= PLENTY_BYTES:
             return  # on a file system of the network, each look is a round trip
-        if size > self.look() + (self._reserve_bytes // 2 if is_sst(key) else 0):
+        if size > self.look() + self._reserve_bytes * (0.25 if is_of_lane else 0.5 if is_sst(key) else 0):
             left = f"{self._reserve_bytes / 2**20:,.0f} MiB"
             raise OSError(errno.ENOSPC, f"the disk is full, but for the last {left}, which are kept for making room")

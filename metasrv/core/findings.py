@@ -282,7 +282,7 @@ def _far(status: admin_pb2.StatusReply) -> Iterator[Finding]:
 
 
 def _disks(status: admin_pb2.StatusReply) -> Iterator[Finding]:
-    if not status.stores and any(node.store_is_full and node.status not in AWAY for node in status.nodes):
+    if any(node.store_is_full and node.status not in AWAY for node in status.nodes):
         yield Finding(
             "the disk of `object_store.directory` is full, so rows are refused",
             "enlarge it, drop a table, or lower a time to live: room comes back within some minutes",

@@ -19,7 +19,7 @@ LARGE_DISK = 1 << 40
 CANARY_BYTES = HEADER_BYTES + len(encode(Entry(EntryKind.CANARY, 0, 0, 0, 0, 0, b""), Lane("a", 1, 0)))
 OBJECTS = {
     "rows": ("lanes/a/1", 1_000), "sst": (sst_key(1, 1, "a"), 1_000), "manifest": (manifest_key(1, 1), 1 << 20),
-    "canary": ("lanes/a/2", CANARY_BYTES),
+    "canary": ("lanes/a/2", CANARY_BYTES), "copy": ("copies/a", 1_000),
 }  # fmt: skip
 
 
@@ -27,15 +27,17 @@ OBJECTS = {
     ("total", "free", "refused"),
     [
         (LARGE_DISK, RESERVE_BYTES + 1_000, set()),
-        (LARGE_DISK, RESERVE_BYTES + 999, {"rows"}),
-        (LARGE_DISK, RESERVE_BYTES // 2 + 1_000, {"rows"}),
-        (LARGE_DISK, RESERVE_BYTES // 2 + 999, {"rows", "sst"}),
+        (LARGE_DISK, RESERVE_BYTES + 999, {"copy"}),
+        (LARGE_DISK, RESERVE_BYTES // 4 * 3 + 1_000, {"copy"}),
+        (LARGE_DISK, RESERVE_BYTES // 4 * 3 + 999, {"copy", "rows"}),
+        (LARGE_DISK, RESERVE_BYTES // 2 + 1_000, {"copy", "rows"}),
+        (LARGE_DISK, RESERVE_BYTES // 2 + 999, {"copy", "rows", "sst"}),
         (100 << 20, 11 << 20, set()),
-        (100 << 20, 9 << 20, {"rows"}),
+        (100 << 20, 7 << 20, {"copy", "rows"}),
         (0, 0, set()),  # a file system that tells no size
     ],
 )
-async def test_rows_are_refused_first(
+async def test_what_makes_room_is_refused_last(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, total: int, free: int, refused: set[str]
 ) -> None:
     monkeypatch.setattr(shutil, "disk_usage", lambda _: (total, total - free, free))
@@ -48,11 +50,12 @@ async def test_rows_are_refused_first(
     assert store.refusals_for_room == ("rows" in refused)  # a merge that does not fit says nothing about the lanes
 
 
-async def test_a_large_object_does_not_go_by_an_old_look(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_file_does_not_go_by_an_old_look(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     store = DirectoryStore(tmp_path, InlineWorkers(), keeps_reserve=True)
     monkeypatch.setattr(shutil, "disk_usage", lambda _: (LARGE_DISK, 0, LARGE_DISK))
     assert await store.room_bytes() == LARGE_DISK - RESERVE_BYTES
     monkeypatch.setattr(shutil, "disk_usage", lambda _: (LARGE_DISK, LARGE_DISK, 0))
     with pytest.raises(StoreUnavailable, match="full"):
-        await store.create(sst_key(1, 1, "a"), bytes(2 << 20))
+        await store.create(sst_key(1, 1, "a"), bytes(1_000))
+    assert store.is_full
     assert await store.room_bytes() == 0

@@ -56,9 +56,11 @@ def test_a_drop_makes_room_in_a_full_directory(tmp_path: Path) -> None:
             assert _write(frontend, "kept", 1, 10_000).status_code == 204
             _write_until_refused_for_long(frontend, client)
             assert "is full, so rows are refused" in findings(client.status(), None, {}, time.time())[0].what
+            assert "the object store is full" in _write(frontend, "kept", 2, 1_000).text
             run_sql(frontend, "DROP TABLE t")
             assert run_sql(frontend, "SELECT count(*) FROM kept") == [[1]]
             until("there is room", lambda: shutil.disk_usage(disk).free > 12 << 20)
+            assert run_sql(frontend, "SELECT count(*) FROM kept") == [[1]], "what was refused has come after all"
             assert _write(frontend, "kept", 2, 10_000).status_code == 204
 
 

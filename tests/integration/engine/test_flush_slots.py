@@ -359,3 +359,18 @@ async def test_no_expiry_holds_up_the_deletes_that_make_room_for_it(bucket: Buck
 def _failed_work(node: Node) -> set[str]:
     [counter] = node.engine._context.metrics.failures.collect()
     return {one.labels["work"] for one in counter.samples if one.value and one.name.endswith("_total")}
+
+
+async def test_a_flush_that_fails_leaves_none_of_its_files(bucket: Bucket) -> None:
+    """Rows of two days make two files, and only one fits. Each attempt left another copy of it on a full disk."""
+
+    async def refuses_one(operation: str, key: str, when: str) -> None:
+        if operation == "create" and key.endswith("-1.parquet"):
+            raise StoreUnavailable(f"create {key}: the disk is full")
+
+    node = await Node(bucket, "dn-1", 1, ONE_SLOT, refuses_one).start()
+    await node.open(10, STUCK)
+    await node.put(10, [("h1", day * 86_400 * 10**9 + n, 1.0) for day in (0, 400) for n in range(5_000)], STUCK)
+    assert await _flush(node, STUCK) == [pb.UNKNOWN_OUTCOME]
+    assert await node.store.list(sst_folder(STUCK)) == []
+    await node.kill()

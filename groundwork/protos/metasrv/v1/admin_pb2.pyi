@@ -249,7 +249,7 @@ class Node(_message.Message):
     flush_age_ms: _builtins.int
     """for how long its slowest region has tried to flush"""
     store_is_full: _builtins.bool
-    """the object store had no room for its rows a moment ago"""
+    """it is a directory, and has only its reserve left"""
     @_builtins.property
     def lanes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property

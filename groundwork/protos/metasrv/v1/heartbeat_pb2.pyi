@@ -125,7 +125,7 @@ class BeatRequest(_message.Message):
     flush_age_ms: _builtins.int
     """for how long its slowest region has tried to flush"""
     store_is_full: _builtins.bool
-    """the object store had no room for rows a moment ago"""
+    """it is a directory, and has only its reserve left"""
     @_builtins.property
     def sender(self) -> _types_pb2.Sender: ...
     @_builtins.property

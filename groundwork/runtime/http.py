@@ -192,12 +192,17 @@ class _OwnPages:
 
     def __init__(self, app: ASGIApp, any_name: bool) -> None:
         self._app, self._any_name = app, any_name
+        self.is_cut_off = False  # the server has stopped, and no client is left
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         headers = Headers(scope=scope)
         page = foreign_page(headers) or (None if self._any_name else _foreign_name(headers))
         if page is None:
-            await self._app(scope, receive, send)
+            try:
+                await self._app(scope, receive, send)
+            except asyncio.CancelledError:
+                if not self.is_cut_off:  # else the process ends, and uvicorn would print a traceback for each request
+                    raise
             return
         reason = (
             f"a page of another origin ({page}) made the browser send this: open the address itself, or use a client"
@@ -214,8 +219,9 @@ class HttpServer:
     ) -> None:  # fmt: skip
         self._address = address
         self._grace_s = grace_s
+        self._pages = _OwnPages(Unsent(app, unsent_bytes_max), any_name)
         config = uvicorn.Config(
-            _OwnPages(Unsent(app, unsent_bytes_max), any_name), log_config=None, access_log=False, lifespan="off",
+            self._pages, log_config=None, access_log=False, lifespan="off",
             ws="none", timeout_keep_alive=KEEP_ALIVE_S,
             proxy_headers=False,  # else whoever comes by a proxy on this host names his own address
         )  # fmt: skip
@@ -269,7 +275,7 @@ class HttpServer:
             self._handshakes.close()
         self._server.ends.set()
         await asyncio.wait({self._task}, timeout=self._grace_s)
-        self._server.force_exit = True
+        self._server.force_exit = self._pages.is_cut_off = True
         for served in list(self._server.server_state.connections):
             served.transport.abort()
         if self._server.server_state.tasks:  # those that waited for their clients end now

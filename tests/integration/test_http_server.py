@@ -47,11 +47,12 @@ async def test_requests_under_way_end_and_new_ones_are_refused() -> None:
         await stopping
 
 
-async def test_what_never_ends_is_cut_off() -> None:
-    """A request that hangs does not keep the process from stopping."""
-    began = asyncio.Event()
+async def test_what_never_ends_is_cut_off(caplog: pytest.LogCaptureFixture) -> None:
+    """A request that hangs does not keep the process from stopping, and leaves no traceback in its log."""
+    began, requests = asyncio.Event(), list[asyncio.Task[object] | None]()
 
     async def hang(request: Request) -> PlainTextResponse:
+        requests.append(asyncio.current_task())
         began.set()
         await asyncio.get_running_loop().create_future()
         return PlainTextResponse("never")
@@ -63,8 +64,11 @@ async def test_what_never_ends_is_cut_off() -> None:
         answer = asyncio.create_task(one.get("/hang"))
         await began.wait()
         await server.stop()
-        answer.cancel()
-        await asyncio.gather(answer, return_exceptions=True)
+        left = [answer, *filter(None, requests)]
+        for task in left:
+            task.cancel()  # as the end of the process does
+        await asyncio.gather(*left, return_exceptions=True)
+    assert not [record for record in caplog.records if record.levelname == "ERROR"]
 
 
 @pytest.mark.parametrize(

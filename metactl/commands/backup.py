@@ -2,16 +2,13 @@
 
 import logging
 import re
-import sys
 import threading
-from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 import msgspec
-import structlog
 import uvloop
 
 from groundwork.core.errors import BadInput, Damaged
@@ -21,6 +18,7 @@ from groundwork.runtime.host_audit import audited
 from metactl import render
 from metactl.commands.operate import DURATION
 from metactl.context import console, settings
+from metactl.logs import logs_from
 from metactl.progress import Line
 
 if TYPE_CHECKING:
@@ -78,29 +76,13 @@ def run(work: Callable[["World"], Awaitable[None]], interrupted: str = "nothing 
                 click.echo("ends within a minute: it waits for a file, and a disk or a mount may hang", err=True)
                 closing.join(CLOSE_S)
 
-    with errors_alone():
+    with logs_from(logging.ERROR):
         try:
             uvloop.run(main())
         except KeyboardInterrupt as error:
             raise KeyboardInterrupt(interrupted) from error
         finally:
             Line.end()
-
-
-@contextmanager
-def errors_alone() -> Iterator[None]:
-    """Log errors only, and beside the answer: what else a person should know, a command says by itself."""
-    if structlog.is_configured():
-        yield
-        return
-    structlog.configure(
-        wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR),
-        logger_factory=structlog.PrintLoggerFactory(sys.stderr),
-    )
-    try:
-        yield
-    finally:
-        structlog.reset_defaults()
 
 
 @backup.command()

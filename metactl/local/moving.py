@@ -12,6 +12,7 @@ import asyncio
 import contextlib
 import fcntl
 import functools
+import logging
 import os
 import re
 import time
@@ -44,6 +45,7 @@ from groundwork.runtime.host_audit import audited
 from groundwork.runtime.turns import Replaced
 from groundwork.runtime.workers import ThreadWorkers
 from metactl.local.layout import section_of, to_toml
+from metactl.logs import logs_from
 from metasrv.config import MetasrvConfig
 from metasrv.core.machine import Machine
 from metasrv_backup.patience import PatientStore
@@ -84,7 +86,8 @@ def move(files: Sequence[Path], replica: MetasrvConfig, objects: ObjectStoreConf
 def whole(option: str, work: Coroutine[None, None, None]) -> None:
     """Do all of a move. Who interrupts it is told what that means. Raises BadInput."""
     try:
-        uvloop.run(work)
+        with logs_from(logging.WARNING):
+            uvloop.run(work)
     except StoreUnavailable as error:
         raise BadInput(option, f"{error}; type the same again, and it goes on") from error
     except KeyboardInterrupt as error:

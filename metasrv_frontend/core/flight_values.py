@@ -14,7 +14,7 @@ from google.protobuf.message import Message
 from groundwork.core.arrow import END_OF_STREAM, is_compressed
 from groundwork.core.errors import BadInput
 from groundwork.protos.flight.v1 import sql_pb2 as wire
-from metasrv_frontend.core.postgres.parameters import bound, literal, numbered, parameters, plain_places
+from metasrv_frontend.core.postgres.parameters import Use, bound, literal, numbered, parameters, uses_of
 from metasrv_frontend.core.postgres.rows import kind_of
 from metasrv_frontend.core.spelled_out import viewed_bytes
 from metasrv_frontend.core.sql.plain_inserts import head_of
@@ -94,7 +94,7 @@ def in_parts(statement: Prepared, rows: pa.Table) -> Iterator[Prepared]:
         raise BadInput("rows", f"each has {rows.num_columns} values, and the statement has places for {places}")
     part: list[list[str]] = []
     size = 0
-    for row, row_size in _rows(rows, plain_places(statement.sql)):
+    for row, row_size in _rows(rows, uses_of(statement.sql)):
         if part and size + row_size > INSERT_BYTES:
             yield Prepared(statement.sql, part)
             part, size = [], 0
@@ -103,10 +103,10 @@ def in_parts(statement: Prepared, rows: pa.Table) -> Iterator[Prepared]:
     yield Prepared(statement.sql, part)
 
 
-def _rows(rows: pa.Table, is_plain: Callable[[int], bool]) -> Iterator[tuple[list[str], int]]:
+def _rows(rows: pa.Table, use_of: Callable[[int], Use]) -> Iterator[tuple[list[str], int]]:
     """The values of each row as SQL, and their size with what stands between them."""
     for batch in rows.to_reader(max(1, VALUES_AT_ONCE // rows.num_columns)) if rows.num_columns else ():
-        columns = [_literals(column, is_plain(place)) for place, column in enumerate(batch.columns, 1)]
+        columns = [_literals(column, use_of(place)) for place, column in enumerate(batch.columns, 1)]
         for _ in range(batch.num_rows):
             row, size = [], len("(),\n")
             for column in columns:
@@ -117,13 +117,13 @@ def _rows(rows: pa.Table, is_plain: Callable[[int], bool]) -> Iterator[tuple[lis
             yield row, size
 
 
-def _literals(column: "pa.Array[Any]", plain: bool) -> Iterator[str]:
+def _literals(column: "pa.Array[Any]", use: Use) -> Iterator[str]:
     if isinstance(column, pa.DictionaryArray) and pa.types.is_timestamp(column.type.value_type):
         column = column.dictionary_decode()
     if pa.types.is_timestamp(column.type):  # to the nanosecond, which Python's own times do not have
         texts = column.cast(pa.timestamp(column.type.unit)).cast(pa.string()).to_pylist()
-        name, behind = ("TIMESTAMPTZ", "Z'") if column.type.tz else ("TIMESTAMP", "'")
-        before = "'" if plain else f"{name} '"
+        name = "TIMESTAMPTZ" if column.type.tz or use is Use.COMPUTED else "TIMESTAMP"
+        before, behind = "'" if use is Use.STORED else f"{name} '", "Z'" if column.type.tz else "'"
         yield from ("NULL" if text is None else before + text + behind for text in texts)
         return
     kind = kind_of(column.type).oid
@@ -134,7 +134,7 @@ def _literals(column: "pa.Array[Any]", plain: bool) -> Iterator[str]:
             raise BadInput("parameter", f"a value of type {column.type} is out of range: {error}") from error
         if isinstance(value, bytes):
             raise BadInput("parameter", "bytes cannot be sent as a parameter")
-        yield literal(None if value is None else str(value).encode(), kind, False, plain)
+        yield literal(None if value is None else str(value).encode(), kind, False, use)
 
 
 def framed(header: bytes, body: bytes) -> bytes:

@@ -14,6 +14,7 @@ from groundwork.core.orders import StayEnd
 from groundwork.core.routes import Phase
 from groundwork.core.table import Column
 from metasrv.core.replicated.audit import EVENT_REGIONS_MAX, AuditEvent, Outcome, regions_said
+from metasrv.core.replicated.orders import table_holders
 from metasrv.core.replicated.records import (
     LaneState,
     MigrationRecord,
@@ -26,6 +27,7 @@ from metasrv.core.replicated.records import (
 from metasrv.core.replicated.state import LOSSES_LEVEL, ClusterState
 
 ENDED_MOVES_LEVEL = 2  # the feature level from which a move that ends with a lane is an event
+TTL_ORDERS_LEVEL = 2  # and from which a new time to live counts as an order
 
 
 class CommandRefused(Exception):
@@ -267,9 +269,12 @@ class Transaction:
         self._tables.add(table_id)
 
     def set_ttl(self, table: TableRecord, ttl_ms: int, own: bool) -> None:
-        """A new version of the table, or datanodes would not hear of it."""
+        """A new version of the table, or datanodes would not hear of it. Until they have, no grant counts for them."""
         schema = replace(table.schema, version=table.schema.version + 1)
         self.set_table(replace(table, schema=schema, ttl_ms=ttl_ms, own_ttl=own))
+        if self.state.feature_level >= TTL_ORDERS_LEVEL:
+            for node_id in table_holders(self.state, table.table_id):
+                self._orders.setdefault(node_id, set())
 
     # --- what is told
 

@@ -2,6 +2,7 @@
 
 import datetime
 import decimal
+import enum
 import itertools
 import re
 import struct
@@ -24,13 +25,21 @@ _CAST = re.compile(r"\s*+::")
 _MARKS = re.compile(HIDDEN + r"|\?", re.DOTALL | re.VERBOSE)
 _WORDS = re.compile(HIDDEN + r"|\$[1-9][0-9]{0,4}\b|\w[\w$]*+|\S", re.DOTALL | re.VERBOSE)
 _ONLY_PLACES = re.compile(r"(?:\(\s*+\$\d++\s*+(?:,\s*+\$\d++\s*+)*+\)[\s,;]*+)++")  # it spares reading the words
-_BEHIND_A_VALUE = frozenset({",", ")", ";", "AS", "FROM"})
+_BEHIND_A_VALUE = frozenset({",", ")", ";", "AS", "FROM", "WHERE", "UNION", "LIMIT"})
 _EMPTY = re.compile(r"(?:\s++|;|--[^\n]*+|/\*(?>.*?(?:\*/|\Z)))*+", re.DOTALL)
 BOOL, BYTEA, INT2, INT4, OID, FLOAT4, FLOAT8, DATE, UNKNOWN = 16, 17, 21, 23, 26, 700, 701, 1082, 705
 _INTEGERS = {INT2: ">h", INT4: ">i", INT8: ">q", OID: ">I"}
 _FLOATS = {FLOAT4: ">f", FLOAT8: ">d"}
 _TEXTS = frozenset({0, TEXT, UNKNOWN, 18, 19, 1042, 1043})  # char, name, char(n), varchar
 _EPOCH = datetime.datetime(2000, 1, 1)  # noqa: DTZ001  # the zone is the type's
+
+
+class Use(enum.Enum):
+    """What a statement does with a value. That decides how a time is written."""
+
+    ASKED = enum.auto()  # it is no INSERT: the time has its type
+    STORED = enum.auto()  # it is stored as it is, or cast: as text it takes the quick way, and may be of any year
+    COMPUTED = enum.auto()  # it is a TIMESTAMPTZ: text or a TIMESTAMP would come out without a zone, and be misread
 
 
 def is_empty(sql: str) -> bool:
@@ -52,8 +61,8 @@ def with_values(kept: Parse, bind: Bind) -> str:
     formats = bind.formats * len(bind.values) if len(bind.formats) == 1 else bind.formats or (0,) * len(bind.values)
     if len(formats) != len(bind.values):
         raise BadMessage(f"{len(formats)} formats for {len(bind.values)} values")
-    is_plain, values = plain_places(kept.sql), zip(bind.values, types, map(bool, formats), strict=False)
-    return bound(kept.sql, [literal(*one, is_plain(place)) for place, one in enumerate(values, 1)])
+    use_of, values = uses_of(kept.sql), zip(bind.values, types, map(bool, formats), strict=False)
+    return bound(kept.sql, [literal(*one, use_of(place)) for place, one in enumerate(values, 1)])
 
 
 def bound(sql: str, literals: Sequence[str]) -> str:
@@ -85,17 +94,17 @@ def numbered(sql: str) -> str:
     return _MARKS.sub(lambda found: f"${next(count)}" if found[0] == "?" else found[0], sql)
 
 
-def plain_places(sql: str) -> Callable[[int], bool]:
-    """Tells which `$n` an INSERT stores as they are. All others keep their types, since something is done with them."""
+def uses_of(sql: str) -> Callable[[int], Use]:
+    """Tells what the statement does with each `$n`."""
     start = _EMPTY.match(sql)
     if start is None or sql[start.end() :][:6].upper() != "INSERT":
-        return lambda _: False
-    typed = set() if _ONLY_PLACES.fullmatch(sql, head_of(sql)) else set(_in_expressions(sql))
-    return lambda place: place not in typed
+        return lambda _: Use.ASKED
+    computed = set() if _ONLY_PLACES.fullmatch(sql, head_of(sql)) else set(_in_expressions(sql))
+    return lambda place: Use.COMPUTED if place in computed else Use.STORED
 
 
 def _in_expressions(sql: str) -> Iterator[int]:
-    """Each `$n` of an INSERT that is not a whole value of a row, nor a whole column of its query."""
+    """Each `$n` of an INSERT that is no whole value of a row, no whole column of its query, and has no cast."""
     words = [found[0].upper() for found in _WORDS.finditer(sql) if not found[0].startswith(("--", "/*"))]
     depth, listed_at = 0, -1  # the depth of brackets at which values are listed
     for before, word, behind in zip(["", *words], words, [*words[1:], ";"], strict=False):
@@ -103,24 +112,26 @@ def _in_expressions(sql: str) -> Iterator[int]:
         if not depth:
             listed_at = {"VALUES": 1, "SELECT": 0, "FROM": -1}.get(word, listed_at)
         is_whole = depth == listed_at and before in ("(", ",", "SELECT") and behind in _BEHIND_A_VALUE
-        if word[0] == "$" and word[1:].isdecimal() and not is_whole:
+        is_cast = behind == ":" or (before, behind) == ("(", "AS")
+        if word[0] == "$" and word[1:].isdecimal() and not is_whole and not is_cast:
             yield int(word[1:])
 
 
-def literal(value: bytes | None, kind: int, binary: bool, plain: bool = False) -> str:
-    """A value as SQL; as no expression where it is to be plain.
-
-    Raises BadInput for bytes that are none of their type, and for a type that is not known.
-    """
+def literal(value: bytes | None, kind: int, binary: bool, use: Use = Use.ASKED) -> str:
+    """A value as SQL. Raises BadInput for bytes that are none of their type, and for a type that is not known."""
     if value is None:
         return "NULL"
     try:
         found = _binary_literal(value, kind) if binary else _text_literal(value.decode(), kind)
-        if plain and kind == DATE:
-            return _plain(found).replace(" 00:00:00", "")  # a column of dates takes no time of day
-        return _plain(found) if plain and kind not in _TEXTS else found
     except (ValueError, struct.error, decimal.InvalidOperation, OverflowError) as error:
         raise BadInput("parameter", f"{value[:50]!r} is no value of type {kind}: {error}") from error
+    if use is Use.ASKED or kind in _TEXTS:
+        return found
+    if kind == DATE:
+        return _plain(found).replace(" 00:00:00", "")  # a column of dates takes no time of day
+    if use is Use.STORED:
+        return _plain(found)
+    return f"TIMESTAMPTZ {_plain(found)}" if kind in (TIMESTAMP, TIMESTAMPTZ) else found
 
 
 def _plain(sql: str) -> str:

@@ -36,7 +36,6 @@ _CLOCKS = ("NOW", "CURRENT_TIMESTAMP", "LOCALTIMESTAMP")
 _ZONED = r"(?::\d\d|T\d\d)(?:\.\d+)?(?:Z|[+-]\d\d(?::?\d\d)?)$"
 ZONE_OF_DAY = r" [+-]\d\d(:\d\d){0,2}$"  # JDBC sends it behind a day, and PostgreSQL passes over it
 DAY_WITH_ZONE = r"^(\d{4}-\d\d-\d\d) ([+-]\d\d(?::\d\d)?)$"  # as a time, it is midnight there
-_MIDNIGHT = r" 00:00:00\.0+([+-]\d{4})?$"  # so the engine writes a day that was sent for a `$1` in an expression
 _BOOLS = {"t": "true", "f": "false", "yes": "true", "no": "false", "on": "true", "off": "false"}
 _WORDS, _TRUTHS = pa.array(_BOOLS.keys()), pa.array(_BOOLS.values())
 
@@ -132,7 +131,7 @@ def of_text(texts: "pa.Array[Any]", kind: ColumnType, zone: str = "UTC") -> "pa.
     elif "int" in kind:
         texts = pc.replace_substring_regex(texts, r"^\+", "")
     elif kind == "date":
-        texts = pc.replace_substring_regex(texts, f"{ZONE_OF_DAY}|{_MIDNIGHT}", "")
+        texts = pc.replace_substring_regex(texts, ZONE_OF_DAY, "")
     elif kind == "json":
         for text in texts.to_pylist():
             if text is not None:

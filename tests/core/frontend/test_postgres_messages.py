@@ -18,7 +18,7 @@ from groundwork.core.table import Column, ColumnRole
 from metasrv_frontend.core.postgres import messages
 from metasrv_frontend.core.postgres.messages import BadMessage, Bind, Parse, Query, read_first, read_message
 from metasrv_frontend.core.postgres.parameter_types import parameter_types
-from metasrv_frontend.core.postgres.parameters import bound, is_empty, literal, parameters
+from metasrv_frontend.core.postgres.parameters import Use, bound, is_empty, literal, parameters
 from metasrv_frontend.core.postgres.rows import NUMERIC, columns_of, data_rows, numeric
 from metasrv_frontend.core.postgres.settings import Block
 from metasrv_frontend.core.sql.text import statements
@@ -103,7 +103,7 @@ def test_quotes_and_comments_end_where_the_engine_ends_them() -> None:
 
 def test_a_negative_value_behind_a_minus_begins_no_comment() -> None:
     """In an INSERT it has no brackets. A comment would hide the rest of the line, and the quote of a later value."""
-    values = [literal(b"-3", 20, False, plain=True), literal(b"x\n; DROP TABLE t; --", 25, False, plain=True)]
+    values = [literal(b"-3", 20, False, Use.STORED), literal(b"x\n; DROP TABLE t; --", 25, False, Use.STORED)]
     (statement,) = statements(bound("INSERT INTO t SELECT 5-$1, $2", values))
     assert [word.text for word in statement.words[4:]] == ["5", "-", "-", "3", ",", "x\n; DROP TABLE t; --"]
     (statement,) = statements(bound("INSERT INTO t VALUES ($1)", values))
@@ -112,7 +112,7 @@ def test_a_negative_value_behind_a_minus_begins_no_comment() -> None:
 
 def test_a_date_fits_a_column_of_dates_and_one_of_times() -> None:
     """As text and as a number of days."""
-    for value in (literal(b"2000-01-02", 1082, False, plain=True), literal(b"\0\0\0\1", 1082, True, plain=True)):
+    for value in (literal(b"2000-01-02", 1082, False, Use.STORED), literal(b"\0\0\0\1", 1082, True, Use.STORED)):
         for kind, meant in (("date", "2000-01-02"), ("timestamp_s", "2000-01-02 00:00:00")):
             assert str(column_array([value], Column("c", kind, ColumnRole.FIELD), "UTC", 0)[0]) == meant
     # Of JDBC's setDate: without a type at first, and with one once the statement was described.

@@ -163,6 +163,18 @@ async def test_a_changed_table_wakes_only_the_datanodes_that_need_it() -> None:
         assert [feed.take() for feed in streams] == [{("table", table_id)}, {("table", table_id)}, set()]
 
 
+async def test_p1_no_grant_counts_for_who_has_missed_a_new_time_to_live() -> None:
+    """Its heartbeats went on while its stream of orders was broken, and it deleted rows by the former one."""
+    world = _world()
+    world.propose(c.CreateTable(name="t1", columns=COLUMNS, lanes=(lane_of(world, NODE),), placement=(0,)))
+    world.run(600)
+    world.propose(c.Activate(to=c.FEATURE_LEVEL))
+    had, nodes = world.machine.state.revision, world.machine.state.nodes
+    raised = world.propose(c.SetOptions(name="t1", ttl_ms=0)).revision
+    assert [name for name, node in nodes.items() if node.orders_revision == raised] == [NODE]
+    assert (await _first(world.machine, had)).revision == raised
+
+
 def test_many_changes_name_the_revision_at_which_they_were_taken() -> None:
     """P2: what is committed while they are encoded is not among them, so they must not claim its revision."""
 

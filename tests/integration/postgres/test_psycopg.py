@@ -33,12 +33,13 @@ async def a_time_with_a_zone_is_that_moment(client: Connection) -> None:
     assert await rows(client, "SELECT greptime_timestamp FROM cpu WHERE host = 'z'") == [(moment,)]
     for number, value in enumerate(("date_trunc('second', %s)", "coalesce(%s, now())", "%s - interval '0 days'")):
         for row in (f"VALUES ('v{number}', {value})", f"SELECT 's{number}', {value}"):
-            await client.execute(f"INSERT INTO cpu (host, greptime_timestamp) {row}", [moment])
+            for time in (moment, TIME + datetime.timedelta(hours=8)):  # the second is of the session's zone
+                await client.execute(f"INSERT INTO cpu (host, greptime_timestamp) {row}", [time])
     assert await rows(client, "SELECT greptime_timestamp FROM cpu WHERE host ~ '^[vs][0-9]'") == [(moment,)] * 6
     await client.execute("DELETE FROM cpu WHERE host ~ '^[vs][0-9]'")
     await client.execute("CREATE TABLE days (ts TIMESTAMP TIME INDEX, d DATE)")
-    await client.execute("INSERT INTO days VALUES (1, coalesce(%s, NULL))", [TIME.date()])
-    assert await rows(client, "SELECT d FROM days") == [(TIME.date(),)]
+    await client.execute("INSERT INTO days VALUES (1, coalesce(%s, NULL)), (2, %s::DATE)", [datetime.date.max] * 2)
+    assert await rows(client, "SELECT d FROM days") == [(datetime.date.max,)] * 2
     await client.execute("DROP TABLE days")
 
 

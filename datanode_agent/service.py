@@ -7,7 +7,6 @@ Metasrv being away ends nothing: the lease runs out, requests are refused, memta
 
 import asyncio
 import contextlib
-import functools
 import math
 
 import structlog
@@ -23,6 +22,7 @@ from datanode_agent.logs import open_logs
 from datanode_agent.metrics import Metrics
 from datanode_agent.server import DatanodeServicer, ExpectedTarget
 from datanode_agent.stores import check_access, watch_store
+from groundwork.client.same_store import check_same_store
 from groundwork.core.errors import BadInput, ForeignCluster, MetasrvError, Refused
 from groundwork.core.levels import FEATURE_LEVEL
 from groundwork.core.ports import LogStore, ObjectStore, Workers
@@ -84,6 +84,7 @@ class Agent:
         self._link = MetasrvLink(config.metasrv, config.tls, config.cluster_id, config.node_id, self._clock)
         self._incarnation: Incarnation | None = None
         self._objects: ObjectStore | None = None
+        self._is_store_new = False  # run() has opened it, and it was not compared with that of metasrv yet
         self._registered_before = False
         self._failure = ""  # why the incarnation before this one served nothing
         self._stops_asked = 0
@@ -103,7 +104,7 @@ class Agent:
         lanes = ThreadWorkers("lanes", self._config.worker_threads)
         try:
             self._objects = open_object_store(self._config.object_store, syncs, self._config.tls, keeps_reserve=True)
-            store = CountedStore(self._objects)
+            store, self._is_store_new = CountedStore(self._objects), True
             store.metrics.register(self._metrics.registry)
             CertificateMetrics(self._metrics.registry, self._config.tls)
             logs = await self._let_in(store, lanes)
@@ -218,7 +219,7 @@ class Agent:
                 raise BadInput("node_id", str(error)) from error
             self._incarnation = incarnation = Incarnation(
                 reply, self._config.lanes, self._engine, self._link, self._heartbeats, self._clock, self._metrics,
-                functools.partial(generations.check_begun, self._store, self._config.cluster_id),
+                self._check_store,
             )  # fmt: skip
             self._lease.lease = incarnation.lease
             self._identity.incarnation = incarnation.token
@@ -234,6 +235,13 @@ class Agent:
             served_well = self._clock.now_ms() - began_ms > SERVED_WELL_MS
             pause_ms = REGISTER_PAUSE_MS_FIRST if served_well else min(2 * pause_ms, REGISTER_PAUSE_MS_MAX)
             await self._clock.sleep(pause_ms)
+
+    async def _check_store(self) -> None:
+        """Before a lane is opened: nobody else would ever read what it acknowledges in another store."""
+        await generations.check_begun(self._store, self._config.cluster_id)
+        if self._is_store_new:
+            await check_same_store(self._store, self._link.calls)
+            self._is_store_new = False
 
     async def _register(self) -> nodes_pb2.RegisterReply:
         config = self._config
@@ -265,6 +273,8 @@ class Agent:
         self._metrics.beats_answered.labels("grant" if heard.refusal is None else heard.refusal.name.lower()).inc()
         if heard.refusal is None:
             self._metrics.beat_round_trip_seconds.observe(heard.round_trip_ms / 1000)
+        if heard.wall_ms:
+            self._engine.note_time(heard.wall_ms)
         if self._incarnation is not None:
             self._incarnation.heard(heard)
 

@@ -13,6 +13,7 @@ import click
 import msgspec
 
 from groundwork.client.routes import RouteClient
+from groundwork.client.same_store import check_same_store
 from groundwork.core.errors import BadInput, StoreUnavailable, Trimmed
 from groundwork.core.ids import Lane
 from groundwork.core.manifest import Manifest
@@ -246,6 +247,7 @@ class World:
         try:
             await routes.ready(1000 * settings.deadline_s)
             await check_begun(patient, found.cluster_id)
+            await check_same_store(store, routes.calls)
             lanes = LanesHere(store, self.clock, self.workers)
             room = partial(_room, found.object_store, settings.tls)
             yield Surroundings(cluster, found.cluster_id, patient, lanes, partial(_without, store, found), room, check)

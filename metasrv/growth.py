@@ -23,6 +23,7 @@ from groundwork.runtime.disk import Disk, exists, make_folder
 from metasrv.core.machine import Machine
 
 log = structlog.get_logger()
+ALL_REPLICAS = "_replicas"  # no node has such an id
 FIRST_INDEX = 2  # 1 is that of an empty log
 
 
@@ -80,7 +81,9 @@ async def begin_once(config: RaftConfig, ended: OwnedLog, machine: Machine) -> b
     if not exists(mine):
         make_folder(config.data_dir)
         Disk().put(mine, secrets.token_bytes(16))
-    may = await ended.begin(config.node_id, mine.read_bytes())
+    # Replicas of other names would be a second cluster, which gives out the same ids in the same store.
+    may = await ended.begin(ALL_REPLICAS, " ".join(sorted(config.peers)).encode())
+    may = may and await ended.begin(config.node_id, mine.read_bytes())
     if may:
         try:
             begin_with(config, max(FIRST_INDEX, machine.state.revision), machine.snapshot())

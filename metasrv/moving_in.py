@@ -131,7 +131,11 @@ class Import:
         _set_aside(raft, self._config.generation)
         await self._take("")
         if not await begin_once(raft, self._log, self._machine):
-            raise BadInput("data_dir", "this replica had them, and lost them: start it, and it copies the others'")
+            raise BadInput(
+                "data_dir",
+                "this replica had them, and lost them: start it, and it copies the others'. Or replicas of other names "
+                "have begun with them: then go on there",
+            )
 
 
 def _set_aside(raft: RaftConfig, generation: int) -> None:

@@ -15,7 +15,7 @@ import msgspec
 from groundwork.core.database import Database
 from groundwork.core.errors import Damaged, Refused, StoreUnavailable
 from groundwork.core.ids import partition_of, region_ids
-from groundwork.core.manifest import Manifest, encode_manifest, manifest_key, sst_folder
+from groundwork.core.manifest import Manifest, encode_manifest, manifest_folder, manifest_key, sst_folder
 from groundwork.core.ports import Workers
 from groundwork.core.table import Table
 from groundwork.objects.manifests import newest_manifest
@@ -192,8 +192,9 @@ class Restoring:
             await together(copies)
             regions = await self._with_log(one, behind, table)
         except Damaged:
-            for region in table.region_ids:
-                await self._target.delete(await self._target.list(sst_folder(region)))
+            keys = [key for region in table.region_ids for key in await self._target.list(sst_folder(region))]
+            if not await self._target.list(manifest_folder(table.region_ids[0])):  # else another process finished it
+                await self._target.delete(keys)
             raise
         for partition, kept in enumerate(regions):
             manifest = first_manifest(kept, table, partition, f"restore-{self._record.contents}")

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Protocol
 
+from datanode_agent.core.cautious_time import CautiousTime
 from datanode_agent.core.memory import MemoryBudget
 from datanode_agent.core.replay_pace import ReplayPace
 from datanode_agent.engine.config import EngineConfig
@@ -14,7 +15,7 @@ from datanode_agent.engine.waiting import Changed
 from groundwork.core.ids import table_of
 from groundwork.core.ports import Clock, LogStore, ObjectStore, Workers
 from groundwork.core.reports import Report
-from groundwork.core.table import Table
+from groundwork.core.table import TIME_MIN, Table
 
 HINDRANCE_MS = 60_000  # longer than from one failed attempt to the next: a seal tries for 30 s
 
@@ -46,6 +47,7 @@ class Context:
     tables: dict[int, Table] = field(default_factory=dict)
     tables_changed: Changed = field(default_factory=Changed)
     pace: ReplayPace = field(default_factory=ReplayPace)
+    time: CautiousTime = field(default_factory=CautiousTime)
     used_ms: float = 0.0  # when somebody last wrote, read, or had something opened here
     doubted_ms: float = -math.inf  # when metasrv last asked for proofs
     full_ms: float = -math.inf  # when the object store last refused an object for lack of room
@@ -61,6 +63,11 @@ class Context:
     def used(self) -> None:
         """Somebody needs the object store now."""
         self.used_ms = self.clock.now_ms()
+
+    def expires_below(self, table: Table) -> int:
+        """Which rows may be deleted. Without a lease none: the time to live may have been raised meanwhile."""
+        wall_ms = self.time.wall_ms(self.clock.wall_ms(), self.clock.now_ms())  # first: the process may be frozen here
+        return table.expires_below(wall_ms) if self.lease.valid() else TIME_MIN
 
     def hindered(self, why: str) -> None:
         """A file, a manifest, a seal or a replay has to be tried again."""

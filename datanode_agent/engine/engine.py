@@ -270,6 +270,11 @@ class Engine:
             stores_unreached=self.stores_unreached, store_is_full=not context.has_room,
         )  # fmt: skip
 
+    def note_time(self, wall_ms: int) -> None:
+        """A replica of metasrv has just had this time of day."""
+        clock = self._context.clock
+        self._context.time.told(min(wall_ms, clock.wall_ms()), clock.now_ms())
+
     def found_full(self) -> None:
         """The object store has just refused an object for lack of room."""
         self._context.full_ms = self._context.clock.now_ms()

@@ -213,12 +213,9 @@ class Flusher:
         return await self._create(target, lambda: stack(parts, table.schema))
 
     def _target(self, region_id: int, table: Table, epoch: int, level: int, oldest: bool) -> Target:
-        return Target(table.schema, region_id, self._context.unique(), epoch, level, oldest, self._expires_below(table))
-
-    def _expires_below(self, table: Table) -> int:
-        """Without a lease nothing expires: the time to live may have been raised, and this datanode not been told."""
-        below = table.expires_below(self._context.clock.wall_ms())  # first: the process may be frozen between the two
-        return below if self._context.lease.valid() else TIME_MIN
+        return Target(
+            table.schema, region_id, self._context.unique(), epoch, level, oldest, self._context.expires_below(table)
+        )
 
     async def widen(self, region: Region) -> None:
         """Commit a newer schema before the first entry in it: the store alone must be able to read the lane.
@@ -384,7 +381,7 @@ class Flusher:
         """The files that may go because of the table's time to live."""
         if region.manifest is None or region.state is not RegionState.SERVING or not region.table.ttl_ms:
             return []
-        return compaction.expired(region.manifest.ssts, self._expires_below(region.table))
+        return compaction.expired(region.manifest.ssts, self._context.expires_below(region.table))
 
     def _mergeable(self, region: Region, files_max: int | None) -> list[Sst]:
         if region.manifest is None or region.state is not RegionState.SERVING:

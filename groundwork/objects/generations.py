@@ -75,8 +75,9 @@ async def begin(store: Store, cluster_id: str, generation: int, by: str = "") ->
             # From an empty state it would give out the same ids and tokens once more, over rows that are there.
             raise BadInput(
                 "data_dir",
-                f"no replica has the metadata of cluster {cluster_id}, whose rows are in this object store: put back "
-                "the data_dir of any replica and run `metasrv begin-again`, or restore a backup into a new cluster",
+                f"no replica has the metadata of cluster {cluster_id}, whose rows are in this object store. If that "
+                "cluster runs elsewhere, leave it alone. Else put back the data_dir of any replica and run "
+                "`metasrv begin-again`, or restore a backup into a new cluster",
             ) from None
 
 

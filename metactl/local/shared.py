@@ -49,7 +49,9 @@ def check_here(folder: Path, data_dir: Path) -> None:
     own = folder / data_dir.name
     if is_folder(own) and not (is_folder(data_dir) and own.samefile(data_dir)):
         raise BadInput(
-            "--data", f"it was copied or moved: write {folder} instead of {data_dir.parent} into its *.toml files"
+            "--data",
+            f"it was copied or moved: write {folder} instead of {data_dir.parent} into its *.toml files. If its log is "
+            "in Kafka, start no copy: it would delete the log of the original",
         )
 
 

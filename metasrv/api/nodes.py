@@ -6,10 +6,13 @@ from typing import Any
 
 import structlog
 
+from groundwork.client.same_store import PROBES
 from groundwork.core import reports
-from groundwork.core.errors import BadInput, Refused, Unknown
+from groundwork.core.errors import BadInput, Refused, StoreError, Unknown
 from groundwork.core.ids import Locality, check_node_id, generation_of, token_at
 from groundwork.core.reports import Serving, Stopped
+from groundwork.objects.keys import check_key
+from groundwork.objects.manifests import Readable
 from groundwork.protos.metasrv.v1 import nodes_pb2
 from groundwork.protos.metasrv.v1.nodes_pb2_grpc import NodesServicer, NodesStub
 from metasrv.api.batches import Batcher
@@ -24,12 +27,14 @@ REPORTS_WAITING_MAX = 200_000
 PROMPT_COMMITS_MAX = 8  # in flight
 REFUSED_LOGGED_MAX = 10  # of one request
 REGISTER_TRIES = 3
+PROBE_S = 1.0
 
 
 class Nodes(NodesServicer):
     """See the module docstring."""
 
-    def __init__(self, parts: Parts) -> None:
+    def __init__(self, parts: Parts, store: Readable | None = None) -> None:
+        self._store = store
         self._machine, self._proposer, self._forwarder = parts.machine, parts.proposer, parts.forwarder
         self._book, self._feeds, self._metrics = parts.book, parts.feeds, parts.metrics
         self._one_snapshot = asyncio.Lock()
@@ -51,6 +56,17 @@ class Nodes(NodesServicer):
     async def Report(self, request: nodes_pb2.ReportRequest, context: Any) -> nodes_pb2.ReportReply:
         """What the agent did."""
         return await self._forwarder.run(request, context, self._report, lambda c: NodesStub(c).Report)
+
+    async def FindProbe(self, request: nodes_pb2.FindProbeRequest, context: Any) -> nodes_pb2.FindProbeReply:
+        """A replica that does not reach its store keeps nobody from starting."""
+        key = check_key(PROBES + request.name)
+        try:
+            async with asyncio.timeout(PROBE_S):
+                is_missing = self._store is not None and (await self._store.get_many([key]))[0] is None
+        except (TimeoutError, StoreError) as error:
+            log.warning("probe_not_looked_for", why=str(error) or "the object store does not answer")
+            is_missing = False
+        return nodes_pb2.FindProbeReply(is_missing=is_missing)
 
     async def Orders(self, request: nodes_pb2.OrdersRequest, context: Any) -> AsyncIterator[nodes_pb2.OrdersReply]:
         """What the datanode has missed, or else all its orders; then what changes."""

@@ -34,6 +34,7 @@ ROLES: dict[str, Role] = {
     "/metasrv.v1.Replicas/": Role.REPLICAS,
     "/metasrv.v1.Heartbeat/": _NODES,
     "/metasrv.v1.Nodes/": _NODES,
+    "/metasrv.v1.Nodes/FindProbe": _NODES | _LOOKS,  # backups ask it, too
     "/metasrv.v1.Routes/": _LOOKS | Role.FRONTENDS,
     "/metasrv.v1.Catalog/": Role.REPLICAS | Role.FRONTENDS | Role.ADMINISTRATORS,
     "/metasrv.v1.Catalog/ListTables": _LOOKS | Role.FRONTENDS,

@@ -6,6 +6,7 @@ from functools import partial
 from starlette.applications import Starlette
 
 from groundwork.core.heartbeat import STREAMS
+from groundwork.objects.manifests import Readable
 from groundwork.protos.metasrv.v1.admin_pb2_grpc import add_AdminServicer_to_server
 from groundwork.protos.metasrv.v1.catalog_pb2_grpc import add_CatalogServicer_to_server
 from groundwork.protos.metasrv.v1.nodes_pb2_grpc import add_NodesServicer_to_server
@@ -29,12 +30,12 @@ from metasrv.api.tables import Catalog
 class Services:
     """Builds the services, adds them to a gRPC server, and makes the HTTP application."""
 
-    def __init__(self, parts: Parts, waits_for: Callable[[], str]) -> None:
+    def __init__(self, parts: Parts, waits_for: Callable[[], str], store: Readable | None = None) -> None:
         self._feeds = parts.feeds
         leases, status = Leases(parts), StatusFace(parts, waits_for)
         self._beats = Heartbeats(parts, leases)
         self.replicas = Replicas(parts, leases)
-        self._nodes, self._routes, self._catalog = Nodes(parts), Routes(parts), Catalog(parts)
+        self._nodes, self._routes, self._catalog = Nodes(parts, store), Routes(parts), Catalog(parts)
         summary = Summary(parts, status)
         self._admin = Admin(parts, status, summary)
         self.denied, self.watch_peers = self._admin.denied, status.watch_peers

@@ -18,7 +18,7 @@ from metasrv.core.commands.create_table import add_table, plan_table
 from metasrv.core.inventory import Inventory
 from metasrv.core.replicated.records import TableRecord
 from metasrv.core.replicated.state import ClusterState
-from metasrv.core.replicated.transaction import CommandRefused, Transaction
+from metasrv.core.replicated.transaction import TTL_ORDERS_LEVEL, CommandRefused, Transaction
 
 PastToken = Annotated[int, Meta(ge=0, le=2**53)]
 
@@ -90,4 +90,7 @@ class RestoreTable(Command, frozen=True, kw_only=True):
         check_columns(self.table.schema.columns)
         record = TableRecord(**asdict(self.table), remaining=self.table.partitions, request_id=self.request_id)
         add_table(tx, record, self.lanes, self.placement, "came back from a backup")
+        ttl_ms = tx.database(record.database).ttl_ms  # it may have been changed while the files were copied
+        if not record.own_ttl and record.ttl_ms != ttl_ms and tx.state.feature_level >= TTL_ORDERS_LEVEL:
+            tx.set_ttl(record, ttl_ms, own=False)
         return table_id

@@ -352,28 +352,3 @@ def test_a_time_to_live_is_neither_overwritten_nor_hidden(ttl_ms: int) -> None:
             await target.restore(record, view, whole=False)
 
     run_sim(main())
-
-
-def test_views_that_were_left_come_back_beside_other_tables() -> None:
-    """The restore ended behind its last table, and a client has made one of its own since."""
-
-    class Interrupted(Target):
-        async def add_view(self, database: str, view: View) -> None:
-            if not self.databases.get("other"):
-                raise TimeoutError
-            await super().add_view(database, view)
-
-    async def main() -> None:
-        world = World(1)
-        for region in world.regions.values():
-            await region.move()
-        record, public = await world.take(), Database("public", views=(View("v", "SELECT 1"),))
-        contents, target = replace(await world.shelf().contents(record), databases=(public,)), Interrupted(world)
-        with pytest.raises(TimeoutError):
-            await target.restore(record, contents)
-        target.databases["other"] = Database("other")
-        target.tables[1_000] = replace(contents.tables[0], table_id=1_000, database="other")
-        await target.restore(record, contents)
-        assert target.databases["public"] == public
-
-    run_sim(main())

@@ -33,6 +33,16 @@ def test_it_is_as_it_was_and_its_epoch_is_above_its_rows() -> None:
     assert state.next_token >= before
 
 
+@pytest.mark.parametrize(("own", "ttl_ms"), [(False, 0), (True, 30_000)])
+def test_it_follows_a_database_that_was_changed_while_it_came_back(own: bool, ttl_ms: int) -> None:
+    """Its rows were deleted by the time to live that the database had when the restore began."""
+    world = three_nodes()
+    world.propose(c.Activate(to=c.FEATURE_LEVEL))
+    table = replace(TABLE, table_id=world.propose(c.ReserveTable(newest_token=OLD)).value, ttl_ms=30_000, own_ttl=own)
+    assert not world.propose(c.RestoreTable(table=table, lanes=(lane_of(world, "dn-1"),), placement=(0,))).refused
+    assert world.machine.state.tables[table.table_id].ttl_ms == ttl_ms
+
+
 def test_an_id_that_was_not_set_aside_is_refused() -> None:
     """Else it would be given to another table later."""
     world = three_nodes()

@@ -3,10 +3,14 @@
 import asyncio
 
 import msgspec
+import pytest
 
+from datanode_agent.core.cautious_time import DOUBT_MS
 from groundwork.objects.manifests import newest_manifest
 from tests.integration.engine.cluster import QUIET, V1, Node, R
 from tests.sim.objects import Bucket
+
+YEAR_MS = 365 * 86_400_000
 
 
 async def test_expired_rows_are_not_shown_and_their_files_go(bucket: Bucket) -> None:
@@ -54,6 +58,25 @@ async def test_p1_nothing_expires_without_a_lease(bucket: Bucket) -> None:
     a.tell(schema=msgspec.structs.replace(V1, version=2), ttl_ms=90_000)
     a.lease.on = True
     assert [host for host, _, _ in await a.rows(10)] == ["in a file", "in memory"]
+    await a.kill()
+
+
+@pytest.mark.parametrize("who_is_right", ["the replicas", "its own clock a moment ago"])
+async def test_p1_a_clock_that_is_ahead_deletes_nothing(bucket: Bucket, who_is_right: str) -> None:
+    """P1: one second with a clock of next year was enough. A time that all have told for hours is believed."""
+    a = await Node(bucket, "a", 1, msgspec.structs.replace(QUIET, tick_ms=1_000)).start()
+    right_ms = a.clock.wall_ms()
+    if who_is_right == "the replicas":
+        a.clock.set_wall(a.clock.wall_ms() - int(a.clock.now_ms()) + YEAR_MS)
+        a.engine.note_time(right_ms)
+    await a.open(10, ttl_ms=YEAR_MS // 12)
+    await a.put(10, [("h", right_ms * 1_000_000, 1.0)])
+    await a.engine.flush([])
+    a.clock.set_wall(a.clock.wall_ms() - int(a.clock.now_ms()) + YEAR_MS)
+    await asyncio.sleep(DOUBT_MS / 1000 - 10)  # of virtual time
+    assert a.info().sst_files == 1
+    await asyncio.sleep(DOUBT_MS / 1000 + 20)
+    assert a.info().sst_files == 0
     await a.kill()
 
 

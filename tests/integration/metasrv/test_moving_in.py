@@ -9,6 +9,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 from grpc.aio import AioRpcError
 from msgspec.structs import replace
@@ -89,8 +90,12 @@ def test_each_replica_begins_once(tmp_path: Path) -> None:
     with pytest.raises(BadInput, match="so 2 comes next, and not 3"):
         move_in(configured(tmp_path, "metasrv-1", 3))
     begun = []
+    peers = {f"metasrv-{n}": f"127.0.0.1:{n}" for n in (1, 2, 3)}
     for name in ("metasrv-1", "metasrv-2"):
-        move_in(configured(tmp_path, name, 2))
+        move_in(msgspec.structs.replace(configured(tmp_path, name, 2), peers=peers, listen=peers[name]))
+    with pytest.raises(BadInput, match="replicas of other names"):  # a second cluster would give out the same ids
+        move_in(configured(tmp_path, "other", 2))
+    for name in ("metasrv-1", "metasrv-2"):
         begun.append(list(slices(tmp_path / name / "raft" / "snapshot")))
     assert begun[0] == begun[1]
     machine = Machine()

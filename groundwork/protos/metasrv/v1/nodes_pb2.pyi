@@ -58,6 +58,49 @@ DROP: OrderKind.ValueType  # 6
 Global___OrderKind: _TypeAlias = OrderKind  # noqa: Y015
 
 @_typing.final
+class FindProbeRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SENDER_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    @_builtins.property
+    def sender(self) -> _types_pb2.Sender: ...
+    def __init__(
+        self,
+        *,
+        sender: _types_pb2.Sender | None = ...,
+        name: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["sender", b"sender"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name", "sender", b"sender"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FindProbeRequest: _TypeAlias = FindProbeRequest  # noqa: Y015
+
+@_typing.final
+class FindProbeReply(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    IS_MISSING_FIELD_NUMBER: _builtins.int
+    is_missing: _builtins.bool
+    """false where the store did not answer, too"""
+    def __init__(
+        self,
+        *,
+        is_missing: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_missing", b"is_missing"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FindProbeReply: _TypeAlias = FindProbeReply  # noqa: Y015
+
+@_typing.final
 class RegisterRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -54,6 +54,11 @@ class NodesStub:
                 request_serializer=metasrv_dot_v1_dot_nodes__pb2.ReportRequest.SerializeToString,
                 response_deserializer=metasrv_dot_v1_dot_nodes__pb2.ReportReply.FromString,
                 _registered_method=True)
+        self.FindProbe = channel.unary_unary(
+                '/metasrv.v1.Nodes/FindProbe',
+                request_serializer=metasrv_dot_v1_dot_nodes__pb2.FindProbeRequest.SerializeToString,
+                response_deserializer=metasrv_dot_v1_dot_nodes__pb2.FindProbeReply.FromString,
+                _registered_method=True)
 
 
 class NodesServicer:
@@ -85,6 +90,13 @@ class NodesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def FindProbe(self, request, context):
+        """Whether the object store of this replica lacks an object that the caller has just put under probes/.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_NodesServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -107,6 +119,11 @@ def add_NodesServicer_to_server(servicer, server):
                     servicer.Report,
                     request_deserializer=metasrv_dot_v1_dot_nodes__pb2.ReportRequest.FromString,
                     response_serializer=metasrv_dot_v1_dot_nodes__pb2.ReportReply.SerializeToString,
+            ),
+            'FindProbe': grpc.unary_unary_rpc_method_handler(
+                    servicer.FindProbe,
+                    request_deserializer=metasrv_dot_v1_dot_nodes__pb2.FindProbeRequest.FromString,
+                    response_serializer=metasrv_dot_v1_dot_nodes__pb2.FindProbeReply.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -217,6 +234,33 @@ class Nodes:
             '/metasrv.v1.Nodes/Report',
             metasrv_dot_v1_dot_nodes__pb2.ReportRequest.SerializeToString,
             metasrv_dot_v1_dot_nodes__pb2.ReportReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def FindProbe(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/metasrv.v1.Nodes/FindProbe',
+            metasrv_dot_v1_dot_nodes__pb2.FindProbeRequest.SerializeToString,
+            metasrv_dot_v1_dot_nodes__pb2.FindProbeReply.FromString,
             options,
             channel_credentials,
             insecure,

@@ -1,0 +1,57 @@
+"""A restore goes on long after it began, and the cluster has lived meanwhile."""
+
+import pytest
+from msgspec.structs import replace
+
+from groundwork.core.database import Database, View
+from groundwork.core.errors import Damaged
+from tests.core.backup.test_restoring import Target
+from tests.core.backup.world import World
+from tests.sim.clock import run_sim
+
+
+def test_p1_a_restore_that_wakes_late_deletes_nothing_of_the_live_table() -> None:
+    """P1: it was suspended. Another one has finished meanwhile, and the backup was pruned."""
+
+    async def main() -> None:
+        world = World(3)
+        for region in world.regions.values():
+            await region.move()
+            region.write()
+        record = await world.take()
+        target, contents = Target(world), await world.shelf().contents(record)
+        await target.restore(record, contents)
+        live, target.ids = dict(target.bucket.objects), min(target.tables)
+        target.tables.clear()  # it knows of none yet, and has the same ids
+        for key in [key for key in world.backups.objects if key.startswith("files/")]:
+            del world.backups.objects[key]
+        with pytest.raises(Damaged):
+            await target.restore(record, contents)
+        assert live.items() <= target.bucket.objects.items()
+
+    run_sim(main())
+
+
+def test_views_that_were_left_come_back_beside_other_tables() -> None:
+    """The restore ended behind its last table, and a client has made one of its own since."""
+
+    class Interrupted(Target):
+        async def add_view(self, database: str, view: View) -> None:
+            if not self.databases.get("other"):
+                raise TimeoutError
+            await super().add_view(database, view)
+
+    async def main() -> None:
+        world = World(1)
+        for region in world.regions.values():
+            await region.move()
+        record, public = await world.take(), Database("public", views=(View("v", "SELECT 1"),))
+        contents, target = replace(await world.shelf().contents(record), databases=(public,)), Interrupted(world)
+        with pytest.raises(TimeoutError):
+            await target.restore(record, contents)
+        target.databases["other"] = Database("other")
+        target.tables[1_000] = replace(contents.tables[0], table_id=1_000, database="other")
+        await target.restore(record, contents)
+        assert target.databases["public"] == public
+
+    run_sim(main())

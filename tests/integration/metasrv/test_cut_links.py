@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from datanode_agent.config import load
 from datanode_agent.service import Agent
-from groundwork.objects import generations
 from groundwork.runtime.config import ObjectStoreConfig
 from groundwork.runtime.rpc import aio_server, listen
 from metactl.main import cli
@@ -78,10 +77,10 @@ async def test_a_datanode_that_does_not_reach_another_store(tmp_path: Path, monk
     """It works well for as long as the store of its own site does."""
     monkeypatch.setattr("groundwork.objects.site.UNREACHED_S", 0)
     stores, silent = Stores(tmp_path), f"127.0.0.1:{free_ports(1)[0]}"
-    async with solo(tmp_path, lease_ms=60_000) as (service, _), AsyncExitStack() as stack:
+    async with AsyncExitStack() as stack:
         await stores.start()
         stack.push_async_callback(stores.stop)
-        await generations.begin(stores.client(), CLUSTER, 1)
+        service = await stack.enter_async_context(replica(configs(tmp_path, 1, 60_000)[0], store=stores.client()))
         at, (own, _, third) = service.config.listen, (store.listen for store in stores.configs.values())
         config = load(write_config(tmp_path, [at], cluster_id=CLUSTER, stop="fast"))
         await _run(Agent(replace(config, object_store=ObjectStoreConfig(sites=(own, silent, third)))), stack)

@@ -13,6 +13,7 @@ from groundwork.client.routes import RouteClient
 from groundwork.core.consensus import Consensus, StateMachine
 from groundwork.core.heartbeat import STREAMS
 from groundwork.core.levels import FEATURE_LEVEL
+from groundwork.core.ports import ObjectStore
 from groundwork.core.table import Column, ColumnRole
 from groundwork.objects.directory import DirectoryStore
 from groundwork.protos.metasrv.v1 import heartbeat_pb2, nodes_pb2, types_pb2
@@ -63,10 +64,12 @@ def configs(tmp_path: Path, n: int, lease_ms: int = LEASE_MS) -> list[MetasrvCon
 
 
 @contextlib.asynccontextmanager
-async def replica(config: MetasrvConfig, consensus: ConsensusFactory | None = None) -> AsyncIterator[Service]:
+async def replica(
+    config: MetasrvConfig, consensus: ConsensusFactory | None = None, store: ObjectStore | None = None
+) -> AsyncIterator[Service]:
     """One replica; a single one in memory unless told otherwise."""
     workers = ThreadWorkers("store", 1)
-    store = DirectoryStore(Path(config.object_store.directory), workers)
+    store = store or DirectoryStore(Path(config.object_store.directory), workers)
     service = Service(
         config,
         SystemClock(),

@@ -23,7 +23,6 @@ from groundwork.runtime.disk import Disk, exists, make_folder
 from metasrv.core.machine import Machine
 
 log = structlog.get_logger()
-ALL_REPLICAS = "_replicas"  # no node has such an id
 FIRST_INDEX = 2  # 1 is that of an empty log
 
 
@@ -82,7 +81,7 @@ async def begin_once(config: RaftConfig, ended: OwnedLog, machine: Machine) -> b
         make_folder(config.data_dir)
         Disk().put(mine, secrets.token_bytes(16))
     # Replicas of other names would be a second cluster, which gives out the same ids in the same store.
-    may = await ended.begin(ALL_REPLICAS, " ".join(sorted(config.peers)).encode())
+    may = await ended.who_began() <= set(config.peers)
     may = may and await ended.begin(config.node_id, mine.read_bytes())
     if may:
         try:

@@ -116,7 +116,7 @@ class Import:
         assert config.etcd is not None  # load() has checked it
 
         async def take() -> None:
-            if await self._log.has_begun(ETCD):
+            if ETCD in await self._log.who_began():
                 raise BadInput("etcd", "it had these metadata, and lost them with what came later: see docs/etcd.md")
             await self._take(ETCD)
 

@@ -9,7 +9,7 @@ import pyarrow as pa
 from groundwork.client.catalog import USER
 from groundwork.core.arrow import check_times
 from groundwork.core.database import VIEW_CHARS_MAX, View
-from groundwork.core.errors import MetasrvError
+from groundwork.core.errors import MetasrvError, Unknown
 from groundwork.core.ports import Clock
 from groundwork.core.table import Column, Schema, Table
 from metasrv_frontend.administration import Administration
@@ -73,9 +73,13 @@ from metasrv_frontend.core.users import ANYBODY
 from metasrv_frontend.ingest import Ingest
 from metasrv_frontend.query_engine.processes import Engines
 from metasrv_frontend.regions.scanner import RegionReader
-from metasrv_frontend.selects import Affected, Asker, Output, Selects
+from metasrv_frontend.selects import Affected, Asker, Gone, Output, Selects
 
 UNDO_MS = 5_000
+READ_MS = 2  # the loop looks at its connections meanwhile, and finds the end of one behind its request
+DESTRUCTIVE = (
+    DropTable, DropDatabase, DropView, DropColumns, RenameTable, RenameColumn, ChangeType, SetTtl, SetDatabaseTtl,
+)  # fmt: skip
 _SUBQUERY = re.compile(r"\b(select|from|table)\b", re.IGNORECASE)  # such a word in a text only costs time
 NO_STREAM = (
     "COPY ... FROM STDIN and TO STDOUT are for clients of PostgreSQL, such as psql (postgres_listen); everybody else "
@@ -96,7 +100,7 @@ class Queries(Selects):
         self._copies = copies
 
     async def execute(self, statement: Statement, asker: Asker) -> Output:
-        """Run one statement. A query ends with its deadline, and with whoever asked; a change does not.
+        """Run one statement. A query ends with its deadline, and with whoever asked; a change that has begun does not.
 
         Raises NotAllowed, QueryFailed, BadInput, Refused, Unknown, RegionUnreachable, TooMuchData, NotWritten, Gone.
         """
@@ -105,7 +109,7 @@ class Queries(Selects):
             return await self.select(statement, asker)
         parsed, session, until_ms = await self.parsed(statement), asker.session, asker.until_ms
         USER.set(asker.user.name)
-        await self._catalog.heard(until_ms)
+        await self._may_begin(asker, isinstance(parsed, DESTRUCTIVE))
         match parsed:
             case CreateTable():
                 await self._catalog.create(parsed, session, until_ms)
@@ -199,6 +203,17 @@ class Queries(Selects):
         await self._copies.save(copy.place, made, asker.until_ms)
         return found.num_rows
 
+    async def _may_begin(self, asker: Asker, is_destructive: bool) -> None:
+        """A frontend that stood still finds requests whose clients have left, and the names may mean others by now."""
+        await self._catalog.heard(asker.until_ms)
+        if not is_destructive:
+            return
+        await self._clock.sleep(READ_MS)
+        if asker.gone.done():
+            raise Gone
+        if self._clock.now_ms() >= asker.until_ms:
+            raise Unknown("the deadline was over before this statement began, so it changed nothing")
+
     async def _copy_from(self, copy: CopyFrom, asker: Asker) -> int:
         """Write the rows of a file to a table; how many."""
         asker.user.check("r")  # anybody may have made the file, and a refusal shows what is in it
@@ -218,9 +233,8 @@ class Queries(Selects):
     async def copy_rows(self, copy: CopyIn, table: Table, text: bytes, asker: Asker) -> AsyncIterator[int]:
         """Write some rows that a client sent; how many at a time: few, of a wide table. Raises as `execute` does."""
         asker.user.check("w")
-        table = await self._catalog.same(table, asker.until_ms)
         read = functools.partial(copying.read_rows, text, copy.form, copy.columns)
-        if copy.form.binary:
+        if copy.form.binary:  # in the types that the columns had when the client began
             read = functools.partial(binary_copying.read_rows, text, _copied(copy, table))
         found = await self.beside(len(text), read)
         step = rows_at_once(table)

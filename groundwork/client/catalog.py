@@ -26,7 +26,7 @@ class CatalogClient:
 
     calls: ReplicaCalls
     cache: RouteCache
-    leader_revision = 0  # of the leader's last answer about a table
+    leader_revision = 0  # of the leader's last answer about a table or a database
 
     def _tell(self, changed: set[int]) -> None:
         """The routes of these regions changed."""
@@ -211,6 +211,7 @@ class CatalogClient:
         request.name, request.quietly, request.request_id, request.who = name, quietly, uuid.uuid4().hex, USER.get()
         reply = await self.calls.call(lambda c: catalog_pb2_grpc.CatalogStub(c).ChangeDatabase, request, deadline_ms)
         self.cache.put_databases(reply.revision, reply.databases)
+        self.leader_revision = reply.revision
 
     def _take(self, reply: catalog_pb2.TableReply) -> Table:
         """One's own change is in the cache when the call returns, however far behind the watched replica is."""

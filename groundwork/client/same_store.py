@@ -1,39 +1,64 @@
 """Whether a program has the very object store that metasrv has. A copy has the same markers, but no new object."""
 
 import asyncio
+import contextlib
 import secrets
 
+import grpc.aio
 import structlog
 
 from groundwork.client.replica_calls import ReplicaCalls
-from groundwork.core.errors import BadInput, PermissionDenied, StoreUnavailable, Unknown
+from groundwork.core.errors import BadInput, StoreUnavailable
 from groundwork.core.ports import ObjectStore
 from groundwork.protos.metasrv.v1 import nodes_pb2, nodes_pb2_grpc
 
 log = structlog.get_logger()
 PROBES = "probes/"
-ASK_MS, WHOLE_S = 2_000.0, 10.0
+ASK_S, WHOLE_S = 2.0, 10.0
 
 
 async def check_same_store(store: ObjectStore, calls: ReplicaCalls) -> None:
-    """Raises BadInput where metasrv is certain that it is another one. Where nobody can say, nothing is held up."""
-    name = f"same-{secrets.token_hex(8)}"
-    request = nodes_pb2.FindProbeRequest(sender=calls.sender, name=name)
-    is_missing = False
+    """Raises BadInput where more replicas miss a new object than find it. Where none can say, nothing is held up."""
+    name, said, why = f"same-{secrets.token_hex(8)}", dict[str, bool](), "no replica of metasrv could look"
     try:
         async with asyncio.timeout(WHOLE_S):
             await store.create(PROBES + name, b"")
             try:
-                reply = await calls.call(lambda c: nodes_pb2_grpc.NodesStub(c).FindProbe, request, ASK_MS)
-                is_missing = reply.is_missing
+                said = await _who_finds(name, calls)
             finally:
                 await store.delete([PROBES + name])
-    except (StoreUnavailable, Unknown, PermissionDenied, TimeoutError) as error:
+    except (StoreUnavailable, TimeoutError) as error:
         why = str(error) or "the store does not answer"
-        log.warning("object_store_not_compared", why=why, means="a copy of the store would not be noticed")
-    if is_missing:
+    others = sorted(address for address, found in said.items() if not found)
+    if 2 * len(others) > len(said):
         raise BadInput(
             "object_store",
-            "metasrv does not find what was just written there, so one of the two names a copy of the store: name the "
-            "same one in all files of the cluster",
+            f"metasrv at {', '.join(others)} does not find what was just written there, so one of the two names a copy "
+            "of the store: name the same one in all files of the cluster",
         )
+    if others:
+        log.warning("replica_names_another_store", replicas=others, means="correct `object_store` there")
+    elif not said:
+        log.warning("object_store_not_compared", why=why, means="a copy of the store would not be noticed")
+
+
+async def _who_finds(name: str, calls: ReplicaCalls) -> dict[str, bool]:
+    """Each replica is asked once. Once most of them agree, nobody waits for the rest."""
+    request, said = nodes_pb2.FindProbeRequest(sender=calls.sender, name=name), dict[str, bool]()
+
+    async def ask(address: str) -> None:
+        with contextlib.suppress(grpc.aio.AioRpcError):  # it is away, of an older release, or without its store
+            reply = await nodes_pb2_grpc.NodesStub(calls.channel(address)).FindProbe(request, timeout=ASK_S)
+            said[address] = reply.found
+
+    asked = [asyncio.create_task(ask(address)) for address in calls.addresses]
+    try:
+        for one in asyncio.as_completed(asked):
+            await one
+            if 2 * max(sum(said.values()), len(said) - sum(said.values())) > len(asked):
+                break
+    finally:
+        for task in asked:
+            task.cancel()
+        await asyncio.gather(*asked, return_exceptions=True)
+    return said

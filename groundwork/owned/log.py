@@ -184,9 +184,9 @@ class OwnedLog:
             return (await self._get([self._begun(who)]))[0] == mine
         return True
 
-    async def has_begun(self, who: str) -> bool:
-        """Whether `who` has gone on with it before."""
-        return (await self._get([self._begun(who)]))[0] is not None
+    async def who_began(self) -> set[str]:
+        """Those who have gone on with it before."""
+        return {key.rpartition("/")[2] for key in await self._patiently(lambda: self._store.list(self._begun("")))}
 
     def _begun(self, who: str) -> str:
         return f"{BEGUN}{self._next - 1:020d}/{who}"

@@ -331,6 +331,8 @@ def prune(ctx: click.Context, place: str, last: int, days: int, weeks: int, mont
         click.echo("also to go: files that no backup needs, and log that no moment of the last hour needs")
         if not dry_run:
             confirm(yes)
+            if records[-1] not in await shelf.records():  # the disk may have been changed during the question
+                raise BadInput("PLACE", f"{place} has other backups by now, so nothing was deleted: type it again")
             with audited(plan):
                 click.echo(f"done: deleted {counted(await prune(shelf, going, world.clock.wall_ms()), 'file')}")
 

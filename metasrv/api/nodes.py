@@ -58,15 +58,16 @@ class Nodes(NodesServicer):
         return await self._forwarder.run(request, context, self._report, lambda c: NodesStub(c).Report)
 
     async def FindProbe(self, request: nodes_pb2.FindProbeRequest, context: Any) -> nodes_pb2.FindProbeReply:
-        """A replica that does not reach its store keeps nobody from starting."""
+        """In the store of this very replica. Raises Unknown where that does not say."""
         key = check_key(PROBES + request.name)
+        if self._store is None:
+            raise Unknown("this replica has no object store")
         try:
             async with asyncio.timeout(PROBE_S):
-                is_missing = self._store is not None and (await self._store.get_many([key]))[0] is None
+                (body,) = await self._store.get_many([key])
         except (TimeoutError, StoreError) as error:
-            log.warning("probe_not_looked_for", why=str(error) or "the object store does not answer")
-            is_missing = False
-        return nodes_pb2.FindProbeReply(is_missing=is_missing)
+            raise Unknown(f"the object store did not answer: {error}") from error
+        return nodes_pb2.FindProbeReply(found=body is not None)
 
     async def Orders(self, request: nodes_pb2.OrdersRequest, context: Any) -> AsyncIterator[nodes_pb2.OrdersReply]:
         """What the datanode has missed, or else all its orders; then what changes."""

@@ -217,7 +217,10 @@ class Catalog(CatalogServicer):
             raise Refused("not_found", f"there is no table {request.name!r} in {database}")
         if not request.dry_run:
             command = DropTable(request_id=request.request_id, name=request.name, database=database)
-            revision = (await self._proposer.commit(self._signed(command, request.who))).revision
+            outcome = await self._proposer.commit(self._signed(command, request.who))
+            revision = outcome.revision
+            if outcome.duplicate:  # this table was made since: a frontend that took it for dropped would never see it
+                return catalog_pb2.TableReply(revision=revision)
         gone = types_pb2.Table(table_id=table.table_id, name=table.name, partitions=table.partitions)
         return catalog_pb2.TableReply(revision=revision, table=gone)
 

@@ -129,9 +129,15 @@ def literal(value: bytes | None, kind: int, binary: bool, use: Use = Use.ASKED) 
         return found
     if kind == DATE:
         return _plain(found).replace(" 00:00:00", "")  # a column of dates takes no time of day
-    if use is Use.STORED:
-        return _plain(found)
-    return f"TIMESTAMPTZ {_plain(found)}" if kind in (TIMESTAMP, TIMESTAMPTZ) else found
+    if use is Use.COMPUTED and kind not in (TIMESTAMP, TIMESTAMPTZ):
+        return found
+    plain = _plain(found)
+    return f"TIMESTAMPTZ {plain}" if use is Use.COMPUTED and has_typed_year(plain[1:]) else plain
+
+
+def has_typed_year(time: str) -> bool:
+    """Whether the engine takes it with a type, which counts nanoseconds. "Until 9999" can only be text."""
+    return "1678" <= time[:4] <= "2261"
 
 
 def _plain(sql: str) -> str:

@@ -4,7 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from groundwork.core.database import Database, View
-from groundwork.core.errors import Damaged
+from groundwork.core.errors import Damaged, Refused
+from metasrv_backup.restoring import MARKS
 from tests.core.backup.test_restoring import Target
 from tests.core.backup.world import World
 from tests.sim.clock import run_sim
@@ -53,5 +54,28 @@ def test_views_that_were_left_come_back_beside_other_tables() -> None:
         target.tables[1_000] = replace(contents.tables[0], table_id=1_000, database="other")
         await target.restore(record, contents)
         assert target.databases["public"] == public
+
+    run_sim(main())
+
+
+def test_a_restore_that_another_one_has_finished_makes_no_table() -> None:
+    """Its mark went while it copied. The table may have been dropped since, and its id must not come back."""
+
+    async def main() -> None:
+        world = World(3)
+        for region in world.regions.values():
+            await region.move()
+            region.write()
+        record = await world.take()
+        target = Target(world)
+
+        def marks_go(key: str, body: bytes) -> None:
+            for mark in [one for one in target.bucket.objects if one.startswith(MARKS) and "/sst/" in key]:
+                del target.bucket.objects[mark]
+
+        target.bucket.on_put = marks_go
+        with pytest.raises(Refused, match="another restore"):
+            await target.restore(record, await world.shelf().contents(record))
+        assert not target.tables
 
     run_sim(main())

@@ -110,6 +110,12 @@ def test_a_negative_value_behind_a_minus_begins_no_comment() -> None:
     assert statement.values == (["-3"],)
 
 
+def test_a_time_in_an_expression_of_an_insert_has_its_type_where_the_engine_takes_it() -> None:
+    """With a type, the year 9999 would overflow."""
+    written = [literal(b"%d-01-01 00:00:00" % year, 1114, False, Use.COMPUTED) for year in (2024, 9999)]
+    assert written == ["TIMESTAMPTZ '2024-01-01 00:00:00'", "'9999-01-01 00:00:00'"]
+
+
 def test_a_date_fits_a_column_of_dates_and_one_of_times() -> None:
     """As text and as a number of days."""
     for value in (literal(b"2000-01-02", 1082, False, Use.STORED), literal(b"\0\0\0\1", 1082, True, Use.STORED)):

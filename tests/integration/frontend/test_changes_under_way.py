@@ -1,7 +1,9 @@
 """A table is changed while others ask it."""
 
 import asyncio
+import socket
 from contextlib import AsyncExitStack
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -210,3 +212,31 @@ async def test_a_tag_that_begins_with_a_dot(tmp_path: Path) -> None:
         assert await w.rows(latest) == [["a", 2]]
         assert await w.rows('SELECT ".x", sum(y) FROM m GROUP BY 1') == [["a", 3]]
         assert (await w.sql("CREATE TABLE c AS SELECT * FROM m")).status_code == 200
+
+
+async def test_p1_a_frontend_that_is_behind_drops_no_schema_with_tables(tmp_path: Path) -> None:
+    """P1: it took the database for empty, and metasrv dropped all that was in it."""
+    async with cluster(tmp_path) as c, AsyncExitStack() as stack:
+        w = c.world
+        assert (await w.sql("CREATE SCHEMA lab")).status_code == 200
+        await _deafen(w)
+        other = RouteClient([w.replica.address], CLUSTER_ID)
+        stack.push_async_callback(other.stop)
+        await other.create_table("cpu", CPU, database="lab")
+        answer = await w.http.post("/v1/sql", data={"sql": "DROP SCHEMA lab"}, headers={"x-deadline-ms": "500"})
+        assert not answer.is_success
+        assert w.replica.machine.state.table_named("cpu", "lab") is not None
+
+
+async def test_p1_no_drop_begins_for_a_client_that_has_left(tmp_path: Path) -> None:
+    """P1: the request and the end of its connection lay unread while the frontend stood still."""
+    async with cluster(tmp_path) as c:
+        w = c.world
+        assert (await w.write("cpu v=1 1")).status_code == 204
+        host, port = w.http.base_url.host, w.http.base_url.port
+        with socket.create_connection((host, port)) as client:  # it blocks the loop, and so the frontend
+            client.sendall(b"POST /v1/sql?sql=DROP+TABLE+cpu HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n")
+        gone = {"face": "sql", "status": "499"}
+        count = partial(w.frontend.metrics.registry.get_sample_value, "frontend_requests_total", gone)
+        await until(lambda: bool(count()), w.frontend.routes.calls.clock, "it has given the request up")
+        assert await w.rows("SELECT v FROM cpu") == [[1]]

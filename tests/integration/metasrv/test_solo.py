@@ -292,7 +292,8 @@ async def test_p1_a_late_repetition_drops_nothing_that_was_made_since(tmp_path: 
         database = catalog_pb2.DatabaseRequest(sender=who, name="plant", quietly=True, request_id="b", drop=change)
 
         async def ask_for_both() -> None:
-            await routes.calls.call(lambda c: CatalogStub(c).DropTable, table, 20_000)
+            reply = await routes.calls.call(lambda c: CatalogStub(c).DropTable, table, 20_000)
+            assert not reply.HasField("table"), "its client would forget the table that has the name now"
             await routes.calls.call(lambda c: CatalogStub(c).ChangeDatabase, database, 20_000)
 
         await ask_for_both()

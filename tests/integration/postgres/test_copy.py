@@ -182,3 +182,14 @@ async def test_a_copy_keeps_to_the_table_that_it_began_with(tmp_path: Path) -> N
         with pytest.raises(psycopg.errors.UndefinedTable):
             await copy_across("DROP TABLE t; CREATE TABLE t LIKE aside")
         assert await rows(client, "SELECT v FROM t") == []
+
+
+async def test_binary_rows_have_the_types_that_the_copy_began_with(tmp_path: Path) -> None:
+    """The column is made anew as a DOUBLE meanwhile. The eight bytes of 42 were stored as 2.08e-322."""
+    async with connected(tmp_path) as (c, client, _):
+        await client.execute("CREATE TABLE t (ts TIMESTAMP TIME INDEX, n BIGINT)")
+        async with client.cursor().copy("COPY t (n) FROM STDIN (FORMAT binary)") as copy:
+            assert (await c.world.sql("ALTER TABLE t DROP COLUMN n; ALTER TABLE t ADD COLUMN n DOUBLE")).is_success
+            copy.set_types(["int8"])
+            await copy.write_row((42,))
+        assert await rows(client, "SELECT n FROM t") == [(42.0,)]

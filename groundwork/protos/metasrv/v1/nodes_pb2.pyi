@@ -84,17 +84,16 @@ Global___FindProbeRequest: _TypeAlias = FindProbeRequest  # noqa: Y015
 class FindProbeReply(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
-    IS_MISSING_FIELD_NUMBER: _builtins.int
-    is_missing: _builtins.bool
-    """false where the store did not answer, too"""
+    FOUND_FIELD_NUMBER: _builtins.int
+    found: _builtins.bool
     def __init__(
         self,
         *,
-        is_missing: _builtins.bool = ...,
+        found: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_missing", b"is_missing"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["found", b"found"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -91,7 +91,7 @@ class NodesServicer:
         raise NotImplementedError('Method not implemented!')
 
     def FindProbe(self, request, context):
-        """Whether the object store of this replica lacks an object that the caller has just put under probes/.
+        """Whether the object store of this replica has an object that the caller has just put under probes/.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

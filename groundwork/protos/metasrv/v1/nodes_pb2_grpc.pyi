@@ -38,7 +38,7 @@ class NodesStub:
     Report: _grpc.UnaryUnaryMultiCallable[_nodes_pb2.ReportRequest, _nodes_pb2.ReportReply]
     """Idempotent; the reply means that all of it is committed (or refused for good, by index)."""
     FindProbe: _grpc.UnaryUnaryMultiCallable[_nodes_pb2.FindProbeRequest, _nodes_pb2.FindProbeReply]
-    """Whether the object store of this replica lacks an object that the caller has just put under probes/."""
+    """Whether the object store of this replica has an object that the caller has just put under probes/."""
 
 @_typing.type_check_only
 class NodesAsyncStub(NodesStub):
@@ -50,7 +50,7 @@ class NodesAsyncStub(NodesStub):
     Report: _aio.UnaryUnaryMultiCallable[_nodes_pb2.ReportRequest, _nodes_pb2.ReportReply]  # type: ignore[assignment]
     """Idempotent; the reply means that all of it is committed (or refused for good, by index)."""
     FindProbe: _aio.UnaryUnaryMultiCallable[_nodes_pb2.FindProbeRequest, _nodes_pb2.FindProbeReply]  # type: ignore[assignment]
-    """Whether the object store of this replica lacks an object that the caller has just put under probes/."""
+    """Whether the object store of this replica has an object that the caller has just put under probes/."""
 
 class NodesServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -89,6 +89,6 @@ class NodesServicer(metaclass=_abc_1.ABCMeta):
         request: _nodes_pb2.FindProbeRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_nodes_pb2.FindProbeReply, _abc.Awaitable[_nodes_pb2.FindProbeReply]]:
-        """Whether the object store of this replica lacks an object that the caller has just put under probes/."""
+        """Whether the object store of this replica has an object that the caller has just put under probes/."""
 
 def add_NodesServicer_to_server(servicer: NodesServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

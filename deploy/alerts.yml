@@ -458,7 +458,7 @@ groups:
         labels: {severity: critical}
         annotations:
           means: The directory that has all data soon takes no more rows. Reads go on then.
-          look: The file system of `object_store.directory`. Rows go by a time to live, or by dropping what nobody needs.
+          look: The file system of `object_store.directory`. Enlarge it, lower a time to live, or drop tables.
           do: |-
             metactl doctor                        # whether rows are refused already
             metactl tables                        # what there is

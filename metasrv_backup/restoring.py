@@ -196,7 +196,7 @@ class Restoring:
             if not await self._target.list(manifest_folder(table.region_ids[0])):  # else another process finished it
                 await self._target.delete(keys)
             raise
-        if (await self._target.get_many([mark]))[0] != b"%d" % table_id:  # its table may have been dropped since
+        if await self._begun(one, mark, await self._cluster.catalog()) != table_id:  # it may have been dropped since
             raise Refused("conflict", f"another restore has brought table {title(table)} back meanwhile: this one ends")
         for partition, kept in enumerate(regions):
             manifest = first_manifest(kept, table, partition, f"restore-{self._record.contents}")

@@ -9,7 +9,7 @@ import pyarrow as pa
 from groundwork.client.catalog import USER
 from groundwork.core.arrow import check_times
 from groundwork.core.database import VIEW_CHARS_MAX, View
-from groundwork.core.errors import MetasrvError, Unknown
+from groundwork.core.errors import MetasrvError
 from groundwork.core.ports import Clock
 from groundwork.core.table import Column, Schema, Table
 from metasrv_frontend.administration import Administration
@@ -73,10 +73,10 @@ from metasrv_frontend.core.users import ANYBODY
 from metasrv_frontend.ingest import Ingest
 from metasrv_frontend.query_engine.processes import Engines
 from metasrv_frontend.regions.scanner import RegionReader
-from metasrv_frontend.selects import Affected, Asker, Gone, Output, Selects
+from metasrv_frontend.selects import Affected, Asker, Output, Selects
+from metasrv_frontend.still_wanted import check_still_wanted
 
 UNDO_MS = 5_000
-READ_MS = 2  # the loop looks at its connections meanwhile, and finds the end of one behind its request
 DESTRUCTIVE = (
     DropTable, DropDatabase, DropView, DropColumns, RenameTable, RenameColumn, ChangeType, SetTtl, SetDatabaseTtl,
 )  # fmt: skip
@@ -204,15 +204,9 @@ class Queries(Selects):
         return found.num_rows
 
     async def _may_begin(self, asker: Asker, is_destructive: bool) -> None:
-        """A frontend that stood still finds requests whose clients have left, and the names may mean others by now."""
         await self._catalog.heard(asker.until_ms)
-        if not is_destructive:
-            return
-        await self._clock.sleep(READ_MS)
-        if asker.gone.done():
-            raise Gone
-        if self._clock.now_ms() >= asker.until_ms:
-            raise Unknown("the deadline was over before this statement began, so it changed nothing")
+        if is_destructive:
+            await check_still_wanted(self._clock, asker.gone, asker.until_ms)
 
     async def _copy_from(self, copy: CopyFrom, asker: Asker) -> int:
         """Write the rows of a file to a table; how many."""
@@ -237,7 +231,7 @@ class Queries(Selects):
         if copy.form.binary:  # in the types that the columns had when the client began
             read = functools.partial(binary_copying.read_rows, text, _copied(copy, table))
         found = await self.beside(len(text), read)
-        step = rows_at_once(table)
+        step = rows_at_once(await self._catalog.same(table, asker.until_ms))
         for start in range(0, found.num_rows, step):
             insert = InsertQuery(copy.table, copy.columns, "")
             table = await self._catalog.same(table, asker.until_ms)

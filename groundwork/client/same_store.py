@@ -18,7 +18,10 @@ ASK_S, WHOLE_S = 2.0, 10.0
 
 
 async def check_same_store(store: ObjectStore, calls: ReplicaCalls) -> None:
-    """Raises BadInput where more replicas miss a new object than find it. Where none can say, nothing is held up."""
+    """Raises BadInput where more replicas miss a new object than find it, and StoreUnavailable at a tie.
+
+    Where none can say, nothing is held up.
+    """
     name, said, why = f"same-{secrets.token_hex(8)}", dict[str, bool](), "no replica of metasrv could look"
     try:
         async with asyncio.timeout(WHOLE_S):
@@ -35,6 +38,11 @@ async def check_same_store(store: ObjectStore, calls: ReplicaCalls) -> None:
             "object_store",
             f"metasrv at {', '.join(others)} does not find what was just written there, so one of the two names a copy "
             "of the store: name the same one in all files of the cluster",
+        )
+    if others and 2 * len(others) == len(said):
+        raise StoreUnavailable(
+            f"metasrv at {', '.join(others)} names another object store than this program, and as many replicas name "
+            "the same: correct `object_store` where it is wrong, or start the replica that is away"
         )
     if others:
         log.warning("replica_names_another_store", replicas=others, means="correct `object_store` there")

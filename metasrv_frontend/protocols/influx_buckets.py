@@ -1,5 +1,6 @@
 """HTTP: the buckets of InfluxDB 2, which are databases, for clients that look for one or make it before they write."""
 
+import asyncio
 import hashlib
 from typing import Annotated, Any
 
@@ -14,8 +15,10 @@ from groundwork.core.errors import BadInput, MetasrvError, Refused
 from groundwork.core.ports import Clock
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.session import new_database
-from metasrv_frontend.protocols.deadlines import deadline_of
+from metasrv_frontend.protocols.deadlines import deadline_of, left
 from metasrv_frontend.protocols.receiver import Receiver
+from metasrv_frontend.selects import Gone
+from metasrv_frontend.still_wanted import check_still_wanted
 
 BODY_BYTES_MAX = 64 << 10
 SECONDS_MAX = 2**63 // 10**9  # InfluxDB counts them as nanoseconds
@@ -77,7 +80,7 @@ class BucketsApi:
             )
             await self._routes.ready(until_ms - self._clock.now_ms())
             answer: Response = await work(request, until_ms)
-        except ClientDisconnect:
+        except (ClientDisconnect, Gone):
             return Response(status_code=499)
         except Refused as error:
             return _refusal(422 if error.kind == "exists" else 404, str(error))
@@ -104,6 +107,11 @@ class BucketsApi:
         name = next((name for name in self._routes.databases() if _id(name) == wanted), None)
         if name is None:
             raise Refused("not_found", f"there is no bucket {wanted}")
+        gone = asyncio.create_task(left(request))
+        try:
+            await check_still_wanted(self._clock, gone, until_ms)
+        finally:
+            gone.cancel()
         await self._routes.drop_database(name, deadline_ms=max(1.0, until_ms - self._clock.now_ms()))
         return Response(status_code=204)
 

@@ -33,6 +33,7 @@ from metasrv_frontend.protocols.receiver import Receiver
 from metasrv_frontend.protocols.sql_http import counted_as
 from metasrv_frontend.query import Queries
 from metasrv_frontend.selects import Asker, Gone, Result
+from metasrv_frontend.still_wanted import check_still_wanted
 
 QUERY_BYTES_MAX = 1 << 20
 TYPES = {"float64": "float", "float32": "float", "string": "string", "bool": "boolean"}
@@ -124,6 +125,7 @@ class QueryApi:
             case "DROP DATABASE":
                 name = words.name()
                 words.end(QUOTE_IT)
+                await check_still_wanted(self._clock, asker.gone, asker.until_ms)
                 await self._routes.drop_database(name, if_exists=True, deadline_ms=left_ms)
                 return []
             case "SHOW DATABASES":

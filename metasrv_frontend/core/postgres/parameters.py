@@ -137,7 +137,7 @@ def literal(value: bytes | None, kind: int, binary: bool, use: Use = Use.ASKED) 
 
 def has_typed_year(time: str) -> bool:
     """Whether the engine takes it with a type, which counts nanoseconds. "Until 9999" can only be text."""
-    return "1678" <= time[:4] <= "2261"
+    return "1677-09-23" <= time[:10] <= "2262-04-10"
 
 
 def _plain(sql: str) -> str:

@@ -232,11 +232,14 @@ async def test_p1_no_drop_begins_for_a_client_that_has_left(tmp_path: Path) -> N
     """P1: the request and the end of its connection lay unread while the frontend stood still."""
     async with cluster(tmp_path) as c:
         w = c.world
-        assert (await w.write("cpu v=1 1")).status_code == 204
-        host, port = w.http.base_url.host, w.http.base_url.port
-        with socket.create_connection((host, port)) as client:  # it blocks the loop, and so the frontend
-            client.sendall(b"POST /v1/sql?sql=DROP+TABLE+cpu HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n")
+        assert (await w.sql("CREATE DATABASE lab")).is_success
+        assert (await w.write("cpu v=1 1", params={"db": "lab"})).status_code == 204
+        (bucket,) = (await w.http.get("/api/v2/buckets?name=lab")).json()["buckets"]
+        asked = (f"DELETE /api/v2/buckets/{bucket['id']}", "POST /query?q=DROP+DATABASE+lab")
+        for line in (*asked, "POST /v1/sql?sql=DROP+TABLE+lab.cpu"):
+            with socket.create_connection((w.http.base_url.host, w.http.base_url.port)) as client:  # it blocks the loop
+                client.sendall(f"{line} HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n".encode())
         gone = {"face": "sql", "status": "499"}
         count = partial(w.frontend.metrics.registry.get_sample_value, "frontend_requests_total", gone)
-        await until(lambda: bool(count()), w.frontend.routes.calls.clock, "it has given the request up")
-        assert await w.rows("SELECT v FROM cpu") == [[1]]
+        await until(lambda: bool(count()) and not w.frontend._under_way, w.frontend.routes.calls.clock, "all are over")
+        assert await w.rows("SELECT v FROM lab.cpu") == [[1]]

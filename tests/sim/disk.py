@@ -1,6 +1,7 @@
 """The disk of one simulated machine: real files that forget what was not synced, and that can fail, fill and hang."""
 
 import asyncio
+import contextlib
 import errno
 import os
 import random
@@ -21,6 +22,7 @@ class SimDisk(CrashingDisk):
         self.hang_s = 0.0  # how long the next sync of the journal takes
         self.on_hang: Callable[[float], None] = lambda for_s: None
         self._hanging: tuple[Path, int] | None = None
+        self._held: list[tuple[int, bytes, int]] = []  # writes that a real process would make only after that sync
         process.on_resume.append(self.returned)
 
     @property
@@ -31,7 +33,17 @@ class SimDisk(CrashingDisk):
     def write(self, descriptor: int, data: bytes, offset: int) -> None:
         """Write."""
         self._process.effect()
-        super().write(descriptor, data, offset)
+        if self._hanging is not None and self._hanging[0] == self._paths.get(descriptor):
+            self._held.append((descriptor, data, offset))
+        else:
+            super().write(descriptor, data, offset)
+
+    def _write_held(self) -> None:
+        """As a rule that is a receipt, which a full disk may refuse."""
+        held, self._held = self._held, []
+        for one in held:
+            with contextlib.suppress(OSError):
+                super().write(*one)
 
     def sync(self, descriptor: int) -> None:
         """Sync, or fail to."""
@@ -39,6 +51,8 @@ class SimDisk(CrashingDisk):
         if self.fail_syncs:
             raise OSError(errno.EIO, "Input/output error")
         path = self._paths[descriptor]
+        if self._hanging is not None and self._hanging[0] == path:
+            self._write_held()
         if self.hang_s and path.name == "journal":
             for_s, self.hang_s = self.hang_s, 0.0
             self._hanging = (path, os.fstat(descriptor).st_size)
@@ -52,6 +66,8 @@ class SimDisk(CrashingDisk):
             path, size = self._hanging
             self._hanging = None
             self._synced[path] = max(size, self._synced.get(path, 0))
+            self._overwritten.pop(path, None)
+            self._write_held()
 
     def replace(self, source: Path, target: Path) -> None:
         """Rename."""
@@ -61,16 +77,18 @@ class SimDisk(CrashingDisk):
     def truncate(self, descriptor: int, size: int) -> None:
         """Cut."""
         self._process.effect()
+        self._write_held()
         super().truncate(descriptor, size)
 
     def close(self, descriptor: int) -> None:
         """The descriptors of a dead process are closed already, also when it is woken after the run to clean up."""
         if not self._is_gone or descriptor in self._paths:
+            self._held = [one for one in self._held if one[0] != descriptor]
             super().close(descriptor)
 
     def process_gone(self, power_lost: bool) -> None:
         """What the process wrote stays, unless the machine lost its power."""
-        self._is_gone = True
+        self._is_gone, self._hanging, self._held = True, None, []
         for descriptor in self._locks:
             os.close(descriptor)
         self._locks.clear()

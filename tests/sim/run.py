@@ -62,6 +62,9 @@ def one(seed: int, trace: Path | None = None) -> Report:
     gc.disable()
     try:
         report = _told((StoresAlone if seed % 10 == 2 else World)(seed).run(), trace)
+    except Exception as error:
+        error.add_note(f"replay: python -m tests.sim.run --seed {seed}")
+        raise
     finally:
         gc.collect(0)  # all of it is young, and now all of it is garbage: nothing is looked through twice
         gc.enable()

@@ -82,7 +82,7 @@ class Restoring:
         begun = {table_id for table_id in own if marks[table_id] in of_wanted}
         views = {(database.name, view.name) for database in catalog.databases.values() for view in database.views}
         coming = {(database.name, view.name) for database in databases for view in database.views}
-        # With nothing to do, it ended while its marks went.
+        # A restore that has left nothing to do was finished, and only interrupted while it deleted its marks.
         unfinished = bool(begun and (lacking or coming - views or begun - catalog.tables.keys()))
         if whole and others and not unfinished:
             raise Refused(

@@ -6,17 +6,17 @@ DOUBT_MS = 3_600_000
 
 
 class CautiousTime:
-    """The earliest time that any clock has told within the last one or two hours, carried on to the present.
+    """The time of day by the slowest clock that was seen within the last one to two hours.
 
-    `now_ms` is of a clock that nobody sets.
+    `now_ms` comes from the monotonic clock. Each wall clock is remembered as its offset from that one.
     """
 
     def __init__(self) -> None:
         self._since_ms = -math.inf
-        self._least = self._least_before = math.inf  # of the time of day less now_ms: since then, and the hour before
+        self._least = self._least_before = math.inf  # the least offsets of this hour, and of the one before
 
     def told(self, wall_ms: int, now_ms: float) -> None:
-        """This datanode's own clock says so, or that of a replica."""
+        """Note a reading of this datanode's wall clock, or of a replica's."""
         if now_ms - self._since_ms >= DOUBT_MS:
             self._since_ms, self._least_before, self._least = now_ms, self._least, math.inf
         self._least = min(self._least, wall_ms - now_ms)

@@ -66,7 +66,8 @@ class Context:
 
     def expires_below(self, table: Table) -> int:
         """Which rows may be deleted. Without a lease none: the time to live may have been raised meanwhile."""
-        wall_ms = self.time.wall_ms(self.clock.wall_ms(), self.clock.now_ms())  # first: the process may be frozen here
+        # The time is read before the lease is checked, since the process may be frozen between the two.
+        wall_ms = self.time.wall_ms(self.clock.wall_ms(), self.clock.now_ms())
         return table.expires_below(wall_ms) if self.lease.valid() else TIME_MIN
 
     def hindered(self, why: str) -> None:

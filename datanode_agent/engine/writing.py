@@ -245,9 +245,8 @@ class Writer:
         if not context.has_room or (was_refused and lane and lane.hangs_since(came_ms - STUCK_MS)):
             return STUCK_MS, "the object store is full: drop a table, lower a time to live, or enlarge the disk"
         if not context.memory.admits(size):
-            return context.memory.retry_after_ms(
-                size
-            ), "the memory budget is used up until memtables are flushed; try again"
+            why = "the memory budget is used up until memtables are flushed; try again"
+            return context.memory.retry_after_ms(size), why
         flushing_ms = came_ms - region.flush_began_ms
         if len(self._regions) > 1 and context.memory.crowds_out(region.unflushed_bytes, flushing_ms):
             return 100, (

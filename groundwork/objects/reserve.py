@@ -1,4 +1,4 @@
-"""The room that a directory keeps free on its disk, since making room takes some: a drop has to be written, too."""
+"""The room that a directory keeps free on its disk. Even a drop has to write before it frees anything."""
 
 import errno
 import shutil
@@ -9,7 +9,7 @@ RESERVE_BYTES = 512 << 20
 DISK_PART_MAX = 10  # a small disk keeps a tenth of itself
 MARK_BYTES_MAX = 256  # a seal, a marker or a canary is smaller, and an entry with a row is larger
 LANES = "lanes/"
-PLENTY_BYTES = 8 << 30  # lanes do not take so much before the next look(): a datanode asks every few seconds
+PLENTY_BYTES = 8 << 30  # more than lanes write in the few seconds between two looks of their datanode
 
 
 class Reserve:
@@ -24,15 +24,15 @@ class Reserve:
         """How much room there is beyond the reserve; below 0 where that is being used. Raises OSError."""
         total, _, free = shutil.disk_usage(self._folder)
         self._reserve_bytes = min(RESERVE_BYTES, total // DISK_PART_MAX)
-        self.room_bytes = room = free - self._reserve_bytes if total else PLENTY_BYTES  # some tell no size at all
+        self.room_bytes = room = free - self._reserve_bytes if total else PLENTY_BYTES  # some file systems tell no size
         return room
 
     def check(self, key: str, size: int) -> None:
         """Raise OSError, as a full disk does, where an object may not have the room that it needs.
 
         Manifests and marks may use all of the reserve. SSTs may use half, since the log goes once they are there.
-        Lanes may use a quarter. Their datanode takes no more rows by then, but what is under way should land:
-        strong reads and moves wait behind it.
+        Lanes may use a quarter. By then their datanode refuses new rows, but the appends that are under way must
+        succeed, since strong reads and moves wait for them.
         """
         is_of_lane = key.startswith(LANES)
         if size <= MARK_BYTES_MAX or is_manifest(key):

@@ -5,21 +5,27 @@ from msgspec.structs import replace
 
 from groundwork.core.database import Database, View
 from groundwork.core.errors import Damaged, Refused
+from metasrv_backup.core.documents import Record
 from metasrv_backup.restoring import MARKS
 from tests.core.backup.test_restoring import Target
 from tests.core.backup.world import World
 from tests.sim.clock import run_sim
 
 
+async def _backed_up() -> tuple[World, Record]:
+    """A cluster with a row in each region, and a backup of it."""
+    world = World(3)
+    for region in world.regions.values():
+        await region.move()
+        region.write()
+    return world, await world.take()
+
+
 def test_p1_a_restore_that_wakes_late_deletes_nothing_of_the_live_table() -> None:
     """P1: it was suspended. Another one has finished meanwhile, and the backup was pruned."""
 
     async def main() -> None:
-        world = World(3)
-        for region in world.regions.values():
-            await region.move()
-            region.write()
-        record = await world.take()
+        world, record = await _backed_up()
         target, contents = Target(world), await world.shelf().contents(record)
         await target.restore(record, contents)
         live, target.ids = dict(target.bucket.objects), min(target.tables)
@@ -43,10 +49,8 @@ def test_views_that_were_left_come_back_beside_other_tables() -> None:
             await super().add_view(database, view)
 
     async def main() -> None:
-        world = World(1)
-        for region in world.regions.values():
-            await region.move()
-        record, public = await world.take(), Database("public", views=(View("v", "SELECT 1"),))
+        world, record = await _backed_up()
+        public = Database("public", views=(View("v", "SELECT 1"),))
         contents, target = replace(await world.shelf().contents(record), databases=(public,)), Interrupted(world)
         with pytest.raises(TimeoutError):
             await target.restore(record, contents)
@@ -62,11 +66,7 @@ def test_a_restore_that_another_one_has_finished_makes_no_table() -> None:
     """Its mark went while it copied. The table may have been dropped since, and its id must not come back."""
 
     async def main() -> None:
-        world = World(3)
-        for region in world.regions.values():
-            await region.move()
-            region.write()
-        record = await world.take()
+        world, record = await _backed_up()
         target = Target(world)
 
         def marks_go(key: str, body: bytes) -> None:

@@ -1,6 +1,7 @@
 """Calls that break off, meet another object than they began with, or reach a store of another cluster."""
 
 import asyncio
+from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, closing, suppress
 from pathlib import Path
 
@@ -31,7 +32,7 @@ async def test_no_call_leaves_or_returns_half_an_object(tmp_path: Path) -> None:
     address = stores.configs["store-1"].listen
     async with aio_channel(address, None) as channel:
 
-        async def half(size: int = 2 * MIB):  # type: ignore[no-untyped-def]
+        async def half(size: int = 2 * MIB) -> AsyncIterator[pb.PutRequest]:
             yield pb.PutRequest(key="half", size=size, piece=bytes(size // 2))
 
         plain = plain_calls(address, None)

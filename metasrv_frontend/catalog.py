@@ -8,7 +8,7 @@ from groundwork.client.routes import RouteClient
 from groundwork.core.database import Database, View
 from groundwork.core.errors import Refused, Unknown
 from groundwork.core.ports import Clock
-from groundwork.core.table import DATABASE, INFORMATION_SCHEMA, Column, Table
+from groundwork.core.table import INFORMATION_SCHEMA, Column, Table
 from metasrv_frontend.core.information_schema import Known
 from metasrv_frontend.core.results import Code, NoDatabase, NoSuchTable, QueryFailed
 from metasrv_frontend.core.session import Session, TableName, new_database
@@ -181,16 +181,11 @@ class Catalog:
             raise
 
     async def drop_database(self, drop: DropDatabase, until_ms: float) -> None:
-        """Drop it with all its tables. Raises NoDatabase, QueryFailed."""
-        if drop.if_empty:  # only the leader answers this, and it changes nothing
-            await self._routes.create_database(DATABASE, if_not_exists=True, deadline_ms=self._left_ms(until_ms))
-            await self.all_present(until_ms)
-        found = self._routes.databases().get(drop.name)
-        if drop.if_empty and found is not None and (found.views or self._routes.tables(drop.name)):
-            why = f"{drop.name!r} has tables or views, so it stays: to drop them, too, write CASCADE behind its name"
-            raise QueryFailed(Code.INVALID_ARGUMENTS, why)
+        """Drop it with all its tables. Raises NoDatabase, Refused."""
         try:
-            await self._routes.drop_database(drop.name, if_exists=drop.if_exists, deadline_ms=self._left_ms(until_ms))
+            await self._routes.drop_database(
+                drop.name, if_exists=drop.if_exists, if_empty=drop.if_empty, deadline_ms=self._left_ms(until_ms)
+            )
         except Refused as refused:
             if refused.kind == "not_found":
                 raise NoDatabase(drop.name) from refused

@@ -179,9 +179,15 @@ class CatalogClient:
         change = _DatabaseChange(set_options=_DatabaseChange.SetOptions(ttl_ms=ttl_ms))
         await self._change_database(name, change, False, deadline_ms)
 
-    async def drop_database(self, name: str, *, if_exists: bool = False, deadline_ms: float = DEADLINE_MS) -> None:
-        """Drop a database with all tables in it, for good. Raises Refused("not_found") unless `if_exists`."""
-        change = _DatabaseChange(drop=_DatabaseChange.Drop())
+    async def drop_database(
+        self, name: str, *, if_exists: bool = False, if_empty: bool = False, deadline_ms: float = DEADLINE_MS
+    ) -> None:
+        """Drop a database with all tables in it, for good. Raises Refused("not_found") unless `if_exists`.
+
+        With `if_empty`, one that has a table or a view stays: Refused("conflict").
+        """
+        drop = _DatabaseChange.Drop()
+        change = _DatabaseChange(drop_empty=drop) if if_empty else _DatabaseChange(drop=drop)
         gone = [table.table_id for table in self.cache.tables(name)]
         await self._change_database(name, change, if_exists, deadline_ms)
         self._tell(self.cache.apply_event(routes_pb2.RoutesEvent(dropped_table_ids=gone)))

@@ -6,7 +6,15 @@ from groundwork.core.database import View
 from groundwork.core.errors import BadInput, Refused
 from groundwork.core.wire import database_to_wire, view_from_wire
 from groundwork.protos.metasrv.v1 import catalog_pb2, types_pb2
-from metasrv.core.commands import Command, CreateDatabase, CreateView, DropDatabase, DropView, SetDatabaseOptions
+from metasrv.core.commands import (
+    Command,
+    CreateDatabase,
+    CreateView,
+    DropDatabase,
+    DropEmptyDatabase,
+    DropView,
+    SetDatabaseOptions,
+)
 from metasrv.core.replicated.state import ClusterState
 
 VIEWS_BYTES_MAX = 8 << 20  # they travel in one message, and those of a database in one slice of a snapshot
@@ -27,6 +35,8 @@ def change_of(request: catalog_pb2.DatabaseRequest) -> Command:
             return SetDatabaseOptions(name=name, ttl_ms=request.set_options.ttl_ms, request_id=request_id)
         case "drop":
             return DropDatabase(name=name, request_id=request_id)
+        case "drop_empty":
+            return DropEmptyDatabase(name=name, request_id=request_id)
         case "create_view":
             made = request.create_view
             view = view_from_wire(made.view)
@@ -41,8 +51,8 @@ def why_not(state: ClusterState, command: Command) -> Refused | None:
     match command:
         case CreateDatabase(name=name) if name in state.databases:
             return Refused("exists", f"there is a database {name!r} already")
-        case DropDatabase(name=name) | SetDatabaseOptions(name=name) if name not in state.databases:
-            return Refused("not_found", f"there is no database {name!r}")
+        case DropDatabase() | DropEmptyDatabase() | SetDatabaseOptions() if command.name not in state.databases:
+            return Refused("not_found", f"there is no database {command.name!r}")
         case CreateView(database=name) | DropView(database=name) if name not in state.databases:
             return Refused("no_database", f"there is no database {name!r}: create it first")
         case CreateView(database=name, view=view) if state.table_named(view.name, name):

@@ -130,7 +130,7 @@ class Admin(AdminServicer):
 
     async def _operate(self, request: admin_pb2.OperateRequest) -> admin_pb2.PlanReply:
         wait_ms = 0 if self._machine.state.closed else EXPORT_MS  # who asks again hears why at once
-        done = await self._carry_out(request)
+        done = await self._answer(request, read_request(request.name, request.body))
         if self._machine.state.closed and not request.dry_run:
             try:
                 async with asyncio.timeout(wait_ms / 1000):
@@ -139,8 +139,16 @@ class Admin(AdminServicer):
                 raise Unknown(NOT_EXPORTED) from None
         return done
 
-    async def _carry_out(self, request: admin_pb2.OperateRequest) -> admin_pb2.PlanReply:
-        asked = read_request(request.name, request.body)
+    async def _answer(self, request: admin_pb2.OperateRequest, asked: Request) -> admin_pb2.PlanReply:
+        """An operator who hears of a refusal, or that there is nothing to do, can rely on it."""
+        if request.dry_run or not asked.is_act or _by_program(request, asked):
+            return await self._carry_out(request, asked)
+        done = await self._proposer.answer_once(request.request_id, lambda: self._carry_out(request, asked))
+        if done.committed or await self._proposer.decline(request.request_id):
+            return done
+        return await self._carry_out(request, asked)
+
+    async def _carry_out(self, request: admin_pb2.OperateRequest, asked: Request) -> admin_pb2.PlanReply:
         levels = await self._status.levels() if asked.about_replicas else {}
         if done := self._repeated(request, asked):
             return done
@@ -176,7 +184,7 @@ class Admin(AdminServicer):
 
     def _repeated(self, request: admin_pb2.OperateRequest, asked: Request) -> admin_pb2.PlanReply | None:
         """The answer to a repeat of what was committed: what it planned may not be there any more."""
-        held = self._machine.state.answers.get(request.request_id)
+        held = self._machine.state.done(request.request_id)
         if held is None:
             return None
         return admin_pb2.PlanReply(

@@ -1,19 +1,23 @@
 """Commands on their way into the log: encoded, timed, counted, and their refusals turned into typed errors."""
 
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
 import msgspec
 import structlog
 
 from groundwork.core.consensus import Consensus
-from groundwork.core.errors import Refused, Unknown
+from groundwork.core.errors import BadInput, Refused, Unknown
 from groundwork.core.ports import Clock
 from metasrv.api.metrics import Metrics
-from metasrv.core.commands import Command, encode
+from metasrv.core.commands import Command, Decline, encode
 from metasrv.core.lost_changes import has_just_begun_again
 from metasrv.core.machine import Machine
 from metasrv.core.replicated.audit import Outcome
 
 log = structlog.get_logger()
 PROPOSE_DEADLINE_MS = 5_000
+R = TypeVar("R")
 
 
 class Proposer:
@@ -70,6 +74,24 @@ class Proposer:
         if outcome.refused:
             raise self.refusal(outcome)
         return outcome
+
+    async def answer_once(self, request_id: str, answer: Callable[[], Awaitable[R]]) -> R:
+        """What `answer` returns. Its refusal is raised only once it is final: see decline()."""
+        try:
+            return await answer()
+        except (Refused, BadInput):
+            if await self.decline(request_id):
+                raise
+        return await answer()  # as a repeat of what was carried out
+
+    async def decline(self, request_id: str) -> bool:
+        """Make sure that a request is never carried out. False where another attempt of it was, meanwhile.
+
+        A caller sends a request by several replicas. One that a slow link delivers late would drop what was made since.
+        """
+        if request_id and request_id not in self._machine.state.answers:
+            await self.propose(Decline(request_id=request_id))
+        return self._machine.state.done(request_id) is None
 
     def refusal(self, outcome: Outcome) -> Refused:
         """A cluster that was given up refuses everything, also what its successor will take."""

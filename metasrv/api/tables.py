@@ -2,7 +2,8 @@
 
 import asyncio
 from collections import Counter
-from typing import Any
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar
 
 import structlog
 from msgspec.structs import replace
@@ -39,11 +40,12 @@ from metasrv.core.commands import (
     WidenTable,
     plan_table,
 )
-from metasrv.core.placement import Capacity, silent_for_now
+from metasrv.core.placement import Capacity, paused_tables, silent_for_now
 from metasrv.core.replicated.records import TableRecord
 from metasrv.core.replicated.routes import live_tables, table_routes
 
 log = structlog.get_logger()
+R = TypeVar("R")
 NAME_BYTES_MAX = 255
 PART_FULL_BYTES = 4 << 20  # of a list of tables: one more may have megabytes, and a connection takes 64 MB
 SLICE_BYTES = 32 << 10  # of that list: then the loop does other work
@@ -69,18 +71,19 @@ class Catalog(CatalogServicer):
     async def AlterTable(self, request: catalog_pb2.AlterTableRequest, context: Any) -> catalog_pb2.TableReply:
         """One change."""
         request.who = who_asks(request.who, context, self._peers.addresses)
-        return await self._forwarder.run(request, context, self._alter, lambda c: CatalogStub(c).AlterTable)
+        return await self._forwarder.run(request, context, self._once(self._alter), lambda c: CatalogStub(c).AlterTable)
 
     async def DropTable(self, request: catalog_pb2.DropTableRequest, context: Any) -> catalog_pb2.TableReply:
         """Drop it for good."""
         request.who = who_asks(request.who, context, self._peers.addresses)
-        return await self._forwarder.run(request, context, self._drop, lambda c: CatalogStub(c).DropTable)
+        drop = self._drop if request.dry_run else self._once(self._drop)
+        return await self._forwarder.run(request, context, drop, lambda c: CatalogStub(c).DropTable)
 
     async def ChangeDatabase(self, request: catalog_pb2.DatabaseRequest, context: Any) -> catalog_pb2.DatabasesReply:
         """One change of one."""
         request.who = who_asks(request.who, context, self._peers.addresses)
         return await self._forwarder.run(
-            request, context, self._change_database, lambda c: CatalogStub(c).ChangeDatabase
+            request, context, self._once(self._change_database), lambda c: CatalogStub(c).ChangeDatabase
         )
 
     async def ListTables(self, request: catalog_pb2.ListTablesRequest, context: Any) -> catalog_pb2.ListTablesReply:
@@ -106,9 +109,13 @@ class Catalog(CatalogServicer):
         reply.unchanged.extend(unchanged)
         return reply
 
+    def _once(self, change: Callable[[Any], Awaitable[R]]) -> Callable[[Any], Awaitable[R]]:
+        """For what may take something away. Writers ask for new tables and columns too often to log each refusal."""
+        return lambda request: self._proposer.answer_once(request.request_id, lambda: change(request))
+
     async def _create(self, request: catalog_pb2.CreateTableRequest) -> catalog_pb2.TableReply:
         state = self._machine.state
-        answered = state.answers.get(request.request_id) if request.request_id else None
+        answered = state.done(request.request_id)
         if answered is not None:
             return self._reply(state.tables.get(answered.value), request.name)
         database = request.database or DATABASE
@@ -192,12 +199,15 @@ class Catalog(CatalogServicer):
 
     async def _alter(self, request: catalog_pb2.AlterTableRequest) -> catalog_pb2.TableReply:
         state, database = self._machine.state, request.database or DATABASE
-        answered = state.answers.get(request.request_id) if request.request_id else None
+        answered = state.done(request.request_id)
         if answered is not None:  # perhaps under another name by now
             return self._reply(state.tables.get(answered.value), request.name)
-        if state.table_named(request.name, database) is None:
+        table = state.table_named(request.name, database)
+        if table is None:
             raise Refused("not_found", f"there is no table {request.name!r} in {database}")
         to = request.rename_table.to
+        if to and table.table_id in paused_tables(state, self._proposer.clock.wall_ms()):
+            raise Refused("conflict", f"table/{table.title} is paused under this name: end the pause first")
         if state.table_named(to, database) is not None:
             raise Refused("exists", f"there is a table {to!r} already")
         self._check_not_dropping(to, database)
@@ -209,7 +219,7 @@ class Catalog(CatalogServicer):
         table = self._machine.state.table_named(request.name, database)
         revision = self._machine.state.revision
         if table is None or request.table_id not in (0, table.table_id):
-            known = request.request_id and request.request_id in self._machine.state.answers
+            known = self._machine.state.done(request.request_id)
             if request.if_exists and not request.dry_run:
                 await self._nothing_to_drop(request.request_id, f"there is no table {request.name!r} in {database}")
             if request.if_exists or known:
@@ -233,7 +243,7 @@ class Catalog(CatalogServicer):
             if outcome.refused:  # perhaps somebody else was quicker
                 refused = why_not(self._machine.state, command) or self._proposer.refusal(outcome)
         if refused is not None:
-            repeated = request.quietly or request.request_id in self._machine.state.answers
+            repeated = request.quietly or self._machine.state.done(request.request_id)
             if refused.kind not in ("exists", "not_found") or not repeated:
                 raise refused
             if refused.kind == "not_found":

@@ -103,7 +103,7 @@ def of_backups(status: admin_pb2.StatusReply, now_s: float) -> Iterator[Finding]
 def of_level(status: admin_pb2.StatusReply) -> Iterator[Finding]:
     """An upgrade that is not over."""
     known = min((replica.feature_level for replica in status.replicas), default=0)  # 0: one does not answer
-    if known > status.feature_level:
+    if status.leader_id and known > status.feature_level:  # a replica without a leader may have no state yet
         yield Finding(
             f"all replicas know feature level {known}, and {status.feature_level} is active: "
             "what the new release has new is not used",

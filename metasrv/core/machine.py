@@ -14,10 +14,11 @@ from groundwork.core.errors import BadInput
 from metasrv.core.commands import Close, Command, decode
 from metasrv.core.replicated import snapshots
 from metasrv.core.replicated.audit import AuditEvent, Outcome, Subscriber
-from metasrv.core.replicated.state import ANSWERS_MAX, Answer, ClusterState
+from metasrv.core.replicated.state import ANSWERS_MAX, DECLINED, Answer, ClusterState
 from metasrv.core.replicated.transaction import CommandRefused, Transaction
 
 CHANGES_MAX = 4_096
+ANSWERED_BEFORE = "an earlier attempt of this request was answered without a change, and that stands: ask anew"
 
 
 class Machine:
@@ -49,6 +50,8 @@ class Machine:
         kind = type(command).__name__
         state = self.state
         known = state.answers.get(command.request_id) if command.request_id else None
+        if known and known.value == DECLINED:
+            return Outcome(revision, kind, refused=ANSWERED_BEFORE)
         if known:
             return Outcome(revision, kind, value=known.value, duplicate=True)
         if state.closed and (not isinstance(command, Close) or command.closed):

@@ -23,7 +23,8 @@ function show(title, content, leave, next) {
 /** `change` is what a button of the page holds; `ask` sends it to whoever serves the page. */
 export function carryOut({ label, name, given, asks }, ask) {
   const mine = ++turn;
-  const id = crypto.randomUUID(); // however often it is sent, it is done once
+  let id = crypto.randomUUID(); // however often it is sent, it is done once
+  let sent = false; // then it may be done already, and its plan is gone
   const send = (dryRun) => ask("/v1/operate", { name, arguments: given, dry_run: dryRun, request_id: id });
   const stays = () => dialog.open && turn === mine;
 
@@ -35,13 +36,13 @@ export function carryOut({ label, name, given, asks }, ask) {
       try {
         await work();
       } catch (error) {
+        if (error.final) [id, sent] = [crypto.randomUUID(), false]; // a refusal stands for its id
         made.disabled = false;
         made.parentNode.before(h("p", { role: "alert" }, error.message));
       }
     });
     return made;
   };
-  let sent = false; // then it may be done already, and its plan is gone
   const act = async (shown) => {
     dialog.querySelector(".choices button").textContent = "Close"; // it cannot be left undone any more
     const now = sent ? shown : await send(true);

@@ -26,7 +26,7 @@ async function ask(path, body) {
   const asked = { headers: key ? { "x-key": key } : {}, signal: AbortSignal.timeout(body ? ACT_MS : PATIENCE_MS) };
   const reply = await fetch(path, body ? { ...asked, method: "POST", body: JSON.stringify(body) } : asked);
   const found = JSON.parse(await reply.text(), body && exactly);
-  if (!reply.ok) throw Object.assign(new Error(found.error.message ?? found.error), { refused: reply.status === 403 });
+  if (!reply.ok) throw Object.assign(new Error(found.error.message ?? found.error), { refused: reply.status === 403, final: reply.status < 500 });
   return [found, Number(reply.headers.get("age-ms"))];
 }
 

@@ -42,7 +42,8 @@ class ActivateRequest(Request, frozen=True):
         left_out = self.without and f". {self.without} does not answer, and can come back only with the new release"
         return Plan(
             f"Feature level {common} is activated in place of {active}: the cluster may use what the new release has "
-            f"new, and neither a replica nor a datanode of an older release can start any more{left_out}",
+            f"new, and neither a replica nor a datanode of an older release can start any more{left_out}. "
+            "A `metactl backup follow` of an older release may no longer be able to copy the log",
             Activate(to=common),
         )
 

@@ -1,5 +1,7 @@
 """Databases: names in which the names of tables are unique. `public` is there from the beginning, and stays."""
 
+from typing import ClassVar
+
 from msgspec.structs import replace
 
 from groundwork.core.database import Database
@@ -71,3 +73,19 @@ class DropDatabase(Command, frozen=True, kw_only=True):
         for table in tables:
             drop_table(tx, table, self.asker)
         return tx.epoch() if tables else 0
+
+
+class DropEmptyDatabase(Command, frozen=True, kw_only=True):
+    """Drop a database only where it has no table and no view, as PostgreSQL drops a schema."""
+
+    feature_level: ClassVar[int] = 2
+    name: Name
+
+    def apply(self, tx: Transaction) -> int:
+        """It looks and drops in one step, so no table can be made in between."""
+        tables = (t for t in tx.state.tables.values() if t.database == self.name and not t.dropping)
+        if tx.database(self.name).views or any(tables):
+            raise CommandRefused(
+                f"{self.name!r} has tables or views, so it stays: to drop them, too, write CASCADE behind its name"
+            )
+        return DropDatabase(name=self.name, who=self.who).apply(tx)

@@ -67,7 +67,7 @@ class ResumeRequest(Request, frozen=True):
 
 
 def _in_full(scope: str, state: ClusterState) -> str:
-    """A table's name with a slash gets `public/` before it. Only under that name does a pause keep it from a rename."""
+    """A table's name with a slash gets `public/` before it. So both spellings mean the same pause."""
     kind, _, name = scope.partition("/")
     tables = state.tables_in_scope(name) if kind == "table" else []
     return f"table/{tables[0].title}" if len(tables) == 1 else scope

@@ -20,8 +20,10 @@ class RenameTable(Command, frozen=True, kw_only=True):
         """A new version of the table, by which clients know the newer name."""
         table = tx.table(self.name, self.database)
         check_free(tx, self.to, self.database)
-        if f"table/{table.title}" in tx.state.pauses:
-            raise CommandRefused(f"table/{table.title} is paused under this name: end the pause first")
+        # Not its title: every release must decide as 0.5 did, which wrote no `public/` before a name with a slash.
+        scope = f"table/{table.name if table.database == DATABASE else table.title}"
+        if scope in tx.state.pauses:
+            raise CommandRefused(f"{scope} is paused under this name: end the pause first")
         renamed = replace(table, name=self.to, schema=replace(table.schema, version=table.schema.version + 1))
         tx.set_table(renamed)
         tx.event("rename_table", f"table {table.title} is called {renamed.title}", table_id=table.table_id)

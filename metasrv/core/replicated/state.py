@@ -29,6 +29,7 @@ from metasrv.core.replicated.records import (
 from metasrv.core.replicated.shards import Shards
 
 ANSWERS_MAX = 10_000
+DECLINED = -1  # the value of an answer to a request that was not carried out, and never will be
 LOSSES_LEVEL = 2  # from this feature level on the state has `losses`
 HOPELESS = ("trimmed", "damaged")  # kinds of failures about which an operator decides
 AUDIT_MAX = 10_000
@@ -189,6 +190,11 @@ class ClusterState:
             return 0
         first = first_token(self.generation)
         return first if any(held and lane.incarnation < first for lane, held in self.staying.items()) else 0
+
+    def done(self, request_id: str) -> Answer | None:
+        """What the request of that id was answered, where it was carried out."""
+        answer = self.answers.get(request_id)
+        return answer if answer and answer.value != DECLINED else None
 
     def table_named(self, name: str, database: str = DATABASE) -> TableRecord | None:
         """The table of that name that is not being dropped."""

@@ -6,7 +6,7 @@ import pytest
 
 from groundwork.protos.metasrv.v1.admin_pb2 import Backup, Frontend, Node, Pause, Replica, StatusReply
 from groundwork.protos.sitestore.v1 import sitestore_pb2
-from metasrv.core.chores import DAY_S
+from metasrv.core.chores import DAY_S, of_level
 from metasrv.core.findings import findings
 from metasrv.core.stores import Risk, at_risk
 
@@ -339,3 +339,9 @@ def test_a_replica_that_waits_for_the_stores_is_not_just_to_be_started(are_down:
     status = _status(leader_id="", replicas=[_replica(1), Replica(node_id="metasrv-2"), Replica(node_id="metasrv-3")])
     first, *_ = findings(status, Risk("store-2 is away", are_down), {}, NOW_S)
     assert first.cure.startswith("mend the stores first" if are_down else "start the replicas")
+
+
+def test_a_replica_without_a_leader_advises_no_activation() -> None:
+    """One with an empty disk takes level 1 for the active one."""
+    replicas = [_replica(site, level=2) for site in (1, 2, 3)]
+    assert list(of_level(_status(replicas=replicas))) and not list(of_level(_status(replicas=replicas, leader_id="")))

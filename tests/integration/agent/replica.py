@@ -3,6 +3,7 @@
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
+from groundwork.core.levels import FEATURE_LEVEL
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import Access, ObjectStoreConfig
 from groundwork.runtime.rpc import listen
@@ -43,6 +44,7 @@ class Replica:
         """Bootstrap on the first start, then serve on the one address."""
         await self.consensus.start()
         if not self.machine.state.cluster_id:
+            await self.proposer.commit(commands.Activate(to=FEATURE_LEVEL))
             await self.proposer.commit(commands.Bootstrap(cluster_id=self.cluster_id, generation=1, config=self.config))
         peers = {"metasrv-1": self.address}
         self._faces = Services(self._parts, lambda: "")

@@ -353,4 +353,4 @@ async def test_bad_reports_and_addresses_are_typed(tmp_path: Path) -> None:
         with pytest.raises(grpc.aio.AioRpcError, match="not 1 to 63"):
             await bad.register()
         await bad.close()
-        assert service.machine.state.revision == before
+        assert [outcome.kind for outcome in service.machine.changes_since(before) or ()] == ["Decline"]

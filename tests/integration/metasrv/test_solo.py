@@ -302,3 +302,12 @@ async def test_p1_a_late_repetition_drops_nothing_that_was_made_since(tmp_path: 
         await ask_for_both()
         assert not service.machine.state.tables[made.table_id].dropping
         assert "plant" in service.machine.state.databases
+
+
+async def test_a_paused_table_keeps_its_name(tmp_path: Path) -> None:
+    """Also one with a slash in it, whose pause is kept with `public/` before it."""
+    async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1"):
+        await routes.create_table("http/requests", CPU)
+        await AdminClient(routes.calls).pause("table/http/requests", 60_000, "")
+        with pytest.raises(Refused, match="end the pause first"):
+            await routes.rename_table("http/requests", "archive")

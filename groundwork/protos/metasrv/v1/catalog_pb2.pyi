@@ -410,6 +410,7 @@ class DatabaseRequest(_message.Message):
     CREATE_VIEW_FIELD_NUMBER: _builtins.int
     DROP_VIEW_FIELD_NUMBER: _builtins.int
     SET_OPTIONS_FIELD_NUMBER: _builtins.int
+    DROP_EMPTY_FIELD_NUMBER: _builtins.int
     WHO_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     quietly: _builtins.bool
@@ -428,6 +429,10 @@ class DatabaseRequest(_message.Message):
     def drop_view(self) -> Global___DatabaseRequest.DropView: ...
     @_builtins.property
     def set_options(self) -> Global___DatabaseRequest.SetOptions: ...
+    @_builtins.property
+    def drop_empty(self) -> Global___DatabaseRequest.Drop:
+        """refused where it has a table or a view; needs feature level 2"""
+
     def __init__(
         self,
         *,
@@ -440,13 +445,14 @@ class DatabaseRequest(_message.Message):
         create_view: Global___DatabaseRequest.CreateView | None = ...,
         drop_view: Global___DatabaseRequest.DropView | None = ...,
         set_options: Global___DatabaseRequest.SetOptions | None = ...,
+        drop_empty: Global___DatabaseRequest.Drop | None = ...,
         who: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "create", b"create", "create_view", b"create_view", "drop", b"drop", "drop_view", b"drop_view", "sender", b"sender", "set_options", b"set_options"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "create", b"create", "create_view", b"create_view", "drop", b"drop", "drop_empty", b"drop_empty", "drop_view", b"drop_view", "sender", b"sender", "set_options", b"set_options"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "create", b"create", "create_view", b"create_view", "drop", b"drop", "drop_view", b"drop_view", "name", b"name", "quietly", b"quietly", "request_id", b"request_id", "sender", b"sender", "set_options", b"set_options", "who", b"who"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "create", b"create", "create_view", b"create_view", "drop", b"drop", "drop_empty", b"drop_empty", "drop_view", b"drop_view", "name", b"name", "quietly", b"quietly", "request_id", b"request_id", "sender", b"sender", "set_options", b"set_options", "who", b"who"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["create", "drop", "create_view", "drop_view", "set_options"]  # noqa: Y015
+    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["create", "drop", "create_view", "drop_view", "set_options", "drop_empty"]  # noqa: Y015
     _WhichOneofArgType_change: _TypeAlias = _typing.Literal["change", b"change"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_change) -> _WhichOneofReturnType_change | None: ...
 

@@ -1,5 +1,6 @@
 """One backup after the other, for ever, and the log behind the last one: what a disaster takes is a second or two."""
 
+import re
 from collections.abc import Callable
 
 from groundwork.core.errors import BadInput, MetasrvError, StoreUnavailable
@@ -97,12 +98,12 @@ class Following:
         while True:
             try:
                 await self._archive.copy()
-                why = "; ".join(map(str, self._archive.ended.values()))
+                why = gist = "; ".join(map(str, self._archive.ended.values()))
             except MetasrvError as error:
-                why = str(error)
-            if why and why != said:
+                why, gist = str(error), re.sub(r"\S*/\S*", "", str(error))  # each attempt has another key
+            if why and gist != said:
                 self._told(f"the log is not copied, so that a disaster costs what came since the last backup: {why}")
-            said = why
+            said = gist
             await self._clock.sleep(LOG_MS)
 
     async def _notes(self) -> None:

@@ -44,6 +44,7 @@ class KeptLog:
     def __init__(self, shelf: Shelf, to_ms: int | None = None, advice: Callable[[str], str] = lambda _: "") -> None:
         """`advice` says how to do without the object that has this key."""
         self._shelf, self._to_ms, self._advice = shelf, to_ms, advice
+        self.cut_short = list[Lane]()  # as kept_ms() found: a note counts on last pieces that are not there
         self._moves: dict[int, list[Move]] | None = None
         self._seen: dict[Lane, list[Piece]] = {}
         self._read, self._read_bytes = dict[str, bytes](), 0  # pieces by their keys: each table asks for the same
@@ -117,6 +118,9 @@ class KeptLog:
         if note is None:
             return record.began_ms
         ends = dict(note.ends)
+        for lane, start in record.log:
+            if ends.get(lane, 0) > max([start, *(piece.end for piece in await self._pieces(lane))]):
+                self.cut_short.append(lane)
         for lane, start in record.log:
             if lane not in ends or not reaches(await self._pieces(lane), start, ends[lane]):
                 return record.began_ms

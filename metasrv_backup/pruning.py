@@ -25,7 +25,7 @@ async def needs_of(shelf: Shelf, records: Iterable[Record]) -> Needs:
 async def prune(shelf: Shelf, going: Collection[Record], now_ms: int) -> int:
     """How many files went. Raises Damaged where a remaining backup cannot be read: what it needs is not known then."""
     lists = await shelf.give_up({record.number for record in going})
-    remaining = await shelf.records()
+    remaining = await shelf.some_records()
     newest = remaining[-1].number
     needs = await needs_of(shelf, remaining)
     files = needs.unneeded(await shelf.files(), newest)

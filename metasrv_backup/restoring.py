@@ -3,11 +3,12 @@
 A table gets an id that was never used, its files are copied under that, each region gets a first manifest that names
 them, and only then the table is made. Whoever opens a region finds it like any other that had an owner before.
 
-A mark in the cluster's store says which id a table got. So a restore that was interrupted is gone on with.
+A mark in the cluster's store says which id a table got. So a restore that was interrupted is gone on with. The log may
+have more by then, so a second mark says how far it came back.
 """
 
 import hashlib
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -33,6 +34,10 @@ MARKS = "restores/"
 TABLES_AT_ONCE = 8
 NAMES_MAX = 20
 MAKE_WAY = "stop whoever writes there, rename or drop what he has made, and type the same again: it goes on"
+CAME_EARLIER = (
+    "it came back before the interruption, when the log that could be read ended elsewhere. To have it as of this plan,"
+    " restore it by --table and --as"
+)
 
 
 class Restored(NamedTuple):
@@ -148,7 +153,9 @@ class Restoring:
         for database in databases:
             for view in database.views:
                 await self._cluster.add_view(database.name, view)
-        await self._target.delete([self._mark(one) for one in wanted])
+        marks = set(map(self._mark, wanted))
+        await self._target.delete(sorted(marks))
+        await self._target.delete([key for key in await self._target.list(self._folder) if key.split(".")[0] in marks])
         if damaged:
             lacking = f". Incomplete: {'; '.join(self.lacking)}" if self.lacking else ""
             raise Damaged(
@@ -169,10 +176,8 @@ class Restoring:
         table_id = await self._begun(one, mark, catalog)
         behind = await self._behind(one)
         there = set[str]()
-        if table_id in catalog.tables:  # whoever brought it back did not get to say what it lacks
-            if self._log is not None:
-                async for logged in self._log.flushed(behind):
-                    self._note_lack(one.table, logged)
+        if table_id in catalog.tables:
+            await self._came_back(one, behind, mark, table_id)
             return
         # Also where it goes on: regions of a cluster that lives may have moved since, and these tokens are newer.
         newest_token = max([one.newest_token, *(manifest.epoch for manifest in behind)])
@@ -200,8 +205,31 @@ class Restoring:
             raise Refused("conflict", f"another restore has brought table {title(table)} back meanwhile: this one ends")
         for partition, kept in enumerate(regions):
             manifest = first_manifest(kept, table, partition, f"restore-{self._record.contents}")
-            await self._target.put(manifest_key(manifest.region, 1), encode_manifest(manifest))
+            body = encode_manifest(manifest)
+            if await self._target.settle(manifest_key(manifest.region, 1), body) != body:
+                await self._begin_anew(one, mark, table_id)
+                return
+        if self._log is not None:
+            await self._target.put(_mark_of_reach(mark, table_id, regions), b"")
         await self._cluster.restore_table(table)
+
+    async def _begin_anew(self, one: Return, mark: str, table_id: int) -> None:
+        """An earlier attempt read another log. Its files stay: it may still run somewhere, and make its table."""
+        await self._target.put(f"{MARKS}{self._record.contents}-left/{table_id}", b"%d" % table_id)
+        await self._target.delete([mark])
+        self._progress = self._progress._replace(of_bytes=self._progress.of_bytes + one.bytes)
+        await self._table(one, mark)
+
+    async def _came_back(self, one: Return, behind: Sequence[Manifest], mark: str, table_id: int) -> None:
+        """Whoever brought it back did not get to say what it lacks, and may have had less of the log than this plan."""
+        if self._log is None:
+            return
+        found = {kept.manifest.region: kept.manifest for kept in one.regions}
+        async for logged in self._log.flushed(behind):
+            found[logged.manifest.region] = logged.manifest
+            self._note_lack(one.table, logged)
+        if (await self._target.get_many([_mark_of_reach(mark, table_id, found.values())]))[0] is None:
+            self.lacking.append(f"{title(one.table)}: {CAME_EARLIER}")
 
     async def _behind(self, one: Return) -> Sequence[Manifest]:
         """Of its regions, those of which the log has more: it may have columns that only the table knew by then."""
@@ -225,8 +253,9 @@ class Restoring:
         return list(found.values())
 
     def _note_lack(self, table: Table, logged: Logged) -> None:
-        if logged.lacks:
-            self.lacking.append(f"{title(table)}, partition {partition_of(logged.manifest.region)}: {logged.lacks}")
+        said = f"{title(table)}, partition {partition_of(logged.manifest.region)}: {logged.lacks}"
+        if logged.lacks and said not in self.lacking:
+            self.lacking.append(said)
 
     async def _begun(self, one: Return, mark: str, catalog: Catalog) -> int:
         """The id that an interrupted attempt had set aside, unless its table was made and dropped since; or 0."""
@@ -247,3 +276,9 @@ class Restoring:
             await bring_back(file, self._shelf.store, self._target, key, self._workers)
         self._progress = self._progress._replace(bytes=self._progress.bytes + size)
         self._told(self._progress)
+
+
+def _mark_of_reach(mark: str, table_id: int, regions: Iterable[Manifest]) -> str:
+    """The key of the mark that says with which last row each region of a table came back."""
+    reach = msgspec.json.encode([manifest.highest for manifest in regions])
+    return f"{mark}.{table_id}-{hashlib.sha256(reach).hexdigest()[:16]}"

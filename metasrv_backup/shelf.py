@@ -6,7 +6,7 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
-from groundwork.core.errors import BadInput, Damaged, NewerFormat, NotFound, Refused
+from groundwork.core.errors import BadInput, Damaged, NewerFormat, NotFound, Refused, StoreUnavailable
 from metasrv_backup.core.behind import LOG
 from metasrv_backup.core.documents import (
     CONTENTS,
@@ -155,6 +155,18 @@ class Shelf:
                 "conflict",
                 f"another process finished backup {record.number} in {self.name} meanwhile, and that one counts",
             )
+        if record_key(record.number) not in await self.keys(RECORDS):  # then its number may be of one that was given up
+            raise StoreUnavailable(f"backup {record.number} may not count: {self._lists_wrongly()}")
+
+    def _lists_wrongly(self) -> str:
+        return f"{self.name} does not list what it has, as when a proxy answers in its place. Mend that, and try again"
+
+    async def some_records(self) -> list[Record]:
+        """As records(), for who has just seen some: the newest one never goes."""
+        records = await self.records()
+        if not records:
+            raise StoreUnavailable(self._lists_wrongly())
+        return records
 
     async def keep_room(self) -> None:
         """Set some aside for give_up(), which has to write before anything is deleted."""
@@ -168,7 +180,7 @@ class Shelf:
         if not numbers:
             return []  # a list that frees nothing would use up the room of one that does
         older = await self.keys(STAYING)
-        records = await self.records()
+        records = await self.some_records()
         until = records[-1].number
         staying = Staying(until, tuple(record.number for record in records if record.number not in numbers))
         key = f"{STAYING}{until:010d}-{secrets.token_hex(8)}"

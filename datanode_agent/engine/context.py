@@ -71,7 +71,7 @@ class Context:
         return table.expires_below(wall_ms) if self.lease.valid() else TIME_MIN
 
     def hindered(self, why: str) -> None:
-        """A file, a manifest, a seal or a replay has to be tried again."""
+        """A file, a manifest, a seal, a replay or a probe has to be tried again."""
         self._hindered = why, self.clock.now_ms() + HINDRANCE_MS
 
     def failed(self, work: str, why: str) -> None:

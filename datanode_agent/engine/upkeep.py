@@ -297,6 +297,7 @@ class Upkeep:
                 pass  # an answer is what was asked for
             except StoreError as error:
                 log.warning("store_probe_failed", why=str(error))
+                self._context.hindered(str(error))
                 answered_ms = -math.inf
                 await self._context.clock.sleep(min(config.probe_ms, PAUSE_MS_MAX))
                 continue

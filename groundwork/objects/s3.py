@@ -7,7 +7,8 @@ No request waits for a store that hangs, and none is cut because its body is lar
 of it arrives, and a large body has time to be sent over a slow link.
 
 Only `NoSuchKey` means that an object is absent. A 404 of any other kind (no such bucket, a proxy that knows no way to
-it) says nothing about objects: taken for absence it would open regions without their data.
+it) says nothing about objects: taken for absence it would open regions without their data. Nor is every answer with
+the status 200 an object: the page of a proxy in maintenance would be taken for a damaged one.
 """
 
 import asyncio
@@ -134,6 +135,8 @@ class ObstoreStore:
     async def _body(self, key: str, options: Any = None) -> bytes:
         """What is slow is the beginning of an answer: the rest takes as long as it is large."""
         found = await self._gets.ask(lambda: obstore.get_async(self._reads, key, options=options))
+        if found.meta["e_tag"] is None:
+            raise StoreUnavailable(f"get {key}: the answer has no ETag, so it is no object: a proxy may be in the way")
         return bytes(await found.bytes_async())
 
     async def get_part(self, key: str, start: int, end: int) -> bytes:

@@ -87,8 +87,8 @@ def restore(ctx: click.Context, place: str, number: int | None, to_ms: int | Non
             line.tell(f"{now.tables:,} of {now.of_tables:,} tables serve; {done} of {all_of}")
 
         shelf = await world.shelf(place, endpoint)
-        record, as_of_ms, newest_ms, log = await _chosen(world, shelf, number, to_ms)
-        contents, aside = await shelf.contents(record), [] if number else await _passed_over(shelf, record, to_ms)
+        record, as_of_ms, newest_ms, log, aside = await _chosen(world, shelf, number, to_ms)
+        contents = await shelf.contents(record)
         if database:
             contents = of_database(contents, database, new_name)
         wanted, databases = returns(contents, tables, new_name), () if tables else contents.databases
@@ -194,10 +194,10 @@ async def _check_files(shelf: "Shelf", record: "Record", wanted: "Sequence[Retur
 
 async def _chosen(
     world: "World", shelf: "Shelf", number: int | None, to_ms: int | None
-) -> "tuple[Record, int, int, KeptLogs | None]":
+) -> "tuple[Record, int, int, KeptLogs | None, list[str]]":
     """A backup, the moment up to which everything comes back, that of the last write that does, and the log behind it.
 
-    One that was named by its number has no log.
+    Last comes what is known to be missing of that log. One that was named by its number has no log.
     """
     from metactl.backups import KeptLogs
     from metasrv_backup.core.returning import complete_at
@@ -205,7 +205,7 @@ async def _chosen(
 
     if number is not None:
         record = await shelf.record(number)
-        return record, record.began_ms, 0, None
+        return record, record.began_ms, 0, None, []
     record = await shelf.record()
     if to_ms is not None:
         record = complete_at(await shelf.records(), to_ms, world.clock.wall_ms())
@@ -213,7 +213,13 @@ async def _chosen(
     kept_ms = await log.kept_ms(record, world.clock)
     newest_ms = await log.newest_ms(record)
     logs = KeptLogs(log, world.workers) if newest_ms else None
-    return record, kept_ms, newest_ms, logs
+    missing = await _passed_over(shelf, record, to_ms)
+    # The log behind older backups is pruned, and the plan says which moment comes back.
+    for lane in () if missing or to_ms is not None else log.cut_short:
+        missing.append(
+            f"{shelf.name} does not list all that was copied of lane {lane}, so its last rows may be missing"
+        )
+    return record, kept_ms, newest_ms, logs, missing
 
 
 async def _passed_over(shelf: "Shelf", record: "Record", to_ms: int | None) -> list[str]:

@@ -37,7 +37,9 @@ def xml(code: str, message: str) -> str:
 
 
 @contextlib.contextmanager
-def answering(status: int, body: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[ObstoreStore, str]]:
+def answering(
+    status: int, body: str, monkeypatch: pytest.MonkeyPatch, etag: bool = True
+) -> Iterator[tuple[ObstoreStore, str]]:
     """A store whose server gives this answer to everything, and the server's address."""
 
     class Handler(BaseHTTPRequestHandler):
@@ -45,6 +47,8 @@ def answering(status: int, body: str, monkeypatch: pytest.MonkeyPatch) -> Iterat
             self.rfile.read(int(self.headers.get("content-length", 0)))
             self.send_response(status)
             self.send_header("content-length", str(len(body)))
+            if etag:
+                self.send_header("etag", '"1"')
             self.end_headers()
             self.wfile.write(body.encode())
 

@@ -6,10 +6,10 @@ from http.server import BaseHTTPRequestHandler
 
 import pytest
 
-from groundwork.core.errors import BadInput
+from groundwork.core.errors import BadInput, StoreUnavailable
 from groundwork.objects.s3 import open_s3
 from groundwork.runtime.config import ObjectStoreConfig
-from tests.integration.test_s3_answers import served
+from tests.integration.test_s3_answers import answering, served
 
 
 async def test_each_put_has_a_checksum(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -33,3 +33,10 @@ def test_a_prefix_with_an_empty_part() -> None:
     """One line, and no traceback."""
     with pytest.raises(BadInput, match="leave out empty parts"):
         open_s3(ObjectStoreConfig(s3_bucket="b", s3_prefix="a//b"))
+
+
+@pytest.mark.parametrize("body", ["<html><body>Back soon</body></html>", ""], ids=["page", "empty"])
+async def test_p1_the_page_of_a_proxy_is_no_object(body: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """P1: a replay took it for a damaged part of the log, and the region answered queries without those rows."""
+    with answering(200, body, monkeypatch, etag=False) as (store, _), pytest.raises(StoreUnavailable, match="no ETag"):
+        await store.get_many(["a/b"])

@@ -29,6 +29,7 @@ class Bucket:
         self.got_bytes = 0
         self.got_bytes_max = 0  # by one get
         self.lists = 0
+        self.lists_nothing = False  # as where a proxy answers with a page
         self.on_put: Callable[[str, bytes], None] | None = None  # the moment a new object takes effect
         self.on_get: Callable[[str], object] | None = None  # the moment before an object is looked up
 
@@ -137,7 +138,7 @@ class SimObjectStore:
         await self.leave("list", prefix)
         found = sorted(k for k in self.bucket.objects if k.startswith(prefix) and k > start_after)
         await self.reply("list", prefix)
-        return found
+        return [] if self.bucket.lists_nothing else found
 
     async def delete(self, keys: Sequence[str]) -> None:
         """Delete what is there, one at a time, in any order."""

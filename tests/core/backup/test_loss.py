@@ -106,7 +106,7 @@ def test_without_a_note_only_the_backup_is_sure() -> None:
         work.cancel()
         world.backups.objects |= dict.fromkeys(world.notes(), b"altered")
         for _ in range(2):
-            record, as_of_ms, newest_ms, logs = await _chosen(world, world.shelf(), None, None)
+            record, as_of_ms, newest_ms, logs, _ = await _chosen(world, world.shelf(), None, None)
             assert as_of_ms == record.began_ms < newest_ms and logs is not None
             assert "with some later rows up to" in _as_of(record, as_of_ms, newest_ms, None)
             for key in world.notes():
@@ -247,5 +247,23 @@ def test_p1_a_proof_counts_from_the_last_backup_that_lacks_nothing() -> None:
         assert await all_kept_ms(world.shelf(), world.clock) == newest.began_ms
         world.backups.objects[record_key(newest.number)] = encode(replace(newest, incomplete=1))
         assert await all_kept_ms(world.shelf(), world.clock) == whole.began_ms
+
+    run_sim(main())
+
+
+def test_a_follower_says_once_why_the_log_is_not_copied() -> None:
+    """The error names another key each time, and it was printed every second."""
+
+    async def refuse(operation: str, key: str, _: str) -> None:
+        if operation == "create" and key.startswith(LOG):
+            raise StoreRefused(f"create {key}: 403 AccessDenied")
+
+    async def main() -> None:
+        world = await Lanes().start()
+        work = _follow(world, world.told, refuse, every_ms=HOUR_MS)
+        await asyncio.sleep(10)
+        await world.append(BUSY)
+        work.cancel()
+        assert len([line for line in world.told if "403 AccessDenied" in str(line)]) == 1
 
     run_sim(main())

@@ -9,7 +9,7 @@ from groundwork.core.database import View
 from groundwork.core.errors import BadInput, Damaged, Refused
 from metasrv_backup.core.documents import Contents, Record
 from metasrv_backup.core.returning import expired, of_database, returns
-from metasrv_backup.restoring import Restoring
+from metasrv_backup.restoring import CAME_EARLIER, MARKS, Restoring
 from metasrv_backup.traffic import Traffic
 from tests.core.backup.test_restoring import Target
 from tests.core.backup.world import World
@@ -147,5 +147,47 @@ def test_a_table_that_a_client_makes_meanwhile_keeps_no_other_away() -> None:
         target.tables[100] = replace(first, table_id=100, name="new")
         await target.restore(record, contents)
         assert sorted(table.name for table in target.tables.values()) == ["dropped", "lasting", "new"]
+
+    run_sim(main())
+
+
+def test_p1_a_table_comes_back_with_the_log_that_the_plan_names() -> None:
+    """P1: an attempt wrote a first manifest and ended. The next one has more of the log, and kept that manifest."""
+
+    async def main() -> None:
+        world = World(1)
+        record, target = await _backup(world), Target(world)
+        wanted = returns(await world.shelf().contents(record), ["lasting"])
+        attempt = asyncio.create_task(_restoring(target, record).run(wanted, ()))
+        target.bucket.on_put = lambda key, _: "/manifest/" in key and attempt.cancel()
+        await asyncio.gather(attempt, return_exceptions=True)
+        region = next(iter(world.regions.values()))
+        region.write()
+        await _restoring(target, record).run(wanted, ())
+        [table] = target.tables.values()
+        assert (await target.rows(table.region_ids[0]))[-1] == region.acknowledged
+        left = [int(body) for key, body in target.bucket.objects.items() if key.startswith(MARKS)]
+        assert left == [1], "an operator finds the files of the first attempt by this mark"
+
+    run_sim(main())
+
+
+@pytest.mark.parametrize("more", [False, True])
+def test_p1_a_table_that_came_back_with_less_of_the_log_is_named(more: bool) -> None:
+    """P1: the plan of the restore that goes on names a later moment than that table has."""
+
+    async def main() -> None:
+        world = World(1)
+        record, target = await _backup(world), Target(world)
+        wanted = returns(await world.shelf().contents(record), ["lasting"])
+        attempt = asyncio.create_task(_restoring(target, record).run(wanted, ()))
+        target.on_table = attempt.cancel
+        await asyncio.gather(attempt, return_exceptions=True)
+        if more:
+            next(iter(world.regions.values())).write()
+        again = _restoring(target, record)
+        await again.run(wanted, ())
+        assert again.lacking == [f"lasting: {CAME_EARLIER}"] * more
+        assert not [key for key in target.bucket.objects if key.startswith(MARKS)]
 
     run_sim(main())

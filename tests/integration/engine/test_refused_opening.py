@@ -33,3 +33,16 @@ async def test_heartbeats_say_why_for_as_long_as_it_lasts(bucket: Bucket, step: 
     await b.clock.sleep(60_000)
     assert not b.engine.heartbeat().hindrance
     await b.kill()
+
+
+async def test_an_idle_datanode_says_why_its_probe_fails(bucket: Bucket) -> None:
+    """Its credentials were changed. `metactl explain` only said how old its last good probe was."""
+    node = await Node(bucket, "a", 1).start()
+
+    async def refuse(operation: str, key: str, _: str) -> None:
+        if key == "probes/a":
+            raise StoreRefused(f"{operation} {key}: 403 InvalidAccessKeyId")
+
+    node.store.gate = refuse
+    await node.until(lambda: "403 InvalidAccessKeyId" in node.engine.heartbeat().hindrance)
+    await node.kill()

@@ -41,13 +41,13 @@ async def _restore(
     one: Any, to: Target, number: int | None = None, to_ms: int | None = None
 ) -> tuple[list[float], int, bool]:
     """The rows, the moment of the plan, and whether it is called incomplete."""
-    record, as_of_ms, _, log = await _chosen(one, one.shelf, number, to_ms)
+    record, as_of_ms, _, log, missing = await _chosen(one, one.shelf, number, to_ms)
     restoring = Restoring(to, to.store, one.shelf, record, log, one.traffic, one.workers, lambda _: None, to_ms)
     wanted = returns(await one.shelf.contents(record))
     await restoring.check(wanted, (), whole=True)
     await restoring.run(wanted, ())
     files = [read_sst(body, V1, ["value"]) for key, body in to.bucket.objects.items() if "/sst/" in key]
-    incomplete = bool(restoring.lacking or await _passed_over(one.shelf, record, to_ms))
+    incomplete = bool(restoring.lacking or missing)
     return sorted(row for file in files for row in file.column("value").to_pylist()), as_of_ms, incomplete
 
 
@@ -97,6 +97,14 @@ async def test_without_a_note_of_moves_the_region_ends_where_it_moved(bucket: Bu
         one.world.backups.objects[note] = b"rot"
         rows, as_of_ms, incomplete = await _follow_the_advice(one)
         assert rows == [1, 2, 3, 4] and as_of_ms < moved_ms and incomplete
+
+
+async def test_p1_a_last_piece_that_is_gone_is_reported(bucket: Bucket) -> None:
+    """P1: no gap shows it. The note of the follower does."""
+    async with _three_pieces(bucket) as one:
+        del one.world.backups.objects[(await one.shelf.keys(LOG))[-1]]
+        rows, _, incomplete = await _restore(one, Target(one.world))
+        assert (rows, incomplete) == ([1, 2, 3], True)
 
 
 async def test_an_earlier_moment_does_not_need_it(bucket: Bucket) -> None:

@@ -138,15 +138,3 @@ def test_whoever_meets_a_pause_is_told_of_it() -> None:
     assert "cluster is paused by bob until 1970-01-01 00:00:16Z: switch." in told
     with pytest.raises(Refused, match="metactl resume cluster"):
         world.plan(c.ForgetRequest("dn-1"))
-
-
-def test_a_paused_table_with_a_slash_keeps_its_name() -> None:
-    """Under another name it would be failed over, while the pause seems to hold."""
-    world, rename = World(), c.RenameTable(name="a/b", to="ab")
-    world.add("dn-1", "site-1/zone-a")
-    world.run(1_000)
-    world.create_table("a/b", 1)
-    for request, is_refused in ((c.PauseRequest("table/a/b", 60_000), True), (c.ResumeRequest("table/a/b"), False)):
-        command = world.plan(request).command
-        assert command and not world.propose(command).refused
-        assert bool(world.propose(rename).refused) is is_refused

@@ -67,7 +67,7 @@ class Replica:
         outcome = await self.proposer.commit(
             commands.Register(
                 node_id=node_id, folder_id=folder_id, locality="site-1/zone-a", address="127.0.0.1:9", lanes=2,
-                capacity_regions=100, replaces=held.incarnation if held else 0, takeover=takeover,
+                capacity_regions=100, replaces=held.incarnation if held else 0, takeover=takeover, level=FEATURE_LEVEL,
             )
         )  # fmt: skip
         return outcome.value

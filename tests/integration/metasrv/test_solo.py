@@ -311,3 +311,5 @@ async def test_a_paused_table_keeps_its_name(tmp_path: Path) -> None:
         await AdminClient(routes.calls).pause("table/http/requests", 60_000, "")
         with pytest.raises(Refused, match="end the pause first"):
             await routes.rename_table("http/requests", "archive")
+        await AdminClient(routes.calls).resume("table/http/requests")
+        assert (await routes.rename_table("http/requests", "archive")).name == "archive"

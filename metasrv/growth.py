@@ -80,9 +80,11 @@ async def begin_once(config: RaftConfig, ended: OwnedLog, machine: Machine) -> b
     if not exists(mine):
         make_folder(config.data_dir)
         Disk().put(mine, secrets.token_bytes(16))
-    # Replicas of other names would be a second cluster, which gives out the same ids in the same store.
-    may = await ended.who_began() <= set(config.peers)
-    may = may and await ended.begin(config.node_id, mine.read_bytes())
+    # Replicas of other names would be a second cluster, which gives out the same ids in the same store. So would two
+    # that are added to a single one: they are a majority without it. No node id has a dot.
+    how_many = f"{len(config.peers)}.replicas"
+    may = await ended.who_began() <= {*config.peers, how_many}
+    may = may and await ended.begin(how_many, b"") and await ended.begin(config.node_id, mine.read_bytes())
     if may:
         try:
             begin_with(config, max(FIRST_INDEX, machine.state.revision), machine.snapshot())

@@ -133,8 +133,8 @@ class Import:
         if not await begin_once(raft, self._log, self._machine):
             raise BadInput(
                 "data_dir",
-                "this replica had them, and lost them: start it, and it copies the others'. Or replicas of other names "
-                "have begun with them: then go on there",
+                "this replica had them, and lost them: start it, and it copies the others'. Or replicas of other "
+                "names, or another number of them, have begun with them: then go on there",
             )
 
 

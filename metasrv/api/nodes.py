@@ -128,7 +128,13 @@ class Nodes(NodesServicer):
 
     def _registration(self, request: nodes_pb2.RegisterRequest, node_id: str) -> commands.Register:
         state = self._machine.state
-        held = state.nodes.get(node_id)
+        held, heard = state.nodes.get(node_id), self._book.may_register(state, node_id, self._proposer.clock.now_ms())
+        elsewhere = held and held.folder_id == request.folder_id and held.address != request.address
+        if held and elsewhere and heard and state.is_alive(node_id, held.incarnation) and not request.takeover:
+            raise Unknown(  # they would replace each other for ever; one that has only moved waits for a lease at most
+                f"{node_id} is heard from {held.address}. If this is a copy of its data folder, stop this datanode, "
+                "and give it an empty folder and an id of its own"
+            )
         return commands.Register(
             request_id=request.request_id,
             node_id=node_id,
@@ -140,7 +146,7 @@ class Nodes(NodesServicer):
             replaces=held.incarnation if held else 0,
             takeover=request.takeover,
             level=max(1, request.feature_level),
-            heard=self._book.may_register(state, node_id, self._proposer.clock.now_ms()),
+            heard=heard,
         )
 
     async def _release(self, request: nodes_pb2.ReleaseRequest) -> nodes_pb2.ReleaseReply:

@@ -304,3 +304,12 @@ def test_p1_nobody_of_another_cluster_ends_the_log(tmp_path: Path) -> None:
         log = OwnedLog(store, SystemClock(), Machine(), stranger.cluster_id, "a replica")
         asyncio.run(log.end("metasrv-1", ["metasrv-1"]))
     assert before and sorted(tmp_path.glob("objects/**/*")) == before
+
+
+def test_p2_two_replicas_that_are_added_to_one_do_not_begin_with_its_old_state(tmp_path: Path) -> None:
+    """P2: they are a majority, and know nothing of the tables that it has made since."""
+    export(tmp_path)
+    move_in(configured(tmp_path, "metasrv-1", 2))
+    peers = {f"metasrv-{n}": f"127.0.0.1:{n}" for n in (1, 2, 3)}
+    with pytest.raises(BadInput, match="another number of them"):
+        move_in(msgspec.structs.replace(configured(tmp_path, "metasrv-2", 2), peers=peers, listen=peers["metasrv-2"]))

@@ -119,6 +119,23 @@ async def test_another_folder_is_refused_while_the_node_is_heard(tmp_path: Path)
         await other.close()
 
 
+async def test_a_copy_of_a_data_folder_waits_until_the_original_is_silent(tmp_path: Path) -> None:
+    """The two replaced each other every few seconds. One that has moved to another address comes in by itself."""
+    async with solo(tmp_path) as (service, _):
+        copy = Datanode(service.config.listen, "dn-1")
+        async with datanode(service.config.listen, "dn-1"):
+            with pytest.raises(grpc.aio.AioRpcError, match="a copy of its data folder") as refused:
+                await copy.register(address="127.0.0.1:10")
+            assert refused.value.code() == grpc.StatusCode.UNAVAILABLE, "its datanode asks again"
+
+        async def is_silent() -> bool:
+            return not service.book.may_register(service.machine.state, "dn-1", service._proposer.clock.now_ms())
+
+        await eventually(is_silent)
+        assert (await copy.register(address="127.0.0.1:10")).incarnation
+        await copy.close()
+
+
 async def test_tables_are_widened_and_dropped(tmp_path: Path) -> None:
     """Columns are appended once; a table that is there, is not there or clashes is refused with a typed error."""
     async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1"):

@@ -156,12 +156,14 @@ class Datanode:
         self.probe_age_ms = self.first_lane_age_ms = 0
         self.hindrance = ""
 
-    async def register(self, takeover: bool = False, wait: bool = True) -> nodes_pb2.RegisterReply:
+    async def register(
+        self, takeover: bool = False, wait: bool = True, address: str = "127.0.0.1:9"
+    ) -> nodes_pb2.RegisterReply:
         """Register, and take the new incarnation. `wait` for the connection where there can be one."""
         reply = await self.nodes.Register(
             nodes_pb2.RegisterRequest(
                 sender=self.sender,
-                address="127.0.0.1:9",
+                address=address,
                 locality=self._locality,
                 lanes=2,
                 capacity_regions=self._capacity,

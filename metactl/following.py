@@ -3,6 +3,7 @@
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from typing import Any
 
 import click
 
@@ -63,6 +64,17 @@ def _to_move(client: Metasrv, done: admin_pb2.PlanReply) -> str:
     return _to_open(client, done)
 
 
+def _to_arrive(client: Metasrv, region_ids: set[int], to: str) -> str:
+    """Of regions that were there already, or that an earlier command has sent on their way."""
+    procedures = client.ask(lambda r: r.admin.Procedures, admin_pb2.ProceduresRequest(sender=client.sender)).procedures
+    moving = {procedure.region_id for procedure in procedures if procedure.to_node == to}
+    routes = client.routes(region_ids=[*region_ids]).routes
+    if astray := sum(route.node_id != to and route.region_id not in moving for route in routes):
+        raise NotDone(f"{regions_said(astray)} did not arrive: `{called()} procedures --all` says how that move ended")
+    left = sum(route.node_id != to or route.phase != types_pb2.SERVING for route in routes)
+    return f"{regions_said(left)} to arrive" if left else ""
+
+
 def _to_drain(client: Metasrv, done: admin_pb2.PlanReply) -> str:
     drains = _procedures(client, done)
     if not drains:
@@ -84,10 +96,16 @@ LEFT: Mapping[str, Left] = {
 }  # fmt: skip
 
 
-def follow(client: Metasrv, name: str, done: admin_pb2.PlanReply, within_ms: int) -> None:
+def follow(client: Metasrv, name: str, body: Mapping[str, Any], done: admin_pb2.PlanReply, within_ms: int) -> None:
     """Say on stderr how far it is, until it is done. Raises NotDone."""
+    begun = bool(done.steps or done.procedure_id)
+    on_their_way = {*body["region_ids"]} - {step.region_id for step in done.steps} if body.get("to") else set()
+    if not (begun or on_their_way):
+        return
     began, before = time.monotonic(), ""
-    while left := LEFT[name](client, done):
+    while left := (begun and LEFT[name](client, done)) or (
+        on_their_way and _to_arrive(client, on_their_way, body["to"])
+    ):
         if left != before:
             click.echo(left, err=True)
             before = left

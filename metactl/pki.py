@@ -220,6 +220,9 @@ def _unsigned(
 
 def _check_free(folder: Path, names: Iterable[str]) -> None:
     for path in (folder / f"{name}.{kind}" for name in names for kind in ("key", "pem")):
+        pem = path.with_suffix(".pem")
+        if exists(path) and not exists(pem) and exists(pem.with_suffix(".pem.new")):
+            raise BadInput("NAME", f"a command was interrupted before its last step: rename {pem}.new to {pem}")
         if exists(path):
             raise BadInput("NAME", f"{path} exists, and is not overwritten: `metactl pki renew` renews a certificate")
 

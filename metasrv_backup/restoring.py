@@ -60,6 +60,7 @@ class Restoring:
         self._cluster, self._target, self._shelf, self._record, self._log = cluster, target, shelf, record, log
         self._traffic, self._workers, self._told = traffic, workers, told
         self.lacking = list[str]()  # a sentence for each region whose log could be read only in part
+        self.earlier = list[str]()  # the tables that an earlier attempt brought back, as they are called now
         as_of = "" if log is None else f"-{to_ms or 'newest'}"  # who asks for another moment begins another restore
         self._folder = f"{MARKS}{record.contents}{as_of}/"
         self._progress = Restored(0, 0, 0, 0)
@@ -79,7 +80,8 @@ class Restoring:
             raise Refused(
                 "exists",
                 f"table {min(left)} is of an interrupted restore of another backup, or moment: ask for that one"
-                " again, or drop what came back of it. Where backups are still taken, give a number or --to",
+                " again, or have this one come back beside it, by --table and --as, or drop what came back of it."
+                " Where backups are still taken, give a number or --to",
             )
         others = sorted(title(table) for table_id, table in catalog.tables.items() if table_id not in own)
         lacking = {title(one.table) for one in wanted} - set(map(title, catalog.tables.values()))
@@ -177,6 +179,7 @@ class Restoring:
         behind = await self._behind(one)
         there = set[str]()
         if table_id in catalog.tables:
+            self.earlier.append(title(catalog.tables[table_id]))
             await self._came_back(one, behind, mark, table_id)
             return
         # Also where it goes on: regions of a cluster that lives may have moved since, and these tokens are newer.

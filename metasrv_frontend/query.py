@@ -182,8 +182,9 @@ class Queries(Selects):
         schema = Schema(1, made.columns)
         batch = await self.beside(found.nbytes, functools.partial(rows, schema, session.zone, self._ingest.now_ns()))
         await self.beside(found.nbytes, functools.partial(check_apart, batch, schema))
-        try:
-            table = await self._catalog.create(made._replace(if_not_exists=False), session, until_ms)
+        try:  # past the deadline, if need be: a table that it does not know of would stay without rows
+            made_ms = max(until_ms, self._clock.now_ms() + UNDO_MS)
+            table = await self._catalog.create(made._replace(if_not_exists=False), session, made_ms)
         except QueryFailed as refused:
             if refused.code is Code.TABLE_ALREADY_EXISTS and create.if_not_exists:
                 return 0  # made meanwhile

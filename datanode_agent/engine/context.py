@@ -56,9 +56,12 @@ class Context:
     _hindered: tuple[str, float] = ("", 0.0)  # why, and until when that is told
 
     def unique(self) -> str:
-        """A name that no other process and no other call gives out: the incarnation is one process life's alone."""
+        """A name that no other process and no other call gives out: the incarnation is one process life's alone.
+
+        A cluster that is set up anew has the same incarnations. Backups know files by name, so it has the time, too.
+        """
         self._names += 1
-        return f"{self.incarnation:016x}-{self._names:x}"
+        return f"{self.incarnation:016x}-{self._names:x}-{self.clock.wall_ms():x}"
 
     def used(self) -> None:
         """Somebody needs the object store now."""

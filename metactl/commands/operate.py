@@ -161,8 +161,8 @@ def _change(ctx: click.Context, name: str, typed: Mapping[str, Any], dry_run: bo
         if shown and not done.steps:  # the answer to a repeat has none
             done.steps.extend(plan.steps)
         click.echo(render.as_json(done) if output == "json" else render.harmless(_said(done, name)))
-        if within_ms and (done.steps or done.procedure_id):
-            follow(client, name, done, within_ms)
+        if within_ms:
+            follow(client, name, body, done, within_ms)
 
 
 def _said(done: admin_pb2.PlanReply, name: str) -> str:

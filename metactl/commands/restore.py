@@ -31,6 +31,7 @@ from metactl.commands.schedule import schedule_proofs
 from metactl.context import connected, settings
 from metactl.progress import Line
 from metactl.stores import statuses
+from metasrv.core.replicated.audit import listed
 
 if TYPE_CHECKING:
     from metactl.backups import KeptLogs, Surroundings, World
@@ -120,10 +121,21 @@ def restore(ctx: click.Context, place: str, number: int | None, to_ms: int | Non
             await restoring.run(wanted, databases)
         line.end()
         took_s = (world.clock.now_ms() - began_ms) / 1000
-        click.echo(f"done in {took_s:,.1f} s: {counted(len(wanted), 'table')} came back")
+        click.echo(f"done in {took_s:,.1f} s: {_came_back(len(wanted), restoring.earlier)}")
         say_incomplete([*aside, *restoring.lacking], err=settings(ctx).output == "json")
 
     run(work, "type the same again, and it goes on")
+
+
+def _came_back(wanted: int, earlier: list[str]) -> str:
+    """Those of an earlier attempt may have been renamed or changed since, so they do not count as restored now."""
+    said = f"{counted(wanted - len(earlier), 'table')} came back"
+    if not earlier:
+        return said
+    return (
+        f"{said}. An earlier attempt had brought back {listed(sorted(earlier))}: nothing was changed there now. To have"
+        " such a table once more, restore it by --table and --as"
+    )
 
 
 def _described(wanted: "Sequence[Return]") -> str:

@@ -12,6 +12,7 @@ import asyncio
 import contextlib
 import fcntl
 import functools
+import itertools
 import logging
 import os
 import re
@@ -263,10 +264,19 @@ class Move:
     async def _delete_back_to_same(self, keys: list[str]) -> None:
         for key in reversed(keys):
             with contextlib.suppress(Lost, NotFound):
-                copy = await self.target.get_part(key, 0, COMPARED_BYTES)
-                if copy == await self.source.get_part(key, 0, COMPARED_BYTES):
+                if await self._is_same(key):
                     return
             await self.target.delete([key])
+
+    async def _is_same(self, key: str) -> bool:
+        """The file of a user may differ anywhere."""
+        for start in itertools.count(0, COMPARED_BYTES):
+            copy = await self.target.get_part(key, start, start + COMPARED_BYTES)
+            if copy != await self.source.get_part(key, start, start + COMPARED_BYTES):
+                return False
+            if len(copy) < COMPARED_BYTES or not key.startswith(COPIES_FOLDER):
+                break
+        return True
 
     async def _rehearse(self) -> float:
         """How long the rest will take, once nobody writes."""

@@ -187,7 +187,7 @@ def test_p1_a_table_that_came_back_with_less_of_the_log_is_named(more: bool) -> 
             next(iter(world.regions.values())).write()
         again = _restoring(target, record)
         await again.run(wanted, ())
-        assert again.lacking == [f"lasting: {CAME_EARLIER}"] * more
+        assert (again.earlier, again.lacking) == (["lasting"], [f"lasting: {CAME_EARLIER}"] * more)
         assert not [key for key in target.bucket.objects if key.startswith(MARKS)]
 
     run_sim(main())

@@ -182,3 +182,11 @@ def test_a_key_is_read_again_when_its_mode_is_mended(tmp_path: Path) -> None:
         key.chmod(0o640)
     assert files.renewed()
     assert files.pems[1] == whole
+
+
+def test_an_interrupted_command_says_how_to_finish_it(tmp_path: Path) -> None:
+    """`authority` advised `renew`, and `renew` advised `authority`."""
+    _pki(tmp_path, "authority")
+    (tmp_path / "authority.pem").rename(tmp_path / "authority.pem.new")
+    with pytest.raises(BadInput, match=r"rename \S+authority\.pem\.new to"):
+        _pki(tmp_path, "authority")

@@ -9,12 +9,15 @@ from pathlib import Path
 import pytest
 
 from groundwork.client.routes import STALL_MS, RouteClient
+from groundwork.core.consensus import Applied
 from groundwork.core.table import Column, ColumnRole
 from tests.integration.agent.harness import CLUSTER_ID
 from tests.integration.agent.replica import until
 from tests.integration.frontend.harness import World, cluster, world
 from tests.integration.metasrv.world import CPU
 from tests.sim.objects import Bucket, SimObjectStore
+
+DEADLINE_MS = 500
 
 
 async def _deafen(w: World) -> None:
@@ -112,6 +115,24 @@ async def test_the_name_of_a_dropped_table_can_be_taken_at_once(tmp_path: Path) 
         assert (await c.world.write("cpu v=1 1\nnew v=2 1")).status_code == 204
         for taking in ("ALTER TABLE new RENAME TO cpu", "CREATE VIEW cpu AS SELECT 2 AS v"):
             assert await c.world.rows(f"DROP TABLE cpu; {taking}; SELECT v FROM cpu") == [[2]]
+
+
+async def test_a_create_as_whose_deadline_ends_leaves_no_empty_table() -> None:
+    """P1: metasrv made it after the frontend had given up. With IF NOT EXISTS, the repeat was a success."""
+    async with world() as w:
+        consensus, state, clock = w.replica.consensus, w.replica.machine.state, w.replica.clock
+        propose, slow_ms = consensus.propose, [DEADLINE_MS]
+
+        async def after_the_deadline(command: bytes, deadline_ms: float) -> Applied:
+            applied = await propose(command, deadline_ms)
+            await clock.sleep(slow_ms.pop() if slow_ms else 0)
+            return applied
+
+        assert (await w.sql("SELECT 1")).is_success, "its engine has started"
+        consensus.propose = after_the_deadline  # type: ignore[method-assign]
+        sql = "CREATE TABLE IF NOT EXISTS c AS SELECT now() AS ts, 1 AS v"
+        answer = await w.http.post("/v1/sql", data={"sql": sql}, headers={"x-deadline-ms": str(DEADLINE_MS)})
+        assert not answer.is_success and state.table_named("c") is None
 
 
 async def test_a_failed_create_as_drops_no_other_table() -> None:

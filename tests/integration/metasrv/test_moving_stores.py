@@ -19,7 +19,7 @@ from groundwork.owned.log import FIRST, LOG, MOVING
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import ObjectStoreConfig
 from groundwork.runtime.disk import Disk
-from metactl.local.moving import Move, Say, whole
+from metactl.local.moving import COMPARED_BYTES, Move, Say, whole
 from metasrv.config import MetasrvConfig
 from metasrv.core import commands as c
 from metasrv.core.machine import Machine
@@ -196,9 +196,10 @@ def test_p1_what_an_earlier_attempt_left_is_not_believed_by_its_name(tmp_path: P
     source, target, standalone = Bucket(), Bucket(), Standalone()
     for _ in range(4):
         asyncio.run(standalone.live(source))
-    source.objects |= {"copies/a": b"a", "copies/b": b"b"}
+    source.objects |= {"copies/a": b"a", "copies/b": b"b", "copies/c": bytes(COMPARED_BYTES) + b"more rows"}
     before = {"lanes/2": b"", "lanes/3": b"other rows", "lanes/4": b"other rows", "copies/a": b"another file"}
     target.objects = {**source.objects, f"{MOVING}{CLUSTER}": b"", **before}
+    target.objects["copies/c"] = bytes(COMPARED_BYTES)
     target.lost.add("lanes/2")
     moving(tmp_path, source, target)
     assert target.objects.items() <= source.objects.items()

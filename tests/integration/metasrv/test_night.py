@@ -174,6 +174,18 @@ async def test_a_move_whose_target_starts_again_is_not_called_done(tmp_path: Pat
         assert (waited.exit_code, said in waited.output) == (1, True), waited.output
 
 
+async def test_a_move_that_is_typed_again_is_waited_for(tmp_path: Path) -> None:
+    """It is on its way, so there is nothing to do. A script went on as if the region had arrived."""
+    async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1") as owner, beating(owner):
+        (region_id,) = (await routes.create_table("cpu", CPU, partitions=1)).region_ids
+        await owner.serve(region_id, epoch=service.machine.state.regions[region_id].epoch)
+        async with datanode(service.config.listen, "dn-2") as target, beating(target):
+            assert (await _metactl(service, "migrate", "1.0", "--to=dn-1", "--yes", "--wait")).exit_code == 0
+            assert (await _metactl(service, "migrate", "1.0", "--to=dn-2", "--yes")).exit_code == 0
+            waited = await _metactl(service, "migrate", "1.0", "--to=dn-2", "--yes", "--wait", "--timeout=0s")
+        assert (waited.exit_code, "1 region to arrive" in waited.output) == (1, True), waited.output
+
+
 @pytest.mark.slow
 async def test_the_audit_says_that_leadership_was_not_taken(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The replica answers, but its disk hangs. The record said only "committed". Each retry has its own record."""

@@ -119,19 +119,14 @@ async def test_another_folder_is_refused_while_the_node_is_heard(tmp_path: Path)
         await other.close()
 
 
-async def test_a_copy_of_a_data_folder_waits_until_the_original_is_silent(tmp_path: Path) -> None:
-    """The two replaced each other every few seconds. One that has moved to another address comes in by itself."""
-    async with solo(tmp_path) as (service, _):
+async def test_a_copy_of_a_data_folder_waits_until_the_original_has_ended(tmp_path: Path) -> None:
+    """The two replaced each other every few seconds."""
+    async with solo(tmp_path) as (service, _), datanode(service.config.listen, "dn-1") as original:
         copy = Datanode(service.config.listen, "dn-1")
-        async with datanode(service.config.listen, "dn-1"):
-            with pytest.raises(grpc.aio.AioRpcError, match="a copy of its data folder") as refused:
-                await copy.register(address="127.0.0.1:10")
-            assert refused.value.code() == grpc.StatusCode.UNAVAILABLE, "its datanode asks again"
-
-        async def is_silent() -> bool:
-            return not service.book.may_register(service.machine.state, "dn-1", service._proposer.clock.now_ms())
-
-        await eventually(is_silent)
+        with pytest.raises(grpc.aio.AioRpcError, match="a copy of its data folder") as refused:
+            await copy.register(address="127.0.0.1:10")
+        assert refused.value.code() == grpc.StatusCode.UNAVAILABLE, "its datanode asks again"
+        await original.nodes.Release(nodes_pb2.ReleaseRequest(sender=original.sender, witness="itself"))
         assert (await copy.register(address="127.0.0.1:10")).incarnation
         await copy.close()
 

@@ -16,7 +16,14 @@ import msgspec
 from groundwork.core.database import Database
 from groundwork.core.errors import Damaged, Refused, StoreUnavailable
 from groundwork.core.ids import partition_of, region_ids
-from groundwork.core.manifest import Manifest, encode_manifest, manifest_folder, manifest_key, sst_folder
+from groundwork.core.manifest import (
+    Manifest,
+    decode_manifest,
+    encode_manifest,
+    manifest_folder,
+    manifest_key,
+    sst_folder,
+)
 from groundwork.core.ports import Workers
 from groundwork.core.table import Table
 from groundwork.objects.manifests import newest_manifest
@@ -31,12 +38,13 @@ from metasrv_backup.traffic import Traffic, together
 from metasrv_backup.trial import TRIALS
 
 MARKS = "restores/"
+LEFT = "-left/"  # in the mark of an id whose files were copied in vain
 TABLES_AT_ONCE = 8
 NAMES_MAX = 20
 MAKE_WAY = "stop whoever writes there, rename or drop what he has made, and type the same again: it goes on"
 CAME_EARLIER = (
-    "it came back before the interruption, when the log that could be read ended elsewhere. To have it as of this plan,"
-    " restore it by --table and --as"
+    "it came back before the interruption, when more or less of the log could be read, so it may have other rows than"
+    " this plan. To compare, restore it by --table and --as"
 )
 
 
@@ -74,6 +82,10 @@ class Restoring:
         keys = [key for key in await self._target.list(MARKS) if not key.startswith(TRIALS)]
         marks = {int(body): key for key, body in zip(keys, await self._target.get_many(keys), strict=True) if body}
         own = {table_id for table_id, key in marks.items() if key.startswith(self._folder)}
+        outrun = [catalog.tables[n] for n, key in marks.items() if n in catalog.tables and LEFT in key]
+        if in_the_way := {*map(title, outrun)} & {title(one.table) for one in wanted}:
+            why = "an attempt that had read another log made it late: rename or drop it, and type the same again"
+            raise Refused("exists", f"there is a table {min(in_the_way)} already, since {why}")
         left = {title(catalog.tables[table_id]) for table_id in marks.keys() - own if table_id in catalog.tables}
         left &= {title(one.table) for one in wanted}
         if left:
@@ -208,8 +220,8 @@ class Restoring:
             raise Refused("conflict", f"another restore has brought table {title(table)} back meanwhile: this one ends")
         for partition, kept in enumerate(regions):
             manifest = first_manifest(kept, table, partition, f"restore-{self._record.contents}")
-            body = encode_manifest(manifest)
-            if await self._target.settle(manifest_key(manifest.region, 1), body) != body:
+            body = await self._target.settle(manifest_key(manifest.region, 1), encode_manifest(manifest))
+            if decode_manifest(body, manifest.region, 1).ssts != manifest.ssts:
                 await self._begin_anew(one, mark, table_id)
                 return
         if self._log is not None:
@@ -218,7 +230,7 @@ class Restoring:
 
     async def _begin_anew(self, one: Return, mark: str, table_id: int) -> None:
         """An earlier attempt read another log. Its files stay: it may still run somewhere, and make its table."""
-        await self._target.put(f"{MARKS}{self._record.contents}-left/{table_id}", b"%d" % table_id)
+        await self._target.put(f"{MARKS}{self._record.contents}{LEFT}{table_id}", b"%d" % table_id)
         await self._target.delete([mark])
         self._progress = self._progress._replace(of_bytes=self._progress.of_bytes + one.bytes)
         await self._table(one, mark)

@@ -79,9 +79,12 @@ class Proposer:
         """What `answer` returns. Its refusal is raised only once it is final: see decline()."""
         try:
             return await answer()
-        except (Refused, BadInput):
-            if await self.decline(request_id):
-                raise
+        except (Refused, BadInput) as refused:
+            try:
+                if await self.decline(request_id):
+                    raise
+            except Unknown as error:
+                raise Unknown(f"it would be refused ({refused}), but that could not be logged: {error}") from error
         return await answer()  # as a repeat of what was carried out
 
     async def decline(self, request_id: str) -> bool:
@@ -89,7 +92,8 @@ class Proposer:
 
         A caller sends a request by several replicas. One that a slow link delivers late would drop what was made since.
         """
-        if request_id and request_id not in self._machine.state.answers:
+        state = self._machine.state
+        if request_id and request_id not in state.answers and not state.closed:
             await self.propose(Decline(request_id=request_id))
         return self._machine.state.done(request_id) is None
 

@@ -82,9 +82,9 @@ class Catalog(CatalogServicer):
     async def ChangeDatabase(self, request: catalog_pb2.DatabaseRequest, context: Any) -> catalog_pb2.DatabasesReply:
         """One change of one."""
         request.who = who_asks(request.who, context, self._peers.addresses)
-        return await self._forwarder.run(
-            request, context, self._once(self._change_database), lambda c: CatalogStub(c).ChangeDatabase
-        )
+        only_adds = request.HasField("create") or (request.HasField("create_view") and not request.create_view.replace)
+        change = self._change_database if only_adds else self._once(self._change_database)
+        return await self._forwarder.run(request, context, change, lambda c: CatalogStub(c).ChangeDatabase)
 
     async def ListTables(self, request: catalog_pb2.ListTablesRequest, context: Any) -> catalog_pb2.ListTablesReply:
         """All tables, or a part of those that the caller lacks."""
@@ -110,7 +110,7 @@ class Catalog(CatalogServicer):
         return reply
 
     def _once(self, change: Callable[[Any], Awaitable[R]]) -> Callable[[Any], Awaitable[R]]:
-        """For what may take something away. Writers ask for new tables and columns too often to log each refusal."""
+        """For what may take something away. Writers ask for what is new too often to log each refusal."""
         return lambda request: self._proposer.answer_once(request.request_id, lambda: change(request))
 
     async def _create(self, request: catalog_pb2.CreateTableRequest) -> catalog_pb2.TableReply:
@@ -206,7 +206,8 @@ class Catalog(CatalogServicer):
         if table is None:
             raise Refused("not_found", f"there is no table {request.name!r} in {database}")
         to = request.rename_table.to
-        if to and table.table_id in paused_tables(state, self._proposer.clock.wall_ms()):
+        # The command itself knows only one spelling of the pause of a name with a slash.
+        if to and "/" in table.name and table.table_id in paused_tables(state, self._proposer.clock.wall_ms()):
             raise Refused("conflict", f"table/{table.title} is paused under this name: end the pause first")
         if state.table_named(to, database) is not None:
             raise Refused("exists", f"there is a table {to!r} already")

@@ -122,7 +122,7 @@ def explain_region(
 def _hindered(beat: Heartbeat | None) -> list[str]:
     if beat is None or not beat.hindrance:
         return []
-    return [f"{beat.node_id} had to repeat a request for one of its regions within the last minute: {beat.hindrance}."]
+    return [f"{beat.node_id} had to repeat a request within the last minute: {beat.hindrance}."]
 
 
 def _paused(state: ClusterState, node_id: str, table: str = "") -> list[str]:

@@ -84,7 +84,7 @@ class DropEmptyDatabase(Command, frozen=True, kw_only=True):
     def apply(self, tx: Transaction) -> int:
         """It looks and drops in one step, so no table can be made in between."""
         tables = (t for t in tx.state.tables.values() if t.database == self.name and not t.dropping)
-        if tx.database(self.name).views or any(tables):
+        if self.name != DATABASE and (tx.database(self.name).views or any(tables)):
             raise CommandRefused(
                 f"{self.name!r} has tables or views, so it stays: to drop them, too, write CASCADE behind its name"
             )

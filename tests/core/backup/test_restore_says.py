@@ -9,7 +9,7 @@ from groundwork.core.database import View
 from groundwork.core.errors import BadInput, Damaged, Refused
 from metasrv_backup.core.documents import Contents, Record
 from metasrv_backup.core.returning import expired, of_database, returns
-from metasrv_backup.restoring import CAME_EARLIER, MARKS, Restoring
+from metasrv_backup.restoring import CAME_EARLIER, LEFT, MARKS, Restoring
 from metasrv_backup.traffic import Traffic
 from tests.core.backup.test_restoring import Target
 from tests.core.backup.world import World
@@ -189,5 +189,19 @@ def test_p1_a_table_that_came_back_with_less_of_the_log_is_named(more: bool) -> 
         await again.run(wanted, ())
         assert (again.earlier, again.lacking) == (["lasting"], [f"lasting: {CAME_EARLIER}"] * more)
         assert not [key for key in target.bucket.objects if key.startswith(MARKS)]
+
+    run_sim(main())
+
+
+def test_a_table_that_an_outrun_attempt_makes_is_named_as_such() -> None:
+    """It was called a table of another backup, with the advice to ask for that one."""
+
+    async def main() -> None:
+        world = World(1)
+        record, target = await _backup(world), Target(world)
+        wanted = returns(await world.shelf().contents(record), ["lasting"])
+        target.tables[7], target.bucket.objects[f"{MARKS}{record.contents}{LEFT}7"] = wanted[0].table, b"7"
+        with pytest.raises(Refused, match="made it late"):
+            await _restoring(target, record).check(wanted, (), whole=False)
 
     run_sim(main())

@@ -121,7 +121,7 @@ class BeatRequest(_message.Message):
     release: _builtins.str
     """of the program"""
     hindrance: _builtins.str
-    """for people: why it has to try a file, a manifest, a seal or a replay again"""
+    """for people: why it has to try a file, a manifest, a seal, a replay or a probe again"""
     flush_age_ms: _builtins.int
     """for how long its slowest region has tried to flush"""
     store_is_full: _builtins.bool

@@ -99,7 +99,11 @@ async def begin_again(store: ObjectStore, config: MetasrvConfig, generation: int
         if machine.state.cluster_id:
             break
     else:
-        raise BadInput("etcd", "it has no metadata of this cluster: check `etcd.prefix`, or restore a backup of etcd")
+        raise BadInput(
+            "etcd",
+            "it has no metadata of this cluster: check `etcd.prefix`, or restore a backup of etcd. Without one, "
+            "`metactl restore` brings a backup of the database into a new cluster",
+        )
     if machine.state.closed:
         raise BadInput("etcd", "its metadata were exported, and go on elsewhere: see `metactl meta import`")
     if generation != (following := generation_after(config, machine)):

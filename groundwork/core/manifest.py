@@ -280,6 +280,9 @@ def _close(stay: Stay, c: Claim) -> Stay | NeedSeal | Stop:
                 " log_store must be the same in the whole cluster. If it is, the log was deleted: see docs/kafka.md",
                 stay.key,
             )
+        if end is not None and max(end, stay.start) < stay.covered:  # `start` may count a send that never landed
+            went_back = f"lane {stay.lane} ends at {end}, though files have its writes up to {stay.covered}"
+            return Stop("trimmed", f"{went_back}: its log store has gone back, and later writes may be lost", stay.key)
     if end is not None:
         return msgspec.structs.replace(stay, end=max(end, stay.start))
     if stay.lane not in c.over:

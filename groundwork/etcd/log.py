@@ -13,6 +13,7 @@ The leader's term is the revision at which etcd wrote `leader`. The rules, each 
 - So does one whose last record is not there any more, or is another: etcd has gone back to an older state.
 - What a leader left unfinished ends where the next batch begins.
 - Records are deleted by the transaction that makes a snapshot of them count.
+- Where somebody else has deleted one, the leader writes a snapshot: only those that run have the state then.
 """
 
 import asyncio
@@ -56,6 +57,7 @@ class EtcdLog:
         self.revision = 0  # the last command that was applied
         self.size = 0  # of all records that were read
         self.kept = (0, 0)  # `at` and `size` of the last snapshot
+        self.deleted = 0  # the last record that was seen to go
         self._pieces: list[bytes] = []
         self._awaited: asyncio.Future[list[Applied]] | None = None
 
@@ -108,7 +110,7 @@ class EtcdLog:
         if record.key.decode() != self.record(self.at + 1):
             raise Damaged(
                 f"after record {self.at:x} of the log in etcd comes {record.key.decode()}: start this replica again, "
-                "and restore a backup where it says the same"
+                "and restore a backup where it says the same. Do not stop replicas that still run"
             )
         version, flags = record.value[:2]
         if version > VERSION:
@@ -124,6 +126,11 @@ class EtcdLog:
             applied = [self._apply(command) for command in commands]
             if self._awaited is not None and not self._awaited.done():
                 self._awaited.set_result(applied)
+
+    def went(self, key: str) -> None:
+        """etcd has told that a key was deleted."""
+        if self.record(0) < key <= self.record(self.at):
+            self.deleted = max(self.deleted, int(key.rpartition("/")[2], 16))
 
     def _apply(self, command: bytes) -> Applied:
         self.revision += 1
@@ -176,8 +183,8 @@ class Tenure:
     @property
     def is_long(self) -> bool:
         """Whether a snapshot is due."""
-        at, size = self._log.kept
-        return self._log.at - at >= RECORDS_MAX or self._log.size - size >= RECORD_BYTES_MAX
+        read, (at, size) = self._log, self._log.kept
+        return read.at - at >= RECORDS_MAX or read.size - size >= RECORD_BYTES_MAX or read.deleted > at
 
     def compact(self) -> Coroutine[None, None, None]:
         """Keep the state as of this call as a snapshot, and delete what it covers. One at a time."""
@@ -190,6 +197,8 @@ class Tenure:
             await self._do(put(f"{read.pieces(at)}{count:08x}", piece))
             count += 1
         before = (await self._etcd.do(get(f"{read.prefix}snapshot"))).responses[0].response_range.kvs
+        if read.deleted > (msgspec.msgpack.decode(before[0].value, type=Snapshot).at if before else 0):
+            log.error("etcd_records_were_deleted", means="the state is written there again: take a new backup of etcd")
         await self._do(
             put(f"{read.prefix}snapshot", msgspec.msgpack.encode(Snapshot(VERSION, at, revision, count))),
             delete(read.record(0), read.record(at + 1)),

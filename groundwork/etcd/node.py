@@ -250,6 +250,8 @@ class EtcdConsensus:
                         self._led_by(written, etcd, tasks)
                     elif written is not None:
                         self._log.take(written)
+                    else:
+                        self._log.went(event.kv.key.decode())
                 if self._leadership.leader_id is None:
                     # The answer comes by the watch: somebody leads then.
                     mine = put(self._log.leader, self._node_id.encode(), self._lease)

@@ -99,6 +99,21 @@ async def test_p1_a_record_that_is_missing_is_never_skipped(config: EtcdConfig) 
         await Replica(config, "metasrv-1").node.start()
 
 
+async def test_p1_keys_that_somebody_deletes_are_written_again(config: EtcdConfig) -> None:
+    """P1: nobody noticed it until the replicas were started again, and then none had the state any more."""
+    first, second = Replica(config, "metasrv-1"), Replica(config, "metasrv-2")
+    await first.node.start()
+    await propose_somewhere([first.node], b"before", REPEATED)
+    async with Client(config, config.endpoints[0]) as etcd:
+        await etcd.do(delete(config.prefix, f"{config.prefix}~"))
+    await propose_somewhere([first.node], b"after", REPEATED)
+    await until(lambda: first.node._log.kept[0] > 0, "it has written a snapshot")
+    await first.node.stop()
+    await second.node.start()
+    assert second.ledger.commands == [b"before", b"after"]
+    await second.node.stop()
+
+
 async def test_p2_a_replica_does_not_go_on_with_another_history(config: EtcdConfig) -> None:
     """etcd went back to an older state while it was away, and others have written since."""
     ledger = Ledger()

@@ -20,7 +20,7 @@ from groundwork.core.ids import Lane
 from groundwork.core.ports import Chunk, Clock, Sink
 from groundwork.lanes.format import NONCE_BYTES, ObjectKind, claims_of, decode_object, encode_object
 from groundwork.lanes.kafka.brokers import REQUEST_MS, Brokers, stop, told_as_a_store
-from groundwork.lanes.kafka.partition import Partition, Record
+from groundwork.lanes.kafka.partition import Partition
 from groundwork.lanes.kafka.topics import Topics
 from groundwork.lanes.kafka.writer import KafkaWriter
 from groundwork.lanes.places import LaneLimits
@@ -127,21 +127,23 @@ class KafkaLog:
             if end is not None:  # a lane that goes on is looked at often: there the read itself finds what is trimmed
                 _check_holds(lane, await tail_of(partition), start, end)
             try:
-                async for chunk in self._chunks(lane, partition.read(start, until)):
+                async for chunk in self._chunks(lane, partition, start, until):
                     yield chunk
             except OffsetOutOfRangeError as error:
                 raise Trimmed(f"lane {lane} was trimmed above {start} while it was read") from error
 
-    async def _chunks(self, lane: Lane, found: AsyncIterator[list[Record]]) -> AsyncIterator[Chunk]:
+    async def _chunks(self, lane: Lane, partition: Partition, start: int, until: int) -> AsyncIterator[Chunk]:
         number: int | None = None  # of the last record: the next must follow it
         behind = 0  # the position after that record
         heard_ms = self._clock.now_ms()
-        async for records in found:
+        async for records in partition.read(start, until):
             if records:
                 heard_ms = self._clock.now_ms()
             elif self._clock.now_ms() > heard_ms + self._limits.append_ms:
                 raise StoreUnavailable(f"Kafka brought nothing of lane {lane} for {self._limits.append_ms:.0f} ms")
             for position, value in records:
+                if number is None:  # it follows no other, so its number says nothing
+                    _check_no_hole(lane, partition, range(start, position))
                 seq, _ = claims_of(value)
                 chunk = decode_object(value, lane, seq)
                 if chunk.kind is ObjectKind.SEAL:
@@ -154,6 +156,7 @@ class KafkaLog:
                 number, behind = seq, position + 1
                 if chunk.damage is not None or chunk.kind is ObjectKind.DATA:
                     yield Chunk(position, chunk.body, chunk.damage, chunk.wall_ms)
+        _check_no_hole(lane, partition, range(behind or start, until))
 
     async def trim(self, lane: Lane, below: int) -> None:
         """Delete data below a position, never beyond what exists. The SEAL stays: a late writer must find it."""
@@ -178,6 +181,11 @@ class KafkaLog:
                 await self._topics.delete(lane)
                 log.info("lane_topic_deleted", lane=str(lane))
             self._forgotten.update(lanes)
+
+
+def _check_no_hole(lane: Lane, partition: Partition, between: range) -> None:
+    if any(hole in between for hole in partition.holes):
+        raise Trimmed(f"Kafka has compacted lane {lane} before position {between.stop}: see docs/kafka.md", between)
 
 
 def _check_holds(lane: Lane, tail: Tail, start: int, end: int) -> None:

@@ -57,6 +57,7 @@ class Partition:
 
     def __init__(self, client: Client, topic: str, leaders: dict[str, int]) -> None:
         self._client, self.topic, self._leaders = client, topic, leaders
+        self.holes: list[int] = []  # where a fetch found offsets without a record: compaction has taken those
         self._coordinator: int | None = None
         self._producer = (-1, -1)  # its id and epoch, once the transactional id is taken
 
@@ -83,9 +84,11 @@ class Partition:
         *_, raw = await self._ask_leader(FetchRequest(WAIT_MS, 1, FETCH_BYTES, UNCOMMITTED, asked))
         found, batches = list[Record](), MemoryRecords(raw)
         while batches.has_next():
-            batch = batches.next_batch()
+            batch, before = batches.next_batch(), len(found)
             if not batch.is_control_batch:  # the brokers' own marks
                 found += (Record(record.offset, record.value) for record in batch if record.offset >= start)
+            if batch.next_offset - start > (1 if batch.is_control_batch else len(found) - before):
+                self.holes.append(start)
             start = batch.next_offset
         return found, start
 
@@ -167,7 +170,8 @@ class Partition:
         if self.topic not in self._leaders:
             # Without the last argument a broker may make a topic that it does not know, as it likes.
             ((_, _, _, partitions),) = (await self._client.ask_any(MetadataRequest([self.topic], False))).topics
-            leader = next((leader for _, _, leader, *_ in partitions if leader >= 0), None)
+            # Somebody may have added partitions, and they come in any order.
+            leader = next((leader for _, n, leader, *_ in partitions if n == 0 and leader >= 0), None)
             if leader is None:
                 raise LeaderNotAvailableError(self.topic)
             self._leaders[self.topic] = leader

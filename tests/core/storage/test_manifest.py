@@ -77,6 +77,15 @@ def test_p1_a_lane_that_was_never_opened_ends_no_stay() -> None:
     assert "log_store" in stopped.reason
 
 
+def test_p1_a_lane_that_ends_before_what_was_flushed_ends_no_stay() -> None:
+    """P1: its log store has gone back. A stay may begin behind the end, where a send never landed."""
+    covering = flushed(_owned(), 30, "n", (), 22)
+    stopped = _claim(covering, 31, B, over={A}, sealed={A: 21})
+    assert isinstance(stopped, Stop) and (stopped.kind, stopped.stay) == ("trimmed", (A, 30))
+    assert isinstance(_claim(covering, 31, B, over={A}, sealed={A: 22}), Manifest)
+    assert isinstance(_claim(_owned(), 31, B, over={A}, sealed={A: 4}), Manifest)
+
+
 def test_a_hand_over_of_another_stay_does_not_count() -> None:
     """Positions belong to a stay (lane and claim epoch), not to a lane."""
     assert _claim(_owned(), 31, B, ends={(A, 29): 17}, over={A}) == NeedSeal(A)

@@ -46,12 +46,14 @@ def test_p1_a_replay_that_begins_where_kafka_has_compacted_says_so(
         await writer.close()
         await _set(log, config, {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0"})
 
-        async def is_gone() -> bool:
-            return first not in [chunk.position async for chunk in log.read(LANE, first, last + 1)]
+        async def is_told() -> bool:
+            try:
+                assert first in [chunk.position async for chunk in log.read(LANE, first, last + 1)], "it was skipped"
+            except Trimmed as error:
+                return first in (error.gone or ())  # else Kafka compacted it while it was read
+            return False
 
-        with pytest.raises(Trimmed, match="has compacted") as trimmed:
-            await eventually(is_gone, 60)
-        assert trimmed.value.gone and first in trimmed.value.gone
+        await eventually(is_told, 60)
 
     with kafka_broker(tmp_path, more="log.cleaner.backoff.ms=100") as address:
         run_with_client(main(KafkaConfig((address,), replication_factor=1, min_insync_replicas=1)))

@@ -1,6 +1,5 @@
 """A caller sends one request by several replicas. An attempt that arrives after the answer changes nothing."""
 
-import asyncio
 from pathlib import Path
 from typing import Any
 
@@ -75,8 +74,8 @@ async def test_an_attempt_that_gets_into_the_log_first_gives_the_answer(tmp_path
 
         async def answer() -> str:
             if not state.done("one"):
+                await proposer.commit(CreateDatabase(name="plant", request_id="one"))  # the other attempt
                 raise Refused("conflict", "not now")
             return "done"
 
-        other = proposer.commit(CreateDatabase(name="plant", request_id="one"))
-        assert (await asyncio.gather(other, proposer.answer_once("one", answer)))[1] == "done"
+        assert await proposer.answer_once("one", answer) == "done"

@@ -67,13 +67,14 @@ class GrownRaft(EmbeddedRaft):
         if await begin_once(config, standalone, machine):
             log.info("replica_begins_with_state_of_standalone", revision=machine.state.revision)
         else:
-            log.info("replica_has_lost_its_disk", means="it copies everything from the others")
+            means = "it has lost its disk, and copies from the others; or other `peers` began: then name those"
+            log.info("replica_begins_empty", means=means)
 
 
 async def begin_once(config: RaftConfig, ended: OwnedLog, machine: Machine) -> bool:
-    """Have a replica go on with the state of a log that was ended. False where it did so before, and lost its disk.
+    """Have a replica go on with the state of a log that was ended. False where it, or other peers, did so before.
 
-    One that was interrupted has not lost it, and does the same again: else three of them would begin without any table.
+    One that was interrupted does the same again: else three of them would begin without any table.
     Raises BadInput where there is no room.
     """
     mine = config.data_dir / BEGINS
@@ -84,7 +85,7 @@ async def begin_once(config: RaftConfig, ended: OwnedLog, machine: Machine) -> b
     # that are added to a single one: they are a majority without it. No node id has a dot.
     how_many = f"{len(config.peers)}.replicas"
     may = await ended.who_began() <= {*config.peers, how_many}
-    may = may and await ended.begin(how_many, b"") and await ended.begin(config.node_id, mine.read_bytes())
+    may = may and await ended.begin(config.node_id, mine.read_bytes())
     if may:
         try:
             begin_with(config, max(FIRST_INDEX, machine.state.revision), machine.snapshot())
@@ -92,5 +93,6 @@ async def begin_once(config: RaftConfig, ended: OwnedLog, machine: Machine) -> b
             raise BadInput(
                 "data_dir", f"there is no room for the metadata, make some and do this again: {error}"
             ) from None
+        await ended.begin(how_many, b"")  # not earlier: who found no room may come again with other peers
     mine.unlink()
     return may

@@ -84,7 +84,7 @@ class Restoring:
         own = {table_id for table_id, key in marks.items() if key.startswith(self._folder)}
         outrun = [catalog.tables[n] for n, key in marks.items() if n in catalog.tables and LEFT in key]
         if in_the_way := {*map(title, outrun)} & {title(one.table) for one in wanted}:
-            why = "an attempt that had read another log made it late: rename or drop it, and type the same again"
+            why = "an earlier attempt made it from another log: rename or drop it, and type the same again"
             raise Refused("exists", f"there is a table {min(in_the_way)} already, since {why}")
         left = {title(catalog.tables[table_id]) for table_id in marks.keys() - own if table_id in catalog.tables}
         left &= {title(one.table) for one in wanted}

@@ -9,7 +9,7 @@ import pyarrow as pa
 from groundwork.client.catalog import USER
 from groundwork.core.arrow import check_times
 from groundwork.core.database import VIEW_CHARS_MAX, View
-from groundwork.core.errors import MetasrvError
+from groundwork.core.errors import MetasrvError, Unknown
 from groundwork.core.ports import Clock
 from groundwork.core.table import Column, Schema, Table
 from metasrv_frontend.administration import Administration
@@ -182,6 +182,8 @@ class Queries(Selects):
         schema = Schema(1, made.columns)
         batch = await self.beside(found.nbytes, functools.partial(rows, schema, session.zone, self._ingest.now_ns()))
         await self.beside(found.nbytes, functools.partial(check_apart, batch, schema))
+        if self._clock.now_ms() >= until_ms:
+            raise Unknown("the deadline was over before the table was made, so nothing was changed")
         try:  # past the deadline, if need be: a table that it does not know of would stay without rows
             made_ms = max(until_ms, self._clock.now_ms() + UNDO_MS)
             table = await self._catalog.create(made._replace(if_not_exists=False), session, made_ms)

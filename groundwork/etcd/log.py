@@ -13,7 +13,7 @@ The leader's term is the revision at which etcd wrote `leader`. The rules, each 
 - So does one whose last record is not there any more, or is another: etcd has gone back to an older state.
 - What a leader left unfinished ends where the next batch begins.
 - Records are deleted by the transaction that makes a snapshot of them count.
-- Where somebody else has deleted one, the leader writes a snapshot: only those that run have the state then.
+- Where somebody else has deleted a record or the snapshot, the leader writes a new snapshot from its memory.
 """
 
 import asyncio
@@ -50,14 +50,15 @@ class EtcdLog:
     """The log as a replica reads it: every record, in order, into its machine."""
 
     def __init__(self, prefix: str, machine: StateMachine) -> None:
-        self.leader, self.watched = f"{prefix}leader", (f"{prefix}leader", f"{prefix}log0")  # "0" comes after "/"
+        self.leader, self.snapshot = f"{prefix}leader", f"{prefix}snapshot"
+        self.watched = (self.leader, f"{self.snapshot}\0")  # without its pieces
         self.prefix, self.machine = prefix, machine
         self.at = 0  # the last record that was read
         self._last: pb.KeyValue | None = None  # that record; None where it came with a snapshot
         self.revision = 0  # the last command that was applied
         self.size = 0  # of all records that were read
         self.kept = (0, 0)  # `at` and `size` of the last snapshot
-        self.deleted = 0  # the last record that was seen to go
+        self.deleted = 0  # the last record that was seen to go, by itself or with the snapshot
         self._pieces: list[bytes] = []
         self._awaited: asyncio.Future[list[Applied]] | None = None
 
@@ -74,7 +75,7 @@ class EtcdLog:
 
         Raises StoreUnavailable, Damaged.
         """
-        now = await etcd.do(get(self.leader), get(f"{self.prefix}snapshot"), get(self.record(self.at)))
+        now = await etcd.do(get(self.leader), get(self.snapshot), get(self.record(self.at)))
         leader, newest, last = (answer.response_range.kvs for answer in now.responses)
         found = msgspec.msgpack.decode(newest[0].value, type=Snapshot) if newest else None
         if found is not None and found.version > VERSION:
@@ -86,7 +87,9 @@ class EtcdLog:
                 f"etcd has no record {self.at:x} any more as this replica has read it: it went back to an older state, "
                 "so stop all metasrv, and run `metasrv begin-again` on one host"
             )
-        async for record in etcd.read(self.record(self.at + 1), self.watched[1], now.header.revision):
+        async for record in etcd.read(
+            self.record(self.at + 1), f"{self.prefix}log0", now.header.revision
+        ):  # "0" follows "/"
             self.take(record)
         return now.header.revision, leader[0] if leader else None
 
@@ -127,9 +130,16 @@ class EtcdLog:
             if self._awaited is not None and not self._awaited.done():
                 self._awaited.set_result(applied)
 
-    def went(self, key: str) -> None:
-        """etcd has told that a key was deleted."""
-        if self.record(0) < key <= self.record(self.at):
+    def told(self, event: pb.Event) -> None:
+        """A change of a key that is watched, other than `leader`. Raises as take() does."""
+        key, is_put = event.kv.key.decode(), event.type == pb.Event.PUT
+        if key == self.snapshot and is_put:
+            self.kept = (msgspec.msgpack.decode(event.kv.value, type=Snapshot).at, self.size)
+        elif key == self.snapshot:
+            self.deleted, self.kept = self.at, (0, self.size)
+        elif key.startswith(f"{self.prefix}log/") and is_put:
+            self.take(event.kv)
+        elif self.record(0) < key <= self.record(self.at):
             self.deleted = max(self.deleted, int(key.rpartition("/")[2], 16))
 
     def _apply(self, command: bytes) -> Applied:
@@ -196,15 +206,17 @@ class Tenure:
         async for piece in _pieces_of(slices):
             await self._do(put(f"{read.pieces(at)}{count:08x}", piece))
             count += 1
-        before = (await self._etcd.do(get(f"{read.prefix}snapshot"))).responses[0].response_range.kvs
+        before = (await self._etcd.do(get(read.snapshot))).responses[0].response_range.kvs
         if read.deleted > (msgspec.msgpack.decode(before[0].value, type=Snapshot).at if before else 0):
             log.error("etcd_records_were_deleted", means="the state is written there again: take a new backup of etcd")
+        known = read.kept
         await self._do(
-            put(f"{read.prefix}snapshot", msgspec.msgpack.encode(Snapshot(VERSION, at, revision, count))),
+            put(read.snapshot, msgspec.msgpack.encode(Snapshot(VERSION, at, revision, count))),
             delete(read.record(0), read.record(at + 1)),
             delete(read.pieces(0), read.pieces(at)),
         )
-        read.kept = kept
+        if read.kept is known:  # else the watch was quicker, and may know of a deletion since
+            read.kept = kept
         log.info("metadata_snapshot", at=at, pieces=count)
         if before:
             await self._forget(before[0].mod_revision)

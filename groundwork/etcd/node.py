@@ -245,13 +245,12 @@ class EtcdConsensus:
             self._led_by(leader, etcd, tasks)
             async for events in etcd.watch(*self._log.watched, revision + 1):
                 for event in events:
-                    written = event.kv if event.type == pb.Event.PUT else None
                     if event.kv.key.decode() == self._log.leader:
-                        self._led_by(written, etcd, tasks)
-                    elif written is not None:
-                        self._log.take(written)
+                        self._led_by(event.kv if event.type == pb.Event.PUT else None, etcd, tasks)
                     else:
-                        self._log.went(event.kv.key.decode())
+                        self._log.told(event)
+                if self._tenure is not None and self._tenure.is_long:
+                    self._turns.wake()
                 if self._leadership.leader_id is None:
                     # The answer comes by the watch: somebody leads then.
                     mine = put(self._log.leader, self._node_id.encode(), self._lease)

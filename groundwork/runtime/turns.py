@@ -80,6 +80,10 @@ class Turns:
         self._wanted.set()
         return await answered
 
+    def wake(self) -> None:
+        """A snapshot may be due, although nobody asks for anything."""
+        self._wanted.set()
+
     async def run(self, log: WrittenLog) -> NoReturn:
         """Until it is cancelled, or the log raises something: Replaced, mostly."""
         compacting: asyncio.Task[None] | None = None

@@ -19,6 +19,7 @@ from groundwork.runtime.config import EtcdConfig
 from groundwork.runtime.turns import Replaced
 from tests.authority import Authority
 from tests.integration.cluster.test_drills import drill
+from tests.integration.metasrv.world import eventually
 from tests.integration.raft.cluster import CLUSTER, NAMES, Ledger, leader_of, propose_somewhere, until
 from tests.ports import free_ports
 from tests.services import ASKED_FOR
@@ -104,10 +105,16 @@ async def test_p1_keys_that_somebody_deletes_are_written_again(config: EtcdConfi
     first, second = Replica(config, "metasrv-1"), Replica(config, "metasrv-2")
     await first.node.start()
     await propose_somewhere([first.node], b"before", REPEATED)
+    log = first.node._log
     async with Client(config, config.endpoints[0]) as etcd:
-        await etcd.do(delete(config.prefix, f"{config.prefix}~"))
+
+        async def has_snapshot() -> bool:
+            return bool((await etcd.do(get(log.snapshot))).responses[0].response_range.kvs)
+
+        for begins in (config.prefix, log.snapshot):
+            await etcd.do(delete(begins, f"{begins}~"))
+            await eventually(has_snapshot)
     await propose_somewhere([first.node], b"after", REPEATED)
-    await until(lambda: first.node._log.kept[0] > 0, "it has written a snapshot")
     await first.node.stop()
     await second.node.start()
     assert second.ledger.commands == [b"before", b"after"]
@@ -162,7 +169,7 @@ async def test_a_replica_begins_with_a_snapshot(config: EtcdConfig, monkeypatch:
         while kept > 2 * logs.RECORDS_MAX:
             commands.append(b"more %d" % len(commands))
             await propose_somewhere([first.node], commands[-1], REPEATED)
-            found = (await etcd.do(get(log.record(0), log.watched[1]))).responses[0]
+            found = (await etcd.do(get(log.record(0), f"{log.prefix}log0"))).responses[0]
             kept = len(found.response_range.kvs)
     await second.node.start()
     await until(lambda: second.ledger.entries == first.ledger.entries, "the same state")

@@ -201,7 +201,7 @@ def test_a_table_that_an_outrun_attempt_makes_is_named_as_such() -> None:
         record, target = await _backup(world), Target(world)
         wanted = returns(await world.shelf().contents(record), ["lasting"])
         target.tables[7], target.bucket.objects[f"{MARKS}{record.contents}{LEFT}7"] = wanted[0].table, b"7"
-        with pytest.raises(Refused, match="made it late"):
+        with pytest.raises(Refused, match="made it from another log"):
             await _restoring(target, record).check(wanted, (), whole=False)
 
     run_sim(main())

@@ -313,8 +313,7 @@ class Catalog:
         if not if_exists:
             for name in tables:
                 await self.table(name, session, until_ms)
-        for name in tables:
-            database = name.database or session.database
+        for (database, _), name in {(one.database or session.database, one.name): one for one in tables}.items():
             try:
                 await self._routes.drop_table(
                     name.name, database=database, if_exists=if_exists, deadline_ms=self._left_ms(until_ms)

@@ -26,7 +26,7 @@ class Copies:
         except AlreadyExists as error:
             raise BadValue(f"there is a file {key} already: COPY replaces none") from error
         except (StoreError, TimeoutError) as error:
-            raise _unavailable(error) from error
+            raise _unavailable(error, f"{key} may or may not be written") from error
 
     async def load(self, place: str, until_ms: float) -> bytes:
         """A whole file. Raises BadValue, QueryFailed."""
@@ -37,7 +37,7 @@ class Copies:
         except (NotFound, Lost) as error:
             raise BadValue(f"there is no file {key} in the object store") from error
         except (StoreError, TimeoutError) as error:
-            raise _unavailable(error) from error
+            raise _unavailable(error, f"{key} could not be read") from error
         if len(body) > self.bytes_max:
             raise QueryFailed(
                 Code.RESOURCES_EXHAUSTED, f"{key} has more than {self.bytes_max} bytes (query_bytes_max): split it"
@@ -53,5 +53,5 @@ class Copies:
         return asyncio.timeout(max(0.001, (until_ms - self._clock.now_ms()) / 1000))
 
 
-def _unavailable(error: Exception) -> QueryFailed:
-    return QueryFailed(Code.STORAGE_UNAVAILABLE, f"the object store did not do it: {str(error) or 'no answer in time'}")
+def _unavailable(error: Exception, what: str) -> QueryFailed:
+    return QueryFailed(Code.STORAGE_UNAVAILABLE, f"{what}: {str(error) or 'the object store gave no answer in time'}")

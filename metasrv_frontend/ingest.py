@@ -35,17 +35,18 @@ TABLE_BYTES = 2_000  # that a table of a body takes beside its rows
 SCHEMA_ROUNDS_MAX = 8
 CHANGES_AT_ONCE = 32  # tables of one request that metasrv makes or widens side by side
 NS_A_MS = 1_000_000
+AGAIN = "the same request can be sent again"
 
 
 class NotWritten(MetasrvError):
     """Some regions have not all their rows. The same body can be sent again: the last write of a key and time wins."""
 
-    def __init__(self, undone: list[Undone], regions: int, tables: dict[int, str]) -> None:
+    def __init__(self, undone: list[Undone], regions: int, tables: dict[int, str], then: str = AGAIN) -> None:
         first = undone[0]
         super().__init__(
             f"{len(undone)} of {regions} regions have not all rows of this request, the first is "
             f"{region_text(first.region_id)} of table {tables.get(first.region_id, '?')!r}: {first.refusal.code}: "
-            f"{first.refusal.message}; the same request can be sent again"
+            f"{first.refusal.message}; {then}"
         )
         self.undone = undone
         self.tables = tables
@@ -137,11 +138,13 @@ class Ingest:
             names.update(dict.fromkeys(found, table.name))
         return pieces, names
 
-    async def write_pieces(self, pieces: dict[int, list[Piece]], names: dict[int, str], until_ms: float) -> None:
-        """Write pieces to their regions. Raises NotWritten."""
+    async def write_pieces(
+        self, pieces: dict[int, list[Piece]], names: dict[int, str], until_ms: float, then: str = AGAIN
+    ) -> None:
+        """Write pieces to their regions. Raises NotWritten, which ends with the advice `then`."""
         undone = await self._writer.write(pieces, until_ms)
         if undone:
-            raise NotWritten(undone, len(pieces), names)
+            raise NotWritten(undone, len(pieces), names, then)
 
     async def worked(self, size: int, work: Callable[[], T]) -> T:
         """Do some of the work of a write of so many bytes: on a worker where it may take long."""

@@ -77,6 +77,7 @@ from metasrv_frontend.selects import Affected, Asker, Output, Selects
 from metasrv_frontend.still_wanted import check_still_wanted
 
 UNDO_MS = 5_000
+IN_PART = "the statement may be done in part. Repeat it only if it comes to the same rows, with the same times"
 DESTRUCTIVE = (
     DropTable, DropDatabase, DropView, DropColumns, RenameTable, RenameColumn, ChangeType, SetTtl, SetDatabaseTtl,
 )  # fmt: skip
@@ -311,7 +312,7 @@ class Queries(Selects):
         check_cells(table, rows)
         made = functools.partial(_pieces, table, batch, asker.session.zone, self._ingest.now_ns())
         pieces = await self.beside(size, made)
-        await self._ingest.write_pieces(pieces, dict.fromkeys(pieces, table.name), asker.until_ms)
+        await self._ingest.write_pieces(pieces, dict.fromkeys(pieces, table.name), asker.until_ms, IN_PART)
 
     async def _delete(self, delete: Delete, asker: Asker) -> int:
         """Delete the rows that a condition fits, as they are when it is looked at; how many of them had not expired."""
@@ -329,7 +330,7 @@ class Queries(Selects):
             rows = functools.partial(keys_to_batch, found.slice(start, step))
             pieces = await self.beside(found.nbytes, functools.partial(_pieces, table, rows, "UTC", 0, deletes=True))
             gone = {region: [piece._replace(deletes=True) for piece in queue] for region, queue in pieces.items()}
-            await self._ingest.write_pieces(gone, dict.fromkeys(gone, table.name), asker.until_ms)
+            await self._ingest.write_pieces(gone, dict.fromkeys(gone, table.name), asker.until_ms, IN_PART)
         return int((found[table.schema.time.name].cast(pa.int64()).to_numpy() >= alive_from).sum())
 
     async def _worked_out(self, insert: Insert, asker: Asker) -> Insert:

@@ -2,7 +2,8 @@
 
 import re
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import Any, NamedTuple
 
 import click
@@ -157,12 +158,22 @@ def _change(ctx: click.Context, name: str, typed: Mapping[str, Any], dry_run: bo
                 click.confirm("the plan has changed meanwhile. Do it?", abort=True)
                 plan = now
         shown = plan.summary if OPERATIONS[name].only_as_shown else ""
-        done = client.operate(name, body, who(), shown=shown)
+        with _interrupted(f"whether it was done is not known: see `{called()} audit`"):
+            done = client.operate(name, body, who(), shown=shown)
         if shown and not done.steps:  # the answer to a repeat has none
             done.steps.extend(plan.steps)
         click.echo(render.as_json(done) if output == "json" else render.harmless(_said(done, name)))
         if within_ms:
-            follow(client, name, body, done, within_ms)
+            with _interrupted(f"only the waiting has ended, and it goes on: {called()} procedures --watch"):
+                follow(client, name, body, done, within_ms)
+
+
+@contextmanager
+def _interrupted(means: str) -> Iterator[None]:
+    try:
+        yield
+    except KeyboardInterrupt:
+        raise KeyboardInterrupt(means) from None
 
 
 def _said(done: admin_pb2.PlanReply, name: str) -> str:

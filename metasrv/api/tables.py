@@ -174,6 +174,8 @@ class Catalog(CatalogServicer):
         raise Refused("exists", f"there is a table {request.name!r} already, with id {held.table_id}")
 
     async def _widen(self, request: catalog_pb2.WidenTableRequest) -> catalog_pb2.TableReply:
+        if not request.columns:  # a DELETE asks so which table has a name, and a leader may have been replaced
+            await self._proposer.consensus.confirm()
         database = request.database or DATABASE
         table = self._machine.state.table_named(request.name, database)
         if table is None:

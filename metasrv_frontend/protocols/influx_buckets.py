@@ -16,7 +16,7 @@ from groundwork.core.ports import Clock
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.session import new_database
 from metasrv_frontend.protocols.deadlines import deadline_of, left
-from metasrv_frontend.protocols.receiver import Receiver
+from metasrv_frontend.protocols.receiver import PASSING, Receiver
 from metasrv_frontend.selects import Gone
 from metasrv_frontend.still_wanted import check_still_wanted
 
@@ -83,7 +83,7 @@ class BucketsApi:
         except (ClientDisconnect, Gone):
             return Response(status_code=499)
         except Refused as error:
-            return _refusal(422 if error.kind == "exists" else 404, str(error))
+            return _refusal(503 if error.kind in PASSING else 422 if error.kind == "exists" else 404, str(error))
         except MetasrvError as error:
             return _refusal(400 if isinstance(error, BadInput) else 503, str(error))
         return answer

@@ -327,8 +327,8 @@ class Session:
                 return Outcome("COPY", copy=copy)
             if isinstance(copy, CopyOut):
                 return await self._copied(copy)
+        self._block.changed |= verb not in READS  # one that fails may be done in part
         output = await self._within(functools.partial(self._ask, statement, flows))
-        self._block.changed |= verb not in READS
         if isinstance(output, Affected):
             return Outcome(tag_of(verb, sql, output.rows))
         return await outcome_of("SELECT", output, self._queries.memory)

@@ -34,6 +34,7 @@ from metasrv_frontend.regions.owners import RegionUnreachable
 from metasrv_frontend.selects import Affected, Asker, Busy, Gone, Output, Result, as_arrow
 
 log = structlog.get_logger()
+HAVE_RUN = "have run, and what they changed stays: do not send those again"
 # Forms of the last statement's rows alone. Any other is JSON, with what each statement came to.
 FILES = {
     "arrow": "application/vnd.apache.arrow.stream",
@@ -100,16 +101,22 @@ class SqlApi:
         gone = asyncio.create_task(left(request))  # which ends with the answer
         strong, arrow = asked.get("consistency") == "strong", asked.get("format") in FILES
         asker = Asker(session, strong, arrow, until_ms, gone, request.state.user)
-        if asked.get("format") != "arrow" or request.scope["http_version"] == "1.0" or read[-1].verb not in PLANNED:
-            return await self._run_each(read, asker)
-        await self._run_each(read[:-1], asker)
-        return await self._queries.flow(read[-1], asker)
+        flows = asked.get("format") == "arrow" and request.scope["http_version"] != "1.0" and read[-1].verb in PLANNED
+        done: list[Statement] = []
+        try:
+            outputs = await self._run_each(read[:-1] if flows else read, asker, done)
+            return await self._queries.flow(read[-1], asker) if flows else outputs
+        except MetasrvError as error:
+            if any(statement.verb not in READS for statement in done):
+                error.args = (f"{error}. The first {len(done):,} of the {len(read):,} statements {HAVE_RUN}",)
+            raise
 
-    async def _run_each(self, read: list[Statement], asker: Asker) -> list[Output]:
+    async def _run_each(self, read: list[Statement], asker: Asker, done: list[Statement]) -> list[Output]:
         outputs: list[Output] = []
         size = 0
         for statement in read:
             output = await self._queries.execute(statement, asker)
+            done.append(statement)
             if asker.arrow:  # which answers the last one only
                 outputs = [output]
                 continue
@@ -212,7 +219,7 @@ def _refusal(error: MetasrvError, took_ms: float) -> Response:
     headers = {"x-greptime-err-code": str(int(code)), "x-greptime-execution-time": str(int(took_ms))}
     if status == 408:
         headers["Connection"] = "close"  # the rest of the body may come, or never
-    if status == 503:
+    if status == 503 and not str(error).endswith(HAVE_RUN):
         headers["Retry-After"] = "1"
     if status >= 500:
         log.warning("statement_failed", status=status, reason=str(error))
@@ -252,10 +259,12 @@ def _status(error: MetasrvError) -> tuple[int, Code]:
         case Busy() | Overloaded():
             return 503, Code.RESOURCES_EXHAUSTED
         case QueryFailed():
-            return (500 if error.code is Code.INTERNAL else 400), error.code
+            return {Code.INTERNAL: 500, Code.STORAGE_UNAVAILABLE: 503}.get(error.code, 400), error.code
         case TooMuchData():
             return 400, Code.RESOURCES_EXHAUSTED
         case NotWritten() | RegionUnreachable() | ConsensusError() | ForeignCluster():
+            return 503, Code.STORAGE_UNAVAILABLE
+        case Refused(kind="busy" | "closed" | "no_node"):
             return 503, Code.STORAGE_UNAVAILABLE
         case Refused():
             return 400, Code.INVALID_ARGUMENTS

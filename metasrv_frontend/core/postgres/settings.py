@@ -174,7 +174,7 @@ class Block:
 
     def __init__(self) -> None:
         self.status = "I"
-        self.changed = False  # whether a statement in it changed something, for good
+        self.changed = False  # whether a statement in it may have changed something, for good
 
     def failed(self) -> None:
         """A statement failed: those that follow in the block are refused until it ends."""

@@ -79,7 +79,7 @@ class Service:
             config.peers,
             lambda why: self.metrics.refusals.labels(why).inc(),
             config.access,
-            lambda: self.machine.state.revision,
+            lambda: self.machine.state,
             lambda *told: self._faces.denied(*told),
         )
         self._server = shared_server([self._guard], config.tls)

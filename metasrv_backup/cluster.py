@@ -141,6 +141,10 @@ class RunningCluster:
         """As the port has it."""
         return {table.table_id: table.schema.version for table in self._routes.tables()}
 
+    def first_token(self) -> int:
+        """As the port has it."""
+        return self._routes.calls.sender.first_token
+
     def routes_age_ms(self) -> float:
         """As the port has it."""
         return self._clock.now_ms() - self._routes.complete_ms

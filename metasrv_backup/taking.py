@@ -32,7 +32,7 @@ from metasrv_backup.core.behind import log_starts
 from metasrv_backup.core.documents import Contents, Copy, File, KeptRegion, Record, Sum, copy_of, reusable
 from metasrv_backup.core.manifests import empty_manifest, with_epoch
 from metasrv_backup.core.ports import Cluster, Held, Logged, Logs, LogsBehind, Settled
-from metasrv_backup.core.returning import moment
+from metasrv_backup.core.returning import is_from_before, moment
 from metasrv_backup.patience import PatientStore
 from metasrv_backup.rescuing import rescued
 from metasrv_backup.shelf import Shelf
@@ -118,9 +118,15 @@ class Taking:
                 f"{self._shelf.name} has backups of cluster {newest.cluster_id}, and this is {self._cluster_id}:"
                 " name another folder or prefix for this one",
             )
+        base = self._base = await self._to_build_on(newest) if newest is not None and newest.number == last else None
+        if base is not None and is_from_before(base, self._cluster.first_token()):
+            raise BadInput(
+                "PLACE",
+                f"{self._shelf.name} has backups from before this cluster was set up anew, and new ones would push them"
+                " out: `metactl restore` brings them back. Name another folder or prefix for this one",
+            )
         self.in_its_place = True
         await self._shelf.keep_room()
-        base = self._base = await self._to_build_on(newest) if newest is not None and newest.number == last else None
         self._newest, self._number = newest if base is not None else None, last + 1
         self._before = {region.manifest.region: region for region in base.regions} if base is not None else {}
         self._there = reusable(base, self._number, await self._shelf.files() if self._every else None)

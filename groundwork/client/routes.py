@@ -285,6 +285,7 @@ class RouteClient(CatalogClient):
                 if not isinstance(event, routes_pb2.RoutesEvent) or not (heard or self._counts(event)):
                     return heard  # the end of the stream, or the past
                 heard = True
+                self.calls.sender.first_token = self.calls.sender.first_token or event.first_token
                 now_ms = self._clock.now_ms()
                 self.led_ms = max(self.led_ms, now_ms - event.led_ago_ms)
                 self._tell(self.cache.apply_event(event))

@@ -13,7 +13,9 @@ from groundwork.core.ids import NAME_CHARS_MAX
 from groundwork.runtime.config import Access
 from groundwork.runtime.rpc_checks import CheckedCalls, certificate_names, holder_of
 from metasrv.api.roles import OPERATE, check_role
+from metasrv.core.replicated.state import ClusterState
 
+SET_UP_ANEW = "the cluster was set up anew, and the program that asks knows the tables of the former one: restart that"
 FORWARDED = "x-forwarded"
 WATCH = "/metasrv.v1.Routes/Watch"
 # Heartbeats come over plain streams, and are checked as this. A foreign agent is answered, so that it can say why it
@@ -53,7 +55,7 @@ def claimed(request: Any) -> tuple[str | None, str]:
 class Guard(CheckedCalls):
     """See the module docstring. `peers` are the replicas' addresses by node id.
 
-    `revision` is what this replica has applied. `denied` is told of each change that somebody may not ask for: the
+    `state` is what this replica has applied. `denied` is told of each change that somebody may not ask for: the
     request, its context, and why.
     """
 
@@ -63,13 +65,13 @@ class Guard(CheckedCalls):
         peers: Mapping[str, str],
         refused: Callable[[str], None],
         access: Access,
-        revision: Callable[[], int],
+        state: Callable[[], ClusterState],
         denied: Callable[[Any, Any, MetasrvError], None] = lambda *_: None,
     ) -> None:
         self._cluster_id = cluster_id
         self._peers = peers
         self._access = access
-        self._revision = revision
+        self._state = state
         self._refused = refused
         self._denied = denied
 
@@ -87,10 +89,14 @@ class Guard(CheckedCalls):
             named = cluster_id or "none. A change has to name its cluster: set METASRV_CLUSTER_ID, or give --cluster-id"
             raise ForeignCluster(f"this is cluster {self._cluster_id}, the request names {named}")
         self._check_certificate(method, node_id, request, context)
-        if "sender" in _names(request.DESCRIPTOR) and request.sender.revision > self._revision():
-            raise Unknown(
-                f"this replica is at revision {self._revision()}, behind {request.sender.revision}: ask another"
-            )
+        if "sender" not in _names(request.DESCRIPTOR):
+            return
+        sender, state = request.sender, self._state()
+        if state.cluster_id and sender.first_token not in (0, state.first_token):
+            self._refused("foreign_cluster")
+            raise ForeignCluster(SET_UP_ANEW)
+        if sender.revision > state.revision:
+            raise Unknown(f"this replica is at revision {state.revision}, behind {sender.revision}: ask another")
 
     def _check_certificate(self, method: str, node_id: str, request: Any, context: Any) -> None:
         names = certificate_names(context.auth_context())

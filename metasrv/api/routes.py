@@ -107,6 +107,7 @@ class Routes(RoutesServicer):
             wall_ms=self._clock.wall_ms(),
             closed=closed,
             generation=generation,
+            first_token=self._machine.state.first_token,
             more=more,
         )
 

@@ -88,6 +88,10 @@ class Cluster(Protocol):
         """The tables, with the versions of their schemas. It may be a little old."""
         ...
 
+    def first_token(self) -> int:
+        """No owner of a region has had a lower epoch here; 0 where metasrv is too old to say."""
+        ...
+
     def routes_age_ms(self) -> float:
         """How old those two may be: the time since they were last known to lack nothing. It may be infinite."""
         ...

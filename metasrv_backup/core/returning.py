@@ -14,6 +14,8 @@ from metasrv_backup.core.documents import Contents, File, KeptRegion, Record
 
 OLDER = "If it was dropped before this one, name an older backup, by its number or by --to"
 
+RESTORE = "restore"  # the owner in the first manifest of a region that comes back
+
 
 class Return(NamedTuple):
     """A table that is to come back: as it was, but for its name; its regions in the order of partitions."""
@@ -148,9 +150,15 @@ def first_manifest(kept: Manifest, table: Table, partition: int, nonce: str) -> 
     region = region_id(table.table_id, partition)
     ssts = tuple(replace(sst, key=new_key(sst.key, region)) for sst in kept.ssts)
     return replace(
-        kept, region=region, version=1, owner="restore", nonce=nonce, table=table.as_stored(), ssts=ssts,
+        kept, region=region, version=1, owner=RESTORE, nonce=nonce, table=table.as_stored(), ssts=ssts,
         stays=(),
     )  # fmt: skip
+
+
+def is_from_before(contents: Contents, first_token: int) -> bool:
+    """Whether its regions were owned before a cluster began. One that no datanode has opened yet says nothing."""
+    epochs = [one.manifest.epoch for one in contents.regions if one.manifest.epoch and one.manifest.owner != RESTORE]
+    return bool(epochs) and max(epochs) < first_token
 
 
 def new_key(key: str, region: int) -> str:

@@ -31,7 +31,7 @@ from metasrv.core.replicated.records import (
     StayRecord,
     TableRecord,
 )
-from metasrv.core.replicated.state import ACTS_MAX, AUDIT_MAX, Answer, ClusterState
+from metasrv.core.replicated.state import ACTS_MAX, AUDIT_MAX, FIRST_TOKEN, Answer, ClusterState
 
 T = TypeVar("T")
 MAGIC = b"metasrv-state"
@@ -62,6 +62,7 @@ _LISTS: dict[str, Any] = {
     "losses": tuple[int, tuple[str, ...]],
     "backups": tuple[str, LastBackup],
     "answers": tuple[str, Answer],
+    "first_token": int,
     "audit": AuditEvent,
     "acts": AuditEvent,
 }
@@ -96,6 +97,7 @@ def encode(state: ClusterState) -> Iterator[bytes]:
         "losses": list(state.losses.items()),
         "backups": list(state.backups.items()),
         "answers": list(state.answers.items()),
+        "first_token": [] if state.first_token == FIRST_TOKEN else [state.first_token],  # as release 0.5 reads it
         "audit": list(state.audit),
         "acts": list(state.acts),
     }
@@ -208,6 +210,7 @@ def _fill(state: ClusterState, scalars: _Scalars, found: dict[str, list[Any]]) -
     state.losses = dict(found["losses"])
     state.backups = dict(found["backups"])
     state.answers = dict(found["answers"])
+    state.first_token = max(found["first_token"], default=FIRST_TOKEN)
     state.audit = deque(found["audit"], maxlen=AUDIT_MAX)
     state.acts = deque(found["acts"], maxlen=ACTS_MAX)
     state.reindex()

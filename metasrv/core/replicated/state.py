@@ -28,6 +28,7 @@ from metasrv.core.replicated.records import (
 )
 from metasrv.core.replicated.shards import Shards
 
+FIRST_TOKEN = first_token(1)  # of a cluster that began at feature level 1
 ANSWERS_MAX = 10_000
 DECLINED = -1  # the value of an answer to a request that was not carried out, and never will be
 LOSSES_LEVEL = 2  # from this feature level on the state has `losses`
@@ -53,6 +54,7 @@ class ClusterState:
         self.generation = 0
         self.closed = 0  # the revision at which it was given up for a standalone; 0 while it is not
         self.feature_level = 1  # the highest that is active: nothing above it is written
+        self.first_token = FIRST_TOKEN  # tells it from a cluster that is set up anew with the same id
         self.next_token = 0
         self.next_table_id = 1
         self.revision = 0

@@ -84,6 +84,10 @@ class Target:
         """Nobody asks."""
         return {}
 
+    def first_token(self) -> int:
+        """Nobody asks."""
+        return 0
+
     def routes_age_ms(self) -> float:
         """Nobody asks."""
         return 0.0

@@ -155,7 +155,7 @@ class World:
     def __init__(self, seed: int, regions: int = 2) -> None:
         """Of two tables, each of so many regions."""
         self.random = random.Random(seed)
-        self.clock = SimClock()
+        self.clock, self.began_with = SimClock(), 0
         self.live, self.backups = Bucket(), Bucket()
         self.faults = Faults(latency_ms=(0.0, 20.0))
         self.store = SimObjectStore(self.live, self.faults, seed)
@@ -193,6 +193,10 @@ class World:
     def versions(self) -> dict[int, int]:
         """Of all tables."""
         return {table_id: one.schema.version for table_id, one in self.tables.items()}
+
+    def first_token(self) -> int:
+        """As a test has set it."""
+        return self.began_with
 
     def routes_age_ms(self) -> float:
         """They are current, unless it is cut off."""

@@ -44,11 +44,12 @@ class Replica:
         """Bootstrap on the first start, then serve on the one address."""
         await self.consensus.start()
         if not self.machine.state.cluster_id:
-            await self.proposer.commit(commands.Activate(to=FEATURE_LEVEL))
             await self.proposer.commit(commands.Bootstrap(cluster_id=self.cluster_id, generation=1, config=self.config))
+            # Afterwards, so that all begin with the same token: two of them can play replicas of one cluster.
+            await self.proposer.commit(commands.Activate(to=FEATURE_LEVEL))
         peers = {"metasrv-1": self.address}
         self._faces = Services(self._parts, lambda: "")
-        guard = Guard(self.cluster_id, peers, lambda _: None, Access(), lambda: self.machine.state.revision)
+        guard = Guard(self.cluster_id, peers, lambda _: None, Access(), lambda: self.machine.state)
         self._server = server = shared_server([guard], None)
         self._faces.add_to(server, guard)
         listen(server, self.address, None)

@@ -98,7 +98,7 @@ class _Datanode:
     names, waiting_bytes = None, 0
 
     def __init__(self, parts: Parts, heartbeats: Heartbeats, sender: types_pb2.Sender) -> None:
-        guard = Guard(CLUSTER, {}, print, parts.config.access, lambda: parts.machine.state.revision)
+        guard = Guard(CLUSTER, {}, print, parts.config.access, lambda: parts.machine.state)
         self.receive, self._sender = heartbeats.accept(guard, cast(Stream, self)), sender
         self.granted: list[int] = []
 

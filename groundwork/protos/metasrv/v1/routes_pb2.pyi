@@ -170,6 +170,7 @@ class RoutesEvent(_message.Message):
     WALL_MS_FIELD_NUMBER: _builtins.int
     CLOSED_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
+    FIRST_TOKEN_FIELD_NUMBER: _builtins.int
     revision: _builtins.int
     snapshot: _builtins.bool
     """a slice of everything: tables that are in none of its slices are gone"""
@@ -183,6 +184,8 @@ class RoutesEvent(_message.Message):
     """the metadata were given up here, and go on elsewhere: no region gets an owner"""
     generation: _builtins.int
     """a new one begins with a snapshot, which replaces all that is held of an older one"""
+    first_token: _builtins.int
+    """tells this cluster from one that is set up anew with the same id"""
     @_builtins.property
     def tables(self) -> _containers.RepeatedCompositeFieldContainer[_types_pb2.Table]:
         """new or changed"""
@@ -211,10 +214,11 @@ class RoutesEvent(_message.Message):
         wall_ms: _builtins.int = ...,
         closed: _builtins.bool = ...,
         generation: _builtins.int = ...,
+        first_token: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["closed", b"closed", "databases", b"databases", "dropped_table_ids", b"dropped_table_ids", "generation", b"generation", "led_ago_ms", b"led_ago_ms", "more", b"more", "revision", b"revision", "routes", b"routes", "snapshot", b"snapshot", "tables", b"tables", "wall_ms", b"wall_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["closed", b"closed", "databases", b"databases", "dropped_table_ids", b"dropped_table_ids", "first_token", b"first_token", "generation", b"generation", "led_ago_ms", b"led_ago_ms", "more", b"more", "revision", b"revision", "routes", b"routes", "snapshot", b"snapshot", "tables", b"tables", "wall_ms", b"wall_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -75,6 +75,7 @@ class Sender(_message.Message):
     NODE_ID_FIELD_NUMBER: _builtins.int
     INCARNATION_FIELD_NUMBER: _builtins.int
     REVISION_FIELD_NUMBER: _builtins.int
+    FIRST_TOKEN_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     node_id: _builtins.str
     """of a metasrv, datanode or frontend; empty for tools"""
@@ -82,6 +83,8 @@ class Sender(_message.Message):
     """datanodes only: the token of this registration, 0 before it"""
     revision: _builtins.int
     """tools only: of their last change. A replica that has not applied it yet names another"""
+    first_token: _builtins.int
+    """of the cluster whose routes it holds; 0: it holds none. One that was set up anew refuses it"""
     def __init__(
         self,
         *,
@@ -89,10 +92,11 @@ class Sender(_message.Message):
         node_id: _builtins.str = ...,
         incarnation: _builtins.int = ...,
         revision: _builtins.int = ...,
+        first_token: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "incarnation", b"incarnation", "node_id", b"node_id", "revision", b"revision"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "first_token", b"first_token", "incarnation", b"incarnation", "node_id", b"node_id", "revision", b"revision"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -100,9 +100,9 @@ class RouteClient(CatalogClient):
             ) from error
 
     def waits_for(self) -> str:
-        """Why it has no routes yet, for people; "" once it has had some."""
+        """Why it has no routes yet, for people; "" once it has had some, unless metasrv takes them for another's."""
         if self._ready.is_set():
-            return ""
+            return self._why_foreign if self._clock.now_ms() - self.led_ms > STALL_MS else ""
         return f"no metasrv replica has sent its routes yet{self._last_failure}"
 
     async def foreign(self) -> str:
@@ -290,7 +290,7 @@ class RouteClient(CatalogClient):
                 self.led_ms = max(self.led_ms, now_ms - event.led_ago_ms)
                 self._tell(self.cache.apply_event(event))
                 if not event.more:
-                    self.closed = event.closed
+                    self.closed, self._why_foreign = event.closed, ""
                     # Only an empty event says that nothing is missing: behind any other, newer changes may wait.
                     if not (event.snapshot or event.tables or event.routes or event.dropped_table_ids or had_more):
                         self.complete_ms = max(self.complete_ms, now_ms - event.led_ago_ms)
@@ -310,9 +310,10 @@ class RouteClient(CatalogClient):
             log.warning("routes_watch_stalled", address=address, silent_ms=STALL_MS)
         except grpc.aio.AioRpcError as error:
             why = typed(error)
-            if isinstance(why, ForeignCluster) and not self._ready.is_set():
+            if isinstance(why, ForeignCluster):
                 self._why_foreign = str(why)
-                self._foreign.set()
+                if not self._ready.is_set():
+                    self._foreign.set()
             self._last_failure = f"; the last was {address}: {error.details() or error.code().name}"
             # While no replica can answer this comes again and again: said once until one was heard.
             say = log.info if heard or not self._complained else log.debug

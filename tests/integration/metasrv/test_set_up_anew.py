@@ -39,6 +39,9 @@ async def test_p1_a_client_of_the_former_one_is_refused(tmp_path: Path) -> None:
         service.machine.restore(_begun(HOUR_MS).snapshot())
         with pytest.raises(ForeignCluster, match="set up anew"):
             await routes.refresh(region_ids=table.region_ids)
+        await routes._watch_one(service.config.listen, anew=True)
+        routes.led_ms -= HOUR_MS
+        assert "set up anew" in routes.waits_for(), "a frontend says this at /ready"
 
 
 def test_p1_its_backups_do_not_push_out_those_of_the_former_one() -> None:

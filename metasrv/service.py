@@ -364,6 +364,7 @@ class Service:
             return False
         # A new cluster has no release to go back to. This comes first, so that no crash leaves it out.
         await self._proposer.propose(commands.Activate(to=commands.FEATURE_LEVEL))
+        await self._proposer.propose(commands.BeginTokens())
         outcome = await self._proposer.propose(
             commands.Bootstrap(cluster_id=self.config.cluster_id, generation=1, config=wanted)
         )

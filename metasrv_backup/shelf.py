@@ -13,6 +13,7 @@ from metasrv_backup.core.documents import (
     COPIED,
     FILES,
     MOVES,
+    ORIGIN,
     PROOFS,
     RECORDS,
     SPARE,
@@ -37,7 +38,7 @@ SPARES, SPARE_BYTES = tuple(f"{SPARE}{n}" for n in range(4)), 256 << 10
 _NOTHING = ("", Contents((), (), ()))
 _OURS = re.compile(
     rf"{FILES}.+\.\d{{10}}\.[0-9a-f]{{64}}|{RECORDS}\d{{10}}|({CONTENTS}|{STAYING}|{MOVES})\d+-[0-9a-f]+"
-    rf"|{LOG}[^/]+/[0-9a-f]+/\d+/\d+-\d+-\d+-\d+|{COPIED}\d+-\d+"
+    rf"|{LOG}[^/]+/[0-9a-f]+/\d+/\d+-\d+-\d+-\d+|{COPIED}\d+-\d+|{ORIGIN}\d+"
 )
 
 
@@ -167,6 +168,10 @@ class Shelf:
         if not records:
             raise StoreUnavailable(self._lists_wrongly())
         return records
+
+    async def origins(self) -> set[int]:
+        """The first tokens of the clusters that have begun a backup here; release 0.5 left none."""
+        return {int(key.removeprefix(ORIGIN)) for key in await self.keys(ORIGIN)}
 
     async def keep_room(self) -> None:
         """Set some aside for give_up(), which has to write before anything is deleted."""

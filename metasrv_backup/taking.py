@@ -29,7 +29,7 @@ from groundwork.objects.copying import fetch
 from groundwork.objects.manifests import newest_manifest
 from metasrv_backup.catalog import catalog_behind
 from metasrv_backup.core.behind import log_starts
-from metasrv_backup.core.documents import Contents, Copy, File, KeptRegion, Record, Sum, copy_of, reusable
+from metasrv_backup.core.documents import ORIGIN, Contents, Copy, File, KeptRegion, Record, Sum, copy_of, reusable
 from metasrv_backup.core.manifests import empty_manifest, with_epoch
 from metasrv_backup.core.ports import Cluster, Held, Logged, Logs, LogsBehind, Settled
 from metasrv_backup.core.returning import is_from_before, moment
@@ -119,13 +119,17 @@ class Taking:
                 " name another folder or prefix for this one",
             )
         base = self._base = await self._to_build_on(newest) if newest is not None and newest.number == last else None
-        if base is not None and is_from_before(base, self._cluster.first_token()):
+        first_token = self._cluster.first_token()
+        origins = await self._shelf.origins() if self._every and first_token else {first_token}
+        if last and first_token not in origins and (origins or (base and is_from_before(base, first_token))):
             raise BadInput(
                 "PLACE",
                 f"{self._shelf.name} has backups from before this cluster was set up anew, and new ones would push them"
                 " out: `metactl restore` brings them back. Name another folder or prefix for this one",
             )
         self.in_its_place = True
+        if first_token not in origins:
+            await self._shelf.store.put(f"{ORIGIN}{first_token}", b"")
         await self._shelf.keep_room()
         self._newest, self._number = newest if base is not None else None, last + 1
         self._before = {region.manifest.region: region for region in base.regions} if base is not None else {}

@@ -100,7 +100,7 @@ class RouteClient(CatalogClient):
             ) from error
 
     def waits_for(self) -> str:
-        """Why it has no routes yet, for people; "" once it has had some, unless metasrv takes them for another's."""
+        """Why it has no routes yet, or why metasrv refuses it as a client of another cluster; otherwise nothing."""
         if self._ready.is_set():
             return self._why_foreign if self._clock.now_ms() - self.led_ms > STALL_MS else ""
         return f"no metasrv replica has sent its routes yet{self._last_failure}"

@@ -33,7 +33,7 @@ from groundwork.core.table import Table
 
 FORMAT_VERSION = 1
 RECORDS, CONTENTS, FILES, STAYING, PROOFS = "backups/", "contents/", "files/", "staying/", "proofs/"
-MOVES, COPIED, SPARE = "moves/", "copied/", "spare/"
+MOVES, COPIED, SPARE, ORIGIN = "moves/", "copied/", "spare/", "origin/"
 Digest = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$")]
 T = TypeVar("T")
 

@@ -89,7 +89,7 @@ class Cluster(Protocol):
         ...
 
     def first_token(self) -> int:
-        """No owner of a region has had a lower epoch here; 0 where metasrv is too old to say."""
+        """The first token of this cluster: no owner has had a lower epoch. It is 0 where metasrv is too old to say."""
         ...
 
     def routes_age_ms(self) -> float:

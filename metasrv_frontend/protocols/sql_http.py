@@ -29,12 +29,12 @@ from metasrv_frontend.flow import Flow
 from metasrv_frontend.ingest import NotWritten
 from metasrv_frontend.metrics import Metrics
 from metasrv_frontend.protocols.deadlines import deadline_of, left
-from metasrv_frontend.query import Queries
+from metasrv_frontend.query import IN_PART, Queries
 from metasrv_frontend.regions.owners import RegionUnreachable
 from metasrv_frontend.selects import Affected, Asker, Busy, Gone, Output, Result, as_arrow
 
 log = structlog.get_logger()
-HAVE_RUN = "have run, and what they changed stays: do not send those again"
+HAVE_RUN = "Those before it have run, and what they changed stays: send none of them again, except USE and SET"
 # Forms of the last statement's rows alone. Any other is JSON, with what each statement came to.
 FILES = {
     "arrow": "application/vnd.apache.arrow.stream",
@@ -108,7 +108,7 @@ class SqlApi:
             return await self._queries.flow(read[-1], asker) if flows else outputs
         except MetasrvError as error:
             if any(statement.verb not in READS for statement in done):
-                error.args = (f"{error}. The first {len(done):,} of the {len(read):,} statements {HAVE_RUN}",)
+                error.args = (f"{error}. That was statement {len(done) + 1:,} of {len(read):,}. {HAVE_RUN}",)
             raise
 
     async def _run_each(self, read: list[Statement], asker: Asker, done: list[Statement]) -> list[Output]:
@@ -219,7 +219,7 @@ def _refusal(error: MetasrvError, took_ms: float) -> Response:
     headers = {"x-greptime-err-code": str(int(code)), "x-greptime-execution-time": str(int(took_ms))}
     if status == 408:
         headers["Connection"] = "close"  # the rest of the body may come, or never
-    if status == 503 and not str(error).endswith(HAVE_RUN):
+    if status == 503 and not str(error).endswith((HAVE_RUN, IN_PART)):
         headers["Retry-After"] = "1"
     if status >= 500:
         log.warning("statement_failed", status=status, reason=str(error))

@@ -17,6 +17,7 @@ from groundwork.core.ids import TEXT_CHARS_MAX
 from groundwork.core.levels import FEATURE_LEVEL, RUN_NEWER, check_level
 from metasrv.core.commands.accept_loss import AcceptLoss, AcceptLossRequest, AcceptReportedLoss
 from metasrv.core.commands.activate import Activate, ActivateRequest
+from metasrv.core.commands.begin_tokens import BeginTokens
 from metasrv.core.commands.bootstrap import Bootstrap
 from metasrv.core.commands.cancel import CancelMigration, CancelRequest
 from metasrv.core.commands.change_setting import ChangeSetting, SetRequest

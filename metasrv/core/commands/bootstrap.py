@@ -4,7 +4,7 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from groundwork.core.ids import Name, first_token, token_at
+from groundwork.core.ids import Name, first_token
 from metasrv.core.commands.command import Command
 from metasrv.core.replicated.records import Config, NodeStatus
 from metasrv.core.replicated.transaction import CommandRefused, Transaction
@@ -12,9 +12,6 @@ from metasrv.core.replicated.transaction import CommandRefused, Transaction
 # More than were ever made between a backup and its restore: what they left in the store must not turn up in a table
 # that is made later.
 TABLES_BEHIND_A_BACKUP_MAX = 1 << 20
-# From this feature level on, tokens begin with the time. So a cluster that is set up anew with the same id gives its
-# lanes other names than those in its backups, and whoever knew the former one can tell the two apart.
-TIMED_TOKENS_LEVEL = 2
 
 
 class Bootstrap(Command, frozen=True, kw_only=True):
@@ -37,11 +34,9 @@ class Bootstrap(Command, frozen=True, kw_only=True):
             raise CommandRefused("the cluster id is empty")
         again = bool(state.cluster_id)
         state.cluster_id, state.generation = self.cluster_id, self.generation
-        state.next_token = max(state.next_token, first_token(self.generation))
+        state.next_token = max(state.next_token, state.first_token, first_token(self.generation))
         if not again:
             state.config = self.config
-            if state.feature_level >= TIMED_TOKENS_LEVEL:
-                state.first_token = state.next_token = max(state.next_token, token_at(self.generation, self.wall_ms))
             tx.event("bootstrap", f"cluster {self.cluster_id} began with generation {self.generation}")
             return self.generation
         state.next_table_id += TABLES_BEHIND_A_BACKUP_MAX

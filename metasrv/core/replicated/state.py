@@ -28,7 +28,7 @@ from metasrv.core.replicated.records import (
 )
 from metasrv.core.replicated.shards import Shards
 
-FIRST_TOKEN = first_token(1)  # of a cluster that began at feature level 1
+FIRST_TOKEN = first_token(1)  # of a cluster that began without BeginTokens
 ANSWERS_MAX = 10_000
 DECLINED = -1  # the value of an answer to a request that was not carried out, and never will be
 LOSSES_LEVEL = 2  # from this feature level on the state has `losses`

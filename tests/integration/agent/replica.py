@@ -45,7 +45,6 @@ class Replica:
         await self.consensus.start()
         if not self.machine.state.cluster_id:
             await self.proposer.commit(commands.Bootstrap(cluster_id=self.cluster_id, generation=1, config=self.config))
-            # Afterwards, so that all begin with the same token: two of them can play replicas of one cluster.
             await self.proposer.commit(commands.Activate(to=FEATURE_LEVEL))
         peers = {"metasrv-1": self.address}
         self._faces = Services(self._parts, lambda: "")

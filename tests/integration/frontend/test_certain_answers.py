@@ -28,7 +28,7 @@ async def test_p1_an_error_says_which_statements_have_run() -> None:
         sql = {"sql": f"{MADE}; SHOW TABLES; INSERT INTO t VALUES (1)"}
         answer = await w.http.post("/v1/sql", data=sql, headers={"x-deadline-ms": "2000"})
         assert (answer.status_code, "retry-after" in answer.headers) == (503, False)
-        assert "The first 2 of the 3 statements have run" in answer.text and "can be sent again" not in answer.text
+        assert "statement 3 of 3. Those before it have run" in answer.text and "can be sent again" not in answer.text
         assert "have run" not in (await w.sql("SHOW TABLES; DROP TABLE other")).text
         assert (await w.sql("DROP TABLE t, public.t")).is_success, "it was dropped, and then not found"
 

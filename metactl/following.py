@@ -102,10 +102,13 @@ def follow(client: Metasrv, name: str, body: Mapping[str, Any], done: admin_pb2.
     on_their_way = {*body["region_ids"]} - {step.region_id for step in done.steps} if body.get("to") else set()
     if not (begun or on_their_way):
         return
+
+    def what_is_left() -> str:
+        own = LEFT[name](client, done) if begun else ""
+        return own or (_to_arrive(client, on_their_way, body["to"]) if on_their_way else "")
+
     began, before = time.monotonic(), ""
-    while left := (begun and LEFT[name](client, done)) or (
-        on_their_way and _to_arrive(client, on_their_way, body["to"])
-    ):
+    while left := what_is_left():
         if left != before:
             click.echo(left, err=True)
             before = left

@@ -87,9 +87,8 @@ class EtcdLog:
                 f"etcd has no record {self.at:x} any more as this replica has read it: it went back to an older state, "
                 "so stop all metasrv, and run `metasrv begin-again` on one host"
             )
-        async for record in etcd.read(
-            self.record(self.at + 1), f"{self.prefix}log0", now.header.revision
-        ):  # "0" follows "/"
+        end = f"{self.prefix}log0"  # "0" comes after "/"
+        async for record in etcd.read(self.record(self.at + 1), end, now.header.revision):
             self.take(record)
         return now.header.revision, leader[0] if leader else None
 

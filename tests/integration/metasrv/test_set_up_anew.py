@@ -54,11 +54,11 @@ def test_p1_its_backups_do_not_push_out_those_of_the_former_one(former: str) -> 
         for region in world.regions.values():
             await region.move()
             region.write()
-        world.began_with = min(region.epoch for region in world.regions.values())
+        world.began_with = 2
         await world.take()
         await world.take()
         if former == "of this release":
-            world.began_with += 1  # the epochs do not show it, as where the former one had a later generation
+            world.began_with = 1  # the epochs do not show it, as where the former one had a later generation
         else:
             del world.backups.objects[f"{ORIGIN}{world.began_with}"]
             world.began_with = 1 + max(region.epoch for region in world.regions.values())

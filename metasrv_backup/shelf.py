@@ -156,7 +156,8 @@ class Shelf:
                 "conflict",
                 f"another process finished backup {record.number} in {self.name} meanwhile, and that one counts",
             )
-        if record_key(record.number) not in await self.keys(RECORDS):  # then its number may be of one that was given up
+        # Only an empty listing leads to the number 1, which may be that of a backup that was given up.
+        if record.number == 1 and record_key(1) not in await self.keys(RECORDS):
             raise StoreUnavailable(f"backup {record.number} may not count: {self._lists_wrongly()}")
 
     def _lists_wrongly(self) -> str:

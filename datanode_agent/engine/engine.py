@@ -287,7 +287,7 @@ class Engine:
     def out_of_lanes(self) -> bool:
         """Whether it runs and no lane of its incarnation takes appends any more: it can be given nothing to do."""
         lanes = self._context.lanes.values()
-        return self._running and bool(lanes) and all(lane.sealed for lane in lanes)
+        return self._running and bool(lanes) and all(lane.is_left for lane in lanes)
 
     def refresh_gauges(self) -> None:
         """Bring the gauges up to date: somebody looks."""

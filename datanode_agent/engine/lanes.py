@@ -40,6 +40,7 @@ class OwnLane:
         self.index = lane.index
         self.end = 0
         self.sealed = False
+        self.is_left = False  # it is sealed, and its regions have been let go
         self.receivers: dict[int, Receiver] = {}
         self.last_append_ms = clock.now_ms()
         self.proven_ms = self.last_append_ms  # until then nothing spoke against it

@@ -20,7 +20,7 @@ class EngineMetrics:
         self.scans = counter("datanode_scans", "Scans of regions, by outcome; DONE is the good one", ["outcome"])
         self.flushes = counter(
             "datanode_flushes",
-            "Flushes; reason: size, age, objective, memory, takeover, trim, or demand (an operator's)",
+            "Flushes; reason: size, age, objective, memory, takeover, trim, lane_over, or demand (an operator's)",
             ["reason"],
         )
         self.failures = counter("datanode_failures", "Work on the store that failed: scan, trim or upkeep", ["work"])

@@ -37,6 +37,7 @@ from groundwork.runtime.outcomes import outcome_seen
 
 log = structlog.get_logger()
 MANY_ORDERS, COLLECTOR_REST_MS = 200, 1_000
+LAST_FLUSH_MS = 10_000.0  # the regions of a lane that has ended take no writes meanwhile
 
 
 class OrderExecutor:
@@ -340,6 +341,28 @@ class OrderExecutor:
 
     def lane_sealed(self, lane: OwnLane) -> None:
         """A lane of ours takes no append any more: another sealed it, or it is damaged. Its regions go elsewhere."""
+        if self._context.logs.in_store:
+            self._leave(lane)
+        else:
+            self._keep(self._flush_and_leave(lane), f"last flush {lane.lane}")
+
+    async def _flush_and_leave(self, lane: OwnLane) -> None:
+        """The log store may have lost what it acknowledged. Then memory has the only copy, and the files must get it.
+
+        Where the lane is now shorter than the files say, the next claim tells an operator.
+        """
+        with_rows = [r for r in self._regions.values() if r.lane is lane and r.can_flush and r.unflushed_bytes]
+        flushes = asyncio.gather(*(self.flusher.flush(r, "lane_over") for r in with_rows), return_exceptions=True)
+        try:
+            await within(self._context.clock, flushes, LAST_FLUSH_MS)
+        finally:
+            flushes.cancel()
+        if left := sum(r.lane is lane and r.unflushed_bytes > 0 for r in self._regions.values()):
+            log.warning("left_without_flush", lane=str(lane.lane), regions=left)
+        self._leave(lane)
+
+    def _leave(self, lane: OwnLane) -> None:
+        lane.is_left = True
         for region in [r for r in self._regions.values() if r.lane is lane]:
             self.fail(region, "lane_over", f"lane {lane.lane} is over: the region has, or will have, another owner")
 

@@ -113,3 +113,18 @@ def test_p1_a_cluster_goes_on_after_topics_of_kafka_were_made_again(kafka: Kafka
             done = in_process(tmp_path, *named, "accept-loss", region_text(closed.pop()), "--yes", "--wait")
             assert done.returncode == 0 and "had not flushed is gone" in done.stdout, done
         assert serving(metasrv.routes(TABLE))
+
+
+@pytest.mark.slow
+def test_p1_an_owner_that_lives_keeps_the_rows_of_its_deleted_topics(kafka: KafkaConfig, tmp_path: Path) -> None:
+    """P1: it flushes them when its lanes end. So the loss that an operator accepts has no acknowledged row."""
+    with loaded(tmp_path, kafka=kafka) as running:
+        layout, metasrv = running.cluster.layout, running.metasrv
+        named = ("--metasrv", ",".join(layout.metasrv_addresses), "--cluster-id", layout.cluster_id)
+        metasrv.operate("pause", {"scope": "cluster", "for_ms": 600_000}, "ops")  # no failover before that flush
+        closed = sorted(route.region_id for route in metasrv.routes(TABLE).routes if route.node_id == "dn-1")
+        run_with_client(make_again(Brokers(kafka), layout.cluster_id, "dn-1"))
+        until("an operator is asked", lambda: list(metasrv.status().stuck) == closed, deadline_s=90)
+        for region_id in closed:
+            assert in_process(tmp_path, *named, "accept-loss", region_text(region_id), "--yes", "--wait").returncode == 0
+        running.takes_writes()

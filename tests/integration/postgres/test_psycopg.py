@@ -182,6 +182,10 @@ async def test_blocks_settings_and_cancelling(tmp_path: Path) -> None:
         await client.rollback()
         assert notices == ["there are no transactions here: what was changed before this ROLLBACK stays"]
         assert await rows(client, "SELECT host FROM cpu WHERE host = 'e'") == [("e",)]
+        with pytest.raises(psycopg.errors.UndefinedTable):
+            await client.execute("INSERT INTO nowhere VALUES (1)")
+        await client.rollback()
+        assert len(notices) == 2, "a change that failed may be done in part"
         await client.execute("SET LOCAL search_path = elsewhere; SET LOCAL my.own = 1; SET my.own = 2")
         assert await rows(client, "SHOW search_path") == [("elsewhere",)]
         await client.commit()

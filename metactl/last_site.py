@@ -24,8 +24,8 @@ from sitestore.config import load as load_store
 class _Last:
     """A store, or a replica of metasrv, whose group has lost the two others."""
 
-    def __init__(self, config: Configured, data: LockedFolder) -> None:
-        self.generation = NextGeneration(config)
+    def __init__(self, config: Configured, data: LockedFolder, incomplete: bool) -> None:
+        self.generation = NextGeneration(config, incomplete)
         self._config, self._data = config, data
 
     @contextmanager
@@ -76,7 +76,7 @@ def _write(folder: Path, files: Mapping[str, bytes]) -> None:
     disk.sync_folder(folder)
 
 
-def begin_again(files: Path, folder: Path, ask: Callable[[str], None]) -> str:
+def begin_again(files: Path, folder: Path, ask: Callable[[str], None], incomplete: bool = False) -> str:
     """Begin again with the sitestore.toml and metasrv.toml in `files`; what is left to do, for people.
 
     `folder` gets what the new hosts begin with. `ask` is told what may be lost, and raises where that is not wanted.
@@ -86,12 +86,12 @@ def begin_again(files: Path, folder: Path, ask: Callable[[str], None]) -> str:
     of_stores.check_may_begin(kept)
     if not told.object_store.sites:
         raise BadInput("object_store", "it is not in the sites, so nothing of it is lost: type `metasrv begin-again`")
-    store = _Last(kept, data_folder(kept))
-    metasrv = _Last(told, DataFolder(Path(told.data_dir), told.cluster_id, told.node_id))
+    store = _Last(kept, data_folder(kept), incomplete)
+    metasrv = _Last(told, DataFolder(Path(told.data_dir), told.cluster_id, told.node_id), incomplete)
     of_metasrv.check_may_begin(told)
     with store.locked(), metasrv.locked():
         with metasrv.as_its_account():
-            number = metasrv.generation.number = of_metasrv.next_generation(told)
+            number = metasrv.generation.number = of_metasrv.next_generation(told, incomplete)
         if not store.generation.has_begun:
             with store.as_its_account():
                 # Whoever begins metasrv's generation is written down in the store, which has no other site to ask.

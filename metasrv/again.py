@@ -105,9 +105,9 @@ class GenerationWatch:
             await self._clock.sleep(ASK_AGAIN_MS)
 
 
-def next_generation(config: MetasrvConfig) -> int:
+def next_generation(config: MetasrvConfig, incomplete: bool = False) -> int:
     """The one after the state on this replica's disk. Raises BadInput, Damaged."""
-    slices, behind = NextGeneration(config).state()
+    slices, behind = NextGeneration(config, incomplete).state()
     machine = Machine()
     if slices:
         machine.restore(slices)

@@ -1,17 +1,16 @@
 """The state is in etcd, which somebody may restore from a backup. Going on from there would give out ids twice.
 
-So the leader notes in the object store how far the state has come, as an empty object with that revision in its name.
+So the leader notes in the object store how far the state has come (reached.py).
 A replica that finds less in etcd does not go on. `metasrv begin-again` makes a new generation of what etcd has.
 tests/model/etcd_model.py has the rules.
 """
 
 import asyncio
-import contextlib
 from collections.abc import Callable
 
 import structlog
 
-from groundwork.core.errors import AlreadyExists, BadInput
+from groundwork.core.errors import BadInput
 from groundwork.core.ports import Clock, ObjectStore
 from groundwork.etcd.beginning import answering, begin_with, check_stopped, read_stopped
 from groundwork.etcd.node import EtcdConsensus, Guard
@@ -23,10 +22,9 @@ from metasrv.again import CHECK_TTL, first_command, generation_after, take_gener
 from metasrv.config import MetasrvConfig
 from metasrv.core.commands import Bootstrap, encode
 from metasrv.core.machine import Machine
+from metasrv.reached import NOTE_MS, note, reached
 
 log = structlog.get_logger()
-REACHED = "cluster/reached/"
-NOTE_MS = 1_000.0  # between two notes at least
 LOST = (
     "Lost is what was changed after that backup of etcd: new tables with their rows, new names, and operators' "
     f"changes. Of all other tables, the rows that the object store has stay. {CHECK_TTL}"
@@ -52,7 +50,7 @@ class Notes(Guard):
     async def before_reading(self) -> None:
         """The note is read first: a leader may go on meanwhile, and etcd is never behind an earlier note."""
         generations.check_not_over(await generations.newest(self._store, self._told.cluster_id), self._told.generation)
-        self._reached = await _reached(self._store, self._told.generation)
+        self._reached = await reached(self._store, self._told.generation)
 
     async def after_reading(self) -> None:
         """Raises BadInput where etcd has gone back."""
@@ -76,15 +74,9 @@ class Notes(Guard):
             await self._applied.wait()
 
     async def _note(self) -> None:
-        """Any replica may do it at any time: what it has applied was committed, and only lower notes are deleted."""
-        if not self._machine.state.revision:
-            return
-        folder = _folder(self._told.generation)
-        key = f"{folder}{self._machine.state.revision:020d}"
-        with contextlib.suppress(AlreadyExists):  # an earlier try has landed
-            await self._store.create(key, b"")
-        # One more stays, for a list that is read while this one comes.
-        await self._store.delete([older for older in await self._store.list(folder) if older < key][:-1])
+        """Any replica may do it at any time: what it has applied was committed."""
+        if self._machine.state.revision:
+            await note(self._store, self._told.generation, self._machine.state.revision)
 
 
 async def begin_again(store: ObjectStore, config: MetasrvConfig, generation: int, ask: Callable[[], None]) -> str:
@@ -129,16 +121,8 @@ async def begin_again(store: ObjectStore, config: MetasrvConfig, generation: int
 
 
 async def _check_new(store: ObjectStore, generation: int) -> None:
-    if await _reached(store, generation):  # its marker alone may be that of a command that was interrupted
+    if await reached(store, generation):  # its marker alone may be that of a command that was interrupted
         raise BadInput("generation", f"{generation} has run already: write that number into each metasrv.toml")
-
-
-def _folder(generation: int) -> str:
-    return f"{REACHED}{generation:010d}/"
-
-
-async def _reached(store: ObjectStore, generation: int) -> int:
-    return max((int(key.rpartition("/")[2]) for key in await store.list(_folder(generation))), default=0)
 
 
 def _waits(why: str) -> None:

@@ -136,9 +136,10 @@ def cli(context: click.Context, path: Path | None, rejoin: bool) -> None:
 @cli.command("begin-again")
 @CONFIG
 @click.option("--generation", type=int, required=True, help="One more than in metasrv.toml, unless it names another.")
+@click.option("--incomplete", is_flag=True, help="Also from a folder that is known to lack changes. Those are lost.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
-def begin_again_command(path: Path | None, generation: int, yes: bool) -> None:
-    """Two of three replicas are lost for good, or etcd was restored: begin again from what is left."""
+def begin_again_command(path: Path | None, generation: int, incomplete: bool, yes: bool) -> None:
+    """Two of three replicas are lost for good, or the metadata were set back: begin again from what is left."""
     config = _configured(path)
     if config.state == "etcd":
         print(_begin_again_in_etcd(config, generation, yes))
@@ -150,7 +151,8 @@ def begin_again_command(path: Path | None, generation: int, yes: bool) -> None:
         confirm(yes, f"give up the two other replicas for good. {LOST}")
         _take(config, generation)
 
-    print(begin_again(config, generation, [first_command(config, generation)], take, next_generation(config)))
+    lowest = next_generation(config, incomplete)
+    print(begin_again(config, generation, [first_command(config, generation)], take, lowest, incomplete))
     print(LOST)
 
 

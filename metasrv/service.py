@@ -41,6 +41,7 @@ from metasrv.core.machine import Machine
 from metasrv.core.procedures import Procedures
 from metasrv.core.replicated.audit import Outcome
 from metasrv.core.supervisor import Supervisor
+from metasrv.reached import SetBackWatch
 
 log = structlog.get_logger()
 ConsensusFactory = Callable[[StateMachine, SharedServer, CollectorRegistry], Consensus]
@@ -90,6 +91,7 @@ class Service:
         count_outcomes(self.metrics, self.machine, clock)
         self._faces = Services(parts, self.waits_for, store)
         self._http = (http or served_under(config.tls))(self._faces.http_app(), config.http_listen)
+        self._set_back = SetBackWatch(config, self.machine, self.consensus, store, clock)
         self._tasks: list[asyncio.Task[None]] = []
         self._not_begun = ""
         self._rests = False
@@ -116,6 +118,8 @@ class Service:
             asyncio.create_task(self._generation.run(), name="generation"),
             asyncio.create_task(self._faces.watch_peers(), name="peers"),
         ]
+        if self.config.state == "replicas":
+            self._tasks.append(asyncio.create_task(self._set_back.run(), name="set-back"))
         log.info("started", listen=self.config.listen, http=self.config.http_listen, replicas=len(self.config.peers))
 
     def waits_for(self) -> str:

@@ -51,9 +51,13 @@ def group_id(cluster_id: str, generation: int) -> str:
 
 
 class NextGeneration:
-    """The generation that comes after a replica's own, made of what this one has. Its process must have ended."""
+    """The generation that comes after a replica's own, made of what this one has. Its process must have ended.
 
-    def __init__(self, config: Configured) -> None:
+    `incomplete`: also where it has no vote, since it lacks what the others had.
+    """
+
+    def __init__(self, config: Configured, incomplete: bool = False) -> None:
+        self._usable = (Membership.JOINED, Membership.REJOINING) if incomplete else (Membership.JOINED,)
         self.number = config.generation + 1  # a higher one may be set before prepare()
         data_dir = Path(config.data_dir)
         self.others = [name for name in sorted(config.peers) if name != config.node_id]
@@ -123,8 +127,12 @@ class NextGeneration:
         group = group_id(config.cluster_id, config.generation)
         storage = open_storage(RaftConfig(group, config.node_id, dict(config.peers), mine), Disk())
         try:
-            if storage.journal.standing is not Membership.JOINED:
-                raise BadInput("data_dir", f"{mine} was still being filled by the others: it lacks what they had")
+            if storage.journal.standing not in self._usable:
+                raise BadInput(
+                    "data_dir",
+                    f"{mine} is an older copy, or was still being filled by the others: it lacks what they had. Use a "
+                    "host that has all. Where there is none but a witness, `--incomplete` takes what is here",
+                )
             yield storage
         finally:
             storage.close()
@@ -144,7 +152,7 @@ def check_not_interrupted(config: Configured) -> None:
 
 def begin_again(
     config: Configured, generation: int, first: Sequence[bytes] = (), take: Callable[[], None] = lambda: None,
-    lowest: int = 0,
+    lowest: int = 0, incomplete: bool = False,
 ) -> str:  # fmt: skip
     """Begin a generation from what this replica has; what is left to do, for people.
 
@@ -152,7 +160,7 @@ def begin_again(
     speaks against it, and may still raise. Generations below `lowest` are left out. Raises BadInput and Damaged, and
     then the replica is as it was.
     """
-    following = NextGeneration(config)
+    following = NextGeneration(config, incomplete)
     following.number = max(following.number, lowest)
     if generation != following.number:
         raise BadInput("--generation", f"this one is {config.generation}, so the next is {following.number}")

@@ -132,15 +132,15 @@ class Filters(Transport):  # type: ignore[misc]
         self.out.append((node.id, encoded))
         if kind == "next_node_idx":
             self._answers[node.id] = [encoded]
-        if kind in ("append_entries", "request_vote"):
-            encoded.held_by_all = self.held.index
         if kind == "append_entries":
+            encoded.held_by_all = self.held.index
             self._throttle(node.id, encoded.ByteSize())
         return True
 
     def post(self, peer: str, message: pb.Message) -> None:
         """Queue one message that is not the core's."""
         if peer in self.linked:
+            message.held_by_all = self.held.index  # older copies must hear it before they elect one another
             self.out.append((peer, message))
 
     def release(self, early: bool) -> dict[str, list[pb.Message]]:
@@ -218,7 +218,6 @@ class Filters(Transport):  # type: ignore[misc]
         """Handle one message for the core. Raises BadInput for one that no replica of ours sends."""
         decoded = codec.decode(message)
         kind, term = decoded["type"], decoded["term"]
-        self._hear_held(peer, message.held_by_all)
         if kind == "append_entries":
             self._append_entries(peer, decoded)
         elif kind == "request_vote":
@@ -234,11 +233,11 @@ class Filters(Transport):  # type: ignore[misc]
         elif self._journal.standing is Membership.JOINED:
             self.deliver(peer, decoded)  # timeout_now; the core checks that its leader sent it
 
-    def _hear_held(self, peer: str, index: int) -> None:
+    def hear_held(self, peer: str, index: int) -> None:
         """A replica that lacks what it once held has forgotten its promises, as one that lost its disk has."""
         last = self._journal.last_index
         if index <= last:
-            self.held.learn(index)
+            self.held.learn(min(index, self._journal.commit_index))  # what lies above may still be replaced
         elif self._journal.standing is Membership.JOINED:
             log.warning(
                 "disk_was_set_back", path=str(self._config.data_dir), ends_at=last, held=index, told_by=peer,
@@ -246,6 +245,16 @@ class Filters(Transport):  # type: ignore[misc]
             )  # fmt: skip
             self._journal.set_standing(Membership.REJOINING)
             self.core.step_down()
+
+    def check_history(self, peer: str, index: int, term: int, payload: bytes | None = None) -> None:
+        """Raises OtherHistory where a leader has another entry in a place that all have held."""
+        journal = self._journal
+        if index > self.held.index or (here := journal.term_of(index)) is None:
+            return
+        # Older copies use terms a second time. Of its first entry a journal keeps only the term.
+        mine = journal[index - journal.first_index].payload if payload and index > journal.first_index else payload
+        if (here, mine) != (term, payload):
+            self.held.refuse(peer, index)
 
     def deliver(self, peer: str, message: codec.Message) -> None:
         """Hand a message to the core. Only a conflict inside this very message truncates the log (E2)."""
@@ -297,6 +306,10 @@ class Filters(Transport):  # type: ignore[misc]
         if not self.from_leader(peer, message["term"], message["sequence"]):
             return
         before = message["prevLogIdx"]
+        if before <= self.held.index:
+            self.check_history(peer, before, message["prevLogTerm"])
+            for payload, index, term in message["entries"]:
+                self.check_history(peer, index, term, payload)
         # Commit no further than what this message proves to be the leader's log (Raft 5.3; E1).
         message["commit_index"] = min(message["commit_index"], before + len(message["entries"]))
         here = self._journal.term_of(before)

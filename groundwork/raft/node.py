@@ -15,6 +15,7 @@ from groundwork.core.errors import BadInput, MetasrvError, NewerFormat, NotLeade
 from groundwork.protos.raft.v1 import raft_pb2 as pb
 from groundwork.raft.config import RaftConfig
 from groundwork.raft.confirm import APART_S
+from groundwork.raft.held import OtherHistory
 from groundwork.raft.journal import Membership
 from groundwork.raft.library import now_s
 from groundwork.raft.metrics import RaftMetrics
@@ -306,6 +307,9 @@ class EmbeddedRaft:
         """A part of a turn. Whatever it raises is fatal: memory and disk may disagree from then on."""
         try:
             return part()
+        except OtherHistory as error:
+            self._end(str(error))
+            return None
         except Exception as error:
             meaning = "the disk failed" if isinstance(error, OSError) else "an invariant is broken"
             if isinstance(error, NewerFormat):

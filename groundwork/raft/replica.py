@@ -277,6 +277,7 @@ class Replica:
 
     def _handle(self, peer: str, message: pb.Message) -> None:
         kind = message.WhichOneof("kind")
+        self._filters.hear_held(peer, message.held_by_all)
         if kind == "pre_vote":
             self._filters.post(peer, self._ballot.answer(self.core, peer, message.pre_vote))
         elif kind == "pre_vote_reply":

@@ -156,6 +156,7 @@ class SnapshotReceiver:
         """Take one chunk. Raises OSError from a failed sync, which must be fatal."""
         if not self._filters.from_leader(peer, chunk.term, chunk.sequence):
             return
+        self._filters.check_history(peer, chunk.index, chunk.index_term)
         self._filters.heartbeat(peer, chunk.term)
         matching = self._matching(chunk)
         if matching is not None:

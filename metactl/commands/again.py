@@ -12,8 +12,9 @@ from groundwork.core.errors import BadInput
 @click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
 @click.option("--config", "files", type=click.Path(exists=True, file_okay=False, path_type=Path),
               default="/etc/metasrv", show_default=True, help="Where sitestore.toml and metasrv.toml are.")  # fmt: skip
+@click.option("--incomplete", is_flag=True, help="Also from folders that are known to lack changes. Those are lost.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
-def begin_again(folder: Path, files: Path, yes: bool) -> None:
+def begin_again(folder: Path, files: Path, incomplete: bool, yes: bool) -> None:
     """Two of three sites are lost for good: begin again from what this host has.
 
     Its store and its metasrv, which must be stopped, do so together. FOLDER gets what the two new hosts begin with.
@@ -27,7 +28,7 @@ def begin_again(folder: Path, files: Path, yes: bool) -> None:
         if not yes:
             click.confirm("Will the two other sites never come back, and is this to begin without them?", abort=True)
 
-    click.echo(last_site.begin_again(files, folder, ask))
+    click.echo(last_site.begin_again(files, folder, ask, incomplete))
 
 
 COMMANDS = (begin_again,)

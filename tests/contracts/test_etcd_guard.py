@@ -18,7 +18,8 @@ from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import EtcdConfig
 from metasrv.core import commands
 from metasrv.core.machine import Machine
-from metasrv.in_etcd import REACHED, Notes, begin_again, guarded_etcd
+from metasrv.in_etcd import Notes, begin_again, guarded_etcd
+from metasrv.reached import REACHED
 from metasrv.service import Service
 from tests.integration.metasrv.world import CLUSTER, configs
 from tests.integration.raft.cluster import until

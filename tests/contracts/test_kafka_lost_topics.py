@@ -126,5 +126,7 @@ def test_p1_an_owner_that_lives_keeps_the_rows_of_its_deleted_topics(kafka: Kafk
         run_with_client(make_again(Brokers(kafka), layout.cluster_id, "dn-1"))
         until("an operator is asked", lambda: list(metasrv.status().stuck) == closed, deadline_s=90)
         for region_id in closed:
-            assert in_process(tmp_path, *named, "accept-loss", region_text(region_id), "--yes", "--wait").returncode == 0
+            assert (
+                in_process(tmp_path, *named, "accept-loss", region_text(region_id), "--yes", "--wait").returncode == 0
+            )
         running.takes_writes()

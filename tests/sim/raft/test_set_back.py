@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 
 from groundwork.core.consensus import REJOINS, Applied
-from groundwork.raft.held import KEEP_S, HeldByAll
+from groundwork.core.errors import BadInput
+from groundwork.raft.held import KEEP_S, OTHER_HISTORY, HeldByAll, OtherHistory
 from groundwork.raft.journal import Membership
 from groundwork.runtime.disk import Disk
 from tests.effort import SEEDS
@@ -83,10 +84,9 @@ def test_two_older_copies_stop_when_the_third_speaks(trio: Trio, has_won: bool) 
     for name in (A, C):
         trio.replicas[name].core.start_election()
         trio.replicas[name].turn()
-    # The others grant that they may ask. Then they ask for the votes.
-    for name in (A, C):
-        trio.deliver(name, B)
-        trio.deliver(B, name)
+    # B grants that A may ask. Then A asks for its vote.
+    trio.deliver(A, B)
+    trio.deliver(B, A)
     trio.deliver(A, B)
     if has_won:
         trio.deliver(B, A)
@@ -95,6 +95,69 @@ def test_two_older_copies_stop_when_the_third_speaks(trio: Trio, has_won: bool) 
     trio.deliver(B, A)
     assert trio.replicas[A].journal.standing is Membership.REJOINING
     assert not trio.replicas[A].core.leads
+
+
+def test_two_older_copies_hear_it_before_they_stand(trio: Trio) -> None:
+    """P1: the third refused their questions, they needed only each other, and then it took their log."""
+    _copied(trio, A, B)
+    for name in (A, B):
+        _set_back(trio, name)
+    trio.crash(C)
+    trio.boot(C)
+    trio.now += 5
+    trio.replicas[A].turn()
+    trio.deliver(A, C)
+    trio.deliver(C, A, count=1)
+    assert trio.replicas[A].journal.standing is Membership.REJOINING
+    trio.pump(seconds=20)
+    assert not any(replica.leadership().is_leader for replica in trio.replicas.values())
+
+
+@pytest.mark.parametrize("same_term", [False, True])
+def test_the_third_keeps_its_log_where_two_older_copies_went_on(trio: Trio, same_term: bool) -> None:
+    """P1: it has the only copy of what came after them. Their term may be one that it has, too, with other entries."""
+    trio.elect(A)
+    trio.pump()
+    for name in (A, B):
+        shutil.copytree(trio.folder / name, trio.folder / f"{name}.old")
+    if same_term:
+        trio.crash(A)
+        trio.elect(B)
+        trio.boot(A)
+    for _ in range(3):
+        trio.propose(B if same_term else A, b"held by all")
+        trio.pump(seconds=KEEP_S / 2 + 0.5)
+    had = trio.replicas[C].journal.commands(0)
+    trio.crash(C)
+    for name in (A, B):
+        _set_back(trio, name)
+    trio.elect(A, A, B)
+    trio.boot(C)
+    trio.propose(A, b"another history")
+    with pytest.raises(OtherHistory, match="older copies"):
+        trio.pump()
+    trio.crash(C)
+    with pytest.raises(BadInput, match="begin-again"):  # systemd starts it again
+        trio.boot(C)
+    (trio.folder / C / OTHER_HISTORY).unlink()
+    assert trio.boot(C).journal.commands(0) == had
+
+
+def test_what_an_older_copy_never_committed_is_replaced(trio: Trio) -> None:
+    """P5: its log reaches beyond what all have held, with other entries. It must not take those for the true ones."""
+    trio.elect(A)
+    trio.pump()
+    trio.propose(A, *[b"never sent"] * 20)
+    trio.replicas[A].turn()
+    trio.crash(A)
+    shutil.copytree(trio.folder / A, trio.folder / f"{A}.old")
+    trio.elect(B)
+    trio.boot(A)
+    trio.propose(B, b"held by all")
+    trio.pump(seconds=2)
+    _set_back(trio, A)
+    trio.pump(seconds=2)
+    assert trio.machines[A].commands == [b"held by all"]
 
 
 def test_a_replica_that_was_only_away_keeps_its_vote(trio: Trio) -> None:

@@ -79,7 +79,7 @@ class Message(_message.Message):
     REJOIN_POINT_FIELD_NUMBER: _builtins.int
     HELD_BY_ALL_FIELD_NUMBER: _builtins.int
     held_by_all: _builtins.int
-    """with entries and requests for votes: every replica has held the log up to there"""
+    """every replica has held the log up to there; 0 where the message does not say"""
     @_builtins.property
     def hello(self) -> Global___Hello: ...
     @_builtins.property

@@ -1,0 +1,116 @@
+"""How far the state has come, as a note in the object store: an empty object with that revision in its name.
+
+The state may go back while the store goes on: etcd is restored, or all hosts come back from snapshots. Going on from
+there would give out ids twice, and a new table would show the rows of a forgotten one.
+"""
+
+import asyncio
+import contextlib
+
+import structlog
+
+from groundwork.core.consensus import Consensus, Leadership
+from groundwork.core.errors import AlreadyExists, BadInput, NotLeader, StoreUnavailable
+from groundwork.core.ports import Clock, ObjectStore
+from metasrv.again import ASK_AGAIN_MS, generation_after
+from metasrv.config import MetasrvConfig
+from metasrv.core.machine import Machine
+from metasrv.core.replicated.audit import Outcome
+
+log = structlog.get_logger()
+REACHED = "cluster/reached/"
+NOTE_MS = 1_000.0  # between two notes at least
+WENT_BACK = 10**19  # a note that no state reaches
+
+
+def _folder(generation: int) -> str:
+    return f"{REACHED}{generation:010d}/"
+
+
+async def reached(store: ObjectStore, generation: int) -> int:
+    """The highest note; 0 where there is none. Raises StoreUnavailable."""
+    names = (key.rpartition("/")[2] for key in await store.list(_folder(generation)))
+    return max((int(name) for name in names if name.isdecimal()), default=0)  # not a person's copies
+
+
+async def note(store: ObjectStore, generation: int, revision: int) -> None:
+    """That this revision was committed. Only lower notes are deleted. Raises StoreUnavailable."""
+    folder = _folder(generation)
+    key = f"{folder}{revision:020d}"
+    with contextlib.suppress(AlreadyExists):  # an earlier try has landed
+        await store.create(key, b"")
+    # One more stays, for a list that is read while this one comes.
+    await store.delete([older for older in await store.list(folder) if older < key][:-1])
+
+
+class SetBackWatch:
+    """Ends replicas whose disks all went back. No election waits for it, or for the store."""
+
+    def __init__(
+        self, config: MetasrvConfig, machine: Machine, consensus: Consensus, store: ObjectStore, clock: Clock
+    ) -> None:
+        self._config, self._machine, self._consensus = config, machine, consensus
+        self._store, self._clock = store, clock
+        self._changed = asyncio.Event()
+        self._elected_with = 0  # the revision; 0 where the cluster had not begun
+        machine.subscribe(self._applied)
+        consensus.on_leadership(self._leadership_changed)
+
+    def _applied(self, _: int, outcome: Outcome) -> None:
+        if outcome.kind != "Reports":  # each flush brings some, and each request to a bucket is paid for
+            self._changed.set()
+
+    def _leadership_changed(self, leadership: Leadership) -> None:
+        state = self._machine.state
+        if leadership.is_leader:
+            self._elected_with = state.revision if state.cluster_id else 0
+            self._changed.set()
+
+    async def run(self) -> None:
+        """Returns never. Raises BadInput."""
+        went_back, checked_term = await self._read() == WENT_BACK, None
+        while not went_back:
+            await self._changed.wait()
+            self._changed.clear()
+            state, leadership = self._machine.state, self._consensus.leadership()
+            if not leadership.is_leader or state.closed:
+                continue
+            if checked_term != leadership.term:  # before the first note of this term
+                checked_term, went_back = leadership.term, await self._went_back(leadership.term)
+                self._changed.set()
+            elif state.tables:  # a cluster that never had one may begin anew in this store
+                await self._note(state.revision)
+                await self._clock.sleep(NOTE_MS)
+        raise BadInput(
+            "data_dir",
+            "the replicas had come further than their disks say: those are older copies, and would give out ids twice."
+            " Stop all metasrv, and on the host with the newest copy run `metasrv begin-again --generation"
+            f" {generation_after(self._config, self._machine)}`",
+        )
+
+    async def _went_back(self, term: int) -> bool:
+        """Whether the leader of this term was elected with less than an earlier one has noted."""
+        elected_with = self._elected_with
+        if not 0 < elected_with < await self._read():
+            return False
+        try:
+            if await self._consensus.confirm() != term:
+                return False
+        except NotLeader:  # the note may be that of a later leader
+            return False
+        await self._note(WENT_BACK)  # each leader adds to the state, so the next one may seem to be far enough
+        return True
+
+    async def _read(self) -> int:
+        while True:
+            try:
+                return await reached(self._store, self._config.generation)
+            except StoreUnavailable:  # the watch of generations says so
+                await self._clock.sleep(ASK_AGAIN_MS)
+
+    async def _note(self, revision: int) -> None:
+        try:
+            await note(self._store, self._config.generation, revision)
+        except StoreUnavailable as error:
+            log.info("revision_not_noted", reason=str(error), means="it is tried again")
+            self._changed.set()

@@ -1,0 +1,107 @@
+"""All replicas come back from older copies of their disks, while the object store has gone on."""
+
+import asyncio
+import shutil
+from pathlib import Path
+
+import pytest
+
+from groundwork.core.errors import BadInput
+from groundwork.objects.directory import DirectoryStore
+from groundwork.raft.again import NextGeneration
+from groundwork.raft.journal import Membership
+from groundwork.raft.storage import open_storage
+from groundwork.runtime.disk import Disk
+from metasrv import reached
+from metasrv.config import MetasrvConfig
+from metasrv.main import raft_config
+from tests.integration.metasrv.world import (
+    CPU,
+    client,
+    configs,
+    datanode,
+    embedded,
+    eventually,
+    leader_of,
+    replica,
+    trio,
+)
+from tests.sim.workers import InlineWorkers
+
+
+def _notes(config: MetasrvConfig) -> list[int]:
+    return [int(note.name) for note in Path(config.object_store.directory, reached.REACHED).glob("*/[0-9]*")]
+
+
+async def _noted(config: MetasrvConfig, revision: int) -> None:
+    async def is_noted() -> bool:
+        return max(_notes(config), default=0) >= revision
+
+    await eventually(is_noted)
+
+
+async def _make_tables(config: MetasrvConfig, *names: str) -> None:
+    async with replica(config, embedded(config)) as service, client([config.listen]) as routes:
+        await routes.ready()
+        async with datanode(config.listen, "dn-1"):
+            for name in names:
+                await routes.create_table(name, CPU)
+        await _noted(
+            config, max(event.revision for event in service.machine.events() if "was created" in event.sentence)
+        )
+
+
+async def test_p1_metadata_that_went_back_give_out_no_id_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """P1: a new table got the id of a forgotten one, and showed its rows."""
+    monkeypatch.setattr(reached, "NOTE_MS", 10)
+    config = configs(tmp_path, 1)[0]
+    folder = Path(config.data_dir)
+    await _make_tables(config, "cpu")
+    shutil.copytree(folder, tmp_path / "copy")
+    await _make_tables(config, "salaries", "more")
+    shutil.rmtree(folder)
+    (tmp_path / "copy").rename(folder)
+    for _ in range(2):
+        async with replica(config, embedded(config)) as service, asyncio.timeout(10):
+            with pytest.raises(BadInput, match=r"older copies.*begin-again --generation 2"):
+                await service.failed()
+        assert max(_notes(config)) == reached.WENT_BACK, "else restarts add to the state, until it seems far enough"
+
+
+async def test_p1_the_next_leader_ends_too(tmp_path: Path) -> None:
+    """P1: it ran already when the first one found out, and went on with what that one had added to the state."""
+    async with trio(tmp_path) as (services, _):
+        first = await leader_of(services)
+        store = DirectoryStore(Path(first.config.object_store.directory), InlineWorkers())
+        await reached.note(store, 1, reached.WENT_BACK)
+        following = next(service for service in services if service is not first)
+        await first.consensus.transfer(following.config.node_id)
+        with pytest.raises(BadInput, match="older copies"):
+            await asyncio.wait_for(following.failed(), 10)
+
+
+async def test_a_leader_that_was_replaced_takes_no_later_note_for_a_sign(tmp_path: Path) -> None:
+    """It would keep a sound cluster from ever starting again."""
+    config = configs(tmp_path, 1)[0]
+    async with replica(config, embedded(config)) as service:
+        await leader_of([service])
+    async with replica(config, embedded(config)) as service:
+        term = (await leader_of([service])).consensus.leadership().term
+        store = DirectoryStore(Path(config.object_store.directory), InlineWorkers())
+        await reached.note(store, 1, 1_000)
+        assert not await service._set_back._went_back(term - 1)
+        assert _notes(config) == [1_000]
+
+
+async def test_who_has_no_vote_begins_again_only_when_told_so(tmp_path: Path) -> None:
+    """Where both sites of a pair were set back, only the witness has all, and no host was accepted."""
+    config = configs(tmp_path, 1)[0]
+    async with replica(config, embedded(config)) as service:
+        await leader_of([service])
+    storage = open_storage(raft_config(config, rejoin=False), Disk())
+    storage.journal.set_standing(Membership.REJOINING)
+    storage.journal.sync()
+    storage.close()
+    with pytest.raises(BadInput, match="--incomplete"):
+        NextGeneration(config).state()
+    assert NextGeneration(config, incomplete=True).state()[1]

@@ -123,8 +123,10 @@ class Users:
         except (OSError, UnicodeDecodeError) as error:
             raise BadInput("users_file", f"cannot read {path}: {error}") from error
         self._read = now  # also of a file with a mistake: it is told once
-        self._users, self._taken = read_users(text), now
-        self._proven.clear()
+        before, self._users, self._taken = self._users, read_users(text), now
+        # Without his proof a user would be refused while others guess from his address.
+        same = {name for name, user in self._users.items() if name in before and before[name].verifier == user.verifier}
+        self._proven = {proof: name for proof, name in self._proven.items() if name in same}
         log.info("users_read", users=len(self._users))
 
 

@@ -209,7 +209,8 @@ class ReplicaCalls:
         be gone, since they were taken too slowly. `unreached` hears why, once all replicas have failed three times in
         a row. Raises as call() does.
         """
-        turn = broken = told = 0  # `told` are the events of that revision which were heard: one may have many
+        turn = self._preferred  # it has answered last, and the first of all may be cut off
+        broken = told = 0  # `told` are the events of that revision which were heard: one may have many
         while not self.closed:
             skipped, after = told, from_revision - (1 if told else 0)
             request = admin_pb2.EventsRequest(

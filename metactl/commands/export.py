@@ -59,7 +59,10 @@ class Frontend:
         """Of a small answer."""
         import msgspec
 
-        found: list[list[Any]] = msgspec.json.decode(self.ask(sql) or b"")["output"][0]["records"]["rows"]
+        answer = self.ask(sql)
+        if answer is None:
+            raise Refused("too_much", f"the frontend has no room for the query {sql!r}: type it there, to see why")
+        found: list[list[Any]] = msgspec.json.decode(answer)["output"][0]["records"]["rows"]
         return found
 
 

@@ -18,12 +18,13 @@ from groundwork.runtime.accounts import who
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.confirming import confirm
 from metactl import render, stores, views
-from metactl.asking import Metasrv, Unreachable
+from metactl.asking import Metasrv, Unreachable, tell_missed
 from metactl.context import connected, console, settings
 from metactl.regions import by_name, named
 from metasrv.core.commands import cut
 from metasrv.core.cures import NO_STATE
 from metasrv.core.replicated.audit import regions_said
+from metasrv.core.replicated.state import ACTS_MAX, AUDIT_MAX
 from metasrv.core.stores import FOR_OPERATORS, explained, hindrance, summary, told
 
 WATCH_S = 1.0
@@ -101,6 +102,8 @@ def tables(ctx: click.Context, watch: bool) -> None:
     """The tables: columns, partition rule, regions."""
 
     def ask(client: Metasrv) -> Answer:
+        if not watch:
+            _tell_if_alone(client)
         reply = client.listed()
         return reply, [views.tables(reply)]
 
@@ -209,6 +212,7 @@ def events(ctx: click.Context, since: int, follow: bool, kinds: tuple[str, ...])
     """What happened and was decided, in order."""
     with connected(ctx) as client:
         _tell_if_alone(client)
+        _tell_if_gone(client, since)
         tell_unseen(client, kinds)
         for event in client.events(since, follow):
             if kinds and event.kind not in kinds:
@@ -223,6 +227,12 @@ def events(ctx: click.Context, since: int, follow: bool, kinds: tuple[str, ...])
 def _tell_if_alone(client: Metasrv) -> None:
     if not client.status().leader_id:
         click.echo("the replica that answers hears no leader: what happened last may be missing", err=True)
+
+
+def _tell_if_gone(client: Metasrv, since: int, acts: bool = False) -> None:
+    """Where all that metasrv keeps is later than that revision, it may have kept too little."""
+    if since and sum(1 for _ in client.events(since, acts=acts)) >= (ACTS_MAX if acts else AUDIT_MAX):
+        tell_missed(since)
 
 
 def tell_unseen(client: Metasrv, kinds: tuple[str, ...], acts: bool = False) -> None:
@@ -244,6 +254,7 @@ def audit(ctx: click.Context, since: int, generation: int, follow: bool) -> None
     """What operators did: who, what, when, the plan and the outcome. One JSON object a line."""
     with connected(ctx) as client:
         _tell_if_alone(client)
+        _tell_if_gone(client, since, acts=True)
         if since and not generation and any(act.generation > 1 for act in client.events(acts=True)):
             click.echo("the cluster has begun again, and uses revisions twice: give --generation, too", err=True)
         for act in client.events(since, follow, acts=True, generation=generation):

@@ -112,9 +112,9 @@ def _parameter(field: inspect.Field) -> click.Parameter:
     names = ["--" + field.name.removesuffix("_ms").replace("_", "-"), field.name]
     if isinstance(kind, inspect.BoolType):
         return click.Option(names, is_flag=True, help=text)
-    return click.Option(
-        names, metavar=metavar, required=field.required, help=text, default=None if field.required else ""
-    )
+    if field.required:  # with any default, even None, click would not ask for it
+        return click.Option(names, metavar=metavar, required=True, help=text)
+    return click.Option(names, metavar=metavar, help=text, default="")
 
 
 def command_for(name: str) -> click.Command:

@@ -127,6 +127,8 @@ class Admin(AdminServicer):
                 if not follow:
                     return
                 await feed.wait(WAIT_MS)
+        if not follow:  # an empty answer would say that nothing has happened
+            raise Unknown("this replica is stopping")
 
     async def _operate(self, request: admin_pb2.OperateRequest) -> admin_pb2.PlanReply:
         wait_ms = 0 if self._machine.state.closed else EXPORT_MS  # who asks again hears why at once

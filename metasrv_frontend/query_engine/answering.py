@@ -13,6 +13,7 @@ from pathlib import Path
 from groundwork.runtime.child import die_with
 from groundwork.runtime.handles import kill_process, open_handle
 from metasrv_frontend.query_engine.wire import SIZE_BYTES, Wire
+from metasrv_frontend.temporary import make_within
 
 BESIDE_BYTES = 128 << 20  # beside what a query reads, what the engine's pool holds, and the answer
 NICER = 10
@@ -24,7 +25,7 @@ def begin() -> tuple[int, Wire]:
 
     Returns in the new process alone: how many bytes a query may read, and its connection.
     """
-    for number in (signal.SIGINT, signal.SIGTERM):
+    for number in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM):
         signal.signal(number, signal.SIG_IGN)
     frontend, this_process, forked = socket.socket(fileno=sys.stdin.fileno()), os.getpid(), _Forked()
     while True:
@@ -46,8 +47,9 @@ def begin() -> tuple[int, Wire]:
             _limit_memory(int.from_bytes(bytes_max))
             folder = _folder_of(os.getpid())
             if folder is not None:
-                folder.mkdir(exist_ok=True)
-                os.environ["TMPDIR"] = str(folder)  # where the engine puts what does not fit into memory
+                with contextlib.suppress(OSError):  # then only a query that needs the disk may fail
+                    make_within(folder)
+                    os.environ["TMPDIR"] = str(folder)  # for what does not fit into memory
             return int.from_bytes(bytes_max), Wire(frontend)
         socket.send_fds(frontend, [b"."], [forked.add(pid)])
         os.close(connections[0])

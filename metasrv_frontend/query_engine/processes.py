@@ -11,11 +11,9 @@ import functools
 import os
 import re
 import select
-import shutil
 import socket
 import subprocess
 import sys
-import tempfile
 import threading
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
@@ -30,6 +28,7 @@ from metasrv_frontend.core.pushdown import Planned, Split
 from metasrv_frontend.core.results import Code, NoSuchTable, QueryFailed
 from metasrv_frontend.query_engine.answering import FOLDER
 from metasrv_frontend.query_engine.wire import SIZE_BYTES, Answer, Query, Question, SystemQuestion, Wire
+from metasrv_frontend.temporary import QueriesFolder
 
 ENVIRONMENT = {
     # Memory that the C library sets aside counts against the limit of an engine, though it is not used.
@@ -56,7 +55,8 @@ class _Template:
 
     def __init__(self, program: str) -> None:
         self._lock = threading.Lock()
-        self.folder = _new_folder()
+        self._folder = QueriesFolder()
+        self.folder = self._folder.path
         environment = {**os.environ, **ENVIRONMENT, FOLDER: str(self.folder or "")}
         self._socket, theirs = socket.socketpair()
         with theirs:
@@ -92,16 +92,7 @@ class _Template:
         self._process.kill()
         self._process.wait()
         self._socket.close()
-        if self.folder is not None:
-            shutil.rmtree(self.folder, ignore_errors=True)
-
-
-def _new_folder() -> Path | None:
-    """For what queries put on the disk; None where there is no place for temporary files."""
-    try:
-        return Path(tempfile.mkdtemp(prefix="metasrv-queries-"))
-    except OSError:
-        return None
+        self._folder.close()
 
 
 class _Templates:

@@ -12,6 +12,7 @@ from groundwork.core.arrow import END_OF_STREAM
 from groundwork.runtime.outcomes import outcome_seen
 from groundwork.runtime.workers import ThreadWorkers
 from metasrv_frontend.core.budget import Overloaded, Share, TooMuchData
+from metasrv_frontend.temporary import make_within
 
 
 class Disk:
@@ -68,7 +69,7 @@ class Disk:
 
 
 def _append(path: Path, pieces: Sequence[bytes]) -> None:
-    path.parent.mkdir(mode=0o700, exist_ok=True)
+    make_within(path.parent)
     with path.open("ab") as file:
         file.writelines(pieces)
 

@@ -152,6 +152,13 @@ def test_who_has_guessed_too_often_learns_nothing_more(tmp_path: Path) -> None:
         for _ in range(2):
             users.failed("10.0.0.1")
         assert (await users.by_password("ann", "right", "10.0.0.1")).name == "ann"
+        path.write_text(f"ann:readonly={ANN}\nbob={ANN}\n")
+        await SimClock().sleep(LOOK_MS + 1)
+        assert (await users.by_password("ann", "right", "10.0.0.1")).mode == "r", "her password is as it was"
+        path.write_text(f"ann={verifier_of('new', b'0123456789abcdef')}\n")
+        await SimClock().sleep(LOOK_MS + 1)
+        with pytest.raises(TooManyTries):
+            await users.by_password("ann", "right", "10.0.0.1")
 
     run_sim(story())
 

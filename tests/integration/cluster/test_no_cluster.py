@@ -80,3 +80,9 @@ def test_a_layout_that_contradicts_the_data_is_refused(
     assert (done.returncode, done.stderr.count("\n")) == (2, 1), done.stderr
     assert done.stderr.startswith(said)
     assert [path.read_bytes() for path in tmp_path.glob("here/*")] == [before]
+
+
+def test_an_option_that_is_needed_is_asked_for(tmp_path: Path) -> None:
+    """By its name, and before any cluster is."""
+    done = in_process(tmp_path, "--metasrv", "127.0.0.1:1", "pause", "cluster", "--yes")
+    assert done.returncode == 2 and "--for" in done.stderr, done

@@ -3,6 +3,8 @@
 import asyncio
 import os
 import pkgutil
+import shutil
+import tempfile
 import threading
 from pathlib import Path
 from typing import Any
@@ -13,6 +15,7 @@ from groundwork.runtime.clock import SystemClock
 from metasrv_frontend.query_engine.processes import PROGRAMS, _Template
 from metasrv_frontend.query_engine.wire import Question
 from metasrv_frontend.service import WORKER_THREADS
+from metasrv_frontend.temporary import LOCKED, PREFIX, QueriesFolder, make_within
 from tests.integration.agent.replica import until
 from tests.integration.frontend.harness import World, cluster, world
 
@@ -135,3 +138,30 @@ async def test_a_disk_that_hangs_stops_only_queries_that_spill(
             healed.set()
         assert await w.rows(ROOTS) == [[161572.0]]
         assert not _on_disk(w)
+
+
+async def test_a_folder_that_a_cleaner_has_deleted_is_made_again(tmp_path: Path) -> None:
+    """Each query that began another engine failed, and each that needed the disk."""
+    async with cluster(tmp_path, query_bytes_max=60_000) as c:
+        w = c.world
+        assert (await w.write("\n".join(f"m v={i} {i}" for i in range(10_000)))).status_code == 204
+        for _ in range(2):  # the first query begins an engine, and the second uses it
+            assert w.frontend._engines.folder is not None
+            shutil.rmtree(w.frontend._engines.folder)
+            assert await w.rows(ROOTS) == [[161572.0]]
+
+
+def test_the_folder_of_a_killed_frontend_is_deleted_by_the_next(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """But none that is in use, or whose frontend takes no lock."""
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    in_use, left, unknown = QueriesFolder(), tmp_path / f"{PREFIX}left", tmp_path / f"{PREFIX}unknown"
+    (left / LOCKED).mkdir(parents=True)
+    unknown.mkdir()
+    QueriesFolder().close()
+    assert set(tmp_path.iterdir()) == {in_use.path, unknown}
+    in_use.close()
+    left.symlink_to(unknown)
+    with pytest.raises(PermissionError):
+        make_within(left / "rows")

@@ -46,6 +46,8 @@ async def test_a_replica_that_is_cut_off_is_left(tmp_path: Path) -> None:
         async for event in calls.events(follow=True):
             if event.kind == "note":
                 break
+        calls.prefer(leader.config.listen)  # as after its status, by which `metactl` finds that all is well
+        assert "its site is lost" in [event.sentence async for event in calls.events()]
         await calls.close()
         async with httpx.AsyncClient(base_url=f"http://{behind.http_listen}", trust_env=False, timeout=20) as http:
             assert (await http.get("/v1/routes/regions/1.0")).status_code == 503
@@ -104,3 +106,24 @@ async def test_who_reaches_no_replica_any_more_hears_so(tmp_path: Path) -> None:
         assert service.config.listen in await unreached.get()
     await calls.close()
     await waiting
+
+
+async def test_who_names_a_revision_hears_that_events_are_gone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Else an export that is taken up again has a gap, and looks whole."""
+    monkeypatch.setattr("metactl.commands.look.AUDIT_MAX", 3)
+    async with solo(tmp_path) as (service, _):
+        for _ in range(5):
+            await _note(service, "later")
+        state = service.machine.state
+        state.audit = deque(state.audit, 3)
+        for since, is_gone in ((state.revision - 4, True), (state.revision - 2, False)):
+            asked = [f"--metasrv={service.config.listen}", "events", f"--since={since}"]
+            assert ("may be missing" in (await asyncio.to_thread(CliRunner().invoke, cli, asked)).output) is is_gone
+
+
+async def test_a_replica_that_stops_does_not_say_that_nothing_happened(tmp_path: Path) -> None:
+    """It still answers while it hands the lead over."""
+    async with solo(tmp_path) as (service, routes):
+        service._faces.close_streams()
+        with pytest.raises(Unknown, match="stopping"):
+            await anext(routes.calls.events())

@@ -77,7 +77,8 @@ async def test_p1_the_next_leader_ends_too(tmp_path: Path) -> None:
         following = next(service for service in services if service is not first)
         await first.consensus.transfer(following.config.node_id)
         with pytest.raises(BadInput, match="older copies"):
-            await asyncio.wait_for(following.failed(), 10)
+            async with asyncio.timeout(10):
+                await following.failed()
 
 
 async def test_a_leader_that_was_replaced_takes_no_later_note_for_a_sign(tmp_path: Path) -> None:

@@ -125,7 +125,8 @@ async def test_users_and_tls(tmp_path: Path) -> None:
             writer.close()
             last = await http.get("/metrics", auth=("ann", "guess"), headers={"X-Forwarded-For": "10.0.0.1"})
             assert (last.status_code, "wrong_passwords_max" in last.text) == (429, True)
-            assert (await http.get("/metrics", auth=("ann", "secret"))).status_code == 429
+            for who, status in ((("agent", "another"), 429), (("ann", "secret"), 200)):  # she had been let in
+                assert (await http.get("/metrics", auth=who)).status_code == status
             with pytest.raises(psycopg.OperationalError, match="wrong_passwords_max"):
                 await psycopg.AsyncConnection.connect(f"{address} user=ann password=secret")
 

@@ -13,6 +13,7 @@ from groundwork.objects import generations
 from metasrv.core import commands
 from metasrv.core.replicated.audit import Outcome
 from metasrv.core.replicated.records import NodeStatus
+from metasrv.reached import REACHED
 from tests.sim.admin import AdminClient
 from tests.sim.clients import COLUMNS
 from tests.sim.hosts import CLUSTER, DatanodeHost, MetasrvHost
@@ -95,6 +96,9 @@ async def test_t20_restore_from_a_backup(stage: Stage) -> None:
         shutil.rmtree(host.raft_folder)
         shutil.copytree(copies[host], host.raft_folder)
     stage.checks.restored(then)
+    # This story begins again by a command, so the old state has to run once. The notes would forbid that.
+    for note in [key for key in stage.bucket.objects if key.startswith(REACHED)]:
+        del stage.bucket.objects[note]
     for host in stage.metasrvs:
         host.start()
     await stage.passes(TICK_S)

@@ -32,7 +32,8 @@ CHECK_TTL = (
 )
 LOST = (
     "Lost may be what only the two other replicas had committed, in their last moment: a table that was made then, "
-    "a new name, or an operator's change. Of all other tables, the rows that the object store has stay. "
+    "a new name, or an operator's change. Where this folder is an older copy, all such changes since then are lost. "
+    "Of all other tables, the rows that the object store has stay. "
     f"{CHECK_TTL}"
 )
 
@@ -113,6 +114,8 @@ def next_generation(config: MetasrvConfig, incomplete: bool = False) -> int:
         machine.restore(slices)
     for command in behind:
         machine.apply(machine.state.revision + 1, command)
+    if incomplete and not machine.state.cluster_id:  # it would give out the ids of tables from the first one on
+        raise BadInput("data_dir", "it has no metadata yet: use another host, or restore a backup")
     return generation_after(config, machine)
 
 

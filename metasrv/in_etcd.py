@@ -22,7 +22,7 @@ from metasrv.again import CHECK_TTL, first_command, generation_after, take_gener
 from metasrv.config import MetasrvConfig
 from metasrv.core.commands import Bootstrap, encode
 from metasrv.core.machine import Machine
-from metasrv.reached import NOTE_MS, note, reached
+from metasrv.reached import NOTE_MS, Progress, note, reached
 
 log = structlog.get_logger()
 LOST = (
@@ -50,7 +50,7 @@ class Notes(Guard):
     async def before_reading(self) -> None:
         """The note is read first: a leader may go on meanwhile, and etcd is never behind an earlier note."""
         generations.check_not_over(await generations.newest(self._store, self._told.cluster_id), self._told.generation)
-        self._reached = await reached(self._store, self._told.generation)
+        self._reached = (await reached(self._store, self._told.generation)).revision
 
     async def after_reading(self) -> None:
         """Raises BadInput where etcd has gone back."""
@@ -76,7 +76,7 @@ class Notes(Guard):
     async def _note(self) -> None:
         """Any replica may do it at any time: what it has applied was committed."""
         if self._machine.state.revision:
-            await note(self._store, self._told.generation, self._machine.state.revision)
+            await note(self._store, self._told.generation, Progress(self._machine.state.revision))
 
 
 async def begin_again(store: ObjectStore, config: MetasrvConfig, generation: int, ask: Callable[[], None]) -> str:
@@ -121,7 +121,7 @@ async def begin_again(store: ObjectStore, config: MetasrvConfig, generation: int
 
 
 async def _check_new(store: ObjectStore, generation: int) -> None:
-    if await reached(store, generation):  # its marker alone may be that of a command that was interrupted
+    if (await reached(store, generation)).revision:  # its marker alone may be that of an interrupted command
         raise BadInput("generation", f"{generation} has run already: write that number into each metasrv.toml")
 
 

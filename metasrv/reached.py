@@ -6,6 +6,8 @@ there would give out ids twice, and a new table would show the rows of a forgott
 
 import asyncio
 import contextlib
+import re
+from typing import NamedTuple
 
 import structlog
 
@@ -20,23 +22,33 @@ from metasrv.core.replicated.audit import Outcome
 log = structlog.get_logger()
 REACHED = "cluster/reached/"
 NOTE_MS = 1_000.0  # between two notes at least
-WENT_BACK = 10**19  # a note that no state reaches
+_NAME = re.compile(r"/([0-9]{20})(?:-([0-9]+))?$")  # not a person's copy
+
+
+class Progress(NamedTuple):
+    """How far a state has come. Elections add to the revision, but give out no table id."""
+
+    revision: int = 0
+    next_table_id: int = 0  # 0 where it is not noted
+
+
+WENT_BACK = Progress(10**19)  # a note that no state reaches
 
 
 def _folder(generation: int) -> str:
     return f"{REACHED}{generation:010d}/"
 
 
-async def reached(store: ObjectStore, generation: int) -> int:
-    """The highest note; 0 where there is none. Raises StoreUnavailable."""
-    names = (key.rpartition("/")[2] for key in await store.list(_folder(generation)))
-    return max((int(name) for name in names if name.isdecimal()), default=0)  # not a person's copies
+async def reached(store: ObjectStore, generation: int) -> Progress:
+    """The highest note; zeros where there is none. Raises StoreUnavailable."""
+    names = filter(None, map(_NAME.search, await store.list(_folder(generation))))
+    return max((Progress(int(name[1]), int(name[2] or 0)) for name in names), default=Progress())
 
 
-async def note(store: ObjectStore, generation: int, revision: int) -> None:
-    """That this revision was committed. Only lower notes are deleted. Raises StoreUnavailable."""
+async def note(store: ObjectStore, generation: int, progress: Progress) -> None:
+    """That this was committed. Only lower notes are deleted. Raises StoreUnavailable."""
     folder = _folder(generation)
-    key = f"{folder}{revision:020d}"
+    key = f"{folder}{progress.revision:020d}" + (f"-{progress.next_table_id}" if progress.next_table_id else "")
     with contextlib.suppress(AlreadyExists):  # an earlier try has landed
         await store.create(key, b"")
     # One more stays, for a list that is read while this one comes.
@@ -52,7 +64,7 @@ class SetBackWatch:
         self._config, self._machine, self._consensus = config, machine, consensus
         self._store, self._clock = store, clock
         self._changed = asyncio.Event()
-        self._elected_with = 0  # the revision; 0 where the cluster had not begun
+        self._elected_with: Progress | None = None  # None where the cluster had not begun
         machine.subscribe(self._applied)
         consensus.on_leadership(self._leadership_changed)
 
@@ -63,7 +75,7 @@ class SetBackWatch:
     def _leadership_changed(self, leadership: Leadership) -> None:
         state = self._machine.state
         if leadership.is_leader:
-            self._elected_with = state.revision if state.cluster_id else 0
+            self._elected_with = Progress(state.revision, state.next_table_id) if state.cluster_id else None
             self._changed.set()
 
     async def run(self) -> None:
@@ -79,7 +91,7 @@ class SetBackWatch:
                 checked_term, went_back = leadership.term, await self._went_back(leadership.term)
                 self._changed.set()
             elif state.tables:  # a cluster that never had one may begin anew in this store
-                await self._note(state.revision)
+                await self._note(Progress(state.revision, state.next_table_id))
                 await self._clock.sleep(NOTE_MS)
         raise BadInput(
             "data_dir",
@@ -90,8 +102,8 @@ class SetBackWatch:
 
     async def _went_back(self, term: int) -> bool:
         """Whether the leader of this term was elected with less than an earlier one has noted."""
-        elected_with = self._elected_with
-        if not 0 < elected_with < await self._read():
+        mine, noted = self._elected_with, await self._read()
+        if mine is None or (mine.revision >= noted.revision and mine.next_table_id >= noted.next_table_id):
             return False
         try:
             if await self._consensus.confirm() != term:
@@ -101,16 +113,16 @@ class SetBackWatch:
         await self._note(WENT_BACK)  # each leader adds to the state, so the next one may seem to be far enough
         return True
 
-    async def _read(self) -> int:
+    async def _read(self) -> Progress:
         while True:
             try:
                 return await reached(self._store, self._config.generation)
             except StoreUnavailable:  # the watch of generations says so
                 await self._clock.sleep(ASK_AGAIN_MS)
 
-    async def _note(self, revision: int) -> None:
+    async def _note(self, progress: Progress) -> None:
         try:
-            await note(self._store, self._config.generation, revision)
+            await note(self._store, self._config.generation, progress)
         except StoreUnavailable as error:
             log.info("revision_not_noted", reason=str(error), means="it is tried again")
             self._changed.set()

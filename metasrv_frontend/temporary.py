@@ -36,6 +36,8 @@ class QueriesFolder:
 
 def make_within(folder: Path) -> None:
     """Make a folder in that of the queries, and that one again if somebody has deleted it. Raises OSError."""
+    if exists(folder) and _is_mine(folder.parent):  # the kernel knows that without the disk, which may hang
+        return
     folder.parent.mkdir(mode=0o700, exist_ok=True)
     if not _is_mine(folder.parent):
         raise PermissionError(errno.EACCES, "its folder was replaced by somebody else's")

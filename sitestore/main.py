@@ -42,8 +42,9 @@ def cli(context: click.Context, path: Path | None, rejoin: bool) -> None:
 @cli.command("begin-again")
 @CONFIG
 @click.option("--generation", type=int, required=True, help="One more than `generation` in sitestore.toml.")
+@click.option("--incomplete", is_flag=True, help="Also from a folder that is known to lack changes. Those are lost.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
-def begin_again_command(path: Path | None, generation: int, yes: bool) -> None:
+def begin_again_command(path: Path | None, generation: int, incomplete: bool, yes: bool) -> None:
     """Two of three sites are lost for good: begin a new store from what this one has."""
     plan = f"give up the two other sites for good. {LOST}"
     with _opened(path) as config, ExitStack() as act:
@@ -53,7 +54,7 @@ def begin_again_command(path: Path | None, generation: int, yes: bool) -> None:
             act.enter_context(audited(plan))
 
         check_may_begin(config)
-        print(begin_again(config, generation, take=take))
+        print(begin_again(config, generation, take=take, incomplete=incomplete))
     print(LOST)
 
 

@@ -116,7 +116,8 @@ class Region:
     def received(self) -> int:
         """Below this position of its stay all its entries are here, or in files."""
         assert self.lane is not None
-        return max(self.lane.end, self.stay.covered)
+        # A lane that has ended may have lost its end. What a region did not write there is no loss of its own.
+        return max(self.last_position + 1 if self.lane.sealed else self.lane.end, self.stay.covered)
 
     @property
     def can_flush(self) -> bool:

@@ -133,6 +133,8 @@ class NextGeneration:
                     f"{mine} is an older copy, or was still being filled by the others: it lacks what they had. Use a "
                     "host that has all. Where there is none but a witness, `--incomplete` takes what is here",
                 )
+            if storage.journal.last_index <= 1:
+                raise BadInput("data_dir", f"{mine} has got nothing yet: use another host, or restore a backup")
             yield storage
         finally:
             storage.close()

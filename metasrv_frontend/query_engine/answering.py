@@ -45,14 +45,19 @@ def begin() -> tuple[int, Wire]:
             os.dup2(connections[0], frontend.fileno())
             os.close(connections[0])
             _limit_memory(int.from_bytes(bytes_max))
-            folder = _folder_of(os.getpid())
-            if folder is not None:
-                with contextlib.suppress(OSError):  # then only a query that needs the disk may fail
-                    make_within(folder)
-                    os.environ["TMPDIR"] = str(folder)  # for what does not fit into memory
+            make_own_folder()
             return int.from_bytes(bytes_max), Wire(frontend)
         socket.send_fds(frontend, [b"."], [forked.add(pid)])
         os.close(connections[0])
+
+
+def make_own_folder() -> None:
+    """For what does not fit into the memory of this process. Somebody may have deleted it since the last query."""
+    folder = _folder_of(os.getpid())
+    if folder is not None:
+        with contextlib.suppress(OSError):  # then only a query that needs the disk may fail
+            make_within(folder)
+            os.environ["TMPDIR"] = str(folder)
 
 
 class _Forked:

@@ -34,7 +34,7 @@ from metasrv_frontend.core.rows import padded
 from metasrv_frontend.core.session import CATALOG, STORED, UTC, Session, TableName
 from metasrv_frontend.core.spelled_out import spelled_bytes
 from metasrv_frontend.core.sql.quoting import quoted
-from metasrv_frontend.query_engine.answering import BESIDE_BYTES, begin, data_bytes
+from metasrv_frontend.query_engine.answering import BESIDE_BYTES, begin, data_bytes, make_own_folder
 from metasrv_frontend.query_engine.splitting import frame_of, register, split
 from metasrv_frontend.query_engine.wire import Answer, Query, Question, Wire
 
@@ -264,6 +264,7 @@ def main() -> None:
             streams = {name: [_stream(wire, told) for told in regions] for name, regions in sizes.items()}
         except EOFError:
             return
+        make_own_folder()
         for answer, body in engine.answers(question, streams):
             worn = not answer.more and data_bytes() > at_first + max(bytes_max, BESIDE_BYTES)
             wire.send(replace(answer, worn=worn), [body])

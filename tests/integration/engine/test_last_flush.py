@@ -3,6 +3,7 @@
 from datanode_agent.engine.orders import LAST_FLUSH_MS
 from groundwork.lanes.objects import ObjectsLog
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
+from metasrv.core import commands as c
 from tests.integration.engine.cluster import Node
 from tests.integration.engine.test_accept_loss import World
 from tests.integration.engine.test_lost_files import R, with_files
@@ -43,6 +44,23 @@ async def test_p1_rows_that_the_log_forgot_are_flushed_and_an_operator_is_told(b
     await SimObjectStore(brokers, Faults()).delete([key(a.lane, n) for n in (6, 7, 8)])
     b = await taken_over(world, a)
     assert await accept(world, b, "has gone back") == [*FLUSHED, 4, 5, 6, 7]
+    await b.kill()
+
+
+async def test_a_region_of_which_the_log_forgot_nothing_opens_by_itself(bucket: Bucket) -> None:
+    """Its last flush covers the lane only up to its own last entry."""
+    world, a = await written(bucket, brokers := Bucket())
+    await SimObjectStore(brokers, Faults()).delete([key(a.lane, 8)])
+    await a.engine._context.lanes[0].canary()
+    brokers.put(key(a.lane, 9), b"not what the writer expects")
+    await end_lane(a)
+    await a.until(lambda: a.engine.out_of_lanes)
+    await world.nodes.pop("a").kill()
+    await SimObjectStore(brokers, Faults()).delete([key(a.lane, n) for n in (8, 9)])
+    b = await world.start("b")
+    world.propose(c.Failover(ended=(c.Ended("a", a.token, "operator"),), moves=(c.Move(a.lane, b.lane),)))
+    await b.until(lambda: b.state(R) == "serving")
+    assert [row[1] for row in await b.rows(b.info(R).epoch, R)] == [*FLUSHED, 4, 5, 6, 7]
     await b.kill()
 
 

@@ -76,7 +76,7 @@ async def test_nothing_stays_on_the_disk_behind_a_frontend_that_was_killed() -> 
     template = _Template(PROGRAMS[Question])
     connection, _ = template.copy(1 << 20)
     assert template.folder is not None
-    await until(lambda: len(list(template.folder.iterdir())) == 1, SystemClock(), "an engine has its folder")
+    await until(lambda: any(template.folder.glob("engine-*")), SystemClock(), "an engine has its folder")
     template._socket.close()  # as the kernel does
     await until(lambda: not template.folder.exists(), SystemClock(), "the folder is gone")
     connection.close()
@@ -149,6 +149,15 @@ async def test_a_folder_that_a_cleaner_has_deleted_is_made_again(tmp_path: Path)
             assert w.frontend._engines.folder is not None
             shutil.rmtree(w.frontend._engines.folder)
             assert await w.rows(ROOTS) == [[161572.0]]
+
+
+async def test_an_engine_makes_its_deleted_folder_again() -> None:
+    """Also where it has used it before."""
+    async with world(query_bytes_max=16 << 20) as w:
+        for first in ("SELECT 1", MANY):
+            assert (await w.sql(first)).is_success and w.frontend._engines.folder is not None
+            shutil.rmtree(w.frontend._engines.folder)
+            assert await w.rows(MANY) == [[GROUPS]]
 
 
 def test_the_folder_of_a_killed_frontend_is_deleted_by_the_next(

@@ -30,7 +30,7 @@ from tests.sim.workers import InlineWorkers
 
 
 def _notes(config: MetasrvConfig) -> list[int]:
-    return [int(note.name) for note in Path(config.object_store.directory, reached.REACHED).glob("*/[0-9]*")]
+    return [int(note.name[:20]) for note in Path(config.object_store.directory, reached.REACHED).glob("*/[0-9]*")]
 
 
 async def _noted(config: MetasrvConfig, revision: int) -> None:
@@ -65,7 +65,7 @@ async def test_p1_metadata_that_went_back_give_out_no_id_again(tmp_path: Path, m
         async with replica(config, embedded(config)) as service, asyncio.timeout(10):
             with pytest.raises(BadInput, match=r"older copies.*begin-again --generation 2"):
                 await service.failed()
-        assert max(_notes(config)) == reached.WENT_BACK, "else restarts add to the state, until it seems far enough"
+        assert max(_notes(config)) == reached.WENT_BACK.revision, "else restarts add to the state, until it seems sound"
 
 
 async def test_p1_the_next_leader_ends_too(tmp_path: Path) -> None:
@@ -81,17 +81,18 @@ async def test_p1_the_next_leader_ends_too(tmp_path: Path) -> None:
                 await following.failed()
 
 
-async def test_a_leader_that_was_replaced_takes_no_later_note_for_a_sign(tmp_path: Path) -> None:
-    """It would keep a sound cluster from ever starting again."""
+async def test_only_who_still_leads_judges_by_a_note(tmp_path: Path) -> None:
+    """It may be of a later leader. A table id counts, too: elections lift the revision while the store is away."""
     config = configs(tmp_path, 1)[0]
     async with replica(config, embedded(config)) as service:
         await leader_of([service])
     async with replica(config, embedded(config)) as service:
         term = (await leader_of([service])).consensus.leadership().term
         store = DirectoryStore(Path(config.object_store.directory), InlineWorkers())
-        await reached.note(store, 1, 1_000)
+        await reached.note(store, 1, reached.Progress(1, service.machine.state.next_table_id + 1))
         assert not await service._set_back._went_back(term - 1)
-        assert _notes(config) == [1_000]
+        assert _notes(config) == [1]
+        assert await service._set_back._went_back(term)
 
 
 async def test_who_has_no_vote_begins_again_only_when_told_so(tmp_path: Path) -> None:
@@ -106,3 +107,11 @@ async def test_who_has_no_vote_begins_again_only_when_told_so(tmp_path: Path) ->
     with pytest.raises(BadInput, match="--incomplete"):
         NextGeneration(config).state()
     assert NextGeneration(config, incomplete=True).state()[1]
+
+
+def test_p1_nobody_begins_again_from_a_folder_that_got_nothing_yet(tmp_path: Path) -> None:
+    """P1: the cluster would begin without tables, and give out their ids again."""
+    config = configs(tmp_path, 3)[0]
+    open_storage(raft_config(config, rejoin=True), Disk()).close()
+    with pytest.raises(BadInput, match="has got nothing yet"):
+        NextGeneration(config, incomplete=True).state()

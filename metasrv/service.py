@@ -130,6 +130,8 @@ class Service:
         if leader_id is None:
             needs = "a majority must be up and reach each other, and all while one has an empty folder"
             return f"it hears no leader: {self.consensus.leadership().why_none or needs}"
+        if self.config.state == "store" and (why := self.consensus.leadership().why_none):
+            return why
         if not self.machine.state.cluster_id:
             return self._not_begun or f"{leader_id}, which leads, has not begun the cluster yet: see why there"
         if self._proposer.waits_for_lost_changes and leader_id == self.config.node_id:

@@ -28,6 +28,7 @@ from sitestore.machine import Machine
 from sitestore.metrics import Metrics
 from sitestore.neighbours import Neighbours
 from sitestore.own_name import OwnName
+from sitestore.spot_check import SpotCheck
 from sitestore.witness import Witness
 
 log = structlog.get_logger()
@@ -79,6 +80,7 @@ class Service:
         )
         complete = self._neighbours.complete
         self._witness = Witness(self._machine, self._bodies, self._workers, sites, complete, self._group_id)
+        self._spot_check = SpotCheck(self._machine, self._bodies, self._workers)
         self._own_name = OwnName(config, self._process, operators.values())
         check_says_role(config.tls, config.access)
         callers = Callers(config.cluster_id, self._group_id, config.peers, config.access)
@@ -100,7 +102,7 @@ class Service:
         await self._http.start()
         endless = (
             self._copies.fill(), self._copies.sweep(), self._copies.verify(), self._neighbours.watch(),
-            self._own_name.watch(), self._copies.look_for_lost(), self._witness.run(),
+            self._own_name.watch(), self._copies.look_for_lost(), self._witness.run(), self._spot_check.run(),
         )  # fmt: skip
         self._tasks = [asyncio.create_task(work) for work in endless]
         log.info("started", listen=self.config.listen, http=self.config.http_listen, names=len(self._machine.names))

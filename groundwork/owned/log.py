@@ -324,6 +324,10 @@ class OwnedLog:
         """Know that this process owned the log after the call. Not while append() runs. Raises Replaced."""
         await self._is_mine(_key(self._next))
 
+    async def has_its_mark(self) -> bool:
+        """Marks are never deleted. Without its own, a free next place proves nothing: the store may be unmounted."""
+        return (await self._get([_key(self.term)]))[0] is not None
+
     async def _is_mine(self, key: str) -> bool:
         """Whether the record is there, and this process's. Raises Replaced where it is another's."""
         raw = (await self._get([key]))[0]

@@ -2,7 +2,8 @@
 
 import asyncio
 import os
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import NoReturn
 
 import structlog
@@ -14,6 +15,9 @@ from groundwork.runtime.turns import COMMAND_BYTES_MAX, Replaced, Turns
 
 log = structlog.get_logger()
 EXIT_REPLACED = 3  # systemd must not start this one again: the two would replace each other for ever
+MARK_S = 5.0  # how often it looks whether the store still has its log
+WAITS_S = 3.0  # a record that takes longer is told to operators
+LOG_GONE = "the object store has lost the log of the metadata: mount that store again, or put back what was deleted"
 
 
 def exit_at_once(reason: str, status: int) -> NoReturn:
@@ -40,19 +44,20 @@ class StoreConsensus:
         self._leadership = Leadership(0, None, False)
         self._callbacks: list[Callable[[Leadership], None]] = []
         self._turns = Turns(command_bytes_max)
-        self._loop: asyncio.Task[None] | None = None
+        self._tasks: list[asyncio.Task[None]] = []
 
     async def start(self) -> None:
         """Take the log over. Waits for the object store; raises Damaged, ForeignCluster, BadInput."""
         await self._log.take_over()
-        self._loop = asyncio.create_task(self._run(), name="metadata-log")
+        works = (partial(self._turns.run, self._log), self._watch_mark)
+        self._tasks = [asyncio.create_task(self._run(work), name="metadata-log") for work in works]
         self._notify(Leadership(self._log.term, self._node_id, True))
 
     async def stop(self) -> None:
         """Whoever waits is told that the outcome is not known."""
-        if self._loop is not None:
-            self._loop.cancel()
-            await asyncio.gather(self._loop, return_exceptions=True)
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
         self._end()
 
     # ---------------------------------------------------------------- the port
@@ -64,7 +69,10 @@ class StoreConsensus:
         return await self._turns.propose(command, deadline_ms)
 
     def leadership(self) -> Leadership:
-        """This replica, while it runs."""
+        """This replica, while it runs. It leads on while it waits for the store, and says that it does."""
+        if (waited_s := self._turns.waited_s()) > WAITS_S:
+            why = f"its metadata have waited {waited_s:.0f} s for the object store: see `metadata_waits_for_store`"
+            return self._leadership._replace(why_none=f"{why} in its log")
         return self._leadership
 
     def counts(self) -> bool:
@@ -100,9 +108,18 @@ class StoreConsensus:
         if not self._leadership.is_leader:
             raise NotLeader(None)
 
-    async def _run(self) -> None:
+    async def _watch_mark(self) -> None:
+        """Else it would go on beside whoever has the real store, or acknowledge what no next start finds."""
+        while True:
+            await asyncio.sleep(MARK_S)
+            if not await self._log.has_its_mark():
+                self._end()
+                self._fatal(LOG_GONE, 1)
+                return
+
+    async def _run(self, work: Callable[[], Awaitable[None]]) -> None:
         try:
-            await self._turns.run(self._log)
+            await work()
         except Replaced as replaced:
             self._end()
             self._fatal(f"{replaced} took over the metadata: this process ends, and that one goes on", EXIT_REPLACED)

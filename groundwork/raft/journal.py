@@ -25,9 +25,10 @@ from groundwork.core.check import require
 from groundwork.core.errors import Damaged
 from groundwork.raft import frames, journal_header
 from groundwork.raft.journal_header import WHAT_TO_DO
-from groundwork.raft.library import LibraryJournal
-from groundwork.runtime.disk import FULL, Disk
+from groundwork.raft.library import LibraryJournal, now_s
+from groundwork.runtime.disk import FULL, Disk, check_not_deleted
 
+LOOK_S = 1.0
 ROOM_BYTES = 256 << 10  # of zeros, behind a frame of less than a quarter of that
 NO_OP = b"\x01"
 _ENTRY = struct.Struct("<cQQI")
@@ -65,6 +66,7 @@ class Journal(LibraryJournal):  # type: ignore[misc]
         self._disk = disk
         self._entries: list[LogEntry] = [LogEntry(NO_OP, 1, 0)]
         self._term, self._vote, self._standing = 0, "", Membership.BLANK
+        self._look_s = 0.0  # when to look again whether the file still has a name
         self._receipt = b""  # term, vote and standing as the disk has them: those in memory may be ahead
         self._records: list[bytes] = []
         self._deferred: int | None = None
@@ -282,6 +284,9 @@ class Journal(LibraryJournal):  # type: ignore[misc]
             self._write_receipt()
             raise DiskFull(str(error)) from error
         self._disk.sync(self._descriptor)
+        if now_s() >= self._look_s:  # not each time: a commit would wait for it
+            self._look_s = now_s() + LOOK_S
+            check_not_deleted(self._descriptor, self._path)
         self._size, self._room = end, max(self._room, end + len(zeros))
         self._records, self._receipt = [], self._meta()
         self._write_receipt()

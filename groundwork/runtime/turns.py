@@ -53,6 +53,12 @@ class Turns:
         self._waiting_bytes = 0
         self._asked: deque[asyncio.Future[int]] = deque()
         self._wanted = asyncio.Event()
+        self._began: tuple[asyncio.AbstractEventLoop, float] | None = None  # the turn that is under way
+
+    def waited_s(self) -> float:
+        """For how long the turn that is under way has waited for the log. Any thread may ask."""
+        began = self._began
+        return 0.0 if began is None else began[0].time() - began[1]
 
     def check(self, command: bytes) -> None:
         """Raise BadInput for a command that is too large."""
@@ -87,11 +93,14 @@ class Turns:
     async def run(self, log: WrittenLog) -> NoReturn:
         """Until it is cancelled, or the log raises something: Replaced, mostly."""
         compacting: asyncio.Task[None] | None = None
+        loop = asyncio.get_running_loop()
         try:
             while True:
                 await self._wanted.wait()
                 self._wanted.clear()
+                self._began = loop, loop.time()
                 await self._turn(log)
+                self._began = None
                 if self._proposed or self._asked:
                     self._wanted.set()
                 if log.is_long and (compacting is None or compacting.done()):

@@ -211,7 +211,8 @@ def _replicas(status: admin_pb2.StatusReply) -> Iterator[Finding]:
     for replica in (r for r in status.replicas if r.waits_for and status.leader_id):
         first = "mend what it names" if replica.why_no_leader else "wait a moment, or while it copies"
         cure = f"{first}; where that does not help, `journalctl -u metasrv` on that host"
-        yield Finding(f"{replica.node_id} is not ready, so no other one may be lost: {replica.waits_for}", cure)
+        means = ", so no other one may be lost" if len(status.replicas) > 1 else ""
+        yield Finding(f"{replica.node_id} is not ready{means}: {replica.waits_for}", cure)
     sites = Counter(site_of(r.locality) for r in status.replicas if r.locality)
     if len(status.replicas) > 1 and max(sites.values(), default=0) > spare:
         site, count = sites.most_common(1)[0]

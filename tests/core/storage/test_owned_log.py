@@ -8,8 +8,9 @@ import pytest
 
 from groundwork.core.errors import BadInput, Damaged, ForeignCluster
 from groundwork.objects import generations
-from groundwork.owned import OwnedLog, cluster_of, still_to_come, while_moving
+from groundwork.owned import OwnedLog, StoreConsensus, cluster_of, still_to_come, while_moving
 from groundwork.owned.log import LOG, MOVING, SNAPSHOTS
+from groundwork.owned.node import LOG_GONE, MARK_S
 from groundwork.runtime.turns import Replaced
 from tests.effort import examples
 from tests.sim.clock import SimClock, run_sim
@@ -326,5 +327,45 @@ def test_a_store_that_lists_nothing_is_not_read_as_an_empty_log(monkeypatch: pyt
             await clock.sleep(5_000)
         await reading
         assert machine.applied == world.acked
+
+    run_sim(main())
+
+
+def test_p1_an_owner_ends_where_the_store_has_lost_its_log() -> None:
+    """P1: after an unmount it went on beside the next owner, and after a deletion it acknowledged into nothing."""
+
+    async def main() -> None:
+        bucket, ends = Bucket(), list[str]()
+        log = OwnedLog(SimObjectStore(bucket), SimClock(), Commands(), CLUSTER, "A", RECORDS_MAX)
+        consensus = StoreConsensus(log, "metasrv-1", fatal=lambda why, _: ends.append(why))
+        await consensus.start()
+        for _ in range(3 * RECORDS_MAX):  # a snapshot leaves the mark
+            await consensus.propose(b"command")
+        await asyncio.sleep(2 * MARK_S)
+        assert not ends
+        bucket.objects.clear()
+        await asyncio.sleep(MARK_S + 1)
+        assert ends == [LOG_GONE] and not consensus.leadership().is_leader
+        await consensus.stop()
+
+    run_sim(main())
+
+
+def test_an_owner_says_that_it_waits_for_the_store() -> None:
+    """Else `doctor` finds nothing, while nothing is served."""
+
+    async def main() -> None:
+        faults = Faults()
+        log = OwnedLog(SimObjectStore(Bucket(), faults), SimClock(), Commands(), CLUSTER, "A")
+        consensus = StoreConsensus(log, "metasrv-1")
+        await consensus.start()
+        faults.hang = True
+        proposed = asyncio.create_task(consensus.propose(b"command", 600_000))
+        await asyncio.sleep(10)
+        assert "for the object store" in consensus.leadership().why_none
+        faults.heal()
+        await proposed
+        assert not consensus.leadership().why_none
+        await consensus.stop()
 
     run_sim(main())

@@ -1,6 +1,7 @@
 """Bytes on a disk go bad, or go away and come back: each store mends its own copy."""
 
 import asyncio
+import shutil
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from functools import partial
@@ -225,3 +226,16 @@ async def test_one_unreadable_file_does_not_cost_a_client_its_last_store(tmp_pat
         with pytest.raises(StoreUnavailable, match="no site that answers has the body"):
             await store.get("large")
         assert any(site.is_there and not site.is_in_doubt for site in store._sites)
+
+
+@pytest.mark.parametrize("deleted", ["large", "00000000"])
+async def test_p1_bodies_that_are_deleted_under_a_store_come_back(tmp_path: Path, deleted: str) -> None:
+    """P1: for an hour it said that any one site may be lost."""
+    async with filled(tmp_path) as stores:
+        store, path = stores.running["store-1"], tmp_path / "store-1" / "bodies" / deleted
+        await store._spot_check.look()
+        assert not store.status().lacking
+        await asyncio.wrap_future(store._bodies.sync())
+        (shutil.rmtree if deleted == "large" else Path.unlink)(path)
+        await store._spot_check.look()
+        await until(lambda: is_whole(store) and not store.status().lacking, "it has them again")

@@ -269,7 +269,7 @@ def test_a_store_that_begins_again_records_it(tmp_path: Path, host_acts: list[An
     assert [act["outcome"] for act in host_acts] == ["begun", "done"]
     for act in host_acts:
         assert act["what"].endswith(" begin-again") and act["plan"].startswith("give up the two other sites")
-        assert act["arguments"] == {"path": config, "generation": 2, "yes": True}
+        assert act["arguments"] == {"path": config, "generation": 2, "incomplete": False, "yes": True}
 
 
 def test_metasrv_names_the_generation_above_its_tokens(tmp_path: Path) -> None:

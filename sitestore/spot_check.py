@@ -1,0 +1,59 @@
+"""Somebody may delete bodies under a store that runs. Until it finds out, the others count on its copies.
+
+To read everything takes hours. So it keeps an eye on one body of each kind, and looks for all when one of them is gone.
+"""
+
+import asyncio
+from functools import partial
+from itertools import islice
+
+import structlog
+
+from groundwork.core.ports import Workers
+from sitestore.bodies import Bodies
+from sitestore.core.body import Body
+from sitestore.machine import Machine
+
+log = structlog.get_logger()
+LOOK_S = 5.0
+NEWEST_MAX = 2_000  # names among which one is chosen
+
+
+class SpotCheck:
+    """Of a site with data: a witness gives up its bodies by itself."""
+
+    def __init__(self, machine: Machine, bodies: Bodies, workers: Workers) -> None:
+        self._machine, self._bodies, self._workers = machine, bodies, workers
+        self._watched: dict[bool, tuple[str, Body]] = {}  # by whether it has a file of its own
+        self._chosen_at = 0  # the revision
+
+    async def run(self) -> None:
+        """For ever."""
+        while True:
+            await asyncio.sleep(LOOK_S)
+            if not self._machine.is_witness:
+                await self.look()
+
+    async def look(self) -> None:
+        """Once."""
+        self._choose()
+        for key, body in list(self._watched.values()):
+            if not await self._workers.run(partial(self._bodies.has, body)) and self._counts_as_here(key, body):
+                log.warning("body_gone", key=key, means="all bodies are looked for, and copied where they are missing")
+                machine = self._machine
+                machine.look_for({key: body for key, body in machine.names.bodies() if not body.is_inline})
+                return
+
+    def _choose(self) -> None:
+        """One stays while it has its name: a newer one may have come after the others were deleted."""
+        names = self._machine.names
+        self._watched = {kind: one for kind, one in self._watched.items() if self._counts_as_here(*one)}
+        if len(self._watched) < 2 and self._chosen_at != names.revision:
+            self._chosen_at = 0 if self._machine.unseen else names.revision
+            for key, body in islice(reversed(names.bodies()), NEWEST_MAX):
+                if not body.is_inline and bool(body.file) not in self._watched and self._counts_as_here(key, body):
+                    self._watched[bool(body.file)] = key, body
+
+    def _counts_as_here(self, key: str, body: Body) -> bool:
+        machine = self._machine
+        return machine.names.find(key) == body and key not in machine.unseen and key not in machine.lost

@@ -354,7 +354,7 @@ class LargeFile:
             if self._closed:
                 return
             if self._descriptor < 0:
-                if not exists(self._part.parent):  # not the folders above it: their disk may be unmounted
+                if not exists(self._part.parent):  # somebody has deleted it
                     self._part.parent.mkdir(exist_ok=True)
                     self._disk.sync_folder(self._part.parent.parent)
                 self._descriptor = self._disk.open(self._part, create=True)

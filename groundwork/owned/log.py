@@ -324,9 +324,9 @@ class OwnedLog:
         """Know that this process owned the log after the call. Not while append() runs. Raises Replaced."""
         await self._is_mine(_key(self._next))
 
-    async def has_its_mark(self) -> bool:
-        """Marks are never deleted. Without its own, a free next place proves nothing: the store may be unmounted."""
-        return (await self._get([_key(self.term)]))[0] is not None
+    async def is_intact(self) -> bool:
+        """Whether its last record is there, or behind a snapshot its mark. Else a free next place proves nothing."""
+        return await self._is_mine(_key(self._next - 1 if self._next - 1 > self._snapshot else self.term))
 
     async def _is_mine(self, key: str) -> bool:
         """Whether the record is there, and this process's. Raises Replaced where it is another's."""

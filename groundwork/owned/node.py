@@ -2,8 +2,7 @@
 
 import asyncio
 import os
-from collections.abc import Awaitable, Callable
-from functools import partial
+from collections.abc import Callable
 from typing import NoReturn
 
 import structlog
@@ -15,9 +14,11 @@ from groundwork.runtime.turns import COMMAND_BYTES_MAX, Replaced, Turns
 
 log = structlog.get_logger()
 EXIT_REPLACED = 3  # systemd must not start this one again: the two would replace each other for ever
-MARK_S = 5.0  # how often it looks whether the store still has its log
-WAITS_S = 3.0  # a record that takes longer is told to operators
-LOG_GONE = "the object store has lost the log of the metadata: mount that store again, or put back what was deleted"
+INTACT_S = 5.0  # how often it looks whether the store still has its log
+AGAIN_S = 0.2
+WAITS_S = 3.0  # a wait that is longer is told to operators
+SLOW = "the object store fails, or does not answer"
+LOG_GONE = "the object store has lost its log: mount that store again, or put back what was deleted"
 
 
 def exit_at_once(reason: str, status: int) -> NoReturn:
@@ -44,20 +45,20 @@ class StoreConsensus:
         self._leadership = Leadership(0, None, False)
         self._callbacks: list[Callable[[Leadership], None]] = []
         self._turns = Turns(command_bytes_max)
-        self._tasks: list[asyncio.Task[None]] = []
+        self._loop: asyncio.Task[None] | None = None
+        self._look_s, self._waits_for = 0.0, SLOW
 
     async def start(self) -> None:
         """Take the log over. Waits for the object store; raises Damaged, ForeignCluster, BadInput."""
         await self._log.take_over()
-        works = (partial(self._turns.run, self._log), self._watch_mark)
-        self._tasks = [asyncio.create_task(self._run(work), name="metadata-log") for work in works]
+        self._loop = asyncio.create_task(self._run(), name="metadata-log")
         self._notify(Leadership(self._log.term, self._node_id, True))
 
     async def stop(self) -> None:
         """Whoever waits is told that the outcome is not known."""
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        if self._loop is not None:
+            self._loop.cancel()
+            await asyncio.gather(self._loop, return_exceptions=True)
         self._end()
 
     # ---------------------------------------------------------------- the port
@@ -71,8 +72,7 @@ class StoreConsensus:
     def leadership(self) -> Leadership:
         """This replica, while it runs. It leads on while it waits for the store, and says that it does."""
         if (waited_s := self._turns.waited_s()) > WAITS_S:
-            why = f"its metadata have waited {waited_s:.0f} s for the object store: see `metadata_waits_for_store`"
-            return self._leadership._replace(why_none=f"{why} in its log")
+            return self._leadership._replace(why_none=f"its metadata have waited {waited_s:.0f} s: {self._waits_for}")
         return self._leadership
 
     def counts(self) -> bool:
@@ -108,18 +108,25 @@ class StoreConsensus:
         if not self._leadership.is_leader:
             raise NotLeader(None)
 
-    async def _watch_mark(self) -> None:
-        """Else it would go on beside whoever has the real store, or acknowledge what no next start finds."""
-        while True:
-            await asyncio.sleep(MARK_S)
-            if not await self._log.has_its_mark():
-                self._end()
-                self._fatal(LOG_GONE, 1)
-                return
+    async def _while_log_is_gone(self) -> None:
+        """Else it would go on beside whoever has the real store, or acknowledge what no next start finds.
 
-    async def _run(self, work: Callable[[], Awaitable[None]]) -> None:
+        It does not end: started again, it would begin a new database in the empty mount point.
+        """
+        loop = asyncio.get_running_loop()
+        if loop.time() < self._look_s:
+            return
+        while not await self._log.is_intact():
+            await self._log.look()  # whoever has replaced this one deletes its records, too
+            if self._waits_for != LOG_GONE and self._turns.waited_s() > AGAIN_S:  # a snapshot may just have come
+                log.error("metadata_waits_for_store", reason=LOG_GONE)
+                self._waits_for = LOG_GONE
+            await asyncio.sleep(AGAIN_S)
+        self._look_s, self._waits_for = loop.time() + INTACT_S, SLOW
+
+    async def _run(self) -> None:
         try:
-            await work()
+            await self._turns.run(self._log, self._while_log_is_gone)
         except Replaced as replaced:
             self._end()
             self._fatal(f"{replaced} took over the metadata: this process ends, and that one goes on", EXIT_REPLACED)

@@ -38,6 +38,7 @@ class Compaction:
         self._writer: SnapshotWriter | None = None
         self._not_before_s = self._cut_not_before_s = 0.0
         self._cut_wanted = False
+        self._is_in_doubt = False  # whether the snapshot may have been deleted
         self.snapshot = snapshot
 
     @property
@@ -59,6 +60,10 @@ class Compaction:
 
         A full disk postpones it: the journal still holds everything.
         """
+        if self._journal.was_deleted:
+            log.warning("journal_was_deleted", path=str(self._path.parent), means="it is written anew from memory")
+            self.abort()  # its file may be gone, too
+            self._journal.was_deleted, self._is_in_doubt = False, self.snapshot is not None
         try:
             # The cut comes a turn after its snapshot. Each waits for two syncs, and a leader must be heard in between.
             if self._cut_wanted and now_s() >= self._cut_not_before_s:
@@ -85,6 +90,8 @@ class Compaction:
 
     def _due(self) -> bool:
         journal, limits = self._journal, self._limits
+        if self._is_in_doubt:
+            return now_s() >= self._not_before_s
         applied = self._core.raftLastApplied
         since = applied - (self.snapshot.index if self.snapshot else 1)
         if since <= 0 or applied <= journal.first_index:
@@ -100,7 +107,7 @@ class Compaction:
     def _done(self, writer: SnapshotWriter) -> None:
         self._writer = None
         self.snapshot = SnapshotInfo(writer.index, writer.term, self._path.stat().st_size)
-        self._cut_wanted = True
+        self._cut_wanted, self._is_in_doubt = True, False
         if self._journal.payload_bytes > self._limits.journal_bytes_max:
             self._not_before_s = now_s() + _BYTES_AGAIN_S  # while a follower keeps the journal from being cut
         log.info("snapshot_taken", index=writer.index, size_bytes=self.snapshot.size_bytes)

@@ -15,6 +15,7 @@ last frame lie zeros: where the file has its size already, a sync need not wait 
            | 'M' term u64 standing u8 length u8 vote
 """
 
+import os
 import struct
 from collections.abc import Iterator
 from enum import IntEnum
@@ -26,7 +27,7 @@ from groundwork.core.errors import Damaged
 from groundwork.raft import frames, journal_header
 from groundwork.raft.journal_header import WHAT_TO_DO
 from groundwork.raft.library import LibraryJournal, now_s
-from groundwork.runtime.disk import FULL, Disk, check_not_deleted
+from groundwork.runtime.disk import FULL, Disk
 
 LOOK_S = 1.0
 ROOM_BYTES = 256 << 10  # of zeros, behind a frame of less than a quarter of that
@@ -67,6 +68,7 @@ class Journal(LibraryJournal):  # type: ignore[misc]
         self._entries: list[LogEntry] = [LogEntry(NO_OP, 1, 0)]
         self._term, self._vote, self._standing = 0, "", Membership.BLANK
         self._look_s = 0.0  # when to look again whether the file still has a name
+        self.was_deleted = False  # and written anew: the snapshot may be gone, too
         self._receipt = b""  # term, vote and standing as the disk has them: those in memory may be ahead
         self._records: list[bytes] = []
         self._deferred: int | None = None
@@ -270,6 +272,12 @@ class Journal(LibraryJournal):  # type: ignore[misc]
         """Make everything durable; whether there was anything. Raises DiskFull, or OSError, which must be fatal."""
         if not self._records:
             return False
+        if now_s() >= self._look_s:  # not each time: a commit would wait for it
+            if not os.fstat(self._descriptor).st_nlink:
+                self.rewrite()  # to end would be worse: memory may have the last copy
+                self.was_deleted = True
+                return True
+            self._look_s = now_s() + LOOK_S
         body = b"".join(self._records)
         frame = frames.frame(body, self._size)
         end = self._size + len(frame)
@@ -284,9 +292,6 @@ class Journal(LibraryJournal):  # type: ignore[misc]
             self._write_receipt()
             raise DiskFull(str(error)) from error
         self._disk.sync(self._descriptor)
-        if now_s() >= self._look_s:  # not each time: a commit would wait for it
-            self._look_s = now_s() + LOOK_S
-            check_not_deleted(self._descriptor, self._path)
         self._size, self._room = end, max(self._room, end + len(zeros))
         self._records, self._receipt = [], self._meta()
         self._write_receipt()

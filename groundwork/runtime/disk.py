@@ -86,12 +86,6 @@ class Disk:
         os.close(descriptor)
 
 
-def check_not_deleted(descriptor: int, path: Path) -> None:
-    """Raises OSError where an open file has no name any more: the next start would not find what is written to it."""
-    if not os.fstat(descriptor).st_nlink:
-        raise OSError(errno.ENOENT, f"{path} was deleted or replaced while it was in use")
-
-
 def sync_folder(folder: Path | str) -> None:
     """Wait until the names in a folder are on the medium."""
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)

@@ -6,7 +6,7 @@ answers all who asked before it began.
 
 import asyncio
 from collections import deque
-from collections.abc import Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from typing import NoReturn, Protocol
 
 from groundwork.core.consensus import Applied
@@ -90,8 +90,8 @@ class Turns:
         """A snapshot may be due, although nobody asks for anything."""
         self._wanted.set()
 
-    async def run(self, log: WrittenLog) -> NoReturn:
-        """Until it is cancelled, or the log raises something: Replaced, mostly."""
+    async def run(self, log: WrittenLog, before: Callable[[], Awaitable[None]] | None = None) -> NoReturn:
+        """Until it is cancelled, or the log raises something: Replaced, mostly. Each turn waits for `before`."""
         compacting: asyncio.Task[None] | None = None
         loop = asyncio.get_running_loop()
         try:
@@ -99,6 +99,8 @@ class Turns:
                 await self._wanted.wait()
                 self._wanted.clear()
                 self._began = loop, loop.time()
+                if before is not None:
+                    await before()
                 await self._turn(log)
                 self._began = None
                 if self._proposed or self._asked:

@@ -180,9 +180,9 @@ def with_users(frontend: FrontendConfig, kept: Path, new: Path | None) -> Fronte
             raise BadInput("--users", f"cannot read {new}: {error}") from error
         read_users(text)
     held = users_in(frontend.object_store, text)
-    if not held and exists(kept):
-        cure = f"give --users {kept}, or delete that file to let everybody in"
-        raise BadInput("--users", f"the store had users, and has none now: {cure}")
+    if not held and exists(kept) and kept.stat().st_size:
+        cure = "give that file by --users, or delete it to let everybody in"
+        raise BadInput("--users", f"{kept} names users, and the store has none: {cure}")
     if not held:
         return frontend
     kept.touch(0o600)

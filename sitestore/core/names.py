@@ -5,7 +5,7 @@ here: apply() says what has to be written and what may go, and whoever drives it
 """
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Reversible, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -124,7 +124,7 @@ class Names:
         """Whether the file of a large body has no name and will never get one."""
         return file not in self.files and begun(file) < self.floor
 
-    def bodies(self) -> Reversible[tuple[str, Body]]:
+    def bodies(self) -> Iterable[tuple[str, Body]]:
         """All names with their bodies."""
         return self._bodies.items()
 

@@ -6,11 +6,11 @@ from collections.abc import Iterable, Iterator, Sequence
 
 import pytest
 
-from groundwork.core.errors import BadInput, Damaged, ForeignCluster
+from groundwork.core.errors import BadInput, Damaged, ForeignCluster, NotLeader
 from groundwork.objects import generations
 from groundwork.owned import OwnedLog, StoreConsensus, cluster_of, still_to_come, while_moving
 from groundwork.owned.log import LOG, MOVING, SNAPSHOTS
-from groundwork.owned.node import LOG_GONE, MARK_S
+from groundwork.owned.node import EXIT_REPLACED, INTACT_S, LOG_GONE
 from groundwork.runtime.turns import Replaced
 from tests.effort import examples
 from tests.sim.clock import SimClock, run_sim
@@ -331,21 +331,49 @@ def test_a_store_that_lists_nothing_is_not_read_as_an_empty_log(monkeypatch: pyt
     run_sim(main())
 
 
-def test_p1_an_owner_ends_where_the_store_has_lost_its_log() -> None:
+@pytest.mark.parametrize("left", ["nothing", "an older copy"])
+def test_p1_an_owner_waits_where_the_store_has_lost_its_log(left: str) -> None:
     """P1: after an unmount it went on beside the next owner, and after a deletion it acknowledged into nothing."""
 
     async def main() -> None:
-        bucket, ends = Bucket(), list[str]()
+        bucket = Bucket()
         log = OwnedLog(SimObjectStore(bucket), SimClock(), Commands(), CLUSTER, "A", RECORDS_MAX)
-        consensus = StoreConsensus(log, "metasrv-1", fatal=lambda why, _: ends.append(why))
+        consensus = StoreConsensus(log, "metasrv-1")
         await consensus.start()
-        for _ in range(3 * RECORDS_MAX):  # a snapshot leaves the mark
+        for _ in range(2 * RECORDS_MAX):  # also where a snapshot covers its last record
+            older = dict(bucket.objects)
             await consensus.propose(b"command")
-        await asyncio.sleep(2 * MARK_S)
-        assert not ends
+            await asyncio.sleep(INTACT_S)
+            await consensus.confirm()
+        whole = dict(bucket.objects)
         bucket.objects.clear()
-        await asyncio.sleep(MARK_S + 1)
-        assert ends == [LOG_GONE] and not consensus.leadership().is_leader
+        bucket.objects.update(older if left == "an older copy" else {})
+        await asyncio.sleep(INTACT_S)
+        confirmed = asyncio.create_task(consensus.confirm())
+        await asyncio.sleep(10)
+        assert not confirmed.done() and LOG_GONE in consensus.leadership().why_none
+        bucket.objects.update(whole)
+        await confirmed
+        await consensus.stop()
+
+    run_sim(main())
+
+
+def test_an_owner_whose_records_its_successor_has_deleted_ends() -> None:
+    """It was replaced, and does not wait for its log to come back."""
+
+    async def main() -> None:
+        world, ends = World(), list[int]()
+        log = OwnedLog(SimObjectStore(world.bucket), SimClock(), Commands(), CLUSTER, "A", RECORDS_MAX)
+        consensus = StoreConsensus(log, "metasrv-1", fatal=lambda _, status: ends.append(status))
+        await consensus.start()
+        await consensus.propose(b"command")
+        await world.live("B", 2 * RECORDS_MAX)
+        await asyncio.sleep(INTACT_S)
+        with pytest.raises(NotLeader):
+            async with asyncio.timeout(10):
+                await consensus.confirm()
+        assert ends == [EXIT_REPLACED]
         await consensus.stop()
 
     run_sim(main())
@@ -362,7 +390,7 @@ def test_an_owner_says_that_it_waits_for_the_store() -> None:
         faults.hang = True
         proposed = asyncio.create_task(consensus.propose(b"command", 600_000))
         await asyncio.sleep(10)
-        assert "for the object store" in consensus.leadership().why_none
+        assert "does not answer" in consensus.leadership().why_none
         faults.heal()
         await proposed
         assert not consensus.leadership().why_none

@@ -18,12 +18,12 @@ from groundwork.lanes.format import NONCE_BYTES, ObjectKind, encode_object
 from groundwork.lanes.places import LaneStore
 from groundwork.objects import generations
 from groundwork.owned.log import MOVING
-from groundwork.runtime.config import KafkaConfig, ObjectStoreConfig
+from groundwork.runtime.config import KafkaConfig, ObjectStoreConfig, load_config
 from metactl.local.growing import grow, settings_of
 from metactl.local.layout import LocalTiming, plan_layout, ports_needed
 from metactl.local.shared import users_in
 from metactl.local.standalone import with_users
-from metasrv_frontend.config import load as load_frontend
+from metasrv_frontend.config import FrontendConfig
 from sitestore.config import SitestoreConfig
 from sitestore.core.body import LOGGED_BYTES
 from tests.integration.cluster.metactl_runner import in_process, metactl
@@ -146,10 +146,10 @@ def test_who_has_users_is_told_that_they_stay_behind(tmp_path: Path) -> None:
 def test_a_store_that_has_lost_its_users_lets_nobody_in(tmp_path: Path) -> None:
     """The copy of them in the folder shows that there were some."""
     prepared(tmp_path / "data")
-    frontend = load_frontend(tmp_path / "data" / "frontend.toml")
+    frontend = load_config(tmp_path / "data" / "frontend.toml", FrontendConfig)
     assert with_users(frontend, tmp_path / "users", None) == frontend
     (tmp_path / "users").write_text("ann=secret")
-    with pytest.raises(BadInput, match="had users"):
+    with pytest.raises(BadInput, match="names users"):
         with_users(frontend, tmp_path / "users", None)
 
 

@@ -235,7 +235,6 @@ async def test_p1_bodies_that_are_deleted_under_a_store_come_back(tmp_path: Path
         store, path = stores.running["store-1"], tmp_path / "store-1" / "bodies" / deleted
         await store._spot_check.look()
         assert not store.status().lacking
-        await asyncio.wrap_future(store._bodies.sync())
         (shutil.rmtree if deleted == "large" else Path.unlink)(path)
         await store._spot_check.look()
         await until(lambda: is_whole(store) and not store.status().lacking, "it has them again")

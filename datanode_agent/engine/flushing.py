@@ -299,7 +299,7 @@ class Flusher:
                 with region.reading(keys):
                     made = await self._merge(chosen, target)
             except NotFound:
-                if region.stays_in(stay):
+                if region.stays_in(stay) and self._context.lease.valid():
                     raise
                 return False  # its next owner may delete them
             added = await self._put_all(made)

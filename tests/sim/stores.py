@@ -278,7 +278,11 @@ class Stored:
             return False
         found = [store.status() for store in self._world.stores]
         well = [status for status in found if status is not None and not (status.lacking or status.waits_for)]
-        return len(well) == len(found) and len({(status.objects, status.bytes) for status in well}) < 2
+        if len(well) < len(found) or len({(status.objects, status.bytes) for status in well}) > 1:
+            return False
+        # One that is a moment behind may have the same figures. With the same revision it has to have the same names.
+        names = [store.service._machine.names for store in self._world.stores]
+        return len({one.revision for one in names}) < 2 or all(one.bodies() == names[0].bodies() for one in names)
 
     def how_they_are(self) -> list[str]:
         """The damage that is left, and what each store says of itself."""

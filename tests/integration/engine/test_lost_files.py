@@ -44,6 +44,15 @@ async def test_a_merge_that_meets_a_lost_file_says_so(bucket: Bucket, demanded: 
     await a.kill()
 
 
+async def test_a_merge_without_a_lease_takes_no_file_for_lost(bucket: Bucket) -> None:
+    """Its datanode may have slept, and the next owner merged and deleted that file."""
+    _, a, files = await with_files(bucket)
+    await a.store.delete([files[1]])
+    a.lease.on = False
+    assert not await a.engine._orders.flusher.compact(a.engine._regions[R], files_max=0)
+    await a.kill()
+
+
 async def read_only(a: Node) -> None:
     """A query meets a lost file."""
     await a.scan(a.info(R).epoch, R)

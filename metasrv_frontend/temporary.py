@@ -7,6 +7,7 @@ import os
 import shutil
 import stat
 import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 
 from groundwork.runtime.disk import exists
@@ -24,7 +25,7 @@ class QueriesFolder:
         with contextlib.suppress(OSError):  # without its lock it only has to be deleted by hand, after a kill
             self.path = Path(tempfile.mkdtemp(prefix=PREFIX))
             self._open.callback(shutil.rmtree, self.path, ignore_errors=True)
-            self._open.callback(os.close, _lock(self.path))
+            self._open.enter_context(_locked(self.path))
             (self.path / LOCKED).mkdir()
             for other in self.path.parent.glob(f"{PREFIX}*"):
                 _delete_if_left(other)
@@ -49,20 +50,20 @@ def _is_mine(folder: Path) -> bool:
     return stat.S_ISDIR(found.st_mode) and found.st_uid == os.geteuid()
 
 
-def _lock(folder: Path) -> int:
-    """A descriptor that holds the lock. Raises OSError."""
+@contextlib.contextmanager
+def _locked(folder: Path) -> Iterator[None]:
+    """Raises OSError where another process has the lock."""
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except OSError:
+        yield
+    finally:
         os.close(descriptor)
-        raise
-    return descriptor
 
 
 def _delete_if_left(folder: Path) -> None:
-    """By a frontend that was killed together with its engines."""
+    """Delete the folder of a frontend that was killed together with its engines."""
     with contextlib.suppress(OSError):  # it is in use, or gone
         if _is_mine(folder) and exists(folder / LOCKED):
-            os.close(_lock(folder))
-            shutil.rmtree(folder)
+            with _locked(folder):
+                shutil.rmtree(folder)

@@ -325,7 +325,7 @@ class OwnedLog:
         await self._is_mine(_key(self._next))
 
     async def is_intact(self) -> bool:
-        """Whether its last record is there, or behind a snapshot its mark. Else a free next place proves nothing."""
+        """Whether the store still has this process's last record, or its mark where a snapshot covers that record."""
         return await self._is_mine(_key(self._next - 1 if self._next - 1 > self._snapshot else self.term))
 
     async def _is_mine(self, key: str) -> bool:

@@ -109,9 +109,9 @@ class StoreConsensus:
             raise NotLeader(None)
 
     async def _while_log_is_gone(self) -> None:
-        """Else it would go on beside whoever has the real store, or acknowledge what no next start finds.
+        """Wait until the store has the log again. Another process may own the real store, or nobody may have it.
 
-        It does not end: started again, it would begin a new database in the empty mount point.
+        The process does not end: started again, it would begin a new database in the empty mount point.
         """
         loop = asyncio.get_running_loop()
         if loop.time() < self._look_s:

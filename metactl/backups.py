@@ -200,8 +200,9 @@ class World:
         if not new:
             _check_there(config)
         try:
-            if config.directory and not new and not changes:
-                store: ObjectStore = DirectoryStore(Path(config.directory), self.workers, only_read=True)
+            if config.directory:
+                only_read = not new and not changes
+                store: ObjectStore = DirectoryStore(Path(config.directory), self.workers, only_read, mends=True)
             else:
                 store = open_object_store(config, self.workers)
         except BadInput as error:  # it speaks of a configuration file

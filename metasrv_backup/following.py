@@ -27,7 +27,7 @@ class Following:
         self, begin: Callable[[bool], Taking], shelf: Shelf, archive: Archive, cluster: Cluster, clock: Clock,
         told: Callable[[Record | str], None],
     ) -> None:  # fmt: skip
-        """`begin` makes a backup, and hears whether to look for each copy: only the first does."""
+        """`begin` makes a backup, and hears whether to look for each copy: the first does, and one after a loss."""
         self._begin, self._shelf, self._archive, self._cluster = begin, shelf, archive, cluster
         self._clock, self._told = clock, told
         self._last = self._others = 0  # the number of the last backup; before how many in a row others took one
@@ -40,15 +40,15 @@ class Following:
         await together((self._backups(rule, every_ms), self._log(), self._notes(), self._notes_beside()))
 
     async def _backups(self, rule: Rule, every_ms: float) -> None:
-        first, thin_ms, before_ms = True, self._clock.now_ms(), 0.0
+        first, lacking, thin_ms, before_ms = True, False, self._clock.now_ms(), 0.0
         while True:
             began_ms, known = self._clock.now_ms(), Placement.of(self._cluster)
-            taking = self._begin(first)
+            taking = self._begin(first or lacking)
             try:
                 record = await taking.run()
                 self._archive.go_on_from(record, known)
                 self._tell(record)
-                first = False
+                first = lacking = False
             except MetasrvError as error:
                 if first and taking.in_its_place and isinstance(error, StoreUnavailable):
                     await self._thin(rule)  # else each start would end at the same full disk
@@ -61,6 +61,7 @@ class Following:
             if self._clock.now_ms() >= thin_ms:  # also where it failed: it may be the room that is missing
                 await self._thin(rule)
                 thin_ms = self._clock.now_ms() + THIN_MS
+                lacking = lacking or await self._lacks_copies()
             await self._rest(began_ms, until_ms, known)
 
     async def _thin(self, rule: Rule) -> None:
@@ -73,6 +74,17 @@ class Following:
                 await prune(self._shelf, [record for record in records if record.number not in numbers], now_ms)
         except MetasrvError as error:
             self._told(f"old backups are still there, and go later: {error}")
+
+    async def _lacks_copies(self) -> bool:
+        """Whether somebody has deleted files of the newest backup. Else each later one would name them, too."""
+        try:
+            _, newest = await self._shelf.newest()
+            gone = await self._shelf.lacking(newest) if newest is not None else 0
+        except MetasrvError:  # the next backup reads the same, and says what fails
+            return False
+        if gone:
+            self._told(f"the newest backup lacks {gone} of its files in {self._shelf.name}: the next copies them anew")
+        return bool(gone)
 
     def _tell(self, record: Record) -> None:
         """And once, where somebody else follows, too."""

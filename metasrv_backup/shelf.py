@@ -19,6 +19,7 @@ from metasrv_backup.core.documents import (
     SPARE,
     STAYING,
     Contents,
+    File,
     Losses,
     Proof,
     Record,
@@ -136,6 +137,11 @@ class Shelf:
     async def files(self) -> set[str]:
         """The keys of all files that are there."""
         return set(await self.keys(FILES))
+
+    async def lacking(self, record: Record) -> int:
+        """How many files of that backup are not there. Raises as contents() does."""
+        named = {File(*pair).key for pair in (await self.contents(record)).copies()}
+        return len(named - await self.files())
 
     async def finish(self, record: Record, contents: Contents, before: Record | None) -> None:
         """Make it a backup; `before` is the one that it was built on.

@@ -57,11 +57,15 @@ class _File:
 class DirectoryStore:
     """The ObjectStore port on a directory. Any number of processes may share it."""
 
-    def __init__(self, root: Path, workers: Workers, only_read: bool = False, keeps_reserve: bool = False) -> None:
+    def __init__(
+        self, root: Path, workers: Workers, only_read: bool = False, keeps_reserve: bool = False, mends: bool = False
+    ) -> None:
         """With `only_read` the directory may be one that nobody may write to. Else it is made where it is not there.
 
         With `keeps_reserve`, create() leaves some room on the disk (reserve.py).
+        With `mends`, a folder that somebody has deleted is made anew. A cluster must not do so: a seal may be gone.
         """
+        self._mends = mends
         self.refusals_for_room = 0  # of objects of lanes: whoever shares the directory would have met the same
         self.root = str(root)
         self._reserve, self._keeps_reserve = Reserve(self.root), keeps_reserve
@@ -229,6 +233,10 @@ class DirectoryStore:
             os.link(file.temporary, f"{self.root}/{file.key}")
         except FileExistsError:
             file.existed = True
+        except FileNotFoundError:
+            if self._mends:  # for the next attempt. Where the disk is not mounted, the file could not be written
+                self._durable.clear()
+            raise
         finally:
             file.drop()
 

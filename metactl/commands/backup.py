@@ -166,9 +166,9 @@ def follow(ctx: click.Context, place: str, every_ms: int, endpoint: str, config:
 
         line, why, late = Line(), "the first backup is being taken", False
 
-        def begin(first: bool) -> "Taking":
+        def begin(every: bool) -> "Taking":
             there.check()
-            return _taking(world, there, shelf, bytes_a_second, lambda _: None, sums=False, every=first)
+            return _taking(world, there, shelf, bytes_a_second, lambda _: None, sums=False, every=every)
 
         def told(now: "Record | str") -> None:
             nonlocal why, late

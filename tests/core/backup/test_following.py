@@ -21,7 +21,7 @@ from tests.sim.objects import Gate
 from tests.sim.workers import InlineWorkers
 
 EVERY_MS = 600_000
-FILES_MAX = 8
+FILES_MAX = 36  # of one every two minutes: room for an hour of them, and not for ten minutes more
 
 
 def test_a_round_costs_what_changed() -> None:
@@ -111,15 +111,15 @@ def test_old_backups_go_where_there_is_no_room_for_a_new_one() -> None:
             if (operation, when) == ("create", "before") and key.startswith(FILES) and len(files) >= FILES_MAX:
                 raise StoreUnavailable("No space left on device")
 
-        work = _follow(world, told, full)
-        for _ in range(2 * 6):
+        work = _follow(world, told, full, every_ms=120_000)
+        for _ in range(50):
             region.write()
             await region.flush()
             await region.merge()
-            await asyncio.sleep(600)
+            await asyncio.sleep(120)
         work.cancel()
         failed = [n for n, line in enumerate(told) if isinstance(line, str) and "No space left on device" in line]
-        assert failed and isinstance(told[-1], Record), told
+        assert failed and any(isinstance(later, Record) for later in told[failed[0] :]), told
 
     run_sim(main())
 
@@ -361,5 +361,27 @@ def test_a_follower_deletes_only_backups_of_its_own_kind() -> None:
         await asyncio.sleep(60)
         work.cancel()
         assert [record.number for record in await world.shelf().records()] == [1, 3, 4]
+
+    run_sim(main())
+
+
+def test_a_follower_copies_anew_what_somebody_has_deleted() -> None:
+    """Each backup builds on the one before it, so none of them could be restored any more."""
+
+    async def main() -> None:
+        world, told = World(2), list[Record | str]()
+        for region in world.regions.values():
+            await region.move()
+            region.write()
+        work = _follow(world, told, every_ms=60_000)
+        await asyncio.sleep(90)
+        del world.backups.objects[next(key for key in world.backups.objects if key.startswith(FILES))]
+        await asyncio.sleep(1_500)
+        work.cancel()
+        lines = [line for line in told if isinstance(line, str)]
+        assert lines == ["the newest backup lacks 1 of its files in backups: the next copies them anew"]
+        contents = await world.shelf().contents(await world.shelf().record())
+        assert all(world.rows(contents, region) for region in world.regions)
+        assert sum(isinstance(record, Record) and record.summed for record in told) == 2  # only these read everything
 
     run_sim(main())

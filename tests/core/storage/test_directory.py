@@ -3,8 +3,10 @@
 import asyncio
 import errno
 import os
+import shutil
 import zlib
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -231,5 +233,21 @@ def test_what_another_directory_has_is_copied(tmp_path: Path) -> None:
             await target.delete([f"copies/{key}"])
         with pytest.raises(NotFound, match="of/nothing does not exist"):
             await copy("of/nothing", 0)
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("mends", [True, False])
+def test_a_deleted_folder_is_made_anew_only_where_that_was_asked_for(tmp_path: Path, mends: bool) -> None:
+    """A place of backups goes on. In a cluster the folder may have held the seal of a lane."""
+
+    async def main() -> None:
+        store = DirectoryStore(tmp_path, InlineWorkers(), mends=mends)
+        await store.create("files/a/first", b"")
+        shutil.rmtree(tmp_path / "files")
+        for _ in range(2):
+            with suppress(StoreUnavailable):
+                await store.create("files/a/second", b"")
+        assert await store.list("files/") == ["files/a/second"] * mends
 
     asyncio.run(main())

@@ -9,7 +9,8 @@ from typing import NamedTuple
 
 from datanode_agent.core.replay import Damage, Found
 from groundwork.core.ids import Lane, region_text
-from groundwork.core.manifest import Stay
+from groundwork.core.manifest import Manifest, Stay
+from groundwork.core.orders import Order
 from groundwork.core.reports import RegionFailed
 
 
@@ -61,6 +62,23 @@ def stay_said(stay: Stay, why: str) -> tuple[str, str]:
     )
 
 
+def manifests_said(newest: Manifest | None, order: Order) -> tuple[str, str] | None:
+    """The same, where the store lacks manifests that metasrv has heard of; None where it has them."""
+    if newest is None:
+        if not order.flushed_epoch:
+            return None
+        name = loss_name([f"manifests {order.flushed_epoch}"])
+        return name, f"{name}: the object store has no manifest of it, though it has had one. None of its rows is left"
+    behind = [s.covered for s in newest.stays if s.epoch == order.flushed_epoch and s.covered < order.flushed_below]
+    if newest.epoch >= order.flushed_epoch and not behind:
+        return None
+    name = loss_name([f"manifests {order.flushed_epoch} {behind or newest.version}"])
+    return name, (
+        f"{name}: the object store has gone back, or its newest manifests were deleted, and nobody can count the rows"
+        f" that they had. Version {newest.version} is left, with the log that is there behind it"
+    )
+
+
 def way_on(region_id: int, how: str = "open for reads only") -> str:
     """What a caller is told who has met a loss."""
     cure = f"see `metactl accept-loss {region_text(region_id)} --dry-run`"
@@ -70,7 +88,7 @@ def way_on(region_id: int, how: str = "open for reads only") -> str:
 def closed_said(failure: RegionFailed) -> str:
     """What a caller is told of a region that stays closed until an operator decides; "" after any other failure."""
     if failure.kind == "trimmed":
-        return f"this node misses a part of its log; {way_on(failure.region_id, 'closed')}"
+        return f"this node misses a part of its log or its manifests; {way_on(failure.region_id, 'closed')}"
     if failure.kind == "damaged":
         cure = f"see `metactl explain {region_text(failure.region_id)}`"
         return f"the region is damaged, and closed until an operator mends it: {cure}"

@@ -23,6 +23,7 @@ from groundwork.core.manifest import (
     manifests_among,
     version_of,
 )
+from groundwork.objects import generations
 from groundwork.objects.manifests import newest_manifest
 from groundwork.runtime.retry import while_unavailable
 
@@ -48,6 +49,11 @@ class Manifests:
         """
         look = partial(newest_manifest, self._context.store, region_id, at_least)
         return await self._patiently(look, "manifest_read_waits", region_id, at_least)
+
+    async def is_in_place(self, region_id: int) -> bool:
+        """Whether the store lists what it always has. A disk that is not mounted lists nothing, and that may pass."""
+        look = partial(self._context.store.list, generations.PREFIX)
+        return bool(await self._patiently(look, "manifest_read_waits", region_id, 0))
 
     async def put(self, manifest: Manifest) -> Manifest | None:
         """Create this version; what stands there with our nonce (perhaps of an earlier attempt), or None: another's.

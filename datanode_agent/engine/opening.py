@@ -4,7 +4,7 @@
 
 A claim may look again and try again, but stops where a lane is not committed as over, and where it meets an epoch not
 below its own. It never seals a lane that metasrv has not ended. In a long replay writes are taken before its end.
-Where a part of its log is gone, a region stays closed until an operator has accepted exactly that loss.
+Where manifests or a part of its log are gone, a region stays closed until an operator has accepted exactly that loss.
 """
 
 import asyncio
@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 import structlog
 
-from datanode_agent.core.losses import Gap, damage_said, damaged_places, gaps_said, stay_said
+from datanode_agent.core.losses import Gap, damage_said, damaged_places, gaps_said, manifests_said, stay_said
 from datanode_agent.core.region_state import Trigger
 from datanode_agent.core.replay import Damage, Found, digest
 from datanode_agent.engine.config import OPENS_IN_BATCHES
@@ -138,6 +138,8 @@ class Opener:
             if not known:
                 async with self._reads:
                     current, known = await self._manifests.newest(region.region_id, at_least), True
+            if manifests_said(current, order):
+                current = await self._what_is_left(order)
             at_least = current.version if current else 0
             if current is not None and current.epoch == order.epoch and current.nonce == nonce:
                 marks.mark("claim_had_landed")
@@ -170,6 +172,16 @@ class Opener:
             marks.mark("claim_overtaken")
             known = False
         raise OpenFailed("store_unavailable", f"the claim was overtaken {CLAIM_ATTEMPTS_MAX} times")
+
+    async def _what_is_left(self, order: Order) -> Manifest | None:
+        """Look again for manifests that seem to be gone. Raises OpenFailed unless they are there, or are given up."""
+        async with self._reads:
+            if not await self._manifests.is_in_place(order.region_id):
+                raise OpenFailed("store_unavailable", "the object store lists nothing, as if its disk were not mounted")
+            newest = await self._manifests.newest(order.region_id)
+        if loss := manifests_said(newest, order):
+            _give_up(order, *loss)
+        return newest
 
     async def _table(self, region_id: int) -> Table:
         while True:
@@ -295,7 +307,7 @@ class Opener:
 
 
 def _give_up(order: Order, name: str, said: str, stay: StayKey | None = None) -> None:
-    """Go on without a part of the log. Raises OpenFailed unless an operator accepted the loss of that name."""
+    """Go on without what is gone. Raises OpenFailed unless an operator accepted the loss of that name."""
     if not order.accepts(name):
         raise OpenFailed("trimmed", said, stay)
     log.error("log_given_up", region_id=order.region_id, epoch=order.epoch, lost=said)

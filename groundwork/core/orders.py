@@ -49,14 +49,18 @@ class Order(Struct, frozen=True):
     had_loss: bool = False  # of an OPEN: a loss was reported, so all files and entries are checked first
     moved_to: Route | None = None  # of a CLOSE: who has the region now
     accepted: tuple[str, ...] = ()  # of an OPEN: the reports of losses that an operator has accepted
+    flushed_epoch: int = 0  # of an OPEN: the newest stay of which a manifest has covered anything; 0 if none is known
+    flushed_below: int = 0  # how far that manifest covered it
 
     def accepts(self, loss: str) -> bool:
         """Whether the loss of that name may be given up."""
         return any(loss in report for report in self.accepted)
 
     def repeats(self, other: "Order | None") -> bool:
-        """Whether it wants the same as the other: an order may be told again under a later revision."""
-        return other is not None and replace(self, revision=other.revision) == other
+        """Whether it wants the same as the other: an order may be told again, by who knows of more flushes."""
+        return other is not None and other == replace(
+            self, revision=other.revision, flushed_epoch=other.flushed_epoch, flushed_below=other.flushed_below
+        )
 
 
 class TrimOrder(Struct, frozen=True):

@@ -276,6 +276,8 @@ def _order_to_wire(order: Order) -> nodes_pb2.Order:
         had_loss=order.had_loss,
         moved_to=None if order.moved_to is None else route_to_wire(order.moved_to),
         accepted=order.accepted,
+        flushed_epoch=order.flushed_epoch,
+        flushed_below=order.flushed_below,
     )
 
 
@@ -294,6 +296,8 @@ def _order_from_wire(order: nodes_pb2.Order) -> Order:
         order.had_loss,
         route_from_wire(order.moved_to) if order.HasField("moved_to") else None,
         tuple(order.accepted),
+        order.flushed_epoch,
+        order.flushed_below,
     )
 
 

@@ -73,10 +73,20 @@ def _owner_order(state: ClusterState, region_id: int, region: RegionRecord, migr
     over = tuple(sorted({s.lane for s in region.stays if state.is_over(s.lane)}))
     # The last site's store may lack the end of a lane of an older generation: there the seal says where a stay ends.
     ends = region.ends and tuple(end for end in region.ends if generation_of(end.stay_epoch) >= state.generation)
+    flushed_epoch, flushed_below = _flushed(state, region) if region.phase is Phase.OPENING else (0, 0)
     return Order(
         region_id, table_of(region_id), kind, region.epoch, attempt, region.lane.index, ends, over,
         region.lane, state.revision, had_loss=region_id in state.losses, accepted=state.losses.get(region_id, ()),
+        flushed_epoch=flushed_epoch, flushed_below=flushed_below,
     )  # fmt: skip
+
+
+def _flushed(state: ClusterState, region: RegionRecord) -> tuple[int, int]:
+    """What its manifest must have reached. Who began again from the last site has been told that it may lack some."""
+    for stay in reversed(region.stays):
+        if stay.covered and generation_of(stay.epoch) >= state.generation:
+            return stay.epoch, stay.covered
+    return 0, 0
 
 
 def trimmer_of(state: ClusterState, lane: Lane) -> str | None:

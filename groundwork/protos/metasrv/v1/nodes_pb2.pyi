@@ -257,6 +257,8 @@ class Order(_message.Message):
     MOVED_TO_FIELD_NUMBER: _builtins.int
     ACCEPTED_FIELD_NUMBER: _builtins.int
     HAD_LOSS_FIELD_NUMBER: _builtins.int
+    FLUSHED_EPOCH_FIELD_NUMBER: _builtins.int
+    FLUSHED_BELOW_FIELD_NUMBER: _builtins.int
     region_id: _builtins.int
     table_id: _builtins.int
     kind: Global___OrderKind.ValueType
@@ -269,6 +271,10 @@ class Order(_message.Message):
     """only release 0.5 sets and obeys it: it gives up whatever is damaged"""
     had_loss: _builtins.bool
     """OPEN: a loss was reported, so all files and entries are checked first"""
+    flushed_epoch: _builtins.int
+    """OPEN: the newest stay of which a manifest has covered anything; 0 if none is known"""
+    flushed_below: _builtins.int
+    """OPEN: how far that manifest covered it"""
     @_builtins.property
     def ends(self) -> _containers.RepeatedCompositeFieldContainer[_types_pb2.StayEnd]:
         """committed hand-over positions of stays that are not closed in the manifest yet"""
@@ -304,10 +310,12 @@ class Order(_message.Message):
         moved_to: _types_pb2.Route | None = ...,
         accepted: _abc.Iterable[_builtins.str] | None = ...,
         had_loss: _builtins.bool = ...,
+        flushed_epoch: _builtins.int = ...,
+        flushed_below: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["from_lane", b"from_lane", "moved_to", b"moved_to"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["accept_loss", b"accept_loss", "accepted", b"accepted", "attempt", b"attempt", "ends", b"ends", "epoch", b"epoch", "from_lane", b"from_lane", "had_loss", b"had_loss", "kind", b"kind", "lane_index", b"lane_index", "moved_to", b"moved_to", "over", b"over", "region_id", b"region_id", "revision", b"revision", "table_id", b"table_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["accept_loss", b"accept_loss", "accepted", b"accepted", "attempt", b"attempt", "ends", b"ends", "epoch", b"epoch", "flushed_below", b"flushed_below", "flushed_epoch", b"flushed_epoch", "from_lane", b"from_lane", "had_loss", b"had_loss", "kind", b"kind", "lane_index", b"lane_index", "moved_to", b"moved_to", "over", b"over", "region_id", b"region_id", "revision", b"revision", "table_id", b"table_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -18,7 +18,7 @@ from datanode_agent.callers import Callers
 from datanode_agent.config import DatanodeConfig
 from datanode_agent.engine.engine import Engine
 from datanode_agent.environment import Environment, of_this_machine
-from datanode_agent.logs import open_logs
+from datanode_agent.logs import check_same_log, open_logs
 from datanode_agent.metrics import Metrics
 from datanode_agent.server import DatanodeServicer, ExpectedTarget
 from datanode_agent.stores import check_access, watch_store
@@ -241,6 +241,7 @@ class Agent:
         await generations.check_begun(self._store, self._config.cluster_id)
         if self._is_store_new:
             await check_same_store(self._store, self._link.calls)
+            await check_same_log(self._config, self._store)
             self._is_store_new = False
 
     async def _register(self) -> nodes_pb2.RegisterReply:

@@ -305,6 +305,14 @@ class Service:
     async def _give_up(self) -> None:
         """Put the closed state where a standalone finds it, once; there is nothing else to do any more."""
         if not self._given_up.is_set():
+            try:  # else it would say that they are exported, and nobody would find them
+                await generations.check_begun(self._store, self.config.cluster_id)
+            except BadInput as error:
+                raise ForeignCluster(str(error)) from error  # ends the process, and another replica leads
+            except StoreUnavailable as error:
+                log.warning("export_waits", reason=str(error), means="the object store must say whose it is first")
+                await self.clock.sleep(STORE_RETRY_MS)
+                return
             standalone = OwnedLog(self._store, self.clock, Machine(), self.config.cluster_id, self.config.node_id)
             state = self.machine.state
             await standalone.go_on(state.closed, state.revision, list(self.machine.snapshot()))
@@ -360,7 +368,7 @@ class Service:
                 )
             # Else a cluster that has its state elsewhere would begin once more in an empty etcd, without its tables.
             by = "etcd" if self.config.state == "etcd" else ""
-            await generations.begin(self._store, self.config.cluster_id, 1, by)
+            await generations.begin(self._store, self.config.cluster_id, 1, by, await self.consensus.home())
         except BadInput as error:
             raise ForeignCluster(str(error)) from error  # ends the process: nobody else can begin this cluster either
         except StoreUnavailable as error:

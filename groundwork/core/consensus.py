@@ -77,6 +77,10 @@ class Consensus(Protocol):
         """Whether this replica counts for a majority: not one that lost its disk, before it holds everything again."""
         ...
 
+    async def home(self) -> str:
+        """Where the log is, for people: the same for all who share it, and for nobody else. Raises StoreUnavailable."""
+        ...
+
     def misses_a_follower(self) -> bool:
         """Whether this replica leads, and another one that holds the log does not answer it."""
         ...

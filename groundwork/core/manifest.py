@@ -277,7 +277,8 @@ def _close(stay: Stay, c: Claim) -> Stay | NeedSeal | Stop:
             return Stop(
                 "trimmed",
                 f"lane {stay.lane} was never opened in this datanode's log store, though the region was written there:"
-                " log_store must be the same in the whole cluster. If it is, the log was deleted: see docs/kafka.md",
+                " log_store, topic_prefix and brokers must be the same in the whole cluster. If they are, the log was"
+                " deleted: see docs/kafka.md",
                 stay.key,
             )
         if end is not None and max(end, stay.start) < stay.covered:  # `start` may count a send that never landed

@@ -1,5 +1,6 @@
 """The replicated log as keys of etcd. All of them begin with the prefix that is configured and the cluster's id:
 
+    home                        a random name, by which the first generation's marker knows this place
     leader                      who leads: the key goes with that replica's lease
     log/{at:016x}               the records, without gaps; each is a piece of a batch of commands
     replicas/{id}               a replica that runs: the key goes with its lease

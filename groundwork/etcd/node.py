@@ -7,6 +7,7 @@ So a replica that learns that it leads has applied all that was committed before
 
 import asyncio
 import os
+import secrets
 from collections.abc import Awaitable, Callable, Collection
 from typing import NoReturn
 
@@ -146,6 +147,14 @@ class EtcdConsensus:
     def counts(self) -> bool:
         """No replica holds anything that the others need."""
         return True
+
+    async def home(self) -> str:
+        """With a random name: two etcd that were set up alike differ in nothing else."""
+        key = f"{self._log.prefix}home"
+        async with self._member() as etcd:
+            await etcd.do(put(key, secrets.token_hex(8).encode()), only_if=[unchanged(key, 0)])
+            found = (await etcd.do(get(key))).responses[0].response_range.kvs
+        return f"in the etcd where {key} is {b''.join(one.value for one in found).decode(errors='replace')}"
 
     def misses_a_follower(self) -> bool:
         """No replica holds the log."""

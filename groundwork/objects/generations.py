@@ -26,13 +26,17 @@ VERSION = 1
 
 
 class Marker(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The body of a generation marker. `by`: "etcd", or the one replica that began it, where others must not."""
+    """The body of a generation marker. `by`: "etcd", or the one replica that began it, where others must not.
+
+    `home` says, for people, where the first generation keeps its log. Replicas with two logs would be two clusters.
+    """
 
     format: str
     version: int
     cluster_id: str
     generation: int
     by: str = ""
+    home: str = ""
 
 
 class Store(Readable, Protocol):
@@ -53,7 +57,7 @@ async def newest(store: Readable, cluster_id: str) -> int:
     return (await _read(store, keys[-1], cluster_id)).generation if keys else 0
 
 
-async def begin(store: Store, cluster_id: str, generation: int, by: str = "") -> None:
+async def begin(store: Store, cluster_id: str, generation: int, by: str = "", home: str = "") -> None:
     """Take a generation, or find that the same has done so before, and was interrupted.
 
     Raises ForeignCluster where the store is another cluster's; BadInput where another replica has begun this
@@ -65,11 +69,11 @@ async def begin(store: Store, cluster_id: str, generation: int, by: str = "") ->
         raise BadInput("object_store", f"it has no generation {generation - 1} of cluster {cluster_id}: name its store")
     key = key_of(generation)
     try:
-        await store.create(key, msgspec.json.encode(Marker(FORMAT, VERSION, cluster_id, generation, by)))
+        await store.create(key, msgspec.json.encode(Marker(FORMAT, VERSION, cluster_id, generation, by, home)))
     except AlreadyExists:
-        other = (await _read(store, key, cluster_id)).by
-        if other != by:
-            who = other or "a metasrv that keeps its state elsewhere"
+        other = await _read(store, key, cluster_id)
+        if other.by != by:
+            who = other.by or "a metasrv that keeps its state elsewhere"
             raise BadInput("--generation", f"{who} has begun generation {generation}: go on there") from None
         if generation == 1 and (await store.list("regions/") or await store.list("lanes/")):
             # From an empty state it would give out the same ids and tokens once more, over rows that are there.
@@ -78,6 +82,13 @@ async def begin(store: Store, cluster_id: str, generation: int, by: str = "") ->
                 f"no replica has the metadata of cluster {cluster_id}, whose rows are in this object store. If that "
                 "cluster runs elsewhere, leave it alone. Else put back the data_dir of any replica and run "
                 "`metasrv begin-again`, or restore a backup into a new cluster",
+            ) from None
+        if home and other.home and other.home != home:
+            raise BadInput(
+                by or "peers",
+                f"the cluster has begun {other.home}, and this replica would begin a second one {home}: give all "
+                "replicas the same settings. If the first beginning was the mistake, stop all metasrv, move "
+                f"their data_dir aside, and delete {key} from the object store",
             ) from None
 
 
@@ -100,7 +111,7 @@ async def check_begun(store: Readable, cluster_id: str) -> None:
     if await newest(store, cluster_id) == 0:
         raise BadInput(
             "object_store",
-            f"it holds no {PREFIX} of cluster {cluster_id}: name the same directory or bucket as metasrv does",
+            f"it holds no {PREFIX} of cluster {cluster_id}: name the same store in all files of the cluster",
         )
 
 

@@ -79,6 +79,10 @@ class StoreConsensus:
         """It lost nothing with its disk."""
         return True
 
+    async def home(self) -> str:
+        """An object store has room for only one such log."""
+        return "in the object store"
+
     def misses_a_follower(self) -> bool:
         """It has none."""
         return False

@@ -145,6 +145,10 @@ class EmbeddedRaft:
         """Whether this replica counts for a majority."""
         return self._replica is not None and self._replica.journal.standing is not Membership.REJOINING
 
+    async def home(self) -> str:
+        """Replicas that name other peers do not hear each other."""
+        return f"among {', '.join(sorted(self.config.peers))}"
+
     def misses_a_follower(self) -> bool:
         """Whether this replica leads, and a follower does not answer it."""
         return self._replica is not None and self._replica.core.leads and self._replica.core.silent_followers > 0

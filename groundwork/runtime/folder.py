@@ -100,7 +100,7 @@ class LockedFolder:
                     "data_dir",
                     f"{self.path} belongs to {field} {found}, the configuration says {configured}: "
                     f"correct {field} or data_dir; or, if that {field} was a mistake at its first start, "
-                    "empty the folder",
+                    "move the folder aside",
                 )
         if mine.folder_id and not held.folder_id:
             raise BadInput("data_dir", f"{self._file} names no folder_id: {self._cure}")

@@ -36,7 +36,8 @@ class DataFolder(LockedFolder):
                 "peers",
                 f"this replica has kept its log among {', '.join(held.names)}, and with others there could be two"
                 " leaders: name those again. If two of three are lost for good, see `metactl begin-again --help`. If"
-                " the names were a mistake at its first start, empty the folder",
+                " the names were a mistake at its first start, this folder may have the only metadata: take a backup"
+                " if the cluster has tables, and only then move the folder aside",
             )
 
     def keep_peers(self, generation: int, names: Iterable[str]) -> None:

@@ -46,7 +46,7 @@ class StatusFace:
         self._consensus, self._peers, self._forwarder = parts.consensus, parts.peers, parts.forwarder
         self._frontends, self._stores, self._waits_for = parts.frontends, parts.stores, waits_for
         self._by_dev_up = os.access(Path(parts.config.data_dir).parent / DEV_STATE_FILE, os.F_OK)
-        self._configured = _configured(parts.config)
+        self._configured, self._started_ms = _configured(parts.config), parts.clock.now_ms()
         self._localities: dict[str, str] = {}  # of the other replicas, as they last said
         self._unreached: list[str] = []  # they have missed the last two looks
         self._unheard: list[str] = []  # the same, of datanodes
@@ -191,6 +191,7 @@ class StatusFace:
             unreached=self._unreached,
             unheard=filter(self._is_unheard, self._unheard),
             by_dev_up=self._by_dev_up,
+            up_s=int((self._clock.now_ms() - self._started_ms) / 1000),
         )
 
     def _node(self, node: NodeRecord, view: NodeView | None, silent_ms: float) -> admin_pb2.Node:
@@ -269,6 +270,8 @@ def _configured(config: MetasrvConfig) -> dict[str, float]:
     access = [sorted(set(names)) for names in msgspec.structs.astuple(config.access)]
     return {
         **{name: float(value) for name, value in settings.items() if name != "by_hand"},
+        "election_ms_min": config.timing.election_ms_min,
+        "election_ms_max": config.timing.election_ms_max,
         "veto.within_ms (0 without a veto)": config.veto.within_ms if config.veto else 0,
         "the checksum of [access]": crc32(msgspec.json.encode(access)),
     }

@@ -4,9 +4,9 @@
 """
 
 import math
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
-from itertools import combinations
+from itertools import permutations
 from typing import get_args
 
 from groundwork.core.clocks import CLOCK_OFF_MS
@@ -23,6 +23,7 @@ DRAIN_S = 15 * 60  # far more than moves take
 FLUSH_MS = 120_000  # two attempts; the alert has the same
 FAR_MS = 100  # promises are measured with sites up to 20 ms apart, where an answer takes 40
 DISK_BYTES_MIN = 1 << 30
+STARTED_S = 20  # by then the others have looked twice for a replica that was away
 
 CLUSTER_GIVEN_UP = "this cluster was given up (`metactl meta export`): it takes no writes"
 
@@ -53,6 +54,7 @@ def findings(
         *_sites(status),
         *_replicas(status),
         *_links(status),
+        *_addresses(status),
         *_clocks(status),
         *_disks(status),
         *([] if are_down else _stores(status, stores)),
@@ -232,13 +234,31 @@ def _links(status: admin_pb2.StatusReply) -> Iterator[Finding]:
                 f"{replica.node_id} gets no heartbeats from {listed(unheard)}, and needs them once another one is lost",
                 f"see that `metasrv` in datanode.toml names {replica.address}, and that no firewall is in between",
             )
-    # Where only one of two says so, the other one may just have started.
-    for one, other in combinations([r for r in status.replicas if not r.leader and not status.in_etcd], 2):
-        if one.node_id in other.unreached and other.node_id in one.unreached:
+    for one, other in permutations([r for r in status.replicas if not r.leader and not status.in_etcd], 2):
+        if other.node_id not in one.unreached:
+            continue
+        if one.node_id in other.unreached and one.node_id < other.node_id:
             yield Finding(
                 f"{one.node_id} and {other.node_id} do not reach each other, and need to once the leader is lost",
                 f"look at the network and the firewalls between {one.address} and {other.address}",
             )
+        elif one.node_id not in other.unreached and other.up_s > STARTED_S:
+            yield Finding(
+                f"{one.node_id} does not reach {other.node_id}, and needs to once the leader is lost",
+                f"see that its [peers] has {other.address} for {other.node_id}, and that no firewall is in between",
+            )
+
+
+def _addresses(status: admin_pb2.StatusReply) -> Iterator[Finding]:
+    """A file was copied to another host, and its address was not changed."""
+    named = defaultdict[str, list[str]](list)
+    for node in status.nodes:
+        if node.address and node.status not in AWAY and node.silent_ms < status.lease_ms:
+            named[node.address].append(node.node_id)
+    for address, nodes in sorted(named.items()):
+        if len(nodes) > 1:
+            what = f"{listed(nodes)} name the same address, {address}: frontends reach only one of them"
+            yield Finding(what, "correct it in datanode.toml, and restart that datanode", "down")
 
 
 def _clocks(status: admin_pb2.StatusReply) -> Iterator[Finding]:

@@ -241,3 +241,15 @@ async def test_a_replica_that_starts_without_etcd_says_so(tmp_path: Path) -> Non
     starting.cancel()
     await asyncio.gather(starting, return_exceptions=True)
     await service.stop()
+
+
+async def test_p1_replicas_have_one_home_only_where_they_have_one_log(stage: Stage) -> None:
+    """P1: else two of them begin the cluster, each in the etcd of its own host."""
+    async with stage.leader() as node:
+        home = await node.home()
+    async with stage.leader() as node:
+        assert await node.home() == home
+    await stage.restore({})  # as another etcd, with the same prefix
+    stage.store = SimObjectStore(Bucket())
+    async with stage.leader() as node:
+        assert await node.home() != home

@@ -68,6 +68,10 @@ class SoloConsensus:
         """It always does, unless a test says otherwise."""
         return self.counted
 
+    async def home(self) -> str:
+        """All that a test makes count as one."""
+        return "in memory"
+
     def misses_a_follower(self) -> bool:
         """It has none."""
         return False

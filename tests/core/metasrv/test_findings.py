@@ -59,6 +59,15 @@ def test_a_cluster_in_which_all_is_well() -> None:
     [
         ({"regions_by_phase": {"lost": 3}}, ["3 regions have no owner"]),
         (
+            {"replicas": [_host(1, leader=True), _host(2, up_s=60), _host(3, unreached=["metasrv-2"])]},
+            ["metasrv-3 does not reach metasrv-2"],
+        ),
+        ({"replicas": [_host(1, leader=True), _host(2, up_s=3), _host(3, unreached=["metasrv-2"])]}, []),
+        (
+            {"lease_ms": 3_000, "nodes": [_program(1, address="a:1"), _program(2, address="a:1"), _node(3)]},
+            ["dn-1, dn-2 name the same address"],
+        ),
+        (
             {"regions_by_phase": {"opening": 500, "serving": 20}},
             ["datanodes still have to open 500 regions, and nothing is written there"],
         ),

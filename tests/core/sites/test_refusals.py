@@ -29,7 +29,7 @@ BEGIN_AGAIN = ("begin-again", "--generation")
         ({"witness": "store-9"}, (), "witness: 'store-9' is none of `peers`"),
         ({"data_dir": "copied"}, (), "belongs to node_id store-1, the configuration says store-2"),
         ({"data_dir": "foreign"}, (), f"belongs to cluster_id {OTHER}, the configuration says {CLUSTER}"),
-        ({"data_dir": "foreign"}, (), "or, if that cluster_id was a mistake at its first start, empty the folder"),
+        ({"data_dir": "foreign"}, (), "or, if that cluster_id was a mistake at its first start, move the folder aside"),
         ({}, (*BEGIN_AGAIN, "1"), "--generation: this one is 1, so the next is 2"),
         ({"witness": "store-2"}, (*BEGIN_AGAIN, "2"), "witness: this one has the names of all objects, and hardly any"),
     ],

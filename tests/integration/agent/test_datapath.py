@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from datanode_agent.logs import LOG_NOTE
 from groundwork.protos.datanode.v1 import datanode_pb2
 from tests.integration.agent.cluster import Cluster, Process, cluster
 from tests.integration.agent.harness import run_agent
@@ -147,6 +148,18 @@ async def test_a_store_that_is_not_the_clusters_is_refused_in_one_line(tmp_path:
         assert not any(path.is_file() for path in (tmp_path / "elsewhere").rglob("*"))
         config.write_text(text)
         await one.start_datanode(config).ready()
+
+
+async def test_p1_a_datanode_with_another_log_store_is_refused(tmp_path: Path) -> None:
+    """P1: the lanes of the others seemed deleted to it, and who accepted that loss gave up rows that were there."""
+    async with cluster(tmp_path) as one:
+        await _one_datanode(one)
+        note = tmp_path / "objects" / LOG_NOTE
+        assert note.read_text() == 'log_store = "objects"'
+        note.write_text('log_store = "kafka", topic_prefix = "metasrv-"')
+        other = one.start_datanode(one.configure("dn-2"))
+        assert await other.ended() == 2, other.tail()
+        assert 'of this cluster had log_store = "kafka"' in other.log.read_text().splitlines()[-1]
 
 
 async def test_a_drain_moves_the_regions_and_is_undone_by_the_next_start(tmp_path: Path) -> None:

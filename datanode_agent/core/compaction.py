@@ -5,11 +5,15 @@ soon: a scan reads files that overlap none as they are. Those are merged where t
 tiers grow by four. Files are merged only where no other file that has rows of their times lies between them in the
 order of writes: a merged row has one place in that order, and an old field in it would otherwise win over a newer one
 (tests/model/merge_model.py).
+
+No file is made to reach over a long gap in time beside which rows still come. One row of a wrong clock would else be
+in a file that overlaps all later ones: none of them could expire, and a scan would have to hold them all at once.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import partial
-from itertools import groupby
+from heapq import heappop, heappush
+from itertools import groupby, pairwise
 from operator import itemgetter
 from typing import NamedTuple
 
@@ -20,6 +24,9 @@ Unit = list[Sst]  # merged as a whole, or not at all
 TIER_FACTOR = 4
 TIER_LOWEST_BYTES = 1 << 20
 LATE_SHARE = 16  # of a window that no longer gets most rows: merged for late ones that are such a part of it
+SLICE_FILES = 12  # that a scan merges at once, unless more than half of them have rows of one moment
+FAR_S = 24 * 3600  # a gap in time that is longer parts two eras
+ERAS_APART = 3  # so many of those that were last written to are merged with no other
 
 
 class Group(NamedTuple):
@@ -30,16 +37,33 @@ class Group(NamedTuple):
     max_ts: int
 
 
-def grouped(files: Iterable[Sst]) -> list[Group]:
-    """In the order of time."""
+def grouped(files: Iterable[Sst], gap: int = 0) -> list[Group]:
+    """In the order of time. With a `gap`, files that are no further apart than that count as overlapping."""
     groups: list[Group] = []
     for sst in sorted(files, key=lambda s: s.min_ts):
-        if groups and sst.min_ts <= groups[-1].max_ts:
+        if groups and sst.min_ts <= groups[-1].max_ts + gap:
             last = groups.pop()
             groups.append(Group([*last.ssts, sst], last.min_ts, max(last.max_ts, sst.max_ts)))
         else:
             groups.append(Group([sst], sst.min_ts, sst.max_ts))
     return groups
+
+
+def sliced(group: Group) -> Iterator[Group]:
+    """The same times in parts that have fewer files each, where it has many. A file may be in several parts.
+
+    Files may form a chain in which each overlaps only the next, or one of them may reach over all others.
+    """
+    start, ssts, ends = group.min_ts, list[Sst](), list[int]()
+    for sst in group.ssts:  # as grouped() has sorted them
+        while ends and ends[0] < sst.min_ts:
+            heappop(ends)
+        if len(ssts) >= max(SLICE_FILES, 2 * len(ends)):  # else most of them would be read twice
+            yield Group(ssts, start, sst.min_ts - 1)
+            start, ssts = sst.min_ts, [one for one in ssts if one.max_ts >= sst.min_ts]
+        ssts.append(sst)
+        heappush(ends, sst.max_ts)
+    yield Group(ssts, start, group.max_ts)
 
 
 def tier_of(size: int) -> int:
@@ -50,8 +74,8 @@ def tier_of(size: int) -> int:
     return tier
 
 
-def choose(files: Collection[Sst], files_max: int, file_bytes_max: int) -> list[Sst]:
-    """The files to merge into one now, oldest first; empty where none are due."""
+def choose(files: Collection[Sst], files_max: int, file_bytes_max: int, far: int) -> list[Sst]:
+    """The files to merge into one now, oldest first; empty where none are due. `far` is FAR_S in their unit."""
     if not files:
         return []
     # A merge holds some megabytes of each file, and flushes may have left many more of them than are due.
@@ -64,7 +88,7 @@ def choose(files: Collection[Sst], files_max: int, file_bytes_max: int) -> list[
             sizes = [_size(unit) for unit in run]
             if share * (sum(sizes) - max(sizes)) >= max(sizes) and (chosen := fitting(run)):
                 return chosen
-    for tier, run in _runs(groups, file_bytes_max):
+    for tier, run in (found for part in _parts(files, far) for found in _runs(part, file_bytes_max)):
         of_tier = sum(tier_of(_size(unit)) == tier for unit in run)
         if of_tier > files_max or len(run) > TIER_FACTOR * files_max:
             # More rows come to the times of the newest: a large file there would be merged with them at each question.
@@ -73,6 +97,15 @@ def choose(files: Collection[Sst], files_max: int, file_bytes_max: int) -> list[
             if chosen:
                 return in_order(chosen)
     return []
+
+
+def _parts(files: Collection[Sst], far: int) -> Iterator[list[Unit]]:
+    """The groups of each era that was lately written to, and those of all eras between two such."""
+    eras = grouped(files, far)
+    lately = sorted(range(len(eras)), key=lambda at: max(file.max_order for file in eras[at].ssts))[-ERAS_APART:]
+    borders = sorted({0, len(eras), *lately, *(at + 1 for at in lately)})
+    for start, end in pairwise(borders):
+        yield [group.ssts for group in grouped(file for era in eras[start:end] for file in era.ssts)]
 
 
 def _size(unit: Unit) -> int:
@@ -120,3 +153,11 @@ def expired(files: Collection[Sst], before: int) -> list[Sst]:
         else:
             stays_from = file.min_ts if stays_from is None else min(stays_from, file.min_ts)
     return going
+
+
+def in_the_way(files: Collection[Sst], before: int) -> list[Sst]:
+    """A file to write anew without its expired rows, since it keeps more than its own size from going; or none."""
+    going = set(expired(files, before))
+    held = sum(file.bytes for file in files if file.max_ts < before and file not in going)
+    across = [file for file in in_order(files) if file.min_ts < before <= file.max_ts][:1]
+    return across if across and held > across[0].bytes and are_oldest(across, files) else []

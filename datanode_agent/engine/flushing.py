@@ -36,7 +36,7 @@ from datanode_agent.engine.slots import Slot
 from datanode_agent.engine.sst import SstWriter, by_window, write_sst
 from groundwork.core.errors import AlreadyExists, Damaged, MetasrvError, NotFound, StoreUnavailable
 from groundwork.core.manifest import Manifest, Sst, StayKey, compacted, flushed, sst_key
-from groundwork.core.table import TIME_MAX, TIME_MIN, Schema, Table
+from groundwork.core.table import TIME_MAX, TIME_MIN, TIME_UNITS_NS, Schema, Table
 from groundwork.runtime.outcomes import outcome_of, outcome_seen
 from groundwork.runtime.retry import while_unavailable
 from groundwork.runtime.spool import Spool
@@ -386,7 +386,7 @@ class Flusher:
     def _mergeable(self, region: Region, files_max: int | None) -> list[Sst]:
         if region.manifest is None or region.state is not RegionState.SERVING:
             return []
-        config = self._context.config
-        return compaction.choose(
-            region.manifest.ssts, config.files_max if files_max is None else files_max, config.file_bytes_max
-        )
+        config, files = self._context.config, region.manifest.ssts
+        far = compaction.FAR_S * 10**9 // TIME_UNITS_NS[region.schema.time.type]
+        due = compaction.choose(files, config.files_max if files_max is None else files_max, config.file_bytes_max, far)
+        return due or compaction.in_the_way(files, self._context.expires_below(region.table))

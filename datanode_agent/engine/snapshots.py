@@ -1,8 +1,8 @@
 """The rows of a region's snapshot, streamed: what a scan reads, merges and sends.
 
 SSTs whose times overlap form a group, and the rows in memory of that time belong to it. Groups do not overlap, so each
-is merged by itself. Of each file one row group is here and the next on its way: what a scan holds grows with the files
-that overlap, not with the region, and `held_bytes` says how much that may be.
+is merged by itself. One of many files is cut into shorter times. Of each file one row group is here and the next on its
+way: what a scan holds grows with the files that overlap, not with the region, and `held_bytes` says how much that is.
 """
 
 import asyncio
@@ -16,7 +16,7 @@ import numpy as np
 import pyarrow as pa
 from msgspec.structs import replace
 
-from datanode_agent.core.compaction import Group, grouped
+from datanode_agent.core.compaction import Group, grouped, sliced
 from datanode_agent.engine.answers import HELD_BYTES, Answer, Sent
 from datanode_agent.engine.memtable import Part, stack
 from datanode_agent.engine.merge import (
@@ -70,6 +70,12 @@ class ScanPlan(NamedTuple):
         """Whether all of its rows are in range."""
         return sst.min_ts >= self.start and sst.max_ts < self.end and not self.tags
 
+    def within(self, group: Group) -> "ScanPlan":
+        """For these files only. Rows of theirs that lie outside of the group are read with another one."""
+        start = max(self.start, group.min_ts) if any(s.min_ts < group.min_ts for s in group.ssts) else self.start
+        end = min(self.end, group.max_ts + 1) if any(s.max_ts > group.max_ts for s in group.ssts) else self.end
+        return self._replace(start=start, end=end)
+
     def blank(self, count: int) -> pa.Table:
         """So many rows without their values: for whoever only counts them."""
         told = arrow_schema(self.schema)
@@ -107,7 +113,7 @@ def plan_scan(request: pb.ScanRequest, table: Table, now_ms: int) -> ScanPlan | 
 
 def _groups(snapshot: Snapshot, plan: ScanPlan) -> list[Group]:
     """Files in range, in groups that do not overlap in time, oldest first."""
-    return grouped(filter(plan.reads, snapshot.manifest.ssts))
+    return [part for group in grouped(filter(plan.reads, snapshot.manifest.ssts)) for part in sliced(group)]
 
 
 def held_bytes(snapshot: Snapshot, plan: ScanPlan, computes: bool) -> int:
@@ -150,13 +156,14 @@ async def pieces(
             if await skipping.skips(ssts, rows, plan.tags, workers):
                 continue
         alone = len(ssts) + bool(rows.num_rows) == 1 and not any(sst.deletions for sst in ssts)
-        if alone and answer.counts and ssts and plan.holds(ssts[0]):
+        here = plan.within(groups[at // 2]) if ssts else plan
+        if alone and answer.counts and ssts and here.holds(ssts[0]):
             count = min(left, ssts[0].rows)
             for message in await workers.run(partial(answer.take, plan.blank(count))):
                 yield message
             left -= count
             continue
-        wanted = plan.wanted(merged=not alone)
+        wanted = here.wanted(merged=not alone)
         if alone and not isinstance(answer, Sent):  # what is computed of them is little
             wanted = wanted._replace(step_bytes=STEP_BYTES)
         files = [FileSource(open_file(sst, wanted), rows.slice(0, 0)) for sst in ssts]

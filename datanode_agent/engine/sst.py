@@ -11,6 +11,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 from numpy.typing import NDArray
 
+from datanode_agent.core.compaction import FAR_S
 from datanode_agent.engine.merge import EPOCH, OP, SEQUENCE, Op, coded, plain_bytes, plain_bytes_beyond, times
 from groundwork.core.errors import Damaged
 from groundwork.core.manifest import Sst
@@ -158,9 +159,22 @@ def by_window(rows: pa.Table, schema: Schema) -> list[pa.Table]:
     """Some rows as one or two pieces, cut at a border of windows of time, so that few files overlap.
 
     A window is as long as it must be for that: a minute, or 4, 16, 64 and so on. Its borders are those of shorter ones.
+    Rows far before most others, or far behind them, are cut by themselves: they would make the windows years long.
     """
     minutes = times(rows, schema) // (60 * 10**9 // TIME_UNITS_NS[schema.time.type])
-    windows, length = np.unique(_without_repeats(minutes)), 1
+    known = np.unique(_without_repeats(minutes))
+    era_starts = known[1:][np.diff(known) > FAR_S // 60]
+    if len(era_starts):
+        eras = np.searchsorted(era_starts, minutes, side="right")
+        most = np.bincount(eras).argmax()
+        if 2 * np.count_nonzero(eras == most) > len(eras):
+            parts = [part for part in (eras < most, eras == most, eras > most) if part.any()]
+            return [piece for part in parts for piece in _in_two(rows.filter(pa.array(part)), minutes[part])]
+    return _in_two(rows, minutes, known)
+
+
+def _in_two(rows: pa.Table, minutes: NDArray[Any], known: NDArray[Any] | None = None) -> list[pa.Table]:
+    windows, length = np.unique(minutes) if known is None else known, 1
     while len(windows) > WINDOWS_MAX:
         windows, length = np.unique(windows // WINDOW_FACTOR), length * WINDOW_FACTOR
     if len(windows) == 1:

@@ -5,6 +5,7 @@ scan for which others wait leaves after a while, where it holds next to nothing,
 """
 
 import asyncio
+from collections import OrderedDict
 from typing import NamedTuple
 
 from datanode_agent.engine.waiting import within
@@ -12,6 +13,7 @@ from groundwork.core.errors import MetasrvError
 from groundwork.core.ports import Clock
 
 TURN_MS = 1_000.0
+QUESTIONS_MAX = 1_000  # that are remembered; one that is forgotten queues as a new one does
 
 
 class NoRoom(MetasrvError):
@@ -33,7 +35,7 @@ class Room:
         self._bytes_max = bytes_max
         self._waiting: list[_Waiter] = []
         self._round = 0  # that of the last one admitted
-        self._rounds: dict[int, int] = {}  # of each question's newest scan, where it is not over
+        self._rounds: OrderedDict[int, int] = OrderedDict()  # of each question's newest scan; the oldest comes first
 
     @property
     def is_awaited(self) -> bool:
@@ -44,7 +46,9 @@ class Room:
         """Whether there was room within so long. Then leave() has to follow. Question 0 is one that is not known."""
         mine = self._round
         if question:
-            mine = self._rounds[question] = max(mine, self._rounds.get(question, -1) + 1)
+            mine = self._rounds[question] = max(mine, self._rounds.pop(question, -1) + 1)
+            if len(self._rounds) > QUESTIONS_MAX:
+                self._rounds.popitem(last=False)
         waiter = _Waiter(mine, size, asyncio.get_running_loop().create_future())
         self._waiting.append(waiter)
         self._admit()
@@ -73,7 +77,6 @@ class Room:
             self._waiting.remove(first)
             self.held += first.size
             self._round = first.round
-            self._rounds = {question: last for question, last in self._rounds.items() if last >= self._round}
             first.admitted.set_result(None)
 
 

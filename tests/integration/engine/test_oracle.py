@@ -1,6 +1,7 @@
 """Scans against a dictionary: whatever was written, flushed, merged, widened, lost and reopened in between."""
 
 import json
+import random
 from typing import Any
 
 import msgspec
@@ -13,6 +14,7 @@ from hypothesis import strategies as st
 
 from datanode_agent.core.deciding import decisive
 from datanode_agent.engine.cleaning import clean
+from datanode_agent.engine.engine import EngineConfig
 from groundwork.core.arrow import arrow_schema
 from groundwork.core.fragments import ROWS
 from groundwork.core.ids import Lane
@@ -27,7 +29,8 @@ Key = tuple[str | None, int, str | None]
 
 hosts = st.sampled_from([None, "", "h1", "ü"])
 MINUTE_NS = 60 * 10**9
-times = st.sampled_from([-1, 0, 1, 2, *(n * MINUTE_NS for n in (-9, 1, 2, 15, 70, 300))])  # files are cut between them
+MINUTES = (-9_000, -9, 1, 2, 15, 70, 300, 9_000)  # files are cut between them
+times = st.sampled_from([-1, 0, 1, 2, *(n * MINUTE_NS for n in MINUTES)])
 v1_row = st.tuples(hosts, times, st.one_of(st.none(), st.integers(0, 99).map(float)))
 v2_row = st.tuples(
     hosts, times, st.integers(0, 99).map(float) | st.none(), st.sampled_from([None, "n"]), st.sampled_from([None, "r1"])
@@ -92,7 +95,8 @@ class Model:
 class World:
     """One region, and whoever owns it now."""
 
-    def __init__(self, bucket: Bucket, mode: MergeMode) -> None:
+    def __init__(self, bucket: Bucket, mode: MergeMode, config: EngineConfig = CONFIG) -> None:
+        self.config = config
         self.bucket, self.token, self.epoch, self.model = bucket, 0, 100, Model(mode)
         self.schema = msgspec.structs.replace(V2, merge_mode=mode)
         self.over: list[Lane] = []
@@ -100,7 +104,7 @@ class World:
     async def begin(self) -> None:
         """The next incarnation."""
         self.token += 1
-        self.node = await Node(self.bucket, "a", self.token, CONFIG).start(lanes=2)
+        self.node = await Node(self.bucket, "a", self.token, self.config).start(lanes=2)
         await self.claim()
 
     async def claim(self, ends: tuple[tuple[Lane, int, int], ...] = ()) -> None:
@@ -181,5 +185,31 @@ def test_scans_agree_with_a_dictionary(mode: MergeMode, operations: list[tuple[s
         await world.compare_ends()
         await world.node.kill()
         assert world.node.memory_bytes == 0
+
+    simulate(main)
+
+
+@pytest.mark.more
+@pytest.mark.parametrize("mode", ["last_row", "last_non_null"])
+@given(seed=st.integers(0, 2**32))
+@settings(max_examples=examples(6), derandomize=True, database=None)
+def test_scans_of_many_files_agree_with_a_dictionary(mode: MergeMode, seed: int) -> None:
+    """The files form chains, and some reach over many others. So they are read in parts, and several of them twice."""
+    chance = random.Random(seed)
+
+    async def main(bucket: Bucket) -> None:
+        world = World(bucket, mode, msgspec.structs.replace(CONFIG, file_bytes_max=1))  # none is merged
+        await world.begin()
+        for _ in range(50):
+            first, host = chance.randrange(100), chance.choice(("h1", "ü"))
+            last = first + chance.choice((0, 3, 5, 8, 8, 60))
+            what, value = chance.choice((("v2", chance.random()), ("v2", 1.0), ("v2", None), ("delete", None)))
+            await world.step(what, [(host, ts, value, None, None) for ts in (first, last)])
+            await world.step("flush", None)
+        await world.step("v1", [("h1", ts, 0.5) for ts in range(0, 120, 7)])
+        await world.compare()
+        await world.compare(30, 90)
+        await world.compare_ends()
+        await world.node.kill()
 
     simulate(main)

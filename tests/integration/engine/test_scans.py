@@ -9,10 +9,12 @@ import pyarrow as pa
 import pytest
 
 from datanode_agent.engine.sst import GROUP_BYTES
+from datanode_agent.engine.turns import QUESTIONS_MAX, Room
 from groundwork.core.arrow import arrow_schema
 from groundwork.core.table import Column, ColumnRole, Schema
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 from tests.integration.engine.cluster import QUIET, Node, R
+from tests.sim.clock import SimClock
 from tests.sim.objects import Bucket
 
 WIDE = Schema(
@@ -162,3 +164,12 @@ async def test_many_scans_of_one_question_are_not_before_the_first_of_another(bu
     await asyncio.gather(*many, return_exceptions=True)
     assert a.engine._scanner._room.held == 0
     await a.kill()
+
+
+async def test_questions_that_are_over_are_forgotten() -> None:
+    """Each one stayed, and each scan copied them all: after some days of a dashboard, writes waited for seconds."""
+    room = Room(SimClock(), 10)
+    for question in range(1, 3 * QUESTIONS_MAX):
+        assert await room.enter(10, question, 1)
+        room.leave(10)
+    assert len(room._rounds) <= QUESTIONS_MAX

@@ -92,6 +92,9 @@ def test_memory_is_given_back_when_most_of_much_is_free() -> None:
     assert budget.emptied() and not budget.emptied()
 
 
+FAR = 1_000
+
+
 def sst(order: int, size: int, first: int = 0, last: int | None = None) -> Sst:
     """A file of a size, with rows from one time to another; its name is its place in the order of writes."""
     return Sst(str(order), 1, size, first, first if last is None else last, (1, order), (1, order))
@@ -99,7 +102,7 @@ def sst(order: int, size: int, first: int = 0, last: int | None = None) -> Sst:
 
 def chosen(files: list[Sst], files_max: int = 4, file_bytes_max: int = 1 << 30) -> str:
     """The names of those that are merged."""
-    return " ".join(file.key for file in compaction.choose(files, files_max, file_bytes_max))
+    return " ".join(file.key for file in compaction.choose(files, files_max, file_bytes_max, FAR))
 
 
 def test_files_of_the_same_times_are_merged_soon() -> None:
@@ -131,6 +134,22 @@ def test_files_that_overlap_none_are_merged_where_many_are_small() -> None:
     assert chosen(odd, 40) == ""
     assert len(chosen(odd, 14).split()) == 60, "however sizes alternate, there is a bound"
     assert len(chosen(odd, 8).split()) == 40, "what piled up is merged in several goes"
+
+
+def test_files_far_apart_are_merged_once_no_rows_come_beside_them() -> None:
+    """So a table that gets one row a week keeps a bounded number of files, too."""
+    weekly = [sst(n, 1_000, 7 * FAR * n) for n in range(9)]
+    assert chosen(weekly) == "0 1 2 3 4 5"
+    wrong = sst(0, 1_000, 99 * FAR)
+    assert chosen([wrong, *(sst(n, 1_000, n) for n in range(1, 7))]) == "1 2 3 4 5"
+
+
+def test_a_file_is_written_anew_only_where_that_frees_more_than_it_costs() -> None:
+    """And only where its expired rows can go: else it would be written again and again."""
+    wide, late = sst(2, 100, 0, 99), [sst(3, 60, 1), sst(4, 60, 2)]
+    assert compaction.in_the_way([wide, *late], before=10) == [wide]
+    assert compaction.in_the_way([wide, late[0]], before=10) == []
+    assert compaction.in_the_way([sst(1, 100, 50), wide, *late], before=10) == []
 
 
 def test_compaction_merges_neighbours_in_the_order_of_writes() -> None:

@@ -8,6 +8,7 @@ from metasrv.core.replicated.orders import trimmer_of
 from metasrv.core.replicated.transaction import Transaction
 
 LANES_KEPT = 1_000  # of those that are finished
+BY_TRIM_LEVEL = 2  # from this feature level on those stay that were trimmed last, not those that began last
 
 
 class TrimPoint(Struct, frozen=True, array_like=True):
@@ -46,7 +47,10 @@ def forget_lanes(tx: Transaction) -> None:
         return
     finished = [lane for lane in state.lanes if state.is_finished(lane)]
     excess = len(finished) - LANES_KEPT
-    for lane in sorted(finished, key=lambda x: (x.incarnation, x.index))[: max(0, excess)]:
+    finished.sort(key=lambda lane: (lane.incarnation, lane.index))
+    if state.feature_level >= BY_TRIM_LEVEL:
+        finished.sort(key=lambda lane: max(state.lanes[lane].changed, state.lanes[lane].computed))
+    for lane in finished[: max(0, excess)]:
         del state.lanes[lane]
         state.staying.pop(lane, None)
         state.census.pop(lane, None)

@@ -255,6 +255,25 @@ def test_among_many_open_lanes_a_finished_one_is_not_forgotten_before_it_was_tri
     world.run(600)
     world.create_table("cpu", 1)
     world.run(300)
+    _check_last_trim_is_told(world)
+
+
+def test_the_lane_of_a_datanode_that_ran_for_long_is_not_forgotten_before_it_was_trimmed() -> None:
+    """Another one had started hundreds of times meanwhile, so it was the oldest, and its objects stayed for ever."""
+    world = World()
+    world.propose(c.Activate(to=c.FEATURE_LEVEL))
+    world.add("dn-1", "site-1/zone-a")
+    world.run(600)
+    world.create_table("cpu", 1)
+    world.run(300)
+    other = world.add("dn-2", "site-2/zone-a", lanes=64)
+    for _ in range(LANES_KEPT // 64 + 1):
+        other.register()
+    _check_last_trim_is_told(world)
+
+
+def _check_last_trim_is_told(world: World) -> None:
+    """The owner of the only region starts again, and its former lane is trimmed to its end."""
     state = world.machine.state
     [(region_id, region)] = state.regions.items()
     lane, first = region.lane, region.stay_epoch

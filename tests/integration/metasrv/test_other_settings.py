@@ -26,7 +26,8 @@ async def test_p1_two_logs_do_not_begin_in_one_store(tmp_path: Path) -> None:
     try:
         await eventually(has_begun)
         with pytest.raises(ForeignCluster, match="begun among metasrv-1, and this replica would begin a second one"):
-            await asyncio.wait_for(Replica(second).run(), 20)
+            async with asyncio.timeout(20):
+                await Replica(second).run()
     finally:
         one.stop()
         await running
@@ -44,5 +45,6 @@ async def test_p1_metadata_are_not_exported_into_another_store(tmp_path: Path) -
         await store.delete([generations.key_of(1)])  # so it is for a replica that names an empty one
         await service.consensus.propose(c.encode(c.Close(closed=True)))
         with pytest.raises(ForeignCluster, match="it holds no"):
-            await asyncio.wait_for(service.failed(), 10)
+            async with asyncio.timeout(10):
+                await service.failed()
     assert not await store.list("metadata/")

@@ -9,8 +9,10 @@ from groundwork.core.errors import AlreadyExists, BadInput, NotFound, StoreUnava
 from groundwork.core.ports import Clock, LogStore, ObjectStore, Workers
 from groundwork.lanes.objects import ObjectsLog
 from groundwork.lanes.places import SITES_SEGMENTS, LaneLimits
+from groundwork.objects import generations, open_object_store
 from groundwork.runtime.config import KafkaConfig
 from groundwork.runtime.extras import brought_by
+from groundwork.runtime.workers import ThreadWorkers
 
 log = structlog.get_logger()
 LOG_NOTE = "cluster/log_store"
@@ -42,7 +44,7 @@ async def check_same_log(config: DatanodeConfig, store: ObjectStore) -> None:
 
     To such a datanode each lane of the others would seem deleted, and an operator might accept that as a loss.
     """
-    mine = f'{_SETTING}kafka", topic_prefix = "{config.kafka.topic_prefix}"' if config.kafka else f'{_SETTING}objects"'
+    mine = _said(config)
     try:
         with contextlib.suppress(AlreadyExists):
             if (await store.get_many([LOG_NOTE]))[0] is None:
@@ -54,6 +56,20 @@ async def check_same_log(config: DatanodeConfig, store: ObjectStore) -> None:
     if noted != mine and noted.startswith(_SETTING):
         raise BadInput(
             "log_store",
-            f"the first datanode of this cluster had {noted}, and this one has {mine}: make it the same. Only if that "
-            f"first one was wrong, and no table has rows there, delete {LOG_NOTE} from the object store",
+            f"the object store has a note that the datanodes have {noted}, and this one has {mine}: make it the same. "
+            "If this one is right, correct and stop the others, and type `datanode-agent note-log-store` here",
         )
+
+
+async def note_log(config: DatanodeConfig) -> str:
+    """Replace the note with the settings of this datanode; what it says now. Raises BadInput, StoreError."""
+    with contextlib.closing(ThreadWorkers("object-store", 1)) as workers:
+        store = open_object_store(config.object_store, workers, config.tls)
+        await generations.check_begun(store, config.cluster_id)
+        await store.delete([LOG_NOTE])
+        await store.create(LOG_NOTE, _said(config).encode())
+    return f"only datanodes with {_said(config)} start from now on"
+
+
+def _said(config: DatanodeConfig) -> str:
+    return f'{_SETTING}kafka", topic_prefix = "{config.kafka.topic_prefix}"' if config.kafka else f'{_SETTING}objects"'

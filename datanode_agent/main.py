@@ -43,6 +43,19 @@ def release_command(path: Path | None) -> None:
         exit_with(str(error))
 
 
+@cli.command("note-log-store")
+@CONFIG
+def note_log_store_command(path: Path | None) -> None:
+    """Have the object store say that this datanode's log store is the cluster's, where a wrong one came first."""
+    config = _load(path)
+    with brought_by("datanode"):
+        from datanode_agent.logs import note_log
+    try:
+        print(asyncio.run(note_log(config)))
+    except MetasrvError as error:
+        exit_with(str(error))
+
+
 def _load(path: Path | None) -> DatanodeConfig:
     if path is None:
         exit_with("--config: name the TOML file of this datanode")

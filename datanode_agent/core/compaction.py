@@ -157,7 +157,8 @@ def expired(files: Collection[Sst], before: int) -> list[Sst]:
 
 def in_the_way(files: Collection[Sst], before: int) -> list[Sst]:
     """A file to write anew without its expired rows, since it keeps more than its own size from going; or none."""
-    going = set(expired(files, before))
-    held = sum(file.bytes for file in files if file.max_ts < before and file not in going)
     across = [file for file in in_order(files) if file.min_ts < before <= file.max_ts][:1]
-    return across if across and held > across[0].bytes and are_oldest(across, files) else []
+    if not across or not are_oldest(across, files):
+        return []
+    freed = _size(expired([file for file in files if file not in across], before)) - _size(expired(files, before))
+    return across if freed > _size(across) else []

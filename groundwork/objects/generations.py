@@ -87,8 +87,8 @@ async def begin(store: Store, cluster_id: str, generation: int, by: str = "", ho
             raise BadInput(
                 by or "peers",
                 f"the cluster has begun {other.home}, and this replica would begin a second one {home}: give all "
-                "replicas the same settings. If the first beginning was the mistake, stop all metasrv, move "
-                f"their data_dir aside, and delete {key} from the object store",
+                "replicas the same settings. If the first beginning was the mistake, begin anew: with empty "
+                "folders for all replicas, and an empty object store",
             ) from None
 
 

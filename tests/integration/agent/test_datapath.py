@@ -1,6 +1,8 @@
 """One metasrv and datanodes as processes: rows in, rows out, stops, deaths, zombies and takeovers."""
 
+import asyncio
 import signal
+import sys
 from pathlib import Path
 
 import pytest
@@ -157,9 +159,13 @@ async def test_p1_a_datanode_with_another_log_store_is_refused(tmp_path: Path) -
         note = tmp_path / "objects" / LOG_NOTE
         assert note.read_text() == 'log_store = "objects"'
         note.write_text('log_store = "kafka", topic_prefix = "metasrv-"')
-        other = one.start_datanode(one.configure("dn-2"))
+        config = one.configure("dn-2")
+        other = one.start_datanode(config)
         assert await other.ended() == 2, other.tail()
-        assert 'of this cluster had log_store = "kafka"' in other.log.read_text().splitlines()[-1]
+        assert 'the datanodes have log_store = "kafka"' in other.log.read_text().splitlines()[-1]
+        noting = [sys.executable, "-m", "datanode_agent", "note-log-store", "--config", str(config)]
+        assert await (await asyncio.create_subprocess_exec(*noting)).wait() == 0
+        await one.start_datanode(config).ready()
 
 
 async def test_a_drain_moves_the_regions_and_is_undone_by_the_next_start(tmp_path: Path) -> None:

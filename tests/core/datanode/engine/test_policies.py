@@ -150,6 +150,7 @@ def test_a_file_is_written_anew_only_where_that_frees_more_than_it_costs() -> No
     assert compaction.in_the_way([wide, *late], before=10) == [wide]
     assert compaction.in_the_way([wide, late[0]], before=10) == []
     assert compaction.in_the_way([sst(1, 100, 50), wide, *late], before=10) == []
+    assert compaction.in_the_way([sst(1, 10, 5, 20), wide, *late], before=10) == [], "the wide one would keep them"
 
 
 def test_compaction_merges_neighbours_in_the_order_of_writes() -> None:

@@ -85,10 +85,14 @@ def choose(files: Collection[Sst], files_max: int, file_bytes_max: int, far: int
     for group in groups:
         share = 1 if newest in group else LATE_SHARE
         for _, run in _runs([[sst] for sst in in_order(group)], file_bytes_max):
-            sizes = [_size(unit) for unit in run]
-            if share * (sum(sizes) - max(sizes)) >= max(sizes) and (chosen := fitting(run)):
+            if (
+                _is_worth(share, [unit[0] for unit in run])
+                and (chosen := fitting(run))
+                and _is_worth(LATE_SHARE, chosen)
+            ):
                 return chosen
-    for tier, run in (found for part in _parts(files, far) for found in _runs(part, file_bytes_max)):
+    # A merged file is never quite full. If it counted as small, each flush would be merged with the last such file.
+    for tier, run in (found for part in _parts(files, far) for found in _runs(part, file_bytes_max // 2)):
         of_tier = sum(tier_of(_size(unit)) == tier for unit in run)
         if of_tier > files_max or len(run) > TIER_FACTOR * files_max:
             # More rows come to the times of the newest: a large file there would be merged with them at each question.
@@ -97,6 +101,12 @@ def choose(files: Collection[Sst], files_max: int, file_bytes_max: int, far: int
             if chosen:
                 return in_order(chosen)
     return []
+
+
+def _is_worth(share: int, files: Sequence[Sst]) -> bool:
+    """Whether the others are such a part of the largest one, which a merge writes again for their sake."""
+    largest = max(file.bytes for file in files)
+    return share * (_size(files) - largest) >= largest
 
 
 def _parts(files: Collection[Sst], far: int) -> Iterator[list[Unit]]:
@@ -108,7 +118,7 @@ def _parts(files: Collection[Sst], far: int) -> Iterator[list[Unit]]:
         yield [group.ssts for group in grouped(file for era in eras[start:end] for file in era.ssts)]
 
 
-def _size(unit: Unit) -> int:
+def _size(unit: Sequence[Sst]) -> int:
     return sum(file.bytes for file in unit)
 
 

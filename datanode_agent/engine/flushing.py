@@ -8,38 +8,27 @@ import asyncio
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
 from contextlib import asynccontextmanager
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 import pyarrow as pa
 import structlog
 
 from datanode_agent.core import compaction
+from datanode_agent.core.reclaiming import Merge, next_step
 from datanode_agent.core.region_state import RegionState
 from datanode_agent.engine.context import Context
 from datanode_agent.engine.manifests import Fenced, Manifests
 from datanode_agent.engine.memtable import Frozen, stack
-from datanode_agent.engine.merge import (
-    ORDER,
-    STEP_BYTES,
-    coded,
-    in_range,
-    merged,
-    stored_schema,
-    take_final,
-    without_deletions,
-)
+from datanode_agent.engine.new_files import Target, carry_out
 from datanode_agent.engine.old_files import OldFiles
-from datanode_agent.engine.reading import FileSource, Footers, RowGroups, Wanted
 from datanode_agent.engine.region import OWNS, Region
 from datanode_agent.engine.slots import Slot
-from datanode_agent.engine.sst import SstWriter, by_window, write_sst
 from groundwork.core.errors import AlreadyExists, Damaged, MetasrvError, NotFound, StoreUnavailable
-from groundwork.core.manifest import Manifest, Sst, StayKey, compacted, flushed, sst_key
-from groundwork.core.table import TIME_MAX, TIME_MIN, TIME_UNITS_NS, Schema, Table
+from groundwork.core.manifest import Manifest, Sst, StayKey, compacted, flushed
+from groundwork.core.table import TIME_MAX, TIME_UNITS_NS, Table
 from groundwork.runtime.outcomes import outcome_of, outcome_seen
 from groundwork.runtime.retry import while_unavailable
-from groundwork.runtime.spool import Spool
 
 log = structlog.get_logger()
 T = TypeVar("T")
@@ -48,33 +37,6 @@ FILE_MS_MAX = 60_000.0  # a file that the store does not take, or give, for so l
 
 class NotOwned(MetasrvError):
     """The region was taken away before the flush began."""
-
-
-class Target(NamedTuple):
-    """The SSTs that rows are to become."""
-
-    schema: Schema
-    region_id: int
-    name: str  # that no others have
-    epoch: int
-    level: int  # 0 of a flush
-    oldest: bool  # no other SST has older rows
-    expires_below: int
-
-    def keeps(self, rows: pa.Table) -> pa.Table:
-        """Of merged rows. Deletions and expired ones stay only while older rows are elsewhere."""
-        if not self.oldest:
-            return rows
-        return without_deletions(in_range(rows, self.schema, self.expires_below, TIME_MAX))
-
-    def key(self, number: int = 0) -> str:
-        """Of the first file, or of another."""
-        return sst_key(self.region_id, self.epoch, f"{self.name}-{number}")
-
-    def write(self, rows: pa.Table) -> list[tuple[bytes, Sst]]:
-        """Merged; none where no row is left."""
-        pieces = by_window(self.keeps(merged(coded(rows, self.schema), self.schema)), self.schema)
-        return [write_sst(piece, self.schema, self.key(at), self.epoch, self.level) for at, piece in enumerate(pieces)]
 
 
 class Flusher:
@@ -287,17 +249,20 @@ class Flusher:
             return False
         with Slot(self._context.clock, self._merges, self._slots) as slot:
             await slot.take()
-            chosen = self._mergeable(region, files_max)  # it may have left while this waited
-            if not chosen:
+            merge = self._mergeable(region, files_max)  # it may have left while this waited
+            if merge is None:
                 return False
             assert region.manifest is not None
-            table, epoch, stay, keys = region.table, region.epoch, region.stay.key, {s.key for s in chosen}
-            oldest = compaction.are_oldest(chosen, region.manifest.ssts)  # flushes meanwhile only add newer ones
-            level = max(s.level for s in chosen) + 1
+            table, epoch, stay, keys = region.table, region.epoch, region.stay.key, {s.key for s in merge.ssts}
+            beside = [s for s in region.manifest.ssts if s.min_ts < merge.until or s.key in keys]
+            oldest = compaction.are_oldest(merge.ssts, beside)  # flushes meanwhile only add newer ones
+            level = max(s.level for s in merge.ssts) + 1
             target = self._target(region.region_id, table, epoch, level, oldest)
             try:
                 with region.reading(keys):
-                    made = await self._merge(chosen, target)
+                    made = await carry_out(
+                        merge, target, OldFiles(self._context, self._patiently), self._context.workers
+                    )
             except NotFound:
                 if region.stays_in(stay) and self._context.lease.valid():
                     raise
@@ -305,9 +270,11 @@ class Flusher:
             added = await self._put_all(made)
             del made  # its room on the disk is free before the slot is
             with slot.waiting_for_manifest():
-                return await outcome_of(self._start(self._commit_merge(region, stay, keys, added)))
+                return await outcome_of(self._start(self._commit_merge(region, stay, keys, added, merge.until)))
 
-    async def _commit_merge(self, region: Region, stay: StayKey, keys: set[str], added: tuple[Sst, ...]) -> bool:
+    async def _commit_merge(
+        self, region: Region, stay: StayKey, keys: set[str], added: tuple[Sst, ...], until: int
+    ) -> bool:
         async with region.committing:
             manifest = region.manifest
             if region.state not in OWNS or manifest is None:
@@ -317,51 +284,16 @@ class Flusher:
             if not keys <= {s.key for s in manifest.ssts}:  # expired, or merged, meanwhile
                 region.doomed += [(self._context.clock.now_ms(), s.key) for s in added]
                 return False
-            await self._replace(region, manifest, keys, added)
+            await self._replace(region, manifest, keys, added, until)
         self._context.metrics.compactions.inc()
         log.info("region_compacted", region_id=region.region_id, files=len(keys), bytes=sum(s.bytes for s in added))
         return True
 
-    async def _merge(self, ssts: Sequence[Sst], target: Target) -> Sequence[tuple[memoryview, Sst]]:
-        """Step by step: it holds what a scan of the old files does, and the new one is on the disk until it is put.
-
-        Raises Damaged, NotFound, StoreUnavailable.
-        """
-        wanted = Wanted(target.schema, [*(c.name for c in target.schema.columns), *ORDER], TIME_MIN, TIME_MAX, {})
-        nothing = stored_schema(target.schema).empty_table()
-        old = OldFiles(self._context, self._patiently)
-        sources = [FileSource(RowGroups(sst, old.get_part, Footers(0), wanted), nothing) for sst in ssts]
-
-        def step() -> None:
-            while True:
-                for source in sources:
-                    source.decode()
-                if any(source.waits for source in sources) or not any(source.rows.num_rows for source in sources):
-                    return
-                writer.add(target.keeps(take_final(sources, target.schema, STEP_BYTES)))
-
-        async def fetch() -> None:
-            for source in sources:  # one part is read at a time anyway
-                await source.fetch()
-
-        try:
-            await fetch()
-            full = set.intersection(*(source.groups.full for source in sources))
-            sink = await self._context.workers.run(Spool)
-            writer = SstWriter(target.schema, target.key(), target.epoch, target.level, full, sink)
-            while any(source.rows.num_rows or not source.ended for source in sources):
-                await self._context.workers.run(step)
-                await fetch()
-        finally:
-            for source in sources:
-                source.groups.close()
-        old.measured()
-        sst = await self._context.workers.run(writer.finish)
-        return [(sink.body(), sst)] if sst is not None else []
-
-    async def _replace(self, region: Region, manifest: Manifest, keys: set[str], added: tuple[Sst, ...]) -> None:
+    async def _replace(
+        self, region: Region, manifest: Manifest, keys: set[str], added: tuple[Sst, ...], until: int = TIME_MAX
+    ) -> None:
         written = await self._commit(
-            region, manifest, compacted(manifest, region.epoch, self._context.unique(), keys, added)
+            region, manifest, compacted(manifest, region.epoch, self._context.unique(), keys, added, until)
         )
         if region.manifest is manifest:
             region.stand_on(written)
@@ -383,10 +315,11 @@ class Flusher:
             return []
         return compaction.expired(region.manifest.ssts, self._context.expires_below(region.table))
 
-    def _mergeable(self, region: Region, files_max: int | None) -> list[Sst]:
+    def _mergeable(self, region: Region, files_max: int | None) -> Merge | None:
         if region.manifest is None or region.state is not RegionState.SERVING:
-            return []
+            return None
         config, files = self._context.config, region.manifest.ssts
         far = compaction.FAR_S * 10**9 // TIME_UNITS_NS[region.schema.time.type]
         due = compaction.choose(files, config.files_max if files_max is None else files_max, config.file_bytes_max, far)
-        return due or compaction.in_the_way(files, self._context.expires_below(region.table))
+        due = due or compaction.in_the_way(files, self._context.expires_below(region.table))
+        return Merge(due) if due else next_step(files, config.file_bytes_max, demanded=files_max == 0)

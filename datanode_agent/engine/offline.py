@@ -12,8 +12,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from datanode_agent.core.replay import Demux
-from datanode_agent.engine.flushing import Target
 from datanode_agent.engine.memtable import Replayed, readable
+from datanode_agent.engine.new_files import Target
 from datanode_agent.engine.reading import Footers, GetPart, RowGroups, Wanted
 from datanode_agent.engine.region import Snapshot
 from datanode_agent.engine.snapshots import pieces, plan_scan

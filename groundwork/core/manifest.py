@@ -24,7 +24,7 @@ from zlib_ng.zlib_ng import crc32
 from groundwork.core.check import require
 from groundwork.core.errors import OR_DAMAGED, Damaged, NewerFormat
 from groundwork.core.ids import Count, Lane, Token, partition_of, table_of
-from groundwork.core.table import Schema, Table
+from groundwork.core.table import TIME_MAX, Schema, Table
 
 FORMAT_VERSION = 1
 TABLES_KEPT = 32  # so many decoded tables are cached
@@ -230,11 +230,17 @@ def flushed(
     )  # fmt: skip
 
 
-def compacted(current: Manifest, epoch: int, nonce: str, removed: Collection[str], added: tuple[Sst, ...]) -> Manifest:
-    """`added` holds the rows of `removed`. Only what this very version removes may be deleted after its commit."""
+def compacted(
+    current: Manifest, epoch: int, nonce: str, removed: Collection[str], added: tuple[Sst, ...], until: int = TIME_MAX
+) -> Manifest:
+    """`added` holds the rows of `removed`. Only what this very version removes may be deleted after its commit.
+
+    Only rows before `until` were merged. The others keep the places of their files in the order of writes.
+    """
     require(epoch >= current.epoch, f"a compaction under epoch {epoch} follows a manifest of epoch {current.epoch}")
     require(set(removed) <= {s.key for s in current.ssts}, "a compaction removes SSTs that the manifest does not name")
     ordered = in_order(of_times([s for s in current.ssts if s.key in removed], current.ssts))
+    ordered = [s for s in ordered if s.min_ts < until or s.key in removed]
     run = list(dropwhile(lambda s: s.key not in removed, ordered))[: len(removed)]
     require(
         not added or all(s.key in removed for s in run),
@@ -250,7 +256,7 @@ def in_order(files: Iterable[Sst]) -> list[Sst]:
     """Oldest first. A flush takes all that is in memory, so of two files with a row of one key and time the first has
     the older write.
     """
-    return sorted(files, key=lambda f: f.max_order)
+    return sorted(files, key=lambda f: (f.max_order, f.min_ts))  # parts of one file have the same order
 
 
 def of_times(chosen: Collection[Sst], files: Iterable[Sst]) -> list[Sst]:

@@ -213,3 +213,32 @@ def test_scans_of_many_files_agree_with_a_dictionary(mode: MergeMode, seed: int)
         await world.node.kill()
 
     simulate(main)
+
+
+@pytest.mark.more
+@pytest.mark.parametrize("mode", ["last_row", "last_non_null"])
+@given(seed=st.integers(0, 2**32))
+@settings(max_examples=examples(5), derandomize=True, database=None)
+def test_p1_files_that_are_merged_in_parts_agree_with_a_dictionary(mode: MergeMode, seed: int) -> None:
+    """P1: at most two files fit into one, so they are cut at all times, and their rests are merged with others."""
+    chance = random.Random(seed)
+    file_bytes_max = chance.randrange(1_500, 3_000)
+
+    async def main(bucket: Bucket) -> None:
+        world = World(bucket, mode, msgspec.structs.replace(CONFIG, files_max=3, file_bytes_max=file_bytes_max))
+        await world.begin()
+        for _ in range(12):
+            for _ in range(chance.randint(1, 5)):
+                first = chance.randrange(30)
+                what, value = chance.choice((("v2", chance.random()), ("v2", 1.0), ("v2", None), ("delete", None)))
+                for ts in chance.sample(range(first, first + chance.choice((3, 9, 20))), 3):
+                    await world.step(what, [("h1", ts, value, None, None)])
+                await world.step("flush", None)
+            for _ in range(chance.randint(0, 4)):
+                await world.step("compact", None)
+            assert await world.node.rows(world.epoch) == world.model.all()
+        await world.node.engine.flush([], merge=True)
+        await world.compare()
+        await world.node.kill()
+
+    simulate(main)

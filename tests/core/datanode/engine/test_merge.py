@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from datanode_agent.engine.flushing import Target
 from datanode_agent.engine.memtable import Live, Part, stack
 from datanode_agent.engine.merge import EPOCH, SEQUENCE, merged, without_deletions
+from datanode_agent.engine.new_files import Target
 from groundwork.core.arrow import arrow_schema
 from groundwork.core.table import TIME_MIN, Column, ColumnRole, MergeMode, Schema
 from tests.effort import examples

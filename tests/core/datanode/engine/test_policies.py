@@ -136,6 +136,11 @@ def test_files_that_overlap_none_are_merged_where_many_are_small() -> None:
     assert len(chosen(odd, 8).split()) == 40, "what piled up is merged in several goes"
 
 
+def test_a_large_file_is_not_written_again_for_a_few_rows() -> None:
+    """The group is worth a merge, but the only two that fit into one file are not."""
+    assert chosen([sst(1, 700), sst(2, 700), sst(3, 1)], file_bytes_max=1_000) == ""
+
+
 def test_files_far_apart_are_merged_once_no_rows_come_beside_them() -> None:
     """So a table that gets one row a week keeps a bounded number of files, too."""
     weekly = [sst(n, 1_000, 7 * FAR * n) for n in range(9)]

@@ -1,0 +1,78 @@
+"""Where rows were deleted or written again, and their files do not fit into one: which part to merge first.
+
+A step merges all rows of a group that lie before some time. What its files have behind that time is written anew, each
+file by itself and in its old place in the order of writes. So for each row it is a merge of all files, or of none.
+The room that a step needs does not grow with the group, and the next one goes on behind it.
+"""
+
+from bisect import bisect_left
+from collections.abc import Collection, Sequence
+from itertools import accumulate
+from typing import NamedTuple
+
+from datanode_agent.core.compaction import Group, grouped
+from groundwork.core.manifest import Sst, in_order
+from groundwork.core.table import TIME_MAX
+
+FILES_MAX = 40  # of one step: a merge holds some megabytes of each
+READ_MAX = 4  # times the bytes of the largest file: what a step reads, and what it writes at most
+WASTE_SHARE = 2  # a group is due once such a part of its rows may be deleted or replaced
+
+
+class Merge(NamedTuple):
+    """Files whose rows before `until` become one file, oldest first."""
+
+    ssts: list[Sst]
+    until: int = TIME_MAX
+
+
+def next_step(files: Collection[Sst], file_bytes_max: int, demanded: bool) -> Merge | None:
+    """None where nothing is due. If an operator has `demanded` it, all files that overlap are."""
+    for group in grouped(files):
+        due = len(group.ssts) > 1 and (demanded or _is_wasteful(group.ssts, file_bytes_max))
+        if due and (step := _first_part(group, file_bytes_max)):
+            return step
+    return None
+
+
+def _is_wasteful(ssts: Sequence[Sst], file_bytes_max: int) -> bool:
+    """Deletions take next to no bytes, so rows are counted. Other files that fit into one are merged anyway."""
+    deleted = sum(sst.deletions for sst in ssts)
+    fit = sum(sst.bytes for sst in ssts) <= file_bytes_max
+    if fit and not deleted:
+        return False
+    apart: list[tuple[int, int]] = []  # the times of the largest files that do not overlap each other
+    below = above = 0
+    for sst in sorted(ssts, key=lambda one: one.deletions - one.rows):
+        at = bisect_left(apart, (sst.max_ts + 1,))
+        if at and apart[at - 1][1] >= sst.min_ts:
+            above += sst.rows - sst.deletions
+        else:
+            apart.insert(at, (sst.min_ts, sst.max_ts))
+            below += sst.rows - sst.deletions
+    return WASTE_SHARE * (deleted + (0 if fit else above)) >= below
+
+
+def _first_part(group: Group, file_bytes_max: int) -> Merge | None:
+    """As much as makes one file. None where too many files have rows of the first times."""
+    sizes = accumulate(sst.bytes for sst in group.ssts[:FILES_MAX])
+    first = group.ssts[: sum(size <= READ_MAX * file_bytes_max for size in sizes)]
+    low, high = group.min_ts, group.ssts[len(first)].min_ts if len(first) < len(group.ssts) else group.max_ts + 1
+    while low < high:
+        middle = (low + high + 1) // 2
+        low, high = (middle, high) if _before(first, middle) <= file_bytes_max else (low, middle - 1)
+
+    def left_over(until: int) -> int:
+        return sum(sst.bytes for sst in first if sst.min_ts < until) - _before(first, until)
+
+    ends = [sst.max_ts + 1 for sst in first if sst.max_ts < low]
+    until = min([low, *(end for end in ends if 2 * _before(first, end) >= _before(first, low))], key=left_over)
+    if until == group.min_ts or left_over(until) > READ_MAX * _before(first, until):
+        return None
+    return Merge(in_order(sst for sst in first if sst.min_ts < until), until if until <= group.max_ts else TIME_MAX)
+
+
+def _before(ssts: Sequence[Sst], until: int) -> int:
+    """How many of their bytes lie before that time, if the rows of each are spread evenly."""
+    spans = ((sst, sst.max_ts + 1 - sst.min_ts) for sst in ssts if sst.min_ts < until)
+    return sum(sst.bytes * min(span, until - sst.min_ts) // span for sst, span in spans)

@@ -1,0 +1,104 @@
+"""The files that a flush or a merge makes."""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import pyarrow as pa
+from msgspec.structs import replace
+
+from datanode_agent.core.reclaiming import Merge
+from datanode_agent.engine.merge import (
+    ORDER,
+    STEP_BYTES,
+    coded,
+    in_range,
+    merged,
+    stored_schema,
+    take_final,
+    without_deletions,
+)
+from datanode_agent.engine.old_files import OldFiles
+from datanode_agent.engine.reading import FileSource, Footers, RowGroups, Wanted
+from datanode_agent.engine.sst import SstWriter, by_window, write_sst
+from groundwork.core.manifest import Sst, sst_key
+from groundwork.core.ports import Workers
+from groundwork.core.table import TIME_MAX, TIME_MIN, Schema
+from groundwork.runtime.spool import Spool
+
+Made = list[tuple[memoryview, Sst]]
+
+
+class Target(NamedTuple):
+    """The SSTs that rows are to become."""
+
+    schema: Schema
+    region_id: int
+    name: str  # that no others have
+    epoch: int
+    level: int  # 0 of a flush
+    oldest: bool  # no other SST has older rows
+    expires_below: int
+
+    def keeps(self, rows: pa.Table) -> pa.Table:
+        """Of merged rows. Deletions and expired ones stay only while older rows are elsewhere."""
+        if not self.oldest:
+            return rows
+        return without_deletions(in_range(rows, self.schema, self.expires_below, TIME_MAX))
+
+    def key(self, number: int = 0) -> str:
+        """Of the first file, or of another."""
+        return sst_key(self.region_id, self.epoch, f"{self.name}-{number}")
+
+    def write(self, rows: pa.Table) -> list[tuple[bytes, Sst]]:
+        """Merged; none where no row is left."""
+        pieces = by_window(self.keeps(merged(coded(rows, self.schema), self.schema)), self.schema)
+        return [write_sst(piece, self.schema, self.key(at), self.epoch, self.level) for at, piece in enumerate(pieces)]
+
+
+async def carry_out(merge: Merge, target: Target, old: OldFiles, workers: Workers) -> Made:
+    """The merged file, and what is left of each that reaches further. Raises Damaged, NotFound, StoreUnavailable."""
+    made = await _into_one(merge.ssts, TIME_MIN, merge.until, target, old, workers)
+    for number, sst in enumerate(merge.ssts, 1):
+        if sst.max_ts >= merge.until:
+            made += await _into_one([sst], merge.until, TIME_MAX, target._replace(oldest=False), old, workers, number)
+    old.measured()
+    return made
+
+
+async def _into_one(
+    ssts: Sequence[Sst], start: int, end: int, target: Target, old: OldFiles, workers: Workers, number: int = 0
+) -> Made:
+    """Step by step: it holds what a scan of the old files does, and the new one is on the disk until it is put.
+
+    Raises Damaged, NotFound, StoreUnavailable.
+    """
+    wanted = Wanted(target.schema, [*(c.name for c in target.schema.columns), *ORDER], start, end, {})
+    nothing = stored_schema(target.schema).empty_table()
+    sources = [FileSource(RowGroups(sst, old.get_part, Footers(0), wanted), nothing) for sst in ssts]
+
+    def step() -> None:
+        while True:
+            for source in sources:
+                source.decode()
+            if any(source.waits for source in sources) or not any(source.rows.num_rows for source in sources):
+                return
+            writer.add(target.keeps(take_final(sources, target.schema, STEP_BYTES)))
+
+    async def fetch() -> None:
+        for source in sources:  # one part is read at a time anyway
+            await source.fetch()
+
+    try:
+        await fetch()
+        full = set.intersection(*(source.groups.full for source in sources))
+        sink = await workers.run(Spool)
+        writer = SstWriter(target.schema, target.key(number), target.epoch, target.level, full, sink)
+        while any(source.rows.num_rows or not source.ended for source in sources):
+            await workers.run(step)
+            await fetch()
+    finally:
+        for source in sources:
+            source.groups.close()
+    sst = await workers.run(writer.finish)
+    # It takes the place of the newest old file in the order of writes, also where that one's last write is elsewhere.
+    return [(sink.body(), replace(sst, max_order=max(one.max_order for one in ssts)))] if sst is not None else []

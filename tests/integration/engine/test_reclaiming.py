@@ -1,0 +1,87 @@
+"""Rows that were deleted or written again give their room back, also where their files do not fit into one."""
+
+import random
+
+import msgspec
+
+from datanode_agent.core.compaction import grouped
+from datanode_agent.core.reclaiming import Merge
+from datanode_agent.engine.new_files import Target, carry_out
+from datanode_agent.engine.old_files import OldFiles
+from groundwork.core.table import TIME_MIN
+from tests.integration.engine.cluster import QUIET, V1, Node, R, Row
+from tests.integration.engine.test_wrong_clocks import files, flushed
+from tests.sim.objects import Bucket
+
+ROWS = 4_000  # of one file, which is nearly full with them
+CONFIG = msgspec.structs.replace(QUIET, file_bytes_max=40_000)
+
+
+def rows(host: str, first: int, count: int = ROWS) -> list[Row]:
+    """With values that take room."""
+    chance = random.Random(first)
+    return [(host, ts, chance.random()) for ts in range(first, first + count)]
+
+
+async def merged(node: Node) -> int:
+    """As after a flush that was due; how many rows the files have then."""
+    while await node.engine._orders.flusher.compact(node.engine._regions[R]):
+        pass
+    return sum(file.rows for file in files(node))
+
+
+async def test_deleted_rows_go(bucket: Bucket) -> None:
+    """Deletions take few bytes, so they never seemed worth a merge. And one file of them joined all others."""
+    a = await Node(bucket, "a", 1, CONFIG).start()
+    await a.open(10)
+    for n in range(7):
+        await flushed(a, rows("h", n * ROWS))
+    await a.put(10, [("h", ts, None) for ts in range(6 * ROWS + 10)], deletes=True)
+    await a.engine.flush([])
+    assert await merged(a) < 2 * ROWS
+    assert set(await a.rows(10)) == set(rows("h", 6 * ROWS)[10:])
+    await a.kill()
+
+
+async def test_an_import_that_is_repeated_takes_no_more_room(bucket: Bucket) -> None:
+    """Two files of the same times did not fit into one, so each import left its own."""
+    a = await Node(bucket, "a", 1, CONFIG).start()
+    await a.open(10)
+    for _ in range(6):
+        for host in ("h1", "h2"):
+            await flushed(a, rows(host, 0))
+            assert await merged(a) <= 3 * ROWS
+    await a.engine.flush([], merge=True)
+    assert [len(group.ssts) for group in grouped(files(a))] == [1] * len(files(a))
+    assert set(await a.rows(10)) == {*rows("h1", 0), *rows("h2", 0)}
+    await a.kill()
+
+
+async def test_a_flush_is_not_merged_with_a_file_that_is_nearly_full(bucket: Bucket) -> None:
+    """Once a region had nine of those, each flush of some rows wrote the last one again."""
+    a = await Node(bucket, "a", 1, CONFIG).start()
+    await a.open(10)
+    for n in range(10):
+        await flushed(a, rows("h", n * ROWS))
+    await merged(a)
+    before = set(files(a))
+    for n in range(3):
+        await flushed(a, rows("h", 10 * ROWS + n, 1))
+        await merged(a)
+    assert before <= set(files(a))
+    await a.kill()
+
+
+async def test_p1_the_rest_of_a_file_keeps_its_rows_and_its_place(bucket: Bucket) -> None:
+    """P1: its last write lies before the cut. With the order of an earlier one, it might pass for the older file."""
+    a = await Node(bucket, "a", 1, CONFIG).start()
+    await a.open(10)
+    for host in ("h1", "h2"):
+        await a.put(10, [(host, 9, 1.0)])
+        await flushed(a, [(host, 0, 1.0)])
+    context, old = a.engine._context, files(a)
+    target = Target(V1, R, "name", 10, 1, True, TIME_MIN)
+    made = await carry_out(Merge(list(old), 9), target, OldFiles(context, lambda read, _: read()), context.workers)
+    assert [(sst.max_ts, sst.rows) for _, sst in made] == [(0, 2), (9, 1), (9, 1)]
+    assert [sst.max_order for _, sst in made[1:]] == [sst.max_order for sst in old]
+    await a.kill()

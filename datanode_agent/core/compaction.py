@@ -22,7 +22,7 @@ from groundwork.core.manifest import Sst, in_order, of_times
 Unit = list[Sst]  # merged as a whole, or not at all
 
 TIER_FACTOR = 4
-TIER_LOWEST_BYTES = 1 << 20
+TIER_LOWEST_BYTES = 64 << 10  # a follower of backups has a slow region flush some rows every ten seconds
 LATE_SHARE = 16  # of a window that no longer gets most rows: merged for late ones that are such a part of it
 SLICE_FILES = 12  # that a scan merges at once, unless more than half of them have rows of one moment
 FAR_S = 24 * 3600  # a gap in time that is longer parts two eras
@@ -67,7 +67,7 @@ def sliced(group: Group) -> Iterator[Group]:
 
 
 def tier_of(size: int) -> int:
-    """The tier of a file: 0 up to 1 MiB, and one more for each factor of four."""
+    """The tier of a file: 0 up to 64 KiB, and one more for each factor of four."""
     tier, limit = 0, TIER_LOWEST_BYTES
     while size > limit:
         tier, limit = tier + 1, limit * TIER_FACTOR

@@ -139,6 +139,7 @@ def test_files_that_overlap_none_are_merged_where_many_are_small() -> None:
 def test_a_large_file_is_not_written_again_for_a_few_rows() -> None:
     """The group is worth a merge, but the only two that fit into one file are not."""
     assert chosen([sst(1, 700), sst(2, 700), sst(3, 1)], file_bytes_max=1_000) == ""
+    assert chosen([sst(n, 1_500 if n else 900_000, n) for n in range(7)]) == "1 2 3 4 5", "nor that of a slow region"
 
 
 def test_files_far_apart_are_merged_once_no_rows_come_beside_them() -> None:

@@ -89,6 +89,7 @@ def choose(files: Collection[Sst], files_max: int, file_bytes_max: int, far: int
                 _is_worth(share, [unit[0] for unit in run])
                 and (chosen := fitting(run))
                 and _is_worth(LATE_SHARE, chosen)
+                and not _would_tie(chosen, group)
             ):
                 return chosen
     # A merged file is never quite full. If it counted as small, each flush would be merged with the last such file.
@@ -107,6 +108,11 @@ def _is_worth(share: int, files: Sequence[Sst]) -> bool:
     """Whether the others are such a part of the largest one, which a merge writes again for their sake."""
     largest = max(file.bytes for file in files)
     return share * (_size(files) - largest) >= largest
+
+
+def _would_tie(chosen: Sequence[Sst], files: Iterable[Sst]) -> bool:
+    """Parts of one file have one place in the order of writes. Should they overlap, nobody knew which is the older."""
+    return any(file.max_order == chosen[-1].max_order and file not in chosen for file in of_times(chosen, files))
 
 
 def _parts(files: Collection[Sst], far: int) -> Iterator[list[Unit]]:

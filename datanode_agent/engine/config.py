@@ -26,7 +26,7 @@ class EngineConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     opens_parallel_max: int = 0
     flushes_parallel_max: int = 2  # flushes and merges at once, and as many retries; merges leave one of several free
     files_max: int = 8  # files of like size that a region may have before they are merged
-    file_bytes_max: int = 128 << 20  # a file this large is merged no more
+    file_bytes_max: int = 128 << 20  # merges make files of up to about this size
     delete_grace_ms: float = 60_000  # how long a merged file is kept: a scan elsewhere may still read it
     manifests_kept: int = 8  # how many versions of a region's manifest are kept, at least two
     tick_ms: float = 200  # how often flushes, merges and deletions are considered

@@ -43,6 +43,7 @@ class Context:
     metrics: EngineMetrics
     memory: MemoryBudget
     incarnation: int = 0
+    level: int = 1  # the feature level that is active, as far as it has heard
     lanes: dict[int, OwnLane] = field(default_factory=dict)
     tables: dict[int, Table] = field(default_factory=dict)
     tables_changed: Changed = field(default_factory=Changed)

@@ -105,6 +105,7 @@ class Engine:
 
     def admit(self, lanes: Sequence[int], level: int = 1) -> None:
         """A grant that was asked for after OPEN was durable named these lanes: their appends may be acknowledged."""
+        self._context.level = level
         for index in lanes:
             if index in self._context.lanes:
                 self._context.lanes[index].admit(level)

@@ -210,7 +210,9 @@ class Flusher:
 
     async def _put_all(self, made: Sequence[tuple[bytes | memoryview, Sst]]) -> tuple[Sst, ...]:
         try:
-            await asyncio.gather(*(self._put(stats.key, body) for body, stats in made))
+            puts = (self._put(stats.key, body) for body, stats in made)
+            for error in filter(None, await asyncio.gather(*puts, return_exceptions=True)):  # none lands afterwards
+                raise error
         except StoreUnavailable:
             if len(made) > 1:  # the next attempt has other names, and the small ones of each would fill the disk
                 await self._context.store.delete([stats.key for _, stats in made])
@@ -245,8 +247,10 @@ class Flusher:
 
         Raises Fenced, Damaged, StoreUnavailable, NotFound where a file is gone.
         """
-        if not self._mergeable(region, files_max):
-            return False
+        async with region.merging:  # else one might join files across the times that the other merges
+            return bool(self._mergeable(region, files_max)) and await self._compact(region, files_max)
+
+    async def _compact(self, region: Region, files_max: int | None) -> bool:
         with Slot(self._context.clock, self._merges, self._slots) as slot:
             await slot.take()
             merge = self._mergeable(region, files_max)  # it may have left while this waited
@@ -254,8 +258,8 @@ class Flusher:
                 return False
             assert region.manifest is not None
             table, epoch, stay, keys = region.table, region.epoch, region.stay.key, {s.key for s in merge.ssts}
-            beside = [s for s in region.manifest.ssts if s.min_ts < merge.until or s.key in keys]
-            oldest = compaction.are_oldest(merge.ssts, beside)  # flushes meanwhile only add newer ones
+            known = {s.key for s in region.manifest.ssts}
+            oldest = merge.is_oldest(region.manifest.ssts)  # flushes meanwhile only add newer ones
             level = max(s.level for s in merge.ssts) + 1
             target = self._target(region.region_id, table, epoch, level, oldest)
             try:
@@ -267,24 +271,31 @@ class Flusher:
                 if region.stays_in(stay) and self._context.lease.valid():
                     raise
                 return False  # its next owner may delete them
-            added = await self._put_all(made)
+            try:
+                added = await self._put_all(made)
+            except asyncio.CancelledError:  # as at an operator's deadline
+                region.doomed += [(self._context.clock.now_ms(), sst.key) for _, sst in made]
+                raise
             del made  # its room on the disk is free before the slot is
             with slot.waiting_for_manifest():
-                return await outcome_of(self._start(self._commit_merge(region, stay, keys, added, merge.until)))
+                return await outcome_of(self._start(self._commit_merge(region, stay, merge, added, known)))
 
     async def _commit_merge(
-        self, region: Region, stay: StayKey, keys: set[str], added: tuple[Sst, ...], until: int
+        self, region: Region, stay: StayKey, merge: Merge, added: tuple[Sst, ...], known: set[str]
     ) -> bool:
+        """`known` are the files that there were when it began. The commit of a cancelled merge may have come since."""
+        keys = {s.key for s in merge.ssts}
         async with region.committing:
             manifest = region.manifest
             if region.state not in OWNS or manifest is None:
                 return False
             if not region.stays_in(stay):
                 return False  # it left and is back: the clean-up of its new stay may delete what an older one made
-            if not keys <= {s.key for s in manifest.ssts}:  # expired, or merged, meanwhile
+            overtaken = any(s.level and s.key not in known for s in manifest.ssts)
+            if overtaken or not keys <= {s.key for s in manifest.ssts}:  # expired, or merged, meanwhile
                 region.doomed += [(self._context.clock.now_ms(), s.key) for s in added]
                 return False
-            await self._replace(region, manifest, keys, added, until)
+            await self._replace(region, manifest, keys, added, merge.until)
         self._context.metrics.compactions.inc()
         log.info("region_compacted", region_id=region.region_id, files=len(keys), bytes=sum(s.bytes for s in added))
         return True
@@ -322,4 +333,4 @@ class Flusher:
         far = compaction.FAR_S * 10**9 // TIME_UNITS_NS[region.schema.time.type]
         due = compaction.choose(files, config.files_max if files_max is None else files_max, config.file_bytes_max, far)
         due = due or compaction.in_the_way(files, self._context.expires_below(region.table))
-        return Merge(due) if due else next_step(files, config.file_bytes_max, demanded=files_max == 0)
+        return Merge(due) if due else next_step(files, config.file_bytes_max, files_max == 0, self._context.level)

@@ -69,6 +69,7 @@ class Region:
         self.last_position = 0  # the highest position at which an entry of this stay was received
         self.log_is_whole = False  # all that its stays have, and nobody gave up, is here and can be flushed
         self.committing = asyncio.Lock()
+        self.merging = asyncio.Lock()
         self.flushing = asyncio.Lock()  # a second flush waits here, and not in one of the few slots
         self.flush_began_ms = math.inf  # when the first flush began since the last one that succeeded
         self.committed_ms = self.claimed_ms = now_ms = context.clock.now_ms()

@@ -247,6 +247,10 @@ def compacted(
         "a compaction merges SSTs that have another's rows between theirs",
     )
     kept = tuple(s for s in current.ssts if s.key not in removed)
+    require(
+        not any(other.max_order == new.max_order for new in added for other in of_times([new], kept)),
+        "a compaction makes an SST that overlaps another one of the same place in the order of writes",
+    )
     return msgspec.structs.replace(
         current, version=current.version + 1, epoch=epoch, nonce=nonce, ssts=kept + added
     )  # fmt: skip

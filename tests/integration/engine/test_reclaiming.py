@@ -1,5 +1,6 @@
 """Rows that were deleted or written again give their room back, also where their files do not fit into one."""
 
+import asyncio
 import random
 
 import msgspec
@@ -54,6 +55,39 @@ async def test_an_import_that_is_repeated_takes_no_more_room(bucket: Bucket) -> 
     await a.engine.flush([], merge=True)
     assert [len(group.ssts) for group in grouped(files(a))] == [1] * len(files(a))
     assert set(await a.rows(10)) == {*rows("h1", 0), *rows("h2", 0)}
+    await a.kill()
+
+
+async def test_imports_that_have_piled_up_become_one(bucket: Bucket) -> None:
+    """No merge ran in between, and one step cannot read them all."""
+    a = await Node(bucket, "a", 1, CONFIG).start()
+    await a.open(10)
+    for _ in range(8):
+        await flushed(a, rows("h", 0))
+    assert await merged(a) < 2 * ROWS
+    await a.kill()
+
+
+async def test_no_file_is_cut_while_an_older_release_may_get_the_region(bucket: Bucket) -> None:
+    """Release 0.5 ends where files share a place in the order of writes."""
+    a = await Node(bucket, "a", 1, CONFIG).start()
+    a.engine.admit([], level=1)
+    await a.open(10)
+    for _ in range(2):
+        await flushed(a, rows("h", 0))
+    assert await merged(a) == 2 * ROWS
+    await a.kill()
+
+
+async def test_a_merge_on_demand_takes_turns_with_one_that_runs(bucket: Bucket) -> None:
+    """Two chose the same step, and who came second took that for the end."""
+    a = await Node(bucket, "a", 1, msgspec.structs.replace(CONFIG, flushes_parallel_max=4)).start()
+    await a.open(10)
+    for n in range(8):
+        await flushed(a, rows("h", n * ROWS // 2))
+    flusher, region = a.engine._orders.flusher, a.engine._regions[R]
+    a.store.faults.latency_ms = (5.0, 5.0)
+    assert all(await asyncio.gather(flusher.compact(region), flusher.compact(region, files_max=0)))
     await a.kill()
 
 

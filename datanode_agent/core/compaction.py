@@ -85,13 +85,10 @@ def choose(files: Collection[Sst], files_max: int, file_bytes_max: int, far: int
     for group in groups:
         share = 1 if newest in group else LATE_SHARE
         for _, run in _runs([[sst] for sst in in_order(group)], file_bytes_max):
-            if (
-                _is_worth(share, [unit[0] for unit in run])
-                and (chosen := fitting(run))
-                and _is_worth(LATE_SHARE, chosen)
-                and not _would_tie(chosen, group)
-            ):
-                return chosen
+            while len(run) > 1 and _is_worth(share, [unit[0] for unit in run]) and (chosen := fitting(run)):
+                if _is_worth(LATE_SHARE, chosen) and not _would_tie(chosen, group):
+                    return chosen
+                run = run[run.index([chosen[-1]]) :]
     # A merged file is never quite full. If it counted as small, each flush would be merged with the last such file.
     for tier, run in (found for part in _parts(files, far) for found in _runs(part, file_bytes_max // 2)):
         of_tier = sum(tier_of(_size(unit)) == tier for unit in run)

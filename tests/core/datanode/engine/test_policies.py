@@ -140,6 +140,8 @@ def test_a_large_file_is_not_written_again_for_a_few_rows() -> None:
     """The group is worth a merge, but the only two that fit into one file are not."""
     assert chosen([sst(1, 700), sst(2, 700), sst(3, 1)], file_bytes_max=1_000) == ""
     assert chosen([sst(n, 1_500 if n else 900_000, n) for n in range(7)]) == "1 2 3 4 5", "nor that of a slow region"
+    behind = [sst(1, 900), sst(2, 1), sst(3, 450), sst(4, 450)]
+    assert chosen(behind, file_bytes_max=1_000) == "2 3 4", "and that holds up no others"
 
 
 def test_files_far_apart_are_merged_once_no_rows_come_beside_them() -> None:

@@ -7,11 +7,12 @@ In the others it is late, away or restarted, and its copy is damaged.
 import asyncio
 from collections.abc import Mapping
 from contextlib import suppress
-from itertools import pairwise
+from itertools import combinations
 
 import pyarrow as pa
 import pytest
 
+from datanode_agent.core.compaction import grouped
 from datanode_agent.engine.answers import Sent
 from datanode_agent.engine.reading import Footers, RowGroups, Wanted
 from datanode_agent.engine.snapshots import in_files, pieces, plan_scan
@@ -206,7 +207,8 @@ class History(Losing):
         self, region: int, manifest: Manifest, objects: Mapping[str, bytes], to_ms: int | None = None
     ) -> list[int]:
         """After how many writes the region was as a scan of these files finds it. Fails where it never was."""
-        assert all(a.max_order < b.min_order for a, b in pairwise(in_order(manifest.ssts))), "a row is there twice"
+        pairs = (pair for pair in combinations(in_order(manifest.ssts), 2) if len(grouped(pair)) == 1)  # they overlap
+        assert all(a.max_order < b.min_order for a, b in pairs), "a row is there twice"
         assert manifest.highest[0] <= manifest.epoch, "new rows would lose against these"
         files = (manifest.schema.version, *(objects[sst.key] for sst in manifest.ssts))
         rows = self.scans[files] = self.scans.get(files) or await _scanned(manifest, objects)

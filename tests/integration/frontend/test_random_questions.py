@@ -11,7 +11,7 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
-from datanode_agent.engine import answers, computing, flushing, reading, snapshots, sst
+from datanode_agent.engine import answers, computing, new_files, reading, snapshots, sst
 from datanode_agent.engine.config import EngineConfig
 from groundwork.runtime.clock import SystemClock
 from tests.effort import SEEDS
@@ -236,7 +236,7 @@ def few_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
     """Few rows are several row groups, steps and pieces, as many rows are otherwise."""
     for module in (reading, snapshots, sst):
         monkeypatch.setattr(module, "GROUP_BYTES", 500)
-    for module in (flushing, snapshots):
+    for module in (new_files, snapshots):
         monkeypatch.setattr(module, "STEP_BYTES", 400)
     monkeypatch.setattr(computing, "COMPUTED_BYTES", 1_000)
     monkeypatch.setattr(answers, "PIECE_BYTES", 300)

@@ -129,7 +129,7 @@ def test_files_that_overlap_none_are_merged_where_many_are_small() -> None:
     between = sst(10, 5 << 20, 30)
     assert chosen([*apart, between, newest], 5, 1 << 20) == "", "a full one keeps the others apart"
     like = [sst(1, 3 << 20, 0), *(sst(n, 5 << 18, 10 * n) for n in (2, 3, 4))]
-    assert chosen(like, 3, 5 << 19) == "", "nor does it count with them"
+    assert chosen(like, 3, 5 << 20) == "", "nor does it count with them"
     odd = [sst(n, 1_000 if n % 2 else 5 << 20, n) for n in range(61)]
     assert chosen(odd, 40) == ""
     assert len(chosen(odd, 14).split()) == 60, "however sizes alternate, there is a bound"

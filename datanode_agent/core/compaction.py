@@ -25,7 +25,7 @@ TIER_FACTOR = 4
 TIER_LOWEST_BYTES = 64 << 10  # a follower of backups has a slow region flush some rows every ten seconds
 LATE_SHARE = 16  # of a window that no longer gets most rows: merged for late ones that are such a part of it
 SLICE_FILES = 12  # that a scan merges at once, unless more than half of them have rows of one moment
-FAR_S = 24 * 3600  # a gap in time that is longer parts two eras
+FAR_S = 24 * 3600  # files with no longer gap in time between them are one era
 ERAS_APART = 3  # so many of those that were last written to are merged with no other
 
 

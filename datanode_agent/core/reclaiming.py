@@ -15,7 +15,7 @@ from groundwork.core.manifest import Sst, in_order
 from groundwork.core.table import TIME_MAX
 
 FILES_MAX = 40  # of one step: a merge holds some megabytes of each
-READ_MAX = 4  # times the bytes of the largest file: what a step reads, and what it writes at most
+READ_MAX = 4  # times `file_bytes_max`: what a step reads, and what it writes at most
 PARTS_LEVEL = 2  # the feature level from which files may share a place: release 0.5 would end at that
 WASTE_SHARE = 2  # a group is due once such a part of its rows may be deleted or replaced
 

@@ -176,7 +176,10 @@ def test_covered_and_epochs_never_go_back() -> None:
 
 def test_a_compaction_changes_only_ssts() -> None:
     """The stays, and so what must be replayed, are those of the version before."""
-    current = flushed(_owned(30), 30, "f", (_sst(30, "a"), _sst(30, "b")), 20)
+    newer = _sst(30, "b", 99)
+    current = flushed(_owned(30), 30, "f", (_sst(30, "a"), newer), 20)
+    with pytest.raises(InvariantViolated, match="same place in the order"):
+        compacted(current, 30, "g", {current.ssts[0].key}, (_sst(30, "c", 99),))
     after = compacted(current, 30, "g", {current.ssts[0].key}, (_sst(30, "c"),))
     assert [s.key[-9:-8] for s in after.ssts] == ["b", "c"]
     assert (after.stays, after.highest, after.version) == (current.stays, current.highest, current.version + 1)

@@ -119,7 +119,7 @@ def test_old_backups_go_where_there_is_no_room_for_a_new_one() -> None:
             await asyncio.sleep(120)
         work.cancel()
         failed = [n for n, line in enumerate(told) if isinstance(line, str) and "No space left on device" in line]
-        assert failed and any(isinstance(later, Record) for later in told[failed[0] :]), told
+        assert failed and isinstance(told[-1], Record), told
 
     run_sim(main())
 

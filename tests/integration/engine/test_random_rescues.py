@@ -207,8 +207,9 @@ class History(Losing):
         self, region: int, manifest: Manifest, objects: Mapping[str, bytes], to_ms: int | None = None
     ) -> list[int]:
         """After how many writes the region was as a scan of these files finds it. Fails where it never was."""
-        pairs = (pair for pair in combinations(in_order(manifest.ssts), 2) if len(grouped(pair)) == 1)  # they overlap
-        assert all(a.max_order < b.min_order for a, b in pairs), "a row is there twice"
+        for a, b in combinations(in_order(manifest.ssts), 2):
+            passed_over = b.level and len(grouped((a, b))) == 2  # a merge may leave out a file of other times
+            assert a.max_order < b.min_order or passed_over, "a row is there twice"
         assert manifest.highest[0] <= manifest.epoch, "new rows would lose against these"
         files = (manifest.schema.version, *(objects[sst.key] for sst in manifest.ssts))
         rows = self.scans[files] = self.scans.get(files) or await _scanned(manifest, objects)

@@ -91,7 +91,7 @@ def choose(files: Collection[Sst], files_max: int, file_bytes_max: int, far: int
                 run = run[run.index([chosen[-1]]) :]
     # A merged file is never quite full. If it counted as small, each flush would be merged with the last such file.
     for tier, run in (found for part in _parts(files, far) for found in _runs(part, file_bytes_max // 2)):
-        of_tier = sum(tier_of(_size(unit)) == tier for unit in run)
+        of_tier = sum(tier_of(size_of(unit)) == tier for unit in run)
         if of_tier > files_max or len(run) > TIER_FACTOR * files_max:
             # More rows come to the times of the newest: a large file there would be merged with them at each question.
             settled = run[:-1] if len(run) > 2 and newest in run[-1] else run
@@ -104,7 +104,7 @@ def choose(files: Collection[Sst], files_max: int, file_bytes_max: int, far: int
 def _is_worth(share: int, files: Sequence[Sst]) -> bool:
     """Whether the others are such a part of the largest one, which a merge writes again for their sake."""
     largest = max(file.bytes for file in files)
-    return share * (_size(files) - largest) >= largest
+    return share * (size_of(files) - largest) >= largest
 
 
 def _would_tie(chosen: Sequence[Sst], files: Iterable[Sst]) -> bool:
@@ -121,13 +121,14 @@ def _parts(files: Collection[Sst], far: int) -> Iterator[list[Unit]]:
         yield [group.ssts for group in grouped(file for era in eras[start:end] for file in era.ssts)]
 
 
-def _size(unit: Sequence[Sst]) -> int:
-    return sum(file.bytes for file in unit)
+def size_of(files: Iterable[Sst]) -> int:
+    """In bytes."""
+    return sum(file.bytes for file in files)
 
 
 def _runs(units: Sequence[Unit], file_bytes_max: int) -> Iterator[tuple[int, list[Unit]]]:
     """Neighbours up to each tier, the lowest first. One that is too large to be merged keeps others apart."""
-    sizes = [_size(unit) for unit in units]
+    sizes = [size_of(unit) for unit in units]
     for tier in sorted({tier_of(size) for size in sizes if size < file_bytes_max}):
         small = [size < file_bytes_max and tier_of(size) <= tier for size in sizes]
         for together, run in groupby(zip(small, units, strict=True), key=itemgetter(0)):
@@ -139,8 +140,8 @@ def _fitting(run: Sequence[Unit], file_bytes_max: int, count_max: int) -> list[S
     """The first of them that fit into one file, at least two."""
     for start in range(len(run) - 1):
         end, size = start, 0
-        while end < min(len(run), start + count_max) and size + _size(run[end]) <= file_bytes_max:
-            size += _size(run[end])
+        while end < min(len(run), start + count_max) and size + size_of(run[end]) <= file_bytes_max:
+            size += size_of(run[end])
             end += 1
         if end - start > 1:
             return [file for unit in run[start:end] for file in unit]
@@ -173,5 +174,5 @@ def in_the_way(files: Collection[Sst], before: int) -> list[Sst]:
     across = [file for file in in_order(files) if file.min_ts < before <= file.max_ts][:1]
     if not across or not are_oldest(across, files):
         return []
-    freed = _size(expired([file for file in files if file not in across], before)) - _size(expired(files, before))
-    return across if freed > _size(across) else []
+    freed = size_of(expired([file for file in files if file not in across], before)) - size_of(expired(files, before))
+    return across if freed > size_of(across) else []

@@ -1,30 +1,34 @@
-"""Where rows were deleted or written again, and their files do not fit into one: which part to merge first.
+"""Where files of the same times do not fit into one: which part of them to merge first.
 
-A step merges the rows of a group that lie before some time, and writes the rest of each file anew. Each rest keeps its
-file's place in the order of writes, and the merged file shares that of the newest. Files that share a place never
-overlap. What a step reads does not grow with the group, and the next one goes on behind it.
+They are merged where rows were deleted or written again, and where several of like density have piled up. A step merges
+their rows before some time, cuts them by time into full files, and writes the rest of each old file anew. Each rest
+keeps its file's place in the order of writes, and the merged files share that of the newest. Files that share a place
+never overlap. What a step reads does not grow with the region, and the next one goes on behind it.
 """
 
-from bisect import bisect_left
-from collections.abc import Collection, Sequence
-from itertools import accumulate
+from collections.abc import Collection, Iterator, Sequence
+from itertools import accumulate, pairwise
 from typing import NamedTuple
 
-from datanode_agent.core.compaction import Group, are_oldest, grouped
+from datanode_agent.core.compaction import Group, are_oldest, grouped, size_of
 from groundwork.core.manifest import Sst, in_order
-from groundwork.core.table import TIME_MAX
+from groundwork.core.table import TIME_MAX, TIME_MIN
 
 FILES_MAX = 40  # of one step: a merge holds some megabytes of each
 READ_MAX = 4  # times `file_bytes_max`: what a step reads, and what it writes at most
 PARTS_LEVEL = 2  # the feature level from which files may share a place: release 0.5 would end at that
 WASTE_SHARE = 2  # a group is due once such a part of its rows may be deleted or replaced
+PILE_GAIN = 3  # a pile is due once it is so many times as dense as its densest file
+DEPTH_MAX = 12  # where more files have rows of one moment, the best pile is due anyway
+COST_FAIR, COST_MAX = 1.25, 5  # a step ends at the first time that costs no more than the one; the other rules it out
 
 
 class Merge(NamedTuple):
-    """Files whose rows before `until` become one file, oldest first."""
+    """Files whose rows before `until` are merged, oldest first. A new file begins at each time in `cuts`."""
 
     ssts: list[Sst]
     until: int = TIME_MAX
+    cuts: tuple[int, ...] = ()
 
     def is_oldest(self, files: Collection[Sst]) -> bool:
         """Whether no other file has older rows of the times that are merged."""
@@ -33,71 +37,121 @@ class Merge(NamedTuple):
 
 def next_step(files: Collection[Sst], file_bytes_max: int, demanded: bool, level: int) -> Merge | None:
     """None where nothing is due. If an operator has `demanded` it, all files that overlap are."""
-
-    def is_due(group: Group) -> bool:
-        return len(group.ssts) > 1 and (demanded or _is_wasteful(group.ssts, file_bytes_max))
-
-    for group in filter(is_due, grouped(files)):
-        step = _first_part(group, file_bytes_max)
-        if step and (step.until == TIME_MAX or level >= PARTS_LEVEL):
-            return step
-        if step is None:
-            # The oldest become one large file. Parts of it would stay in the group, and be merged and cut for ever.
-            for some in filter(is_due, grouped(_oldest(group.ssts, file_bytes_max))):
-                return Merge(in_order(some.ssts))
+    for group in grouped(files):
+        for due in _due(group, file_bytes_max, demanded):
+            step = _first_part(due, file_bytes_max)
+            if step and (level >= PARTS_LEVEL or step == Merge(step.ssts)):
+                return step
     return None
+
+
+def _due(group: Group, file_bytes_max: int, demanded: bool) -> Iterator[Group]:
+    """What to merge of it, the best first. One step may be unable to read the beginning of any of these."""
+    if len(group.ssts) == 1 and not group.ssts[0].deletions:
+        return
+    whole = demanded or _is_wasteful(group, file_bytes_max)
+    if whole:
+        yield group
+    stack = in_order(max((stack for _, stack in _stacks(group)), key=lambda some: (len(some), size_of(some))))
+    for pile in sorted(_piles(stack, file_bytes_max), key=_gain, reverse=True):
+        if whole or _gain(pile) >= PILE_GAIN or len(stack) > DEPTH_MAX:
+            between = (sst for sst in group.ssts if pile[0].max_order <= sst.max_order <= pile[-1].max_order)
+            yield next(some for some in grouped(between) if pile[0] in some.ssts)
+    if size_of(stack) > READ_MAX * file_bytes_max:  # a file is too large where its rows lay unevenly in time
+        for sst in stack:
+            if sst.bytes > 2 * file_bytes_max and _span(sst) > 1:
+                yield from grouped([sst])
+
+
+def _stacks(group: Group) -> Iterator[tuple[int, list[Sst]]]:
+    """Each stretch of time of which the same files have rows: its length, and these files."""
+    coming, stack = group.ssts[::-1], list[Sst]()
+    for start, end in pairwise(sorted({time for sst in group.ssts for time in (sst.min_ts, sst.max_ts + 1)})):
+        stack = [sst for sst in stack if sst.max_ts >= start]
+        while coming and coming[-1].min_ts == start:
+            stack.append(coming.pop())
+        yield end - start, stack
+
+
+def _piles(stack: Sequence[Sst], file_bytes_max: int) -> Iterator[Sequence[Sst]]:
+    """Neighbours in the order of writes that one step can read."""
+    for first in range(len(stack)):
+        readable = _readable(stack[first:], file_bytes_max)
+        yield from (readable[:count] for count in range(2, len(readable) + 1))
+
+
+def _gain(pile: Sequence[Sst]) -> float:
+    """How many times as dense as the densest of them they are together."""
+    densities = [sst.bytes / _span(sst) for sst in pile]
+    return sum(densities) / max(densities)
 
 
 def _readable(ssts: Sequence[Sst], file_bytes_max: int) -> Sequence[Sst]:
     """So many of the first as one step reads."""
     sizes = accumulate(sst.bytes for sst in ssts[:FILES_MAX])
-    return ssts[: sum(size <= READ_MAX * file_bytes_max for size in sizes)]
+    return ssts[: max(1, sum(size <= READ_MAX * file_bytes_max for size in sizes))]
 
 
-def _oldest(ssts: Sequence[Sst], file_bytes_max: int) -> list[Sst]:
-    """As many as one step reads. Those that share a place in the order of writes come together, or not at all."""
-    ordered = in_order(ssts)
-    first = _readable(ordered, file_bytes_max)
-    return [sst for sst in first if len(first) == len(ordered) or sst.max_order < ordered[len(first)].max_order]
-
-
-def _is_wasteful(ssts: Sequence[Sst], file_bytes_max: int) -> bool:
+def _is_wasteful(group: Group, file_bytes_max: int) -> bool:
     """Deletions take next to no bytes, so rows are counted. Other files that fit into one are merged anyway."""
-    deleted = sum(sst.deletions for sst in ssts)
-    fit = sum(sst.bytes for sst in ssts) <= file_bytes_max
+    deleted = sum(sst.deletions for sst in group.ssts)
+    fit = size_of(group.ssts) <= file_bytes_max
     if fit and not deleted:
         return False
-    apart: list[tuple[int, int]] = []  # the times of the largest files that do not overlap each other
-    below = above = 0
-    for sst in sorted(ssts, key=lambda one: one.deletions - one.rows):
-        at = bisect_left(apart, (sst.max_ts + 1,))
-        if at and apart[at - 1][1] >= sst.min_ts:
-            above += sst.rows - sst.deletions
-        else:
-            apart.insert(at, (sst.min_ts, sst.max_ts))
-            below += sst.rows - sst.deletions
-    return WASTE_SHARE * (deleted + (0 if fit else above)) >= below
+    # At each time, the rows of the densest file are all different ones. Those of the others may be the same.
+    different = sum(
+        max((sst.rows - sst.deletions) * length / _span(sst) for sst in stack)
+        for length, stack in _stacks(group) if stack
+    )  # fmt: skip
+    replaced = 0 if fit else sum(sst.rows for sst in group.ssts) - deleted - different
+    return WASTE_SHARE * (deleted + replaced) >= different
 
 
 def _first_part(group: Group, file_bytes_max: int) -> Merge | None:
-    """As much as makes one file. None where too many files have rows of the first times."""
+    """It ends where little is left to be written anew. None where too many files have rows of the first times."""
     first = _readable(group.ssts, file_bytes_max)
-    low, high = group.min_ts, group.ssts[len(first)].min_ts if len(first) < len(group.ssts) else group.max_ts + 1
-    while low < high:
-        middle = (low + high + 1) // 2
-        low, high = (middle, high) if _before(first, middle) <= file_bytes_max else (low, middle - 1)
-
-    def left_over(until: int) -> int:
-        return sum(sst.bytes for sst in first if sst.min_ts < until) - _before(first, until)
-
-    ends = [sst.max_ts + 1 for sst in first if sst.max_ts < low]
-    until = min([low, *(end for end in ends if 2 * _before(first, end) >= _before(first, low))], key=left_over)
-    if until == group.min_ts or left_over(until) > READ_MAX * _before(first, until):
+    last = group.ssts[len(first)].min_ts if len(first) < len(group.ssts) else group.max_ts + 1
+    overlap = group.ssts[1].min_ts if len(group.ssts) > 1 else group.min_ts
+    if last <= overlap:
         return None
-    return Merge(in_order(sst for sst in first if sst.min_ts < until), until if until <= group.max_ts else TIME_MAX)
+
+    def cost(until: int) -> float:
+        """The bytes that are written for each that is merged."""
+        return max(COST_FAIR, size_of([sst for sst in first if sst.min_ts < until]) / max(1, _before(first, until)))
+
+    ends = sorted(sst.max_ts + 1 for sst in first if sst.max_ts < last)
+    until = min([*(end for end in ends if 2 * _before(first, end) >= file_bytes_max), last], key=cost)
+    if cost(until) > COST_MAX:
+        return None
+    ssts = in_order(sst for sst in first if sst.min_ts < until)
+    return Merge(ssts, until if until <= group.max_ts else TIME_MAX, _cuts(ssts, group.min_ts, until, file_bytes_max))
+
+
+def _cuts(ssts: Sequence[Sst], start: int, end: int, file_bytes_max: int) -> tuple[int, ...]:
+    """Where to cut their rows of those times into full files. At round times, so that other piles are cut alike."""
+    bytes_max = max(file_bytes_max, _before(ssts, end) // READ_MAX)  # a merge holds some megabytes of each new file
+
+    def fits(low: int, high: int) -> bool:
+        return _before(ssts, high) - _before(ssts, low) <= bytes_max
+
+    def halved(low: int, high: int) -> list[int]:
+        if high - low == 1 or fits(low, high):
+            return [high]
+        zeros = ((low - TIME_MIN) ^ (high - 1 - TIME_MIN)).bit_length() - 1
+        middle = (high - 1) >> zeros << zeros
+        return halved(low, middle) + halved(middle, high)
+
+    cuts = [start]
+    for border, following in pairwise(halved(start, end)):
+        if not fits(cuts[-1], following):
+            cuts.append(border)
+    return tuple(cuts[1:])
 
 
 def _before(ssts: Sequence[Sst], until: int) -> int:
     """How many of their bytes lie before that time, if the rows of each are spread evenly."""
-    spans = ((sst, sst.max_ts + 1 - sst.min_ts) for sst in ssts if sst.min_ts < until)
-    return sum(sst.bytes * min(span, until - sst.min_ts) // span for sst, span in spans)
+    return sum(sst.bytes * min(_span(sst), until - sst.min_ts) // _span(sst) for sst in ssts if sst.min_ts < until)
+
+
+def _span(sst: Sst) -> int:
+    return sst.max_ts + 1 - sst.min_ts

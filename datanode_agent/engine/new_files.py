@@ -1,6 +1,7 @@
 """The files that a flush or a merge makes."""
 
 from collections.abc import Sequence
+from itertools import pairwise
 from typing import NamedTuple
 
 import pyarrow as pa
@@ -45,8 +46,8 @@ class Target(NamedTuple):
             return rows
         return without_deletions(in_range(rows, self.schema, self.expires_below, TIME_MAX))
 
-    def key(self, number: int = 0) -> str:
-        """Of the first file, or of another."""
+    def key(self, number: int) -> str:
+        """Of one of the files."""
         return sst_key(self.region_id, self.epoch, f"{self.name}-{number}")
 
     def write(self, rows: pa.Table) -> list[tuple[bytes, Sst]]:
@@ -56,23 +57,22 @@ class Target(NamedTuple):
 
 
 async def carry_out(merge: Merge, target: Target, old: OldFiles, workers: Workers) -> Made:
-    """The merged file, and what is left of each that reaches further. Raises Damaged, NotFound, StoreUnavailable."""
-    made = await _into_one(merge.ssts, TIME_MIN, merge.until, target, old, workers)
-    for number, sst in enumerate(merge.ssts, 1):
+    """The merged files, and what is left of each that reaches further. Raises Damaged, NotFound, StoreUnavailable."""
+    made = await _merged(merge.ssts, (TIME_MIN, *merge.cuts, merge.until), target, old, workers)
+    for number, sst in enumerate(merge.ssts):
         if sst.max_ts >= merge.until:
-            made += await _into_one([sst], merge.until, TIME_MAX, target._replace(oldest=False), old, workers, number)
+            rest = target._replace(name=f"{target.name}-{number}", oldest=False)
+            made += await _merged([sst], (merge.until, TIME_MAX), rest, old, workers)
     old.measured()
     return made
 
 
-async def _into_one(
-    ssts: Sequence[Sst], start: int, end: int, target: Target, old: OldFiles, workers: Workers, number: int = 0
-) -> Made:
-    """Step by step: it holds what a scan of the old files does, and the new one is on the disk until it is put.
+async def _merged(ssts: Sequence[Sst], borders: Sequence[int], target: Target, old: OldFiles, workers: Workers) -> Made:
+    """A file for the rows between each two of these times. Raises Damaged, NotFound, StoreUnavailable.
 
-    Raises Damaged, NotFound, StoreUnavailable.
+    Step by step: it holds what a scan of the old files does, and the new ones are on the disk until they are put.
     """
-    wanted = Wanted(target.schema, [*(c.name for c in target.schema.columns), *ORDER], start, end, {})
+    wanted = Wanted(target.schema, [*(c.name for c in target.schema.columns), *ORDER], borders[0], borders[-1], {})
     nothing = stored_schema(target.schema).empty_table()
     sources = [FileSource(RowGroups(sst, old.get_part, Footers(0), wanted), nothing) for sst in ssts]
 
@@ -82,7 +82,9 @@ async def _into_one(
                 source.decode()
             if any(source.waits for source in sources) or not any(source.rows.num_rows for source in sources):
                 return
-            writer.add(target.keeps(take_final(sources, target.schema, STEP_BYTES)))
+            rows = target.keeps(take_final(sources, target.schema, STEP_BYTES))
+            for writer, (start, end) in zip(writers, pairwise(borders), strict=True):
+                writer.add(in_range(rows, target.schema, start, end))
 
     async def fetch() -> None:
         for source in sources:  # one part is read at a time anyway
@@ -91,14 +93,18 @@ async def _into_one(
     try:
         await fetch()
         full = set.intersection(*(source.groups.full for source in sources))
-        sink = await workers.run(Spool)
-        writer = SstWriter(target.schema, target.key(number), target.epoch, target.level, full, sink)
+        sinks = [await workers.run(Spool) for _ in borders[1:]]
+        writers = [
+            SstWriter(target.schema, target.key(number), target.epoch, target.level, full, sink)
+            for number, sink in enumerate(sinks)
+        ]
         while any(source.rows.num_rows or not source.ended for source in sources):
             await workers.run(step)
             await fetch()
     finally:
         for source in sources:
             source.groups.close()
-    sst = await workers.run(writer.finish)
-    # It takes the place of the newest old file in the order of writes, also where that one's last write is elsewhere.
-    return [(sink.body(), replace(sst, max_order=max(one.max_order for one in ssts)))] if sst is not None else []
+    new = [await workers.run(writer.finish) for writer in writers]
+    # They take the place of the newest old file in the order of writes, also where that one's last write is elsewhere.
+    place = max(sst.max_order for sst in ssts)
+    return [(sink.body(), replace(sst, max_order=place)) for sink, sst in zip(sinks, new, strict=True) if sst]

@@ -174,6 +174,7 @@ class Upkeep:
                 await self._flusher.widen(region)
             elif reason == "clean":
                 await clean(region)
+                self._merge_soon(region)  # also soon after a takeover: the last owner may have been in the middle of it
             elif region.frees_its_lane and not region.can_flush:
                 await self._flusher.free_lane(region)
                 await clean(region)

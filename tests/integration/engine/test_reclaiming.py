@@ -68,6 +68,45 @@ async def test_imports_that_have_piled_up_become_one(bucket: Bucket) -> None:
     await a.kill()
 
 
+async def test_p1_many_full_files_of_the_same_times_are_cut_by_time(bucket: Bucket) -> None:
+    """P1: as an import series by series leaves them. One step cannot read them all, and no row is there twice."""
+    a = await Node(bucket, "a", 1, CONFIG).start()
+    await a.open(10)
+    hosts = [f"h{n}" for n in range(12)]
+    for host in hosts:
+        await flushed(a, rows(host, 0))
+    await a.engine.flush([], merge=True)
+    assert [len(group.ssts) for group in grouped(files(a))] == [1] * len(files(a))
+    assert max(file.bytes for file in files(a)) < 1.5 * CONFIG.file_bytes_max
+    assert set(await a.rows(10)) == {row for host in hosts for row in rows(host, 0)}
+    await a.kill()
+
+
+async def test_a_file_that_is_too_large_for_a_step_is_cut_first(bucket: Bucket) -> None:
+    """Else nothing of its times could ever be merged, nor deleted."""
+    a = await Node(bucket, "a", 1, CONFIG).start()
+    await a.open(10)
+    await flushed(a, rows("h", 0, 6 * ROWS))
+    await a.put(10, [("h", ts, None) for ts in range(6 * ROWS - 1)], deletes=True)
+    await a.engine.flush([])
+    assert await merged(a) == 1
+    await a.kill()
+
+
+async def test_the_next_owner_goes_on_with_merges_that_were_due(bucket: Bucket) -> None:
+    """They waited for the next flush, which never comes after an import."""
+    a = await Node(bucket, "a", 1, CONFIG).start()
+    await a.open(10)
+    for _ in range(3):
+        await flushed(a, rows("h", 0))
+    await a.kill()
+    b = await Node(bucket, "b", 2, msgspec.structs.replace(CONFIG, tick_ms=100)).start()
+    await b.open(20, over=[a.lane])
+    await asyncio.sleep(2 * CONFIG.delete_grace_ms / 1000)
+    assert sum(file.rows for file in files(b)) == ROWS
+    await b.kill()
+
+
 async def test_no_file_is_cut_while_an_older_release_may_get_the_region(bucket: Bucket) -> None:
     """Release 0.5 ends where files share a place in the order of writes."""
     a = await Node(bucket, "a", 1, CONFIG).start()

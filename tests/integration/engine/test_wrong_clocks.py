@@ -75,6 +75,7 @@ async def test_a_long_chain_of_files_is_scanned_a_part_at_a_time(bucket: Bucket)
     """Each overlaps only the next. A scan held them all, and was refused once they were some gigabytes."""
     config = msgspec.structs.replace(QUIET, file_bytes_max=1, scan_budget_bytes=1 << 20)
     a = await Node(bucket, "a", 1, config).start()
+    a.engine.admit([], level=1)  # else such large files are cut
     await a.open(10)
     for n in range(100):
         await flushed(a, [("h", n, float(n)), ("h", n + 1, -1.0)])

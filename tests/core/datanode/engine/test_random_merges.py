@@ -1,11 +1,12 @@
 """Random histories of flushes and merges, on the real rules and files that are dictionaries: thousands in a minute."""
 
 from collections.abc import Iterable
+from itertools import chain, pairwise
 from random import Random
 
 import pytest
 
-from datanode_agent.core.compaction import choose
+from datanode_agent.core.compaction import choose, grouped, size_of
 from datanode_agent.core.reclaiming import PARTS_LEVEL, Merge, next_step
 from groundwork.core.manifest import Manifest, Sst, compacted, flushed, in_order
 from groundwork.core.table import TIME_MAX, TIME_MIN, Table
@@ -46,6 +47,10 @@ class History:
         for _ in range(chance.choice((2, 4, 8, 16))):
             self.writes += 1
             rows[first + chance.randrange(width)] = self.writes, deletes
+        self.add(rows)
+
+    def add(self, rows: Rows) -> None:
+        """As one file."""
         self.written |= rows
         self.manifest = flushed(self.manifest, 1, "", tuple(self.file(rows, self.writes)), 0)
 
@@ -55,14 +60,25 @@ class History:
         chosen = choose(files, files_max, self.file_bytes_max, far=TIME_MAX)
         return Merge(chosen) if chosen else next_step(files, self.file_bytes_max, not files_max, PARTS_LEVEL)
 
+    def made(self, merge: Merge) -> list[Sst]:
+        """The new files, as the datanode makes them."""
+        added, oldest = [], merge.is_oldest(self.manifest.ssts)
+        for start, end in pairwise((TIME_MIN, *merge.cuts, merge.until)):
+            rows = self.read(merge.ssts, start, end)
+            added += self.file(_living(rows) if oldest else rows, merge.ssts[-1].max_order[1])
+        rests = (self.file(self.read([sst], merge.until), sst.max_order[1]) for sst in merge.ssts)
+        return [*added, *chain(*rests)]
+
+    def commit(self, merge: Merge, added: list[Sst]) -> None:
+        """They replace the old ones."""
+        self.manifest = compacted(self.manifest, 1, "", {sst.key for sst in merge.ssts}, tuple(added), merge.until)
+
     def merge(self, merge: Merge) -> None:
-        """As the datanode carries it out, with a flush in between now and then."""
-        rows = self.read(merge.ssts, end=merge.until)
-        added = self.file(_living(rows) if merge.is_oldest(self.manifest.ssts) else rows, merge.ssts[-1].max_order[1])
-        added += [rest for sst in merge.ssts for rest in self.file(self.read([sst], merge.until), sst.max_order[1])]
+        """With a flush in between now and then. The rows are right afterwards."""
+        added = self.made(merge)
         if self.chance.random() < 0.2:
             self.flush()
-        self.manifest = compacted(self.manifest, 1, "", {sst.key for sst in merge.ssts}, tuple(added), merge.until)
+        self.commit(merge, added)
         by_order = {ts: write for sst in in_order(self.manifest.ssts) for ts, write in self.bodies[sst.key].items()}
         assert _living(self.read(self.manifest.ssts)) == _living(by_order) == _living(self.written)
 
@@ -73,7 +89,7 @@ def _living(rows: Rows) -> Rows:
 
 @pytest.mark.more
 def test_p1_no_merge_brings_a_deleted_row_back() -> None:
-    """P1: of two files with a row of one time, the later in order has the later write. And merges come to an end."""
+    """P1: of two files with a row of one time, the later in order has the later write. No overlap stays."""
     for seed in (*range(examples(400)), *FOUND):
         history = History(seed)
         files_max = history.chance.choice((1, 3, 8))
@@ -87,3 +103,28 @@ def test_p1_no_merge_brings_a_deleted_row_back() -> None:
                 break
             history.merge(merge)
         assert merge is None, seed
+        assert all(len(group.ssts) == 1 for group in grouped(history.manifest.ssts)), seed
+
+
+@pytest.mark.parametrize("again", [False, True])
+def test_few_files_overlap_after_an_import_series_by_series(again: bool) -> None:
+    """Each flush has rows of all times, and they make 32 full files. These overlapped for good, and scans were refused.
+
+    The same happened where rows were written `again` all over. With `-s` it prints how often a row was written anew.
+    """
+    history, flushes, each = History(0), 128, 64
+    history.file_bytes_max = 4 * (5 + 10 * each)
+    times, deepest, rewritten = range(flushes * each), 0, 0
+    for flush in range(flushes * (3 if again else 1)):
+        chosen = history.chance.sample(times, each) if flush >= flushes else times[flush::flushes]
+        history.writes += each
+        history.add({ts: (history.writes - at, False) for at, ts in enumerate(chosen)})
+        while merge := history.due(8):
+            history.commit(merge, added := history.made(merge))
+            rewritten += sum(sst.rows for sst in added)
+        files = history.manifest.ssts
+        deepest = max(deepest, *(sum(sst.min_ts <= one.min_ts <= sst.max_ts for sst in files) for one in files))
+    print(f"at most {deepest} files overlapped, and a row was written anew {rewritten / history.writes:.1f} times")
+    assert deepest <= 12 and rewritten <= 10 * history.writes
+    assert size_of(files) < 1.6 * 10 * len(times)
+    assert history.read(files) == history.written

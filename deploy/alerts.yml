@@ -252,6 +252,16 @@ groups:
           do: |-
             metactl pki renew                     # where the authority is; then copy the files to where the old ones are
           runbook_url: http://localhost:8000/docs/alerts.html#certificateends
+      - alert: CertificateUnusable
+        expr: metasrv_certificate_usable == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          means: This process runs on with the certificate of before, but would not start with what its files have now.
+          look: The label `file` says which one. Its key may be another's, or a file may be gone, cut short or unreadable.
+          do: |-
+            metactl pki renew                     # where the authority is; then copy certificate and key to where the old ones are
+          runbook_url: http://localhost:8000/docs/alerts.html#certificateunusable
       - alert: UsersNotRead
         expr: frontend_users_stale == 1
         for: 1m

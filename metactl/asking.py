@@ -150,16 +150,15 @@ class Metasrv:
             closed = any(word in said for word in ("Socket closed", "handshake", "SSL"))
             named = "--tls-certificate, --tls-key and --tls-authority"
             return f". Is it under TLS? Name {named} of its cluster, or set {VARIABLE}" if closed else ""
-        if "certificate has expired" in said:
-            return (
-                ". The certificate of that replica has ended: `metactl pki renew`, and copy it to where the old one is"
-            )
         from metactl.pki import ended_on  # its library takes a while to load
 
         day = ended_on(Path(self._tls.certificate))
         if day and is_of_a_token(self._tls):
             return ". The access token has ended meanwhile: make another by `metactl pki token`"
-        return f". The certificate {self._tls.certificate} ended on {day}: `metactl pki renew`" if day else ""
+        if day:
+            return f". The certificate {self._tls.certificate} ended on {day}: `metactl pki renew`"
+        renew = "`metactl pki renew`, and copy it to where the old one is"
+        return f". The certificate of that replica has ended: {renew}" if "certificate has expired" in said else ""
 
 
 @functools.cache

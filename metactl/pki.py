@@ -24,6 +24,7 @@ from metactl.access_token import packed
 
 AUTHORITY = "authority"
 AUTHORITY_DAYS = 3_650
+ANOTHER = "make a new one, by the four steps in deploy/certificates.md"
 EARLY = datetime.timedelta(hours=1)  # it counts from then on, also on a host whose clock is behind
 _TOKEN_NAME = re.compile("[a-z0-9-]{1,50}")  # a common name has at most 64 letters
 _USES = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH])
@@ -55,6 +56,9 @@ class Authority:
                 "accept what it signs: name the folder of the authority that the cluster has now"
             )  # fmt: skip
         self._key, self._certificate = key, own[0]
+        self.until = self._certificate.not_valid_after_utc
+        if self.until <= _now():
+            raise BadInput("--folder", f"the authority in {folder} ended on {self.until:%Y-%m-%d}: {ANOTHER}")
 
     @classmethod
     def begin(cls, folder: Path) -> "Authority":
@@ -131,6 +135,12 @@ class Authority:
             )  # fmt: skip
         return said
 
+    def why_shorter(self, made: Iterable[TlsConfig]) -> str:
+        """Why some of those end earlier than they were asked to; else empty."""
+        if all(_read(Path(one.certificate)).not_valid_after_utc < self.until for one in made):
+            return ""
+        return f"the authority ends on {self.until:%Y-%m-%d}, and no certificate outlasts it: {ANOTHER}"
+
     def names(self) -> list[str]:
         """Whose certificates are in the folder."""
         return sorted(path.stem for path in self._folder.glob("*.pem") if path.stem != AUTHORITY)
@@ -151,7 +161,7 @@ class Authority:
         return TlsConfig(*map(str, paths))
 
     def _until(self, good_for: datetime.timedelta) -> datetime.datetime:
-        return min(_now() + good_for, self._certificate.not_valid_after_utc)
+        return min(_now() + good_for, self.until)
 
     def _signed(
         self, name: str, until: datetime.datetime, *extensions: x509.ExtensionType

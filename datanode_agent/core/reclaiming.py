@@ -52,7 +52,8 @@ def _due(group: Group, file_bytes_max: int, demanded: bool) -> Iterator[Group]:
     whole = demanded or _is_wasteful(group, file_bytes_max)
     if whole:
         yield group
-    stack = in_order(max((stack for _, stack in _stacks(group)), key=lambda some: (len(some), size_of(some))))
+    deepest = max((some for _, some in _stacks(group)), key=lambda some: (len(some), size_of(some)))
+    stack = in_order(deepest)
     for pile in sorted(_piles(stack, file_bytes_max), key=_gain, reverse=True):
         if whole or _gain(pile) >= PILE_GAIN or len(stack) > DEPTH_MAX:
             between = (sst for sst in group.ssts if pile[0].max_order <= sst.max_order <= pile[-1].max_order)

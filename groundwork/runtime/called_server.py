@@ -9,6 +9,7 @@ import msgspec
 from google.protobuf.message import DecodeError
 
 from groundwork.core.errors import MetasrvError
+from groundwork.runtime.certificates import why_refused
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.rpc import MESSAGE_BYTES_MAX
 from groundwork.runtime.served_calls import ANSWER, FOR_EVER_MS, HEAD, Failure, Metadata
@@ -39,7 +40,12 @@ class CalledServer:
         """As gRPC has it."""
         if isinstance(error, TimeoutError):
             return error_of(grpc.StatusCode.DEADLINE_EXCEEDED, self._trouble or "no answer in time")
-        return error_of(grpc.StatusCode.UNAVAILABLE, str(error))
+        refused = why_refused(self._tls) if self._tls else ""
+        return error_of(grpc.StatusCode.UNAVAILABLE, f"{error}; {refused}" if refused else str(error))
+
+    def broke(self) -> grpc.aio.AioRpcError:
+        """The connection has ended without an answer."""
+        return self.failed(ConnectionResetError("the connection broke"))
 
 
 def head_of(number: int, timeout_s: float | None, metadata: Metadata = ()) -> bytes:
@@ -57,6 +63,11 @@ def read(answer: bytes, deserialize: Callable[[Any], Any]) -> Any:
     except (DecodeError, msgspec.DecodeError) as error:  # whoever asks lives on: it is no defect of his
         raise error_of(grpc.StatusCode.INTERNAL, f"the answer is not one of this release: {error}") from error
     raise error_of(_STATUS[failure.code], failure.details, failure.trailing)
+
+
+def is_denied(error: grpc.aio.AioRpcError) -> bool:
+    """Its connection is to be given up then: only a new one shows a certificate that was put right meanwhile."""
+    return error.code() is grpc.StatusCode.PERMISSION_DENIED
 
 
 def error_of(code: grpc.StatusCode, details: str, trailing: Metadata = ()) -> grpc.aio.AioRpcError:

@@ -13,7 +13,7 @@ from typing import Any
 import grpc
 import grpc.aio
 
-from groundwork.runtime.called_server import CalledServer, error_of, head_of, read
+from groundwork.runtime.called_server import CalledServer, head_of, is_denied, read
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.outcomes import outcome_of
 from groundwork.runtime.rpc import aio_channel, transport_in_use
@@ -110,11 +110,16 @@ class _Connection:
         self.stream = stream
         self._look()
 
-    def _look(self) -> None:
-        if not self.is_over and not self.is_used and not self.waiting:
-            self.is_over = True
+    def leave(self) -> None:
+        """It gets no more calls, and is closed once none waits."""
+        self.is_over = True
+        if not self.waiting:
             self.stream.close()
-        if not self.is_over:
+
+    def _look(self) -> None:
+        if self.is_over or not (self.is_used or self.waiting):
+            self.leave()
+        if not self.is_over or self.waiting:
             self.is_used = False
             asyncio.get_running_loop().call_later(UNUSED_S, self._look)
 
@@ -166,7 +171,12 @@ class _Method:
                 timer.cancel()
             if connection is not None and connection.waiting.pop(number, None) is not None:
                 connection.stream.send(HEAD.pack(number, 0, 0))  # nobody waits for it any more
-        return read(answer, self._deserialize)
+        try:
+            return read(answer, self._deserialize)
+        except grpc.aio.AioRpcError as error:
+            if is_denied(error):
+                connection.leave()
+            raise
 
     def close(self) -> None:
         """Give up all that is under way."""
@@ -295,7 +305,7 @@ class _Answers:
                     return line, answer
         except (TimeoutError, ConnectionError) as error:
             raise self._lines.server.failed(error) from error
-        raise error_of(grpc.StatusCode.UNAVAILABLE, "the connection broke")
+        raise self._lines.server.broke()
 
     async def __aiter__(self) -> AsyncIterator[Any]:
         while (answer := await self.read()) is not grpc.aio.EOF:

@@ -22,6 +22,7 @@ from groundwork.runtime.config import Access, Role, TlsConfig, role_name
 
 log = structlog.get_logger()
 LOOK_MS = 1_000  # a channel does not look before each call
+REFUSED_MS = 1_000  # nor does a caller whose connections break
 SHOWN_S, SHOWN_AT_ONCE = 2.0, 16  # how long somebody may take to show his certificate; so many are asked at a time
 _KINDS = frozenset({"unary_unary", "unary_stream", "stream_unary", "stream_stream"})
 _VERSION = 0xA0  # what a part begins with that certificates of the first version do not have
@@ -77,6 +78,39 @@ def client_context(tls: TlsConfig) -> ssl.SSLContext:
 @lru_cache(maxsize=8)
 def _client_context(tls: TlsConfig, _pems: tuple[bytes, ...]) -> ssl.SSLContext:
     return context(tls, is_server=False)
+
+
+def why_refused(tls: TlsConfig) -> str:
+    """Why whoever has the same authority refuses this program's own certificate; else empty. He only hangs up."""
+    return _why_refused(tls, int(boottime_ms() // REFUSED_MS))
+
+
+@lru_cache(maxsize=1)
+def _why_refused(tls: TlsConfig, _when: int) -> str:
+    """It shows its certificate to itself."""
+    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    try:
+        calling = context(tls, is_server=False)
+        calling.check_hostname, calling.verify_mode = False, ssl.CERT_NONE
+        ends = calling.wrap_bio(back, there), context(tls, is_server=True).wrap_bio(there, back, server_side=True)
+    except BadInput:
+        return ""  # the files of before are in use
+    try:
+        for end in 2 * ends:
+            with suppress(ssl.SSLWantReadError):
+                end.do_handshake()
+    except ssl.SSLCertVerificationError as error:
+        return f"this program's own certificate, {tls.certificate}, is not good: {error.verify_message}"
+    return ""
+
+
+def is_usable(section: Certified) -> bool:
+    """Whether the program would start with what the files have now."""
+    try:
+        context(TlsConfig(section.certificate, section.key, getattr(section, "authority", "")), is_server=True)
+    except BadInput:
+        return False
+    return True
 
 
 def check_says_role(tls: TlsConfig | None, access: Access) -> None:
@@ -142,22 +176,22 @@ def first_end_s(*sections: Certified | None) -> float:
     return min((used_end_s(section) for section in sections if section is not None), default=0.0)
 
 
-async def shown_ends_s(addresses: Mapping[str, str], tls: TlsConfig) -> dict[str, float]:
+async def shown_ends_s(addresses: Mapping[str, str], tls: TlsConfig) -> dict[str, float | str]:
     """When the certificate ends that each shows to who connects, by its name; 0 for one that is over.
 
-    Without those that do not answer. Raises BadInput where our own cannot be used.
+    For one that is refused for another reason, that reason. Without those that do not answer.
+    Raises BadInput where our own cannot be used.
     """
     asking, turns = context(tls, is_server=False), asyncio.Semaphore(SHOWN_AT_ONCE)
-    asking.check_hostname = False  # whoever it is, his certificate ends
     asking.set_alpn_protocols(["h2"])
 
-    async def ask(address: str) -> float | None:
+    async def ask(address: str) -> float | str | None:
         host, _, port = address.rpartition(":")
         try:
             async with turns, asyncio.timeout(SHOWN_S):
                 _, writer = await asyncio.open_connection(host.strip("[]"), int(port), ssl=asking)
         except ssl.SSLCertVerificationError as error:
-            return 0.0 if "expired" in error.verify_message else None
+            return 0.0 if "expired" in error.verify_message else error.verify_message.rstrip(".")
         except OSError:  # TimeoutError too
             return None
         certificate = writer.get_extra_info("peercert")
@@ -229,8 +263,9 @@ class Files:
         except OSError as error:
             raise BadInput("tls", f"cannot read {error.filename}: {error.strerror}") from error
         context(self.tls, is_server=True)  # half of a new pair would end every connection
+        changed = pems != self.pems
         self.pems = _last_pems[self.tls] = pems
-        return True
+        return changed
 
 
 def server_context(files: Files) -> ssl.SSLContext:
@@ -265,7 +300,7 @@ class RenewedChannel:
 
     def __init__(self, make: Callable[[grpc.ChannelCredentials], Any], tls: TlsConfig) -> None:
         self._make, self._files = make, Files(tls)
-        self._before = self._newest = self._made()
+        self._before = self._newest = self._coming = self._made()
         self._look_ms = boottime_ms() + LOOK_MS
 
     def _made(self) -> Any:
@@ -277,8 +312,13 @@ class RenewedChannel:
         if boottime_ms() >= self._look_ms:
             self._look_ms = boottime_ms() + LOOK_MS
             if self._files.renewed():
-                self._before, self._newest = self._newest, self._made()
+                self._coming = self._made()
+        if self._coming is not self._newest and self._may_change():
+            self._before, self._newest = self._newest, self._coming
         return self._newest
+
+    def _may_change(self) -> bool:
+        return True
 
     def get_state(self, try_to_connect: bool = False) -> grpc.ChannelConnectivity:
         """Whether the next call finds a connection."""
@@ -292,8 +332,13 @@ class RenewedChannel:
 class AioChannel(RenewedChannel):
     """In the place of a grpc.aio.Channel."""
 
+    def _may_change(self) -> bool:
+        """A connection that works is left only for another: the other side may not have been renewed yet."""
+        ready = grpc.ChannelConnectivity.READY
+        return self._newest.get_state() is not ready or self._coming.get_state(try_to_connect=True) is ready
+
     async def close(self, grace: float | None = None) -> None:
-        await asyncio.gather(self._before.close(grace), self._newest.close(grace))
+        await asyncio.gather(*(channel.close(grace) for channel in (self._before, self._newest, self._coming)))
 
     async def __aenter__(self) -> Self:
         return self

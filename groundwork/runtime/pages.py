@@ -11,7 +11,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from groundwork.runtime.certificates import Certified, Files, server_context, used_end_s
+from groundwork.runtime.certificates import Certified, Files, is_usable, server_context, used_end_s
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.http import HttpListener, HttpServer
 from groundwork.runtime.rpc import check_transport, is_loopback
@@ -36,7 +36,14 @@ class CertificateMetrics:
             ["file"],
             registry=registry,
         )
+        self.usable = Gauge(
+            "metasrv_certificate_usable",
+            "1 where this process would start with the certificate, the key and the authority that its files have now",
+            ["file"],
+            registry=registry,
+        )
         for section in filter(None, sections):
+            self.usable.labels(section.certificate).set_function(partial(is_usable, section))
             used_end_s(section)  # it has to know the one with which this process began
             self.end.labels(section.certificate).set_function(partial(used_end_s, section))
 

@@ -233,7 +233,7 @@ async def connect(
                 # Not before the answer: the first bytes of TLS would be read together with the mark.
                 connection = await encrypted(connection, stream, client_context(tls), server_hostname=server_name)
         except ssl.SSLCertVerificationError as error:
-            raise PermissionDenied(f"{address} is not {server_name}: {error.verify_message}") from error
+            raise PermissionDenied(f"the certificate at {address} is not good: {error.verify_message}") from error
         except BaseException:
             connection.abort()
             raise

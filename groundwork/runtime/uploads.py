@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import grpc
 import grpc.aio
 
-from groundwork.runtime.called_server import CalledServer, error_of, head_of, read
+from groundwork.runtime.called_server import CalledServer, head_of, is_denied, read
 from groundwork.runtime.served_calls import HEAD, LAST, MORE, TAKEN, TOOK, UPLOADED_BYTES_MAX
 from groundwork.runtime.streams import Stream
 
@@ -75,7 +75,8 @@ async def upload(method: Any, requests: AsyncIterator[Any], timeout_s: float | N
 class _Line:
     """A stream for uploads, one after the other."""
 
-    def __init__(self) -> None:
+    def __init__(self, server: CalledServer) -> None:
+        self._server = server
         self.stream: Stream
         self.is_over = False
         self.is_known = False  # the other side has such calls
@@ -110,11 +111,12 @@ class _Line:
     def end(self, may_rest: bool) -> None:
         """It was answered, or given up."""
         if may_rest:
-            self._unused = asyncio.get_running_loop().call_later(UNUSED_S, self._give_up)
+            self._unused = asyncio.get_running_loop().call_later(UNUSED_S, self.give_up)
         else:
             self.stream.abort()
 
-    def _give_up(self) -> None:
+    def give_up(self) -> None:
+        """It takes no more uploads."""
         self.is_over = True  # now: with certificates it takes a way there and back until both ends have closed it
         self.stream.close()
 
@@ -122,7 +124,7 @@ class _Line:
         """Wait for the answer, or until that is so: then it is empty. Raises AioRpcError."""
         while self._answer is None and not enough():
             if self.is_over:
-                raise error_of(grpc.StatusCode.UNAVAILABLE, "the connection broke")
+                raise self._server.broke()
             self._news.clear()
             await self._news.wait()
         return self._answer or b""
@@ -155,10 +157,14 @@ class Uploads:
             if limit.expired():
                 raise self._server.failed(error) from error
             raise
-        if answer:
+        if not answer:  # release 0.1.0 takes them over gRPC only, and sites are upgraded one after the other
+            return await upload(self._over_grpc(), requests, timeout_s)
+        try:
             return read(answer, self._deserialize)
-        # Release 0.1.0 takes them over gRPC only, and sites are upgraded one after the other.
-        return await upload(self._over_grpc(), requests, timeout_s)
+        except grpc.aio.AioRpcError as error:
+            if is_denied(error):
+                line.give_up()
+            raise
 
     async def _line(self) -> _Line:
         """One that rests, or else a new one."""
@@ -166,7 +172,7 @@ class Uploads:
         for line in self._lines:
             if line.rests:
                 return line
-        line = _Line()
+        line = _Line(self._server)
         try:
             line.stream = await self._server.connect(self._method, line.heard)
         except ConnectionError as error:

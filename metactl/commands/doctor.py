@@ -28,7 +28,7 @@ def doctor(ctx: click.Context) -> None:
         status = client.status()
     told = Risk(status.stores_at_risk, status.stores_down) if status.stores_at_risk else None
     stores = at_risk(statuses(list(status.stores), mine.tls)) if status.stores else told
-    ends_s: dict[str, float] = {}
+    ends_s: dict[str, float | str] = {}
     if mine.tls is not None:
         addresses = {replica.node_id: replica.address for replica in status.replicas}
         addresses |= {node.node_id: node.address for node in status.nodes}

@@ -16,6 +16,7 @@ from metactl.commands.operate import DURATION
 DAYS, DAYS_RANGE = 825, click.IntRange(1, 36_500)
 TOKEN_DAYS_MAX = 90  # nobody can take one back
 HOSTS_FOLDER = "/etc/metasrv/tls"
+ONLY_ONCE = "copy it too, where there is none yet. One that is there may have a second authority in it: keep that"
 folder_option = click.option(
     "--folder", type=click.Path(file_okay=False, path_type=Path), default="tls", show_default=True,
     help="Where the authority and all that it signs are.",
@@ -61,8 +62,11 @@ def host(
     if not roles:
         raise BadInput("NODE_ID", f"name the processes on {host}")
     with audited(f"sign certificates for {', '.join(roles)} on {host}"):
-        made = Authority(folder).issue(roles, [host, *also], days)
+        signing = Authority(folder)
+        made = signing.issue(roles, [host, *also], days)
     click.echo(f"{_files(made)}: copy them to {HOSTS_FOLDER} on {host}. Only the account of its program may read a key")
+    click.echo(f"{made[0].authority}: {ONLY_ONCE}")
+    _warn(signing.why_shorter(made))
 
 
 @pki.command()
@@ -78,7 +82,10 @@ def person(name: str, role: Role, folder: Path, days: int) -> None:
     from metactl.pki import Authority
 
     with audited(f"sign a certificate for {name}, with the role {role}"):
-        (made,) = Authority(folder).issue({name: role}, [], days)
+        signing = Authority(folder)
+        (made,) = signing.issue({name: role}, [], days)
+    _warn(signing.why_shorter([made]))
+    click.echo(f"{made.authority}: {ONLY_ONCE}")
     click.echo(f"{_files([made])}: for {name} alone, whose shell names them to metactl:")
     for option, path in (("CERTIFICATE", made.certificate), ("KEY", made.key), ("AUTHORITY", made.authority)):
         click.echo(f"export METASRV_TLS_{option}={Path(path).resolve()}")
@@ -123,12 +130,19 @@ def renew(names: tuple[str, ...], folder: Path, days: int | None, yes: bool) -> 
     plan = f"replace the key and the certificate of {', '.join(whose)} in {folder}"
     confirm(yes, plan)
     with audited(plan):
-        click.echo(f"{_files(signing.renew(whose, days))}: copy each to where the old one is")
+        made = signing.renew(whose, days)
+    click.echo(f"{_files(made)}: copy each to where the old one is")
+    _warn(signing.why_shorter(made))
+
+
+def _warn(what: str) -> None:
+    if what:
+        click.echo(what, err=True)
 
 
 def _files(made: list[TlsConfig]) -> str:
     """What has to be copied."""
-    return ", ".join([*(path for one in made for path in (one.certificate, one.key)), made[0].authority])
+    return ", ".join(path for one in made for path in (one.certificate, one.key))
 
 
 COMMANDS = (pki,)

@@ -53,7 +53,7 @@ class Summary:
         self._tls = parts.config.tls
         self._status, self._spread, self._making = status, Spread(), asyncio.Lock()
         self._made, self._made_ms, self._until_ms = b"", 0.0, float("-inf")
-        self._ends_s: Mapping[str, float] = {}
+        self._ends_s: Mapping[str, float | str] = {}
         self._ends: asyncio.Task[None] | None = None
         self._ends_until_ms = float("-inf")
 

@@ -66,8 +66,13 @@ def told_ends_s(status: admin_pb2.StatusReply) -> dict[str, float]:
     return {whose: float(end_s) for whose, end_s in ends_s.items() if end_s}
 
 
-def of_certificates(ends_s: Mapping[str, float], now_s: float) -> Iterator[Finding]:
-    for whose, end_s in sorted(ends_s.items(), key=lambda item: item[1]):
+def of_certificates(shown: Mapping[str, float | str], now_s: float) -> Iterator[Finding]:
+    """By whose it is: when it ends, or why it was refused."""
+    for whose, why in shown.items():
+        if isinstance(why, str):
+            cure = "sign it anew, with its host on it and by the authority that all have (deploy/certificates.md)"
+            yield Finding(f"the certificate of {whose} is not good: {why}", cure, "down")
+    for end_s, whose in sorted((end_s, whose) for whose, end_s in shown.items() if not isinstance(end_s, str)):
         if end_s < now_s + RENEW_S:
             days = (end_s - now_s) / DAY_S
             when = f"ends in {days:,.1f} days" if days > 0 else "has ended"

@@ -29,9 +29,9 @@ CLUSTER_GIVEN_UP = "this cluster was given up (`metactl meta export`): it takes 
 
 
 def findings(
-    status: admin_pb2.StatusReply, stores: Risk | None, certificates_end_s: Mapping[str, float], now_s: float
+    status: admin_pb2.StatusReply, stores: Risk | None, certificates: Mapping[str, float | str], now_s: float
 ) -> list[Finding]:
-    """`stores`: what is wrong with them, if anything. Certificates: by whose it is, when it ends.
+    """`stores`: what is wrong with them, if anything. Certificates: by whose it is, when it ends, or why it is refused.
 
     `status` has those of replicas and frontends.
     """
@@ -44,9 +44,11 @@ def findings(
             )
         ]
     are_down = stores is not None and stores.are_down
+    of_certificates = list(chores.of_certificates({**chores.told_ends_s(status), **certificates}, now_s))
     found = [
         *_leader(status, are_down),
         *(_stores(status, stores) if are_down else []),  # before the datanodes and regions that wait for them
+        *(one for one in of_certificates if one.level == "down"),  # before all that they keep from working
         *_silent(status),
         *_regions(status),
         *of_losses(status),
@@ -67,7 +69,7 @@ def findings(
         *_pauses(status, now_s),
         *chores.of_settings(status),
         *chores.of_configured(status),
-        *chores.of_certificates({**chores.told_ends_s(status), **certificates_end_s}, now_s),
+        *(one for one in of_certificates if one.level != "down"),
         *chores.of_backups(status, now_s),
         *_far(status),
         *chores.of_releases(status),

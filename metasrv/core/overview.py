@@ -170,10 +170,10 @@ class Overview(Struct, frozen=True):
 def overview(
     status: admin_pb2.StatusReply, state: ClusterState, spread: Spread, replica_id: str,
     as_leader: bool, wall_ms: int, stores: Mapping[str, sitestore_pb2.StatusReply | None] = MappingProxyType({}),
-    certificates_end_s: Mapping[str, float] = MappingProxyType({}),
+    certificates: Mapping[str, float | str] = MappingProxyType({}),
 ) -> Overview:  # fmt: skip
     """`status` as the leader sees it, where it can be reached; all else is in any replica's `state`."""
-    found = findings(status, at_risk(stores), certificates_end_s, wall_ms / 1000)
+    found = findings(status, at_risk(stores), certificates, wall_ms / 1000)
     decided = [event for event in reversed(state.audit) if event.kind in OF_FAILOVERS]
     away = {node.node_id for node in status.nodes if node.status in AWAY}
     return Overview(

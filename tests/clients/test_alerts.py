@@ -42,6 +42,7 @@ WRONG = {
     "SettingForgotten": ({"metasrv_settings_by_hand": 1}, 3 * DAY + 1),
     "CertificateEndsSoon": ({"metasrv_certificate_end_timestamp_seconds": 10 * 86_400}, 1),
     "CertificateEnds": ({"metasrv_certificate_end_timestamp_seconds": 0}, 1),
+    "CertificateUnusable": ({"metasrv_certificate_usable": 0}, 11),
     "UsersNotRead": ({"frontend_users_stale": 1}, 2),
     "ProcessDown": ({'up{job="metasrv"}': 0}, 2),
     "NoBackupYet": ({'metasrv_regions{phase="serving"}': 3}, 2 * DAY + 1),

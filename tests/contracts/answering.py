@@ -9,11 +9,11 @@ import grpc
 import grpc.aio
 import pytest
 
-from groundwork.core.errors import NotLeader
+from groundwork.core.errors import NotLeader, PermissionDenied
 from groundwork.runtime.calls import plain_calls
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.rpc import aio_channel, listen
-from groundwork.runtime.rpc_checks import CheckedCalls
+from groundwork.runtime.rpc_checks import CheckedCalls, certificate_names
 from groundwork.runtime.shared_port import SharedServer, shared_server
 
 MUCH = 8 << 20  # more than sockets hold
@@ -41,11 +41,13 @@ class Served:
         self.may_answer = asyncio.Event()
         self.told = 0
 
-    async def answer(self, request: bytes, _context: Any) -> bytes:
+    async def answer(self, request: bytes, context: Any) -> bytes:
         """The request, or what it asks for."""
         self.asked.set()
         if request == b"refuse":
             raise NotLeader("b")
+        if request == b"only new" and "new" not in (certificate_names(context.auth_context()) or ()):
+            raise PermissionDenied("it has another name")
         if request == b"fail":
             raise TimeoutError("of its disk")
         if request == b"wait":

@@ -1,16 +1,25 @@
-"""A new certificate is in its place, and its key is not: the old pair is used, and its end is what counts."""
+"""Renewals that are half done, or wrong: what works goes on working, and somebody is told."""
 
 import asyncio
+import contextlib
 import shutil
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
+import grpc
+import grpc.aio
 import pytest
 from prometheus_client import CollectorRegistry
 
+from groundwork.runtime import certificates
 from groundwork.runtime.calls import plain_calls
-from groundwork.runtime.certificates import end_s, first_end_s
+from groundwork.runtime.certificates import end_s, first_end_s, shown_ends_s, why_refused
+from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.pages import CertificateMetrics
+from groundwork.runtime.rpc import aio_channel
+from groundwork.runtime.uploads import upload
+from metasrv.core.chores import of_certificates
 from tests.authority import Authority
 from tests.contracts.answering import Served, homes
 
@@ -45,3 +54,96 @@ def test_the_alert_stays_until_the_key_is_there(tmp_path: Path) -> None:
         shutil.copy(source, target)
         shown_s = registry.get_sample_value("metasrv_certificate_end_timestamp_seconds", {"file": here.certificate})
         assert shown_s == first_end_s(here) == wanted_s
+        usable = registry.get_sample_value("metasrv_certificate_usable", {"file": here.certificate})
+        assert usable == (source == new.key)
+
+
+def _put_in_place(new: TlsConfig, old: TlsConfig) -> None:
+    shutil.copy(new.certificate, old.certificate)
+    shutil.copy(new.key, old.key)
+
+
+@pytest.mark.parametrize("method", ["Ask", "Put"])
+async def test_who_was_denied_comes_in_once_his_certificate_is_right(tmp_path: Path, method: str) -> None:
+    """Its retries kept the connection alive that showed the wrong one, so a datanode needed a restart."""
+    authority = Authority(tmp_path)
+    here = authority.issue("here")
+
+    async def requests() -> AsyncIterator[bytes]:
+        yield b"only new"
+
+    async def ask() -> Any:
+        if method == "Put":
+            return await upload(channel.stream_stream("/Test/Put", bytes, bytes), requests(), 30)
+        return await channel.unary_unary("/Test/Ask", bytes, bytes)(b"only new", timeout=30)
+
+    async with Served().serve(tls=authority.issue("there")) as (address, _):
+        channel = plain_calls(address, here)
+        with pytest.raises(grpc.aio.AioRpcError) as denied:
+            await ask()
+        assert denied.value.code() is grpc.StatusCode.PERMISSION_DENIED
+        _put_in_place(authority.issue("new"), here)
+        assert await ask()
+        await channel.close()
+
+
+@homes
+async def test_a_connection_that_works_outlasts_a_renewal_that_does_not(
+    home: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A frontend left it at once, and did not reach the datanode until that was renewed, too."""
+    monkeypatch.setattr(certificates, "LOOK_MS", 0)
+    authority = Authority(tmp_path / "ours")
+    here = authority.issue("here")
+    async with Served().serve(tls=authority.issue("there")) as (address, _):
+        channel = home(address, here)
+        ask = channel.unary_unary("/Test/Ask", bytes, bytes)
+        assert await ask(b"before", timeout=30) == b"before"
+        _put_in_place(Authority(tmp_path / "other").issue("here"), here)
+        assert await ask(b"after", timeout=30) == b"after"
+        await channel.close()
+
+
+async def test_grpc_changes_to_a_renewed_certificate_that_works(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Also while its old connection is there."""
+    monkeypatch.setattr(certificates, "LOOK_MS", 0)
+    authority = Authority(tmp_path)
+    here = authority.issue("here")
+    async with Served().serve(tls=authority.issue("there")) as (address, _), aio_channel(address, here) as channel:
+        ask = channel.unary_unary("/Test/Ask", bytes, bytes)
+        answer = await ask(b"", timeout=30)
+        _put_in_place(authority.issue("new"), here)
+        async with asyncio.timeout(30):
+            while not answer:
+                with contextlib.suppress(grpc.aio.AioRpcError):
+                    answer = await ask(b"only new", timeout=30)
+
+
+async def test_a_program_whose_own_certificate_is_refused_says_so(tmp_path: Path) -> None:
+    """The other side only hangs up, and all that it said was that the connection broke."""
+    authority = Authority(tmp_path / "ours")
+    here = authority.issue("here")
+    assert not why_refused(authority.issue("there"))
+    _put_in_place(Authority(tmp_path / "other").issue("here"), here)
+    async with Served().serve(tls=authority.issue("there")) as (address, _):
+        channel = plain_calls(address, here)
+        with pytest.raises(grpc.aio.AioRpcError) as refused:
+            await channel.unary_unary("/Test/Ask", bytes, bytes)(b"", timeout=30)
+        assert f"own certificate, {here.certificate}, is not good" in str(refused.value.details())
+        await channel.close()
+
+
+@pytest.mark.parametrize("wrong", ["authority", "host"])
+async def test_doctor_names_a_certificate_that_callers_refuse(tmp_path: Path, wrong: str) -> None:
+    """It sent the operator to the firewalls."""
+    authority = Authority(tmp_path / "ours")
+    there = authority.issue("there")
+    if wrong == "authority":
+        _put_in_place(Authority(tmp_path / "other").issue("there"), there)
+    async with Served().serve(tls=there) as (address, _):
+        asked = address.replace("127.0.0.1", "localhost") if wrong == "host" else address
+        shown = await shown_ends_s({"dn-1": asked}, authority.issue("here"))
+    [found] = of_certificates(shown, 0)
+    assert found.what.startswith("the certificate of dn-1 is not good: ") and found.level == "down"

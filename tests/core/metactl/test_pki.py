@@ -14,6 +14,7 @@ from cryptography.x509.verification import PolicyBuilder, Store
 from groundwork.core.errors import BadInput
 from groundwork.runtime.certificates import Files, end_s
 from groundwork.runtime.config import TlsConfig
+from metactl import pki as signing
 from metactl.commands.pki import pki
 from tests.authority import without_role
 
@@ -190,3 +191,18 @@ def test_an_interrupted_command_says_how_to_finish_it(tmp_path: Path) -> None:
     (tmp_path / "authority.pem").rename(tmp_path / "authority.pem.new")
     with pytest.raises(BadInput, match=r"rename \S+authority\.pem\.new to"):
         _pki(tmp_path, "authority")
+
+
+def test_an_authority_that_ends_says_so(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """A renewal gave the same end in silence, and later a traceback."""
+    monkeypatch.setattr(signing, "AUTHORITY_DAYS", 20)
+    _pki(tmp_path, "authority")
+    _pki(tmp_path, "host", "s1.example.net", "dn-1", "--days=10")
+    assert not capsys.readouterr().err
+    _pki(tmp_path, "renew", "--yes", "--days=30")
+    assert "no certificate outlasts it" in capsys.readouterr().err
+    monkeypatch.setattr(signing, "_now", lambda: datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=22))
+    with pytest.raises(BadInput, match="ended on"):
+        _pki(tmp_path, "renew", "--yes")

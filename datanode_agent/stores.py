@@ -68,4 +68,4 @@ async def _measure(store: DirectoryStore, engine: Engine, metrics: Metrics) -> N
         log.warning("room_not_measured", why=str(error))
         return
     metrics.directory_room.labels(store.root).set(room_bytes)
-    engine.takes_rows(room_bytes > 0)
+    engine.note_room(room_bytes)

@@ -30,6 +30,11 @@ class Merge(NamedTuple):
     until: int = TIME_MAX
     cuts: tuple[int, ...] = ()
 
+    def bytes_expected(self) -> int:
+        """Of the new files, if each deletion takes a row along, and no row is there twice."""
+        rows = sum(sst.rows for sst in self.ssts)
+        return size_of(self.ssts) * max(0, rows - 2 * sum(sst.deletions for sst in self.ssts)) // rows
+
     def is_oldest(self, files: Collection[Sst]) -> bool:
         """Whether no other file has older rows of the times that are merged."""
         return are_oldest(self.ssts, [sst for sst in files if sst.min_ts < self.until])

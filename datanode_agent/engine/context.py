@@ -52,7 +52,7 @@ class Context:
     used_ms: float = 0.0  # when somebody last wrote, read, or had something opened here
     doubted_ms: float = -math.inf  # when metasrv last asked for proofs
     full_ms: float = -math.inf  # when the object store last refused an object for lack of room
-    has_room: bool = True  # unless the object store is a directory that has only its reserve left
+    room_bytes: float = math.inf  # where the object store is a directory: on its disk, beyond the reserve
     _names: int = 0
     _hindered: tuple[str, float] = ("", 0.0)  # why, and until when that is told
 

@@ -268,7 +268,7 @@ class Engine:
             context.node_id, context.incarnation, lanes, age_ms(self._upkeep.probe_ok_ms),
             context.memory.unflushed_bytes, int(self._upkeep.replay_ms), int(context.config.replay_objective_ms),
             hindrance=context.hindrance(now_ms), flush_age_ms=int(self._upkeep.flush_age_ms),
-            stores_unreached=self.stores_unreached, store_is_full=not context.has_room,
+            stores_unreached=self.stores_unreached, store_is_full=context.room_bytes <= 0,
         )  # fmt: skip
 
     def note_time(self, wall_ms: int) -> None:
@@ -280,9 +280,9 @@ class Engine:
         """The object store has just refused an object for lack of room."""
         self._context.full_ms = self._context.clock.now_ms()
 
-    def takes_rows(self, has_room: bool) -> None:
-        """Whether the disk of the directory has more room than its reserve."""
-        self._context.has_room = has_room
+    def note_room(self, room_bytes: int) -> None:
+        """The disk of the directory has so much more room than its reserve."""
+        self._context.room_bytes = room_bytes
 
     @property
     def out_of_lanes(self) -> bool:

@@ -247,8 +247,13 @@ class Flusher:
 
         Raises Fenced, Damaged, StoreUnavailable, NotFound where a file is gone.
         """
-        async with region.merging:  # else one might join files across the times that the other merges
-            return bool(self._mergeable(region, files_max)) and await self._compact(region, files_max)
+        await region.merging.acquire()  # else one might join files across the times that the other merges
+        if self._mergeable(region, files_max) is None:
+            region.merging.release()
+            return False
+        step = self._start(self._compact(region, files_max))  # it may take longer than an operator's deadline
+        step.add_done_callback(lambda _: region.merging.release())
+        return await outcome_of(step)
 
     async def _compact(self, region: Region, files_max: int | None) -> bool:
         with Slot(self._context.clock, self._merges, self._slots) as slot:
@@ -256,9 +261,10 @@ class Flusher:
             merge = self._mergeable(region, files_max)  # it may have left while this waited
             if merge is None:
                 return False
+            if 0 < self._context.room_bytes < merge.bytes_expected():  # without any, rows are refused anyway
+                raise StoreUnavailable("files are not merged now: that would take the room on the disk that rows need")
             assert region.manifest is not None
             table, epoch, stay, keys = region.table, region.epoch, region.stay.key, {s.key for s in merge.ssts}
-            known = {s.key for s in region.manifest.ssts}
             oldest = merge.is_oldest(region.manifest.ssts)  # flushes meanwhile only add newer ones
             level = max(s.level for s in merge.ssts) + 1
             target = self._target(region.region_id, table, epoch, level, oldest)
@@ -273,17 +279,17 @@ class Flusher:
                 return False  # its next owner may delete them
             try:
                 added = await self._put_all(made)
-            except asyncio.CancelledError:  # as at an operator's deadline
+            except StoreUnavailable:  # it may not have let them be deleted, either
                 region.doomed += [(self._context.clock.now_ms(), sst.key) for _, sst in made]
                 raise
             del made  # its room on the disk is free before the slot is
             with slot.waiting_for_manifest():
-                return await outcome_of(self._start(self._commit_merge(region, stay, merge, added, known)))
+                if await self._commit_merge(region, stay, merge, added):
+                    return True
+        await self._context.store.delete([sst.key for sst in added])  # no manifest has named them
+        return False
 
-    async def _commit_merge(
-        self, region: Region, stay: StayKey, merge: Merge, added: tuple[Sst, ...], known: set[str]
-    ) -> bool:
-        """`known` are the files that there were when it began. The commit of a cancelled merge may have come since."""
+    async def _commit_merge(self, region: Region, stay: StayKey, merge: Merge, added: tuple[Sst, ...]) -> bool:
         keys = {s.key for s in merge.ssts}
         async with region.committing:
             manifest = region.manifest
@@ -291,9 +297,7 @@ class Flusher:
                 return False
             if not region.stays_in(stay):
                 return False  # it left and is back: the clean-up of its new stay may delete what an older one made
-            overtaken = any(s.level and s.key not in known for s in manifest.ssts)
-            if overtaken or not keys <= {s.key for s in manifest.ssts}:  # expired, or merged, meanwhile
-                region.doomed += [(self._context.clock.now_ms(), s.key) for s in added]
+            if not keys <= {s.key for s in manifest.ssts}:  # expired meanwhile
                 return False
             await self._replace(region, manifest, keys, added, merge.until)
         self._context.metrics.compactions.inc()

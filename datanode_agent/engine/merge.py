@@ -246,8 +246,7 @@ def take_final(sources: Sequence[Source], schema: Schema, bytes_max: int) -> pa.
     Every source that has not ended must have rows.
     """
     fits = sum(source.rows.get_total_buffer_size() for source in sources) <= bytes_max  # far quicker to find out
-    share = 1.0 if fits else min(1.0, bytes_max / max(1, sum(source.rows.nbytes for source in sources)))
-    offered = [math.ceil(source.rows.num_rows * share) for source in sources]
+    offered = [source.rows.num_rows for source in sources] if fits else _shares(sources, bytes_max)
     if len(sources) > 1:
         names = [*(tag.name for tag in schema.tags), schema.time.name]
         keys = [[_sortable(source.rows.column(name)) for name in names] for source in sources]
@@ -262,6 +261,14 @@ def take_final(sources: Sequence[Source], schema: Schema, bytes_max: int) -> pa.
     for source, count in zip(sources, offered, strict=True):
         source.rows = source.rows.slice(count)
     return taken[0] if len(taken) == 1 else merged(stacked(taken), schema)
+
+
+def _shares(sources: Sequence[Source], bytes_max: int) -> list[int]:
+    """How many rows each offers. A memtable is here as a whole: if all of it counted, a file would offer very few."""
+    sizes = [max(1, source.rows.nbytes) for source in sources]
+    counted = [min(size, bytes_max) for size in sizes]
+    share = min(1.0, bytes_max / sum(counted))
+    return [math.ceil(s.rows.num_rows * share * (n / size)) for s, n, size in zip(sources, counted, sizes, strict=True)]
 
 
 def _place(columns: Sequence[Any], row: int) -> tuple[Any, ...]:

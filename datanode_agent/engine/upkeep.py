@@ -32,6 +32,7 @@ LOOKS = 2  # within the time between two probes, whether somebody needs the next
 PAUSE_MS_MAX = 1_000  # heartbeats count at most this much of a pause between two probes as waiting
 LATELY_MS = 10_000.0  # who used the object store so recently may do so again
 DEMANDED_MAX = 8  # files that flushes on demand may leave in a region before they are merged
+MERGE_AGAIN_MS = 600_000.0  # unless a flush or a clean-up comes first
 Crashed = Callable[[BaseException], None]
 
 
@@ -54,6 +55,8 @@ class Upkeep:
         self._tasks: set[asyncio.Task[None]] = set()
         self._busy: set[int] = set()  # regions that are flushed, or cleaned up
         self._merging: set[int] = set()  # apart: a merge takes many seconds, and flushes are due meanwhile
+        self._merges_put_off: dict[Region, float] = {}  # until when, since the store did not let them
+        self._clearing: set[int] = set()  # apart: their flush may wait for the room that this makes
         self._trims: dict[Lane, int] = {}
         self._nudged = Changed()
         self.rests = False  # nobody has used it lately: it looks less often what is due
@@ -143,11 +146,26 @@ class Upkeep:
             if due.region_id not in self._busy:
                 self._busy.add(due.region_id)
                 self.spawn(self._maintain(self._regions[due.region_id], due.reason), f"flush {due.region_id}")
+        self._go_on(now_ms, [region for region, load in zip(owned, loads, strict=True) if load.deletes])
         trying = (r for r in owned if r.flush_began_ms < now_ms and (r.region_id in self._busy or r.flushing.locked()))
         self.flush_age_ms = now_ms - min((r.flush_began_ms for r in trying), default=now_ms)
         self._tell_failures(now_ms)
         if not self._makes_files and context.memory.emptied():
             self.freed_much()
+
+    def _go_on(self, now_ms: float, deleting: Sequence[Region]) -> None:
+        """With what the store holds up. A full one may take a manifest only once the files of merges are deleted."""
+        for region in deleting:
+            if region.committing.locked() and region.region_id not in self._clearing:
+                self._clearing.add(region.region_id)
+                self.spawn(self._clear(region), f"clean {region.region_id}")
+        for region in [region for region, until_ms in self._merges_put_off.items() if until_ms <= now_ms]:
+            del self._merges_put_off[region]
+            self._merge_soon(region)
+
+    async def _clear(self, region: Region) -> None:
+        with self._keeping(region, self._clearing):
+            await clean(region)
 
     def freed_much(self) -> None:
         """Give free memory back to the machine, unless a flush or a merge is about to need it again."""
@@ -195,8 +213,12 @@ class Upkeep:
 
     async def _merge(self, region: Region) -> None:
         with self._keeping(region, self._merging):
-            while await self._flusher.compact(region):
-                pass
+            try:
+                while await self._flusher.compact(region):
+                    pass
+            except StoreUnavailable:
+                self._merges_put_off[region] = self._context.clock.now_ms() + MERGE_AGAIN_MS
+                raise
             await clean(region)
 
     @contextmanager

@@ -242,7 +242,7 @@ class Writer:
         """After how many ms a write should come again, and why; None where there is room for it."""
         context, lane = self._context, region.lane
         was_refused = context.logs.in_store and came_ms - context.full_ms < REFUSED_MS
-        if not context.has_room or (was_refused and lane and lane.hangs_since(came_ms - STUCK_MS)):
+        if context.room_bytes <= 0 or (was_refused and lane and lane.hangs_since(came_ms - STUCK_MS)):
             return STUCK_MS, "the object store is full: drop a table, lower a time to live, or enlarge the disk"
         if not context.memory.admits(size):
             why = "the memory budget is used up until memtables are flushed; try again"

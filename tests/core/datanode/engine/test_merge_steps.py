@@ -77,3 +77,19 @@ def test_steps_of_any_size_give_what_one_merge_gives(
         steps.append(take_final([source for source, _ in sources], schema, data.draw(st.integers(1, 2_000))))
         assert steps[-1].num_rows
     assert pa.concat_tables(steps).equals(merged(stack(parts, schema), schema))
+
+
+def test_a_large_memtable_does_not_make_the_steps_small() -> None:
+    """Each step took a crumb of the file beside it, so their number grew with the square of the rows."""
+    schema = Schema(1, (Column("ts", "timestamp_ms", ColumnRole.TIME),))
+    batch = pa.record_batch([pa.array(range(20_000), pa.timestamp("ms"))], schema=arrow_schema(schema))
+    file, memory = (stack([Live(batch, 1, first, 1)], schema) for first in (0, 20_000))
+    pieces = [file.slice(at, 500) for at in range(0, file.num_rows, 500)]
+    sources, steps = [Source(memory, ended=True), Source(file.slice(0, 0))], 0
+    while any(source.rows.num_rows for source in sources):
+        if sources[1].rows.num_rows <= 125 and pieces:  # as a file is read
+            sources[1].rows = pa.concat_tables([sources[1].rows, pieces.pop(0)])
+            sources[1].ended = not pieces
+        take_final(sources, schema, 2 * file.slice(0, 500).nbytes)
+        steps += 1
+    assert steps <= 100

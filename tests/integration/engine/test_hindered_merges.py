@@ -1,0 +1,118 @@
+"""Merges that meet a full store, an outage, a drop or a deadline: they end some time, and leave no files behind."""
+
+import asyncio
+
+import msgspec
+import pytest
+
+from datanode_agent.engine.flushing import FILE_MS_MAX
+from groundwork.core.errors import StoreUnavailable
+from groundwork.core.manifest import is_sst
+from groundwork.core.orders import OrderKind
+from groundwork.protos.datanode.v1 import datanode_pb2 as pb
+from tests.integration.engine.cluster import Node, R, order
+from tests.integration.engine.test_reclaiming import CONFIG, ROWS, rows
+from tests.integration.engine.test_wrong_clocks import files, flushed
+from tests.sim.objects import Bucket
+
+TICKING = msgspec.structs.replace(CONFIG, tick_ms=2_000, flush_age_ms=5_000)
+FULL_FILES, LONG_S = 6, 900
+
+
+async def _with_waste(bucket: Bucket) -> Node:
+    """Two of three rows are deleted, and the deletions are about to be flushed."""
+    a = await Node(bucket, "a", 1, TICKING).start()
+    await a.open(10)
+    for n in range(FULL_FILES):
+        await flushed(a, rows("h", n * ROWS))
+    await a.put(10, [("h", ts, None) for ts in range(FULL_FILES * ROWS) if ts % 3], deletes=True)
+    return a
+
+
+def _is_tidy(node: Node, bucket: Bucket) -> bool:
+    """Whether most deleted rows are gone, and the store has no file that the manifest does not name."""
+    named = {file.key for file in files(node)}
+    return sum(file.rows for file in files(node)) < FULL_FILES * ROWS / 2 and {*filter(is_sst, bucket.objects)} == named
+
+
+async def test_a_manifest_that_waits_for_room_holds_up_no_clean_up(bucket: Bucket) -> None:
+    """A step had filled the quota. The files that it replaced were never deleted, and no row was written again."""
+    a = await _with_waste(bucket)
+
+    def used() -> int:
+        return sum(len(body) for key, body in bucket.objects.items() if is_sst(key))
+
+    async def gate(operation: str, key: str, moment: str) -> None:
+        if (operation, moment) == ("create", "before") and "/manifest/" in key and used() >= quota:
+            refused.append(key)
+            raise StoreUnavailable("its quota is used up")
+
+    quota, refused, a.store.gate = used() + 40_000, list[str](), gate
+    await asyncio.sleep(LONG_S)
+    assert refused and _is_tidy(a, bucket)
+    await a.kill()
+
+
+@pytest.mark.parametrize("at", ["get", "create"])
+async def test_a_merge_goes_on_after_an_outage_of_the_store(bucket: Bucket, at: str) -> None:
+    """It waited for a flush, which never came. What had been put by then stayed."""
+    a = await _with_waste(bucket)
+    now, ends = asyncio.get_running_loop().time, list[float]()
+
+    async def gate(operation: str, key: str, moment: str) -> None:
+        if not ends and (operation, moment) == (at, "after") and is_sst(key) and a.engine._regions[R].merging.locked():
+            ends.append(now() + 1.5 * FILE_MS_MAX / 1000)
+        if ends and now() < ends[0]:
+            raise StoreUnavailable("it is away")
+
+    a.store.gate = gate
+    await asyncio.sleep(LONG_S)
+    assert ends and _is_tidy(a, bucket)
+    await a.kill()
+
+
+async def test_a_merge_leaves_no_files_of_a_region_that_was_dropped_meanwhile(bucket: Bucket) -> None:
+    """They came after its last clean-up, and stayed for ever."""
+    a = await _with_waste(bucket)
+    region, putting = a.engine._regions[R], asyncio.Event()
+
+    async def gate(operation: str, key: str, moment: str) -> None:
+        if (operation, moment) == ("create", "before") and is_sst(key) and region.merging.locked():
+            putting.set()
+            await asyncio.sleep(3 * TICKING.delete_grace_ms / 1000)
+
+    a.store.gate = gate
+    await putting.wait()
+    a.tell(order(OrderKind.DROP, 11))
+    await asyncio.sleep(LONG_S)
+    assert not any(map(is_sst, bucket.objects))
+    await a.kill()
+
+
+async def test_a_merge_waits_where_it_would_take_the_last_room_of_a_directory(bucket: Bucket) -> None:
+    """The rows of all tables were refused, or hung, until the files that it replaced were deleted."""
+    a = await _with_waste(bucket)
+    a.engine.note_room(1_000)
+    await asyncio.sleep(LONG_S)
+    assert not _is_tidy(a, bucket)
+    a.engine.note_room(1 << 30)
+    await asyncio.sleep(LONG_S)
+    assert _is_tidy(a, bucket)
+    await a.kill()
+
+
+async def test_who_asks_again_and_again_gets_a_merge_that_outlasts_his_deadline(bucket: Bucket) -> None:
+    """`ADMIN compact_table` said to ask again, and each attempt began the same step anew."""
+    a = await Node(bucket, "a", 1, CONFIG).start()
+    await a.open(10)
+    for first in (0, ROWS - 1):
+        await flushed(a, rows("h", first))
+    a.store.faults.latency_ms = (1_000.0, 1_000.0)
+    for attempt in range(20):
+        asked = asyncio.create_task(a.engine.flush([R], merge=True))
+        if (await asyncio.wait([asked], timeout=1.5))[0]:
+            assert attempt and asked.result()[0].outcome == pb.DONE
+            break
+        asked.cancel()
+    assert sum(file.rows for file in files(a)) == 2 * ROWS - 1
+    await a.kill()

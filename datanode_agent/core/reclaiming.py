@@ -7,6 +7,7 @@ never overlap. What a step reads does not grow with the region, and the next one
 """
 
 from collections.abc import Collection, Iterator, Sequence
+from heapq import nlargest
 from itertools import accumulate, pairwise
 from typing import NamedTuple
 
@@ -19,6 +20,7 @@ READ_MAX = 4  # times `file_bytes_max`: what a step reads, and what it writes at
 PARTS_LEVEL = 2  # the feature level from which files may share a place: release 0.5 would end at that
 WASTE_SHARE = 2  # a group is due once such a part of its rows may be deleted or replaced
 PILE_GAIN = 3  # a pile is due once it is so many times as dense as its densest file
+PILES_MAX = 16  # that are tried: the datanode's loop waits meanwhile
 DEPTH_MAX = 12  # where more files have rows of one moment, the best pile is due anyway
 COST_FAIR, COST_MAX = 1.25, 5  # a step ends at the first time that costs no more than the one; the other rules it out
 
@@ -43,23 +45,23 @@ class Merge(NamedTuple):
 def next_step(files: Collection[Sst], file_bytes_max: int, demanded: bool, level: int) -> Merge | None:
     """None where nothing is due. If an operator has `demanded` it, all files that overlap are."""
     for group in grouped(files):
-        for due in _due(group, file_bytes_max, demanded):
-            step = _first_part(due, file_bytes_max)
-            if step and (level >= PARTS_LEVEL or step == Merge(step.ssts)):
-                return step
+        if len(group.ssts) == 1 and not group.ssts[0].deletions:
+            continue
+        whole = demanded or _is_wasteful(group, file_bytes_max)
+        step = _first_part(group, file_bytes_max) if whole else None
+        if step is None and level >= PARTS_LEVEL:
+            steps = (_first_part(some, file_bytes_max) for some in _due(group, file_bytes_max, whole))
+            step = next(filter(None, steps), None)
+        if step and (level >= PARTS_LEVEL or step == Merge(step.ssts)):
+            return step
     return None
 
 
-def _due(group: Group, file_bytes_max: int, demanded: bool) -> Iterator[Group]:
-    """What to merge of it, the best first. One step may be unable to read the beginning of any of these."""
-    if len(group.ssts) == 1 and not group.ssts[0].deletions:
-        return
-    whole = demanded or _is_wasteful(group, file_bytes_max)
-    if whole:
-        yield group
+def _due(group: Group, file_bytes_max: int, whole: bool) -> Iterator[Group]:
+    """Some of its files, the best first. Where the `whole` group is due, any that bring that nearer."""
     deepest = max((some for _, some in _stacks(group)), key=lambda some: (len(some), size_of(some)))
-    stack = in_order(deepest)
-    for pile in sorted(_piles(stack, file_bytes_max), key=_gain, reverse=True):
+    stack = in_order(deepest)[-FILES_MAX:]
+    for pile in nlargest(PILES_MAX, _piles(stack, file_bytes_max), key=_gain):
         if whole or _gain(pile) >= PILE_GAIN or len(stack) > DEPTH_MAX:
             between = (sst for sst in group.ssts if pile[0].max_order <= sst.max_order <= pile[-1].max_order)
             yield next(some for some in grouped(between) if pile[0] in some.ssts)

@@ -20,7 +20,7 @@ from datanode_agent.engine.merge import (
 )
 from datanode_agent.engine.old_files import OldFiles
 from datanode_agent.engine.reading import FileSource, Footers, RowGroups, Wanted
-from datanode_agent.engine.sst import SstWriter, by_window, write_sst
+from datanode_agent.engine.sst import SstWriter, by_window, own_dictionaries, write_sst
 from groundwork.core.manifest import Sst, sst_key
 from groundwork.core.ports import Workers
 from groundwork.core.table import TIME_MAX, TIME_MIN, Schema
@@ -84,7 +84,8 @@ async def _merged(ssts: Sequence[Sst], borders: Sequence[int], target: Target, o
                 return
             rows = target.keeps(take_final(sources, target.schema, STEP_BYTES))
             for writer, (start, end) in zip(writers, pairwise(borders), strict=True):
-                writer.add(in_range(rows, target.schema, start, end))
+                if (its := in_range(rows, target.schema, start, end)).num_rows:
+                    writer.add(own_dictionaries(its))  # one that gets few rows would hold the tags of all steps
 
     async def fetch() -> None:
         for source in sources:  # one part is read at a time anyway

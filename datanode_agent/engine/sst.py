@@ -83,7 +83,7 @@ class SstWriter:
         if self._writer is None:
             self._writer = self._begin(table)
         for group in cut(table, GROUP_BYTES):
-            self._writer.write_table(_own_dictionaries(group), row_group_size=group.num_rows)
+            self._writer.write_table(own_dictionaries(group), row_group_size=group.num_rows)
         stamps = times(table, self._schema)
         self._times |= {int(stamps.min()), int(stamps.max())}
         self._orders |= {*_orders(table)}
@@ -117,8 +117,8 @@ def write_sst(table: pa.Table, schema: Schema, key: str, epoch: int, level: int)
     return sink.getvalue(), sst
 
 
-def _own_dictionaries(group: pa.Table) -> pa.Table:
-    """A row group whose dictionaries have only the values of its own rows. Parquet writes each dictionary whole."""
+def own_dictionaries(group: pa.Table) -> pa.Table:
+    """The same rows, whose dictionaries have only their own values. Each is kept whole, and written whole."""
     for place, field in enumerate(group.schema):
         if pa.types.is_dictionary(field.type):
             column: Any = group.column(place).combine_chunks()

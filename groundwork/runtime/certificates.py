@@ -85,7 +85,7 @@ def why_refused(tls: TlsConfig) -> str:
     return _why_refused(tls, int(boottime_ms() // REFUSED_MS))
 
 
-@lru_cache(maxsize=1)
+@lru_cache(maxsize=8)
 def _why_refused(tls: TlsConfig, _when: int) -> str:
     """It shows its certificate to itself."""
     there, back = ssl.MemoryBIO(), ssl.MemoryBIO()

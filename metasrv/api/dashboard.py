@@ -93,7 +93,7 @@ class Summary:
                 self._ends_s = await shown_ends_s(addresses, tls)
             except BadInput as error:
                 log.warning("certificates_not_seen", reason=str(error), means="the dashboard tells of none that end")
-            if len(self._ends_s) < len(addresses):
+            if sum(not isinstance(shown, str) for shown in self._ends_s.values()) < len(addresses):
                 self._ends_until_ms = self._clock.now_ms() + ENDS_AGAIN_MS
 
         self._ends = asyncio.create_task(look(), name="certificates")

@@ -4,11 +4,14 @@ import asyncio
 import random
 
 import msgspec
+import pytest
 
 from datanode_agent.core.compaction import grouped
 from datanode_agent.core.reclaiming import Merge
 from datanode_agent.engine.new_files import Target, carry_out
 from datanode_agent.engine.old_files import OldFiles
+from datanode_agent.engine.sst import SstWriter
+from groundwork.core.manifest import Sst
 from groundwork.core.table import TIME_MIN
 from tests.integration.engine.cluster import QUIET, V1, Node, R, Row
 from tests.integration.engine.test_wrong_clocks import files, flushed
@@ -157,4 +160,26 @@ async def test_p1_the_rest_of_a_file_keeps_its_rows_and_its_place(bucket: Bucket
     made = await carry_out(Merge(list(old), 9), target, OldFiles(context, lambda read, _: read()), context.workers)
     assert [(sst.max_ts, sst.rows) for _, sst in made] == [(0, 2), (9, 1), (9, 1)]
     assert [sst.max_order for _, sst in made[1:]] == [sst.max_order for sst in old]
+    await a.kill()
+
+
+async def test_a_new_file_that_gets_few_rows_holds_only_their_tags(
+    bucket: Bucket, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It held those of all the rows that were merged beside them, so a merge with several new files took gigabytes."""
+    a = await Node(bucket, "a", 1, CONFIG).start()
+    await a.open(10)
+    for _ in range(2):
+        await flushed(a, [(f"{n:0200}", 0 if n % 100 else 9, 1.0) for n in range(ROWS)])
+    held: list[int] = []
+    context, finish = a.engine._context, SstWriter.finish
+
+    def watched(writer: SstWriter) -> Sst | None:
+        held.append(sum(rows.get_total_buffer_size() for rows in writer._held))
+        return finish(writer)
+
+    monkeypatch.setattr(SstWriter, "finish", watched)
+    target, old = Target(V1, R, "name", 10, 1, True, TIME_MIN), OldFiles(context, lambda read, _: read())
+    await carry_out(Merge(list(files(a)), cuts=(5,)), target, old, context.workers)
+    assert 0 < 20 * held[1] < held[0]
     await a.kill()

@@ -81,6 +81,8 @@ IN_PART = "the statement may be done in part. Repeat it only if it comes to the 
 DESTRUCTIVE = (
     DropTable, DropDatabase, DropView, DropColumns, RenameTable, RenameColumn, ChangeType, SetTtl, SetDatabaseTtl,
 )  # fmt: skip
+_LIMIT = "add a LIMIT"  # what a query is told whose answer is too big
+DELETED_AT_ONCE = 250_000  # so that a DELETE which misses its deadline has done a part, and the next has less to do
 _SUBQUERY = re.compile(r"\b(select|from|table)\b", re.IGNORECASE)  # such a word in a text only costs time
 NO_STREAM = (
     "COPY ... FROM STDIN and TO STDOUT are for clients of PostgreSQL, such as psql (postgres_listen); everybody else "
@@ -324,8 +326,15 @@ class Queries(Selects):
         alive_from = table.expires_below(now_ms)
         # Strong: rows that another owner has acknowledged are there to be deleted, too.
         # So are expired ones, which would be back if the time to live were raised. No subquery sees these.
-        found = await self.table(query, asker._replace(strong=True, user=reader, expired_at_ms=now_ms, deletes=table))
-        step = rows_at_once(table)  # each is written as wide as the table is
+        looker = asker._replace(strong=True, user=reader, expired_at_ms=now_ms, deletes=table)
+        try:
+            found = await self.table(query, looker)
+        except QueryFailed as error:
+            if not str(error).endswith(_LIMIT):
+                raise
+            cure = "these are the keys of the rows, so delete one range of time after the other, or drop the table"
+            raise QueryFailed(error.code, str(error).removesuffix(_LIMIT) + cure) from error
+        step = min(DELETED_AT_ONCE, rows_at_once(table))  # each is written as wide as the table is
         for start in range(0, found.num_rows, step):
             rows = functools.partial(keys_to_batch, found.slice(start, step))
             pieces = await self.beside(found.nbytes, functools.partial(_pieces, table, rows, "UTC", 0, deletes=True))

@@ -16,6 +16,7 @@ import structlog
 from groundwork.core.consensus import DISK_FULL, Consensus
 from groundwork.core.errors import NotFound, Refused, StoreUnavailable
 from groundwork.core.ports import Workers
+from groundwork.objects.link import Link
 from groundwork.objects.sites import NO_BODY
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1 import sitestore_pb2_grpc as pb_grpc
@@ -44,12 +45,7 @@ SYNCED_AT_ONCE = 256
 COPIED_BYTES_A_SECOND = 32 << 20  # in the background, so that writers hardly feel it
 VERIFIED_BYTES_A_SECOND = 4 << 20
 VERIFY_S = 3600.0
-DEADLINE_S, BYTES_A_SECOND_MIN = 10.0, 1 << 20
-
-
-def deadline_s(size: int) -> float:
-    """How long a body may be under way between two sites."""
-    return DEADLINE_S + size / BYTES_A_SECOND_MIN
+DEADLINE_S = 10.0
 
 
 async def _any_done(waiting: "set[asyncio.Task[None]]", failed: list[str]) -> bool:
@@ -86,7 +82,7 @@ class Copies:
         self._last_round, self._warn_at_s = 0, 0.0
         self._damaged: set[Body] = set()
         self._put_off: set[Body] = set()  # those that this site lacks, and had no room for
-        self._sources = Sources(sites)
+        self._sources, self._links = Sources(sites), {site: Link() for site in sites}
         self.second_look = SecondLook(machine, bodies, workers, self._sources, cluster_id)
         self._copying, self._verifying = Pace(COPIED_BYTES_A_SECOND), Pace(VERIFIED_BYTES_A_SECOND)
 
@@ -183,7 +179,8 @@ class Copies:
                 yield WithPiece(pb.KeepRequest(file=told, size=arriving.size, cluster_id=self._cluster_id), piece)
 
         try:
-            await upload(self._sites[site].Keep, requests(), deadline_s(arriving.size))
+            with self._links[site].time_for(arriving.size, DEADLINE_S) as time_s:
+                await upload(self._sites[site].Keep, requests(), time_s)
         except grpc.aio.AioRpcError as error:
             raise StoreUnavailable(f"{site}: {error.details()}") from error
         self._stalled &= site == self._witness
@@ -208,7 +205,7 @@ class Copies:
             return found
         self._heal(key, body)
         request = pb.CopyRequest(body=msgspec.msgpack.encode(body), piece=number, cluster_id=self._cluster_id, key=key)
-        reply = await self._sources.ask(request, lambda piece: body.piece_is_whole(number, piece), without, patience_s)
+        reply = await self._sources.ask(request, body, without, patience_s)
         if reply is not None and not reply.lacks:
             return reply.body
         if without and reply is not None and await self._lacks(key, body, number):

@@ -6,7 +6,6 @@ An operator gives up rows on that word, and a disk may be back since the body wa
 import asyncio
 import contextlib
 from collections.abc import Iterable
-from functools import partial
 
 import msgspec
 
@@ -45,7 +44,7 @@ class SecondLook:
         if await self._workers.run(lambda: self._bodies.read(body, number)) is None:
             raw = msgspec.msgpack.encode(body)
             request = pb.CopyRequest(body=raw, piece=number, cluster_id=self._cluster_id, key=key)
-            reply = await self._sources.ask(request, partial(body.piece_is_whole, number), "", ASK_BOTH_S)
+            reply = await self._sources.ask(request, body, "", ASK_BOTH_S)
             if reply is None or reply.lacks:
                 return
         if self._machine.lost.get(key) == lost:

@@ -1,13 +1,15 @@
 """Which site is asked for a piece that this one lacks. A host without power sends no error, so waits are short."""
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 
 import grpc.aio
 import structlog
 
+from groundwork.objects.link import Link
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1 import sitestore_pb2_grpc as pb_grpc
+from sitestore.core.body import PIECE_BYTES, Body
 
 log = structlog.get_logger()
 ANSWER_S = 10.0
@@ -20,6 +22,7 @@ class Sources:
     def __init__(self, sites: "Mapping[str, pb_grpc.SitesAsyncStub]") -> None:
         self._sites, self._asked_first = sites, list(sites)
         self._last_until_s = dict.fromkeys(sites, 0.0)
+        self._link = Link()
 
     def spare(self, leader_id: str | None) -> None:
         """Every writer waits for the leader: ask it last, but before a site that was of no help lately."""
@@ -30,9 +33,7 @@ class Sources:
         self._last_until_s[name] = asyncio.get_running_loop().time() + ASKED_LAST_S
         self._asked_first.sort(key=lambda other: other == name)
 
-    async def ask(
-        self, request: pb.CopyRequest, is_whole: Callable[[bytes], bool], without: str, patience_s: float | None
-    ) -> pb.Piece | None:
+    async def ask(self, request: pb.CopyRequest, body: Body, without: str, patience_s: float | None) -> pb.Piece | None:
         """The piece, from any site but `without`; or that they all lack it; None where neither is known.
 
         Where one has not answered after `patience_s`, the next one is asked, too.
@@ -43,14 +44,14 @@ class Sources:
             while others or asked:
                 if others:
                     name = others.pop(0)
-                    asked.append(asyncio.create_task(self._ask(name, request)))
+                    asked.append(asyncio.create_task(self._ask(name, request, min(body.size, PIECE_BYTES))))
                 await asyncio.wait(asked, timeout=patience_s if others else None, return_when=asyncio.FIRST_COMPLETED)
                 if others and not asked[-1].done():
                     self._ask_last(name)
                 for task in [task for task in asked if task.done()]:
                     asked.remove(task)
                     reply = task.result()
-                    if reply is not None and not reply.lacks and is_whole(reply.body):
+                    if reply is not None and not reply.lacks and body.piece_is_whole(request.piece, reply.body):
                         return reply
                     all_lack &= reply is not None and reply.lacks
         finally:
@@ -58,9 +59,10 @@ class Sources:
                 task.cancel()
         return pb.Piece(lacks=True) if all_lack else None
 
-    async def _ask(self, name: str, request: pb.CopyRequest) -> pb.Piece | None:
+    async def _ask(self, name: str, request: pb.CopyRequest, size: int) -> pb.Piece | None:
         try:
-            reply = await self._sites[name].Copy(request, timeout=ANSWER_S)
+            with self._link.time_for(size, ANSWER_S) as time_s:
+                reply = await self._sites[name].Copy(request, timeout=time_s)
         except grpc.aio.AioRpcError as error:
             log.debug("copy_not_given", site=name, reason=error.details())
             self._ask_last(name)

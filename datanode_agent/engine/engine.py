@@ -153,9 +153,9 @@ class Engine:
             self._context.used()
         self.learn(told.tables)
         self._orders.apply(told)
-        self._upkeep.forget([order.lane for order in told.trims if order.finished])
+        self._upkeep.trims.forget([order.lane for order in told.trims if order.finished])
         for order in told.trims:
-            self._upkeep.trim(order.lane, order.below)
+            self._upkeep.trims.trim(order.lane, order.below)
 
     def read_ahead(self, expected: Sequence[Expected]) -> None:
         """Begin to read regions that this node may be given soon, by the lane of their quiet owner."""

@@ -12,6 +12,7 @@ from collections import OrderedDict
 from dataclasses import dataclass
 
 import structlog
+from msgspec.structs import replace
 
 from datanode_agent.core.losses import Gap, damage_said, damaged_places, gaps_said, manifests_said, stay_said
 from datanode_agent.core.region_state import Trigger
@@ -168,6 +169,9 @@ class Opener:
                 written = await self._manifests.put(following)
                 counts = written is not None and await self._manifests.counts(written)
             if written is not None and counts:
+                named = {stay.key for stay in written.stays}
+                done = (stay for stay in (current.stays if current else ()) if stay.key not in named)
+                region.left = [replace(stay, end=stay.covered) for stay in done]  # its last owner may not have said so
                 return written, seal_ms
             marks.mark("claim_overtaken")
             known = False

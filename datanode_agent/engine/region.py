@@ -59,7 +59,9 @@ class Region:
         self.lane: OwnLane | None = None
         self.manifest: Manifest | None = None
         self.files_version = 0  # of the first manifest with these files, as far as this node knows
-        self.left: list[Stay] = []  # closed stays of its predecessors that its own flush has covered to their end
+        self.left: list[
+            Stay
+        ] = []  # closed stays of its predecessors that files cover to their end, and its manifest no longer names
         self._stay: Stay | None = None
         self.memtable = Memtable()
         self.frozen: Frozen | None = None

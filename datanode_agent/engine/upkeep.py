@@ -1,4 +1,4 @@
-"""What goes on by itself: flushes, compaction, clean-up, proof of work, trims."""
+"""What goes on by itself: flushes, compaction, clean-up, proof of work."""
 
 import asyncio
 import math
@@ -18,12 +18,11 @@ from datanode_agent.engine.lanes import OwnLane
 from datanode_agent.engine.manifests import Fenced
 from datanode_agent.engine.region import TAKES_WRITES, Region
 from datanode_agent.engine.sst import Undecodable
+from datanode_agent.engine.trims import Trims
 from datanode_agent.engine.waiting import Changed
-from groundwork.core.errors import Damaged, LaneError, Lost, NotFound, StoreError, StoreUnavailable
-from groundwork.core.ids import Lane
+from groundwork.core.errors import Damaged, Lost, NotFound, StoreError, StoreUnavailable
 from groundwork.runtime.clock import rest
 from groundwork.runtime.free_memory import give_back_memory
-from groundwork.runtime.retry import while_unavailable
 
 log = structlog.get_logger()
 CONSIDER_REST = 20
@@ -57,7 +56,7 @@ class Upkeep:
         self._merging: set[int] = set()  # apart: a merge takes many seconds, and flushes are due meanwhile
         self._merges_put_off: dict[Region, float] = {}  # until when, since the store did not let them
         self._clearing: set[int] = set()  # apart: their flush may wait for the room that this makes
-        self._trims: dict[Lane, int] = {}
+        self.trims = Trims(context, self.spawn)
         self._nudged = Changed()
         self.rests = False  # nobody has used it lately: it looks less often what is due
         self.probe_ok_ms = context.clock.now_ms()
@@ -146,19 +145,23 @@ class Upkeep:
             if due.region_id not in self._busy:
                 self._busy.add(due.region_id)
                 self.spawn(self._maintain(self._regions[due.region_id], due.reason), f"flush {due.region_id}")
-        self._go_on(now_ms, [region for region, load in zip(owned, loads, strict=True) if load.deletes])
+        self._go_on(now_ms, loads)
         trying = (r for r in owned if r.flush_began_ms < now_ms and (r.region_id in self._busy or r.flushing.locked()))
         self.flush_age_ms = now_ms - min((r.flush_began_ms for r in trying), default=now_ms)
         self._tell_failures(now_ms)
         if not self._makes_files and context.memory.emptied():
             self.freed_much()
 
-    def _go_on(self, now_ms: float, deleting: Sequence[Region]) -> None:
-        """With what the store holds up. A full one may take a manifest only once the files of merges are deleted."""
-        for region in deleting:
-            if region.committing.locked() and region.region_id not in self._clearing:
-                self._clearing.add(region.region_id)
-                self.spawn(self._clear(region), f"clean {region.region_id}")
+    def _go_on(self, now_ms: float, loads: Sequence[flush_policy.RegionLoad]) -> None:
+        """With what the store holds up. A full one takes flushes, or even manifests, only once files are deleted."""
+        queued_max = self._context.config.flushes_queued_max
+        for load in loads:
+            if (load.deletes or load.expired or load.new_ttl) and load.region_id not in self._clearing:
+                region = self._regions[load.region_id]
+                passed_over = load.region_id not in self._busy and len(self._clearing) < queued_max <= len(self._busy)
+                if load.deletes if region.committing.locked() else passed_over:
+                    self._clearing.add(region.region_id)
+                    self.spawn(self._clear(region), f"clean {region.region_id}")
         for region in [region for region, until_ms in self._merges_put_off.items() if until_ms <= now_ms]:
             del self._merges_put_off[region]
             self._merge_soon(region)
@@ -166,6 +169,9 @@ class Upkeep:
     async def _clear(self, region: Region) -> None:
         with self._keeping(region, self._clearing):
             await clean(region)
+            if not region.doomed and not region.committing.locked():  # else this might wait for the room of those
+                await self._flusher.widen(region)
+                await self._flusher.expire(region)
 
     def freed_much(self) -> None:
         """Give free memory back to the machine, unless a flush or a merge is about to need it again."""
@@ -340,48 +346,6 @@ class Upkeep:
         context = self._context
         lately_ms = now_ms - 2 * context.config.canary_ms  # so often the lanes are looked at
         return context.logs.in_store and any(lane.proven_ms >= lately_ms for lane in context.lanes.values())
-
-    # ---------------------------------------------------------------- trims
-
-    def trim(self, lane: Lane, below: int) -> None:
-        """Carry a trim order out: its position was computed by the leader, and a trim point only grows."""
-        if below > self._trims.get(lane, 0):
-            self._trims[lane] = below
-            self.spawn(self._trim(lane, below), f"trim {lane}")
-
-    async def _trim(self, lane: Lane, below: int) -> None:
-        config = self._context.config
-
-        async def attempt() -> bool:
-            last = self._trims[lane] == below  # a later order does more
-            if last:
-                await self._context.logs.trim(lane, below)
-            return last
-
-        def note(why: str) -> None:
-            self._context.failed("trim", why)
-            log.warning("trim_waits", lane=str(lane), below=below, why=why)
-
-        try:
-            if await while_unavailable(self._context.clock, config.retry_ms, config.retry_ms_max, attempt, note):
-                log.info("lane_trimmed", lane=str(lane), below=below)
-        except LaneError as error:
-            log.exception("trim_failed", lane=str(lane), below=below, why=str(error))
-
-    def forget(self, lanes: Sequence[Lane]) -> None:
-        """Nobody needs these lanes any more."""
-        if lanes:
-            self.spawn(self._forget(lanes), f"forget {len(lanes)} lanes")
-
-    async def _forget(self, lanes: Sequence[Lane]) -> None:
-        config = self._context.config
-
-        def note(why: str) -> None:
-            log.warning("forget_waits", lanes=len(lanes), why=why)
-
-        await while_unavailable(
-            self._context.clock, config.retry_ms, config.retry_ms_max, lambda: self._context.logs.forget(lanes), note
-        )
 
 
 def _load(region: Region, now_ms: float, expired: bool) -> flush_policy.RegionLoad:

@@ -15,8 +15,7 @@ import asyncio
 import errno
 import os
 import re
-from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import Sequence
 from datetime import timedelta
 from typing import Any
 
@@ -27,13 +26,12 @@ from obstore.store import S3Store
 from groundwork.core.errors import AlreadyExists, BadInput, NotFound, StoreRefused, StoreUnavailable
 from groundwork.objects.hedged import Hedge
 from groundwork.objects.keys import check_key, check_prefix
+from groundwork.objects.link import Link
 from groundwork.objects.profiles import of_profile
 from groundwork.runtime.config import ObjectStoreConfig
 
 REQUEST_TIMEOUT_MS = 10_000  # without a sign of the store; a body that is not large is sent within it, too
 LARGE_BYTES = 4 << 20  # larger than any object of a lane
-BYTES_A_SECOND_MIN = 1 << 20  # of a link that large bodies get over at the first attempt
-SLOWNESS_MAX = 4  # times slower than that it may be
 _NEVER = timedelta(days=1)  # the client has a limit of its own, and knows no other way to have none
 METADATA_SERVICE = "169.254.169.254"  # whom the client asks for credentials where the environment holds none
 _FIRST_ENDPOINT = "AWS_ENDPOINT_URL_S3"  # the client prefers it to any endpoint that it is told
@@ -55,37 +53,6 @@ _CURES = {
 _CURE = "correct AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, their rights on the bucket, s3_region or s3_endpoint"
 
 
-class _Link:
-    """The way to the store, and how long a body may take over it."""
-
-    def __init__(self) -> None:
-        self._large_bytes = 0  # that are on their way
-        self._slowness = 1
-
-    @asynccontextmanager
-    async def time_for(self, size: int) -> AsyncIterator[None]:
-        """Raises TimeoutError where the time ran out. A large body has some for all that were on their way, too.
-
-        One that began alone may be cut when others follow, or when the link is slower than expected: the next has more.
-        """
-        large_bytes = size if size > LARGE_BYTES else 0
-        self._large_bytes += large_bytes
-        loop, slowness = asyncio.get_running_loop(), self._slowness
-        more_s = slowness * self._large_bytes / BYTES_A_SECOND_MIN if large_bytes else 0.0
-        began_s = loop.time()
-        try:
-            async with asyncio.timeout(REQUEST_TIMEOUT_MS / 1000 + more_s):
-                yield
-            if loop.time() - began_s < more_s / 4:
-                self._slowness = max(1, slowness // 2)
-        except TimeoutError:
-            if large_bytes:
-                self._slowness = min(SLOWNESS_MAX, 2 * slowness)
-            raise
-        finally:
-            self._large_bytes -= large_bytes
-
-
 class ObstoreStore:
     """The ObjectStore port on any store that obstore knows. `reads` may retry by itself, `writes` must not."""
 
@@ -93,15 +60,16 @@ class ObstoreStore:
         self._reads = reads
         self._writes = writes
         self._gets, self._lists = Hedge(), Hedge()
-        self._link = _Link()
+        self._link = Link()
 
     async def create(self, key: str, body: bytes | memoryview) -> None:
         check_key(key)
         if len(body) > LARGE_BYTES and await self._is_there(key):
             raise AlreadyExists(f"{key} exists")
         try:
-            async with self._link.time_for(len(body)):
-                await obstore.put_async(self._writes, key, body, mode="create", use_multipart=False)
+            with self._link.time_for(len(body) if len(body) > LARGE_BYTES else 0, REQUEST_TIMEOUT_MS / 1000) as time_s:
+                async with asyncio.timeout(time_s):
+                    await obstore.put_async(self._writes, key, body, mode="create", use_multipart=False)
         except TimeoutError as error:
             raise StoreUnavailable(f"create {key}: it took too long; its outcome is not known") from error
         except (exceptions.AlreadyExistsError, exceptions.PreconditionError) as error:

@@ -22,6 +22,7 @@ import grpc.aio
 from groundwork.core.errors import AlreadyExists, Lost, NotFound, StoreRefused, StoreUnavailable
 from groundwork.objects.batches import ALONE_MAX, Batches
 from groundwork.objects.keys import check_key, check_prefix
+from groundwork.objects.link import Link
 from groundwork.objects.site import TIMEOUT_S, Site
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.runtime.config import TlsConfig
@@ -31,7 +32,6 @@ from groundwork.runtime.uploads import WithPiece, upload
 MESSAGE_BODY_MAX = 256 << 10  # what is larger goes in pieces, and does not pass through the log of the stores
 PIECE_BYTES = 1 << 20
 KEYS_MAX = 1_000  # in one message
-BYTES_A_SECOND_MIN = 1 << 20
 LOOK_AGAIN_S = 0.1
 SILENT_S, PING_S = 0.75, 0.5  # calls wait and none is answered: then it is pinged, and has so long to answer that
 NO_ROOM = "no_room"  # the kind of refusal by which a store that works sends a large body on to the next one
@@ -58,6 +58,7 @@ class SitesStore:
         self._sites: list[Site] = []
         self.refusals_for_room = 0  # each store would have said the same, to anybody
         self._tried = asyncio.Event()
+        self._up, self._down = Link(), Link()
         self._creates = Batches(self._create, self._create_many, alone_max)
         self._gets = Batches(self._look_at, self._look_at_many, alone_max)
         self._lists = Batches(self._list, self._list_many, alone_max)
@@ -77,7 +78,7 @@ class SitesStore:
             request = pb.CreateRequest(key=key, body=bytes(body), cluster_id=self._cluster_id)
             reply = await self._creates.call(request, key, len(body))
         else:
-            reply = await self._ask(f"create {key}", lambda site: _put(site, key, body, self._cluster_id))
+            reply = await self._ask(f"create {key}", lambda site: _put(site, self._up, key, body, self._cluster_id))
         if reply.existed:
             raise AlreadyExists(f"{key} exists")
 
@@ -103,7 +104,9 @@ class SitesStore:
     async def get_part(self, key: str, start: int, end: int) -> bytes:
         check_key(key)
         request = pb.ReadRequest(key=key, start=start, end=end, without=self._without, cluster_id=self._cluster_id)
-        body: bytes = await self._read_anywhere(f"get {key}", lambda site: _read(site, request, end - start))
+        body: bytes = await self._read_anywhere(
+            f"get {key}", lambda site: _read(site, self._down, request, end - start)
+        )
         return body
 
     async def get_many(self, keys: Sequence[str]) -> Sequence[bytes | None]:
@@ -150,7 +153,7 @@ class SitesStore:
         request = pb.ReadRequest(key=key, end=_NO_END, without=self._without, cluster_id=self._cluster_id)
         try:
             body: bytes | None = await self._read_anywhere(
-                f"get {key}", lambda site: _read(site, request, found.left_out_bytes)
+                f"get {key}", lambda site: _read(site, self._down, request, found.left_out_bytes)
             )
         except NotFound:
             body = None  # deleted meanwhile
@@ -303,26 +306,27 @@ def _parts(keys: Sequence[str]) -> Iterator[Sequence[str]]:
     return (keys[at : at + KEYS_MAX] for at in range(0, len(keys), KEYS_MAX))
 
 
-async def _put(site: Site, key: str, body: bytes | memoryview, cluster_id: str) -> pb.CreateReply:
+async def _put(site: Site, link: Link, key: str, body: bytes | memoryview, cluster_id: str) -> pb.CreateReply:
     async def requests() -> AsyncIterator[WithPiece]:
         for start in range(0, len(body), PIECE_BYTES):
             request = pb.PutRequest(key="" if start else key, size=len(body), cluster_id=cluster_id)
             yield WithPiece(request, memoryview(body)[start : start + PIECE_BYTES])
 
-    reply: pb.CreateReply = await upload(site.stub.Put, requests(), TIMEOUT_S + len(body) / BYTES_A_SECOND_MIN)
+    with link.time_for(len(body), TIMEOUT_S) as time_s:
+        reply: pb.CreateReply = await upload(site.stub.Put, requests(), time_s)
     return reply
 
 
-async def _read(site: Site, request: pb.ReadRequest, size: int) -> bytes:
-    timeout_s = TIMEOUT_S + size / BYTES_A_SECOND_MIN
-    pieces, call = [], site.stub.Read(request, timeout=timeout_s)
-    try:
-        async for piece in call:
-            if piece.lacks:
-                raise _lost(request.key)
-            pieces.append(piece.body)
-    finally:
-        call.cancel()  # one that is not read to its end keeps its connection
+async def _read(site: Site, link: Link, request: pb.ReadRequest, size: int) -> bytes:
+    with link.time_for(size, TIMEOUT_S) as time_s:
+        pieces, call = [], site.stub.Read(request, timeout=time_s)
+        try:
+            async for piece in call:
+                if piece.lacks:
+                    raise _lost(request.key)
+                pieces.append(piece.body)
+        finally:
+            call.cancel()  # one that is not read to its end keeps its connection
     return b"".join(pieces)
 
 

@@ -26,6 +26,7 @@ from groundwork.raft.storage import Storage
 from groundwork.runtime.disk import FULL, Disk
 
 log = structlog.get_logger()
+PATIENCE_MAX = 16
 
 
 class _Outgoing:
@@ -36,6 +37,7 @@ class _Outgoing:
         self.descriptor = descriptor
         self.sent = self.acknowledged = 0
         self.sent_s = self.progress_s = now_s()
+        self.patience = 1  # times the usual wait before a window is sent again: on a slow link that only holds it up
 
 
 class SnapshotSender:
@@ -99,8 +101,9 @@ class SnapshotSender:
             return
         now = now_s()
         for peer, transfer in self._outgoing.items():
-            if now - transfer.progress_s > self._restart_s:
+            if now - transfer.progress_s > transfer.patience * self._restart_s:
                 transfer.sent, transfer.progress_s = transfer.acknowledged, now
+                transfer.patience = min(PATIENCE_MAX, 2 * transfer.patience)
             size = transfer.info.size_bytes
             while transfer.sent < size and transfer.sent - transfer.acknowledged < self._window:
                 data = os.pread(transfer.descriptor, self._chunk, transfer.sent)

@@ -39,6 +39,7 @@ _OPTIONS = [
     # is several round trips between sites, and longer than that on a machine that is busy.
     ("grpc.min_reconnect_backoff_ms", 1_000),
     ("grpc.max_reconnect_backoff_ms", 500),
+    ("grpc.dns_min_time_between_resolutions_ms", 1_000),  # a host that was replaced may have another address
     # Two servers must never share a port: the second one has to fail.
     ("grpc.so_reuseport", 0),
     ("grpc.use_local_subchannel_pool", 1),

@@ -26,6 +26,8 @@ from metasrv_frontend.traces import step
 log = structlog.get_logger()
 REGIONS_A_TURN = 500  # of the loop: a body may touch thousands, and others wait meanwhile
 PATIENCE_MS = 300  # an answer that takes longer races with news of a newer route
+NO_OWNER = FailedAttempt("NO_ROUTE", Then.NEWER_ROUTE, "the region has no owner now")
+TOO_LATE = FailedAttempt("NO_ANSWER", Then.NEWER_ROUTE, "its time ran out in the frontend")
 
 
 class Undone(NamedTuple):
@@ -68,7 +70,7 @@ class RegionWriter:
 
     async def _drive_piece(self, region_id: int, piece: Piece, until_ms: float) -> FailedAttempt | None:
         attempt = epoch = first = 0  # the first attempt under that epoch: pauses start short again with each owner
-        refusal = FailedAttempt("NO_ROUTE", Then.NEWER_ROUTE, "the region has no owner now")
+        refusal = NO_OWNER if self._clock.now_ms() < until_ms else TOO_LATE
         while True:
             left_ms = until_ms - self._clock.now_ms()
             if left_ms <= 0:

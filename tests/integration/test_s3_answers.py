@@ -14,7 +14,7 @@ import pytest
 
 from datanode_agent.stores import check_access
 from groundwork.core.errors import AlreadyExists, BadInput, NotFound, StoreRefused, StoreUnavailable
-from groundwork.objects import s3
+from groundwork.objects import link, s3
 from groundwork.objects.s3 import ObstoreStore, open_s3
 from groundwork.runtime.config import ObjectStoreConfig
 from groundwork.runtime.spool import Spool
@@ -246,7 +246,7 @@ LARGE = 2 * s3.LARGE_BYTES
 async def test_a_large_file_gets_over_a_slow_link(monkeypatch: pytest.MonkeyPatch) -> None:
     """In both directions. Else no merged file would ever reach such a store, and no flush could follow."""
     monkeypatch.setattr(s3, "REQUEST_TIMEOUT_MS", 6_500)  # a piece takes less, however busy this machine is
-    monkeypatch.setattr(s3, "BYTES_A_SECOND_MIN", LARGE // 8)
+    monkeypatch.setattr(link, "BYTES_A_SECOND_MIN", LARGE // 8)
     monkeypatch.setattr(SlowLink, "each_s", 0.9)
     with served(SlowLink, monkeypatch) as (store, _):
         body, _ = await asyncio.gather(store.get("a/b"), store.create("a/b", bytes(LARGE)))
@@ -257,8 +257,8 @@ async def test_a_large_file_gets_over_a_slow_link(monkeypatch: pytest.MonkeyPatc
 async def test_a_large_file_gets_over_a_link_that_is_slower_than_expected(monkeypatch: pytest.MonkeyPatch) -> None:
     """A try that was cut gives the next one more time: else all of them would end like the first."""
     monkeypatch.setattr(s3, "REQUEST_TIMEOUT_MS", 400)
-    monkeypatch.setattr(s3, "BYTES_A_SECOND_MIN", LARGE)
-    monkeypatch.setattr(s3, "SLOWNESS_MAX", 16)  # this machine may be busy
+    monkeypatch.setattr(link, "BYTES_A_SECOND_MIN", LARGE)
+    monkeypatch.setattr(link, "SLOWNESS_MAX", 16)  # this machine may be busy
     cut = 0
     with served(SlowLink, monkeypatch) as (store, _):
         async with asyncio.timeout(40):
@@ -274,7 +274,7 @@ async def test_a_large_file_gets_over_a_link_that_is_slower_than_expected(monkey
 async def test_no_large_file_waits_for_a_store_that_hangs_in_the_middle(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whoever waits holds one of the few slots of flushes. Two that share a link have time for both."""
     monkeypatch.setattr(s3, "REQUEST_TIMEOUT_MS", 400)
-    monkeypatch.setattr(s3, "BYTES_A_SECOND_MIN", 2 * LARGE)
+    monkeypatch.setattr(link, "BYTES_A_SECOND_MIN", 2 * LARGE)
     monkeypatch.setattr(SlowLink, "pieces", 1)
     loop = asyncio.get_running_loop()
     with served(SlowLink, monkeypatch) as (store, _):

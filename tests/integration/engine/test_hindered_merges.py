@@ -1,4 +1,4 @@
-"""Merges that meet a full store, an outage, a drop or a deadline: they end some time, and leave no files behind."""
+"""Room comes back, also where the work that makes it meets a full store, an outage, a drop or a deadline."""
 
 import asyncio
 
@@ -7,10 +7,12 @@ import pytest
 
 from datanode_agent.engine.flushing import FILE_MS_MAX
 from groundwork.core.errors import StoreUnavailable
+from groundwork.core.ids import region_id, table_of
 from groundwork.core.manifest import is_sst
 from groundwork.core.orders import OrderKind
+from groundwork.core.reports import Covered
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
-from tests.integration.engine.cluster import Node, R, order
+from tests.integration.engine.cluster import V2, Node, R, order
 from tests.integration.engine.test_reclaiming import CONFIG, ROWS, rows
 from tests.integration.engine.test_wrong_clocks import files, flushed
 from tests.sim.objects import Bucket
@@ -116,3 +118,42 @@ async def test_who_asks_again_and_again_gets_a_merge_that_outlasts_his_deadline(
         asked.cancel()
     assert sum(file.rows for file in files(a)) == 2 * ROWS - 1
     await a.kill()
+
+
+async def test_files_expire_while_more_flushes_wait_for_room_than_may_be_queued(bucket: Bucket) -> None:
+    """Those came first each time, so a lower time to live never made room for them."""
+    a = await Node(bucket, "a", 1, msgspec.structs.replace(TICKING, flushes_queued_max=2)).start()
+    others = [region_id(table_of(R), partition) for partition in range(1, 6)]
+    a.tell(*(order(OrderKind.OPEN, 10, region) for region in (R, *others)), regions=6)
+    await a.until(lambda: a.engine.serving() == 6)
+    await flushed(a, rows("h", 0))
+    [old] = files(a)
+
+    async def gate(operation: str, key: str, moment: str) -> None:
+        if (operation, moment) == ("create", "before") and is_sst(key) and old.key in bucket.objects:
+            raise StoreUnavailable("it is full")
+
+    a.store.gate = gate
+    for region in others:
+        await a.put(10, [("h", 1 << 62, 1.0)], region)
+    await asyncio.sleep(60)
+    a.engine.learn([msgspec.structs.replace(a.engine._regions[R].table, ttl_ms=1, schema=V2)])
+    for _ in range(15):
+        a.engine.note_time(a.clock.wall_ms())
+        await asyncio.sleep(60)
+    assert old.key not in bucket.objects
+    assert not any(a.engine._regions[region].unflushed_bytes for region in others)
+    await a.kill()
+
+
+async def test_the_next_owner_says_how_far_its_predecessor_had_flushed(bucket: Bucket) -> None:
+    """That one may have stopped when metasrv had already. Its lane was then never trimmed."""
+    a = await Node(bucket, "a", 1, CONFIG).start()
+    await a.open(10)
+    await flushed(a, rows("h", 0))
+    [stay] = a.last(Covered).stays
+    await a.kill()
+    b = await Node(bucket, "b", 2, CONFIG).start()
+    await b.open(20, over=[a.lane])
+    assert msgspec.structs.replace(stay, end=stay.covered) in b.last(Covered).stays
+    await b.kill()

@@ -107,6 +107,15 @@ async def test_a_table_that_is_larger_than_a_query_may_hold(tmp_path: Path, ask:
         assert found["greptime_timestamp"].cast(pa.int64()).sort().to_pylist() == list(range(100))
 
 
+async def test_a_truncate_of_too_many_rows_says_what_it_can_do(tmp_path: Path) -> None:
+    """It was told to add a LIMIT."""
+    async with cluster(tmp_path, auto_partitions=2, query_bytes_max=1 << 20) as c:
+        lines = (f"m,t={'x' * 1_000}{n} v=1 {n}" for n in range(2_000))
+        assert (await c.world.write("\n".join(lines))).status_code == 204
+        refused = await c.world.sql("TRUNCATE m")
+        assert refused.status_code == 400 and "one range of time after the other" in refused.text, refused.text
+
+
 async def test_a_table_that_is_larger_than_the_disk_may_hold(tmp_path: Path) -> None:
     """Its rows come region by region, also where one breaks off; a question about all of them together is refused."""
     async with cluster(tmp_path, auto_partitions=4, query_bytes_max=1 << 20, query_disk_bytes_max=5 << 20) as c:

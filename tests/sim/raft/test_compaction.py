@@ -167,6 +167,26 @@ def test_a_transfer_stays_within_its_window(told: list[Trio], tmp_path: Path) ->
     assert trio.machines[C].commands == trio.machines[A].commands
 
 
+def test_a_snapshot_does_not_flood_a_slow_link(told: list[Trio], tmp_path: Path) -> None:
+    """A window took longer than the leader waited. It sent each one again and again, and those held up the next."""
+    trio = Trio(tmp_path, journal_entries_max=50, journal_tail_entries=0, chunk_bytes=64, chunks_in_flight_max=3)
+    told.append(trio)
+    trio.elect(A)
+    trio.crash(C)
+    trio.propose(A, *(b"%20d" % number for number in range(200)))
+    trio.pump(A, B, seconds=2)
+    trio.boot(C).core.postpone_election(1_000.0)
+    carried = 0
+    for _ in range(60):  # the link takes five seconds for what waits
+        if trio.machines[C].commands == trio.machines[A].commands:
+            break
+        trio.pump(A, B, seconds=5)
+        carried += sum(len(message.snapshot_chunk.data) for message in trio.deliver(A, C))
+        trio.deliver(C, A)
+    assert trio.machines[C].commands == trio.machines[A].commands
+    assert carried < 1.3 * (tmp_path / A / "snapshot").stat().st_size
+
+
 @pytest.mark.parametrize("limits", [{"journal_entries_max": 20}, {"journal_bytes_max": 100}])
 def test_a_follower_that_takes_a_snapshot_slowly_keeps_no_endless_journal(
     told: list[Trio], tmp_path: Path, limits: dict[str, int]

@@ -1,0 +1,61 @@
+"""Deleting what the leader says that nobody needs of a lane any more. It is tried until the store lets it."""
+
+from collections.abc import Callable, Coroutine, Sequence
+from typing import Any
+
+import structlog
+
+from datanode_agent.engine.context import Context
+from groundwork.core.errors import LaneError
+from groundwork.core.ids import Lane
+from groundwork.runtime.retry import while_unavailable
+
+log = structlog.get_logger()
+
+
+class Trims:
+    """Of one incarnation. `spawn` runs a task that ends with it."""
+
+    def __init__(self, context: Context, spawn: Callable[[Coroutine[Any, Any, None], str], object]) -> None:
+        self._context, self._spawn = context, spawn
+        self._trims: dict[Lane, int] = {}
+
+    def trim(self, lane: Lane, below: int) -> None:
+        """Carry a trim order out: its position was computed by the leader, and a trim point only grows."""
+        if below > self._trims.get(lane, 0):
+            self._trims[lane] = below
+            self._spawn(self._trim(lane, below), f"trim {lane}")
+
+    async def _trim(self, lane: Lane, below: int) -> None:
+        config = self._context.config
+
+        async def attempt() -> bool:
+            last = self._trims[lane] == below  # a later order does more
+            if last:
+                await self._context.logs.trim(lane, below)
+            return last
+
+        def note(why: str) -> None:
+            self._context.failed("trim", why)
+            log.warning("trim_waits", lane=str(lane), below=below, why=why)
+
+        try:
+            if await while_unavailable(self._context.clock, config.retry_ms, config.retry_ms_max, attempt, note):
+                log.info("lane_trimmed", lane=str(lane), below=below)
+        except LaneError as error:
+            log.exception("trim_failed", lane=str(lane), below=below, why=str(error))
+
+    def forget(self, lanes: Sequence[Lane]) -> None:
+        """Nobody needs these lanes any more."""
+        if lanes:
+            self._spawn(self._forget(lanes), f"forget {len(lanes)} lanes")
+
+    async def _forget(self, lanes: Sequence[Lane]) -> None:
+        config = self._context.config
+
+        def note(why: str) -> None:
+            log.warning("forget_waits", lanes=len(lanes), why=why)
+
+        await while_unavailable(
+            self._context.clock, config.retry_ms, config.retry_ms_max, lambda: self._context.logs.forget(lanes), note
+        )

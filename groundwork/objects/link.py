@@ -1,0 +1,37 @@
+"""How long a large body may be under way. By its size alone, all that share a slow link would be cut each time."""
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+BYTES_A_SECOND_MIN = 1 << 20  # of a link that large bodies get over at the first attempt
+SLOWNESS_MAX = 4  # times slower than that it may be
+LATE = 0.95  # what fails after such a share of its time has run out of it: the other side's clock may say so first
+
+
+class Link:
+    """The way to a store, in one direction."""
+
+    def __init__(self) -> None:
+        self._bytes = 0  # that are on their way
+        self._slowness = 1
+
+    @contextmanager
+    def time_for(self, size: int, least_s: float) -> Iterator[float]:
+        """The seconds that it has: more than `least_s` for its size, and for all that were on their way, too.
+
+        One that began alone may be cut when others follow, or when the link is slower than expected: the next has more.
+        """
+        self._bytes += size
+        now_s, slowness = asyncio.get_running_loop().time, self._slowness
+        began_s, more_s = now_s(), slowness * self._bytes / BYTES_A_SECOND_MIN if size else 0.0
+        try:
+            yield least_s + more_s
+            if now_s() - began_s < more_s / 4:
+                self._slowness = max(1, slowness // 2)
+        except Exception:
+            if size and now_s() - began_s >= LATE * (least_s + more_s):
+                self._slowness = min(SLOWNESS_MAX, 2 * slowness)
+            raise
+        finally:
+            self._bytes -= size

@@ -6,6 +6,7 @@ Small writes are packed together, some hundred at a time: to let go of a batch c
 thousand, and a region that is handed over, or flushed, lets go of all of them at once, on the event loop.
 """
 
+import math
 from collections.abc import Sequence
 from itertools import groupby
 from typing import NamedTuple
@@ -39,9 +40,9 @@ class Packed(NamedTuple):
 
     packed: pa.Table
 
-    def table(self, schema: Schema) -> pa.Table:
-        """All of it, in the columns of `schema`."""
-        return conform(self.packed, schema)
+    def table(self, schema: Schema, columns: Sequence[str] | None = None) -> pa.Table:
+        """All of it, in these columns of `schema`."""
+        return conform(self.packed, schema, columns)
 
 
 class Replayed:
@@ -50,19 +51,29 @@ class Replayed:
     def __init__(self, rows: Sequence[Entry]) -> None:
         self._rows: Sequence[Entry] | None = rows
         self._table: pa.Table | None = None
+        self._counts: list[tuple[int, int]] | None = None
 
-    def table(self, schema: Schema) -> pa.Table:
-        """All of it, in the columns of `schema`, with the order of each row. Raises Damaged."""
+    def counts(self) -> list[tuple[int, int]]:
+        """Versions of the schema, and how many rows were written in each."""
+        rows = self._rows
+        if self._counts is None:
+            runs = groupby(rows or (), lambda r: r.schema_version)
+            self._counts = [(version, sum(r.rows for r in run)) for version, run in runs]
+        return self._counts
+
+    def table(self, schema: Schema, columns: Sequence[str] | None = None) -> pa.Table:
+        """All of it, in these columns of `schema`, with the order of each row. Raises Damaged."""
         rows, table = self._rows, self._table
         if table is None:
             if not rows:
-                return stored_schema(schema).empty_table()
+                return conform(stored_schema(schema).empty_table(), schema, columns)
             runs = (list(run) for _, run in groupby(rows, lambda r: r.schema_version))
             table = pa.concat_tables(
                 [_decode(run[at : at + PACK_PARTS], schema) for run in runs for at in range(0, len(run), PACK_PARTS)]
             )
+            self.counts()
             self._table, self._rows = table, None
-        return conform(table, schema)
+        return conform(table, schema, columns)
 
 
 Part = Live | Packed | Replayed
@@ -117,6 +128,11 @@ class Memtable:
                 self.parts[-PACK_PARTS:] = _pack(self.parts[-PACK_PARTS:])
             self._loose = self._loose_bytes = 0
 
+    def hurry(self) -> None:
+        """Its rows count as old from now on, so that they are flushed."""
+        if self.first_ms is not None:
+            self.first_ms = -math.inf
+
     def freeze(self, covered: int) -> Frozen:
         """Hand over what is here and start empty."""
         frozen = Frozen(self.parts, self.size_bytes, covered, self.first_ms)
@@ -132,15 +148,27 @@ class Memtable:
         self.first_ms = min(known) if known else None
 
 
-def stack(parts: Sequence[Part], schema: Schema) -> pa.Table:
-    """The parts as one table in the columns of `schema`, in the order in which they came."""
+def stack(parts: Sequence[Part], schema: Schema, columns: Sequence[str] | None = None) -> pa.Table:
+    """The parts as one table in these columns of `schema`, in the order in which they came."""
     tables: list[pa.Table] = []
     for kind, run in groupby(parts, lambda p: p.schema_version if isinstance(p, Live) else -1):
         if kind == -1:
-            tables += [p.table(schema) for p in run if not isinstance(p, Live)]
+            tables += [p.table(schema, columns) for p in run if not isinstance(p, Live)]
         else:
-            tables.append(conform(_stack_live([p for p in run if isinstance(p, Live)]), schema))
+            tables.append(conform(_stack_live([p for p in run if isinstance(p, Live)]), schema, columns))
     return pa.concat_tables(tables) if tables else stored_schema(schema).empty_table()
+
+
+def absent_values(parts: Sequence[Part], schema: Schema, columns: int) -> int:
+    """At most how many nulls it takes to give them so many columns: these may have come behind the rows."""
+    shapes: list[tuple[int, int]] = []  # columns, rows
+    for part in parts:
+        if isinstance(part, Replayed):
+            shapes += [(len(schema.at(version).columns), rows) for version, rows in part.counts()]
+        else:
+            here = part.batch if isinstance(part, Live) else part.packed
+            shapes.append((here.num_columns, here.num_rows))
+    return sum(rows * min(columns, max(0, len(schema.columns) - width)) for width, rows in shapes)
 
 
 def _pack(parts: Sequence[Part]) -> list[Packed]:

@@ -42,6 +42,7 @@ ORDER = (EPOCH, SEQUENCE, OP)
 _ORDER_FIELDS = [pa.field(EPOCH, pa.uint64()), pa.field(SEQUENCE, pa.uint64()), pa.field(OP, pa.uint8())]
 _KEY_BITS_MAX = 62
 _SHORT_BYTES = 32  # where no value of a dictionary is longer, their mean length is a good enough guess
+_FEW_VALUES = 1_000  # of a dictionary: to sort them costs less than to find out which are used
 STEP_BYTES = 8 << 20  # of rows that are merged at once, where sources are merged step by step
 
 Ints = NDArray[np.int64]
@@ -59,13 +60,15 @@ def conform(table: pa.Table, schema: Schema, columns: Sequence[str] | None = Non
     """
     told = arrow_schema(schema)
     here = dict(zip(table.column_names, table.columns, strict=True))
-    fields = [*(told if columns is None else [told.field(name) for name in columns if name in told.names])]
+    known, nulls = set(told.names), dict[pa.DataType, Any]()  # one column of nulls does for all of its type
+    fields = [*(told if columns is None else [told.field(name) for name in columns if name in known])]
     fields += [field for field in _ORDER_FIELDS if field.name in here]
     arrays: list[Any] = []
     for place, field in enumerate(fields):
         found: Any = here.get(field.name)
         if found is None:
-            found = pa.chunked_array([pa.nulls(table.num_rows, field.type)])
+            if (found := nulls.get(field.type)) is None:
+                found = nulls[field.type] = pa.chunked_array([pa.nulls(table.num_rows, field.type)])
         elif pa.types.is_dictionary(found.type):
             fields[place] = field.with_type(found.type)
         elif found.type != field.type:  # widened since
@@ -260,7 +263,23 @@ def take_final(sources: Sequence[Source], schema: Schema, bytes_max: int) -> pa.
     taken = [source.rows.slice(0, count) for source, count in zip(sources, offered, strict=True) if count]
     for source, count in zip(sources, offered, strict=True):
         source.rows = source.rows.slice(count)
-    return taken[0] if len(taken) == 1 else merged(stacked(taken), schema)
+    return taken[0] if len(taken) == 1 else merged(stacked([*map(_trimmed, taken)]), schema)
+
+
+def _trimmed(rows: pa.Table) -> pa.Table:
+    """A slice keeps the whole dictionary of its row group, and each step would sort all of that again."""
+
+    def own(chunk: Any) -> Any:
+        if len(chunk.dictionary) <= max(_FEW_VALUES, len(chunk)) or chunk.null_count == len(chunk):
+            return chunk
+        used = chunk.indices.dictionary_encode()
+        return pa.DictionaryArray.from_arrays(used.indices, chunk.dictionary.take(used.dictionary), safe=False)
+
+    for place, field in enumerate(rows.schema):
+        if pa.types.is_dictionary(field.type):
+            kind: Any = field.type
+            rows = rows.set_column(place, field, pa.chunked_array([*map(own, rows.column(place).chunks)], kind))
+    return rows
 
 
 def _shares(sources: Sequence[Source], bytes_max: int) -> list[int]:

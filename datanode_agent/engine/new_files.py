@@ -1,15 +1,18 @@
 """The files that a flush or a merge makes."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
+import numpy as np
 import pyarrow as pa
 from msgspec.structs import replace
 
 from datanode_agent.core.reclaiming import Merge
 from datanode_agent.engine.merge import (
+    EPOCH,
     ORDER,
+    SEQUENCE,
     STEP_BYTES,
     coded,
     in_range,
@@ -26,6 +29,7 @@ from groundwork.core.ports import Workers
 from groundwork.core.table import TIME_MAX, TIME_MIN, Schema
 from groundwork.runtime.spool import Spool
 
+FLUSH_VALUES = 16 << 20  # that a flush merges at once, absent ones included
 Made = list[tuple[memoryview, Sst]]
 
 
@@ -52,8 +56,27 @@ class Target(NamedTuple):
 
     def write(self, rows: pa.Table) -> list[tuple[bytes, Sst]]:
         """Merged; none where no row is left."""
-        pieces = by_window(self.keeps(merged(coded(rows, self.schema), self.schema)), self.schema)
-        return [write_sst(piece, self.schema, self.key(at), self.epoch, self.level) for at, piece in enumerate(pieces)]
+        made: list[tuple[bytes, Sst]] = []
+        for some in _in_turns(rows):
+            kept = self._replace(oldest=self.oldest and not made).keeps(merged(coded(some, self.schema), self.schema))
+            for piece in by_window(kept, self.schema):
+                made.append(write_sst(piece, self.schema, self.key(len(made)), self.epoch, self.level))
+        return made
+
+
+def _in_turns(rows: pa.Table) -> Iterator[pa.Table]:
+    """In the order of their writes, as several flushes would take them.
+
+    Rows that were written before their table got many columns are small in memory, and large once they are merged.
+    """
+    count = max(1, FLUSH_VALUES // rows.num_columns)
+    if rows.num_rows <= count:
+        yield rows
+        return
+    order = np.lexsort((rows.column(SEQUENCE).to_numpy(), rows.column(EPOCH).to_numpy()))
+    is_sorted = bool((np.diff(order) == 1).all())
+    for at in range(0, rows.num_rows, count):
+        yield rows.slice(at, count) if is_sorted else rows.take(order[at : at + count])
 
 
 async def carry_out(merge: Merge, target: Target, old: OldFiles, workers: Workers) -> Made:

@@ -153,8 +153,12 @@ class Scanner:
         plan = plan_scan(request, region.table, self._context.clock.wall_ms())
         if isinstance(plan, str):
             return self._refuse(request, pb.BAD_REQUEST, plan)
-        size = held_bytes(region.snapshot(), plan, bool(request.fragment))
-        budget = self._context.config.scan_budget_bytes
+        snapshot, budget = region.snapshot(), self._context.config.scan_budget_bytes
+        size = held_bytes(snapshot, plan, bool(request.fragment))
+        if size > budget >= held_bytes(in_files(snapshot.manifest), plan, bool(request.fragment)) and region.can_flush:
+            region.memtable.hurry()
+            why = f"the rows in memory need more than scan_budget_bytes ({budget:,}) until they are flushed"
+            return self._refuse(request, pb.OVERLOADED, why, retry_after_ms=250)
         if size > budget:
             why = f"it would hold about {size:,} bytes, and all scans together may hold {budget:,} (scan_budget_bytes)"
             return self._refuse(request, pb.BAD_REQUEST, f"{why}: ask for a shorter time, or raise it")

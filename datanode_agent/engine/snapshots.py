@@ -18,12 +18,11 @@ from msgspec.structs import replace
 
 from datanode_agent.core.compaction import Group, grouped, sliced
 from datanode_agent.engine.answers import HELD_BYTES, Answer, Sent
-from datanode_agent.engine.memtable import Part, stack
+from datanode_agent.engine.memtable import Part, absent_values, stack
 from datanode_agent.engine.merge import (
     ORDER,
     STEP_BYTES,
     Source,
-    conform,
     in_range,
     merged,
     stored_schema,
@@ -32,7 +31,7 @@ from datanode_agent.engine.merge import (
     with_tags,
     without_deletions,
 )
-from datanode_agent.engine.reading import FileSource, OpenFile, Wanted
+from datanode_agent.engine.reading import VALUE_BYTES, FileSource, OpenFile, Wanted
 from datanode_agent.engine.region import Snapshot
 from datanode_agent.engine.skipping import Skipping
 from datanode_agent.engine.sst import GROUP_BYTES
@@ -45,6 +44,7 @@ from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 
 UNPACKED = 16  # times the bytes of a file, at most: its rows in memory
 BLANK_ROWS = 1 << 17  # longer tables without values repeat one piece of so many rows
+FEW_COLUMNS = 16  # their nulls are not worth a look at each write in memory
 STEPS_HELD = 5  # copies of it on the way from the files to the messages
 
 
@@ -124,6 +124,8 @@ def held_bytes(snapshot: Snapshot, plan: ScanPlan, computes: bool) -> int:
     groups = [[sst.bytes for sst in group.ssts] for group in _groups(snapshot, plan)]
     sources = max((sum(min(GROUP_BYTES, 4 * size) for size in sizes) for sizes in groups), default=0)
     sources += snapshot.unflushed_bytes
+    if len(plan.columns) > FEW_COLUMNS:
+        sources += VALUE_BYTES * absent_values(snapshot.parts, plan.schema, len(plan.columns))
     whole = UNPACKED * sum(map(sum, groups)) + snapshot.unflushed_bytes
     return 2 * sources + STEPS_HELD * min(STEP_BYTES, sources) + (min(HELD_BYTES, whole) if computes else 0)
 
@@ -205,7 +207,7 @@ def _memory(parts: Sequence[Part], plan: ScanPlan, groups: Sequence[Group]) -> l
     schema, columns, start, end, tags, _ = plan.wanted(merged=True)
     if not parts:
         return [stored_schema(schema).empty_table()] * (2 * len(groups) + 1)
-    rows = in_range(conform(stack(parts, schema), schema, columns), schema, start, end)
+    rows = in_range(stack(parts, schema, columns), schema, start, end)
     table = merged(with_tags(rows, tags), schema)
     stamps = times(table, schema)
     places = np.searchsorted([ts for group in groups for ts in (group.min_ts, group.max_ts + 1)], stamps, side="right")

@@ -45,6 +45,8 @@ def series_of(
 
     `frame` is what `frame_sql` found, where there is that. Raises BadInput where there is no room for them.
     """
+    if found.num_rows > room.rows and not select.rows.start and select.rows.stop is None:
+        room.take_rows(found.num_rows)  # before they become values of Python, which take a gigabyte a million
     framing = [] if frame is None else [column[0].as_py() for column in frame.columns]
     framing = [0 if value and not math.isfinite(value) else value for value in framing]  # so InfluxDB divides by 0
     # Python has no times of nanoseconds, and JSON none at all.

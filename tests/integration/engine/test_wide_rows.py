@@ -1,0 +1,87 @@
+"""Tables with very many columns, or values of tags: what a flush or a scan holds grows as their rows do."""
+
+import asyncio
+import random
+
+import msgspec
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+from datanode_agent.engine import new_files
+from datanode_agent.engine.memtable import Live, stack
+from datanode_agent.engine.merge import OP, Op, Source, coded, take_final
+from datanode_agent.engine.new_files import Target
+from datanode_agent.engine.reading import Footers
+from groundwork.core.arrow import arrow_schema
+from groundwork.core.manifest import in_order
+from groundwork.core.table import TIME_MIN, Column, ColumnRole, Schema
+from groundwork.protos.datanode.v1 import datanode_pb2 as pb
+from tests.integration.engine.cluster import QUIET, V1, Node, R
+from tests.integration.engine.test_wrong_clocks import files
+from tests.sim.objects import Bucket
+
+NARROW = Schema(1, (Column("host", "string", ColumnRole.TAG), Column("ts", "timestamp_ms", ColumnRole.TIME)))
+MORE = [Column(f"f{n}", "float64", ColumnRole.FIELD, since_version=2, number=10 + n) for n in range(200)]
+WIDE = Schema(2, (*V1.columns, *MORE))
+
+
+def _batch(hosts: list[str]) -> pa.RecordBatch:
+    return pa.record_batch([hosts, [0] * len(hosts)], schema=arrow_schema(NARROW))
+
+
+@pytest.mark.parametrize("shuffled", [False, True])
+def test_p1_a_flush_in_turns_keeps_the_order_of_writes(monkeypatch: pytest.MonkeyPatch, shuffled: bool) -> None:
+    """P1: the later file has the later write, and its deletions stay for the rows of the earlier ones."""
+    monkeypatch.setattr(new_files, "FLUSH_VALUES", 50)
+    chance = random.Random(1)
+    parts = [Live(_batch([f"h{chance.randrange(20)}"]), 1, n, 1, deletes=chance.random() < 0.4) for n in range(100)]
+    wanted = {part.batch["host"][0].as_py(): part.deletes for part in parts}
+    if shuffled:
+        chance.shuffle(parts)
+    made = {sst: body for body, sst in Target(NARROW, R, "n", 1, 0, True, TIME_MIN).write(stack(parts, NARROW))}
+    read = [row for sst in in_order(made) for row in pq.read_table(pa.BufferReader(made[sst])).to_pylist()]
+    found = {row["host"]: row[OP] == Op.DELETE for row in read}
+    assert len(made) == 10
+    assert {host for host, gone in found.items() if not gone} == {host for host, gone in wanted.items() if not gone}
+
+
+@pytest.mark.parametrize("replayed", [False, True])
+async def test_a_scan_has_rows_flushed_that_new_columns_make_too_large(bucket: Bucket, replayed: bool) -> None:
+    """One line with hundreds of new fields made `SELECT *` take gigabytes, on one datanode after the other."""
+    config = msgspec.structs.replace(QUIET, scan_budget_bytes=16 << 20, tick_ms=100)
+    node, epoch = await Node(bucket, "a", 1, config).start(), 10
+    await node.open(epoch)
+    await node.put(epoch, [("h", ts, 1.0) for ts in range(5_000)])
+    if replayed:
+        await node.kill()
+        over, node, epoch = [node.lane], await Node(bucket, "b", 2, config).start(), 20
+        await node.open(epoch, over=over)
+    node.tell(schema=WIDE)
+    refused = await node.scan(epoch)
+    assert isinstance(refused, pb.RegionOutcome) and refused.outcome == pb.OVERLOADED
+    await asyncio.sleep(1)
+    found = await node.scan(epoch)
+    assert files(node) and isinstance(found, pa.Table) and found.shape == (5_000, len(WIDE.columns))
+    await node.kill()
+
+
+def test_a_step_sorts_only_the_tags_of_its_own_rows() -> None:
+    """It sorted those of whole row groups, so the time of a scan grew with the square of the files that overlap."""
+    batches = [_batch([f"{n:06}" for n in range(file, 20_000, 4)]) for file in range(4)]
+    sources = [Source(coded(stack([Live(batch, 1, 0, 1)], NARROW), NARROW), ended=True) for batch in batches]
+    hosts, sorted_values = list[str | None](), 0
+    while any(source.rows.num_rows for source in sources):
+        column = take_final(sources, NARROW, 20_000)["host"]
+        sorted_values += sum(len(chunk.dictionary) for chunk in column.chunks if len(column) > 1)  # one is not sorted
+        hosts += column.to_pylist()
+    assert hosts == [f"{n:06}" for n in range(20_000)]
+    assert sorted_values < 2 * len(hosts)
+
+
+def test_what_is_larger_than_the_room_for_footers_is_kept_alone() -> None:
+    """It was given up at once, so each of many scans of one wide file held a copy."""
+    kept, large = Footers(4_000).series, pa.table({"n": range(1_000)})
+    for name in ("one", "other"):
+        kept.keep(name, large)
+    assert kept.find("one") is None and kept.find("other") is large

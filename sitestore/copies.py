@@ -82,7 +82,7 @@ class Copies:
         self._last_round, self._warn_at_s = 0, 0.0
         self._damaged: set[Body] = set()
         self._put_off: set[Body] = set()  # those that this site lacks, and had no room for
-        self._sources, self._links = Sources(sites), {site: Link() for site in sites}
+        self._sources, self._links = Sources(sites), {site: Link(between_sites=True) for site in sites}
         self.second_look = SecondLook(machine, bodies, workers, self._sources, cluster_id)
         self._copying, self._verifying = Pace(COPIED_BYTES_A_SECOND), Pace(VERIFIED_BYTES_A_SECOND)
 

@@ -6,13 +6,16 @@ from contextlib import contextmanager
 
 BYTES_A_SECOND_MIN = 1 << 20  # of a link that large bodies get over at the first attempt
 SLOWNESS_MAX = 4  # times slower than that it may be
+SITES_SLOWNESS = 8  # a site's line carries two copies and the log, and pings tell whether a store hangs
+SITES_S_MAX = 570.0  # what takes longer may be swept before it has a name
 LATE = 0.95  # what fails after such a share of its time has run out of it: the other side's clock may say so first
 
 
 class Link:
     """The way to a store, in one direction."""
 
-    def __init__(self) -> None:
+    def __init__(self, between_sites: bool = False) -> None:
+        self._between_sites = between_sites
         self._bytes = 0  # that are on their way
         self._slowness = 1
 
@@ -25,6 +28,8 @@ class Link:
         self._bytes += size
         now_s, slowness = asyncio.get_running_loop().time, self._slowness
         began_s, more_s = now_s(), slowness * self._bytes / BYTES_A_SECOND_MIN if size else 0.0
+        if self._between_sites:
+            more_s = min(SITES_SLOWNESS * more_s, SITES_S_MAX)
         try:
             yield least_s + more_s
             if now_s() - began_s < more_s / 4:

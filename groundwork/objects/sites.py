@@ -58,7 +58,7 @@ class SitesStore:
         self._sites: list[Site] = []
         self.refusals_for_room = 0  # each store would have said the same, to anybody
         self._tried = asyncio.Event()
-        self._up, self._down = Link(), Link()
+        self._up, self._down = Link(between_sites=True), Link()
         self._creates = Batches(self._create, self._create_many, alone_max)
         self._gets = Batches(self._look_at, self._look_at_many, alone_max)
         self._lists = Batches(self._list, self._list_many, alone_max)

@@ -16,6 +16,7 @@ from groundwork.raft.library import SyncObj, SyncObjConf, Transport, named, now_
 FOLLOWER, LEADER = 0, 2
 COMMAND = 0
 PATIENCE_MAX = 8
+APPEND_BYTES = 256 << 10  # of one message: on a slow link, a follower hears nothing of its leader until one is whole
 # Called with index, term and command of each committed entry that is a command.
 Apply = Callable[[int, int, bytes], None]
 
@@ -93,6 +94,9 @@ class Core(SyncObj):  # type: ignore[misc]
     def _SyncObj__sendAppendEntries(self) -> None:
         self.before_append()
         super()._SyncObj__sendAppendEntries()
+
+    def _SyncObj__getEntries(self, first: int | None, count: int | None = None, bytes_max: int | None = None) -> Any:
+        return super()._SyncObj__getEntries(first, count, bytes_max and APPEND_BYTES)
 
     def _SyncObj__generateRaftTimeout(self) -> float:
         timeout_s = float(super()._SyncObj__generateRaftTimeout())
@@ -220,6 +224,10 @@ class Core(SyncObj):  # type: ignore[misc]
     def next_index(self, peer: str) -> int:
         """The index that a leader sends next to `peer`."""
         return int(self._SyncObj__raftNextIndex.get(named(peer), self._journal.last_index + 1))
+
+    def go_on_at(self, peer: str, index: int) -> None:
+        """Send `peer` nothing below `index`, unless it says that it lacks it."""
+        self._SyncObj__raftNextIndex[named(peer)] = max(index, self.next_index(peer))
 
     def match_index(self, peer: str) -> int:
         """Up to where the leader knows `peer` to hold its log."""

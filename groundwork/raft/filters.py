@@ -358,5 +358,9 @@ class Filters(Transport):  # type: ignore[misc]
         if message["success"]:
             held = message["next_node_idx"] - 1
             require(held <= self._journal.last_index, f"{peer} acknowledges {held}, which this leader never sent")
+        sent_below = self.core.next_index(peer)
         self.deliver(peer, message)
+        if not message["reset"]:
+            # The core goes back to what was acknowledged, and would send all that is still on its way once more.
+            self.core.go_on_at(peer, sent_below)
         self.after_next_index(peer)

@@ -20,7 +20,7 @@ from groundwork.runtime.streams import Receive, Stream, connect
 
 log = structlog.get_logger()
 PURPOSE = "raft"
-_FRAME_BYTES_MAX = 8 << 20  # of more than one message
+_FRAME_BYTES_MAX = 512 << 10  # of more than one message: none of them is heard until the last has arrived
 _SHORT_BYTES_MAX, _KNOWN_MAX = 200, 32  # what is said again and again is neither written nor read anew
 _ANSWER_S = 2.0
 Event = Callable[[str], None]
@@ -81,7 +81,7 @@ class Network:
         if said is not messages:
             whole = self._frame(peer, messages)
             self._said[peer] = (messages, whole) if len(whole) <= _SHORT_BYTES_MAX else ((), b"")
-        if len(whole) <= _FRAME_BYTES_MAX:
+        if len(whole) <= _FRAME_BYTES_MAX or len(messages) == 1:
             stream.send(whole)
         else:
             for message in messages:

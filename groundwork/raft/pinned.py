@@ -18,6 +18,7 @@ SOURCES = {
 OVERRIDDEN = (
     "_SyncObj__doApplyCommand",
     "_SyncObj__sendAppendEntries",
+    "_SyncObj__getEntries",
     "_SyncObj__applyLogEntries",
     "_SyncObj__generateRaftTimeout",
     "_SyncObj__tryLogCompaction",

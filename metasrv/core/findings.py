@@ -299,7 +299,8 @@ def _far(status: admin_pb2.StatusReply) -> Iterator[Finding]:
             yield Finding(
                 f"{site} waits {ms:,} ms for each answer of the leader in {here}: "
                 "failovers, and writes from one to the other, take longer, too",
-                f"`ping` from a host there to one in {here}: where that is much faster, the hosts are too busy",
+                f"`ping` from a host there to one in {here}: where that is much faster, the hosts are too busy. "
+                "Where it is as slow only now, the line is full",
                 "later",
             )
 

@@ -11,7 +11,7 @@ import pytest
 from grpc import aio
 
 from groundwork.core.errors import NotFound, StoreUnavailable
-from groundwork.objects.link import BYTES_A_SECOND_MIN
+from groundwork.objects.link import BYTES_A_SECOND_MIN, SITES_S_MAX
 from groundwork.objects.site import TIMEOUT_S
 from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import SitesStub, add_SitesServicer_to_server
 from groundwork.runtime.disk import Disk
@@ -334,7 +334,7 @@ async def test_a_put_that_breaks_off_writes_into_no_other_file(tmp_path: Path) -
 def test_a_large_body_may_be_under_way_for_as_long_as_its_deadlines_say() -> None:
     """What was begun before the last sweep but one gets no name: 256 MiB must not be refused for that each time."""
     size = 256 << 20
-    assert TIMEOUT_S + DEADLINE_S + 2 * size / BYTES_A_SECOND_MIN < SWEEP_S
+    assert 2 * size / BYTES_A_SECOND_MIN < SITES_S_MAX < SWEEP_S - TIMEOUT_S - DEADLINE_S
 
 
 def test_a_file_that_cannot_be_read_is_a_body_that_is_not_here(tmp_path: Path) -> None:

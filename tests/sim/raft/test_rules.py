@@ -9,6 +9,7 @@ from groundwork.core.consensus import Applied
 from groundwork.core.errors import NotLeader, Unknown
 from groundwork.protos.raft.v1 import raft_pb2 as pb
 from groundwork.raft import codec
+from groundwork.raft.core import APPEND_BYTES
 from groundwork.raft.snapshot import SnapshotWriter
 from groundwork.runtime.disk import Disk
 from tests.sim.raft.crashing_disk import PowerLost
@@ -314,3 +315,36 @@ def test_a_failed_sync_is_not_survived(trio: Trio, monkeypatch: pytest.MonkeyPat
     with pytest.raises(OSError, match="Input/output"):
         trio.deliver(A, B)
     assert kinds(list(trio.wires[B, A])) == []
+
+
+def test_what_is_on_its_way_is_not_sent_again(trio: Trio) -> None:
+    """Each answer had the leader send all later entries once more, which filled a slow link many times over."""
+    leader = trio.elect(A)
+    trio.pump()
+    for number in range(10):
+        trio.propose(A, b"%d" % number)
+        leader.turn()
+    sent: list[pb.Message] = []
+    while trio.wires[A, B]:
+        sent += trio.deliver(A, B, 1)
+        trio.deliver(B, A)
+        leader.core.send_entries()
+        if len(sent) > 100:
+            break
+    assert sum(len(message.append_entries.entries) for message in sent) == 10
+
+
+def test_a_follower_that_is_behind_gets_its_entries_in_small_messages(trio: Trio) -> None:
+    """One of megabytes took longer over a slow link than the follower waits for a word of its leader."""
+    trio.elect(A)
+    trio.crash(C)
+    trio.propose(A, *(bytes(APPEND_BYTES // 4) for _ in range(20)))
+    trio.pump(A, B)
+    trio.boot(C)
+    sizes: list[int] = []
+    for _ in range(10):
+        trio.pump(A, B, seconds=0.2)
+        sizes += [message.ByteSize() for message in trio.deliver(A, C)]
+        trio.deliver(C, A)
+    assert trio.machines[C].commands == trio.machines[A].commands
+    assert max(sizes) < 2 * APPEND_BYTES

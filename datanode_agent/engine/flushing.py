@@ -247,10 +247,9 @@ class Flusher:
 
         Raises Fenced, Damaged, StoreUnavailable, NotFound where a file is gone.
         """
-        await region.merging.acquire()  # else one might join files across the times that the other merges
-        if self._mergeable(region, files_max) is None:
-            region.merging.release()
+        if not region.merging.locked() and self._mergeable(region, files_max) is None:
             return False
+        await region.merging.acquire()  # else one might join files across the times that the other merges
         step = self._start(self._compact(region, files_max))  # it may take longer than an operator's deadline
         step.add_done_callback(lambda _: region.merging.release())
         return await outcome_of(step)
@@ -286,7 +285,9 @@ class Flusher:
             with slot.waiting_for_manifest():
                 if await self._commit_merge(region, stay, merge, added):
                     return True
-        await self._context.store.delete([sst.key for sst in added])  # no manifest has named them
+        in_vain = [(self._context.clock.now_ms(), sst.key) for sst in added]  # no manifest has named them
+        region.doomed += in_vain  # should this fail
+        await self._context.store.delete([key for _, key in in_vain])  # a region that has left cleans up no more
         return False
 
     async def _commit_merge(self, region: Region, stay: StayKey, merge: Merge, added: tuple[Sst, ...]) -> bool:

@@ -105,13 +105,18 @@ def plain_bytes(table: pa.Table) -> int:
 
 def plain_bytes_beyond(table: pa.Table, enough: int) -> int:
     """As plain_bytes(); or, far sooner, a number that may be too high and is still no more than `enough`."""
-    size = table.get_total_buffer_size()
+    size = _roughly(table)
     for place, kind in enumerate(table.schema.types):
         chunks: list[Any] = table.column(place).chunks if pa.types.is_dictionary(kind) else []
         for chunk in chunks:
             ends = np.frombuffer(chunk.dictionary.buffers()[1] or b"", np.int32)
             size += len(chunk) * int((ends[1:] - ends[:-1]).max(initial=0))
     return size if size <= enough else plain_bytes(table)
+
+
+def _roughly(table: pa.Table) -> int:
+    """Its bytes or more, found quickly. Columns of nulls share their buffers, and are copied one by one."""
+    return max(table.get_total_buffer_size(), 8 * table.num_rows * table.num_columns)
 
 
 def _plain_bytes(column: Any) -> int:
@@ -248,7 +253,7 @@ def take_final(sources: Sequence[Source], schema: Schema, bytes_max: int) -> pa.
 
     Every source that has not ended must have rows.
     """
-    fits = sum(source.rows.get_total_buffer_size() for source in sources) <= bytes_max  # far quicker to find out
+    fits = sum(_roughly(source.rows) for source in sources) <= bytes_max  # far quicker to find out
     offered = [source.rows.num_rows for source in sources] if fits else _shares(sources, bytes_max)
     if len(sources) > 1:
         names = [*(tag.name for tag in schema.tags), schema.time.name]

@@ -161,7 +161,7 @@ class Scanner:
             return self._refuse(request, pb.OVERLOADED, why, retry_after_ms=250)
         if size > budget:
             why = f"it would hold about {size:,} bytes, and all scans together may hold {budget:,} (scan_budget_bytes)"
-            return self._refuse(request, pb.BAD_REQUEST, f"{why}: ask for a shorter time, or raise it")
+            return self._refuse(request, pb.BAD_REQUEST, f"{why}: ask for a shorter time or fewer columns, or raise it")
         turn = Turn(self._room, size, request.question, until_ms)
         try:
             await turn.begin()

@@ -96,7 +96,7 @@ class Core(SyncObj):  # type: ignore[misc]
         super()._SyncObj__sendAppendEntries()
 
     def _SyncObj__getEntries(self, first: int | None, count: int | None = None, bytes_max: int | None = None) -> Any:
-        return super()._SyncObj__getEntries(first, count, bytes_max and APPEND_BYTES)
+        return super()._SyncObj__getEntries(first, count, bytes_max and min(bytes_max, APPEND_BYTES))
 
     def _SyncObj__generateRaftTimeout(self) -> float:
         timeout_s = float(super()._SyncObj__generateRaftTimeout())

@@ -10,9 +10,10 @@ import pytest
 
 from datanode_agent.engine import new_files
 from datanode_agent.engine.memtable import Live, stack
-from datanode_agent.engine.merge import OP, Op, Source, coded, take_final
+from datanode_agent.engine.merge import OP, Op, Source, coded, conform, take_final
 from datanode_agent.engine.new_files import Target
 from datanode_agent.engine.reading import Footers
+from datanode_agent.engine.sst import cut
 from groundwork.core.arrow import arrow_schema
 from groundwork.core.manifest import in_order
 from groundwork.core.table import TIME_MIN, Column, ColumnRole, Schema
@@ -64,6 +65,12 @@ async def test_a_scan_has_rows_flushed_that_new_columns_make_too_large(bucket: B
     found = await node.scan(epoch)
     assert files(node) and isinstance(found, pa.Table) and found.shape == (5_000, len(WIDE.columns))
     await node.kill()
+
+
+def test_columns_of_nulls_count_with_all_their_bytes() -> None:
+    """They share one buffer. Old rows of a table with many new columns became one message of hundreds of megabytes."""
+    rows = conform(pa.table([_batch(["h"] * 10_000).column(0)], ["host"]), WIDE)
+    assert max(piece.nbytes for piece in cut(rows, 1 << 20)) < 1.1 * (1 << 20)
 
 
 def test_a_step_sorts_only_the_tags_of_its_own_rows() -> None:

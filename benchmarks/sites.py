@@ -33,7 +33,7 @@ from benchmarks.two_syncs import two_syncs
 from groundwork.core.ids import Lane
 from groundwork.core.ports import ObjectStore
 from groundwork.lanes.objects import ObjectsLog
-from groundwork.lanes.places import SITES_SEGMENTS, LaneLimits
+from groundwork.lanes.places import SITES_LIMITS
 from groundwork.objects.directory import DirectoryStore
 from groundwork.objects.sites import SitesStore
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
@@ -81,7 +81,7 @@ async def lane_appends(
 ) -> tuple[list[float], float]:
     """How long each append to a new lane took, and all of them."""
     lane = Lane(f"bench-{writers}", secrets.randbits(40), 0)
-    limits = LaneLimits(segments=SITES_SEGMENTS) if isinstance(store, SitesStore) else None  # as a datanode has them
+    limits = SITES_LIMITS if isinstance(store, SitesStore) else None  # as a datanode has them
     writer = await ObjectsLog(store, SystemClock(), workers, limits).open_writer(lane, lambda position, entries: None)
     writer.admit()
     found = await repeated(lambda: writer.append(ENTRY), writers, seconds)

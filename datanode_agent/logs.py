@@ -8,7 +8,7 @@ from datanode_agent.config import DatanodeConfig
 from groundwork.core.errors import AlreadyExists, BadInput, NotFound, StoreUnavailable
 from groundwork.core.ports import Clock, LogStore, ObjectStore, Workers
 from groundwork.lanes.objects import ObjectsLog
-from groundwork.lanes.places import SITES_SEGMENTS, LaneLimits
+from groundwork.lanes.places import SITES_LIMITS, LaneLimits
 from groundwork.objects import generations, open_object_store
 from groundwork.runtime.config import KafkaConfig
 from groundwork.runtime.extras import brought_by
@@ -22,7 +22,7 @@ _SETTING = 'log_store = "'
 async def open_logs(config: DatanodeConfig, store: ObjectStore, clock: Clock, workers: Workers) -> LogStore:
     """Raises BadInput where no broker answers, or they refuse what a datanode needs. Nothing is written."""
     if config.kafka is None:
-        limits = LaneLimits(segments=SITES_SEGMENTS) if config.object_store.sites else LaneLimits()
+        limits = SITES_LIMITS if config.object_store.sites else LaneLimits()
         return ObjectsLog(store, clock, workers, limits._replace(put_ms=config.put_ms))
     return await open_kafka(config, config.kafka, clock)
 

@@ -18,6 +18,7 @@ from groundwork.core.errors import Damaged, LaneError, Sealed
 from groundwork.core.ids import Lane
 from groundwork.core.ports import Sink
 from groundwork.lanes.appends import Appends, Batch
+from groundwork.lanes.flight import Flight
 from groundwork.lanes.format import PENDING_LEVEL, ObjectKind, decode_object, encode_object
 from groundwork.lanes.places import WINDOW_MAX, LaneStore
 from groundwork.lanes.segments import Segments
@@ -40,6 +41,7 @@ class ObjectsWriter:
         self._next = 1  # the seq of the next put
         self._durable = 1  # all below are durable and went to the sink
         self._landed: dict[int, tuple[Batch, bytes]] = {}  # durable, but something below is not
+        self._flight = Flight(limits.flight_ms)
         self.backlog = Backlog()
         self._segments = Segments(places, lane, self.backlog)
         self._puts: set[asyncio.Task[None]] = set()
@@ -96,11 +98,13 @@ class ObjectsWriter:
         while self._admitted and self._appends and self._next < self._durable + limits.window:
             if self._appends.waiting_bytes < enough and (self._next > self._durable or self._is_early()):
                 return  # it goes when the put that is under way is durable, or when the next one is due
-            batch = self._appends.take(limits.object_bytes)
+            if not (room := self._flight.room(limits.object_bytes)):
+                return
+            batch = self._appends.take(room)
             if not batch.sizes:
                 return
             seq, self._next, self._began_ms = self._next, self._next + 1, self._places.clock.now_ms()
-            task = asyncio.get_running_loop().create_task(self._put(seq, batch))
+            task = asyncio.get_running_loop().create_task(self._put(seq, batch, self._flight.began(batch.size)))
             self._puts.add(task)
             task.add_done_callback(self._reap)
 
@@ -117,8 +121,8 @@ class ObjectsWriter:
         await self._places.clock.sleep(wait_ms)
         self._appends.schedule()
 
-    async def _put(self, seq: int, batch: Batch) -> None:
-        places, lane = self._places, self.lane
+    async def _put(self, seq: int, batch: Batch, in_flight_bytes: int) -> None:
+        places, lane, began_ms = self._places, self.lane, self._places.clock.now_ms()
         nonce = places.nonce()
         pending = seq + 1 - self._durable if self._level >= PENDING_LEVEL else 0
         body = await places.heavy(
@@ -128,6 +132,7 @@ class ObjectsWriter:
         found = await places.settle(places.key(lane, seq), body)
         if self._appends.failure:
             return
+        self._flight.landed(batch.size, in_flight_bytes, places.clock.now_ms() - began_ms)
         if found is None:
             self._landed[seq] = batch, body
             self._acknowledge()

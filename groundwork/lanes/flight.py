@@ -1,0 +1,37 @@
+"""How many bytes a lane may have under way: as many as have lately become durable within a short time.
+
+Over a thin line, several large puts at once are all late. The lane would count as hung, though it works.
+"""
+
+import math
+
+FIRST_BYTES, LEAST_BYTES = 512 << 10, 256 << 10
+
+
+class Flight:
+    """Of one lane. `within_ms`: how long what is under way may take; without it there is no limit."""
+
+    def __init__(self, within_ms: float) -> None:
+        self._within_ms = within_ms
+        self._bytes = 0
+        self._bytes_max = FIRST_BYTES if within_ms else math.inf
+
+    def room(self, bytes_max: int) -> int:
+        """For the next put; 0 where it has to wait for another. One that is alone always has some."""
+        left = self._bytes_max - self._bytes
+        return int(min(bytes_max, left)) if left >= LEAST_BYTES else 0
+
+    def began(self, size: int) -> int:
+        """A put did; how much is under way with it."""
+        self._bytes += size
+        return self._bytes
+
+    def landed(self, size: int, with_it: int, took_ms: float) -> None:
+        """It is durable. A small one that was quick says nothing of the line."""
+        self._bytes -= size
+        if self._within_ms:
+            carried = with_it * self._within_ms / max(1.0, took_ms)
+            if took_ms > self._within_ms:
+                self._bytes_max = max(LEAST_BYTES, min(self._bytes_max, carried))
+            else:
+                self._bytes_max = max(self._bytes_max, min(2 * with_it, carried))

@@ -1,0 +1,58 @@
+"""A burst of writes over a line that carries far less: each put is in time, so the lane does not count as hung."""
+
+import asyncio
+from itertools import pairwise
+
+import pytest
+
+from groundwork.core.ids import Lane
+from groundwork.lanes.objects import ObjectsLog
+from groundwork.lanes.places import SITES_LIMITS
+from metasrv_frontend.core.rows import Piece
+from metasrv_frontend.regions.datanodes import ATTEMPT_MS_MAX, _Item, _Queue
+from tests.integration.engine.cluster import simulate
+from tests.sim.clock import SimClock
+from tests.sim.objects import Bucket, SimObjectStore
+from tests.sim.workers import InlineWorkers
+
+ENTRY = bytes(128 << 10)
+
+
+class Line(SimObjectStore):
+    """All puts that are under way share its rate."""
+
+    bytes_a_second, sharing, largest = 0.0, 0, 0
+
+    async def create(self, key: str, body: bytes | memoryview) -> None:
+        self.sharing, self.largest = self.sharing + 1, max(self.largest, len(body))
+        for _ in range(0, len(body), 1 << 14):
+            await asyncio.sleep(self.sharing * (1 << 14) / self.bytes_a_second)
+        self.sharing -= 1
+        await super().create(key, body)
+
+
+@pytest.mark.parametrize("bytes_a_second", [500e3, 50e6])
+def test_a_lane_puts_as_much_at_once_as_its_line_carries(bytes_a_second: float) -> None:
+    """Four puts of 4 MiB were all late, and a datanode that was well was failed over. A fast line still gets those."""
+
+    async def main(bucket: Bucket) -> None:
+        line, now_s = Line(bucket), asyncio.get_running_loop().time
+        line.bytes_a_second, landed_s = bytes_a_second, [now_s()]
+        logs = ObjectsLog(line, SimClock(), InlineWorkers(), SITES_LIMITS._replace(append_ms=1e6))
+        writer = await logs.open_writer(Lane("a", 1, 0), lambda *_: landed_s.append(now_s()))
+        writer.admit()
+        await asyncio.gather(*(writer.append(ENTRY) for _ in range(200)))
+        await writer.close()
+        assert max(after - before for before, after in pairwise(landed_s)) < 2
+        assert (line.largest > 3 << 20) == (bytes_a_second > 1e6)
+
+    simulate(main)
+
+
+async def test_a_large_write_has_longer_before_it_is_sent_again() -> None:
+    """Each was cut after five seconds, and its copies then kept one another from arriving."""
+    loop, queue = asyncio.get_running_loop(), _Queue(10, may_wait=False)
+    for size in (1_000, 1 << 20):
+        queue.items.append(_Item(Piece(1, 1, 1, bytes(size)), 1, loop.time() * 1000 + 30_000, loop.create_future()))
+    [[small, large]] = queue.leaving()
+    assert small.within_ms == ATTEMPT_MS_MAX and large.within_ms > 4 * ATTEMPT_MS_MAX

@@ -7,7 +7,7 @@ takes it.
 import asyncio
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Any, TypeVar
 
 import msgspec
@@ -247,10 +247,12 @@ class Flusher:
 
         Raises Fenced, Damaged, StoreUnavailable, NotFound where a file is gone.
         """
-        if not region.merging.locked() and self._mergeable(region, files_max) is None:
-            return False
-        await region.merging.acquire()  # else one might join files across the times that the other merges
-        step = self._start(self._compact(region, files_max))  # it may take longer than an operator's deadline
+        async with AsyncExitStack() as held:
+            await held.enter_async_context(region.merging)  # else one might join files across the other's times
+            if self._mergeable(region, files_max) is None:
+                return False
+            step = self._start(self._compact(region, files_max))  # it may take longer than an operator's deadline
+            held.pop_all()
         step.add_done_callback(lambda _: region.merging.release())
         return await outcome_of(step)
 
@@ -288,6 +290,7 @@ class Flusher:
         in_vain = [(self._context.clock.now_ms(), sst.key) for sst in added]  # no manifest has named them
         region.doomed += in_vain  # should this fail
         await self._context.store.delete([key for _, key in in_vain])  # a region that has left cleans up no more
+        region.doomed = [one for one in region.doomed if one not in in_vain]
         return False
 
     async def _commit_merge(self, region: Region, stay: StayKey, merge: Merge, added: tuple[Sst, ...]) -> bool:

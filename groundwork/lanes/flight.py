@@ -4,8 +4,11 @@ Over a thin line, several large puts at once are all late. The lane would count 
 """
 
 import math
+from collections import deque
 
 FIRST_BYTES, LEAST_BYTES = 512 << 10, 256 << 10
+SMALL_BYTES, SMALL_KEPT = 16 << 10, 16
+STRETCH_MAX = 3  # times that time, where small puts take long, too: the disks are slow then, or the sites far apart
 
 
 class Flight:
@@ -14,6 +17,7 @@ class Flight:
     def __init__(self, within_ms: float) -> None:
         self._within_ms = within_ms
         self._bytes = 0
+        self._small_ms = deque[float](maxlen=SMALL_KEPT)
         self._bytes_max = FIRST_BYTES if within_ms else math.inf
 
     def room(self, bytes_max: int) -> int:
@@ -27,11 +31,15 @@ class Flight:
         return self._bytes
 
     def landed(self, size: int, with_it: int, took_ms: float) -> None:
-        """It is durable. A small one that was quick says nothing of the line."""
+        """It is durable. A small one tells what any put takes, however much the line carries."""
         self._bytes -= size
-        if self._within_ms:
-            carried = with_it * self._within_ms / max(1.0, took_ms)
-            if took_ms > self._within_ms:
-                self._bytes_max = max(LEAST_BYTES, min(self._bytes_max, carried))
-            else:
-                self._bytes_max = max(self._bytes_max, min(2 * with_it, carried))
+        if not self._within_ms:
+            return
+        if with_it <= SMALL_BYTES:
+            self._small_ms.append(took_ms)
+        within_ms = min(STRETCH_MAX * self._within_ms, max(self._within_ms, 2 * min(self._small_ms, default=0.0)))
+        carried = with_it * within_ms / max(1.0, took_ms)
+        if took_ms > within_ms:
+            self._bytes_max = max(LEAST_BYTES, min(self._bytes_max, carried))
+        else:
+            self._bytes_max = max(self._bytes_max, min(2 * with_it, carried))

@@ -122,13 +122,14 @@ class ObjectsWriter:
         self._appends.schedule()
 
     async def _put(self, seq: int, batch: Batch, in_flight_bytes: int) -> None:
-        places, lane, began_ms = self._places, self.lane, self._places.clock.now_ms()
+        places, lane = self._places, self.lane
         nonce = places.nonce()
         pending = seq + 1 - self._durable if self._level >= PENDING_LEVEL else 0
         body = await places.heavy(
             batch.size,
             lambda: encode_object(ObjectKind.DATA, lane, seq, nonce, batch.parts, batch.wall_ms, pending=pending),
         )
+        began_ms = places.clock.now_ms()
         found = await places.settle(places.key(lane, seq), body)
         if self._appends.failure:
             return

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 
 BYTES_A_SECOND_MIN = 1 << 20  # of a link that large bodies get over at the first attempt
 SLOWNESS_MAX = 4  # times slower than that it may be
-SITES_SLOWNESS = 8  # a site's line carries two copies and the log, and pings tell whether a store hangs
+SITES_SLOWNESS = 8  # a site's line carries two copies and the log
 SITES_S_MAX = 570.0  # what takes longer may be swept before it has a name
 LATE = 0.95  # what fails after such a share of its time has run out of it: the other side's clock may say so first
 

@@ -28,7 +28,7 @@ from metasrv_frontend.core.rows import Piece
 
 WRITE = "/datanode.v1.Datanode/Write"
 ATTEMPT_MS_MAX = 5_000
-MORE_MS, FOR_BYTES = 4_000, 64 << 10  # over a thin line, a large write that is sent again only holds up the first
+MORE_MS = 16_000  # for each LARGE_BYTES: over a thin line, a large write that is sent again only holds up the first
 REQUEST_BYTES_MAX = 16 << 20
 REQUEST_REGIONS_MAX = 1_000
 TOGETHER_MAX = 8  # requests under way to one node, those with many regions
@@ -85,7 +85,7 @@ class _Queue:
         size, now_ms = 0, _now_ms()
         while self.items and len(items) < regions_max:
             item = self.items[0]
-            most_ms = ATTEMPT_MS_MAX + len(item.piece.batch) // FOR_BYTES * MORE_MS
+            most_ms = ATTEMPT_MS_MAX + len(item.piece.batch) // LARGE_BYTES * MORE_MS
             item.within_ms = max(1, round(min(item.until_ms - now_ms, most_ms)))
             if items and size + len(item.piece.batch) > REQUEST_BYTES_MAX:
                 break

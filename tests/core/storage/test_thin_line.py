@@ -12,7 +12,7 @@ from metasrv_frontend.core.rows import Piece
 from metasrv_frontend.regions.datanodes import ATTEMPT_MS_MAX, _Item, _Queue
 from tests.integration.engine.cluster import simulate
 from tests.sim.clock import SimClock
-from tests.sim.objects import Bucket, SimObjectStore
+from tests.sim.objects import Bucket, Faults, SimObjectStore
 from tests.sim.workers import InlineWorkers
 
 ENTRY = bytes(128 << 10)
@@ -45,6 +45,21 @@ def test_a_lane_puts_as_much_at_once_as_its_line_carries(bytes_a_second: float) 
         await writer.close()
         assert max(after - before for before, after in pairwise(landed_s)) < 2
         assert (line.largest > 3 << 20) == (bytes_a_second > 1e6)
+
+    simulate(main)
+
+
+def test_a_store_that_is_slow_for_all_puts_is_no_thin_line() -> None:
+    """Each took a second, whatever its size. The lane then put so little at once that appends failed."""
+
+    async def main(bucket: Bucket) -> None:
+        store = SimObjectStore(bucket, Faults(latency_ms=(550.0, 550.0)))
+        logs = ObjectsLog(store, SimClock(), InlineWorkers(), SITES_LIMITS)
+        writer = await logs.open_writer(Lane("a", 1, 0), lambda *_: None)
+        writer.admit()
+        await writer.append(b"small")
+        assert max(await asyncio.gather(*(writer.append(ENTRY) for _ in range(64)))) < 16
+        await writer.close()
 
     simulate(main)
 

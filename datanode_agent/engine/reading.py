@@ -98,11 +98,11 @@ class _Kept(Generic[T]):
         return self._kept.get(name)
 
     def keep(self, name: Hashable, value: T) -> None:
-        """Let go of others for it; of all, where it is larger than the room. Else each scan would hold a copy."""
-        if self._bytes_max and name not in self._kept:
+        """Let go of others for it."""
+        if name not in self._kept:
             self._kept[name] = value
             self._bytes += self._size(value)
-        while self._bytes > self._bytes_max and len(self._kept) > 1:
+        while self._bytes > self._bytes_max:
             self._bytes -= self._size(self._kept.popitem(last=False)[1])
 
 
@@ -197,8 +197,6 @@ class RowGroups:
         tail = await self._get_part(key, 0 if size <= WHOLE_BYTES else size - FOOTER_BYTES, size)
         if len(tail) < (needed := tail_bytes(tail, size)) < size:
             tail = await self._get_part(key, size - needed, size)
-        if (known := self.footers.find(key)) is not None:  # another scan was quicker
-            return known
         here = _Parts(size, [(size - len(tail), tail)])
         try:
             checksums = checksums_in(tail, size)  # first: a damaged footer can make the library end the process

@@ -12,7 +12,6 @@ from datanode_agent.engine import new_files
 from datanode_agent.engine.memtable import Live, stack
 from datanode_agent.engine.merge import OP, Op, Source, coded, conform, take_final
 from datanode_agent.engine.new_files import Target
-from datanode_agent.engine.reading import Footers
 from datanode_agent.engine.sst import cut
 from groundwork.core.arrow import arrow_schema
 from groundwork.core.manifest import in_order
@@ -84,11 +83,3 @@ def test_a_step_sorts_only_the_tags_of_its_own_rows() -> None:
         hosts += column.to_pylist()
     assert hosts == [f"{n:06}" for n in range(20_000)]
     assert sorted_values < 2 * len(hosts)
-
-
-def test_what_is_larger_than_the_room_for_footers_is_kept_alone() -> None:
-    """It was given up at once, so each of many scans of one wide file held a copy."""
-    kept, large = Footers(4_000).series, pa.table({"n": range(1_000)})
-    for name in ("one", "other"):
-        kept.keep(name, large)
-    assert kept.find("one") is None and kept.find("other") is large

@@ -4,6 +4,9 @@ They are merged where rows were deleted or written again, and where several of l
 their rows before some time, cuts them by time into full files, and writes the rest of each old file anew. Each rest
 keeps its file's place in the order of writes, and the merged files share that of the newest. Files that share a place
 never overlap. What a step reads does not grow with the region, and the next one goes on behind it.
+
+A stack is the files that have rows of one moment. A pile is some of a stack that are neighbours in the order of writes.
+The density of a file is its bytes for each unit of time.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -22,7 +25,8 @@ WASTE_SHARE = 2  # a group is due once such a part of its rows may be deleted or
 PILE_GAIN = 3  # a pile is due once it is so many times as dense as its densest file
 PILES_MAX = 16  # that are tried: the datanode's loop waits meanwhile
 DEPTH_MAX = 12  # where more files have rows of one moment, the best pile is due anyway
-COST_FAIR, COST_MAX = 1.25, 5  # a step ends at the first time that costs no more than the one; the other rules it out
+COST_FAIR = 1.25  # bytes written for each byte merged: a step ends at the first time that costs no more
+COST_MAX = 5  # a step that would cost more is not taken
 
 
 class Merge(NamedTuple):
@@ -58,7 +62,7 @@ def next_step(files: Collection[Sst], file_bytes_max: int, demanded: bool, level
 
 
 def _due(group: Group, file_bytes_max: int, whole: bool) -> Iterator[Group]:
-    """Some of its files, the best first. Where the `whole` group is due, any that bring that nearer."""
+    """Sets of its files that are worth a merge, the best first. Where the `whole` group is due, any pile is."""
     deepest = max((some for _, some in _stacks(group)), key=lambda some: (len(some), size_of(some)))
     stack = in_order(deepest)[-FILES_MAX:]
     for pile in nlargest(PILES_MAX, _piles(stack, file_bytes_max), key=_gain):

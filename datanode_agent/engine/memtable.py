@@ -71,7 +71,7 @@ class Replayed:
             table = pa.concat_tables(
                 [_decode(run[at : at + PACK_PARTS], schema) for run in runs for at in range(0, len(run), PACK_PARTS)]
             )
-            self.counts()
+            self.counts()  # now, since the entries are given up
             self._table, self._rows = table, None
         return conform(table, schema, columns)
 

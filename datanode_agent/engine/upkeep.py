@@ -153,7 +153,7 @@ class Upkeep:
             self.freed_much()
 
     def _go_on(self, now_ms: float, loads: Sequence[flush_policy.RegionLoad]) -> None:
-        """With what the store holds up. A full one takes flushes, or even manifests, only once files are deleted."""
+        """Delete files beside work that waits for room in a full store, and resume merges that were put off."""
         queued_max = self._context.config.flushes_queued_max
         for load in loads:
             if (load.deletes or load.expired or load.new_ttl) and load.region_id not in self._clearing:

@@ -8,7 +8,7 @@ from collections import deque
 
 FIRST_BYTES, LEAST_BYTES = 512 << 10, 256 << 10
 SMALL_BYTES, SMALL_KEPT = 16 << 10, 16
-STRETCH_MAX = 3  # times that time, where small puts take long, too: the disks are slow then, or the sites far apart
+STRETCH_MAX = 3  # where small puts are slow, too, the time allowed grows up to this factor
 
 
 class Flight:
@@ -21,21 +21,21 @@ class Flight:
         self._bytes_max = FIRST_BYTES if within_ms else math.inf
 
     def room(self, bytes_max: int) -> int:
-        """For the next put; 0 where it has to wait for another. One that is alone always has some."""
+        """The bytes that the next put may have; 0 where it has to wait. A put that is alone never waits."""
         left = self._bytes_max - self._bytes
         return int(min(bytes_max, left)) if left >= LEAST_BYTES else 0
 
     def began(self, size: int) -> int:
-        """A put did; how much is under way with it."""
+        """Count a put that begins. Return the bytes that are under way, its own included."""
         self._bytes += size
         return self._bytes
 
     def landed(self, size: int, with_it: int, took_ms: float) -> None:
-        """It is durable. A small one tells what any put takes, however much the line carries."""
+        """Count a put that is durable, and adjust the limit. `with_it` is what began() returned for it."""
         self._bytes -= size
         if not self._within_ms:
             return
-        if with_it <= SMALL_BYTES:
+        if with_it <= SMALL_BYTES:  # its time is the latency of the store, whatever the line carries
             self._small_ms.append(took_ms)
         within_ms = min(STRETCH_MAX * self._within_ms, max(self._within_ms, 2 * min(self._small_ms, default=0.0)))
         carried = with_it * within_ms / max(1.0, took_ms)

@@ -75,7 +75,7 @@ class Context:
         return table.expires_below(wall_ms) if self.lease.valid() else TIME_MIN
 
     def hindered(self, why: str) -> None:
-        """A file, a manifest, a seal, a replay or a probe has to be tried again."""
+        """An append, a file, a manifest, a seal, a replay or a probe has to be tried again."""
         self._hindered = why, self.clock.now_ms() + HINDRANCE_MS
 
     def failed(self, work: str, why: str) -> None:

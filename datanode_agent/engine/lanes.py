@@ -121,7 +121,7 @@ class OwnLane:
         """Whether nobody waits for it, and its last append is no older than that: then it counts as one that works.
 
         So does one that is not admitted yet: a canary would wait for that, and make it look as if it hung.
-        And so does one that only waits until its next put is due.
+        And so does one that only waits until its next put is due, or for a put that is too large to be done yet.
         """
         now_ms = self._clock.now_ms()
         pauses = self._writer is not None and self._writer.pauses()
@@ -151,8 +151,8 @@ class OwnLane:
         self.appended_bytes += size
         self._took_one()
 
-    async def canary(self) -> None:
-        """Prove that the lane takes appends; one at a time."""
+    async def canary(self, hindered: Callable[[str], None]) -> None:
+        """Prove that the lane takes appends; one at a time. `hindered` is told why it does not."""
         if self._canary_running or self.sealed:
             return
         self._canary_running = True
@@ -160,6 +160,8 @@ class OwnLane:
             await self.append(Entry(EntryKind.CANARY, 0, 0, 0, 0, 0, b""))
         except (LaneError, StoreUnavailable) as error:
             log.warning("canary_failed", lane=str(self.lane), why=str(error))
+            if isinstance(error, StoreUnavailable):
+                hindered(str(error))
         finally:
             self._canary_running = False
 

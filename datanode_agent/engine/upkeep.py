@@ -291,7 +291,7 @@ class Upkeep:
                 if not lane.is_open or lane.rests(math.inf if lane in spared else idle_ms):
                     continue
                 if self._context.clock.now_ms() - lane.proven_ms >= every_ms:
-                    self.spawn(lane.canary(), f"canary {lane.index}")
+                    self.spawn(lane.canary(self._context.hindered), f"canary {lane.index}")
 
     def _spared(self) -> list[OwnLane]:
         """Lanes that need no proof while all is well. They have no regions, so nothing would trim them."""

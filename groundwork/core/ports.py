@@ -129,7 +129,7 @@ class LaneWriter(Protocol):
         ...
 
     def pauses(self) -> bool:
-        """Whether entries wait only because the next put is not due yet. No put is under way then, so none hangs."""
+        """Whether entries wait for a reason that is no hang: the next put is not due yet, or a large one needs time."""
         ...
 
     def hurry(self) -> None:

@@ -1,6 +1,7 @@
 """What the writer of a lane does with its callers: queue, group commit, deadlines, answers."""
 
 import asyncio
+import math
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
@@ -45,6 +46,8 @@ class Appends:
         self._ages: deque[tuple[float, asyncio.Future[int]]] = deque()  # oldest first
         self._bytes = 0
         self.waiting_bytes = 0  # of those: not taken yet
+        self.excused_ms = -math.inf  # the time until then does not count against `append_ms`
+        self._hindrance = ""
         self._closing = False
         self._scheduled = False
         self._came = asyncio.Event()
@@ -102,9 +105,14 @@ class Appends:
             batch.size += size
         return batch
 
+    def hindered(self, why: str) -> None:
+        """A put is repeated. Those who wait for too long are told why."""
+        self._hindrance = f" (the store said: {why})"
+
     def durable(self, batch: Batch, position: int) -> None:
         """Answer the callers of a group."""
         self._bytes -= batch.size
+        self._hindrance = ""
         for answer in batch.answers:
             if not answer.done():
                 answer.set_result(position)
@@ -157,13 +165,10 @@ class Appends:
                 await self._came.wait()
                 continue
             since_ms, answer = self._ages[0]
-            wait_ms = since_ms + self._append_ms - self._clock.now_ms()
+            wait_ms = max(since_ms, self.excused_ms) + self._append_ms - self._clock.now_ms()
             if wait_ms > 0:
                 # Not until the very deadline: what is answered meanwhile leaves this queue.
                 await self._clock.sleep(min(wait_ms, self._append_ms / 10))
                 continue
-            answer.set_exception(
-                StoreUnavailable(
-                    f"lane {self._lane} took over {self._append_ms:.0f} ms for an append; it may still become durable"
-                )
-            )
+            late = f"lane {self._lane} took over {self._append_ms:.0f} ms for an append; it may still become durable"
+            answer.set_exception(StoreUnavailable(late + self._hindrance))

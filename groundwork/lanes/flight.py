@@ -9,6 +9,7 @@ from collections import deque
 FIRST_BYTES, LEAST_BYTES = 512 << 10, 256 << 10
 SMALL_BYTES, SMALL_KEPT = 16 << 10, 16
 STRETCH_MAX = 3  # where small puts are slow, too, the time allowed grows up to this factor
+SLOWER = 2  # times than is known, a line may carry a put that is above the limit
 
 
 class Flight:
@@ -29,6 +30,10 @@ class Flight:
         """Count a put that begins. Return the bytes that are under way, its own included."""
         self._bytes += size
         return self._bytes
+
+    def excess_ms(self) -> float:
+        """How much longer than usual it may take what is under way. One entry alone can be far above the limit."""
+        return SLOWER * self._within_ms * max(0.0, self._bytes / self._bytes_max - 1)
 
     def landed(self, size: int, with_it: int, took_ms: float) -> None:
         """Count a put that is durable, and adjust the limit. `with_it` is what began() returned for it."""

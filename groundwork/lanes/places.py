@@ -152,18 +152,22 @@ class LaneStore:
         """Run work that takes long for many bytes on a worker."""
         return await self.workers.run(work) if size > _ON_WORKERS_BYTES else work()
 
-    async def settle(self, key: str, body: bytes, until_ms: float = float("inf")) -> bytes | None:
+    async def settle(
+        self, key: str, body: bytes, until_ms: float = float("inf"), note: Callable[[str], None] = lambda _: None
+    ) -> bytes | None:
         """Put-if-absent until its outcome is known: None when `body` is there now, else what is there instead.
 
         A put whose outcome is not known is repeated with the same body under the same name: a name tried with one
         body must never be tried with another. Raises StoreUnavailable when `until_ms` has passed.
+        `note` is told why it is repeated.
         """
+
+        def retried(reason: str) -> None:
+            log.warning("lane_put_retried", key=key, reason=reason)
+            note(reason)
+
         try:
-            return await self._repeat(
-                lambda: self._try(key, body),
-                lambda reason: log.warning("lane_put_retried", key=key, reason=reason),
-                until_ms,
-            )
+            return await self._repeat(lambda: self._try(key, body), retried, until_ms)
         except StoreUnavailable as error:
             raise StoreUnavailable(f"the outcome of {key} is not known: {error}") from error
 

@@ -74,7 +74,8 @@ class ObjectsWriter:
     def pauses(self) -> bool:
         """See LaneWriter."""
         is_put_off = bool(self._appends) and self._due is not None and not self._due.done()
-        return is_put_off and self._next == self._durable
+        is_large = self._places.clock.now_ms() < self._appends.excused_ms
+        return is_large or (is_put_off and self._next == self._durable)
 
     def hurry(self) -> None:
         """See LaneWriter. What keeps puts apart is only what they cost."""
@@ -105,8 +106,14 @@ class ObjectsWriter:
                 return
             seq, self._next, self._began_ms = self._next, self._next + 1, self._places.clock.now_ms()
             task = asyncio.get_running_loop().create_task(self._put(seq, batch, self._flight.began(batch.size)))
+            self._excuse()
             self._puts.add(task)
             task.add_done_callback(self._reap)
+
+    def _excuse(self) -> None:
+        """The lane gets on. On a line that may be thin, nobody is told to send again what only waits for its turn."""
+        if self._places.limits.flight_ms:
+            self._appends.excused_ms = self._places.clock.now_ms() + self._flight.excess_ms()
 
     def _is_early(self) -> bool:
         """Whether the last put began so lately that the next one waits, with what else comes: each is paid for."""
@@ -130,11 +137,12 @@ class ObjectsWriter:
             lambda: encode_object(ObjectKind.DATA, lane, seq, nonce, batch.parts, batch.wall_ms, pending=pending),
         )
         began_ms = places.clock.now_ms()
-        found = await places.settle(places.key(lane, seq), body)
+        found = await places.settle(places.key(lane, seq), body, note=self._appends.hindered)
         if self._appends.failure:
             return
         self._flight.landed(batch.size, in_flight_bytes, places.clock.now_ms() - began_ms)
         if found is None:
+            self._excuse()
             self._landed[seq] = batch, body
             self._acknowledge()
         elif decode_object(found, lane, seq).kind is ObjectKind.SEAL:

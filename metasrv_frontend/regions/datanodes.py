@@ -28,7 +28,7 @@ from metasrv_frontend.core.rows import Piece
 
 WRITE = "/datanode.v1.Datanode/Write"
 ATTEMPT_MS_MAX = 5_000
-MORE_MS = 16_000  # for each LARGE_BYTES: over a thin line, a large write that is sent again only holds up the first
+MORE_MS = 16_000  # for each LARGE_BYTES under way: over a thin line, what is sent again only holds up the first
 REQUEST_BYTES_MAX = 16 << 20
 REQUEST_REGIONS_MAX = 1_000
 TOGETHER_MAX = 8  # requests under way to one node, those with many regions
@@ -48,6 +48,10 @@ class _Item:
     within_ms: int = 0  # the time limit of this attempt, set when it leaves its queue
 
 
+def _size(items: list[_Item]) -> int:
+    return sum(len(item.piece.batch) for item in items)
+
+
 def _now_ms() -> float:
     return asyncio.get_running_loop().time() * 1000
 
@@ -60,6 +64,7 @@ class _Queue:
     may_wait: bool
     requests: int = 0  # under way
     writes: int = 0  # in those requests
+    bytes: int = 0  # of those writes
     items: deque[_Item] = field(default_factory=deque)
 
     def leaving(self) -> Iterator[list[_Item]]:
@@ -69,11 +74,13 @@ class _Queue:
             if items := self._take(regions_max):
                 self.requests += 1
                 self.writes += len(items)
+                self.bytes += _size(items)
                 yield items
 
     def ended(self, items: list[_Item]) -> None:
         self.requests -= 1
         self.writes -= len(items)
+        self.bytes -= _size(items)
 
     def within_ms(self, items: list[_Item]) -> float:
         """The time limit of a request. A datanode of release 0.5 knows only this one, not that of each write."""
@@ -85,7 +92,8 @@ class _Queue:
         size, now_ms = 0, _now_ms()
         while self.items and len(items) < regions_max:
             item = self.items[0]
-            most_ms = ATTEMPT_MS_MAX + len(item.piece.batch) // LARGE_BYTES * MORE_MS
+            before = 0 if self.may_wait else self.bytes + size
+            most_ms = ATTEMPT_MS_MAX + (before + len(item.piece.batch)) // LARGE_BYTES * MORE_MS
             item.within_ms = max(1, round(min(item.until_ms - now_ms, most_ms)))
             if items and size + len(item.piece.batch) > REQUEST_BYTES_MAX:
                 break

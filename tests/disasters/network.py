@@ -24,6 +24,7 @@ CLONE_NEWNET = 0x40000000
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x0001, 0x1000  # linux/if_tun.h
 BAD_LINE = 100  # the routing table of what has to pass this program
 PACKET_BYTES = 1 << 16
+QUEUE_S = 0.1  # what would wait longer in front of a thin line is dropped
 SPARE_HOST = 4  # a network like that of a site, for a program whose links alone are to fail
 Way = tuple[int, int]
 
@@ -46,6 +47,9 @@ class Network:
         _ip("link set line up", f"route add default dev line table {BAD_LINE}")
         self._rules = set[str]()
         self._lossy, self._slow = set[Way](), set[Way]()
+        self._bytes_a_second: dict[int, float] = {}  # that leave a site with a thin line
+        self._busy_until_s: dict[int, float] = {}
+        self.thin_bytes = 0  # that thin lines have carried
 
     def _add(self, site: int) -> None:
         _call("unshare", CLONE_NEWNET)
@@ -102,12 +106,18 @@ class Network:
         self._slow |= set(ways)
         self._have_it_carried(*ways)
 
+    def thin(self, site: int, bytes_a_second: float) -> None:
+        """All that leaves this site for the others shares one line of this rate from now on."""
+        self._bytes_a_second[site], self._busy_until_s[site] = bytes_a_second, 0.0
+        self._have_it_carried(*((site, other) for other in SITES if other != site))
+
     def mend(self) -> None:
         """Everything passes again."""
         _ip(*(f"rule del {rule}" for rule in self._rules))
         self._rules.clear()
         self._lossy.clear()
         self._slow.clear()
+        self._bytes_a_second.clear()
 
     def _rule(self, to: str, *ways: Way) -> None:
         new = {f"iif site-{start} to {address_of(end)} {to}" for start, end in ways} - self._rules
@@ -121,9 +131,17 @@ class Network:
     def _carry(self) -> None:
         packet = os.read(self._line, PACKET_BYTES)
         way = packet[13], packet[17]  # the second bytes of both addresses
-        if way not in self._lossy or random.random() >= LOST:
-            late_s = SLOW_S if way in self._slow else 0.0
-            asyncio.get_running_loop().call_later(late_s, os.write, self._line, packet)
+        if way in self._lossy and random.random() < LOST:
+            return
+        loop, site = asyncio.get_running_loop(), way[0]
+        leaves_s = now_s = loop.time()
+        if site in self._bytes_a_second:
+            if self._busy_until_s[site] > now_s + QUEUE_S:
+                return
+            leaves_s = max(now_s, self._busy_until_s[site]) + len(packet) / self._bytes_a_second[site]
+            self._busy_until_s[site] = leaves_s
+            self.thin_bytes += len(packet)
+        loop.call_at(leaves_s + (SLOW_S if way in self._slow else 0.0), os.write, self._line, packet)
 
 
 def address_of(site: int) -> str:

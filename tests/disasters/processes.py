@@ -32,6 +32,7 @@ from tests.disasters.network import Network
 from tests.links import readdressed
 from tests.mutants.mutant import ROOT
 from tests.ports import free_ports
+from tests.services import ASKED_FOR
 from tests.upgrade.hosts import Hosts
 
 REGIONS = 8
@@ -40,6 +41,14 @@ EVERY_S = 0.5
 PATIENCE_S = 300.0  # two processors may have much else to do
 DISK_BYTES = 8 << 30  # of a site; what is not used takes no memory
 CLOCK = Path(__file__).with_name("clock.c")
+ON_PROCESSES = [
+    pytest.mark.skipif(
+        "network" not in ASKED_FOR,
+        reason="the disasters on processes are left out: they need a network and mounts to themselves. `make"
+        " test-services` gives them these only where `unshare` and `ip` work for this user, who may write /dev/net/tun",
+    ),
+    pytest.mark.timeout(1800),
+]
 
 
 class Processes:
@@ -91,6 +100,10 @@ class Processes:
                 print(f"{time.monotonic() - began_s:6.1f} s  {step}")
         finally:
             await asyncio.to_thread(self._load.stop, PATIENCE_S)
+        await self._judge(table, self._load)
+
+    async def _judge(self, table: str, load: Workload) -> None:
+        """Hold what the table has against the ledger of its writers, and drop it."""
         rows: list[Row] = []
 
         def read() -> bool:
@@ -102,18 +115,18 @@ class Processes:
             return True
 
         await self._until("the table is read", read)
-        verdict = check(self._load.ledger, rows)
+        verdict = check(load.ledger, rows)
         print(f"{verdict.acked:,} rows acknowledged, {verdict.lost} lost, {verdict.wrong} wrong")
         assert verdict.clean and verdict.acked, verdict.examples
         await self._sql(f"DROP TABLE {table}")
 
-    async def _new_table(self) -> str:
+    async def _new_table(self, regions: int = REGIONS) -> str:
         """It has regions in both sites that have datanodes."""
         while True:
             await self.well()
             self._tables += 1
             table = f"disaster_{self._tables}"
-            await self._sql(create_table_sql(table, REGIONS))
+            await self._sql(create_table_sql(table, regions))
             routes = partial(self._metasrv.routes, table)
             await self._until("the table serves", partial(table_serves, routes))
             if len({route.locality for route in routes().routes}) == len(set(DATANODE_SITES)):

@@ -18,19 +18,11 @@ from metactl.local.layout import Layout, LocalTiming, plan_layout, ports_needed
 from metactl.main import cli
 from tests.disasters import DISASTERS, OF_A_PAIR, SLOW_S
 from tests.disasters.network import SPARE_HOST, Network, Way, address_of
-from tests.disasters.processes import PATIENCE_S, REGIONS, Processes
+from tests.disasters.processes import ON_PROCESSES, PATIENCE_S, REGIONS, Processes
 from tests.ports import free_ports
-from tests.services import ASKED_FOR
 from tests.upgrade.sources import last_release
 
-pytestmark = [
-    pytest.mark.skipif(
-        "network" not in ASKED_FOR,
-        reason="the disasters on processes are left out: they need a network and mounts to themselves. `make"
-        " test-services` gives them these only where `unshare` and `ip` work for this user, who may write /dev/net/tun",
-    ),
-    pytest.mark.timeout(1800),
-]
+pytestmark = ON_PROCESSES
 GONE_S = 1.0  # a packet that has not come by then never does
 PACKETS = 1_000  # a lossy link loses one of so many, but for a chance of two in a billion
 OLD = "sites of the last release"
@@ -38,12 +30,6 @@ CASES = [
     *(pytest.param(OLD if "upgrade" in steps else "sites", steps, id=name) for name, steps in DISASTERS.items()),
     *(pytest.param("pair", steps, id=f"pair: {name}") for name, steps in OF_A_PAIR.items()),
 ]
-
-
-@pytest.fixture(scope="session")
-def network() -> Network:
-    """Three sites."""
-    return Network()
 
 
 async def _passes(network: Network, way: Way, packets: int = 1) -> list[float]:

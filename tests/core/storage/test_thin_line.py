@@ -1,13 +1,20 @@
 """A burst of writes over a line that carries far less: each put is in time, so the lane does not count as hung."""
 
 import asyncio
+import math
 from itertools import pairwise
 
 import pytest
+from prometheus_client import CollectorRegistry
 
+from datanode_agent.engine.lanes import OwnLane
+from datanode_agent.engine.metrics import EngineMetrics
+from groundwork.core.entry import Entry, EntryKind
+from groundwork.core.errors import StoreUnavailable
 from groundwork.core.ids import Lane
 from groundwork.lanes.objects import ObjectsLog
 from groundwork.lanes.places import SITES_LIMITS
+from metasrv.core.replicated.records import Config
 from metasrv_frontend.core.rows import Piece
 from metasrv_frontend.regions.datanodes import ATTEMPT_MS_MAX, _Item, _Queue
 from tests.integration.engine.cluster import simulate
@@ -38,13 +45,45 @@ def test_a_lane_puts_as_much_at_once_as_its_line_carries(bytes_a_second: float) 
     async def main(bucket: Bucket) -> None:
         line, now_s = Line(bucket), asyncio.get_running_loop().time
         line.bytes_a_second, landed_s = bytes_a_second, [now_s()]
-        logs = ObjectsLog(line, SimClock(), InlineWorkers(), SITES_LIMITS._replace(append_ms=1e6))
+        logs = ObjectsLog(line, SimClock(), InlineWorkers(), SITES_LIMITS)
         writer = await logs.open_writer(Lane("a", 1, 0), lambda *_: landed_s.append(now_s()))
         writer.admit()
         await asyncio.gather(*(writer.append(ENTRY) for _ in range(200)))
         await writer.close()
         assert max(after - before for before, after in pairwise(landed_s)) < 2
         assert (line.largest > 3 << 20) == (bytes_a_second > 1e6)
+
+    simulate(main)
+
+
+def test_one_large_entry_is_no_lane_that_hangs() -> None:
+    """Its datanode was failed over, and so was each next owner, which was sent the same entry over the same line."""
+
+    async def main(bucket: Bucket) -> None:
+        line, clock, large = Line(bucket), SimClock(), Entry(EntryKind.CANARY, 0, 0, 0, 0, 0, bytes(4 << 20))
+        line.bytes_a_second = 300e3
+        logs = ObjectsLog(line, clock, InlineWorkers(), SITES_LIMITS)
+        lane = OwnLane(Lane("a", 1, 0), logs, clock, EngineMetrics(CollectorRegistry()), lambda _: None)
+        await lane.open()
+        lane.admit(1)
+
+        async def looks_hung_after_s(append: "asyncio.Task[int]") -> int:
+            seconds = 0
+            while not append.done() and clock.now_ms() - lane.proven_ms < Config().unwell_ms:
+                await asyncio.sleep(1)
+                lane.rests(math.inf)
+                seconds += 1
+            return 0 if append.done() else seconds
+
+        append = asyncio.create_task(lane.append(large))
+        assert not await looks_hung_after_s(append)
+        assert append.result() == 1
+        line.bytes_a_second = 1.0  # now it does hang
+        append = asyncio.create_task(lane.append(large))
+        assert 0 < await looks_hung_after_s(append) < 40
+        with pytest.raises(StoreUnavailable):
+            await append
+        await lane.close()
 
     simulate(main)
 
@@ -71,3 +110,31 @@ async def test_a_large_write_has_longer_before_it_is_sent_again() -> None:
         queue.items.append(_Item(Piece(1, 1, 1, bytes(size)), 1, loop.time() * 1000 + 30_000, loop.create_future()))
     [[small, large]] = queue.leaving()
     assert small.within_ms == ATTEMPT_MS_MAX and large.within_ms > 4 * ATTEMPT_MS_MAX
+    queue.items.append(_Item(Piece(1, 1, 1, bytes(10)), 1, loop.time() * 1000 + 30_000, loop.create_future()))
+    [[behind]] = queue.leaving()
+    assert behind.within_ms > 4 * ATTEMPT_MS_MAX
+    queue.ended([small, large])
+    queue.ended([behind])
+    assert queue.bytes == 0
+
+
+def test_who_has_waited_in_vain_hears_what_the_store_said() -> None:
+    """`metactl explain` said that no append became durable. Only the log had the reason."""
+
+    class Closed(SimObjectStore):
+        async def create(self, key: str, body: bytes | memoryview) -> None:
+            if not key.endswith("0"):
+                raise StoreUnavailable("Permission denied")
+            await super().create(key, body)
+
+    async def main(bucket: Bucket) -> None:
+        clock, said = SimClock(), list[str]()
+        logs = ObjectsLog(Closed(bucket), clock, InlineWorkers())
+        lane = OwnLane(Lane("a", 1, 0), logs, clock, EngineMetrics(CollectorRegistry()), lambda _: None)
+        await lane.open()
+        lane.admit(1)
+        await lane.canary(said.append)
+        assert "Permission denied" in said[0]
+        await lane.close()
+
+    simulate(main)

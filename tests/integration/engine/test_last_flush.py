@@ -51,7 +51,7 @@ async def test_a_region_of_which_the_log_forgot_nothing_opens_by_itself(bucket: 
     """Its last flush covers the lane only up to its own last entry."""
     world, a = await written(bucket, brokers := Bucket())
     await SimObjectStore(brokers, Faults()).delete([key(a.lane, 8)])
-    await a.engine._context.lanes[0].canary()
+    await a.engine._context.lanes[0].canary(print)
     brokers.put(key(a.lane, 9), b"not what the writer expects")
     await end_lane(a)
     await a.until(lambda: a.engine.out_of_lanes)

@@ -295,11 +295,13 @@ class Queries(Selects):
         return pa.table({"Table": [table.name], "Create Table": [create_statement(table)]})
 
     async def tables_of(self, statement: Statement, session: Session) -> list[Table]:
-        """The known tables that a statement may mean."""
+        """The known tables that a statement may mean. Raises Unknown."""
+        await self._catalog.heard(self._clock.now_ms() + self._config.deadline_ms)
         return self._catalog.named(await self.beside(statement.size, statement.names), session)
 
-    def has_database(self, name: str) -> bool:
-        """Whether it is there, as far as this frontend knows."""
+    async def has_database(self, name: str, until_ms: float) -> bool:
+        """Whether it is there. Raises Unknown where this frontend has heard of none by then."""
+        await self._catalog.heard(until_ms)
         return name in self._catalog.databases()
 
     async def known(self, asker: Asker) -> Known:

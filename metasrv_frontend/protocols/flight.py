@@ -36,7 +36,7 @@ from metasrv_frontend.core.influx_ticket import read_influx_ticket
 from metasrv_frontend.core.postgres.parameter_types import parameter_types
 from metasrv_frontend.core.postgres.parameters import BOOL, DATE, FLOAT4, FLOAT8, INT2, INT4, bound, parameters
 from metasrv_frontend.core.postgres.rows import INT8, TIMESTAMP, TIMESTAMPTZ
-from metasrv_frontend.core.postgres.system_tables import column_types
+from metasrv_frontend.core.postgres.system_tables import column_order, column_types
 from metasrv_frontend.core.results import QueryFailed, messages, sent_schema
 from metasrv_frontend.core.session import Session, zone_of
 from metasrv_frontend.core.sql.errors import Unsupported
@@ -56,7 +56,10 @@ T = TypeVar("T")
 Context = grpc.aio.ServicerContext[Any, Any]
 GRACE_S = 2.0
 CONNECTIONS_MAX = 10_000
-OPTIONS = {"grpc.max_connection_idle_ms": 300_000, "grpc.server_handshake_timeout_ms": 10_000}
+OPTIONS = {
+    "grpc.max_connection_idle_ms": 300_000, "grpc.server_handshake_timeout_ms": 10_000,
+    "grpc.keepalive_time_ms": 60_000, "grpc.http2.ping_timeout_ms": 60_000,  # on a slow line a ping waits behind rows
+}  # fmt: skip
 PARAMETERS: dict[int, pa.DataType] = {
     BOOL: pa.bool_(), INT2: pa.int16(), INT4: pa.int32(), INT8: pa.int64(), FLOAT4: pa.float32(), FLOAT8: pa.float64(),
     TIMESTAMP: pa.timestamp("us"), TIMESTAMPTZ: pa.timestamp("us", "UTC"), DATE: pa.date32(),
@@ -360,7 +363,7 @@ class FlightServer(FlightServiceServicer):
                 raise
             columns = None  # they may depend on these changes: when it is run, it tells them, or what is wrong
         tables = [t for s in statements for t in await self._queries.tables_of(s, asker.session)]
-        types = parameter_types(text, count, column_types(tables, asker.session.zone))
+        types = parameter_types(text, count, column_types(tables, asker.session.zone), column_order(tables))
         fields = [(f"${n}", PARAMETERS.get(kind, pa.string())) for n, kind in enumerate(types, 1)]
         return sql.ActionCreatePreparedStatementResult(
             prepared_statement_handle=handle,

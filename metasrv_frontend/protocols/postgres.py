@@ -22,7 +22,7 @@ from metasrv_frontend.core.postgres.messages import BadMessage, Cancel, Password
 from metasrv_frontend.core.postgres.settings import Settings, of_options
 from metasrv_frontend.core.users import ANYBODY, NotLetIn, User
 from metasrv_frontend.metrics import Metrics
-from metasrv_frontend.protocols.postgres_errors import SlowLogin, TooManyConnections, refusal
+from metasrv_frontend.protocols.postgres_errors import SlowLogin, TooManyConnections, refusal, sqlstate
 from metasrv_frontend.protocols.postgres_session import Session
 from metasrv_frontend.protocols.postgres_stream import Left, Stream
 from metasrv_frontend.query import Queries
@@ -32,6 +32,8 @@ log = structlog.get_logger()
 LOGIN_TURNS = 20  # of the event loop, which a login may take
 STARTUP_BYTES_MAX = 10_000
 ENCRYPTIONS_ASKED_MAX = 2  # TLS and GSS, each once
+# A client whose host has vanished says no goodbye. Its place is free again after two minutes of silence.
+KEEPALIVE = {socket.TCP_KEEPIDLE: 60, socket.TCP_KEEPINTVL: 10, socket.TCP_KEEPCNT: 6}
 
 
 class PostgresServer:
@@ -63,6 +65,9 @@ class PostgresServer:
         except OSError as error:
             why = f"cannot listen on {self._config.postgres_listen}: {error.strerror}"
             raise BadInput("postgres_listen", why) from error
+        bound.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)  # each connection inherits these
+        for option, value in KEEPALIVE.items():
+            bound.setsockopt(socket.IPPROTO_TCP, option, value)
         in_a_turn = max(1, self._config.postgres_logins_max // LOGIN_TURNS)  # more would push each other out
         self._listener = Listener(bound, with_protocol(lambda: Stream.protocol(self._accept)), in_a_turn)
 
@@ -101,6 +106,7 @@ class PostgresServer:
         except Left:
             return
         except MetasrvError as error:
+            self._metrics.requests.labels("postgres", sqlstate(error)).inc()
             stream.write(refusal(error, "FATAL"))
 
     async def _log_in(self, stream: Stream) -> tuple[Settings, User] | None:
@@ -119,7 +125,7 @@ class PostgresServer:
                     return None
                 if not (stream.encrypted or is_loopback(config.postgres_listen) or config.serve_unprotected):
                     raise NotLetIn("this frontend is spoken to with TLS only: connect with sslmode=verify-full")
-                settings = self._settings(startup)
+                settings = await self._settings(startup)
                 return settings, await self._let_in(stream, settings.user) if self._users.needed else ANYBODY
         except TimeoutError as error:
             if stream in self._logins:
@@ -148,7 +154,7 @@ class PostgresServer:
                 await stream.flush()
         raise BadMessage("encryption was asked for again and again")
 
-    def _settings(self, startup: Startup) -> Settings:
+    async def _settings(self, startup: Startup) -> Settings:
         given = dict(startup.parameters)
         user = given.pop("user", "")
         database = given.pop("database", user)
@@ -157,7 +163,8 @@ class PostgresServer:
         options = of_options(given.pop("options", ""))
         given = options | {name: value for name, value in given.items() if not name.startswith("_pq_.")}
         # Clients that name no database send the user's name, and many tools name the one that every PostgreSQL has.
-        other = database in (user, "postgres") and not self._queries.has_database(database)
+        until_ms = self._clock.now_ms() + self._config.postgres_login_ms_max / 2
+        other = database in (user, "postgres") and not await self._queries.has_database(database, until_ms)
         return Settings(user, DATABASE if other else database, given)
 
     async def _let_in(self, stream: Stream, name: str) -> User:

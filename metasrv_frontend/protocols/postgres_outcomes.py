@@ -1,20 +1,15 @@
-"""What a statement of a PostgreSQL connection came to, and the statements that wait for their rows to be asked for."""
+"""What a statement of a PostgreSQL connection came to, and its rows until they are asked for."""
 
 import asyncio
 from contextlib import ExitStack
-from typing import NamedTuple
 
 import pyarrow as pa
 
 from metasrv_frontend.core.budget import ByteBudget
-from metasrv_frontend.core.postgres.messages import Parse
-from metasrv_frontend.core.postgres.rows import columns_of
 from metasrv_frontend.core.results import Code, QueryFailed
 from metasrv_frontend.core.sql.statements import CopyIn, CopyOut
 from metasrv_frontend.flow import Flow
 from metasrv_frontend.selects import Output, Result, as_arrow
-
-TYPE_BYTES = 4  # what the type of a parameter takes in memory
 
 
 class Outcome:
@@ -98,40 +93,6 @@ async def outcome_of(tag: str, output: Output | Flow, memory: ByteBudget, copy: 
         return Outcome(tag, as_arrow(output), copy=copy)
     hold.enter_context(memory.share()).take(len(output.body))
     return Outcome(tag, output.body, hold, copy)
-
-
-class Described(NamedTuple):
-    """A statement as it was asked about, and the columns that its client was told: by these it reads all later rows."""
-
-    sql: str
-    schema: pa.Schema | None
-
-    def is_like(self, schema: pa.Schema | None) -> bool:
-        """Whether a client would be told the same of these columns."""
-        return self.schema is None or (schema is not None and columns_of(schema) == columns_of(self.schema))
-
-
-class Portal:
-    """A statement with its values."""
-
-    def __init__(self, statement: Parse, sql: str, formats: tuple[int, ...], described: Described | None) -> None:
-        self.statement = statement
-        self.described = described  # None: the client knows the columns of this portal itself, or of nothing
-        self.sql = sql
-        self.formats = formats
-        self.outcome: Outcome | None = None
-
-    def close(self) -> None:
-        """Let go of its rows."""
-        if self.outcome is not None:
-            self.outcome.close()
-
-
-def held_bytes(statements: dict[str, Parse], described: dict[str, Described], portals: dict[str, Portal]) -> int:
-    """What a connection keeps of these."""
-    texts = sum(len(name) + len(one.sql) for kept in (statements, described, portals) for name, one in kept.items())
-    typed = (*statements.values(), *(portal.statement for portal in portals.values()))
-    return texts + TYPE_BYTES * sum(len(statement.types) for statement in typed)
 
 
 def tag_of(verb: str, sql: str, rows: int) -> str:

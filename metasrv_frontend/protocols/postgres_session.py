@@ -33,7 +33,7 @@ from metasrv_frontend.core.postgres.parameter_types import parameter_types
 from metasrv_frontend.core.postgres.parameters import bound, is_empty, parameters, with_values
 from metasrv_frontend.core.postgres.rows import columns_of, data_rows
 from metasrv_frontend.core.postgres.settings import REPORTED, Block, Done, Settings, about_settings, config_column
-from metasrv_frontend.core.postgres.system_tables import column_types
+from metasrv_frontend.core.postgres.system_tables import column_order, column_types
 from metasrv_frontend.core.results import Code, NoDatabase, QueryFailed
 from metasrv_frontend.core.session import Session as Asking
 from metasrv_frontend.core.session import zone_of
@@ -44,15 +44,14 @@ from metasrv_frontend.core.users import NotLetIn, User
 from metasrv_frontend.flow import Flow
 from metasrv_frontend.metrics import Metrics
 from metasrv_frontend.protocols.postgres_copy import ROWS_AT_ONCE, give_rows, take_rows
-from metasrv_frontend.protocols.postgres_errors import NoSuchStatement, OtherColumns, refusal, sqlstate, warning
-from metasrv_frontend.protocols.postgres_outcomes import Described, Outcome, Portal, held_bytes, outcome_of, tag_of
+from metasrv_frontend.protocols.postgres_errors import OtherColumns, refusal, sqlstate, warning
+from metasrv_frontend.protocols.postgres_kept import Described, Kept, Portal
+from metasrv_frontend.protocols.postgres_outcomes import Outcome, outcome_of, tag_of
 from metasrv_frontend.protocols.postgres_stream import Left, Stream
 from metasrv_frontend.query import Queries
-from metasrv_frontend.selects import Affected, Asker, Output
+from metasrv_frontend.selects import Affected, Asker, Gone, Output
 
 T = TypeVar("T")
-KEPT_MAX = 1_000  # statements of one connection, and as many portals
-KEPT_BYTES_MAX = 16 << 20  # their text, with the values
 
 
 class Session:
@@ -71,9 +70,7 @@ class Session:
         self._user = user
         self.secret = secret
         self._block = Block()
-        self._statements: dict[str, Parse] = {}
-        self._described: dict[str, Described] = {}  # of those statements
-        self._portals: dict[str, Portal] = {}
+        self._kept = Kept()
         self._stop: asyncio.Future[None] | None = None  # of the statement that runs
         self._told: dict[str, str] = {}  # the settings that the client knows of
 
@@ -93,7 +90,7 @@ class Session:
         try:
             await self._converse()
         finally:
-            self._close_portals()
+            self._kept.close_portals()
 
     async def _converse(self) -> None:
         self._tell_settings()
@@ -116,7 +113,7 @@ class Session:
                 self._stop = None
             if isinstance(message, Query | Sync):
                 if self._block.status == "I":
-                    self._close_portals()
+                    self._kept.close_portals()
                     self._settings.end_block()
                     self._tell_settings()
                 self._stream.write(messages.ready(self._block.status))
@@ -129,21 +126,27 @@ class Session:
         self._stream.write(refusal(error))
 
     async def _answer(self, message: Message) -> None:
+        describes = False
+        if isinstance(message, Describe) and message.kind == "P":
+            then = await self._stream.peek()
+            if isinstance(then, Execute) and then.portal == message.name:  # so one plan gives both columns and rows
+                message, describes = await self._stream.next(), True
         if isinstance(message, Query | Execute):
             self._user()  # who was removed gets no more rows of a portal, either
         match message:
             case Query(sql):
                 await self._simple(sql)
             case Parse():
-                self._keep(message)
+                self._kept.keep(message)
+                self._stream.write(messages.PARSED)
             case Bind():
                 await self._bind(message)
             case Describe(kind, name):
                 await self._describe(kind, name)
             case Execute(name, rows):
-                await self._execute(self._portal(name), rows)
+                await self._execute(self._kept.portal(name), rows, describes)
             case Close(kind, name):
-                self._forget(kind, name)
+                self._kept.forget(kind, name)
                 self._stream.write(messages.CLOSED)
             case Password():
                 raise BadMessage("nobody asked for a password")
@@ -161,67 +164,37 @@ class Session:
             finally:
                 outcome.close()
 
-    def _check_room(self, count: int, size: int) -> None:
-        if count >= KEPT_MAX or held_bytes(self._statements, self._described, self._portals) + size > KEPT_BYTES_MAX:
-            raise BadInput("statement", f"a connection keeps at most {KEPT_MAX} statements, of {KEPT_BYTES_MAX} bytes")
-
-    def _keep(self, parse: Parse) -> None:
-        self._check_room(len(self._statements), len(parse.sql))
-        self._statements[parse.name] = parse
-        self._described.pop(parse.name, None)
-        self._stream.write(messages.PARSED)
-
-    def _kept(self, name: str) -> Parse:
-        if name not in self._statements:
-            raise NoSuchStatement(f"there is no prepared statement {name!r}")
-        return self._statements[name]
-
-    def _portal(self, name: str) -> Portal:
-        if name not in self._portals:
-            raise NoSuchStatement(f"there is no portal {name!r}")
-        return self._portals[name]
-
     async def _bind(self, bind: Bind) -> None:
-        kept = self._kept(bind.statement)
-        if len(self._portals) >= KEPT_MAX:
-            raise BadMessage(f"a connection has at most {KEPT_MAX} portals")
+        kept = self._kept.statement(bind.statement)
         size = len(kept.sql) + sum(len(value or b"") for value in bind.values)
         sql = await self._queries.beside(size, functools.partial(with_values, kept, bind))
-        self._check_room(len(self._portals), len(sql))
-        self._forget("P", bind.portal)
-        self._portals[bind.portal] = Portal(kept, sql, bind.result_formats, self._described.get(bind.statement))
+        self._kept.bind(bind, sql)
         self._stream.write(messages.BOUND)
-
-    def _forget(self, kind: str, name: str) -> None:
-        if kind == "S":
-            self._statements.pop(name, None)
-            self._described.pop(name, None)
-        elif name in self._portals:
-            self._portals.pop(name).close()
-
-    def _close_portals(self) -> None:
-        while self._portals:
-            self._portals.popitem()[1].close()
 
     async def _describe(self, kind: str, name: str) -> None:
         """What the columns are. A portal that only shows something runs for it, and its rows wait for Execute."""
         if kind == "P":
-            portal = self._portal(name)
+            portal = self._kept.portal(name)
             read = [] if portal.outcome is not None or is_empty(portal.sql) else await self._queries.read(portal.sql)
             if len(read) == 1 and (can_flow(read[0]) or read[0].verb not in SHOWS):
                 schema = await self._columns(portal.sql)
             else:
                 schema = (outcome := await self._outcome(portal)).schema
                 outcome.rest(self._config.postgres_cursor_rest_ms_max)
-            formats, portal.described = portal.formats, None
-            if schema is not None and self._statements.get(portal.statement.name) is portal.statement:
-                self._described[portal.statement.name] = Described(portal.sql, schema)  # JDBC asks of no later portal
+            self._tell_of(portal, schema)
         else:
-            kept = self._statements[name] = await self._typed(self._kept(name))
+            kept = self._kept.statements[name] = await self._typed(self._kept.statement(name))
             self._stream.write(messages.parameter_description(kept.types))
             sql = bound(kept.sql, ["NULL"] * len(kept.types))
-            schema, formats = await self._columns(sql), ()
-            self._described[name] = Described(sql, schema)
+            schema = await self._columns(sql)
+            self._kept.described[name] = Described(sql, schema)
+            self._tell_columns(schema, ())
+
+    def _tell_of(self, portal: Portal, schema: pa.Schema | None) -> None:
+        self._kept.note_columns(portal, schema)
+        self._tell_columns(schema, portal.formats)
+
+    def _tell_columns(self, schema: pa.Schema | None, formats: tuple[int, ...]) -> None:
         columns = None if schema is None else columns_of(schema, formats)
         self._stream.write(messages.NO_DATA if columns is None else messages.row_description(columns))
 
@@ -230,27 +203,31 @@ class Session:
         count = parameters(kept.sql)
         if all(kept.types) and len(kept.types) >= count:
             return kept
-        self._check_room(0, 0)  # the types of others have grown, too
+        self._kept.check_room(0, 0)  # the types of others have grown, too
         session = Asking(self._settings.schema, zone_of(self._settings.get("TimeZone")))
         tables = [
             t
             for statement in await self._queries.read(kept.sql)
             for t in await self._queries.tables_of(statement, session)
         ]
-        told = parameter_types(kept.sql, count, column_types(tables, session.zone))
+        told = parameter_types(kept.sql, count, column_types(tables, session.zone), column_order(tables))
         given = [*kept.types, *[0] * (count - len(kept.types))]
         return kept._replace(types=array("I", (own or found for own, found in zip(given, told, strict=True))))
 
-    async def _execute(self, portal: Portal, rows: int) -> None:
+    async def _execute(self, portal: Portal, rows: int, describes: bool) -> None:
         if is_empty(portal.sql):
+            if describes:
+                self._tell_of(portal, None)
             self._stream.write(messages.EMPTY)
         else:
             outcome = await self._outcome(portal, flows=rows <= 0)
             try:
-                if portal.described is not None and not portal.described.is_like(outcome.schema):
-                    if not portal.described.is_like(await self._columns(portal.described.sql)):
+                if describes:
+                    self._tell_of(portal, outcome.schema)
+                elif (told := portal.described) is not None and not told.is_like(outcome.schema):
+                    if told.sql == portal.sql or not told.is_like(await self._columns(told.sql)):
                         raise OtherColumns
-                    outcome.schema = portal.described.schema  # it is the values that made them others
+                    outcome.schema = told.schema  # it is the values that made them others
                 await self._send(outcome, portal.formats, rows)
             finally:
                 if rows <= 0:
@@ -347,6 +324,8 @@ class Session:
         self._stop = self._stop or asyncio.get_running_loop().create_future()
         if self._stream.gone.done():
             raise Left
+        if self._stop.done():  # an earlier statement of the same message ran to its end all the same
+            raise Gone
         within_ms = min(self._settings.timeout_ms or self._config.deadline_ms, self._config.deadline_ms_max)
         asking = Asking(self._settings.schema, zone_of(self._settings.get("TimeZone")))
         try:
@@ -381,10 +360,10 @@ class Session:
 
     def _own(self, done: Done) -> Outcome:
         if done.forgets:
-            self._forget("S", self._kept(done.forgets).name)
+            self._kept.forget("S", self._kept.statement(done.forgets).name)
         if done.tag in ("DEALLOCATE ALL", "DISCARD ALL"):
-            for name in self._statements.keys() - {""}:
-                self._forget("S", name)
+            for name in self._kept.statements.keys() - {""}:
+                self._kept.forget("S", name)
         if done.warning:
             self._stream.write(warning(done.warning))
         if done.tag in ("COMMIT", "ROLLBACK") and self._block.status == "I":

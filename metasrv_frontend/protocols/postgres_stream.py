@@ -51,6 +51,7 @@ class Stream:
         self._reader = reader
         self._writer = writer
         self._taken = 0
+        self._ahead: list[Message] = []  # at most one
         self._unsent = self._messages = 0
         self.gone = protocol.gone  # done when the client has gone
         self.address = str((writer.get_extra_info("peername") or [""])[0])
@@ -70,11 +71,18 @@ class Stream:
 
         A client may send thousands without reading. Then others get their turn, and its answers do not pile up.
         """
+        if self._ahead:
+            return self._ahead.pop()
         self._messages += 1
         if self._unsent >= UNSENT_BYTES or self._messages % MESSAGES_A_TURN == 0:
             await self.pace()
             await asyncio.sleep(0)
         return read_message(await self._exactly(1), await self._body(bytes_max))
+
+    async def peek(self) -> Message:
+        """What next() will return. Raises as it does."""
+        self._ahead.append(await self.next())
+        return self._ahead[0]
 
     async def encrypt(self, context: ssl.SSLContext) -> None:
         """Go on with TLS. Raises Left where that does not come about, BadMessage for what was sent too early."""

@@ -5,7 +5,7 @@ which fits everywhere, since values become literals.
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from metasrv_frontend.core.postgres.parameters import BOOL, DATE, FLOAT4, FLOAT8, INT2, INT4, OID
 from metasrv_frontend.core.postgres.rows import INT8, NUMERIC, TEXT, TIMESTAMP, TIMESTAMPTZ
@@ -24,11 +24,14 @@ _WIDEST_FIRST = (FLOAT8, FLOAT4, NUMERIC, INT8, INT4, INT2)
 TERMS_MAX = 10  # on either side of a column
 
 
-def parameter_types(sql: str, count: int, columns: Mapping[str, int]) -> list[int]:
-    """The type of each of so many parameters, by the types of the columns that the statement may mean."""
+def parameter_types(sql: str, count: int, columns: Mapping[str, int], order: Sequence[str] = ()) -> list[int]:
+    """The type of each of so many parameters, by the types of the columns that the statement may mean.
+
+    `order`: the columns of an INSERT that names none.
+    """
     words = [m[0] if m[0][0] == '"' else m[0].lower() for m in _WORDS.finditer(sql) if m[0][:2] not in ("--", "/*")]
     words = ["", *(word.strip('"') for word in words), "", "", ""]
-    inserted = _inserted(words)
+    inserted = _inserted(words, order)
     found = [0] * count
     subject = 0  # the type of what is on the left of the last comparison
     for at, word in enumerate(words):
@@ -44,7 +47,8 @@ def parameter_types(sql: str, count: int, columns: Mapping[str, int]) -> list[in
         elif words[at - 1] in ("limit", "offset"):
             found[place - 1] = INT8
         elif at in inserted:
-            found[place - 1] = columns.get(inserted[at], 0)
+            kind = columns.get(inserted[at], 0)
+            found[place - 1] = FLOAT8 if kind == FLOAT4 else kind  # the column may be widened while this is kept
         elif words[at + 1] in _COMPARING and words[at + 2] in columns:
             found[place - 1] = _of_term(words, at + 2, columns)
         else:
@@ -63,12 +67,13 @@ def _of_term(words: list[str], at: int, columns: Mapping[str, int]) -> int:
     return next(kind for kind in _WIDEST_FIRST if kind in kinds) if kinds[0] in _WIDEST_FIRST else kinds[0]
 
 
-def _inserted(words: list[str]) -> dict[int, str]:
-    """The places of the values of an INSERT that names its columns, with their columns."""
-    if words[1] != "insert" or "values" not in words or "(" not in words[: words.index("values")]:
+def _inserted(words: list[str], names: Sequence[str]) -> dict[int, str]:
+    """The places of the values of an INSERT, with their columns: those that it names, or else `names`."""
+    if words[1] != "insert" or "values" not in words:
         return {}
     values = words.index("values")
-    names = [word for word in words[words.index("(") + 1 : values] if word not in (",", ")")]
+    if "(" in words[:values]:
+        names = [word for word in words[words.index("(") + 1 : values] if word not in (",", ")")]
     found, column, depth = {}, 0, 0
     for at in range(values + 1, len(words)):
         depth += {"(": 1, ")": -1}.get(words[at], 0)

@@ -276,5 +276,10 @@ def column_types(tables: Iterable[Table], zone: str) -> dict[str, int]:
     return {column: TIMESTAMPTZ if kind == TIMESTAMP and zone != UTC else kind for column, kind in found.items()}
 
 
+def column_order(tables: Sequence[Table]) -> list[str]:
+    """The columns that an INSERT without a list of them fills; none unless it is clear which table is meant."""
+    return [column.name for column in tables[0].schema.columns] if len(tables) == 1 else []
+
+
 def _type_of(info: Table, place: int) -> Type:
     return _BY_OID.get(kind_of(arrow_schema(info.schema).field(place - 1).type).oid, _BY_OID[25])

@@ -256,3 +256,8 @@ def test_a_small_message_does_not_become_a_large_statement() -> None:
     assert literal(struct.pack(">hhHHh", 1, 77, 0, 0, 1), NUMERIC, True) == "1" + "0" * 308
     with pytest.raises(BadInput, match="65535"):
         parameters("SELECT $65536")
+
+
+def test_types_of_what_is_inserted() -> None:
+    """Without a list they go by the order of the columns. A FLOAT is asked for whole: its column may be widened."""
+    assert parameter_types("INSERT INTO t VALUES ($1, $2)", 2, {"n": 20, "small": 700}, ["small", "n"]) == [701, 20]

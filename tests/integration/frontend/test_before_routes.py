@@ -2,6 +2,7 @@
 
 import grpc.aio
 import httpx
+import psycopg
 import pytest
 
 from groundwork.protos.flight.v1 import flight_pb2, sql_pb2
@@ -16,10 +17,10 @@ from tests.ports import free_ports
 
 async def test_it_does_not_say_that_there_is_nothing() -> None:
     """Who asks what there is, waits until his deadline and is told why: an empty answer would be a wrong one."""
-    address, flight, nobody = (f"127.0.0.1:{port}" for port in free_ports(3))
+    address, flight, postgres, nobody = (f"127.0.0.1:{port}" for port in free_ports(4))
     config = FrontendConfig(
         cluster_id=CLUSTER_ID, node_id="fe-1", locality="site-1/zone-a", http_listen=address, metasrv=[nobody],
-        flight_listen=flight, deadline_ms=20,
+        flight_listen=flight, deadline_ms=20, postgres_listen=postgres, postgres_login_ms_max=1_000,
     )  # fmt: skip
     frontend = Frontend(config)
     await frontend.start()
@@ -35,5 +36,8 @@ async def test_it_does_not_say_that_there_is_nothing() -> None:
             ticket = flight_pb2.Ticket(ticket=command(sql_pb2.CommandGetTables())).SerializeToString()
             with pytest.raises(grpc.aio.AioRpcError, match="sent its routes"):
                 await channel.unary_stream("/arrow.flight.protocol.FlightService/DoGet")(ticket).read()
+        # Such a client was put into `public` for good, and its rows went to the table of that name there.
+        with pytest.raises(psycopg.OperationalError, match=r"sent its routes|postgres_login_ms_max"):
+            await psycopg.AsyncConnection.connect(f"postgresql://metrics@{postgres}/metrics")
     finally:
         await frontend.stop()

@@ -11,7 +11,7 @@ import pytest
 
 from metasrv_frontend.config import ServerTls
 from metasrv_frontend.core.postgres.parameters import numeric_text
-from metasrv_frontend.protocols import postgres_session
+from metasrv_frontend.protocols import postgres_kept
 from tests.authority import Authority
 from tests.integration.frontend.harness import world
 from tests.integration.postgres.harness import connected, kinds, rows, said
@@ -39,7 +39,7 @@ async def test_a_stranger_who_never_says_goodbye_is_hung_up_on(tmp_path: Path) -
 
 async def test_what_a_connection_keeps_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Settings of its own, and the types of statements that have no text."""
-    monkeypatch.setattr(postgres_session, "KEPT_BYTES_MAX", 1 << 20)
+    monkeypatch.setattr(postgres_kept, "KEPT_BYTES_MAX", 1 << 20)
     async with connected(tmp_path) as (_, client, _):
         with pytest.raises(psycopg.Error, match="at most 200 settings"):
             await client.execute(f"SET a.b = '{'x' * 10_000}'")

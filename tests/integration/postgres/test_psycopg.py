@@ -12,7 +12,7 @@ import psycopg
 import pytest
 
 from groundwork.runtime.clock import SystemClock
-from metasrv_frontend.protocols import postgres_session
+from metasrv_frontend.protocols import postgres_kept
 from tests.clients.frontends import frontend, ready, writes_held
 from tests.clients.works import works
 from tests.integration.agent.replica import until
@@ -269,8 +269,8 @@ async def test_bytes_that_are_no_protocol(tmp_path: Path) -> None:
 
 async def test_statements_that_a_client_never_closes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A connection keeps so many; one more is refused, and those that are there go on, until they are let go."""
-    monkeypatch.setattr(postgres_session, "KEPT_MAX", 3)
-    monkeypatch.setattr(postgres_session, "KEPT_BYTES_MAX", 1_000)
+    monkeypatch.setattr(postgres_kept, "KEPT_MAX", 3)
+    monkeypatch.setattr(postgres_kept, "KEPT_BYTES_MAX", 1_000)
     async with connected(tmp_path) as (_, client, _):
         for number in range(3):
             assert await rows(client, f"SELECT {number}", prepare=True) == [(number,)]

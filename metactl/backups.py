@@ -25,7 +25,7 @@ from groundwork.objects import open_object_store
 from groundwork.objects.directory import DirectoryStore
 from groundwork.objects.generations import PREFIX, check_begun
 from groundwork.objects.sites import SitesStore
-from groundwork.runtime.accounts import who
+from groundwork.runtime.accounts import check_not_root_in, who
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import ClusterId, ObjectStoreConfig, TlsConfig, load_config
 from groundwork.runtime.disk import exists, is_folder
@@ -202,6 +202,8 @@ class World:
         try:
             if config.directory:
                 only_read = not new and not changes
+                if not only_read:
+                    check_not_root_in(Path(config.directory) / RECORDS, "PLACE")
                 store: ObjectStore = DirectoryStore(Path(config.directory), self.workers, only_read, mends=True)
             else:
                 store = open_object_store(config, self.workers)

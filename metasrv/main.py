@@ -28,7 +28,9 @@ with quick_imports():
     from groundwork.owned import OwnedLog, StoreConsensus
     from groundwork.raft import RaftConfig
     from groundwork.raft.again import begin_again, check_not_interrupted, group_id
+    from groundwork.runtime.accounts import as_owner_of
     from groundwork.runtime.clock import SystemClock
+    from groundwork.runtime.folder import denied
     from groundwork.runtime.logs import configure_logs
     from groundwork.runtime.pages import CertificateMetrics
     from groundwork.runtime.process import Serving, begin, run
@@ -144,6 +146,11 @@ def begin_again_command(path: Path | None, generation: int, incomplete: bool, ye
     if config.state == "etcd":
         print(_begin_again_in_etcd(config, generation, yes))
         return
+    with as_owner_of(Path(config.data_dir)):
+        _begin_again(config, generation, incomplete, yes)
+
+
+def _begin_again(config: MetasrvConfig, generation: int, incomplete: bool, yes: bool) -> None:
     check_may_begin(config)
     DataFolder(Path(config.data_dir), config.cluster_id, config.node_id).open()
 
@@ -190,6 +197,8 @@ def main() -> None:
         cli()
     except (BadInput, ForeignCluster) as error:
         exit_with(str(error))
+    except PermissionError as error:
+        exit_with(str(denied(error)))
     except MetasrvError as error:
         exit_with(f"{type(error).__name__}: {error}")
 

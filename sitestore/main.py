@@ -4,7 +4,7 @@ Bad input is one line on stderr and exit code 2.
 """
 
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from pathlib import Path
 
 import click
@@ -12,9 +12,11 @@ import uvloop
 
 from groundwork.core.errors import BadInput, MetasrvError
 from groundwork.raft.again import begin_again
+from groundwork.runtime.accounts import as_owner_of
 from groundwork.runtime.config import exit_with
 from groundwork.runtime.confirming import confirm
 from groundwork.runtime.disk import exists
+from groundwork.runtime.folder import denied
 from groundwork.runtime.host_audit import audited
 from groundwork.runtime.process import Serving, begin, run
 from groundwork.runtime.rpc import check_free
@@ -47,7 +49,7 @@ def cli(context: click.Context, path: Path | None, rejoin: bool) -> None:
 def begin_again_command(path: Path | None, generation: int, incomplete: bool, yes: bool) -> None:
     """Two of three sites are lost for good: begin a new store from what this one has."""
     plan = f"give up the two other sites for good. {LOST}"
-    with _opened(path) as config, ExitStack() as act:
+    with _opened(path, as_owner=True) as config, ExitStack() as act:
 
         def take() -> None:
             confirm(yes, plan)
@@ -59,7 +61,7 @@ def begin_again_command(path: Path | None, generation: int, incomplete: bool, ye
 
 
 @contextmanager
-def _opened(path: Path | None) -> Iterator[SitestoreConfig]:
+def _opened(path: Path | None, as_owner: bool = False) -> Iterator[SitestoreConfig]:
     """The configuration; its data folder is locked until this process ends. Raises BadInput.
 
     A new folder stays nobody's where the configuration is refused before there is a log: the right one may have it.
@@ -68,13 +70,14 @@ def _opened(path: Path | None) -> Iterator[SitestoreConfig]:
         raise BadInput("--config", "name the sitestore.toml of this site")
     config = load(path)
     folder = data_folder(config)
-    folder.open()
-    try:
-        yield config
-    except BadInput:
-        if not exists(folder.path / "raft" / "journal"):
-            folder.forget()
-        raise
+    with as_owner_of(folder.path) if as_owner else nullcontext():
+        folder.open()
+        try:
+            yield config
+        except BadInput:
+            if not exists(folder.path / "raft" / "journal"):
+                folder.forget()
+            raise
 
 
 def main() -> None:
@@ -83,6 +86,8 @@ def main() -> None:
         cli()
     except MetasrvError as error:
         exit_with(str(error))
+    except PermissionError as error:
+        exit_with(str(denied(error)))
 
 
 if __name__ == "__main__":

@@ -5,17 +5,18 @@ All reads are linearizable, as is etcd's default: a quorum of its members has a 
 
 import asyncio
 import contextlib
+import functools
 import traceback
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from pathlib import Path
 from typing import Any, NoReturn
 
 import grpc
 import grpc.aio
 
-from groundwork.core.errors import BadInput, StoreRefused, StoreUnavailable
+from groundwork.core.errors import StoreRefused, StoreUnavailable
 from groundwork.protos.etcd.v1 import etcd_pb2 as pb
 from groundwork.protos.etcd.v1.etcd_pb2_grpc import AuthStub, KVStub, LeaseStub, WatchStub
+from groundwork.runtime.client_files import ClientFiles
 from groundwork.runtime.config import EtcdConfig
 
 REQUEST_S = 3.0
@@ -220,9 +221,12 @@ async def _write(call: Any, request: Any) -> None:
 def _channel(config: EtcdConfig, address: str) -> grpc.aio.Channel:
     if not config.cacert:
         return grpc.aio.insecure_channel(address, options=_OPTIONS)
-    files = [Path(name) if name else None for name in (config.cacert, config.key, config.cert)]
-    try:
-        credentials = grpc.ssl_channel_credentials(*(file.read_bytes() if file else None for file in files))
-    except OSError as error:
-        raise BadInput("etcd", f"cannot read {error.filename}: {error.strerror}") from error
+    authority, certificate, key = _files(config.cacert, config.cert, config.key).now().pems
+    credentials = grpc.ssl_channel_credentials(authority, key, certificate)
     return grpc.aio.secure_channel(address, credentials, options=_OPTIONS)
+
+
+@functools.cache
+def _files(authority: str, certificate: str, key: str) -> ClientFiles:
+    """They outlive a connection: the next one is made with the last that worked. Raises BadInput where none did."""
+    return ClientFiles("etcd", authority, certificate, key)

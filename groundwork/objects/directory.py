@@ -259,7 +259,9 @@ class DirectoryStore:
             raise _failed_before(folder)
         try:
             sync_folder(folder)
-        except OSError:
+        except OSError as error:
+            if error.filename is not None:  # it could not be opened, as for lack of descriptors: nothing was synced
+                raise
             # A second sync may report success although the first one's writes are gone.
             self._lost.add(folder)
             log.exception("folder_sync_failed", folder=folder)

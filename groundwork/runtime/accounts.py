@@ -8,11 +8,12 @@ import getpass
 import os
 import pwd
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
 from typing import TypeVar
 
 from groundwork.core.check import require
+from groundwork.core.errors import BadInput
 from groundwork.core.ids import NAME_CHARS_MAX
 from groundwork.core.ports import Workers
 
@@ -26,6 +27,24 @@ def who() -> str:
         return getpass.getuser()[:NAME_CHARS_MAX]
     except (KeyError, OSError):
         return "unknown"
+
+
+def check_not_root_in(path: Path, field: str) -> None:
+    """Raise BadInput where this is root, and that belongs to another account, which could not use what root leaves."""
+    if _libc.setfsuid(-1):  # this only asks who the thread is to files
+        return
+    try:
+        uid = path.stat().st_uid
+    except OSError:  # mostly it is not there yet; whatever else it is, its first use tells
+        return
+    if uid:
+        why = f"{path} belongs to another account, which could not use the files that root would leave beside it"
+        raise BadInput(field, f"{why}: type the same behind `sudo -u '#{uid}'`")
+
+
+def as_owner_of(folder: Path) -> AbstractContextManager[None]:
+    """Owner.acting() of that folder; nothing where there is none to look at."""
+    return Owner(folder).acting() if os.access(folder, os.F_OK) else nullcontext()
 
 
 class Owner:

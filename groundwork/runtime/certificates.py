@@ -11,7 +11,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from functools import lru_cache, partial
 from pathlib import Path
-from typing import Any, Protocol, Self, get_args
+from typing import Any, NoReturn, Protocol, Self, get_args
 
 import grpc
 import structlog
@@ -42,12 +42,17 @@ class Certified(Protocol):
     def key(self) -> str: ...
 
 
+def no_passphrase() -> NoReturn:
+    """Without this, OpenSSL asks the terminal for one, and the whole program waits."""
+    raise OSError("the key has a passphrase: `openssl pkey -in KEY` prints it without")
+
+
 def context(tls: TlsConfig, is_server: bool) -> ssl.SSLContext:
     """With what the files have now. Without an authority the other side needs no certificate. Raises BadInput."""
     made = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
     made.minimum_version = ssl.TLSVersion.TLSv1_2
     try:
-        made.load_cert_chain(tls.certificate, tls.key)
+        made.load_cert_chain(tls.certificate, tls.key, no_passphrase)
         if tls.authority:
             made.verify_mode = ssl.CERT_REQUIRED
             made.load_verify_locations(tls.authority)
@@ -161,7 +166,7 @@ def used_end_s(section: Certified) -> float:
     found_s = end_s(Path(section.certificate))
     if found_s and found_s != (before_s := _used_ends_s.setdefault(section.certificate, found_s)):
         try:
-            ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_cert_chain(section.certificate, section.key)
+            ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_cert_chain(section.certificate, section.key, no_passphrase)
         except OSError as error:
             if _refused.get(section.certificate) != found_s:
                 log.error("certificate_not_renewed", why=str(error), file=section.key)  # noqa: TRY400

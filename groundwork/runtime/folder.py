@@ -6,6 +6,7 @@ from typing import TypeVar
 import msgspec
 
 from groundwork.core.errors import BadInput
+from groundwork.runtime.accounts import check_not_root_in
 from groundwork.runtime.disk import Disk, make_folder
 
 VERSION = 1
@@ -21,6 +22,12 @@ class FolderOwner(msgspec.Struct, frozen=True, omit_defaults=True):
     cluster_id: str
     node_id: str
     folder_id: str = ""
+
+
+def denied(error: PermissionError) -> BadInput:
+    """For a file in a data folder."""
+    cure = "give the whole folder back to the account of the service (`chown -R`)"
+    return BadInput("data_dir", f"this account may not use {error.filename}, as after a command of root: {cure}")
 
 
 class LockedFolder:
@@ -41,6 +48,7 @@ class LockedFolder:
     def open(self) -> None:
         """Make, lock and check the folder. Raises BadInput that says what to do."""
         try:
+            check_not_root_in(self._file, "data_dir")
             make_folder(self.path)
             self._descriptor = self._disk.lock(self.path / "lock")
         except BlockingIOError as error:
@@ -69,6 +77,8 @@ class LockedFolder:
             return msgspec.json.decode(path.read_bytes(), type=kind)
         except FileNotFoundError:
             return None
+        except PermissionError as error:
+            raise denied(error) from error
         except (OSError, msgspec.DecodeError, UnicodeDecodeError) as error:
             raise BadInput("data_dir", f"{path} cannot be read ({error}): {self._cure}") from error
 

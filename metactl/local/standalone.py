@@ -24,6 +24,7 @@ from datanode_agent.logs import open_kafka
 from datanode_agent.service import Agent
 from groundwork.core.errors import BadInput
 from groundwork.core.words import counted
+from groundwork.runtime.accounts import check_not_root_in
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import KafkaConfig, ObjectStoreConfig, load_config
 from groundwork.runtime.disk import Disk, exists, make_folder
@@ -118,6 +119,7 @@ def _run(
 
     replica = metasrv.config.load(files[0])
     check_here(folder.resolve(), Path(replica.data_dir))
+    check_not_root_in(Path(replica.data_dir), "--data")
     if replica.state == "store":
         check_lived_in(replica.object_store)
     if objects is not None and replica.object_store != objects:

@@ -21,14 +21,14 @@ from aiokafka.errors import (
     TransactionalIdAuthorizationFailed,
     UnsupportedSaslMechanismError,
 )
-from aiokafka.helpers import create_ssl_context
 from aiokafka.protocol.fetch import FetchRequest
 from aiokafka.protocol.metadata import MetadataRequest
 
 from groundwork.core.entry import ENTRY_BYTES_MAX
-from groundwork.core.errors import BadInput, StoreRefused, StoreUnavailable
+from groundwork.core.errors import StoreRefused, StoreUnavailable
 from groundwork.lanes.kafka.client import Client, connect
 from groundwork.lanes.kafka.partition import TRANSACTION_MS, Partition
+from groundwork.runtime.client_files import ClientFiles, renewed_context
 from groundwork.runtime.config import KafkaConfig
 from groundwork.runtime.outcomes import outcome_seen
 
@@ -38,7 +38,6 @@ RECORD_BYTES_MAX = ENTRY_BYTES_MAX + (64 << 10)
 REQUEST_MS = 10_000
 RETRY_MS = 20
 FETCH_OF_4 = 4  # the oldest form of a read that Kafka 4.0 answers; those before it answer older ones, too
-_FILES = ("cafile", "certfile", "keyfile")
 _REFUSALS = (
     AuthenticationFailedError, SaslAuthenticationFailed, UnsupportedSaslMechanismError,
     ClusterAuthorizationFailedError, TopicAuthorizationFailedError, TransactionalIdAuthorizationFailed,
@@ -114,7 +113,8 @@ class Brokers:
             "retry_backoff_ms": RETRY_MS,
         }
         if "SSL" in config.security_protocol:
-            self._options["ssl_context"] = _ssl_context(config)
+            files = config.ssl_ca_location, config.ssl_certificate_location, config.ssl_key_location
+            self._options["ssl_context"] = renewed_context(ClientFiles("kafka", *files))
         if config.sasl_mechanism:
             self._options |= {
                 "sasl_mechanism": config.sasl_mechanism,
@@ -219,13 +219,3 @@ async def stop(producer: AIOKafkaProducer) -> None:
             await asyncio.sleep(0)
     finally:
         await producer.client.close()
-
-
-def _ssl_context(config: KafkaConfig) -> Any:
-    files = config.ssl_ca_location, config.ssl_certificate_location, config.ssl_key_location
-    try:
-        return create_ssl_context(**{name: file or None for name, file in zip(_FILES, files, strict=True)})
-    except OSError as error:  # ssl.SSLError is one
-        raise BadInput(
-            "kafka", f"{', '.join(filter(None, files))}: not readable as PEM files that belong together: {error}"
-        ) from error

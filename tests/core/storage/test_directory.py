@@ -251,3 +251,22 @@ def test_a_deleted_folder_is_made_anew_only_where_that_was_asked_for(tmp_path: P
         assert await store.list("files/") == ["files/a/second"] * mends
 
     asyncio.run(main())
+
+
+def test_a_folder_that_could_not_be_opened_once_is_used_on(
+    store: DirectoryStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A moment without free descriptors counted as a failed sync, and no lane could be written until a restart."""
+    asyncio.run(store.create("a/one", b"x"))
+    opens = os.open
+
+    def failing(path: str, flags: int, *mode: int) -> int:
+        if flags & os.O_DIRECTORY:
+            raise OSError(errno.EMFILE, "Too many open files", path)
+        return opens(path, flags, *mode)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "open", failing)
+        with pytest.raises(StoreUnavailable, match="Too many open files"):
+            asyncio.run(store.create("a/two", b"x"))
+    asyncio.run(store.create("a/three", b"x"))

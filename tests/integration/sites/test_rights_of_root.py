@@ -9,13 +9,16 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
+from rich.console import Console
 
 from groundwork.core.errors import BadInput
-from groundwork.runtime.accounts import Owner
+from groundwork.runtime.accounts import Owner, as_owner_of
 from groundwork.runtime.disk import Disk
 from groundwork.runtime.workers import ThreadWorkers
 from metactl.local.growing import grow, may_grow, settings_of
 from metactl.local.moving import name_store
+from metactl.local.standalone import start
+from metasrv.api.folder import DataFolder
 from sitestore.core.body import LOGGED_BYTES
 from sitestore.linking import Linking
 from tests.integration.cluster.standalones import prepared
@@ -138,3 +141,16 @@ def test_a_lock_is_not_made_through_a_link(tmp_path: Path) -> None:
     with pytest.raises(OSError, match="symbolic links"):
         Disk().lock(tmp_path / "lock")
     assert not (tmp_path / "nologin").exists()
+
+
+def test_root_does_not_serve_from_the_folder_of_a_service(host: Path) -> None:
+    """One start by hand left files of root, and the service could not open its regions any more."""
+    folder = DataFolder(host / "data/metasrv", "cluster", "metasrv-1")
+    with as_owner_of(folder.path):
+        folder.open()
+    folder.close()
+    with pytest.raises(BadInput, match=f"behind `sudo -u '#{SERVICE}'`"):
+        folder.open()
+    with pytest.raises(BadInput, match=f"behind `sudo -u '#{SERVICE}'`"):
+        start(host / "data", None, None, None, None, Console(), yes=True)
+    assert {path.stat().st_uid for path in (host / "data").rglob("*")} == {SERVICE}

@@ -13,6 +13,7 @@ from metasrv_frontend.core.influx_words import UNITS_NS
 from metasrv_frontend.core.influxql import Select
 
 EPOCHS_NS = {"": 0, "n": 1, **UNITS_NS}  # of the parameter `epoch`; without it times are text
+ALL = slice(None)
 FILLED_MAX = 2_000_000  # times and values of the filled rows of one answer: a long range of short steps has millions
 
 
@@ -45,8 +46,14 @@ def series_of(
 
     `frame` is what `frame_sql` found, where there is that. Raises BadInput where there is no room for them.
     """
-    if found.num_rows > room.rows and not select.rows.start and select.rows.stop is None:
-        room.take_rows(found.num_rows)  # before they become values of Python, which take a gigabyte a million
+    wanted = select.rows
+    if frame is None:
+        found, wanted = _limited(found, len(select.tags), wanted), ALL
+    # Before they become values of Python, which take a gigabyte a million.
+    if _is_all(wanted) and found.num_rows > room.rows:
+        room.take_rows(found.num_rows)
+    elif not _is_all(wanted) and found.num_rows > room.filled:
+        room.take_filled(found.num_rows)
     framing = [] if frame is None else [column[0].as_py() for column in frame.columns]
     framing = [0 if value and not math.isfinite(value) else value for value in framing]  # so InfluxDB divides by 0
     # Python has no times of nanoseconds, and JSON none at all.
@@ -75,12 +82,29 @@ def series_of(
         one: dict[str, Any] = {"name": select.table.name, "columns": ["time", *select.columns]}
         if tags:
             one["tags"] = {name: value or "" for name, value in zip(select.tags, keys[at], strict=True)}
-        one["values"] = [[shown(time, epoch_ns), *values] for time, *values in rows[select.rows]]
+        one["values"] = [[shown(time, epoch_ns), *values] for time, *values in rows[wanted]]
         room.take_rows(len(one["values"]))
         if one["values"]:
             series.append(one)
         at = end
     return series
+
+
+def _is_all(wanted: slice) -> bool:
+    return not wanted.start and wanted.stop is None
+
+
+def _limited(found: pa.Table, tags: int, wanted: slice) -> pa.Table:
+    """Of each series, the rows that LIMIT and OFFSET leave."""
+    if _is_all(wanted):
+        return found
+    begins, numbers = np.zeros(found.num_rows, np.bool_), np.arange(found.num_rows)
+    for column in found.columns[:tags]:
+        coded: Any = column.combine_chunks().dictionary_encode("encode")
+        begins[1:] |= np.diff(coded.indices.to_numpy()) != 0
+    places = numbers - np.maximum.accumulate(np.where(begins, numbers, 0))
+    start, stop, _ = wanted.indices(found.num_rows)
+    return found.filter(pa.array((start <= places) & (places < stop)))
 
 
 def _filled(rows: list[list[Any]], times: range, fill: str, empty: list[Any]) -> list[list[Any]]:

@@ -86,7 +86,7 @@ class PrometheusApi:
             gone = asyncio.create_task(left(request))
             try:
                 asker = Asker(Session(database_of(request)), False, True, until_ms, gone, request.state.user)
-                results = [await self._result(query, asker) for query in _decoded(wire.ReadRequest(), asked).queries]
+                results = await self._results(_decoded(wire.ReadRequest(), asked), asker)
             finally:
                 gone.cancel()
             packed = await self._ingest.worked(1 << 20, functools.partial(_packed, results))
@@ -99,17 +99,22 @@ class PrometheusApi:
         self._requests("200").inc()
         return Response(packed, headers=PACKED)
 
-    async def _result(self, query: wire.Query, asker: Asker) -> wire.QueryResult:
+    async def _results(self, request: wire.ReadRequest, asker: Asker) -> list[wire.QueryResult]:
+        """The rows of all its metrics together may have as many bytes as those of one query. Raises BadInput."""
         await self._routes.ready(asker.until_ms - self._clock.now_ms())
-        result = wire.QueryResult()
-        for metric in metrics_of(self._routes.tables(asker.session.database), query.matchers):
-            sql = sql_of(metric, query)
-            if sql is not None:
+        results, size = [wire.QueryResult() for _ in request.queries], 0
+        for query, result in zip(request.queries, results, strict=True):
+            for metric in metrics_of(self._routes.tables(asker.session.database), query.matchers):
+                if (sql := sql_of(metric, query)) is None:
+                    continue
                 (statement,) = await self._queries.read(sql)
                 found = await self._queries.execute(statement, asker)
                 assert isinstance(found, Result)
+                if (size := size + len(found.body)) > self._config.query_bytes_max:
+                    most = f"{self._config.query_bytes_max:,} bytes (query_bytes_max)"
+                    raise BadInput("matchers", f"their samples have over {most}: name fewer metrics, or a shorter time")
                 await self._ingest.worked(len(found.body), functools.partial(_add_series, result, metric, found.body))
-        return result
+        return results
 
 
 def _decoded(message: M, body: bytes) -> M:

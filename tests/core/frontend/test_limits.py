@@ -43,6 +43,23 @@ def test_a_dashboard_of_short_steps_over_a_long_time() -> None:
             answer(room, 0)
 
 
+def test_rows_that_a_limit_leaves_out_do_not_become_values() -> None:
+    """The newest row of each host took a gigabyte for each million rows of the table."""
+    tagged = Table(1, "cpu", Schema(1, (Column("host", "string", ColumnRole.TAG), *CPU.schema.columns)))
+    (statement,) = statements("SELECT v FROM cpu GROUP BY host LIMIT 2 OFFSET 1")
+    hosts, numbers = [None, *100_000 * ["a"], "b", "b"], range(100_003)
+    found = pa.table({"host": hosts, "time": pa.array(numbers, pa.timestamp("ns")), "v": numbers})
+    select = Selection(statement.rest).select(tagged)
+    tracemalloc.start()
+    try:
+        series = influx_results.series_of(select, found, None, 1, influx_results.Room(3))
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert [(one["tags"]["host"], one["values"]) for one in series] == [("a", [[2, 2], [3, 3]]), ("b", [2 * [100_002]])]
+    assert peak < 60 * len(hosts)
+
+
 @pytest.mark.parametrize(
     ("q", "said"),
     [

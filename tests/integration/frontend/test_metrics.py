@@ -202,3 +202,17 @@ async def test_only_who_may_write_writes_metrics(tmp_path: Path) -> None:
         assert ["new"] not in await w.rows("SHOW DATABASES")
         assert await statuses("POST", ("writer", "secret")) == [204, 200, 200]
         assert await w.rows("SHOW TABLES", db="new") == [["m"], ["up"]]
+
+
+@pytest.mark.slow
+async def test_a_read_of_many_metrics_is_bounded(tmp_path: Path) -> None:
+    """Each metric was held to the limit of a query, and all of them together to none."""
+    samples = [(time, 1.0) for time in range(100)]
+    sent = wire.WriteRequest(
+        timeseries=[series({"__name__": f"m{n}", "job": 20_000 * "a"}, samples) for n in range(20)]
+    )
+    async with cluster(tmp_path, query_bytes_max=32 << 20) as c:
+        assert (await c.world.http.post("/v1/prometheus/write", content=packed(sent), headers=SNAPPY)).is_success
+        assert len(await read(c.world, (RE, "__name__", "m[0-3]"))) == 4
+        with pytest.raises(AssertionError, match="name fewer metrics"):
+            await read(c.world, (RE, "__name__", "m.*"))

@@ -1,6 +1,6 @@
 """The catalog as statements see it: databases and tables, found, shown, made and dropped."""
 
-from collections.abc import Iterable, Sequence, Set
+from collections.abc import Collection, Iterable, Sequence, Set
 
 from msgspec.structs import replace
 
@@ -41,8 +41,12 @@ class Catalog:
         self._clock = clock
 
     async def heard(self, until_ms: float) -> None:
-        """Wait for the first routes: until then it would seem that there is nothing. Raises Unknown."""
+        """Wait for the first routes: until then it would seem that there is nothing. Raises Unknown.
+
+        After a silence, wait a moment for what was missed.
+        """
         await self._routes.ready(self._left_ms(until_ms))
+        await self._routes.catch_up(until_ms)
 
     def database(self, name: str) -> Database:
         """What it has beside its tables. Raises NoDatabase."""
@@ -81,12 +85,20 @@ class Catalog:
             raise NoSuchTable(name, next(alike, ""))
         return table
 
-    async def same(self, known: Table, until_ms: float) -> Table:
-        """That very table with its columns of now, whatever its name is by now. Raises NoSuchTable."""
+    async def same(self, known: Table, until_ms: float, columns: Collection[str] = ()) -> Table:
+        """That very table with its columns of now, whatever its name is by now. Raises NoSuchTable.
+
+        Raises QueryFailed where one of these names means another column than it did in `known`.
+        """
         await self._routes.catch_up(until_ms)
         table = self._routes.cache.table_by_id(known.table_id)
         if table is None:
             raise NoSuchTable(TableName(database=known.database, name=known.name))
+        numbers = {column.name: column.number for column in table.schema.columns}
+        for was in known.schema.columns:
+            if was.name in columns and numbers.get(was.name) != was.number:
+                said = f"the column {was.name!r} of {known.name!r} was dropped or renamed meanwhile"
+                raise QueryFailed(Code.TABLE_COLUMN_NOT_FOUND, f"{said}, so these rows were not written")
         return table
 
     async def present(self, name: TableName, session: Session, until_ms: float) -> Table:
@@ -150,7 +162,7 @@ class Catalog:
     async def has(self, name: TableName, session: Session, until_ms: float) -> bool:
         """Whether there is a table of that name. Raises NoDatabase."""
         try:
-            await self.table(name, session, until_ms)
+            await self.present(name, session, until_ms)
         except NoSuchTable:
             return False
         return True
@@ -257,7 +269,7 @@ class Catalog:
 
     async def create_like(self, create: CreateLike, session: Session, until_ms: float) -> None:
         """Make an empty table of the same columns and options as another. Raises as `table` and `create` do."""
-        like = await self.table(create.like, session, until_ms)
+        like = await self.present(create.like, session, until_ms)
         columns = tuple(replace(column, since_version=1) for column in like.schema.columns)
         made = CreateTable(
             create.table, columns, like.partition_columns, like.partitions, like.ranges, create.if_not_exists,

@@ -20,7 +20,10 @@ from metasrv_frontend.core import listings
 from metasrv_frontend.core.copying import file_of, read_rows
 from metasrv_frontend.core.information_schema import Known
 from metasrv_frontend.core.postgres import binary_copying, copying
+from metasrv_frontend.core.postgres.parameter_types import parameter_types
+from metasrv_frontend.core.postgres.parameters import bound, parameters
 from metasrv_frontend.core.postgres.settings import session_words
+from metasrv_frontend.core.postgres.system_tables import column_order, column_types
 from metasrv_frontend.core.results import Code, NoSuchTable, QueryFailed
 from metasrv_frontend.core.rows import Piece, check_cells, check_tags, partitions_of_batch, rows_at_once, split
 from metasrv_frontend.core.session import Session, TableName, zone_of
@@ -161,14 +164,21 @@ class Queries(Selects):
                 await self._write(parsed.table, len(parsed.values[0]), statement.size, batch, asker)
                 return Affected(len(parsed.values[0]))
             case InsertQuery():
-                asker.user.check("r")
-                found = await self.table(parsed.sql, asker)
-                return Affected(await self._write_found(parsed.table, parsed, found, asker))
+                return Affected(await self._insert_found(parsed, asker))
         return Affected()
 
     async def parsed(self, statement: Statement) -> Parsed:
         """What a statement says that is no query. Raises SqlSyntax, BadInput."""
         return await self.beside(statement.size, functools.partial(parse, statement))
+
+    async def _insert_found(self, insert: InsertQuery, asker: Asker) -> int:
+        """Into the table that had the name before the query ran, and into the columns that it had then."""
+        asker.user.check("r")
+        table = await self._catalog.table(insert.table, asker.session, asker.until_ms)
+        found = await self.table(insert.sql, asker)
+        insert = insert._replace(columns=insert.columns or tuple(column.name for column in table.schema.columns))
+        same = await self._catalog.same(table, asker.until_ms, set(insert.columns))
+        return await self._write_found(same, insert, found, asker)
 
     async def _create_as(self, create: CreateAs, asker: Asker) -> int:
         """A table with what a query finds; how many rows.
@@ -243,7 +253,7 @@ class Queries(Selects):
             table = await self._catalog.same(table, asker.until_ms)
             yield await self._write_found(table, insert, found.slice(start, step), asker)
 
-    async def _write_found(self, to: TableName | Table, insert: InsertQuery, found: pa.Table, asker: Asker) -> int:
+    async def _write_found(self, to: Table, insert: InsertQuery, found: pa.Table, asker: Asker) -> int:
         rows = functools.partial(found_to_batch, insert, found)
         await self._write(to, found.num_rows, found.nbytes, rows, asker)
         return found.num_rows
@@ -294,10 +304,17 @@ class Queries(Selects):
             return listings.regions(table, self._catalog.known().route)
         return pa.table({"Table": [table.name], "Create Table": [create_statement(table)]})
 
-    async def tables_of(self, statement: Statement, session: Session) -> list[Table]:
-        """The known tables that a statement may mean. Raises Unknown."""
-        await self._catalog.heard(self._clock.now_ms() + self._config.deadline_ms)
-        return self._catalog.named(await self.beside(statement.size, statement.names), session)
+    async def parameter_types(self, sql: str, session: Session) -> list[int]:
+        """The PostgreSQL type of each `$n`. Raises NoSuchTable for an INSERT: its client would keep wrong ones."""
+        count, statements = parameters(sql), await self.read(sql)
+        until_ms = self._clock.now_ms() + self._config.deadline_ms
+        await self._catalog.heard(until_ms)
+        tables = [t for s in statements for t in self._catalog.named(await self.beside(s.size, s.names), session)]
+        if count and not tables and [one.verb for one in statements] == ["INSERT"]:
+            insert = await self.parsed((await self.read(bound(sql, ["NULL"] * count)))[0])
+            assert isinstance(insert, Insert | InsertQuery)
+            tables = [await self._catalog.table(insert.table, session, until_ms)]
+        return parameter_types(sql, count, column_types(tables, session.zone), column_order(tables))
 
     async def has_database(self, name: str, until_ms: float) -> bool:
         """Whether it is there. Raises Unknown where this frontend has heard of none by then."""

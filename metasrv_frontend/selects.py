@@ -368,6 +368,9 @@ def _check_same(table: Table, query: Query) -> None:
     named = {one.table_id for one in query.tables if (one.database, one.name) == (table.database, table.name)}
     if named != {table.table_id}:
         raise QueryFailed(Code.PLAN_QUERY, f"another table is named {table.name!r} by now, so nothing was deleted")
+    now = next(one.schema for one in query.tables if one.table_id == table.table_id)
+    if any(tag.name != later.name for tag, later in zip(table.schema.tags, now.tags, strict=False)):
+        raise QueryFailed(Code.PLAN_QUERY, f"a tag of {table.name!r} was renamed meanwhile, so nothing was deleted")
 
 
 def _with_exact_bounds(query: Query) -> Query:

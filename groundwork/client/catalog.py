@@ -117,7 +117,11 @@ class CatalogClient:
         self, name: str, to: str, *, database: str = DATABASE, deadline_ms: float = DEADLINE_MS
     ) -> Table:
         """Give a table another name. Raises Refused("exists") where one has it."""
-        return await self._alter(name, database, _Change(rename_table=_Change.RenameTable(to=to)), deadline_ms)
+        held = self.cache.table(name, database)
+        table = await self._alter(name, database, _Change(rename_table=_Change.RenameTable(to=to)), deadline_ms)
+        if held:
+            self.cache.free_name(held, self.leader_revision)
+        return table
 
     async def change_type(
         self, name: str, column: str, new: str, *, database: str = DATABASE, deadline_ms: float = DEADLINE_MS
@@ -159,6 +163,7 @@ class CatalogClient:
             who=USER.get(),
             request_id=request_id or uuid.uuid4().hex,
         )
+        held = self.cache.table(name, database)
         reply = await self.calls.call(
             lambda channel: catalog_pb2_grpc.CatalogStub(channel).DropTable,
             request,
@@ -166,6 +171,8 @@ class CatalogClient:
         )
         event = routes_pb2.RoutesEvent(dropped_table_ids=[reply.table.table_id] if reply.table.table_id else [])
         self._tell(self.cache.apply_event(event))
+        if held and not table_id:
+            self.cache.free_name(held, reply.revision)
 
     async def create_database(
         self, name: str, *, ttl_ms: int = 0, if_not_exists: bool = False, deadline_ms: float = DEADLINE_MS

@@ -107,6 +107,12 @@ class RouteCache:
                     changed.add(route.region_id)
         return changed
 
+    def free_name(self, table: Table, revision: int) -> None:
+        """This table had lost its name by that revision. A later answer says what became of it."""
+        name = table.database, table.name
+        if self._names.get(name) == table.table_id and self._as_of[table.table_id] < revision:
+            del self._names[name]
+
     def reset_revision(self) -> None:
         """Accept snapshots of any revision again: every replica is behind what is held (a start from backup)."""
         self.revision = 0

@@ -33,10 +33,8 @@ from metasrv_frontend.core.budget import Share
 from metasrv_frontend.core.flight_texts import SETTINGS, change_something, check_one_row, checked
 from metasrv_frontend.core.flight_values import Prepared, statement_of
 from metasrv_frontend.core.influx_ticket import read_influx_ticket
-from metasrv_frontend.core.postgres.parameter_types import parameter_types
 from metasrv_frontend.core.postgres.parameters import BOOL, DATE, FLOAT4, FLOAT8, INT2, INT4, bound, parameters
 from metasrv_frontend.core.postgres.rows import INT8, TIMESTAMP, TIMESTAMPTZ
-from metasrv_frontend.core.postgres.system_tables import column_order, column_types
 from metasrv_frontend.core.results import QueryFailed, messages, sent_schema
 from metasrv_frontend.core.session import Session, zone_of
 from metasrv_frontend.core.sql.errors import Unsupported
@@ -362,8 +360,7 @@ class FlightServer(FlightServiceServicer):
             if not change_something(statements[:-1]):
                 raise
             columns = None  # they may depend on these changes: when it is run, it tells them, or what is wrong
-        tables = [t for s in statements for t in await self._queries.tables_of(s, asker.session)]
-        types = parameter_types(text, count, column_types(tables, asker.session.zone), column_order(tables))
+        types = await self._queries.parameter_types(text, asker.session)
         fields = [(f"${n}", PARAMETERS.get(kind, pa.string())) for n, kind in enumerate(types, 1)]
         return sql.ActionCreatePreparedStatementResult(
             prepared_statement_handle=handle,

@@ -29,11 +29,9 @@ from metasrv_frontend.core.postgres.messages import (
     Sync,
     Terminate,
 )  # fmt: skip
-from metasrv_frontend.core.postgres.parameter_types import parameter_types
 from metasrv_frontend.core.postgres.parameters import bound, is_empty, parameters, with_values
 from metasrv_frontend.core.postgres.rows import columns_of, data_rows
 from metasrv_frontend.core.postgres.settings import REPORTED, Block, Done, Settings, about_settings, config_column
-from metasrv_frontend.core.postgres.system_tables import column_order, column_types
 from metasrv_frontend.core.results import Code, NoDatabase, QueryFailed
 from metasrv_frontend.core.session import Session as Asking
 from metasrv_frontend.core.session import zone_of
@@ -205,12 +203,7 @@ class Session:
             return kept
         self._kept.check_room(0, 0)  # the types of others have grown, too
         session = Asking(self._settings.schema, zone_of(self._settings.get("TimeZone")))
-        tables = [
-            t
-            for statement in await self._queries.read(kept.sql)
-            for t in await self._queries.tables_of(statement, session)
-        ]
-        told = parameter_types(kept.sql, count, column_types(tables, session.zone), column_order(tables))
+        told = await self._queries.parameter_types(kept.sql, session)
         given = [*kept.types, *[0] * (count - len(kept.types))]
         return kept._replace(types=array("I", (own or found for own, found in zip(given, told, strict=True))))
 

@@ -264,3 +264,52 @@ async def test_p1_no_drop_begins_for_a_client_that_has_left(tmp_path: Path) -> N
         count = partial(w.frontend.metrics.registry.get_sample_value, "frontend_requests_total", gone)
         await until(lambda: bool(count()) and not w.frontend._under_way, w.frontend.routes.calls.clock, "all are over")
         assert await w.rows("SELECT v FROM lab.cpu") == [[1]]
+
+
+@pytest.mark.slow
+async def test_rows_of_a_query_go_where_they_were_meant_to_when_it_began(tmp_path: Path) -> None:
+    """P1: they overwrote another column, or another table, that had taken the place while the query ran."""
+    async with cluster(tmp_path) as c:
+        w, wire = c.world, c.nodes["dn-1"].wire
+        assert (await w.write("t x=10,y=20 1\nnew x=1,y=2 1")).is_success
+
+        async def meanwhile(sql: str) -> None:
+            wire.after_piece = None
+            assert (await w.sql(sql)).is_success
+
+        wire.after_piece = partial(meanwhile, "ALTER TABLE t RENAME TO aside; ALTER TABLE new RENAME TO t")
+        assert (await w.sql("INSERT INTO t (greptime_timestamp, x) SELECT greptime_timestamp, 11 FROM t")).is_success
+        assert await w.rows("SELECT x FROM t UNION ALL SELECT x FROM aside ORDER BY x") == [[1], [11]]
+        wire.after_piece = partial(meanwhile, "ALTER TABLE t DROP COLUMN x; ALTER TABLE t ADD COLUMN x DOUBLE")
+        assert "dropped or renamed meanwhile" in (await w.sql("INSERT INTO t SELECT * FROM t")).text
+        assert await w.rows("SELECT x, y FROM t") == [[None, 2]]
+
+
+@pytest.mark.parametrize("change", ["DROP TABLE cpu", "ALTER TABLE cpu RENAME TO gone"])
+async def test_a_frontend_that_is_behind_knows_that_it_has_freed_a_name(change: str) -> None:
+    """Its next write went to the table that had been put aside under another name before."""
+    async with world() as w, AsyncExitStack() as stack:
+        other = RouteClient([w.replica.address], CLUSTER_ID)
+        stack.push_async_callback(other.stop)
+        await w.frontend.routes.create_table("cpu", CPU)
+        await _deafen(w)
+        await other.rename_table("cpu", "aside")
+        await other.create_table("cpu", CPU)
+        assert (await w.sql(change)).is_success
+        assert w.frontend.routes.table("cpu") is None
+
+
+async def test_a_frontend_that_is_behind_makes_a_table_by_what_the_leader_knows() -> None:
+    """LIKE copied an old time to live, and IF NOT EXISTS ... AS took a dropped table for one that is there."""
+    async with world() as w, AsyncExitStack() as stack:
+        other = RouteClient([w.replica.address], CLUSTER_ID)
+        stack.push_async_callback(other.stop)
+        for name in ("cpu", "report"):
+            await w.frontend.routes.create_table(name, CPU)
+        await _deafen(w)
+        await other.set_options("cpu", ttl_ms=10**9)
+        await other.rename_table("report", "aside")
+        assert (await w.sql("CREATE TABLE alike LIKE cpu")).is_success
+        assert [table.ttl_ms for table in w.frontend.routes.tables() if table.name == "alike"] == [10**9]
+        assert (await w.sql("CREATE TABLE IF NOT EXISTS report AS SELECT now() AS ts WHERE false")).is_success
+        assert w.replica.machine.state.table_named("report") is not None

@@ -3,6 +3,7 @@
 import asyncio
 from pathlib import Path
 
+import asyncpg
 import psycopg
 import pytest
 
@@ -43,3 +44,16 @@ async def test_cancel_ends_a_script_between_two_writes(tmp_path: Path) -> None:
             await other.cancel_safe()
             with pytest.raises(psycopg.errors.QueryCanceled):
                 await running
+
+
+async def test_an_insert_is_not_described_before_its_table_is_there(tmp_path: Path) -> None:
+    """All its values were text. The client kept that, and refused its own numbers once the table was made."""
+    async with connected(tmp_path) as (_, client, _):
+        other = await asyncpg.connect(host="127.0.0.1", port=client.info.port, user="ann")
+        try:
+            with pytest.raises(asyncpg.UndefinedTableError):
+                await other.execute("INSERT INTO late VALUES (1, $1)", 1.5)
+            await client.execute("CREATE TABLE late (ts TIMESTAMP TIME INDEX, v DOUBLE)")
+            assert await other.execute("INSERT INTO late VALUES (1, $1)", 1.5) == "INSERT 0 1"
+        finally:
+            await other.close()

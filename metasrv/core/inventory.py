@@ -14,6 +14,8 @@ from metasrv.core.replicated.records import Config, NodeRecord, NodeStatus
 from metasrv.core.replicated.state import ClusterState
 
 GRANTS_IN_VAIN = 2  # so many beats after which a datanode still has no lease hears nothing
+RELAPSES_MAX = 6  # that double the time to settle
+LASTED = 10  # times settle_ms: who stays well for so long after it has settled begins anew
 OVERDUE = 1.5  # so many beats after the last one, the next is missing
 
 
@@ -28,6 +30,7 @@ class Memory(Struct):
     beat: Heartbeat | None = None
     beat_at_ms: float = 0.0
     beat_number: int = 0
+    relapses: int = 0  # how often it fell ill soon after it had settled
     in_vain_since_ms: float | None = None  # it says that it has no lease, however often the leader grants one
 
 
@@ -114,12 +117,14 @@ def view_of(state: ClusterState, node: NodeRecord, memory: Memory, silent_ms: fl
     opened = beat.open_lanes if beat else frozenset()
     # Where no beat came here yet, regions in its lanes say that they are open.
     opening = up and not opened.issuperset(lanes) and (beat is not None or not state.node_region_count(node.node_id))
+    if why:
+        _count_relapse(config, memory, now_ms)
     if not up or why or opening:
         memory.well_since_ms = None
     elif memory.well_since_ms is None:
         memory.well_since_ms = now_ms
     since = memory.well_since_ms
-    settled = since is not None and now_ms - since >= config.settle_ms
+    settled = since is not None and now_ms - since >= _settle_ms(config, memory)
     if beat and beat.lanes:
         good = {h.index for h in beat.lanes if h.open and h.append_age_ms < config.unwell_ms}
         lanes = [i for i in lanes if i in good]
@@ -131,11 +136,27 @@ def view_of(state: ClusterState, node: NodeRecord, memory: Memory, silent_ms: fl
     )  # fmt: skip
 
 
+def _count_relapse(config: Config, memory: Memory, now_ms: float) -> None:
+    """It is unwell. One that falls ill from each share of regions would else get one every minute, and stall it."""
+    if memory.well_since_ms is None:
+        return
+    settled_for_ms = now_ms - memory.well_since_ms - _settle_ms(config, memory)
+    if settled_for_ms >= LASTED * config.settle_ms:
+        memory.relapses = 0
+    elif settled_for_ms >= 0:
+        memory.relapses = min(RELAPSES_MAX, memory.relapses + 1)
+
+
+def _settle_ms(config: Config, memory: Memory) -> int:
+    return config.settle_ms << memory.relapses
+
+
 def until_ms(config: Config, memory: Memory, view: NodeView, silent_ms: float, now_ms: float) -> float:
     """Until when the view of a node holds for sure, if nothing is heard of it any more; `now_ms` where that is open."""
     if memory.in_vain_since_ms is not None:
         return now_ms
-    settles_ms = math.inf if view.settled or memory.well_since_ms is None else memory.well_since_ms + config.settle_ms
+    since = memory.well_since_ms
+    settles_ms = math.inf if view.settled or since is None else since + _settle_ms(config, memory)
     means_more_ms = min(config.late_ms, config.lease_ms_max)
     if silent_ms >= means_more_ms:
         later = (config.dubious_ms, config.lease_ms_max)

@@ -95,7 +95,8 @@ class LeaseBook:
         if memory is None or memory.incarnation < incarnation:
             # What the last incarnation proved of this machine counts until the new one speaks for itself.
             last = memory.beat if memory else None
-            memory = self._nodes[node_id] = Memory(incarnation, at_ms, True, now_ms, beat=last)
+            relapses = memory.relapses if memory else 0
+            memory = self._nodes[node_id] = Memory(incarnation, at_ms, True, now_ms, beat=last, relapses=relapses)
         elif memory.incarnation > incarnation:
             return None
         memory.heard_at_ms = max(memory.heard_at_ms, at_ms) if memory.known else at_ms

@@ -83,3 +83,26 @@ def test_p6_it_is_said_once_why_it_keeps_its_regions() -> None:
     assert said.startswith("dn-1 is unwell: no append on any lane became durable for 60,000 ms; it keeps its regions")
     assert "have no room left" in said
     assert said in explain_node(world.machine.state, "dn-1")[-1]
+
+
+def test_who_falls_ill_from_each_share_waits_longer_for_the_next() -> None:
+    """It got its regions back every minute, and each time they stood still until it was found unwell."""
+    world = World(config=Config(settle_ms=2_000))
+    for n in range(3):
+        world.add(f"dn-{n + 1}", f"site-{n + 1}/zone-a")
+    world.run(600)
+    world.create_table("cpu", 9)
+    state, agent, waited_ms = world.machine.state, world.agents["dn-1"], []
+    for _ in range(4):
+        waited_ms.append(0)
+        while state.node_region_count("dn-1") < 3 or not world.all_serve():
+            world.run(100)
+            waited_ms[-1] += 100
+        world.run(2_000)
+        agent.append_age_ms = 60_000
+        while state.node_region_count("dn-1"):
+            world.run(100)
+        agent.append_age_ms = 0
+        agent.running = True
+        agent.register()
+    assert 4_000 <= waited_ms[1] < 8_000 <= waited_ms[2] < 16_000 <= waited_ms[3]

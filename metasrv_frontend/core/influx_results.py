@@ -104,7 +104,9 @@ def _limited(found: pa.Table, tags: int, wanted: slice) -> pa.Table:
         begins[1:] |= np.diff(coded.indices.to_numpy()) != 0
     places = numbers - np.maximum.accumulate(np.where(begins, numbers, 0))
     start, stop, _ = wanted.indices(found.num_rows)
-    return found.filter(pa.array((start <= places) & (places < stop)))
+    # The library cannot filter views, which is what a tag becomes that is no text.
+    plain = [one.with_type(pa.large_string()) if one.type == pa.string_view() else one for one in found.schema]
+    return found.cast(pa.schema(plain)).filter(pa.array((start <= places) & (places < stop)))
 
 
 def _filled(rows: list[list[Any]], times: range, fill: str, empty: list[Any]) -> list[list[Any]]:

@@ -218,7 +218,7 @@ class Session:
                 if describes:
                     self._tell_of(portal, outcome.schema)
                 elif (told := portal.described) is not None and not told.is_like(outcome.schema):
-                    if told.sql == portal.sql or not told.is_like(await self._columns(told.sql)):
+                    if not told.is_like(await self._columns(told.sql)):
                         raise OtherColumns
                     outcome.schema = told.schema  # it is the values that made them others
                 await self._send(outcome, portal.formats, rows)

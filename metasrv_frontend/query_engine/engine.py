@@ -67,9 +67,9 @@ class QueryEngine:
             needs = needs_of_plan(plan, query.tables, query.session.database)
             explains = plan.display().startswith(("Explain", "Analyze"))
             [run] = plan.inputs() if explains else [plan]
-            return Planned(
-                needs, split(session, run, query, self._context(zone=query.session.zone), explains), frame.schema()
-            )
+            # Before it is optimized, a CASE or a UNION has the type of its first part.
+            columns = (frame if explains else session.create_dataframe_from_logical_plan(plan)).schema()
+            return Planned(needs, split(session, run, query, self._context(zone=query.session.zone), explains), columns)
         except BaseException as error:
             if not _is_the_engines(error):
                 raise

@@ -48,7 +48,9 @@ def test_rows_that_a_limit_leaves_out_do_not_become_values() -> None:
     tagged = Table(1, "cpu", Schema(1, (Column("host", "string", ColumnRole.TAG), *CPU.schema.columns)))
     (statement,) = statements("SELECT v FROM cpu GROUP BY host LIMIT 2 OFFSET 1")
     hosts, numbers = [None, *100_000 * ["a"], "b", "b"], range(100_003)
-    found = pa.table({"host": hosts, "time": pa.array(numbers, pa.timestamp("ns")), "v": numbers})
+    found = pa.table(
+        {"host": pa.array(hosts, pa.string_view()), "time": pa.array(numbers, pa.timestamp("ns")), "v": numbers}
+    )
     select = Selection(statement.rest).select(tagged)
     tracemalloc.start()
     try:

@@ -57,3 +57,15 @@ async def test_an_insert_is_not_described_before_its_table_is_there(tmp_path: Pa
             assert await other.execute("INSERT INTO late VALUES (1, $1)", 1.5) == "INSERT 0 1"
         finally:
             await other.close()
+
+
+@pytest.mark.slow
+async def test_a_choice_among_types_is_described_with_the_type_of_its_rows(tmp_path: Path) -> None:
+    """It was described with the type of its first part, and 1.5 was no whole number."""
+    async with connected(tmp_path) as (_, client, _):
+        other = await asyncpg.connect(host="127.0.0.1", port=client.info.port, user="ann")
+        try:
+            for sql in ("SELECT CASE WHEN usage > 2 THEN 0 ELSE usage END FROM cpu", "SELECT 0 UNION ALL SELECT 1.5"):
+                assert sorted(row[0] for row in await other.fetch(sql)) == [0, 1.5]
+        finally:
+            await other.close()

@@ -7,6 +7,7 @@ import ctypes
 import getpass
 import os
 import pwd
+import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
@@ -34,10 +35,13 @@ def check_not_root_in(path: Path, field: str) -> None:
     if _libc.setfsuid(-1):  # this only asks who the thread is to files
         return
     try:
-        uid = path.stat().st_uid
+        if not (uid := path.stat().st_uid):
+            return
+        with tempfile.TemporaryFile(dir=path.parent) as trial:  # some mounts give every file to one account
+            of_root = os.fstat(trial.fileno()).st_uid
     except OSError:  # mostly it is not there yet; whatever else it is, its first use tells
         return
-    if uid:
+    if uid != of_root:
         why = f"{path} belongs to another account, which could not use the files that root would leave beside it"
         raise BadInput(field, f"{why}: type the same behind `sudo -u '#{uid}'`")
 

@@ -3,7 +3,6 @@
 Over a thin line, several large puts at once are all late. The lane would count as hung, though it works.
 """
 
-import math
 from collections import deque
 
 FIRST_BYTES, LEAST_BYTES = 512 << 10, 256 << 10
@@ -13,13 +12,13 @@ SLOWER = 2  # times than is known, a line may carry a put that is above the limi
 
 
 class Flight:
-    """Of one lane. `within_ms`: how long what is under way may take; without it there is no limit."""
+    """Of one lane. `within_ms`: how long what is under way may take."""
 
     def __init__(self, within_ms: float) -> None:
         self._within_ms = within_ms
         self._bytes = 0
         self._small_ms = deque[float](maxlen=SMALL_KEPT)
-        self._bytes_max = FIRST_BYTES if within_ms else math.inf
+        self._bytes_max = float(FIRST_BYTES)
 
     def room(self, bytes_max: int) -> int:
         """The bytes that the next put may have; 0 where it has to wait. A put that is alone never waits."""
@@ -38,8 +37,6 @@ class Flight:
     def landed(self, size: int, with_it: int, took_ms: float) -> None:
         """Count a put that is durable, and adjust the limit. `with_it` is what began() returned for it."""
         self._bytes -= size
-        if not self._within_ms:
-            return
         if with_it <= SMALL_BYTES:  # its time is the latency of the store, whatever the line carries
             self._small_ms.append(took_ms)
         within_ms = min(STRETCH_MAX * self._within_ms, max(self._within_ms, 2 * min(self._small_ms, default=0.0)))

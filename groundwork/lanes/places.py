@@ -42,7 +42,7 @@ class LaneLimits(NamedTuple):
     wait_bytes: int = 256 << 10  # what is less than this waits for the put that is under way, and goes with the next
     put_ms: float = 0.0  # the next put begins so long after the one before, unless more than that waits for it
     object_bytes: int = 4 << 20  # a group commit; a single larger entry makes an object of its own
-    flight_ms: float = 0.0  # no more is in flight than becomes durable in so long, as far as is known; 0: no limit
+    flight_ms: float = 1_000.0  # no more is in flight than becomes durable in so long, as far as is known
     queue_bytes: int = 64 << 20  # waiting and in flight
     append_ms: float = 10_000.0  # an appender waits no longer
     settle_ms: float = 30_000.0  # open, seal and trim try no longer
@@ -52,7 +52,7 @@ class LaneLimits(NamedTuple):
 
 # The stores of three sites give many objects for one request, and a segment holds up the append behind it there.
 SITES_SEGMENTS = (SegmentSize(32, 2 << 20, copied=False), SegmentSize(1024, 8 << 20))
-SITES_LIMITS = LaneLimits(flight_ms=1_000.0, segments=SITES_SEGMENTS)  # the lines between sites may be thin
+SITES_LIMITS = LaneLimits(segments=SITES_SEGMENTS)
 
 # Part of the format: a sealer looks for a SEAL among so many of the last objects, so no writer may be further ahead
 # of what it acknowledged.

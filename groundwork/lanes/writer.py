@@ -8,6 +8,7 @@ one's own, done; a SEAL, out for good; anything else, the lane is damaged.
 
 import asyncio
 import math
+from functools import partial
 
 import structlog
 
@@ -111,9 +112,8 @@ class ObjectsWriter:
             task.add_done_callback(self._reap)
 
     def _excuse(self) -> None:
-        """The lane gets on. On a line that may be thin, nobody is told to send again what only waits for its turn."""
-        if self._places.limits.flight_ms:
-            self._appends.excused_ms = self._places.clock.now_ms() + self._flight.excess_ms()
+        """The lane gets on. Its line may be thin, so nobody is told to send again what only waits for its turn."""
+        self._appends.excused_ms = self._places.clock.now_ms() + self._flight.excess_ms()
 
     def _is_early(self) -> bool:
         """Whether the last put began so lately that the next one waits, with what else comes: each is paid for."""
@@ -137,7 +137,7 @@ class ObjectsWriter:
             lambda: encode_object(ObjectKind.DATA, lane, seq, nonce, batch.parts, batch.wall_ms, pending=pending),
         )
         began_ms = places.clock.now_ms()
-        found = await places.settle(places.key(lane, seq), body, note=self._appends.hindered)
+        found = await places.settle(places.key(lane, seq), body, note=partial(self._hindered, began_ms))
         if self._appends.failure:
             return
         self._flight.landed(batch.size, in_flight_bytes, places.clock.now_ms() - began_ms)
@@ -152,6 +152,12 @@ class ObjectsWriter:
             self._fail(
                 Damaged(f"object {seq} of lane {lane} is neither this writer's nor a SEAL: stop, and see who writes")
             )
+
+    def _hindered(self, began_ms: float, why: str) -> None:
+        """A put is repeated. One that failed at once did not fail for its size, and gets no time for that."""
+        self._appends.hindered(why)
+        if (now_ms := self._places.clock.now_ms()) - began_ms < self._places.limits.flight_ms:
+            self._appends.excused_ms = min(self._appends.excused_ms, now_ms)
 
     def _acknowledge(self) -> None:
         while (landed := self._landed.pop(self._durable, None)) is not None:

@@ -30,8 +30,9 @@ from groundwork.objects.link import Link
 from groundwork.objects.profiles import of_profile
 from groundwork.runtime.config import ObjectStoreConfig
 
-REQUEST_TIMEOUT_MS = 10_000  # without a sign of the store; a body that is not large is sent within it, too
+REQUEST_TIMEOUT_MS = 10_000  # without a sign of the store; a small body is sent within it, too
 LARGE_BYTES = 4 << 20  # larger than any object of a lane
+TIMED_BYTES = 128 << 10  # a larger body has time for all that share the line with it
 _NEVER = timedelta(days=1)  # the client has a limit of its own, and knows no other way to have none
 METADATA_SERVICE = "169.254.169.254"  # whom the client asks for credentials where the environment holds none
 _FIRST_ENDPOINT = "AWS_ENDPOINT_URL_S3"  # the client prefers it to any endpoint that it is told
@@ -60,14 +61,16 @@ class ObstoreStore:
         self._reads = reads
         self._writes = writes
         self._gets, self._lists = Hedge(), Hedge()
-        self._link = Link()
+        # Apart, since a quick put of a lane would take back the time that a file was given.
+        self._large_link, self._link = Link(), Link()
 
     async def create(self, key: str, body: bytes | memoryview) -> None:
         check_key(key)
         if len(body) > LARGE_BYTES and await self._is_there(key):
             raise AlreadyExists(f"{key} exists")
+        link = self._large_link if len(body) > LARGE_BYTES else self._link
         try:
-            with self._link.time_for(len(body) if len(body) > LARGE_BYTES else 0, REQUEST_TIMEOUT_MS / 1000) as time_s:
+            with link.time_for(len(body) if len(body) > TIMED_BYTES else 0, REQUEST_TIMEOUT_MS / 1000) as time_s:
                 async with asyncio.timeout(time_s):
                     await obstore.put_async(self._writes, key, body, mode="create", use_multipart=False)
         except TimeoutError as error:

@@ -8,6 +8,7 @@ from typing import Any
 
 import msgspec
 import pytest
+from aiokafka.conn import AIOKafkaConnection
 from aiokafka.structs import BrokerMetadata
 
 from groundwork.core.errors import Sealed, StoreUnavailable
@@ -17,6 +18,7 @@ from groundwork.lanes.kafka.log import KafkaLog
 from groundwork.lanes.places import LaneLimits
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import KafkaConfig
+from groundwork.runtime.retry import while_unavailable
 from tests.contracts.test_kafka_lanes import LANE
 from tests.services import ASKED_FOR
 from tests.services.kafka import run_with_client
@@ -145,3 +147,32 @@ async def test_brokers_that_go_away_while_a_lane_is_opened_are_no_defect(kafka: 
     log._brokers._reads = Shared(log._brokers.options | {"bootstrap_servers": ["127.0.0.1:9"]})
     with pytest.raises(StoreUnavailable, match="Kafka: "):
         await log.open_writer(LANE, lambda position, entries: None)
+
+
+async def test_over_a_thin_line_the_next_try_has_more_time(kafka: KafkaConfig, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A record or a fetch of megabytes was cut each time: no write got through, and no replay ended."""
+    monkeypatch.setattr("groundwork.lanes.kafka.brokers.REQUEST_MS", 3_000)
+    monkeypatch.setattr(partition, "ANSWER_S", 1.0)
+    clock = SystemClock()
+    log = KafkaLog(kafka, secrets.token_hex(16), clock, LaneLimits(append_ms=60_000))
+    writer = await log.open_writer(LANE, lambda position, entries: None)
+    writer.admit()
+    send, late_s = AIOKafkaConnection.send, {"ProduceRequest": 3.5, "FetchRequest": 1.5}
+
+    def slowly(connection: Any, request: Any, **how: Any) -> Any:
+        answer, seconds = send(connection, request, **how), late_s.get(type(request).__name__)
+        if seconds:  # its answer is read so much later, and so are all behind it
+            connection._writer.transport.pause_reading()
+            asyncio.get_running_loop().call_later(seconds, connection._writer.transport.resume_reading)
+        return answer
+
+    async def read() -> list[bytes]:
+        return [bytes(chunk.body) async for chunk in log.read(LANE, 0, None)]
+
+    with monkeypatch.context() as meanwhile:
+        meanwhile.setattr(AIOKafkaConnection, "send", slowly)
+        await writer.append(b"entry")
+        with pytest.raises(StoreUnavailable):
+            await read()
+        assert await while_unavailable(clock, 10, 10, read, print, clock.now_ms() + 60_000) == [b"entry"]
+    await writer.close()

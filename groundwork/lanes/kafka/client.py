@@ -14,11 +14,12 @@ from typing import Any, TypeVar
 
 from aiokafka.client import AIOKafkaClient
 from aiokafka.conn import create_conn
-from aiokafka.errors import KafkaError, NodeNotReadyError
+from aiokafka.errors import KafkaError, NodeNotReadyError, RequestTimedOutError
 from aiokafka.protocol.metadata import MetadataRequest
 
 T = TypeVar("T")
 LOOK_S = 0.25  # after so long without an answer another broker is asked
+PATIENCE_MAX, PATIENT_S = 8, 300.0  # times as long as usual, and for so long after the last time-out
 _NOT_OF_CONNECTIONS = ("bootstrap_servers", "retry_backoff_ms")
 
 
@@ -29,6 +30,17 @@ class Client(AIOKafkaClient):  # type: ignore[misc]
         super().__init__(**options)
         self._options = options
         self._connecting: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._patience, self._late_s = 1, float("-inf")
+
+    @property
+    def patience(self) -> int:
+        """How many times as long as usual a request may take. On a thin line, each try would else be cut."""
+        return self._patience if asyncio.get_running_loop().time() - self._late_s < PATIENT_S else 1
+
+    def was_late(self, patience: int) -> None:
+        """A request that had this patience ran out of time."""
+        self._patience = max(self.patience, min(PATIENCE_MAX, 2 * patience))
+        self._late_s = asyncio.get_running_loop().time()
 
     async def bootstrap(self) -> None:
         """By a broker that answers: by itself it waits for one after the other."""
@@ -62,7 +74,12 @@ class Client(AIOKafkaClient):  # type: ignore[misc]
     async def send(self, node_id: int, request: Any, **how: Any) -> Any:
         """Raises NodeNotReadyError, too, where Kafka has missed that broker meanwhile."""
         async with self._until_missed(node_id):
-            return await super().send(node_id, request, **how)
+            patience = self.patience
+            try:
+                return await super().send(node_id, request, **how)
+            except RequestTimedOutError:
+                self.was_late(patience)
+                raise
         raise NodeNotReadyError(f"Kafka has missed broker {node_id}")
 
     async def ready(self, node_id: int, **how: Any) -> bool:
@@ -101,7 +118,9 @@ class Client(AIOKafkaClient):  # type: ignore[misc]
     async def _get_conn(self, node_id: int, **how: Any) -> Any:
         # It has one lock for all brokers, and takes it before it waits for anything.
         self._get_conn_lock_value = self._connecting[node_id]
-        return await super()._get_conn(node_id, **how)
+        if connection := await super()._get_conn(node_id, **how):
+            connection._request_timeout = self.patience * self._request_timeout_ms / 1000
+        return connection
 
     async def close(self) -> None:
         """A connection whose broker does not answer that ends by itself later: with TLS after half a minute."""

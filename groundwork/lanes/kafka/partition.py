@@ -158,10 +158,12 @@ class Partition:
     @contextlib.asynccontextmanager
     async def _in_time(self) -> AsyncIterator[None]:
         """Raises TimeoutError. The next try must not wait for the same broker, or on the same connection."""
+        patience = self._client.patience
         try:
-            async with asyncio.timeout(ANSWER_S):
+            async with asyncio.timeout(patience * ANSWER_S):
                 yield
         except TimeoutError:
+            self._client.was_late(patience)
             self._leaders.clear()
             self._client.hang_up()
             raise

@@ -2,9 +2,12 @@
 
 import asyncio
 
+import obstore
 import pytest
 
+from groundwork.core.errors import StoreUnavailable
 from groundwork.objects.link import BYTES_A_SECOND_MIN, Link
+from groundwork.objects.s3 import ObstoreStore
 from tests.integration.engine.cluster import simulate
 from tests.sim.objects import Bucket
 
@@ -30,4 +33,20 @@ def test_the_next_attempt_has_more_time(bodies: int, share: float) -> None:
         link = Link()
         assert 1 < max(await asyncio.gather(*(attempts(link) for _ in range(bodies)))) <= 3
 
+    simulate(main)
+
+
+def test_objects_of_a_lane_that_share_a_line_to_s3_have_time_for_each_other(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Four of 4 MB took 13 seconds together. Each was cut after ten, and sent again without end."""
+
+    async def put(*_: object, **__: object) -> None:
+        await asyncio.sleep(13)
+
+    async def main(_: Bucket) -> None:
+        store = ObstoreStore(None, None)
+        await asyncio.gather(*(store.create(f"lane/{n}", bytes(4_000_000)) for n in range(4)))
+        with pytest.raises(StoreUnavailable, match="took too long"):
+            await store.create("lane/small", b"row")
+
+    monkeypatch.setattr(obstore, "put_async", put)
     simulate(main)

@@ -135,6 +135,10 @@ def test_who_has_waited_in_vain_hears_what_the_store_said() -> None:
         lane.admit(1)
         await lane.canary(said.append)
         assert "Permission denied" in said[0]
+        began_ms = clock.now_ms()
+        with pytest.raises(StoreUnavailable):  # a refusal is no thin line, however large the entry is
+            await lane.append(Entry(EntryKind.CANARY, 0, 0, 0, 0, 0, bytes(4 << 20)))
+        assert clock.now_ms() - began_ms < 11_000
         await lane.close()
 
     simulate(main)

@@ -379,8 +379,8 @@ async def test_a_put_that_was_overtaken_is_waited_for(bucket: Bucket) -> None:
 
     kept.node.store.gate = gate
     puts = []
-    for value in (3.0, 4.0):
-        puts.append(asyncio.create_task(kept.node.put(5, [("h" * (512 << 10), int(value), value)], S)))
+    for value, size in ((3.0, 1), (4.0, 512 << 10)):
+        puts.append(asyncio.create_task(kept.node.put(5, [("h" * size, int(value), value)], S)))
         await asyncio.sleep(0.1)
     assert f"lanes/{lane}/{position + 1:020d}" in bucket.objects and not puts[0].done()
     await kept.archive.copy()

@@ -46,6 +46,7 @@ class _Item:
     until_ms: float  # the deadline of its client, by the clock of the event loop
     answer: "asyncio.Future[FailedAttempt | None]"
     within_ms: int = 0  # the time limit of this attempt, set when it leaves its queue
+    was_cut: bool = False  # the attempt before had no answer in time: the same time would not do now, either
 
 
 def _size(items: list[_Item]) -> int:
@@ -94,6 +95,7 @@ class _Queue:
             item = self.items[0]
             before = 0 if self.may_wait else self.bytes + size
             most_ms = ATTEMPT_MS_MAX + (before + len(item.piece.batch)) // LARGE_BYTES * MORE_MS
+            most_ms += MORE_MS if item.was_cut else 0
             item.within_ms = max(1, round(min(item.until_ms - now_ms, most_ms)))
             if items and size + len(item.piece.batch) > REQUEST_BYTES_MAX:
                 break
@@ -211,13 +213,14 @@ class Datanodes:
         self._closing: set[asyncio.Task[None]] = set()
 
     def write(
-        self, route: Route, piece: Piece, within_ms: float, retried: bool, moves: bool = False
+        self, route: Route, piece: Piece, within_ms: float, retried: bool, moves: bool = False, was_cut: bool = False
     ) -> "asyncio.Future[FailedAttempt | None]":
         """Hand a piece to the route's owner. The answer is None when its rows are kept; cancel it to give up.
 
         A region that `moves` travels alone: only then does its old owner wait until it can name the new one.
         """
         item = _Item(piece, route.epoch, _now_ms() + within_ms, asyncio.get_running_loop().create_future())
+        item.was_cut = was_cut
         try:
             link = self._link(route)
         except Unknown as error:

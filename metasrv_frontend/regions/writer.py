@@ -118,7 +118,8 @@ class RegionWriter:
     ) -> FailedAttempt | None:
         moves = before is not None and (before.code == "STOPPED" or before.moved_to is not None)
         with step(f"write region {region_text(route.region_id)} on {route.node_id}") as told:
-            sent = self._nodes.write(route, piece, left_ms, before is not None, moves)
+            was_cut = before is not None and before.code == "NO_ANSWER"
+            sent = self._nodes.write(route, piece, left_ms, before is not None, moves, was_cut)
             late = sent.get_loop().call_later(min(PATIENCE_MS, left_ms) / 1000, self._race, sent, route, left_ms)
             try:
                 answer = await sent

@@ -137,9 +137,7 @@ class ObjectsLog:
         if at < highest:
             at = _first_absent(seqs, await self._behind_deleted(lane, at, highest, until_ms))
         last = range(max(marker, at - WINDOW_MAX), at if below is None else min(at, below))
-        found = await places.fetch_run(lane, last.start, len(last), until_ms)
-        seals = [s for s, o in zip(last, found, strict=True) if o is not None and o.kind is ObjectKind.SEAL]
-        return at, min(seals, default=None)
+        return at, min(await places.seals(lane, last, until_ms), default=None)
 
     async def _behind_deleted(self, lane: Lane, gap: int, highest: int, until_ms: float) -> int:
         """From where on a position can be free, by the objects behind a gap: they know what was there before them."""

@@ -5,6 +5,7 @@ lanes/{lane}/trim/{below:020d}    trim markers: the highest counts, so the trim 
 lanes/{lane}/segments/...         see segments.py
 """
 
+import asyncio
 import re
 import secrets
 from collections.abc import Callable, Coroutine
@@ -15,7 +16,15 @@ import structlog
 from groundwork.core.errors import AlreadyExists, Lost, NotFound, StoreUnavailable
 from groundwork.core.ids import Lane
 from groundwork.core.ports import Clock, ObjectStore, Workers
-from groundwork.lanes.format import NONCE_BYTES, LaneObject, decode_object, decode_segment
+from groundwork.lanes.format import (
+    FORMAT_VERSION,
+    HEADER_BYTES,
+    NONCE_BYTES,
+    LaneObject,
+    ObjectKind,
+    decode_object,
+    decode_segment,
+)
 from groundwork.runtime.retry import get_each, while_unavailable
 
 log = structlog.get_logger()
@@ -47,12 +56,13 @@ class LaneLimits(NamedTuple):
     append_ms: float = 10_000.0  # an appender waits no longer
     settle_ms: float = 30_000.0  # open, seal and trim try no longer
     read_ahead: int = 8  # gets in flight
+    reads_heads: bool = True  # a SEAL is looked for by a small request for each object, and not by one for all of them
     segments: tuple[SegmentSize, ...] = (SegmentSize(32, 2 << 20), SegmentSize(1024, 8 << 20))
 
 
 # The stores of three sites give many objects for one request, and a segment holds up the append behind it there.
 SITES_SEGMENTS = (SegmentSize(32, 2 << 20, copied=False), SegmentSize(1024, 8 << 20))
-SITES_LIMITS = LaneLimits(segments=SITES_SEGMENTS)
+SITES_LIMITS = LaneLimits(reads_heads=False, segments=SITES_SEGMENTS)
 
 # Part of the format: a sealer looks for a SEAL among so many of the last objects, so no writer may be further ahead
 # of what it acknowledged.
@@ -125,6 +135,25 @@ class LaneStore:
             return [None if raw is None else decode_object(raw, lane, at) for at, raw in enumerate(raws, seq)]
 
         return await self._decoded(count, size, decode)
+
+    async def seals(self, lane: Lane, seqs: range, until_ms: float) -> list[int]:
+        """Those of these places that have a SEAL. Raises as fetch_run() does."""
+        if self.limits.reads_heads:
+            found = await asyncio.gather(*(self._unless_data(lane, seq, until_ms) for seq in seqs))
+        else:
+            found = await self.fetch_run(lane, seqs.start, len(seqs), until_ms)
+        return [seq for seq, one in zip(seqs, found, strict=True) if one is not None and one.kind is ObjectKind.SEAL]
+
+    async def _unless_data(self, lane: Lane, seq: int, until_ms: float) -> LaneObject | None:
+        """The object there, but None for one with a body: a SEAL has none, and rows may be megabytes."""
+        try:
+            head = await self.patiently(lambda: self.store.get_part(self.key(lane, seq), 0, HEADER_BYTES + 1), until_ms)
+        except (NotFound, Lost):
+            return None
+        if len(head) <= HEADER_BYTES:
+            return decode_object(head, lane, seq)
+        is_known = head[len("MLO")] <= FORMAT_VERSION
+        return None if is_known else (await self.fetch_run(lane, seq, 1, until_ms))[0]
 
     async def fetch_segment(
         self, lane: Lane, segment: Segment, start: int, end: int, until_ms: float

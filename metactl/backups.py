@@ -47,6 +47,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 THREADS = 8
+SLOWNESS = 8  # a put has time for 1 Mbit/s at once: a command does not live to learn that its line is thin
 PROOF_BYTES = 1 << 20  # its record, and the page
 SAID_MS, PASSES_MS = 30_000, 1_000
 IN_KAFKA = "if its log is in Kafka, only datanodes read it"
@@ -206,7 +207,7 @@ class World:
                     check_not_root_in(Path(config.directory) / RECORDS, "PLACE")
                 store: ObjectStore = DirectoryStore(Path(config.directory), self.workers, only_read, mends=True)
             else:
-                store = open_object_store(config, self.workers)
+                store = open_object_store(config, self.workers, slowness=SLOWNESS)
         except BadInput as error:  # it speaks of a configuration file
             raise BadInput("PLACE", str(error).removeprefix(f"{error.field}: ")) from error
         return config, store
@@ -240,7 +241,7 @@ class World:
         found = load_config(path, StoreSettings)
         await self._on_a_worker(partial(_check_account, found.object_store))
         self._own = found.object_store
-        opening = partial(open_object_store, found.object_store, self.workers, found.tls)
+        opening = partial(open_object_store, found.object_store, self.workers, found.tls, slowness=SLOWNESS)
         store = await self._on_a_worker(opening) if found.object_store.directory else opening()
         routes = RouteClient(addresses, found.cluster_id, settings.tls, self.clock)
         patient = PatientStore(store, self.clock, self._waits)

@@ -204,7 +204,7 @@ class Archive:
             encode_object(ObjectKind.DATA, lane, chunk.position, bytes(NONCE_BYTES), [bytes(chunk.body)], chunk.wall_ms)
             for chunk in chunks
         )
-        async with self._traffic.room_for(len(body)):
+        async with self._traffic.room_for(len(body), of_log=True):
             await self._shelf.store.put(piece.key, body)
         if lane in self._next:  # a backup that was finished meanwhile may know that it is over
             self._next[lane] = max(self._next[lane], piece.end)

@@ -22,7 +22,7 @@ async def unless_it_hangs(request: Awaitable[T], note: Callable[[str], None]) ->
 
     def silent() -> None:
         nonlocal timer
-        note("a request has had no answer for more than two minutes; a disk or a mount may hang")
+        note("a request has had no answer for more than two minutes; a disk or a mount may hang, or a line is thin")
         timer = asyncio.get_running_loop().call_later(SILENT_AGAIN_S, silent)
 
     timer = asyncio.get_running_loop().call_later(SILENT_S, silent)

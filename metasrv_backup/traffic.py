@@ -6,11 +6,13 @@ from contextlib import asynccontextmanager
 from typing import Any, TypeVar
 
 from groundwork.core.ports import Clock
+from groundwork.lanes.flight import Flight
 from groundwork.objects.copying import PART_BYTES
 
 T = TypeVar("T")
 BYTES_MAX, BODIES_MAX = 256 << 20, 32  # on their way at once: what is not in memory is in files for so long
 HELD_BYTES_MAX = 64 << 20
+FLIGHT_MS = 10_000.0  # no more is on its way than has lately arrived in so long: what is cut off is sent anew
 
 
 class Traffic:
@@ -22,12 +24,15 @@ class Traffic:
         self._bytes = self._held_bytes = self._bodies = 0
         self._free_ms = 0.0  # when the bytes so far have been paid for
         self._left = asyncio.Condition()
+        self._flights = Flight(FLIGHT_MS), Flight(FLIGHT_MS)
 
     @asynccontextmanager
-    async def room_for(self, size: int) -> AsyncIterator[None]:
-        """Wait until a body of this size may be on its way."""
+    async def room_for(self, size: int, of_log: bool = False) -> AsyncIterator[None]:
+        """Wait until a body of this size may be on its way. On a thin line the log does not wait for files."""
+        flight = self._flights[of_log]
         async with self._left:
-            await self._left.wait_for(lambda: self._has_room(size))
+            await self._left.wait_for(lambda: self._has_room(size) and flight.room(1))
+            with_it, since_ms = flight.began(size), self._clock.now_ms()
             self._bytes += size
             self._held_bytes += min(size, PART_BYTES)
             self._bodies += 1
@@ -39,6 +44,7 @@ class Traffic:
             yield
         finally:
             async with self._left:
+                flight.landed(size, with_it, self._clock.now_ms() - since_ms)
                 self._bytes -= size
                 self._held_bytes -= min(size, PART_BYTES)
                 self._bodies -= 1

@@ -12,7 +12,7 @@ SLOWER = 2  # times than is known, a line may carry a put that is above the limi
 
 
 class Flight:
-    """Of one lane. `within_ms`: how long what is under way may take."""
+    """Of one lane, or of one backup. `within_ms`: how long what is under way may take."""
 
     def __init__(self, within_ms: float) -> None:
         self._within_ms = within_ms

@@ -10,11 +10,13 @@ from groundwork.runtime.config import ObjectStoreConfig, TlsConfig
 
 
 def open_object_store(
-    config: ObjectStoreConfig, workers: Workers, tls: TlsConfig | None = None, keeps_reserve: bool = False
-) -> ObjectStore:
+    config: ObjectStoreConfig, workers: Workers, tls: TlsConfig | None = None, keeps_reserve: bool = False,
+    slowness: int = 1,
+) -> ObjectStore:  # fmt: skip
     """The store that `[object_store]` names. Raises BadInput when it names none, several, or one that cannot be used.
 
     `tls` is the certificate of this process: the stores of the sites ask for one. `keeps_reserve` is for a directory.
+    `slowness` is for S3: a put has so many times as long for its size.
     """
     if [bool(config.sites), bool(config.directory), bool(config.s3_bucket)].count(True) != 1:
         raise BadInput("object_store", "name one of `sites`, `directory` and `s3_bucket`")
@@ -24,4 +26,4 @@ def open_object_store(
         return DirectoryStore(Path(config.directory), workers, keeps_reserve=keeps_reserve)
     from groundwork.objects.s3 import open_s3  # its library takes memory from those who do not use it
 
-    return open_s3(config)
+    return open_s3(config, slowness)

@@ -12,12 +12,12 @@ LATE = 0.95  # what fails after such a share of its time has run out of it: the 
 
 
 class Link:
-    """The way to a store, in one direction."""
+    """The way to a store, in one direction. `slowness`: how many times slower than usual it may be at once."""
 
-    def __init__(self, between_sites: bool = False) -> None:
+    def __init__(self, between_sites: bool = False, slowness: int = 1) -> None:
         self._between_sites = between_sites
         self._bytes = 0  # that are on their way
-        self._slowness = 1
+        self._slowness = self._slowness_min = slowness
 
     @contextmanager
     def time_for(self, size: int, least_s: float) -> Iterator[float]:
@@ -33,10 +33,10 @@ class Link:
         try:
             yield least_s + more_s
             if now_s() - began_s < more_s / 4:
-                self._slowness = max(1, slowness // 2)
+                self._slowness = max(self._slowness_min, slowness // 2)
         except Exception:
             if size and now_s() - began_s >= LATE * (least_s + more_s):
-                self._slowness = min(SLOWNESS_MAX, 2 * slowness)
+                self._slowness = min(SLOWNESS_MAX * self._slowness_min, 2 * slowness)
             raise
         finally:
             self._bytes -= size

@@ -57,12 +57,12 @@ _CURE = "correct AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, their rights on th
 class ObstoreStore:
     """The ObjectStore port on any store that obstore knows. `reads` may retry by itself, `writes` must not."""
 
-    def __init__(self, reads: Any, writes: Any) -> None:
+    def __init__(self, reads: Any, writes: Any, slowness: int = 1) -> None:
         self._reads = reads
         self._writes = writes
         self._gets, self._lists = Hedge(), Hedge()
         # Apart, since a quick put of a lane would take back the time that a file was given.
-        self._large_link, self._link = Link(), Link()
+        self._large_link, self._link = Link(slowness=slowness), Link(slowness=slowness)
 
     async def create(self, key: str, body: bytes | memoryview) -> None:
         check_key(key)
@@ -150,7 +150,7 @@ class ObstoreStore:
                 raise _failure("delete", f"{len(keys)} keys", error) from error
 
 
-def open_s3(config: ObjectStoreConfig) -> ObstoreStore:
+def open_s3(config: ObjectStoreConfig, slowness: int = 1) -> ObstoreStore:
     """The store of `[object_store] s3_*`; credentials come from the environment, or a profile. Raises BadInput."""
     for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"):
         if not os.environ.get(name, "").isprintable():  # the client would fail with a page of its own defects
@@ -178,7 +178,7 @@ def open_s3(config: ObjectStoreConfig) -> ObstoreStore:
     try:
         # The limit of a read begins anew with each piece that arrives. To a write it would say how long it may be sent.
         reads = store(3, read_timeout=timedelta(milliseconds=REQUEST_TIMEOUT_MS))
-        return ObstoreStore(reads, writes=store(0))
+        return ObstoreStore(reads, writes=store(0), slowness=slowness)
     except exceptions.BaseError as error:
         raise BadInput("object_store.s3_bucket", f"cannot use {config.s3_bucket}: {error}") from error
     except ValueError as error:

@@ -15,6 +15,7 @@ from groundwork.core.ids import Lane
 from groundwork.lanes.objects import ObjectsLog
 from groundwork.lanes.places import SITES_LIMITS
 from metasrv.core.replicated.records import Config
+from metasrv_backup.traffic import Traffic
 from metasrv_frontend.core.rows import Piece
 from metasrv_frontend.regions.datanodes import ATTEMPT_MS_MAX, _Item, _Queue
 from tests.integration.engine.cluster import simulate
@@ -142,3 +143,51 @@ def test_who_has_waited_in_vain_hears_what_the_store_said() -> None:
         await lane.close()
 
     simulate(main)
+
+
+def test_a_seal_does_not_download_the_rows_of_its_lane() -> None:
+    """It read the last eight objects whole. Over a thin line that took minutes, in which nothing could be written."""
+
+    async def main(bucket: Bucket) -> None:
+        logs, lane = ObjectsLog(SimObjectStore(bucket), SimClock(), InlineWorkers()), Lane("a", 1, 0)
+        writer = await logs.open_writer(lane, lambda *_: None)
+        writer.admit()
+        for _ in range(3):
+            await writer.append(bytes(4 << 20))
+        await writer.close()
+        assert [await logs.seal(lane), await logs.seal(lane)] == [4, 4]
+        assert bucket.got_bytes < 1_000
+
+    simulate(main)
+
+
+@pytest.mark.parametrize(("bytes_a_second", "at_once"), [(400e3, 1), (100e6, 8)])
+def test_a_backup_sends_as_much_at_once_as_its_line_carries(bytes_a_second: float, at_once: int) -> None:
+    """All files began together, all were late, and none was kept. The log does not wait for them."""
+
+    async def main(_: Bucket) -> None:
+        traffic, sharing = Traffic(SimClock()), [0]
+
+        async def send(size: int) -> None:
+            async with traffic.room_for(size):
+                sharing.append(sharing[-1] + 1)
+                await asyncio.sleep(sharing[-1] * size / bytes_a_second)
+                sharing.append(sharing[-1] - 1)
+
+        files = asyncio.gather(*(send(32 << 20) for _ in range(30)))
+        await asyncio.sleep(0.1)
+        async with asyncio.timeout(0.1), traffic.room_for(1_000, of_log=True):
+            assert sharing == [0, 1]
+        await files
+        assert max(sharing) == at_once
+
+    simulate(main)
+
+
+async def test_a_write_that_was_cut_has_longer_the_next_time() -> None:
+    """On a slow disk each append took longer than each attempt, and only large writes were ever acknowledged."""
+    loop, queue = asyncio.get_running_loop(), _Queue(10, may_wait=True)
+    until_ms = loop.time() * 1000 + 30_000
+    queue.items.append(_Item(Piece(1, 1, 1, b"row"), 1, until_ms, loop.create_future(), was_cut=True))
+    [[again]] = queue.leaving()
+    assert again.within_ms > 4 * ATTEMPT_MS_MAX

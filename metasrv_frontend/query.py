@@ -2,6 +2,7 @@
 
 import functools
 import re
+from collections import Counter
 from collections.abc import AsyncIterator, Callable
 
 import pyarrow as pa
@@ -269,6 +270,8 @@ class Queries(Selects):
             raise BadValue(f"the view {create.view} would read itself")
         if len(query.sql) > VIEW_CHARS_MAX:
             raise BadValue(f"the query of the view has {len(query.sql):,} characters, of at most {VIEW_CHARS_MAX:,}")
+        if twice := next((name for name, count in Counter(schema.names).items() if count > 1), None):
+            raise BadValue(f"the view would have two columns named {twice!r}: give one another name with AS")
         view = View(create.view.name, query.sql, columns_of_view(schema))
         await self._catalog.create_view(create, view, session, asker.until_ms)
 

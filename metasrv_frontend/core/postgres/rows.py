@@ -253,7 +253,10 @@ def _binary_as(values: Array, column: Column) -> Array:
     try:
         if column.type == NUMERIC:
             return _each(values, lambda v: numeric(decimal.Decimal(str(v))))
-        return _binary(values.cast(_TOLD[column.type]))
+        told = values.cast(_TOLD[column.type])
+        if pa.types.is_floating(values.type) and pc.any(pc.xor(pc.is_inf(told), pc.is_inf(values))).as_py():
+            raise pa.ArrowInvalid("too large")  # which the cast does not say of floats
+        return _binary(told)
     except (pa.ArrowException, KeyError, decimal.InvalidOperation) as error:
         raise BadValue(
             f"column {column.name!r} was described with type {column.type}, and a value is none: cast it to a wider one"

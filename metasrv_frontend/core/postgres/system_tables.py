@@ -23,6 +23,7 @@ _ARROW: dict[str, Any] = {
     "int4": pa.int32(), "int8": pa.int64(), "float4": pa.float32(), "time": pa.timestamp("us"),
     "text[]": pa.list_(pa.string()), "int2[]": pa.list_(pa.int16()), "int8[]": pa.list_(pa.int64()),
 }  # fmt: skip
+_WIDTH = {21: 1, 23: 2, 20: 3, 700: 4, 1700: 5, 701: 6}  # of the types of numbers
 _ABSENT = {"char": "", "bool": False, "int2": 0, "int4": 0, "int8": 0, "float4": 0.0}
 Columns = Mapping[str, Sequence[Any] | Any]  # a value that is no list is that of every row
 
@@ -271,8 +272,8 @@ def column_types(tables: Iterable[Table], zone: str) -> dict[str, int]:
     A time is described as it is in results, so that a client can send back what it has read.
     """
     found = {column: kind_of(_ARROW[kind]).oid for columns in LAYOUT.values() for column, kind in columns}
-    for info in tables:
-        found |= {field.name: kind_of(field.type).oid for field in arrow_schema(info.schema)}
+    named = [(field.name, kind_of(field.type).oid) for info in tables for field in arrow_schema(info.schema)]
+    found |= dict(sorted(named, key=lambda one: _WIDTH.get(one[1], 0)))  # of two with one name, the wider
     return {column: TIMESTAMPTZ if kind == TIMESTAMP and zone != UTC else kind for column, kind in found.items()}
 
 

@@ -69,3 +69,24 @@ async def test_a_choice_among_types_is_described_with_the_type_of_its_rows(tmp_p
                 assert sorted(row[0] for row in await other.fetch(sql)) == [0, 1.5]
         finally:
             await other.close()
+
+
+@pytest.mark.slow
+async def test_p1_no_value_is_cut_to_the_type_of_another_column(tmp_path: Path) -> None:
+    """P1: both bounds were told to be whole numbers. asyncpg sent 1 for each, and the row between was deleted."""
+    async with connected(tmp_path) as (_, client, _):
+        await client.execute("CREATE TABLE small (ts TIMESTAMP TIME INDEX, usage INT, f FLOAT)")
+        await client.execute("INSERT INTO small VALUES (1, 1, 2.5)")
+        other = await asyncpg.connect(host="127.0.0.1", port=client.info.port, user="ann")
+        try:
+            delete = "DELETE FROM cpu WHERE cores = $1 AND usage NOT BETWEEN $2 AND $3"
+            assert await other.execute(delete, 4, 1.2, 1.7) == "DELETE 0"
+            assert await other.fetchval("SELECT count(*) FROM cpu, small WHERE cpu.usage > $1", 1.7) == 1
+            choice = "SELECT CASE WHEN usage = 1 THEN $1 ELSE f END::DOUBLE FROM small"
+            assert await other.fetchval(choice, 0.75) == 0.75
+            with pytest.raises(asyncpg.PostgresError, match="cast it to a wider one"):  # it came as infinity
+                await other.fetch("SELECT f * $1 FROM small", 3e38)
+            with pytest.raises(asyncpg.PostgresError, match="two columns named 'ts'"):  # it could never be read
+                await other.execute("CREATE VIEW v AS SELECT a.ts, b.ts FROM small a, small b")
+        finally:
+            await other.close()

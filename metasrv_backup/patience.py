@@ -110,5 +110,13 @@ class PatientStore:
             except StoreRefused as error:
                 raise Refused("store", str(error)) from error
 
+        began_ms = self._clock.now_ms()
+        try:
+            return await ask()
+        except StoreUnavailable as error:  # patience begins now: a large put may have had more time than all of it
+            if self._clock.now_ms() - began_ms >= 1_000 * SILENT_S_MAX:
+                raise
+            self._note(str(error))
         until_ms = self._clock.now_ms() + PATIENCE_MS
+        await self._clock.sleep(PAUSE_MS)
         return await while_unavailable(self._clock, PAUSE_MS, PAUSE_MS_MAX, ask, self._note, until_ms)

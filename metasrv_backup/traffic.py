@@ -12,7 +12,7 @@ from groundwork.objects.copying import PART_BYTES
 T = TypeVar("T")
 BYTES_MAX, BODIES_MAX = 256 << 20, 32  # on their way at once: what is not in memory is in files for so long
 HELD_BYTES_MAX = 64 << 20
-FLIGHT_MS = 10_000.0  # no more is on its way than has lately arrived in so long: what is cut off is sent anew
+FLIGHT_MS = 60_000.0  # no more is on its way than has lately arrived in so long: what is cut off is sent anew
 
 
 class Traffic:

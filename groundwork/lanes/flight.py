@@ -8,6 +8,7 @@ from collections import deque
 FIRST_BYTES, LEAST_BYTES = 512 << 10, 256 << 10
 SMALL_BYTES, SMALL_KEPT = 16 << 10, 16
 STRETCH_MAX = 3  # where small puts are slow, too, the time allowed grows up to this factor
+SPARE = 1.25  # times as much as a put had, its time would have allowed
 SLOWER = 2  # times than is known, a line may carry a put that is above the limit
 
 
@@ -37,11 +38,14 @@ class Flight:
     def landed(self, size: int, with_it: int, took_ms: float) -> None:
         """Count a put that is durable, and adjust the limit. `with_it` is what began() returned for it."""
         self._bytes -= size
-        if with_it <= SMALL_BYTES:  # its time is the latency of the store, whatever the line carries
+        is_least = size == with_it and (size > self._bytes_max or self._bytes_max <= LEAST_BYTES)
+        if with_it <= SMALL_BYTES or is_least:  # no smaller put would be quicker, or none can be sent
             self._small_ms.append(took_ms)
         within_ms = min(STRETCH_MAX * self._within_ms, max(self._within_ms, 2 * min(self._small_ms, default=0.0)))
         carried = with_it * within_ms / max(1.0, took_ms)
         if took_ms > within_ms:
             self._bytes_max = max(LEAST_BYTES, min(self._bytes_max, carried))
         else:
-            self._bytes_max = max(self._bytes_max, min(2 * with_it, carried))
+            # With time to spare there is room for one more put: else entries that fill the limit would never raise it.
+            one_more = with_it + LEAST_BYTES if carried >= SPARE * with_it else 0
+            self._bytes_max = max(self._bytes_max, min(2 * with_it, carried), one_more)

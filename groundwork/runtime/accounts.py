@@ -7,6 +7,7 @@ import ctypes
 import getpass
 import os
 import pwd
+import stat
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
@@ -35,9 +36,11 @@ def check_not_root_in(path: Path, field: str) -> None:
     if _libc.setfsuid(-1):  # this only asks who the thread is to files
         return
     try:
-        if not (uid := path.stat().st_uid):
+        found = path.stat()
+        if not (uid := found.st_uid):
             return
-        with tempfile.TemporaryFile(dir=path.parent) as trial:  # some mounts give every file to one account
+        folder = path if stat.S_ISDIR(found.st_mode) else path.parent
+        with tempfile.TemporaryFile(dir=folder) as trial:  # some mounts give every file to one account
             of_root = os.fstat(trial.fileno()).st_uid
     except OSError:  # mostly it is not there yet; whatever else it is, its first use tells
         return

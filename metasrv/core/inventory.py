@@ -117,9 +117,8 @@ def view_of(state: ClusterState, node: NodeRecord, memory: Memory, silent_ms: fl
     opened = beat.open_lanes if beat else frozenset()
     # Where no beat came here yet, regions in its lanes say that they are open.
     opening = up and not opened.issuperset(lanes) and (beat is not None or not state.node_region_count(node.node_id))
-    if why:
-        _count_relapse(config, memory, now_ms)
     if not up or why or opening:
+        count_relapse(config, memory, bool(why), now_ms)
         memory.well_since_ms = None
     elif memory.well_since_ms is None:
         memory.well_since_ms = now_ms
@@ -136,14 +135,14 @@ def view_of(state: ClusterState, node: NodeRecord, memory: Memory, silent_ms: fl
     )  # fmt: skip
 
 
-def _count_relapse(config: Config, memory: Memory, now_ms: float) -> None:
-    """It is unwell. One that falls ill from each share of regions would else get one every minute, and stall it."""
+def count_relapse(config: Config, memory: Memory, is_ill: bool, now_ms: float) -> None:
+    """Its time of being well ends. One that falls ill from each share would else get one every minute."""
     if memory.well_since_ms is None:
         return
     settled_for_ms = now_ms - memory.well_since_ms - _settle_ms(config, memory)
     if settled_for_ms >= LASTED * config.settle_ms:
         memory.relapses = 0
-    elif settled_for_ms >= 0:
+    elif is_ill and settled_for_ms >= 0:
         memory.relapses = min(RELAPSES_MAX, memory.relapses + 1)
 
 

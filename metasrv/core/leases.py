@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from msgspec import Struct
 
 from groundwork.core.heartbeat import Expected, Grant, Heartbeat, LeaseRefusal
-from metasrv.core.inventory import Inventory, Memory, proves_the_same, until_ms, view_of
+from metasrv.core.inventory import Inventory, Memory, count_relapse, proves_the_same, until_ms, view_of
 from metasrv.core.replicated.records import Config, NodeRecord, NodeStatus
 from metasrv.core.replicated.state import ClusterState
 
@@ -95,6 +95,8 @@ class LeaseBook:
         if memory is None or memory.incarnation < incarnation:
             # What the last incarnation proved of this machine counts until the new one speaks for itself.
             last = memory.beat if memory else None
+            if memory:
+                count_relapse(self._inventory.config, memory, False, now_ms)
             relapses = memory.relapses if memory else 0
             memory = self._nodes[node_id] = Memory(incarnation, at_ms, True, now_ms, beat=last, relapses=relapses)
         elif memory.incarnation > incarnation:

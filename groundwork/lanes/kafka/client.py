@@ -15,7 +15,9 @@ from typing import Any, TypeVar
 from aiokafka.client import AIOKafkaClient
 from aiokafka.conn import create_conn
 from aiokafka.errors import KafkaError, NodeNotReadyError, RequestTimedOutError
+from aiokafka.protocol.fetch import FetchRequest
 from aiokafka.protocol.metadata import MetadataRequest
+from aiokafka.protocol.produce import ProduceRequest
 
 T = TypeVar("T")
 LOOK_S = 0.25  # after so long without an answer another broker is asked
@@ -78,7 +80,8 @@ class Client(AIOKafkaClient):  # type: ignore[misc]
             try:
                 return await super().send(node_id, request, **how)
             except RequestTimedOutError:
-                self.was_late(patience)
+                if isinstance(request, FetchRequest | ProduceRequest):  # no other is late for its size
+                    self.was_late(patience)
                 raise
         raise NodeNotReadyError(f"Kafka has missed broker {node_id}")
 

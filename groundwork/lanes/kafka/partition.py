@@ -139,7 +139,7 @@ class Partition:
 
     async def _ask(self, find: Callable[[], Awaitable[int]], request: Any, code: Callable[[Any], int]) -> Any:
         """The answer of the broker that `find` names. A request may be repeated, and another broker have its place."""
-        async with self._in_time():
+        async with self._in_time(isinstance(request, FetchRequest)):
             while True:
                 try:
                     answer = await self._client.send(await find(), request)
@@ -156,14 +156,15 @@ class Partition:
                 await asyncio.sleep(AGAIN_S)
 
     @contextlib.asynccontextmanager
-    async def _in_time(self) -> AsyncIterator[None]:
+    async def _in_time(self, may_be_large: bool) -> AsyncIterator[None]:
         """Raises TimeoutError. The next try must not wait for the same broker, or on the same connection."""
         patience = self._client.patience
         try:
             async with asyncio.timeout(patience * ANSWER_S):
                 yield
         except TimeoutError:
-            self._client.was_late(patience)
+            if may_be_large:
+                self._client.was_late(patience)
             self._leaders.clear()
             self._client.hang_up()
             raise

@@ -24,7 +24,7 @@ _RECKONING = frozenset({"+", "-", "*", "/"})
 _COMPARING = _RECKONING | {"=", "<", ">", "<=", ">=", "<>", "!=", "between", "in"}
 _WIDEST_FIRST = (FLOAT8, FLOAT4, NUMERIC, INT8, INT4, INT2)
 # Where a type is only guessed, it is one that loses nothing: asyncpg cuts 1.7 to 1 for a whole number.
-_GUESSED = {INT2: NUMERIC, INT4: NUMERIC, INT8: NUMERIC, FLOAT4: FLOAT8}
+_GUESSED = {INT2: NUMERIC, INT4: NUMERIC, INT8: NUMERIC}
 _BETWEEN_VALUES = {"in": ("(", ","), "between": ("and",)}
 TERMS_MAX = 10  # on either side of a column
 
@@ -56,7 +56,11 @@ def parameter_types(sql: str, count: int, columns: Mapping[str, int], order: Seq
         place = int(word[1:]) if word[:1] == "$" and word[1:].isdecimal() and len(word) < 7 else 0
         if not 0 < place <= count or found[place - 1]:
             continue
-        if words[at + 1] == "::" or (words[at - 1], words[at + 1]) == ("(", "as"):
+        is_column = words[at + 1] == "as" and words[at - 1] in (",", "select")  # nothing beside it tells its type
+        is_cast = words[at + 1] == "as" and words[at + 2] in _NAMED and words[at + 3] in (")", "(", "precision")
+        if is_column:
+            found[place - 1] = TEXT
+        elif words[at + 1] == "::" or (words[at - 1], words[at + 1]) == ("(", "as") or is_cast:
             found[place - 1] = _NAMED.get(words[at + 2], TEXT)
         elif words[at - 1] in ("limit", "offset"):
             found[place - 1] = INT8

@@ -63,3 +63,21 @@ def test_a_request_that_hangs_is_given_up_after_an_hour() -> None:
             await anext(LanesHere(world.store, world.clock, InlineWorkers()).read(Lane("dn-1", 1, 0), 1, None))
 
     run_sim(main())
+
+
+def test_a_put_that_failed_after_a_long_time_is_tried_again() -> None:
+    """A large file has more time than a command has patience. One put without an answer then ended the backup."""
+
+    async def main() -> None:
+        world, waits_s = Cluster(1), [1_000]
+
+        async def gate(operation: str, key: str, when: str) -> None:
+            if waits_s:
+                await asyncio.sleep(waits_s.pop())
+                raise StoreUnavailable("it took too long")
+
+        world.store.gate = gate
+        await PatientStore(world.store, world.clock, lambda _: None).put("a", b"x")
+        assert await world.store.get("a") == b"x"
+
+    run_sim(main())

@@ -134,6 +134,7 @@ def test_a_date_fits_a_column_of_dates_and_one_of_times() -> None:
         ('SELECT * FROM t WHERE "n" IN ($1, $2) AND lower(tag) = $3', [20, 20, 25]),
         ("INSERT INTO t (tag, v) VALUES ($1, $2), ($3, $4)", [25, 701, 25, 701]),
         ("INSERT INTO t VALUES ($1)", [25]),
+        ("SELECT v * 2, $1 AS label, CAST(-$2 AS INT) FROM t", [25, 23]),
         ("DELETE FROM t WHERE n = $1 AND v NOT BETWEEN $2 AND $3", [20, 701, 701]),
         ("SELECT n + 1, $1, CASE WHEN n = 1 THEN $2 ELSE v END, v * $3 AS n FROM t", [1700, 1700, 701]),
         ("SELECT * FROM t WHERE t.v * t.n > $1 AND n = 1 AND other > $2 AND tag LIKE $3", [701, 1700, 25]),

@@ -106,3 +106,7 @@ def test_who_falls_ill_from_each_share_waits_longer_for_the_next() -> None:
         agent.running = True
         agent.register()
     assert 4_000 <= waited_ms[1] < 8_000 <= waited_ms[2] < 16_000 <= waited_ms[3]
+    world.run(60_000)  # it stays well now, so after a plain restart it waits no longer than any other
+    agent.register()
+    world.run(4_000)
+    assert world.book.inventory(state, world.now_ms)["dn-1"].settled

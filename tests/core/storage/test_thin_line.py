@@ -104,6 +104,21 @@ def test_a_store_that_is_slow_for_all_puts_is_no_thin_line() -> None:
     simulate(main)
 
 
+@pytest.mark.parametrize("latency_ms", [600.0, 1_000.0])
+def test_a_store_that_turns_slow_under_load_is_no_thin_line(latency_ms: float) -> None:
+    """A busy lane has no small put from which to learn that. It went on with one entry at a time."""
+
+    async def main(bucket: Bucket) -> None:
+        store = SimObjectStore(bucket, Faults(latency_ms=(latency_ms, latency_ms)))
+        logs = ObjectsLog(store, SimClock(), InlineWorkers())
+        writer = await logs.open_writer(Lane("a", 1, 0), lambda *_: None)
+        writer.admit()
+        assert max(await asyncio.gather(*(writer.append(2 * ENTRY) for _ in range(200)))) < 50
+        await writer.close()
+
+    simulate(main)
+
+
 async def test_a_large_write_has_longer_before_it_is_sent_again() -> None:
     """Each was cut after five seconds, and its copies then kept one another from arriving."""
     loop, queue = asyncio.get_running_loop(), _Queue(10, may_wait=False)
@@ -161,7 +176,7 @@ def test_a_seal_does_not_download_the_rows_of_its_lane() -> None:
     simulate(main)
 
 
-@pytest.mark.parametrize(("bytes_a_second", "at_once"), [(400e3, 1), (100e6, 8)])
+@pytest.mark.parametrize(("bytes_a_second", "at_once"), [(125e3, 1), (100e6, 8)])
 def test_a_backup_sends_as_much_at_once_as_its_line_carries(bytes_a_second: float, at_once: int) -> None:
     """All files began together, all were late, and none was kept. The log does not wait for them."""
 

@@ -29,7 +29,7 @@ from metasrv_frontend.core.postgres.messages import (
     Sync,
     Terminate,
 )  # fmt: skip
-from metasrv_frontend.core.postgres.parameters import bound, is_empty, parameters, with_values
+from metasrv_frontend.core.postgres.parameters import bound, has_untyped_bytes, is_empty, parameters, with_values
 from metasrv_frontend.core.postgres.rows import columns_of, data_rows
 from metasrv_frontend.core.postgres.settings import REPORTED, Block, Done, Settings, about_settings, config_column
 from metasrv_frontend.core.results import Code, NoDatabase, QueryFailed
@@ -164,6 +164,8 @@ class Session:
 
     async def _bind(self, bind: Bind) -> None:
         kept = self._kept.statement(bind.statement)
+        if has_untyped_bytes(kept, bind):  # asyncpg without its cache parses anew, and sends the types that it was told
+            kept = self._kept.statements[bind.statement] = await self._typed(kept)
         size = len(kept.sql) + sum(len(value or b"") for value in bind.values)
         sql = await self._queries.beside(size, functools.partial(with_values, kept, bind))
         self._kept.bind(bind, sql)

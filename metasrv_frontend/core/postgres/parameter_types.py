@@ -6,7 +6,7 @@ number is told only where nothing else can be meant.
 """
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence, Set
 from itertools import pairwise
 
 from metasrv_frontend.core.postgres.parameters import BOOL, DATE, FLOAT4, FLOAT8, INT2, INT4, OID
@@ -24,7 +24,9 @@ _RECKONING = frozenset({"+", "-", "*", "/"})
 _COMPARING = _RECKONING | {"=", "<", ">", "<=", ">=", "<>", "!=", "between", "in"}
 _WIDEST_FIRST = (FLOAT8, FLOAT4, NUMERIC, INT8, INT4, INT2)
 # Where a type is only guessed, it is one that loses nothing: asyncpg cuts 1.7 to 1 for a whole number.
-_GUESSED = {INT2: NUMERIC, INT4: NUMERIC, INT8: NUMERIC}
+_GUESSED = {INT2: NUMERIC, INT4: NUMERIC, INT8: NUMERIC, DATE: TIMESTAMP}
+_WIDENED = _GUESSED | {FLOAT4: FLOAT8}  # where the value is no longer compared with the column itself
+_SOURCES = frozenset({"select", "insert", "delete", "join"})
 _BETWEEN_VALUES = {"in": ("(", ","), "between": ("and",)}
 TERMS_MAX = 10  # on either side of a column
 
@@ -34,44 +36,76 @@ def parameter_types(sql: str, count: int, columns: Mapping[str, int], order: Seq
 
     `order`: the columns of an INSERT that names none.
     """
-    words = [m[0] if m[0][0] == '"' else m[0].lower() for m in _WORDS.finditer(sql) if m[0][:2] not in ("--", "/*")]
-    words = [one for one, behind in zip(words, [*words[1:], ""], strict=False) if "." not in (one, behind)]  # t.v is v
-    words = ["", *(word.strip('"') for word in words), "", "", ""]
+    words = _words(sql)
+    days = {name for name, kind in columns.items() if kind == DATE}
     renamed = {word for before, word in pairwise(words) if before == "as"}
+    if sum(word in _SOURCES for word in words) > 1:  # a view or a subquery may give any name to something else
+        renamed = set(columns)
     columns = {name: _GUESSED.get(kind, kind) if name in renamed else kind for name, kind in columns.items()}
-    inserted = _inserted(words, order)
+    inserted = {at: columns.get(name, 0) for at, name in _inserted(words, order).items()}
     found = [0] * count
-    subject = 0  # the type of what is on the left of the last comparison
+    for at, (word, subject) in enumerate(zip(words, _subjects(words, columns, days), strict=True)):
+        place = int(word[1:]) if word[:1] == "$" and word[1:].isdecimal() and len(word) < 7 else 0
+        if not 0 < place <= count:
+            continue
+        if not (first := found[place - 1]):
+            found[place - 1] = _said(words, at) or (
+                _of_inserted(words, at, inserted[at]) if at in inserted else _of_compared(words, at, columns, subject)
+            )
+        elif inserted.get(at, first) != first:  # one value for columns of two types
+            found[place - 1] = _GUESSED.get(first, first)
+    return [kind or TEXT for kind in found]
+
+
+def _words(sql: str) -> list[str]:
+    """Without comments and quotes, and `t.v` as `v`. Empty ones stand before and behind them."""
+    words = [m[0] if m[0][0] == '"' else m[0].lower() for m in _WORDS.finditer(sql) if m[0][:2] not in ("--", "/*")]
+    return ["", *(one.strip('"') for one, behind in pairwise([*words, ""]) if "." not in (one, behind)), "", "", ""]
+
+
+def _subjects(words: list[str], columns: Mapping[str, int], days: Set[str]) -> Iterator[int]:
+    """For each word, the type of what is on the left of the last comparison. Further from that it is only a guess."""
+    subject, of_day = 0, False
     joins: tuple[str, ...] = ()  # what may stand between the values on its right
     for at, word in enumerate(words):
         left = at - 1 - (words[at - 1] == "not")
         if word in _COMPARING and words[left] in columns:
             subject, joins = _of_term(words, left, columns), _BETWEEN_VALUES.get(word, ())
+            of_day = words[left] in days
+        elif of_day and word in ("then", "else"):  # a day would cut a time, and a time would shift a day
+            subject, of_day = 0, False
         elif word in ("or", "where", "having", "select", ")", "like", "ilike", "~", "!~"):
             subject = 0
         elif word in joins:
             joins = () if word == "and" else joins
         elif word not in _COMPARING and word[:1] != "$" and not word.isdecimal():
-            subject = _GUESSED.get(subject, subject)
-        place = int(word[1:]) if word[:1] == "$" and word[1:].isdecimal() and len(word) < 7 else 0
-        if not 0 < place <= count or found[place - 1]:
-            continue
-        is_column = words[at + 1] == "as" and words[at - 1] in (",", "select")  # nothing beside it tells its type
-        is_cast = words[at + 1] == "as" and words[at + 2] in _NAMED and words[at + 3] in (")", "(", "precision")
-        if is_column:
-            found[place - 1] = TEXT
-        elif words[at + 1] == "::" or (words[at - 1], words[at + 1]) == ("(", "as") or is_cast:
-            found[place - 1] = _NAMED.get(words[at + 2], TEXT)
-        elif words[at - 1] in ("limit", "offset"):
-            found[place - 1] = INT8
-        elif at in inserted:
-            kind = columns.get(inserted[at], 0)
-            found[place - 1] = FLOAT8 if kind == FLOAT4 else kind  # the column may be widened while this is kept
-        elif words[at + 1] in _COMPARING and words[at + 2] in columns:
-            found[place - 1] = _of_term(words, at + 2, columns)
-        else:
-            found[place - 1] = subject
-    return [kind or TEXT for kind in found]
+            subject = (_WIDENED if word in ("and", "then", "else") else _GUESSED).get(subject, subject)
+        yield subject
+
+
+def _said(words: list[str], at: int) -> int:
+    """The type that the statement itself gives the parameter at this place; 0 where it gives none."""
+    before, behind, name, last = words[at - 1], *words[at + 1 : at + 4]
+    if behind == "as" and before in (",", "select"):  # a column of the result, with its name
+        return TEXT
+    if behind == "::" or (behind == "as" and (before == "(" or (name in _NAMED and last in (")", "(", "precision")))):
+        return TIMESTAMPTZ if (name, last) == ("timestamp", "with") else _NAMED.get(name, TEXT)
+    return INT8 if before in ("limit", "offset") else 0
+
+
+def _of_inserted(words: list[str], at: int, kind: int) -> int:
+    """The type of the parameter at this place among the VALUES for a column of that type."""
+    is_whole = words[at - 1] in ("(", ",") and words[at + 1] in (",", ")")
+    kind = kind if is_whole or kind == DATE else _GUESSED.get(kind, kind)
+    return FLOAT8 if kind == FLOAT4 else kind  # the column may be widened while the statement is kept
+
+
+def _of_compared(words: list[str], at: int, columns: Mapping[str, int], subject: int) -> int:
+    """The type of the parameter at this place, by the column behind it, or else by the one before it."""
+    if words[at + 1] in _COMPARING and words[at + 2] in columns:
+        return _of_term(words, at + 2, columns)
+    is_reckoned = words[at + 1] in _RECKONING and not words[at + 2].isdecimal()
+    return _WIDENED.get(subject, subject) if is_reckoned else subject
 
 
 def _of_term(words: list[str], at: int, columns: Mapping[str, int]) -> int:
@@ -84,6 +118,8 @@ def _of_term(words: list[str], at: int, columns: Mapping[str, int]) -> int:
             word = words[place]
             unknown = 0 if word.isdecimal() or word[:1] == "$" else NUMERIC
             kinds.append(FLOAT8 if "." in word and word[0] in ".0123456789" else columns.get(word, unknown))
+    if words[at + 1] == "::" or (kinds[0] == DATE and NUMERIC in kinds):  # a cast, or a day and an interval
+        return _WIDENED.get(kinds[0], kinds[0])
     return next(kind for kind in _WIDEST_FIRST if kind in kinds) if kinds[0] in _WIDEST_FIRST else kinds[0]
 
 
@@ -92,6 +128,8 @@ def _inserted(words: list[str], names: Sequence[str]) -> dict[int, str]:
     if words[1] != "insert" or "values" not in words:
         return {}
     values = words.index("values")
+    if "select" in words[:values]:  # they are rows of its query
+        return {}
     if "(" in words[:values]:
         names = [word for word in words[words.index("(") + 1 : values] if word not in (",", ")")]
     found, column, depth = {}, 0, 0

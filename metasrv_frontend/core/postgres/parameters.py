@@ -55,6 +55,13 @@ def parameters(sql: str) -> int:
     return highest
 
 
+def has_untyped_bytes(kept: Parse, bind: Bind) -> bool:
+    """Whether a binary value has no type yet. Its bytes do not tell it."""
+    formats = bind.formats * len(bind.values) if len(bind.formats) == 1 else bind.formats
+    values = zip(bind.values, formats, itertools.chain(kept.types, itertools.repeat(0)), strict=False)
+    return any(value is not None and binary and not kind for value, binary, kind in values)
+
+
 def with_values(kept: Parse, bind: Bind) -> str:
     """A prepared statement with the values of a client written in. Raises BadMessage, and as `bound` does."""
     types = [*kept.types, *[0] * (len(bind.values) - len(kept.types))]

@@ -139,11 +139,20 @@ def test_a_date_fits_a_column_of_dates_and_one_of_times() -> None:
         ("SELECT n + 1, $1, CASE WHEN n = 1 THEN $2 ELSE v END, v * $3 AS n FROM t", [1700, 1700, 701]),
         ("SELECT * FROM t WHERE t.v * t.n > $1 AND n = 1 AND other > $2 AND tag LIKE $3", [701, 1700, 25]),
         ("SELECT * FROM t WHERE v / n > $1 OR $2 < n * v OR n / 2.0 = $3 OR n + 1 > $4", [701, 701, 701, 20]),
+        ("INSERT INTO t (n) VALUES ($1 * 1000.0), (CASE WHEN $2 > 2.5 THEN 1 END), ($3)", [1700, 1700, 20]),
+        ("INSERT INTO t (n, v, tag) VALUES ($1, $1, $2::timestamp with time zone)", [1700, 1184]),
+        ("INSERT INTO u SELECT CASE WHEN day > '2020-01-01' THEN $1 END FROM t", [25]),
+        ("INSERT INTO t (n, v) SELECT 1, a FROM (VALUES ($1)) x(a)", [25]),
+        ("DELETE FROM t WHERE n < $1 * 1.5 OR $2 > n::float8 / 2 OR n < $3 + abs(v)", [1700, 1700, 1700]),
+        ("DELETE FROM t WHERE tag IN (SELECT tag FROM a_view WHERE n < $1)", [1700]),
+        ("DELETE FROM t WHERE day + INTERVAL '3 hours' < $1 OR $2 > day::timestamp OR day = $3", [1114, 1114, 1082]),
+        ("DELETE FROM t WHERE day > '2020-01-01' AND $1 > date_trunc('hour', ts)", [1114]),
+        ("SELECT CASE WHEN f > 0 THEN $1 ELSE v END FROM t WHERE f = $2", [701, 700]),
     ],
 )
 def test_types_of_parameters(sql: str, types: list[int]) -> None:
     """What stands beside a parameter tells its type; nothing does: it is text."""
-    assert parameter_types(sql, len(types), {"v": 701, "tag": 25, "n": 20}) == types
+    assert parameter_types(sql, len(types), {"v": 701, "tag": 25, "n": 20, "day": 1082, "f": 700}) == types
 
 
 def test_a_time_that_is_cast_is_cast_as_a_whole() -> None:

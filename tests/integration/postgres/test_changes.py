@@ -90,3 +90,15 @@ async def test_p1_no_value_is_cut_to_the_type_of_another_column(tmp_path: Path) 
                 await other.execute("CREATE VIEW v AS SELECT a.ts, b.ts FROM small a, small b")
         finally:
             await other.close()
+
+
+async def test_p1_a_binary_value_without_a_type_is_not_read_as_text(tmp_path: Path) -> None:
+    """P1: asyncpg sends them so where it keeps no statements. The four bytes of this number were stored as 1234."""
+    async with connected(tmp_path) as (_, client, _):
+        await client.execute("CREATE TABLE t (ts TIMESTAMP TIME INDEX, n INT)")
+        other = await asyncpg.connect(host="127.0.0.1", port=client.info.port, user="ann", statement_cache_size=0)
+        try:
+            await other.execute("INSERT INTO t (ts, n) VALUES (0, $1)", 825_373_492)
+            assert await other.fetchval("SELECT n FROM t") == 825_373_492
+        finally:
+            await other.close()

@@ -307,7 +307,7 @@ class Queries(Selects):
             return listings.regions(table, self._catalog.known().route)
         return pa.table({"Table": [table.name], "Create Table": [create_statement(table)]})
 
-    async def parameter_types(self, sql: str, session: Session) -> list[int]:
+    async def parameter_types(self, sql: str, session: Session, widens: bool = True) -> list[int]:
         """The PostgreSQL type of each `$n`. Raises NoSuchTable for an INSERT: its client would keep wrong ones."""
         count, statements = parameters(sql), await self.read(sql)
         until_ms = self._clock.now_ms() + self._config.deadline_ms
@@ -317,7 +317,7 @@ class Queries(Selects):
             insert = await self.parsed((await self.read(bound(sql, ["NULL"] * count)))[0])
             assert isinstance(insert, Insert | InsertQuery)
             tables = [await self._catalog.table(insert.table, session, until_ms)]
-        return parameter_types(sql, count, column_types(tables, session.zone), column_order(tables))
+        return parameter_types(sql, count, column_types(tables, session.zone), column_order(tables), widens)
 
     async def has_database(self, name: str, until_ms: float) -> bool:
         """Whether it is there. Raises Unknown where this frontend has heard of none by then."""

@@ -38,8 +38,8 @@ class Flight:
     def landed(self, size: int, with_it: int, took_ms: float) -> None:
         """Count a put that is durable, and adjust the limit. `with_it` is what began() returned for it."""
         self._bytes -= size
-        is_least = size == with_it and (size > self._bytes_max or self._bytes_max <= LEAST_BYTES)
-        if with_it <= SMALL_BYTES or is_least:  # no smaller put would be quicker, or none can be sent
+        is_least = size == with_it <= LEAST_BYTES + SMALL_BYTES and self._bytes_max <= max(size, LEAST_BYTES)
+        if with_it <= SMALL_BYTES or is_least:  # its time is the latency of the store, or a busy lane has none smaller
             self._small_ms.append(took_ms)
         within_ms = min(STRETCH_MAX * self._within_ms, max(self._within_ms, 2 * min(self._small_ms, default=0.0)))
         carried = with_it * within_ms / max(1.0, took_ms)

@@ -360,7 +360,7 @@ class FlightServer(FlightServiceServicer):
             if not change_something(statements[:-1]):
                 raise
             columns = None  # they may depend on these changes: when it is run, it tells them, or what is wrong
-        types = await self._queries.parameter_types(text, asker.session)
+        types = await self._queries.parameter_types(text, asker.session, widens=False)  # JDBC would refuse setInt
         fields = [(f"${n}", PARAMETERS.get(kind, pa.string())) for n, kind in enumerate(types, 1)]
         return sql.ActionCreatePreparedStatementResult(
             prepared_statement_handle=handle,

@@ -31,16 +31,18 @@ _BETWEEN_VALUES = {"in": ("(", ","), "between": ("and",)}
 TERMS_MAX = 10  # on either side of a column
 
 
-def parameter_types(sql: str, count: int, columns: Mapping[str, int], order: Sequence[str] = ()) -> list[int]:
+def parameter_types(
+    sql: str, count: int, columns: Mapping[str, int], order: Sequence[str] = (), widens: bool = True
+) -> list[int]:
     """The type of each of so many parameters, by the types of the columns that the statement may mean.
 
-    `order`: the columns of an INSERT that names none.
+    `order`: the columns of an INSERT that names none. `widens`: whether the client takes a wider type for its value.
     """
     words = _words(sql)
     days = {name for name, kind in columns.items() if kind == DATE}
     renamed = {word for before, word in pairwise(words) if before == "as"}
-    if sum(word in _SOURCES for word in words) > 1:  # a view or a subquery may give any name to something else
-        renamed = set(columns)
+    if widens and sum(word in _SOURCES for word in words) > 1:  # a view may give any name to something else
+        renamed |= set(columns) - days
     columns = {name: _GUESSED.get(kind, kind) if name in renamed else kind for name, kind in columns.items()}
     inserted = {at: columns.get(name, 0) for at, name in _inserted(words, order).items()}
     found = [0] * count

@@ -274,3 +274,10 @@ def test_a_small_message_does_not_become_a_large_statement() -> None:
 def test_types_of_what_is_inserted() -> None:
     """Without a list they go by the order of the columns. A FLOAT is asked for whole: its column may be widened."""
     assert parameter_types("INSERT INTO t VALUES ($1, $2)", 2, {"n": 20, "small": 700}, ["small", "n"]) == [701, 20]
+
+
+def test_types_in_a_join() -> None:
+    """A day keeps its type there. So does a number for the JDBC driver of Flight, which takes no other for it."""
+    sql, columns = "SELECT * FROM t JOIN u USING (tag) WHERE n = $1 AND day = $2", {"n": 20, "day": 1082}
+    assert parameter_types(sql, 2, columns) == [1700, 1082]
+    assert parameter_types(sql, 2, columns, widens=False) == [20, 1082]

@@ -8,8 +8,8 @@ from collections import deque
 FIRST_BYTES, LEAST_BYTES = 512 << 10, 256 << 10
 SMALL_BYTES, SMALL_KEPT = 16 << 10, 16
 STRETCH_MAX = 3  # where small puts are slow, too, the time allowed grows up to this factor
-SPARE = 1.25  # times as much as a put had, its time would have allowed
-SLOWER = 2  # times than is known, a line may carry a put that is above the limit
+SPARE = 1.25  # a put has time to spare where one that is so many times as large would have been in time, too
+SLOWER = 2  # a put above the limit may be carried so many times more slowly than the limit suggests
 
 
 class Flight:

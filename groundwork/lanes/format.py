@@ -34,7 +34,7 @@ NONCE_BYTES = 16
 _MAGIC = int.from_bytes(b"MLO", "little")
 _MARKS = (_MAGIC | 1 << 24, _MAGIC | FORMAT_VERSION << 24)  # without `pending`, and with it
 _HEAD = struct.Struct("<IBB2xIIQQQ16s")
-HEADER_BYTES = 64
+HEADER_BYTES, VERSION_AT = 64, 3
 
 
 class ObjectKind(enum.IntEnum):

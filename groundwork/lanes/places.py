@@ -20,6 +20,7 @@ from groundwork.lanes.format import (
     FORMAT_VERSION,
     HEADER_BYTES,
     NONCE_BYTES,
+    VERSION_AT,
     LaneObject,
     ObjectKind,
     decode_object,
@@ -152,7 +153,7 @@ class LaneStore:
             return None
         if len(head) <= HEADER_BYTES:
             return decode_object(head, lane, seq)
-        is_known = head[len("MLO")] <= FORMAT_VERSION
+        is_known = head[VERSION_AT] <= FORMAT_VERSION  # of a newer one, only the whole tells whether it is damaged
         return None if is_known else (await self.fetch_run(lane, seq, 1, until_ms))[0]
 
     async def fetch_segment(

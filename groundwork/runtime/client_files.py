@@ -20,7 +20,10 @@ class Loaded(NamedTuple):
 
 
 class ClientFiles:
-    """`section` names them in the configuration. Without an authority, those of the host count. Raises BadInput."""
+    """The files that one section of the configuration names. Raises BadInput where they cannot be used.
+
+    Where no authority is named, the authorities that the host trusts are used.
+    """
 
     def __init__(self, section: str, authority: str, certificate: str, key: str) -> None:
         self._section, self._paths = section, (authority, certificate, key)
@@ -28,7 +31,7 @@ class ClientFiles:
         self._refused = ""
 
     def now(self) -> Loaded:
-        """What they have now. While that cannot be used, the last that could."""
+        """What the files have now. While they cannot be used, it is what they had when they last could."""
         try:
             self._loaded, self._refused = self._load(self._loaded), ""
         except BadInput as error:

@@ -49,7 +49,7 @@ def series_of(
     wanted = select.rows
     if frame is None:
         found, wanted = _limited(found, len(select.tags), wanted), ALL
-    # Before they become values of Python, which take a gigabyte a million.
+    # Too many rows are refused before they become values of Python, of which a million take a gigabyte.
     if _is_all(wanted) and found.num_rows > room.rows:
         room.take_rows(found.num_rows)
     elif not _is_all(wanted) and found.num_rows > room.filled:
@@ -104,7 +104,7 @@ def _limited(found: pa.Table, tags: int, wanted: slice) -> pa.Table:
         begins[1:] |= np.diff(coded.indices.to_numpy()) != 0
     places = numbers - np.maximum.accumulate(np.where(begins, numbers, 0))
     start, stop, _ = wanted.indices(found.num_rows)
-    # The library cannot filter views, which is what a tag becomes that is no text.
+    # A tag that is no text comes as a string view, and Arrow cannot filter those.
     plain = [one.with_type(pa.large_string()) if one.type == pa.string_view() else one for one in found.schema]
     return found.cast(pa.schema(plain)).filter(pa.array((start <= places) & (places < stop)))
 

@@ -32,7 +32,7 @@ def _noise() -> str:
 
 
 class Importing(Processes):
-    """Knows one more step."""
+    """The cluster of the disasters, with one more step: an import over thin lines."""
 
     async def imports(self, clients: str, request_kb: str, requests: str) -> None:
         """So many clients send so many requests each, one after the other, each client to a region of its own."""

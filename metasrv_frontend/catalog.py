@@ -68,6 +68,13 @@ class Catalog:
         found = (self._routes.table(name, database) for database in databases for name in names)
         return [table for table in found if table is not None]
 
+    def named_views(self, names: Set[str], session: Session) -> list[Table]:
+        """The views that a text with these names may mean, as tables."""
+        databases = (
+            one for one in self._routes.databases().values() if one.name in names or one.name == session.database
+        )
+        return [as_table(0, view, one.name) for one in databases for view in one.views if view.name in names]
+
     async def table(self, name: TableName, session: Session, until_ms: float) -> Table:
         """That table, which metasrv is asked for where it is not known yet. Raises NoSuchTable."""
         database = name.database or session.database

@@ -21,10 +21,10 @@ from metasrv_frontend.core import listings
 from metasrv_frontend.core.copying import file_of, read_rows
 from metasrv_frontend.core.information_schema import Known
 from metasrv_frontend.core.postgres import binary_copying, copying
+from metasrv_frontend.core.postgres.expression_types import Relations
 from metasrv_frontend.core.postgres.parameter_types import parameter_types
 from metasrv_frontend.core.postgres.parameters import bound, parameters
 from metasrv_frontend.core.postgres.settings import session_words
-from metasrv_frontend.core.postgres.system_tables import column_order, column_types
 from metasrv_frontend.core.results import Code, NoSuchTable, QueryFailed
 from metasrv_frontend.core.rows import Piece, check_cells, check_tags, partitions_of_batch, rows_at_once, split
 from metasrv_frontend.core.session import Session, TableName, zone_of
@@ -312,12 +312,14 @@ class Queries(Selects):
         count, statements = parameters(sql), await self.read(sql)
         until_ms = self._clock.now_ms() + self._config.deadline_ms
         await self._catalog.heard(until_ms)
-        tables = [t for s in statements for t in self._catalog.named(await self.beside(s.size, s.names), session)]
+        names = set[str]().union(*[await self.beside(one.size, one.names) for one in statements])
+        tables = self._catalog.named(names, session)
         if count and not tables and [one.verb for one in statements] == ["INSERT"]:
             insert = await self.parsed((await self.read(bound(sql, ["NULL"] * count)))[0])
             assert isinstance(insert, Insert | InsertQuery)
             tables = [await self._catalog.table(insert.table, session, until_ms)]
-        return parameter_types(sql, count, column_types(tables, session.zone), column_order(tables), widens)
+        relations = Relations(tables, self._catalog.named_views(names, session), session)
+        return await self.beside(len(sql), functools.partial(parameter_types, statements, count, relations, widens))
 
     async def has_database(self, name: str, until_ms: float) -> bool:
         """Whether it is there. Raises Unknown where this frontend has heard of none by then."""

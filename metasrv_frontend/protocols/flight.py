@@ -33,7 +33,7 @@ from metasrv_frontend.core.budget import Share
 from metasrv_frontend.core.flight_texts import SETTINGS, change_something, check_one_row, checked
 from metasrv_frontend.core.flight_values import Prepared, statement_of
 from metasrv_frontend.core.influx_ticket import read_influx_ticket
-from metasrv_frontend.core.postgres.parameters import BOOL, DATE, FLOAT4, FLOAT8, INT2, INT4, bound, parameters
+from metasrv_frontend.core.postgres.parameters import BOOL, DATE, FLOAT4, FLOAT8, INT2, INT4, with_stand_ins
 from metasrv_frontend.core.postgres.rows import INT8, TIMESTAMP, TIMESTAMPTZ
 from metasrv_frontend.core.results import QueryFailed, messages, sent_schema
 from metasrv_frontend.core.session import Session, zone_of
@@ -352,15 +352,14 @@ class FlightServer(FlightServiceServicer):
             raise BadInput("action", "there is no statement in it")
         handle = flight_values.handle_of(flight_values.prepared(request.query))
         text = flight_values.kept(handle).sql
-        count = parameters(text)
         statements = await self._queries.read(text)
+        types = await self._queries.parameter_types(text, asker.session, widens=False)  # JDBC would refuse setInt
         try:
-            columns = await self._columns(bound(text, ["NULL"] * count), asker)
+            columns = await self._columns(with_stand_ins(text, types), asker)
         except QueryFailed:
             if not change_something(statements[:-1]):
                 raise
             columns = None  # they may depend on these changes: when it is run, it tells them, or what is wrong
-        types = await self._queries.parameter_types(text, asker.session, widens=False)  # JDBC would refuse setInt
         fields = [(f"${n}", PARAMETERS.get(kind, pa.string())) for n, kind in enumerate(types, 1)]
         return sql.ActionCreatePreparedStatementResult(
             prepared_statement_handle=handle,

@@ -29,7 +29,13 @@ from metasrv_frontend.core.postgres.messages import (
     Sync,
     Terminate,
 )  # fmt: skip
-from metasrv_frontend.core.postgres.parameters import bound, has_untyped_bytes, is_empty, parameters, with_values
+from metasrv_frontend.core.postgres.parameters import (
+    has_untyped_bytes,
+    is_empty,
+    parameters,
+    with_stand_ins,
+    with_values,
+)
 from metasrv_frontend.core.postgres.rows import columns_of, data_rows
 from metasrv_frontend.core.postgres.settings import REPORTED, Block, Done, Settings, about_settings, config_column
 from metasrv_frontend.core.results import Code, NoDatabase, QueryFailed
@@ -185,7 +191,7 @@ class Session:
         else:
             kept = self._kept.statements[name] = await self._typed(self._kept.statement(name))
             self._stream.write(messages.parameter_description(kept.types))
-            sql = bound(kept.sql, ["NULL"] * len(kept.types))
+            sql = with_stand_ins(kept.sql, kept.types)
             schema = await self._columns(sql)
             self._kept.described[name] = Described(sql, schema)
             self._tell_columns(schema, ())

@@ -23,11 +23,13 @@ from metasrv_frontend.core.line_protocol import parse_lines
 from metasrv_frontend.core.postgres.binary_copying import BinaryPieces
 from metasrv_frontend.core.postgres.binary_copying import read_rows as read_binary
 from metasrv_frontend.core.postgres.copying import Pieces, read_rows
+from metasrv_frontend.core.postgres.expression_types import Relations
 from metasrv_frontend.core.postgres.messages import Bind, Parse, read_first, read_message
 from metasrv_frontend.core.postgres.parameter_types import parameter_types
 from metasrv_frontend.core.postgres.parameters import bound, is_empty, literal, parameters
 from metasrv_frontend.core.prometheus import metrics_of, sql_of
 from metasrv_frontend.core.refusals import Refusals
+from metasrv_frontend.core.session import Session
 from metasrv_frontend.core.sql import text as sql
 from metasrv_frontend.core.sql.aligned import Aligned
 from metasrv_frontend.core.sql.meanings import with_unique_names, with_usual_meanings
@@ -198,7 +200,7 @@ def _postgres(body: bytes) -> None:
         return
     message = read_message(body[:1], body[5:])
     if isinstance(message, Parse) and not is_empty(message.sql):
-        parameter_types(message.sql, parameters(message.sql) % 100, {"host": 25})
+        parameter_types(sql.statements(message.sql), parameters(message.sql) % 100, Relations((), (), Session()))
     if isinstance(message, Bind):
         bound("SELECT $1, $2", ["NULL"] * len(message.values))
 

@@ -13,6 +13,7 @@ from sqlglot.errors import SqlglotError
 from metasrv_frontend.core.postgres.system_tables import LAYOUT
 from metasrv_frontend.core.results import Code, QueryFailed
 from metasrv_frontend.core.sql.quoting import HIDDEN
+from metasrv_frontend.core.sql.spellings import values_of_list
 from metasrv_frontend.core.sql.text import PLANNED, Statement
 
 INFORMATION = "information_schema"
@@ -26,6 +27,13 @@ _FUNCTIONS = ("current_setting", "set_config", "current_database", "current_sche
               "to_regclass", "quote_ident")  # fmt: skip
 _ASKED = re.compile(
     rf"{HIDDEN}|(?<![\w.])(?P<word>{'|'.join([*NAMES, *_FUNCTIONS, 'from'])})\b", re.DOTALL | re.IGNORECASE | re.VERBOSE
+)
+# asyncpg asks so what the types of lists are. The answer to its own query would have a list that it must ask about.
+_ASKED_TYPES = re.compile(r"any\((NULL|'\{[\d,]*\}')::oid\[\]\)")
+_TYPES_FOR_ASYNCPG = (
+    "SELECT oid, 'pg_catalog' AS ns, typname AS name, typtype AS kind, typelem AS elemtype, typdelim AS elemdelim, "
+    "name_of_type(typelem) AS elemtype_name, NULL AS basetype, NULL AS range_subtype, NULL AS attrtypoids "
+    "FROM pg_type WHERE oid = any({}::int8[])"
 )
 _ARRAY = re.compile(r"\{[\d,]*\}")
 _TEXTS = frozenset({"name", "char", "bpchar", "regproc", "aclitem", "xid", "inet", "unknown"})
@@ -86,6 +94,8 @@ def with_session(sql: str, session: Mapping[str, str]) -> str:
 def rewritten(sql: str, session: Mapping[str, str], settings: Mapping[str, str]) -> str:
     """The query for the engine. Raises QueryFailed for what cannot be read, and for a setting that is not known."""
     plain = _PREFIX.sub(lambda found: found["hidden"] or "", sql)
+    if plain.startswith("WITH RECURSIVE typeinfo_tree") and (asked := _ASKED_TYPES.search(plain)):
+        plain = _TYPES_FOR_ASYNCPG.format(asked[1])
     try:
         query = parse_one(plain, dialect="postgres")
     except (SqlglotError, ValueError, RecursionError, AttributeError) as error:  # the last is for `|> LIMIT 1`
@@ -119,11 +129,23 @@ def _changed(node: exp.Expr, session: Mapping[str, str], settings: Mapping[str, 
             return inner
         case exp.Cast():
             return _cast(node)
+        case exp.EQ(expression=exp.Any(this=exp.Paren(this=exp.Literal(is_string=True) as listed))):
+            return _among(node, listed.name)
+        case exp.Literal(parent=exp.Paren(parent=exp.Any())):
+            return node
         case exp.Literal() if node.is_string and _ARRAY.fullmatch(node.name):
             return exp.Literal.string(f"[{node.name[1:-1]}]")
         case exp.Anonymous():
             return _function(node, session, settings)
     return node
+
+
+def _among(comparison: exp.Expr, listed: str) -> exp.Expr:
+    """`= ANY ('{a,b}')`, as clients send a list."""
+    if (values := values_of_list(listed)) is None:
+        return comparison
+    among = [parse_one(one, dialect="postgres") for one in values]
+    return exp.In(this=comparison.this, expressions=among) if among else exp.false()
 
 
 def _table(table: exp.Table) -> exp.Expr:

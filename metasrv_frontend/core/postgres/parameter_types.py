@@ -1,146 +1,238 @@
 """Which type each `$n` of a statement has, for clients that want to know before they send a value.
 
-Read from what stands beside it: a cast, the column that it is compared with or inserted into, LIMIT. Else it is text,
-which fits everywhere, since values become literals. A client cuts its value to the type that it is told, so a whole
-number is told only where nothing else can be meant.
+It is that of what the value is compared with, inserted into or cast to. Else it is text, which fits everywhere, since
+values become literals. A client cuts its value to the type that it is told, so a guess is always a wide type.
 """
 
 import re
-from collections.abc import Iterator, Mapping, Sequence, Set
-from itertools import pairwise
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 
-from metasrv_frontend.core.postgres.parameters import BOOL, DATE, FLOAT4, FLOAT8, INT2, INT4, OID
-from metasrv_frontend.core.postgres.rows import INT8, NUMERIC, TEXT, TIMESTAMP, TIMESTAMPTZ
-from metasrv_frontend.core.sql.quoting import HIDDEN
+from sqlglot import TokenType, exp
 
-_WORDS = re.compile(rf"{HIDDEN}|\$\d+|[^\W\d][\w$]*|\.?\d[\w.]*|::|<=|>=|<>|!=|!~|\S", re.DOTALL | re.VERBOSE)
-_NAMED = {
-    "int2": INT2, "smallint": INT2, "int": INT4, "int4": INT4, "integer": INT4, "int8": INT8, "bigint": INT8,
-    "oid": OID, "float4": FLOAT4, "real": FLOAT4, "float8": FLOAT8, "double": FLOAT8, "numeric": NUMERIC,
-    "decimal": NUMERIC, "bool": BOOL, "boolean": BOOL, "date": DATE, "timestamp": TIMESTAMP,
-    "timestamptz": TIMESTAMPTZ,
-}  # fmt: skip
-_RECKONING = frozenset({"+", "-", "*", "/"})
-_COMPARING = _RECKONING | {"=", "<", ">", "<=", ">=", "<>", "!=", "between", "in"}
-_WIDEST_FIRST = (FLOAT8, FLOAT4, NUMERIC, INT8, INT4, INT2)
-# Where a type is only guessed, it is one that loses nothing: asyncpg cuts 1.7 to 1 for a whole number.
-_GUESSED = {INT2: NUMERIC, INT4: NUMERIC, INT8: NUMERIC, DATE: TIMESTAMP}
-_WIDENED = _GUESSED | {FLOAT4: FLOAT8}  # where the value is no longer compared with the column itself
-_SOURCES = frozenset({"select", "insert", "delete", "join"})
-_BETWEEN_VALUES = {"in": ("(", ","), "between": ("and",)}
-TERMS_MAX = 10  # on either side of a column
+from metasrv_frontend.core.postgres.expression_types import (
+    ARITHMETIC,
+    CHOOSING,
+    GUESS,
+    LIST,
+    NONE,
+    NUMBERS,
+    OF_NUMBERS,
+    OF_TIMES,
+    TIMES,
+    WHOLE,
+    WRAPPERS,
+    Expressions,
+    Relations,
+    Types,
+    cast_to,
+    function_of,
+    place_of,
+    types,
+    union,
+)  # fmt: skip
+from metasrv_frontend.core.postgres.parameters import BOOL, DATE, FLOAT4, FLOAT8, INT2, INT4, LISTS, OID, UNKNOWN
+from metasrv_frontend.core.postgres.rows import INT8, INTERVAL, NUMERIC, TEXT, TIMESTAMP, TIMESTAMPTZ
+from metasrv_frontend.core.sql.errors import SqlSyntax, Unsupported
+from metasrv_frontend.core.sql.finer_bounds import tree_of
+from metasrv_frontend.core.sql.quantified import is_quantifier
+from metasrv_frontend.core.sql.statements import CopyOut, CopyTo, CreateAs, Delete, Insert, InsertQuery, Parsed
+from metasrv_frontend.core.sql.text import QUERIES, Statement, parse, statements
+from metasrv_frontend.core.sql.written import select_of
 
-
-def parameter_types(
-    sql: str, count: int, columns: Mapping[str, int], order: Sequence[str] = (), widens: bool = True
-) -> list[int]:
-    """The type of each of so many parameters, by the types of the columns that the statement may mean.
-
-    `order`: the columns of an INSERT that names none. `widens`: whether the client takes a wider type for its value.
-    """
-    words = _words(sql)
-    days = {name for name, kind in columns.items() if kind == DATE}
-    renamed = {word for before, word in pairwise(words) if before == "as"}
-    if widens and sum(word in _SOURCES for word in words) > 1:  # a view may give any name to something else
-        renamed |= set(columns) - days
-    columns = {name: _GUESSED.get(kind, kind) if name in renamed else kind for name, kind in columns.items()}
-    inserted = {at: columns.get(name, 0) for at, name in _inserted(words, order).items()}
-    found = [0] * count
-    for at, (word, subject) in enumerate(zip(words, _subjects(words, columns, days), strict=True)):
-        place = int(word[1:]) if word[:1] == "$" and word[1:].isdecimal() and len(word) < 7 else 0
-        if not 0 < place <= count:
-            continue
-        if not (first := found[place - 1]):
-            found[place - 1] = _said(words, at) or (
-                _of_inserted(words, at, inserted[at]) if at in inserted else _of_compared(words, at, columns, subject)
-            )
-        elif inserted.get(at, first) != first:  # one value for columns of two types
-            found[place - 1] = _GUESSED.get(first, first)
-    return [kind or TEXT for kind in found]
+Found = Iterator[tuple[int, Types]]  # the n of a `$n`, and what one of its places asks for
+_WIDEST_FIRST = (TEXT, TIMESTAMPTZ, TIMESTAMP, DATE, INTERVAL, NUMERIC, FLOAT8, FLOAT4, INT8, OID, INT4, INT2, BOOL)
+_LOSSLESS = {INT2: NUMERIC, INT4: NUMERIC, INT8: NUMERIC, FLOAT4: FLOAT8}  # asyncpg cuts 1.7 to 1 for a whole number
+_COMPARISONS = (
+    exp.EQ, exp.NEQ, exp.LT, exp.LTE, exp.GT, exp.GTE, exp.NullSafeEQ, exp.NullSafeNEQ, exp.Between, exp.In,
+)  # fmt: skip
+_ALONE = re.compile(r"\$(\d{1,5})")
+_TYPE = r"\w++(?: precision| with time zone)?(?:\[\])?"
+_CAST = re.compile(rf"\$\d++\s*+::\s*+{_TYPE}|\bcast\(\$\d++ as {_TYPE}\)", re.IGNORECASE)
 
 
-def _words(sql: str) -> list[str]:
-    """Without comments and quotes, and `t.v` as `v`. Empty ones stand before and behind them."""
-    words = [m[0] if m[0][0] == '"' else m[0].lower() for m in _WORDS.finditer(sql) if m[0][:2] not in ("--", "/*")]
-    return ["", *(one.strip('"') for one, behind in pairwise([*words, ""]) if "." not in (one, behind)), "", "", ""]
+def parameter_types(read: Sequence[Statement], count: int, relations: Relations, widens: bool = True) -> list[int]:
+    """The type of each of so many parameters. `widens`: whether the client takes a wider type for its value."""
+    wanted = [NONE] * count
+    for statement in read:
+        for place, its in _of_statement(statement, relations):
+            if 0 < place <= count:
+                wanted[place - 1] |= its - {TEXT} if wanted[place - 1] else its  # any value can become text
+    told = {its: _told(its, widens) for its in set(wanted)}
+    return [told[its] for its in wanted]
 
 
-def _subjects(words: list[str], columns: Mapping[str, int], days: Set[str]) -> Iterator[int]:
-    """For each word, the type of what is on the left of the last comparison. Further from that it is only a guess."""
-    subject, of_day = 0, False
-    joins: tuple[str, ...] = ()  # what may stand between the values on its right
-    for at, word in enumerate(words):
-        left = at - 1 - (words[at - 1] == "not")
-        if word in _COMPARING and words[left] in columns:
-            subject, joins = _of_term(words, left, columns), _BETWEEN_VALUES.get(word, ())
-            of_day = words[left] in days
-        elif of_day and word in ("then", "else"):  # a day would cut a time, and a time would shift a day
-            subject, of_day = 0, False
-        elif word in ("or", "where", "having", "select", ")", "like", "ilike", "~", "!~"):
-            subject = 0
-        elif word in joins:
-            joins = () if word == "and" else joins
-        elif word not in _COMPARING and word[:1] != "$" and not word.isdecimal():
-            subject = (_WIDENED if word in ("and", "then", "else") else _GUESSED).get(subject, subject)
-        yield subject
+def _told(wanted: Types, widens: bool) -> int:
+    """One type that holds them all."""
+    kind = next((kind for kind in _WIDEST_FIRST if kind in wanted), INT8 if WHOLE in wanted else TEXT)
+    if kind == FLOAT4 and wanted & NUMBERS - {FLOAT4, WHOLE}:
+        kind = FLOAT8
+    if widens and (wanted & {GUESS, UNKNOWN} or kind not in wanted):
+        kind = TIMESTAMP if kind == DATE and UNKNOWN in wanted else _LOSSLESS.get(kind, kind)
+    return LISTS[kind] if LIST in wanted else kind
 
 
-def _said(words: list[str], at: int) -> int:
-    """The type that the statement itself gives the parameter at this place; 0 where it gives none."""
-    before, behind, name, last = words[at - 1], *words[at + 1 : at + 4]
-    if behind == "as" and before in (",", "select"):  # a column of the result, with its name
-        return TEXT
-    if behind == "::" or (behind == "as" and (before == "(" or (name in _NAMED and last in (")", "(", "precision")))):
-        return TIMESTAMPTZ if (name, last) == ("timestamp", "with") else _NAMED.get(name, TEXT)
-    return INT8 if before in ("limit", "offset") else 0
+def _of_statement(statement: Statement, relations: Relations) -> Found:
+    if statement.verb in QUERIES:
+        return _of_query(statement.text, relations)
+    parsed: Parsed | None = None
+    with suppress(SqlSyntax, Unsupported):  # it may be right once it has its values, and is refused then if it is not
+        parsed = parse(statement)
+    match parsed:
+        case Insert():
+            return _of_rows(parsed, relations)
+        case InsertQuery():
+            return _of_query(parsed.sql, relations, _inserted(parsed, relations))
+        case Delete(table, where):
+            return _of_query(f"{select_of(table, ())} WHERE {where or 'TRUE'}", relations)
+        case CreateAs() | CopyTo() | CopyOut():
+            return _of_query(parsed.sql, relations)
+    return _of_casts(statement.text, relations)
 
 
-def _of_inserted(words: list[str], at: int, kind: int) -> int:
-    """The type of the parameter at this place among the VALUES for a column of that type."""
-    is_whole = words[at - 1] in ("(", ",") and words[at + 1] in (",", ")")
-    kind = kind if is_whole or kind == DATE else _GUESSED.get(kind, kind)
-    return FLOAT8 if kind == FLOAT4 else kind  # the column may be widened while the statement is kept
+def _inserted(insert: Insert | InsertQuery, relations: Relations) -> list[Types]:
+    """Of the columns that it fills. A FLOAT is asked for whole: its column may be widened while a statement is kept."""
+    columns = dict(relations.columns(*insert.table))
+    found = (columns.get(name, NONE) for name in insert.columns or columns)
+    return [types(FLOAT8) if FLOAT4 in its else its for its in found]
 
 
-def _of_compared(words: list[str], at: int, columns: Mapping[str, int], subject: int) -> int:
-    """The type of the parameter at this place, by the column behind it, or else by the one before it."""
-    if words[at + 1] in _COMPARING and words[at + 2] in columns:
-        return _of_term(words, at + 2, columns)
-    is_reckoned = words[at + 1] in _RECKONING and not words[at + 2].isdecimal()
-    return _WIDENED.get(subject, subject) if is_reckoned else subject
+def _of_rows(insert: Insert, relations: Relations) -> Found:
+    """Values that stand alone need no tree. The others are looked at as the columns of a query."""
+    others: list[tuple[str, Types]] = []
+    for its, values in zip(_inserted(insert, relations), insert.values, strict=False):
+        for value in values:
+            if alone := _ALONE.fullmatch(value):
+                yield int(alone[1]), its
+            elif "$" in value:
+                others.append((value, its))
+    if others:
+        yield from _of_query("SELECT " + ",".join(value for value, _ in others), relations, [its for _, its in others])
 
 
-def _of_term(words: list[str], at: int, columns: Mapping[str, int]) -> int:
-    """The type of the column at this place; of a number, the widest of those that it is reckoned with."""
-    kinds = [columns[words[at]]]
-    for step in (-2, 2):
-        for place in range(at + step, at + step * TERMS_MAX, step):
-            if not 0 < place < len(words) or words[place - step // 2] not in _RECKONING:
-                break
-            word = words[place]
-            unknown = 0 if word.isdecimal() or word[:1] == "$" else NUMERIC
-            kinds.append(FLOAT8 if "." in word and word[0] in ".0123456789" else columns.get(word, unknown))
-    if words[at + 1] == "::" or (kinds[0] == DATE and NUMERIC in kinds):  # a cast, or a day and an interval
-        return _WIDENED.get(kinds[0], kinds[0])
-    return next(kind for kind in _WIDEST_FIRST if kind in kinds) if kinds[0] in _WIDEST_FIRST else kinds[0]
+def _of_query(sql: str, relations: Relations, result: Sequence[Types] = ()) -> Found:
+    """`result`: what its columns are to be."""
+    found = _of_tree(sql, relations, result)
+    yield from found or _of_casts(sql, relations)
+    if not found:
+        yield from _of_tree(_without_ranges(sql), relations)
 
 
-def _inserted(words: list[str], names: Sequence[str]) -> dict[int, str]:
-    """The places of the values of an INSERT, with their columns: those that it names, or else `names`."""
-    if words[1] != "insert" or "values" not in words:
-        return {}
-    values = words.index("values")
-    if "select" in words[:values]:  # they are rows of its query
-        return {}
-    if "(" in words[:values]:
-        names = [word for word in words[words.index("(") + 1 : values] if word not in (",", ")")]
-    found, column, depth = {}, 0, 0
-    for at in range(values + 1, len(words)):
-        depth += {"(": 1, ")": -1}.get(words[at], 0)
-        if depth == 0:
-            column = 0
-        elif depth == 1 and words[at] == ",":
-            column += 1
-        elif depth == 1 and column < len(names):
-            found[at] = names[column]
-    return found
+def _of_casts(sql: str, relations: Relations) -> Found:
+    """For a statement that cannot be read here."""
+    yield from _of_tree("SELECT " + ",".join(["0", *_CAST.findall(sql)]), relations)
+
+
+def _of_tree(sql: str, relations: Relations, result: Sequence[Types] = ()) -> list[tuple[int, Types]]:
+    """Nothing where it cannot be read here, or is too much work."""
+    tree = tree_of(sql)
+    try:
+        return _Places(tree, relations, result).found() if tree else []
+    except (RecursionError, OverflowError):
+        return []
+
+
+def _without_ranges(sql: str) -> str:
+    """Of a query with RANGE ... ALIGN: its table, its condition and its limit."""
+    depth, kept, keeps = 0, ["SELECT *"], False
+    for word in (statement := statements(sql)[0]).words:
+        depth += (word.token_type is TokenType.L_PAREN) - (word.token_type is TokenType.R_PAREN)
+        if not depth and word.token_type in (TokenType.FROM, TokenType.LIMIT):
+            keeps = True
+        elif not depth and word.token_type is TokenType.VAR and word.text.upper() == "ALIGN":
+            keeps = False
+        if keeps:
+            kept.append(statement.sql[word.start : word.end + 1])
+    return " ".join(kept)
+
+
+class _Places:
+    """What each place of a query asks of the value that stands in it."""
+
+    def __init__(self, tree: exp.Expr, relations: Relations, result: Sequence[Types]) -> None:
+        self._tree = tree
+        self._parts = Expressions(tree, relations)
+        self._beside: dict[tuple[int, int | None], Types] = {}
+        chosen = tree.expressions if isinstance(tree, exp.Select) and not tree.is_star else ()
+        self._wanted = {id(one): its for one, its in zip(chosen, result, strict=False)}
+
+    def found(self) -> list[tuple[int, Types]]:
+        """Raises RecursionError, OverflowError."""
+        columns = self._tree.find_all(exp.Column, bfs=False)
+        return [(place_of(one), self.wanted(one)) for one in columns if place_of(one)]
+
+    def wanted(self, node: exp.Expr) -> Types:
+        """By the place of this part."""
+        if id(node) not in self._wanted:
+            self._wanted[id(node)] = NONE if node.parent is None else self._within(node, node.parent)
+        return self._wanted[id(node)]
+
+    def _within(self, node: exp.Expr, around: exp.Expr) -> Types:
+        if is_quantifier(around):
+            return self.wanted(around) | {LIST}
+        if isinstance(around, WRAPPERS) and node is around.this:
+            return self.wanted(around)
+        if isinstance(around, ARITHMETIC):
+            return self._in_arithmetic(node, around)
+        if isinstance(around, _COMPARISONS):
+            return self._compared(around)
+        match around:
+            case exp.Cast():
+                return cast_to(around.to)
+            case exp.Limit() | exp.Offset():
+                return types(INT8)
+            case exp.Array():
+                return self._chosen(around) - {LIST}
+            case exp.Tuple(parent=exp.Expr() as above) if isinstance(above, _COMPARISONS):
+                return self._compared(above, node.index)
+            case exp.If(parent=exp.Case(this=exp.Expr()) as case) if node is around.this:
+                return self._compared(case)
+            case exp.Case() if node is around.this:
+                return self._compared(around)
+            case exp.If(parent=exp.Case() as case, arg_key="ifs") if node is not around.this:
+                return self._chosen(case)
+            case exp.If() | exp.Case() if node is not around.this:
+                return self._chosen(around)
+            case exp.If() | exp.Where() | exp.Having() | exp.Connector() | exp.Not():
+                return types(BOOL)
+        return self._in_call(node, around)
+
+    def _compared(self, comparison: exp.Expr, index: int | None = None) -> Types:
+        """Of all its sides. With an index they are rows, such as `(ts, host)`."""
+        if (id(comparison), index) not in self._beside:
+            sides = list(comparison.iter_expressions())
+            if isinstance(comparison, exp.Case):
+                sides = [comparison.this, *(one.this for one in comparison.args["ifs"])]
+            if index is not None:
+                sides = [one for side in sides if isinstance(side, exp.Tuple) for one in side.expressions[index:][:1]]
+            self._beside[id(comparison), index] = union(map(self._parts.of, sides)) - {LIST}
+        return self._beside[id(comparison), index]
+
+    def _chosen(self, choice: exp.Expr) -> Types:
+        """For one of several values that a CASE or a function chooses from."""
+        return self._parts.of(choice) | self.wanted(choice) | {GUESS}
+
+    def _in_arithmetic(self, node: exp.Expr, around: exp.Expr) -> Types:
+        is_first = node is around.this
+        other, above = self._parts.of(around.expression if is_first else around.this), self.wanted(around)
+        if isinstance(around, exp.Add | exp.Sub):
+            if other & TIMES:  # a time minus a time is a length of time, and minus such a length it is a time
+                is_time = isinstance(around, exp.Sub) and (is_first or INTERVAL in above or not above & TIMES)
+                return other if is_time else types(INTERVAL)
+            if INTERVAL in other:
+                return above & (TIMES | {INTERVAL}) - {DATE} or types(self._parts.time)
+            if not other and above & TIMES:
+                return above if is_first else types(INTERVAL)
+        if other & NUMBERS - {WHOLE}:
+            return other
+        return above & NUMBERS | {WHOLE, GUESS} if WHOLE in other or above & NUMBERS else NONE
+
+    def _in_call(self, node: exp.Expr, call: exp.Expr) -> Types:
+        name = function_of(call)
+        if name in CHOOSING:
+            return self._chosen(call)
+        if name in OF_TIMES and node.index:
+            return types(self._parts.time)
+        if name in OF_NUMBERS:
+            return types(WHOLE) if node.index else self.wanted(call) & NUMBERS | {WHOLE, GUESS}
+        return NONE

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from groundwork.core.errors import BadInput
 from metasrv_frontend.core.postgres.messages import BadMessage, Bind, Parse
 from metasrv_frontend.core.postgres.rows import INT8, INTERVAL, NUMERIC, TEXT, TIMESTAMP, TIMESTAMPTZ
+from metasrv_frontend.core.postgres.system_tables import TYPES
 from metasrv_frontend.core.sql.errors import SqlSyntax
 from metasrv_frontend.core.sql.plain_inserts import head_of
 from metasrv_frontend.core.sql.quoting import HIDDEN
@@ -20,6 +21,7 @@ from metasrv_frontend.core.sql.values import DAY_WITH_ZONE, ZONE_OF_DAY
 VALUES_MAX = 65_535  # the protocol counts them in two bytes
 GROUPS_MAX = 300  # of four digits in a number: more than any DOUBLE has
 ZERO_GROUPS_MAX = 100  # of four digits, between a number and its point: more than any DOUBLE has
+_LIST_HEAD_BYTES = 20  # of a binary list with one dimension
 _PARTS = re.compile(HIDDEN + r"|(?<![\w$])\$(?P<number>[1-9][0-9]{0,4})\b", re.DOTALL | re.VERBOSE)
 _CAST = re.compile(r"\s*+::")
 _MARKS = re.compile(HIDDEN + r"|\?", re.DOTALL | re.VERBOSE)
@@ -28,9 +30,12 @@ _ONLY_PLACES = re.compile(r"(?:\(\s*+\$\d++\s*+(?:,\s*+\$\d++\s*+)*+\)[\s,;]*+)+
 _BEHIND_A_VALUE = frozenset({",", ")", ";", "AS", "FROM", "WHERE", "UNION", "LIMIT"})
 _EMPTY = re.compile(r"(?:\s++|;|--[^\n]*+|/\*(?>.*?(?:\*/|\Z)))*+", re.DOTALL)
 BOOL, BYTEA, INT2, INT4, OID, FLOAT4, FLOAT8, DATE, UNKNOWN = 16, 17, 21, 23, 26, 700, 701, 1082, 705
+LISTS = {kind.oid: kind.listed for kind in TYPES}
+_ELEMENTS = {listed: kind for kind, listed in LISTS.items()}
 _INTEGERS = {INT2: ">h", INT4: ">i", INT8: ">q", OID: ">I"}
 _FLOATS = {FLOAT4: ">f", FLOAT8: ">d"}
 _TEXTS = frozenset({0, TEXT, UNKNOWN, 18, 19, 1042, 1043})  # char, name, char(n), varchar
+_STAND_INS = {INTERVAL: b"1 day", DATE: b"2000-01-01", TIMESTAMP: b"2000-01-01", TIMESTAMPTZ: b"2000-01-01 00:00Z"}
 _EPOCH = datetime.datetime(2000, 1, 1)  # noqa: DTZ001  # the zone is the type's
 
 
@@ -93,6 +98,11 @@ def bound(sql: str, literals: Sequence[str]) -> str:
         return f"({value})" if is_cast_time else value  # so that the cast is of all of it
 
     return _PARTS.sub(put, sql)
+
+
+def with_stand_ins(sql: str, types: Sequence[int]) -> str:
+    """The statement as it is planned before it has values. The engine takes `now() - NULL` for a length of time."""
+    return bound(sql, [literal(_STAND_INS.get(kind), kind, False) for kind in types])
 
 
 def numbered(sql: str) -> str:
@@ -192,7 +202,31 @@ def _binary_literal(value: bytes, kind: int) -> str:
         return _number(numeric_text(value))
     if kind in _TEXTS:
         return _quoted(value.decode())
+    if kind in _ELEMENTS:
+        return _quoted("{" + ",".join(_elements(value, _ELEMENTS[kind])) + "}")
     raise ValueError("send it as text")
+
+
+def _elements(value: bytes, kind: int) -> Iterator[str]:
+    """Those of a binary list, as they are written between braces."""
+    dimensions, at = struct.unpack_from(">i", value)[0], _LIST_HEAD_BYTES
+    if dimensions not in (0, 1):
+        raise ValueError("a list cannot have lists in it")
+    if len(value) > SQL_BYTES_MAX:
+        raise ValueError(f"a list has at most {SQL_BYTES_MAX} bytes")
+    while at < len(value):
+        size, at = struct.unpack_from(">i", value, at)[0], at + 4
+        if size < 0:
+            yield "NULL"
+            continue
+        element, at = struct.unpack_from(f"{size}s", value, at)[0], at + size
+        text = element.decode() if kind in _TEXTS else _bare(_binary_literal(element, kind))
+        yield '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"' if kind not in _INTEGERS else text
+
+
+def _bare(sql: str) -> str:
+    """The value of a literal that is no text: without its type, its quotes and its brackets."""
+    return sql.split("'")[1] if "'" in sql else sql.strip("()")
 
 
 def _quoted(text: str) -> str:

@@ -11,9 +11,8 @@ import pyarrow as pa
 
 from groundwork.core.arrow import arrow_schema
 from groundwork.core.table import Column, ColumnRole, Table
-from metasrv_frontend.core.postgres.rows import TIMESTAMP, TIMESTAMPTZ, kind_of
+from metasrv_frontend.core.postgres.rows import kind_of
 from metasrv_frontend.core.postgres.system_columns import COLUMNS
-from metasrv_frontend.core.session import UTC
 from metasrv_frontend.core.views import ListedView
 
 PG_CATALOG, PG_CLASS, PUBLIC, OWNER, HEAP, BTREE = 11, 1259, 2200, 10, 2, 403
@@ -23,7 +22,6 @@ _ARROW: dict[str, Any] = {
     "int4": pa.int32(), "int8": pa.int64(), "float4": pa.float32(), "time": pa.timestamp("us"),
     "text[]": pa.list_(pa.string()), "int2[]": pa.list_(pa.int16()), "int8[]": pa.list_(pa.int64()),
 }  # fmt: skip
-_WIDTH = {21: 1, 23: 2, 20: 3, 700: 4, 1700: 5, 701: 6}  # of the types of numbers
 _ABSENT = {"char": "", "bool": False, "int2": 0, "int4": 0, "int8": 0, "float4": 0.0}
 Columns = Mapping[str, Sequence[Any] | Any]  # a value that is no list is that of every row
 
@@ -266,20 +264,10 @@ def _information(tables: Sequence[Table], views: Sequence[ListedView], database:
     }  # fmt: skip
 
 
-def column_types(tables: Iterable[Table], zone: str) -> dict[str, int]:
-    """The number of each column's type, by its name: of these tables, and of the system tables.
-
-    A time is described as it is in results, so that a client can send back what it has read.
-    """
-    found = {column: kind_of(_ARROW[kind]).oid for columns in LAYOUT.values() for column, kind in columns}
-    named = [(field.name, kind_of(field.type).oid) for info in tables for field in arrow_schema(info.schema)]
-    found |= dict(sorted(named, key=lambda one: _WIDTH.get(one[1], 0)))  # of two with one name, the wider
-    return {column: TIMESTAMPTZ if kind == TIMESTAMP and zone != UTC else kind for column, kind in found.items()}
-
-
-def column_order(tables: Sequence[Table]) -> list[str]:
-    """The columns that an INSERT without a list of them fills; none unless it is clear which table is meant."""
-    return [column.name for column in tables[0].schema.columns] if len(tables) == 1 else []
+def system_columns(database: str, name: str) -> list[tuple[str, int]]:
+    """The columns of a system table, with the numbers of their types; none for any other name."""
+    columns = LAYOUT.get(name if database in ("", "pg_catalog") else f"{database}.{name}", [])
+    return [(column, kind_of(_ARROW[kind]).oid) for column, kind in columns]
 
 
 def _type_of(info: Table, place: int) -> Type:

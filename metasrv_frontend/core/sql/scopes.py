@@ -1,7 +1,7 @@
 """Which SELECT a column belongs to. One that a subquery takes from a query around it is an outer reference."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Set
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from typing import NamedTuple
 
 import pyarrow as pa
@@ -143,6 +143,14 @@ class Scopes:
                     yield Resolved(node, table or having[None], places[:depth], place, is_sure)
                     is_sure = False
 
+    def sources(self, select: exp.Select, name: str) -> Sequence[exp.Expr]:
+        """The tables and subqueries that it reads under this name; all of them for no name."""
+        return self._sources[id(select), name]
+
+    def query_of(self, table: exp.Table) -> exp.Expr | None:
+        """The query of a WITH that has its name."""
+        return None if table.db else self._named[id(table)].get(_part(table, "this"))
+
     def _sources_of_names(self, select: exp.Select, table: str, database: str = "") -> dict[str | None, str]:
         """For the columns that a SELECT reads of this table, or of all."""
         if (key := (id(select), table, database)) not in self._having:
@@ -165,7 +173,7 @@ class Scopes:
         if isinstance(source, exp.Values):
             return {f"column{number}" for number, _ in enumerate(source.expressions[0].expressions, 1)}
         if isinstance(source, exp.Table) and (name := _part(source, "this")):
-            named = None if source.db else self._named[id(source)].get(name)
+            named = self.query_of(source)
             return self.columns(named) if named else self._readable.columns(_part(source, "db"), name)
         if isinstance(source, exp.Subquery | exp.CTE | exp.Lateral) and isinstance(source.this, exp.Query):
             return self.columns(source.this)

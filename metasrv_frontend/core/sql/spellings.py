@@ -20,6 +20,8 @@ _MONTHS = re.compile(r"[1-9]0*+(?:\.0*+)?\s*+(?:mon|y|decade|centur|millenni)") 
 _NAMES = frozenset({TokenType.STRING, TokenType.IDENTIFIER})
 _FLOAT = re.compile(r"(?:\d*+\.\d*+|\d{19,}+|\d++(?=[eE]))(?:[eE][+-]?\d\d?)?")
 _ARRAY = re.compile(r'\{(?:(?:"(?:[^"\\]|\\.)*+"|[^",{}\\]++)(?:,(?!\})|(?=\})))*+\}', re.DOTALL)
+_CAST_OF_LIST = re.compile(r"(?::: \w+(?: \w+){0,3} \[ \])?")  # as in `$1::int[]`
+_CAST_WORDS = 8  # one more than that may have
 _ELEMENT = re.compile(r'"((?:[^"\\]|\\.)*+)"|([^",{}\\]++)', re.DOTALL)
 # The parts of a time as PostgreSQL's to_char names them, the longer ones first, and as the engine does.
 _PARTS = {
@@ -161,18 +163,31 @@ def _part(found: re.Match[str]) -> str:
     return _PARTS[found[2].upper()] if found[2] else found[1]
 
 
-def _any(words: Sequence[Token], place: int, inside: _Bracket) -> list[Change]:
-    """`= ANY ('{a,b}')`, as clients send a list, is `IN ('a', 'b')`."""
+def _listed(words: Sequence[Token], place: int, inside: _Bracket) -> list[Change]:
+    """`= ANY ('{a,b}')`, as clients send a list, is `IN ('a', 'b')`. `<> ALL` is `NOT IN`."""
     before, told = words[place - 1], words[place + 2]
-    if before.token_type is not TokenType.EQ or inside.end != place + 3 or told.token_type is not TokenType.STRING:
+    is_any = words[place].text.lower() == "any"
+    if before.token_type is not (TokenType.EQ if is_any else TokenType.NEQ) or told.token_type is not TokenType.STRING:
         return []
-    if _ARRAY.fullmatch(told.text) is None:
+    cast = " ".join(word.text for word in words[place + 3 : min(inside.end, place + 3 + _CAST_WORDS)])
+    if (values := values_of_list(told.text)) is None or not _CAST_OF_LIST.fullmatch(cast):
         return []
-    # All are text, which the engine reads as the column's type: beside a number it would make a column of text numbers.
-    values = [_value(quoted, plain.strip(string.whitespace)) for quoted, plain in _ELEMENT.findall(told.text)]
-    put = f"IN ({', '.join(values)})" if values else "IN (NULL) IS TRUE"  # false, and not null: NOT makes it true
+    if values:
+        put = f"{'IN' if is_any else 'NOT IN'} ({', '.join(values)})"
+    else:  # false or true, and not null
+        put = f"IN (NULL) {'IS' if is_any else 'IS NOT'} TRUE"
     apart = " " if words[place - 2].end + 1 == before.start else ""
     return [(before.start, words[inside.end].end + 1, apart + put)]
+
+
+def values_of_list(text: str) -> list[str] | None:
+    """Those of `{a,b}`, as SQL; None where it is no list.
+
+    All are text, which the engine reads as the column's type: beside a number it would make a column of text numbers.
+    """
+    if _ARRAY.fullmatch(text) is None:
+        return None
+    return [_value(quoted, plain.strip(string.whitespace)) for quoted, plain in _ELEMENT.findall(text)]
 
 
 def _value(quoted: str, plain: str) -> str:
@@ -182,6 +197,6 @@ def _value(quoted: str, plain: str) -> str:
 
 
 _CHANGES: dict[str, Callable[[Sequence[Token], int, _Bracket], list[Change]]] = {
-    "time_bucket": _bucket, "exists": _exists, "first": _by_time, "last": _by_time, "to_char": _to_char, "any": _any,
-    "from_unixtime": _from_unixtime,
+    "time_bucket": _bucket, "exists": _exists, "first": _by_time, "last": _by_time, "to_char": _to_char,
+    "any": _listed, "all": _listed, "from_unixtime": _from_unixtime,
 }  # fmt: skip

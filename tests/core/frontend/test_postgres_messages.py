@@ -17,7 +17,6 @@ from groundwork.core.errors import BadInput
 from groundwork.core.table import Column, ColumnRole
 from metasrv_frontend.core.postgres import messages
 from metasrv_frontend.core.postgres.messages import BadMessage, Bind, Parse, Query, read_first, read_message
-from metasrv_frontend.core.postgres.parameter_types import parameter_types
 from metasrv_frontend.core.postgres.parameters import Use, bound, is_empty, literal, parameters
 from metasrv_frontend.core.postgres.rows import NUMERIC, columns_of, data_rows, numeric
 from metasrv_frontend.core.postgres.settings import Block
@@ -124,35 +123,6 @@ def test_a_date_fits_a_column_of_dates_and_one_of_times() -> None:
     # Of JDBC's setDate: without a type at first, and with one once the statement was described.
     of_jdbc = [literal(day, oid, False, True) for day in (b"2000-01-02 +05:30", b"2000-01-02 -08") for oid in (0, 1082)]
     assert set(map(str, column_array(of_jdbc, Column("c", "date", ColumnRole.FIELD), "UTC", 0))) == {"2000-01-02"}
-
-
-@pytest.mark.parametrize(
-    ("sql", "types"),
-    [
-        ("SELECT * FROM t WHERE v > $1 AND $2 = tag OR n BETWEEN $3 AND $4 LIMIT $5", [701, 25, 20, 20, 20]),
-        ("SELECT $1::int, CAST($2 AS timestamp), $3, '$4'", [23, 1114, 25]),
-        ('SELECT * FROM t WHERE "n" IN ($1, $2) AND lower(tag) = $3', [20, 20, 25]),
-        ("INSERT INTO t (tag, v) VALUES ($1, $2), ($3, $4)", [25, 701, 25, 701]),
-        ("INSERT INTO t VALUES ($1)", [25]),
-        ("SELECT v * 2, $1 AS label, CAST(-$2 AS INT) FROM t", [25, 23]),
-        ("DELETE FROM t WHERE n = $1 AND v NOT BETWEEN $2 AND $3", [20, 701, 701]),
-        ("SELECT n + 1, $1, CASE WHEN n = 1 THEN $2 ELSE v END, v * $3 AS n FROM t", [1700, 1700, 701]),
-        ("SELECT * FROM t WHERE t.v * t.n > $1 AND n = 1 AND other > $2 AND tag LIKE $3", [701, 1700, 25]),
-        ("SELECT * FROM t WHERE v / n > $1 OR $2 < n * v OR n / 2.0 = $3 OR n + 1 > $4", [701, 701, 701, 20]),
-        ("INSERT INTO t (n) VALUES ($1 * 1000.0), (CASE WHEN $2 > 2.5 THEN 1 END), ($3)", [1700, 1700, 20]),
-        ("INSERT INTO t (n, v, tag) VALUES ($1, $1, $2::timestamp with time zone)", [1700, 1184]),
-        ("INSERT INTO u SELECT CASE WHEN day > '2020-01-01' THEN $1 END FROM t", [25]),
-        ("INSERT INTO t (n, v) SELECT 1, a FROM (VALUES ($1)) x(a)", [25]),
-        ("DELETE FROM t WHERE n < $1 * 1.5 OR $2 > n::float8 / 2 OR n < $3 + abs(v)", [1700, 1700, 1700]),
-        ("DELETE FROM t WHERE tag IN (SELECT tag FROM a_view WHERE n < $1)", [1700]),
-        ("DELETE FROM t WHERE day + INTERVAL '3 hours' < $1 OR $2 > day::timestamp OR day = $3", [1114, 1114, 1082]),
-        ("DELETE FROM t WHERE day > '2020-01-01' AND $1 > date_trunc('hour', ts)", [1114]),
-        ("SELECT CASE WHEN f > 0 THEN $1 ELSE v END FROM t WHERE f = $2", [701, 700]),
-    ],
-)
-def test_types_of_parameters(sql: str, types: list[int]) -> None:
-    """What stands beside a parameter tells its type; nothing does: it is text."""
-    assert parameter_types(sql, len(types), {"v": 701, "tag": 25, "n": 20, "day": 1082, "f": 700}) == types
 
 
 def test_a_time_that_is_cast_is_cast_as_a_whole() -> None:
@@ -269,15 +239,3 @@ def test_a_small_message_does_not_become_a_large_statement() -> None:
     assert literal(struct.pack(">hhHHh", 1, 77, 0, 0, 1), NUMERIC, True) == "1" + "0" * 308
     with pytest.raises(BadInput, match="65535"):
         parameters("SELECT $65536")
-
-
-def test_types_of_what_is_inserted() -> None:
-    """Without a list they go by the order of the columns. A FLOAT is asked for whole: its column may be widened."""
-    assert parameter_types("INSERT INTO t VALUES ($1, $2)", 2, {"n": 20, "small": 700}, ["small", "n"]) == [701, 20]
-
-
-def test_types_in_a_join() -> None:
-    """A day keeps its type there. So does a number for the JDBC driver of Flight, which takes no other for it."""
-    sql, columns = "SELECT * FROM t JOIN u USING (tag) WHERE n = $1 AND day = $2", {"n": 20, "day": 1082}
-    assert parameter_types(sql, 2, columns) == [1700, 1082]
-    assert parameter_types(sql, 2, columns, widens=False) == [20, 1082]

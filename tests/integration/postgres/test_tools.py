@@ -50,8 +50,19 @@ async def see_through_asyncpg(address: str) -> None:
     assert [tuple(row) for row in await client.fetch(asked, 1.0, time, time, 4, 10)] == [("a",)]
     assert await client.fetchval("SELECT $1::int + 1", 5) == 6
     await client.execute("INSERT INTO cpu (host, greptime_timestamp, usage) VALUES ($1, $2, $3)", "a", time, 1.5)
+    for condition, value, hosts in (
+        ("host = ANY($1)", ["a", 'b"'], ["a"]), ("cores = ANY($1)", [4, None], ["a"]),
+        ("host <> ALL($1::text[])", ["a"], ["b"]), ("host <> ALL($1)", [], ["a", "b"]),
+        ("greptime_timestamp > now() - $1", datetime.timedelta(days=100_000), ["a", "b"]),
+        ("usage IN (SELECT * FROM (SELECT usage AS cores FROM cpu) WHERE cores = $1)", 1.5, ["a"]),
+    ):  # fmt: skip
+        assert [
+            row[0] for row in await client.fetch(f"SELECT host FROM cpu WHERE {condition} ORDER BY 1", value)
+        ] == hosts
+    assert await client.fetchval("SELECT array_agg(cores) FROM cpu WHERE host = 'a' HAVING count(*) > $1", 0) == [4]
+    assert await client.fetchval("SELECT relname FROM pg_class WHERE relname = ANY($1)", ["cpu", "gpu"]) == "cpu"
     await client.close()
-    works("asyncpg", "queries and inserts with values")
+    works("asyncpg", "queries and inserts with values and lists")
 
 
 def see_through_sqlalchemy(address: str) -> None:

@@ -12,6 +12,7 @@ from sqlglot.errors import SqlglotError
 
 from metasrv_frontend.core.postgres.system_tables import LAYOUT
 from metasrv_frontend.core.results import Code, QueryFailed
+from metasrv_frontend.core.sql.errors import in_one_line
 from metasrv_frontend.core.sql.quoting import HIDDEN
 from metasrv_frontend.core.sql.spellings import values_of_list
 from metasrv_frontend.core.sql.text import PLANNED, Statement
@@ -99,7 +100,7 @@ def rewritten(sql: str, session: Mapping[str, str], settings: Mapping[str, str])
     try:
         query = parse_one(plain, dialect="postgres")
     except (SqlglotError, ValueError, RecursionError, AttributeError) as error:  # the last is for `|> LIMIT 1`
-        raise QueryFailed(Code.INVALID_SYNTAX, " ".join(str(error).split())) from error
+        raise QueryFailed(Code.INVALID_SYNTAX, in_one_line(error)) from error
     if not isinstance(query, exp.Query):
         raise QueryFailed(Code.UNSUPPORTED, "the system tables can only be read")
     lower = {name.lower(): value for name, value in settings.items()}

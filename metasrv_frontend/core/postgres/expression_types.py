@@ -175,7 +175,7 @@ class Expressions:
         if name in _AS_FIRST:
             return first
         if name in _RESULTS:
-            return types(_RESULTS[name]) | (first & {NUMERIC})
+            return types(_RESULTS[name], GUESS) | (first & {NUMERIC})
         if name in OF_NUMBERS:
             return first | {INT8, GUESS}
         if name in OF_TIMES:

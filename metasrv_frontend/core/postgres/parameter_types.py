@@ -46,6 +46,10 @@ _LOSSLESS = {INT2: NUMERIC, INT4: NUMERIC, INT8: NUMERIC, FLOAT4: FLOAT8}  # asy
 _COMPARISONS = (
     exp.EQ, exp.NEQ, exp.LT, exp.LTE, exp.GT, exp.GTE, exp.NullSafeEQ, exp.NullSafeNEQ, exp.Between, exp.In,
 )  # fmt: skip
+_NUMBERS_AT = {  # the arguments that are numbers, of functions that take other things too
+    "lag": (1,), "lead": (1,), "nth_value": (1,), "substr": (1, 2), "left": (1,), "right": (1,), "split_part": (2,),
+    "ntile": (0,), "percentile_cont": (0,), "approx_percentile_cont": (0, 1),
+}  # fmt: skip
 _ALONE = re.compile(r"\$(\d{1,5})")
 _TYPE = r"\w++(?: precision| with time zone)?(?:\[\])?"
 _CAST = re.compile(rf"\$\d++\s*+::\s*+{_TYPE}|\bcast\(\$\d++ as {_TYPE}\)", re.IGNORECASE)
@@ -233,6 +237,7 @@ class _Places:
             return self._chosen(call)
         if name in OF_TIMES and node.index:
             return types(self._parts.time)
-        if name in OF_NUMBERS:
-            return types(WHOLE) if node.index else self.wanted(call) & NUMBERS | {WHOLE, GUESS}
-        return NONE
+        if name in OF_NUMBERS and not node.index:
+            return self.wanted(call) & NUMBERS | {WHOLE, GUESS}
+        is_number = name in OF_NUMBERS or node.index in _NUMBERS_AT.get(name, ()) or node.arg_key in ("start", "length")
+        return types(WHOLE) if is_number else NONE

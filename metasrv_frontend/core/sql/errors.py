@@ -24,3 +24,8 @@ class NoColumn(SqlSyntax):
 
 class BadValue(SqlSyntax):
     """A value that the column, or the clause, cannot have."""
+
+
+def in_one_line(error: Exception) -> str:
+    """What the parser says, without the codes by which it underlines a word on a terminal."""
+    return " ".join(str(error).replace("\x1b[4m", "").replace("\x1b[0m", "").split())

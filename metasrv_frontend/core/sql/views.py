@@ -9,7 +9,7 @@ from sqlglot.optimizer.normalize_identifiers import normalize_identifiers
 from sqlglot.optimizer.scope import Scope, traverse_scope
 from sqlglot.parsers.postgres import PostgresParser
 
-from metasrv_frontend.core.sql.errors import SqlSyntax, Unsupported
+from metasrv_frontend.core.sql.errors import SqlSyntax, Unsupported, in_one_line
 from metasrv_frontend.core.sql.parts import BoundedParser
 from metasrv_frontend.core.sql.quoting import quoted
 
@@ -30,7 +30,7 @@ def with_databases(query: str, database: str) -> str:
         scopes = traverse_scope(normalize_identifiers(parse_one(query, dialect=_Queries), dialect=_Queries))
         shifts = any(_has_all_columns(one) for scope in scopes for one in scope.sources.values() if _is_renamed(one))
     except (SqlglotError, ValueError, RecursionError) as error:
-        raise SqlSyntax(f"the query of the view cannot be read: {' '.join(str(error).split())}") from error
+        raise SqlSyntax(f"the query of the view cannot be read: {in_one_line(error)}") from error
     if shifts:
         raise Unsupported("a view cannot give names to all columns of a table by their places: name each one")
     places = {

@@ -353,7 +353,7 @@ class FlightServer(FlightServiceServicer):
         handle = flight_values.handle_of(flight_values.prepared(request.query))
         text = flight_values.kept(handle).sql
         statements = await self._queries.read(text)
-        types = await self._queries.parameter_types(text, asker.session, widens=False)  # JDBC would refuse setInt
+        types = await self._queries.parameter_types(text, asker.session, widens=False)  # Arrow has no NUMERIC
         try:
             columns = await self._columns(with_stand_ins(text, types), asker)
         except QueryFailed:

@@ -46,9 +46,9 @@ _LOSSLESS = {INT2: NUMERIC, INT4: NUMERIC, INT8: NUMERIC, FLOAT4: FLOAT8}  # asy
 _COMPARISONS = (
     exp.EQ, exp.NEQ, exp.LT, exp.LTE, exp.GT, exp.GTE, exp.NullSafeEQ, exp.NullSafeNEQ, exp.Between, exp.In,
 )  # fmt: skip
-_NUMBERS_AT = {  # the arguments that are numbers, of functions that take other things too
+_WHOLE_AT = {  # the arguments that are whole numbers
     "lag": (1,), "lead": (1,), "nth_value": (1,), "substr": (1, 2), "left": (1,), "right": (1,), "split_part": (2,),
-    "ntile": (0,), "percentile_cont": (0,), "approx_percentile_cont": (0, 1),
+    "ntile": (0,), "round": (1,), "trunc": (1,),
 }  # fmt: skip
 _ALONE = re.compile(r"\$(\d{1,5})")
 _TYPE = r"\w++(?: precision| with time zone)?(?:\[\])?"
@@ -56,7 +56,7 @@ _CAST = re.compile(rf"\$\d++\s*+::\s*+{_TYPE}|\bcast\(\$\d++ as {_TYPE}\)", re.I
 
 
 def parameter_types(read: Sequence[Statement], count: int, relations: Relations, widens: bool = True) -> list[int]:
-    """The type of each of so many parameters. `widens`: whether the client takes a wider type for its value."""
+    """The type of each of so many parameters. `widens`: whether the client can send any number as a NUMERIC."""
     wanted = [NONE] * count
     for statement in read:
         for place, its in _of_statement(statement, relations):
@@ -68,10 +68,11 @@ def parameter_types(read: Sequence[Statement], count: int, relations: Relations,
 
 def _told(wanted: Types, widens: bool) -> int:
     """One type that holds them all."""
-    kind = next((kind for kind in _WIDEST_FIRST if kind in wanted), INT8 if WHOLE in wanted else TEXT)
+    any_number = NUMERIC if widens else FLOAT8
+    kind = next((kind for kind in _WIDEST_FIRST if kind in wanted), any_number if WHOLE in wanted else TEXT)
     if kind == FLOAT4 and wanted & NUMBERS - {FLOAT4, WHOLE}:
         kind = FLOAT8
-    if widens and (wanted & {GUESS, UNKNOWN} or kind not in wanted):
+    if widens and wanted & {GUESS, UNKNOWN}:
         kind = TIMESTAMP if kind == DATE and UNKNOWN in wanted else _LOSSLESS.get(kind, kind)
     return LISTS[kind] if LIST in wanted else kind
 
@@ -237,7 +238,8 @@ class _Places:
             return self._chosen(call)
         if name in OF_TIMES and node.index:
             return types(self._parts.time)
-        if name in OF_NUMBERS and not node.index:
+        if node.index in _WHOLE_AT.get(name, ()) or (isinstance(call, exp.Substring) and node is not call.this):
+            return types(INT8)
+        if name in OF_NUMBERS or name.endswith("percentile_cont"):
             return self.wanted(call) & NUMBERS | {WHOLE, GUESS}
-        is_number = name in OF_NUMBERS or node.index in _NUMBERS_AT.get(name, ()) or node.arg_key in ("start", "length")
-        return types(WHOLE) if is_number else NONE
+        return NONE

@@ -47,7 +47,7 @@ def told(sql: str, widens: bool = True, zone: str = "UTC") -> str:
         ("SELECT * FROM t WHERE (ts, tag) > ($1, $2) OR (n, v) IN (($3, $4))", "timestamp text int8 float8"),
         ("SELECT * FROM t WHERE tag = ANY($1) OR n <> ALL($2) OR v = ANY($3::int[])", "text[] int8[] int4[]"),
         ("SELECT 1 FROM t HAVING count(*) > $1 OR avg(n) > $2 OR max(ts) > $3", "numeric float8 timestamp"),
-        ("SELECT lag(tag, $1, $2) OVER (), substring(tag FROM $3), $4 FROM t", "numeric text numeric text"),
+        ("SELECT lag(tag, $1, $2) OVER (), substring(tag FROM $3), $4 FROM t", "int8 text int8 text"),
         ("SELECT * FROM t WHERE ts > now() - $1 AND ts < $2 + INTERVAL '1 day'", "interval timestamp"),
         ("SELECT * FROM t WHERE now() - ts > $1 OR ts - $2 > INTERVAL '1 day'", "interval timestamp"),
         ("SELECT * FROM t WHERE ts > $1 - $2 OR ts > date_bin($3, $4)", "timestamp interval text timestamp"),
@@ -90,7 +90,7 @@ def test_a_value_has_the_type_of_what_it_is_inserted_into(sql: str, types: str) 
         ("v / n > $1 OR $2 < n * v OR n / 2.0 = $3 OR n + 1 > $4", "float8 float8 float8 int8"),
         ("n < $1 * 1.5 OR $2 > n::float8 / 2 OR n < $3 + abs(v) OR n < $4 * 2", "float8 float8 float8 numeric"),
         ("coalesce(n, $1) > 0 OR CASE WHEN f > 0 THEN $2 ELSE f END > 0 OR $3 > 5", "numeric float8 numeric"),
-        ("round(n / 3) > $1 OR n * $2 > $3 OR n > round($4, $5)", "numeric int8 numeric numeric numeric"),
+        ("round(n / 3) > $1 OR n * $2 > $3 OR n > round($4, $5)", "numeric int8 numeric numeric int8"),
         ("day + INTERVAL '3 hours' < $1 OR $2 > day::timestamp OR day = $3", "timestamp timestamp date"),
         ("day > '2020-01-01' AND $1 > date_trunc('hour', ts) OR day IN ($2, other(ts))", "timestamp timestamp"),
         ("tag IN (SELECT tag FROM a_view WHERE n < $1 AND ts > $2)", "numeric timestamp"),
@@ -120,10 +120,10 @@ def test_a_name_means_what_the_engine_takes_it_for(sql: str, types: str) -> None
     assert told(sql) == types
 
 
-def test_a_client_that_takes_no_wider_type_is_told_the_likeliest() -> None:
-    """The JDBC driver of Flight refuses `setInt` for anything but a whole number, and cuts nothing."""
-    sql = "SELECT * FROM small JOIN a_view w USING (ts) WHERE w.n = $1 AND coalesce(small.n, $2) > ($3) + 1"
-    assert (told(sql), told(sql, widens=False)) == ("numeric numeric numeric", "int4 int4 int4")
+def test_a_client_that_has_no_type_for_all_numbers_is_told_the_likeliest() -> None:
+    """The JDBC driver of Flight refuses a number where it is told text, and a DOUBLE would round a large BIGINT."""
+    sql = "SELECT * FROM small JOIN a_view w USING (ts) WHERE w.n = $1 AND coalesce(small.n, $2) > ($3) + 1 OR $4 > 5"
+    assert (told(sql), told(sql, widens=False)) == ("numeric numeric numeric numeric", "int4 int4 int4 float8")
 
 
 def test_a_time_is_told_as_results_have_it() -> None:

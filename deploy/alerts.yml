@@ -200,6 +200,17 @@ groups:
             metactl doctor                        # which of these it is, and who is away
             dmesg --level=err,warn | tail         # on its host, where the disk hangs
           runbook_url: http://localhost:8000/docs/alerts.html#replicahasnovote
+      - alert: ReplicaDiskSlow
+        expr: rate(metasrv_raft_sync_seconds_sum[5m]) / rate(metasrv_raft_sync_seconds_count[5m]) > 0.1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          means: This replica, or store, takes more than 100 ms for a sync. Should another site be lost, every write waits that long.
+          look: A disk that is failing, or that something else keeps busy. A leader with such a disk hands over by itself, and logs disk_is_slow.
+          do: |-
+            dmesg --level=err,warn | tail         # on its host
+            iostat -x 1                           # how busy that disk is
+          runbook_url: http://localhost:8000/docs/alerts.html#replicadiskslow
       - alert: ReplicaNotReached
         expr: metasrv_replicas_unreached > 0
         for: 10m
@@ -421,7 +432,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          means: A store cannot sync its bodies, so its datanodes use another one. No other site may be lost now.
+          means: A store cannot sync or read its bodies, so its datanodes use another one. No other site may be lost now.
           look: Its disk. It cannot cut its log meanwhile, and stops voting once that has grown to 256 MiB or 80,000 entries.
           do: |-
             metactl stores                        # whether the other two are well

@@ -23,7 +23,7 @@ from groundwork.core.errors import Refused
 from groundwork.objects.sites import NO_ROOM
 from groundwork.runtime.disk import FULL, Disk, exists, make_folder
 from sitestore.core.body import BLOCK_BYTES, PIECE_BYTES, SEGMENT_BYTES, Body, checksum, is_file_name
-from sitestore.disk_watch import DiskWatch
+from sitestore.disk_watch import READ_HANGS_MS, DiskWatch
 
 log = structlog.get_logger()
 SYNC_BYTES = 256 << 10  # a sync of the log waits for all that the disk has to write, so that is kept little
@@ -49,7 +49,7 @@ class Bodies:
         self._syncing: Future[None] | None = None  # the last one that nobody asked for
         self._no_room: dict[int, bytes] = {}  # by place: what the disk was too full for
         self._writer = writer
-        self.watch = DiskWatch()
+        self.watch, self.reads = DiskWatch(), DiskWatch(hangs_ms=READ_HANGS_MS)
         self._failed: OSError | None = None
 
     def close(self) -> None:
@@ -207,7 +207,7 @@ class Bodies:
         start, span = min((body.at for body in logged), default=0), b""
         size = max((body.at + body.size for body in logged), default=0) - start
         if 0 < size <= _CLOSE * sum(body.size for body in logged):
-            with suppress(OSError):  # read() meets it again, and says so
+            with suppress(OSError), self.reads.waiting():  # read() meets it again, and says so
                 span = _part(self._segment(start // SEGMENT_BYTES), start % SEGMENT_BYTES, size)
         found = [b"" if body.file else span[body.at - start : body.at - start + body.size] for body in bodies]
         return [
@@ -269,7 +269,8 @@ class Bodies:
         path = self._large / body.file if body.file else self._segment(body.at // SEGMENT_BYTES)
         offset = number * PIECE_BYTES + (0 if body.file else body.at % SEGMENT_BYTES)
         try:
-            piece = _part(path, offset, min(PIECE_BYTES, body.size - number * PIECE_BYTES))
+            with self.reads.waiting():
+                piece = _part(path, offset, min(PIECE_BYTES, body.size - number * PIECE_BYTES))
         except FileNotFoundError:
             return None
         return piece if body.piece_is_whole(number, piece) else None

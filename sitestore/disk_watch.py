@@ -11,14 +11,15 @@ from threading import Lock
 from groundwork.runtime.clock import boottime_ms
 
 HANGS_MS = 2_000  # as for a sync of the log
+READ_HANGS_MS = 5_000  # a read of one piece may wait behind much that is written
 SYNCED_BYTES_A_SECOND_MIN = 1 << 20  # as slow as the deadline of a put allows
 
 
 class DiskWatch:
     """Any thread may use it."""
 
-    def __init__(self, now_ms: Callable[[], float] = boottime_ms) -> None:
-        self._now_ms, self._lock = now_ms, Lock()
+    def __init__(self, now_ms: Callable[[], float] = boottime_ms, hangs_ms: float = HANGS_MS) -> None:
+        self._now_ms, self._hangs_ms, self._lock = now_ms, hangs_ms, Lock()
         self._begun_bytes = self._ended_bytes = 0  # of all waits so far
         self._waits: list[tuple[float, int]] = []  # when each began, and how many bytes had ended by then
 
@@ -40,6 +41,7 @@ class DiskWatch:
         """Whether any wait has used up its time."""
         with self._lock:
             return any(
-                self._now_ms() - began_ms > HANGS_MS + 1000 * (self._begun_bytes - before) / SYNCED_BYTES_A_SECOND_MIN
+                self._now_ms() - began_ms - self._hangs_ms
+                > 1000 * (self._begun_bytes - before) / SYNCED_BYTES_A_SECOND_MIN
                 for began_ms, before in self._waits
             )

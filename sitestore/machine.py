@@ -45,11 +45,11 @@ class Machine(StateMachine):
     @property
     def bodies_hang(self) -> bool:
         """Whether bodies wait for a disk that hangs. The log may work all the same."""
-        return self._bodies.watch.hangs
+        return self._bodies.watch.hangs or self._bodies.reads.hangs
 
     def try_disk(self) -> str:
         """Write again what found no room, and say why no snapshot can end now, or ""."""
-        if self.bodies_hang:
+        if self._bodies.watch.hangs:
             return DISK_HANGS
         return "" if self._bodies.write_again() else BODIES_FULL
 

@@ -10,7 +10,7 @@ from typing import NamedTuple, Protocol
 
 DISK_FULL = "its disk is full, or its quota is used up; it goes on when there is room in its data_dir"
 REJOINS = "its disk was lost or is an older copy, so it has no vote: both others must be up and reach each other"
-DISK_HANGS = "its disk hangs; it goes on when the sync that it waits for has ended"
+DISK_HANGS = "its disk hangs; it goes on when that disk answers again"
 
 
 class Applied(NamedTuple):

@@ -21,6 +21,7 @@ from groundwork.raft.library import now_s
 from groundwork.raft.metrics import RaftMetrics
 from groundwork.raft.network import PURPOSE, Network
 from groundwork.raft.replica import Replica
+from groundwork.raft.slow_disk import SlowDisk
 from groundwork.runtime.disk import Disk
 from groundwork.runtime.shared_port import SharedServer
 from groundwork.runtime.workers import ThreadWorkers
@@ -80,6 +81,8 @@ class EmbeddedRaft:
         self._syncing: asyncio.Future[None] | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._began_s = self._looked_s = 0.0
+        self._slow_disk = SlowDisk()
+        self._giving_way: asyncio.Task[None] | None = None
 
     def register(self, server: SharedServer) -> None:
         """Take the streams of the others by the port of this server. Call it before the server starts."""
@@ -98,10 +101,9 @@ class EmbeddedRaft:
         replica = self._replica
         best = replica.best_follower() if replica is not None else None
         if self._leadership.is_leader and best is not None:
-            try:
-                await self.transfer(best)
-            except MetasrvError as error:
-                log.info("leadership_not_handed_over", to=best, reason=str(error))
+            await self._give_way(best)
+        if self._giving_way is not None:
+            self._giving_way.cancel()
         if self._timer is not None:
             self._timer.cancel()
         await self._network.stop()
@@ -112,6 +114,12 @@ class EmbeddedRaft:
         if replica is not None:
             replica.close()
         self._notify(Leadership(self._leadership.term, None, False))
+
+    async def _give_way(self, to: str) -> None:
+        try:
+            await self.transfer(to)
+        except MetasrvError as error:
+            log.info("leadership_not_handed_over", to=to, reason=str(error))
 
     # ---------------------------------------------------------------- the port
 
@@ -221,6 +229,8 @@ class EmbeddedRaft:
             self._replica.unlink(peer)
 
     def _received(self, peer: str, messages: Sequence[pb.Message]) -> None:
+        if self._slow_disk.listens and self._syncs:
+            self._slow_disk.heard(peer, messages, now_s())
         if self._replica is not None and self._do(partial(self._replica.receive, peer, messages)):
             self._wake()
 
@@ -282,6 +292,7 @@ class EmbeddedRaft:
             self._do(self._replica.begin)
         if self._replica is not None and self._replica.must_sync:
             # The loop goes on meanwhile: followers get the entries, and commands gather that share the next sync.
+            self._slow_disk.begin(self._replica.journal.last_index, self._began_s)
             self._syncing = self._thread.start(self._replica.sync)
             self._syncing.add_done_callback(self._synced)
             self._look_again()
@@ -290,6 +301,12 @@ class EmbeddedRaft:
 
     def _synced(self, done: "asyncio.Future[None]") -> None:
         self._do(done.result)
+        quicker = self._slow_disk.end(now_s())
+        if quicker is not None and self._leadership.is_leader and (not self._giving_way or self._giving_way.done()):
+            log.warning(
+                "disk_is_slow", to=quicker, means="this replica hands over, since every commit waits for its disk"
+            )
+            self._giving_way = asyncio.create_task(self._give_way(quicker))
         self._finish()
 
     def _finish(self) -> None:

@@ -44,8 +44,16 @@ class Disk:
             raise OSError(ctypes.get_errno(), "cannot give back the space of a part of a file")
 
     def sync(self, descriptor: int) -> None:
-        """Wait until what was written, and the size, are on the medium."""
-        os.fdatasync(descriptor)
+        """Wait until what was written, and the size, are on the medium.
+
+        Where that fails, Linux keeps the pages in its cache as if they were written, and no later sync writes them. So
+        they are dropped from it: whoever reads the file next, as after a restart, finds what is really there.
+        """
+        try:
+            os.fdatasync(descriptor)
+        except OSError:
+            os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
+            raise
 
     def free_bytes(self, folder: Path) -> int:
         """How much room is left where `folder` is."""

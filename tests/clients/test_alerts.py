@@ -56,6 +56,7 @@ WRONG = {
     "BackupIncomplete": ({"metasrv_backup_regions_incomplete": 1}, 1),
     "ProofTooOld": ({'metasrv_backup_age_seconds{kind="proof"}': 700_000}, 1),
     "ProofFailed": ({'metasrv_proof_faults{kind="sites"}': 2}, 1),
+    "ReplicaDiskSlow": ({"metasrv_raft_sync_seconds_sum": "0+20", "metasrv_raft_sync_seconds_count": "0+100"}, 18),
     "StoreAlone": ({"sitestore_sites_away": 2}, 1),
     "StoreAway": ({"sitestore_sites_away": 1}, 6),
     "OneCopyOnly": ({"sitestore_one_copy_objects": 1}, 11),

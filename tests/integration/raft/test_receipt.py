@@ -94,3 +94,27 @@ def test_a_full_disk_gets_no_receipt_for_what_it_did_not_take(journal: Journal, 
     journal.close()
     with closing(Journal.open(tmp_path / "journal", CLUSTER, NODE, Disk())) as found:
         assert (found.last_index, found.standing) == (11, Membership.REJOINING)
+
+
+def test_p1_a_frame_whose_sync_failed_is_not_read_from_the_cache(
+    journal: Journal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """P1: Linux keeps such pages as clean ones. A start took them for durable, and a reboot found a hole in the log."""
+    path = tmp_path / "journal"
+    on_the_medium, last_index = path.read_bytes(), journal.last_index
+
+    def failing(_descriptor: int) -> None:
+        raise OSError(errno.EIO, "Input/output error")
+
+    def advised(_descriptor: int, offset: int, size: int, advice: int) -> None:
+        if (offset, size, advice) == (0, 0, os.POSIX_FADV_DONTNEED):
+            path.write_bytes(on_the_medium)
+
+    with monkeypatch.context() as kernel:
+        kernel.setattr(os, "fdatasync", failing)
+        kernel.setattr(os, "posix_fadvise", advised)
+        journal.add(b"\0in the cache only", last_index + 1, 3)
+        with pytest.raises(OSError, match="Input/output"):
+            journal.sync()
+    with closing(Journal.open(path, CLUSTER, NODE, Disk())) as found:
+        assert found.last_index == last_index

@@ -2,6 +2,7 @@
 
 import asyncio
 import errno
+import os
 import socket
 import threading
 from contextlib import AsyncExitStack
@@ -168,3 +169,31 @@ async def test_a_log_that_cannot_be_cut(tmp_path: Path, monkeypatch: pytest.Monk
         await store.create("last", bytes(5_000))
         go_on.set()
         await until(lambda: service.status().objects == 121 and not service.status().lacking, "it has caught up")
+
+
+@pytest.mark.slow
+async def test_a_store_whose_reads_hang_says_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each read waited for its deadline, again and again, and the operator heard that any one site may be lost."""
+    monkeypatch.setattr("sitestore.bodies.READ_HANGS_MS", 200)
+    stores, go_on, pread = Stores(tmp_path), threading.Event(), os.pread
+    await stores.start()
+    store = stores.client("store-1")
+
+    def hang(descriptor: int, size: int, offset: int) -> bytes:
+        if {"store-1", "bodies"} <= set(Path(f"/proc/self/fd/{descriptor}").readlink().parts):
+            go_on.wait()
+        return pread(descriptor, size, offset)
+
+    async with AsyncExitStack() as stack:
+        for end in (stores.stop, stores.hang_up):
+            stack.push_async_callback(end)
+        stack.callback(go_on.set)
+        await store.list("")
+        await until(lambda: all(site.is_there for site in store._sites), "all stores are connected")
+        await store.create("large", LARGE)
+        monkeypatch.setattr(os, "pread", hang)
+        async with asyncio.timeout(TIMEOUT_S / 2):
+            assert await store.get_part("large", 0, len(LARGE)) == LARGE
+        assert "its disk hangs" in stores.running["store-1"].waits_for()
+        go_on.set()
+        await until(lambda: not stores.running["store-1"].waits_for(), "it is well again")

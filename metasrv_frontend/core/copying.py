@@ -13,6 +13,7 @@ import pyarrow.parquet
 
 from groundwork.core.manifest import COPIES_FOLDER
 from groundwork.core.table import Schema
+from metasrv_frontend.core.early_times import far_as_numbers
 from metasrv_frontend.core.results import arrow_stream, as_file
 from metasrv_frontend.core.session import UTC
 from metasrv_frontend.core.sql.errors import BadValue
@@ -57,7 +58,8 @@ def file_of(rows: pa.Table, form: str, zone: str) -> bytes:
     for place, field in enumerate(rows.schema if form == "csv" and zone == UTC else ()):
         if isinstance(field.type, pa.TimestampType) and field.type.tz is None:
             texts: Any = rows[place].cast(pa.string())
-            rows = rows.set_column(place, field.name, pc.binary_join_element_wise(texts, pa.scalar("Z"), pa.scalar("")))
+            texts = pc.binary_join_element_wise(texts, pa.scalar("Z"), pa.scalar(""))
+            rows = rows.set_column(place, field.name, far_as_numbers(rows[place], texts))
     return as_file(arrow_stream(rows), form)
 
 

@@ -12,7 +12,7 @@ import pyarrow.csv
 import pyarrow.parquet
 
 from groundwork.core.errors import MetasrvError
-from metasrv_frontend.core.early_times import fit_for_text
+from metasrv_frontend.core.early_times import far_as_numbers, fit_for_text
 from metasrv_frontend.core.session import TableName
 from metasrv_frontend.core.spelled_out import VIEWS
 from metasrv_frontend.core.sql.quoting import quoted
@@ -158,7 +158,7 @@ def as_file(stream: bytes, form: str) -> bytes:
 def _in_csv(column: "pa.ChunkedArray[Any]") -> "pa.ChunkedArray[Any]":
     """Bytes in hexadecimal, as COPY reads them: they need not be text. Lists and structs as JSON."""
     if pa.types.is_timestamp(column.type):
-        column = fit_for_text(column)
+        column = far_as_numbers(column, fit_for_text(column))
     if column.type == pa.string_view():
         return column.cast(pa.large_string())
     if pa.types.is_nested(column.type) or pa.types.is_interval(column.type):

@@ -18,11 +18,12 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute
 
-from metasrv_frontend.core.early_times import cut_to, fit_for_text
+from metasrv_frontend.core.early_times import are_beyond, cut_to, far_as_numbers, fit_for_text
 from metasrv_frontend.core.postgres.messages import Column
 from metasrv_frontend.core.sql.errors import BadValue
 
 pc: Any = pyarrow.compute  # whose types do not know all that it takes
+_BINARY_SECONDS_MAX = 9 * 10**12  # more would not fit 64 bits as microseconds from 2000
 UNIX_TO_2000_DAYS = 10_957  # the protocol counts days and microseconds from 2000-01-01
 UNIX_TO_2000_US = UNIX_TO_2000_DAYS * 86_400 * 1_000_000
 TEXT, NUMERIC, INTERVAL, TIMESTAMP, TIMESTAMPTZ, INT8 = 25, 1700, 1186, 1114, 1184, 20
@@ -155,7 +156,8 @@ def written(values: Array, exact: bool = False) -> Array:
         return _written_floats(values)
     if isinstance(arrow, pa.TimestampType):
         kind = arrow if exact and arrow.unit == "ns" else pa.timestamp("us", arrow.tz)
-        return _written_times(cut_to(values, kind.unit).cast(kind, safe=False), arrow.tz)
+        texts = _written_times(cut_to(values, kind.unit).cast(kind, safe=False), arrow.tz)
+        return far_as_numbers(values, texts).cast(pa.binary())
     if pa.types.is_time(arrow):
         return _trimmed(values.cast(pa.time64("us"), safe=False).cast(pa.string())).cast(pa.binary())
     if pa.types.is_integer(arrow) or pa.types.is_date(arrow) or pa.types.is_null(arrow):
@@ -278,6 +280,8 @@ def _binary(values: Array) -> Array:
     if kind is _TEXT or pa.types.is_binary(arrow) or kind.oid == 17:
         return written(values) if kind is _TEXT else values.cast(pa.binary())
     if isinstance(arrow, pa.TimestampType):
+        if are_beyond(values, -_BINARY_SECONDS_MAX, _BINARY_SECONDS_MAX) is not None:
+            raise BadValue("a time is too far from 1970 to be sent in microseconds: cast it to BIGINT, or ask for text")
         times = cut_to(values, "us").cast(pa.timestamp("us", arrow.tz), safe=False)
         numbers = _numbers(times.cast(pa.int64())) - UNIX_TO_2000_US
     elif pa.types.is_time(arrow):

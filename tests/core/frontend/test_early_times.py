@@ -3,11 +3,13 @@
 from typing import Any
 
 import pyarrow as pa
+import pytest
 
 from groundwork.core.table import Column, ColumnRole, Schema
 from metasrv_frontend.core.copying import file_of, read_rows
-from metasrv_frontend.core.postgres.rows import written
+from metasrv_frontend.core.postgres.rows import columns_of, data_rows, written
 from metasrv_frontend.core.session import TableName
+from metasrv_frontend.core.sql.errors import BadValue
 from metasrv_frontend.core.sql.inserts import found_to_batch
 from metasrv_frontend.core.sql.statements import InsertQuery
 from metasrv_frontend.core.sql.values import plain_of
@@ -35,3 +37,15 @@ def test_the_text_of_a_time_whose_zone_was_odd_seconds_from_utc() -> None:
     assert _stored_s([plain_of(one).strip("'") for one in times]) == seconds
     file = file_of(pa.table({"ts": times}), "csv", "Europe/Berlin")
     assert _stored_s(read_rows(file, "csv", SCHEMA, 1 << 20)["ts"]) == seconds
+
+
+def test_a_time_that_was_given_in_too_fine_a_unit_is_no_other_one() -> None:
+    """As microseconds it would wrap around, the first to a day of 2018."""
+    seconds = [1_697_102_000_000_000, 1_700_000_000_000, 253_402_300_800, 1]
+    times = pa.array(seconds, pa.timestamp("s"))
+    assert _stored_s([text.decode() for text in written(times).to_pylist()]) == seconds
+    with pytest.raises(BadValue, match="too far"):
+        data_rows(pa.record_batch({"ts": times}), columns_of(pa.schema({"ts": times.type}), [1]))
+    for zone, kind in (("UTC", times.type), ("Europe/Berlin", pa.timestamp("s", "Europe/Berlin"))):
+        file = file_of(pa.table({"ts": times.cast(kind)}), "csv", zone)
+        assert _stored_s(read_rows(file, "csv", SCHEMA, 1 << 20)["ts"]) == seconds

@@ -47,6 +47,12 @@ def are_beyond(times: Any, least_s: int, greatest_s: int) -> Any:
     return pc.or_(pc.less(numbers, least), pc.greater(numbers, greatest))
 
 
+def check_years(times: Any) -> None:
+    """Raise ValueError for a time whose year has no four digits. As a day or as text it would be another."""
+    if are_beyond(times, *_WITH_TEXT_S) is not None:
+        raise ValueError("a time outside the years 0 to 9999; was it given in its column's unit?")
+
+
 def far_as_numbers(times: Any, texts: Any) -> Any:
     """The texts of these times. One whose year has no four digits is a whole number in its unit, as COPY reads it."""
     far = are_beyond(times, *_WITH_TEXT_S)

@@ -9,6 +9,7 @@ import numpy as np
 import pyarrow as pa
 
 from groundwork.core.errors import BadInput
+from metasrv_frontend.core.early_times import far_as_numbers
 from metasrv_frontend.core.influx_words import UNITS_NS
 from metasrv_frontend.core.influxql import Select
 
@@ -57,7 +58,7 @@ def series_of(
     framing = [] if frame is None else [column[0].as_py() for column in frame.columns]
     framing = [0 if value and not math.isfinite(value) else value for value in framing]  # so InfluxDB divides by 0
     # Python has no times of nanoseconds, and JSON none at all.
-    plain = [c.cast(pa.string()) if pa.types.is_timestamp(c.type) else c for c in found.columns]
+    plain = [far_as_numbers(c, c.cast(pa.string())) if pa.types.is_timestamp(c.type) else c for c in found.columns]
     columns = [column.to_pylist() for column in plain]
     tags = len(select.tags)
     series: list[dict[str, Any]] = []

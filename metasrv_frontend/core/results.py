@@ -4,10 +4,12 @@ import enum
 import io
 import math
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
 from typing import Any
 
 import msgspec
 import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.csv
 import pyarrow.parquet
 
@@ -189,10 +191,29 @@ def _plain_values(column: "pa.ChunkedArray[Any]") -> list[Any]:
     if pa.types.is_floating(kind) or (pa.types.is_integer(kind) and not column.null_count):
         quick: list[Any] = column.to_numpy().tolist()  # of floats, a null is NaN there, and that is null in JSON
         return quick
-    values: list[Any] = column.to_pylist()
+    values = [value for chunk in column.chunks for value in _python_values(chunk)]
     if str(kind) in _SIMPLE and not pa.types.is_binary(kind):
         return values if _SIMPLE[str(kind)] != "IntervalMonthDayNano" else [v and str(v) for v in values]
     return [_json_value(v) for v in values]
+
+
+def _python_values(values: Any) -> list[Any]:
+    """Python's times have no nanoseconds, and no year above 9999. Arrow writes those of lists and structs."""
+    try:
+        return list(values.to_pylist())
+    except (OverflowError, ValueError) as error:
+        kind = values.type
+        if pa.types.is_list(kind) or pa.types.is_large_list(kind) or pa.types.is_fixed_size_list(kind):
+            inner = iter(_python_values(values.flatten()))
+            return [None if n is None else list(islice(inner, n)) for n in pc.list_value_length(values).to_pylist()]
+        if pa.types.is_struct(kind):
+            rows = zip(values.is_valid().to_pylist(), *map(_python_values, values.flatten()), strict=True)
+            return [dict(zip(kind.names, row, strict=True)) if there else None for there, *row in rows]
+        if pa.types.is_timestamp(kind):
+            return list(far_as_numbers(values, fit_for_text(values).cast(pa.string())).to_pylist())
+        if pa.types.is_temporal(kind):
+            return list(values.cast(pa.string()).to_pylist())
+        raise QueryFailed(Code.UNSUPPORTED, f"{kind} cannot be written ({error}): ask for format=arrow") from error
 
 
 def _json_value(value: Any) -> Any:

@@ -130,8 +130,12 @@ def _fixed(values: "np.ndarray[Any, Any]", valid: Array = None) -> Array:
 
 
 def _each(values: Array, make: Callable[[Any], bytes]) -> Array:
-    values = values.cast(_in_microseconds(values.type), safe=False)
-    return pa.array([None if v is None else make(v) for v in values.to_pylist()], pa.binary())
+    try:
+        cutting = pc.CastOptions(_in_microseconds(values.type), allow_time_truncate=True)
+        each = pc.cast(values, options=cutting).to_pylist()
+    except (pa.ArrowInvalid, OverflowError) as error:
+        raise BadValue("a time is too far from 1970 for a list or a row: cast it to BIGINT") from error
+    return pa.array([None if v is None else make(v) for v in each], pa.binary())
 
 
 def _in_microseconds(arrow: Any) -> Any:

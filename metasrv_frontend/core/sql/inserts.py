@@ -9,7 +9,7 @@ import pyarrow.compute
 from groundwork.core.arrow import arrow_schema, arrow_type
 from groundwork.core.table import Column, Schema
 from metasrv_frontend.core.decimals import checked_cast
-from metasrv_frontend.core.early_times import cut_to
+from metasrv_frontend.core.early_times import check_years, cut_to
 from metasrv_frontend.core.sql.errors import BadValue, NoColumn, SqlSyntax
 from metasrv_frontend.core.sql.statements import Insert, InsertQuery
 from metasrv_frontend.core.sql.values import (
@@ -129,6 +129,8 @@ def _fitted(array: "pa.Array[Any]", column: Column, zone: str) -> "pa.Array[Any]
     try:
         if isinstance(array, pa.DictionaryArray):
             array = array.dictionary_decode()
+        if column.type in ("date", "string") and pa.types.is_timestamp(array.type):
+            check_years(array)
         # Arrow makes 19.990000000000002 of the decimal 19.99, and does not look at what it takes for JSON.
         by_text = pa.types.is_decimal(array.type) if "float" in column.type else column.type == "json"
         if by_text or (_is_text(array.type) and column.type != "string"):

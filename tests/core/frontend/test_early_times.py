@@ -8,6 +8,7 @@ import pytest
 from groundwork.core.table import Column, ColumnRole, Schema
 from metasrv_frontend.core.copying import file_of, read_rows
 from metasrv_frontend.core.postgres.rows import columns_of, data_rows, written
+from metasrv_frontend.core.results import arrow_stream, as_file, records
 from metasrv_frontend.core.session import TableName
 from metasrv_frontend.core.sql.errors import BadValue
 from metasrv_frontend.core.sql.inserts import found_to_batch
@@ -49,3 +50,27 @@ def test_a_time_that_was_given_in_too_fine_a_unit_is_no_other_one() -> None:
     for zone, kind in (("UTC", times.type), ("Europe/Berlin", pa.timestamp("s", "Europe/Berlin"))):
         file = file_of(pa.table({"ts": times.cast(kind)}), "csv", zone)
         assert _stored_s(read_rows(file, "csv", SCHEMA, 1 << 20)["ts"]) == seconds
+
+
+@pytest.mark.parametrize(("unit", "time", "text"), [
+    ("ns", 1_700_000_000_123_456_789, b"2023-11-14 22:13:20.123456789"),
+    ("ms", 1_697_102_000_000_000_000, b"1697102000000000000"),
+])  # fmt: skip
+def test_a_list_of_times_that_python_does_not_have(unit: Any, time: int, text: bytes) -> None:
+    """The first is what `array_agg` finds in any table of line protocol. It would end the engine."""
+    lists = pa.array([[time, None], None, []], pa.list_(pa.timestamp(unit)))
+    found = pa.table({"list": lists, "row": pa.StructArray.from_arrays([lists], ["l"])})
+    assert b'[[["%b",null],{"l":["%b",null]}],[null,{"l":null}],[[],{"l":[]}]]' % (text, text) in records(found)
+    assert text in as_file(arrow_stream(found), "csv")
+    if unit == "ms":
+        with pytest.raises(BadValue, match="too far"):
+            written(lists)
+
+
+@pytest.mark.parametrize("kind", ["date", "string"])
+def test_such_a_time_is_not_stored_as_a_day_or_as_text(kind: Any) -> None:
+    """Its days would wrap around at 32 bits, to one of 2024."""
+    schema = Schema(1, (*SCHEMA.columns, Column("day", kind, ColumnRole.FIELD)))
+    found = pa.table({"day": pa.array([1_855_427_600_000_000_000], pa.timestamp("ms"))})
+    with pytest.raises(BadValue, match="outside the years"):
+        found_to_batch(InsertQuery(TableName("", "t"), ("day",), ""), found, schema, "UTC", 0)

@@ -32,7 +32,7 @@ from groundwork.objects.counted import CountedStore
 from groundwork.protos.metasrv.v1 import nodes_pb2
 from groundwork.runtime.certificates import check_says_role
 from groundwork.runtime.clock import rest
-from groundwork.runtime.pages import CertificateMetrics, Readiness, pages
+from groundwork.runtime.pages import ProcessMetrics, Readiness, pages
 from groundwork.runtime.rpc import aio_server, check_free, listen
 from groundwork.runtime.workers import ThreadWorkers
 
@@ -106,7 +106,7 @@ class Agent:
             self._objects = open_object_store(self._config.object_store, syncs, self._config.tls, keeps_reserve=True)
             store, self._is_store_new = CountedStore(self._objects), True
             store.metrics.register(self._metrics.registry)
-            CertificateMetrics(self._metrics.registry, self._config.tls)
+            ProcessMetrics(self._metrics.registry, self._config.tls)
             logs = await self._let_in(store, lanes)
             if logs is None:
                 return EXIT_OK

@@ -294,6 +294,16 @@ groups:
             metactl doctor                        # what that costs now
             systemctl --failed                    # on its host
           runbook_url: http://localhost:8000/docs/alerts.html#processdown
+      - alert: ProcessRestartsOften
+        expr: changes(process_start_time_seconds{job=~"metasrv|datanode|frontend|sitestore"}[15m]) >= 4
+        labels: {severity: warning}
+        annotations:
+          means: This process has begun anew four times in 15 minutes. If it is back at once, nothing fails it over, and its clients wait each time.
+          look: Why it ends. A lack of memory is in the log of the kernel, and all else in its own.
+          do: |-
+            journalctl -u 'metasrv*' -u datanode-agent -u sitestore --since -15min   # on its host
+            journalctl -k --grep 'Out of memory'
+          runbook_url: http://localhost:8000/docs/alerts.html#processrestartsoften
       - alert: NoBackupYet
         expr: max(metasrv_regions{phase="serving"} and on(instance) topk(1, metasrv_leader)) > 0 unless count(metasrv_backup_age_seconds{kind="backup"})
         for: 2d

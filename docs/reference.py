@@ -24,7 +24,7 @@ from datanode_agent.config import DatanodeConfig
 from datanode_agent.engine.metrics import EngineMetrics
 from groundwork.objects.counted import StoreMetrics
 from groundwork.raft.metrics import RaftMetrics
-from groundwork.runtime.pages import CertificateMetrics
+from groundwork.runtime.pages import ProcessMetrics
 from metasrv.config import MetasrvConfig, PolicyConfig
 from metasrv.core.replicated.records import Config
 from metasrv_frontend.config import FrontendConfig
@@ -116,12 +116,12 @@ def metrics() -> str:
     """The page of all metrics."""
     replica, datanode = metasrv.api.metrics.Metrics(), datanode_agent.metrics.Metrics()
     store = sitestore.metrics.Metrics()
-    ends = CertificateMetrics(CollectorRegistry())
+    process = ProcessMetrics(CollectorRegistry())
     programs = {
-        "metasrv": [replica, RaftMetrics(replica.registry), StoreMetrics(), ends],
-        "datanode-agent": [datanode, EngineMetrics(datanode.registry), StoreMetrics(), ends],
-        "metasrv-frontend": [metasrv_frontend.metrics.Metrics(), ends],
-        "sitestore": [store, RaftMetrics(store.registry), ends],
+        "metasrv": [replica, RaftMetrics(replica.registry), StoreMetrics(), process],
+        "datanode-agent": [datanode, EngineMetrics(datanode.registry), StoreMetrics(), process],
+        "metasrv-frontend": [metasrv_frontend.metrics.Metrics(), process],
+        "sitestore": [store, RaftMetrics(store.registry), process],
     }
     parts = [NOTE, METRICS]
     for program, holders in programs.items():

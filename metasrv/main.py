@@ -32,7 +32,7 @@ with quick_imports():
     from groundwork.runtime.clock import SystemClock
     from groundwork.runtime.folder import denied
     from groundwork.runtime.logs import configure_logs
-    from groundwork.runtime.pages import CertificateMetrics
+    from groundwork.runtime.pages import ProcessMetrics
     from groundwork.runtime.process import Serving, begin, run
     from groundwork.runtime.rpc import check_free
     from groundwork.runtime.shared_port import SharedServer
@@ -97,7 +97,7 @@ class Replica(Serving):
         homes = {"replicas": embedded, "store": owned, "etcd": in_etcd}
         service = Service(config, clock, store, homes[config.state])
         store.metrics.register(service.metrics.registry)
-        CertificateMetrics(service.metrics.registry, config.tls)
+        ProcessMetrics(service.metrics.registry, config.tls)
         self._machine = service.machine
         super().__init__(service)
 

@@ -17,7 +17,7 @@ from groundwork.runtime.certificates import Files, first_end_s, server_context, 
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.http import HttpServer
-from groundwork.runtime.pages import CertificateMetrics
+from groundwork.runtime.pages import ProcessMetrics
 from groundwork.runtime.workers import ThreadWorkers
 from metasrv_frontend.administration import Administration
 from metasrv_frontend.catalog import Catalog
@@ -61,7 +61,7 @@ class Frontend:
         self._stopping = False
         self._under_way = 0
         self.metrics = Metrics()
-        CertificateMetrics(self.metrics.registry, config.tls, config.client_tls)
+        ProcessMetrics(self.metrics.registry, config.tls, config.client_tls)
         ends_s = partial(first_end_s, config.tls, config.client_tls)
         self.routes = RouteClient(config.metasrv, config.cluster_id, config.tls, clock, config.node_id, ends_s)
         self._workers = ThreadWorkers("frontend", WORKER_THREADS)

@@ -30,6 +30,7 @@ ROUNDS_AT_ONCE = 16  # so that between far sites nobody waits for the end of som
 FEW_ROUNDS, GATHER_S = 4, 0.002  # while so many are under way, the next one waits a moment for more callers
 LOOK_AGAIN_S = 0.05  # a new leader may not know yet that it leads
 HANDED_OVER_S = 0.25  # a leader that is well says meanwhile what became of the commands that it had
+SLOW_S = 0.1  # a leader that takes longer for a command is compared with the third site
 MUCH, MUCH_S = 20, 10.0  # so many commands within so long are much
 
 
@@ -48,6 +49,7 @@ class Agreement:
         self._rounds, self._under_way = asyncio.Semaphore(ROUNDS_AT_ONCE), 0
         self._confirming: set[asyncio.Task[int]] = set()
         self._asked_s = deque[float](maxlen=MUCH)
+        self.took_long = asyncio.Event()  # a command that another site was asked to commit
         consensus.on_leadership(self._leadership_changed)
 
     @property
@@ -88,6 +90,7 @@ class Agreement:
 
     async def _forward(self, leader: "pb_grpc.SitesAsyncStub", raw: bytes, *also: bytes) -> list[Outcome | None]:
         """What propose() returned there, for each command that it has begun."""
+        late = asyncio.get_running_loop().call_later(SLOW_S, self.took_long.set)
         try:
             request = pb.ProposeRequest(command=raw, also=also, cluster_id=self._cluster_id)
             reply = await self._while_it_leads(leader.Propose(request, timeout=ANSWER_S), HANDED_OVER_S)
@@ -95,6 +98,8 @@ class Agreement:
             raise StoreUnavailable("the site that led did not answer, and is no longer followed") from error
         except grpc.aio.AioRpcError as error:
             raise StoreUnavailable(f"the site that led did not answer: {error.details()}") from error
+        finally:
+            late.cancel()
         return [Outcome(one.outcome) if one.leads else None for one in (reply, *reply.also)]
 
     async def propose(self, raw: bytes) -> Outcome | None:

@@ -251,7 +251,7 @@ class Operators(OperatorsServicer):
         if request.of not in self._others:
             raise BadInput("of", f"it is none of the other stores: {', '.join(self._others)}")
         try:
-            return await self._others[request.of].Status(pb.StatusRequest(), timeout=LOOK_S)
+            return await self._others[request.of].Status(pb.StatusRequest(padding=request.padding), timeout=LOOK_S)
         except grpc.aio.AioRpcError as error:
             raise StoreUnavailable(f"{request.of} does not answer: {error.details()}") from error
 

@@ -14,7 +14,7 @@ from groundwork.raft import RaftConfig
 from groundwork.raft.again import check_not_interrupted, group_id
 from groundwork.runtime.calls import plain_calls
 from groundwork.runtime.certificates import check_says_role
-from groundwork.runtime.pages import CertificateMetrics, Readiness, pages
+from groundwork.runtime.pages import ProcessMetrics, Readiness, pages
 from groundwork.runtime.rpc import listen
 from groundwork.runtime.shared_port import shared_server
 from sitestore.agreement import Agreement
@@ -28,6 +28,7 @@ from sitestore.machine import Machine
 from sitestore.metrics import Metrics
 from sitestore.neighbours import Neighbours
 from sitestore.own_name import OwnName
+from sitestore.slow_leader import SlowLeader
 from sitestore.spot_check import SpotCheck
 from sitestore.witness import Witness
 
@@ -44,7 +45,7 @@ class Service:
         self.config, self._group_id = config, group_id(config.cluster_id, config.generation)
         self._process = secrets.token_hex(8)
         self._folder, self._disk, self._metrics = Path(config.data_dir), around.disk, Metrics()
-        CertificateMetrics(self._metrics.registry, config.tls)
+        ProcessMetrics(self._metrics.registry, config.tls)
         self._bodies = Bodies(self._folder / "bodies", around.disk, around.writer, config.reserve_bytes)
         self._workers = around.readers
         self._machine = Machine(self._bodies, config.witness == config.node_id)
@@ -82,6 +83,7 @@ class Service:
         self._witness = Witness(self._machine, self._bodies, self._workers, sites, complete, self._group_id)
         self._spot_check = SpotCheck(self._machine, self._bodies, self._workers)
         self._own_name = OwnName(config, self._process, operators.values())
+        self._slow_leader = SlowLeader(config.node_id, self._raft, agreement, operators)
         check_says_role(config.tls, config.access)
         callers = Callers(config.cluster_id, self._group_id, config.peers, config.access)
         self._server = shared_server([callers], config.tls)
@@ -103,6 +105,7 @@ class Service:
         endless = (
             self._copies.fill(), self._copies.sweep(), self._copies.verify(), self._neighbours.watch(),
             self._own_name.watch(), self._copies.look_for_lost(), self._witness.run(), self._spot_check.run(),
+            self._slow_leader.watch(),
         )  # fmt: skip
         self._tasks = [asyncio.create_task(work) for work in endless]
         log.info("started", listen=self.config.listen, http=self.config.http_listen, names=len(self._machine.names))

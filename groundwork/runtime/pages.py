@@ -25,11 +25,15 @@ class Readiness(msgspec.Struct, frozen=True):
     node_id: str
 
 
-class CertificateMetrics:
-    """When the certificates of a process end. The files are read when somebody asks: they are renewed meanwhile."""
+class ProcessMetrics:
+    """When a process began, and when its certificates end. The files are read at each scrape: they are renewed."""
 
     def __init__(self, registry: CollectorRegistry, *sections: Certified | None) -> None:
         """`sections`: those of the configuration, where there are any."""
+        self.start = Gauge(
+            "process_start_time_seconds", "When this process began, in seconds since 1970", registry=registry
+        )
+        self.start.set_to_current_time()
         self.end = Gauge(
             "metasrv_certificate_end_timestamp_seconds",
             "When a certificate of this process ends, in seconds since 1970; 0 where its file cannot be read",

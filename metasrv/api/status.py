@@ -34,6 +34,7 @@ from metasrv.core.stores import at_risk
 
 PEER_TIMEOUT_S = 0.5
 PLAN_TIMEOUT_S = 1.5  # where a change is refused for a replica that does not answer
+LEADER_S = 3.0  # a leader whose heartbeats come may be behind a line that passes no answer of this size
 STUCK_MAX = UNHEARD_MAX = 100
 WATCH_MS, LEARN_MS = 60_000, 5_000  # between two looks at the others: while all answer, and while one does not
 
@@ -81,8 +82,9 @@ class StatusFace:
     async def of_cluster(self, request: admin_pb2.StatusRequest, context: Any) -> admin_pb2.StatusReply:
         """The leader's view where there is a leader in reach, else this replica's."""
         try:
-            reply = await self.of_leader(request, context)
-        except NotLeader:
+            async with asyncio.timeout(None if self._consensus.leadership().is_leader else LEADER_S):
+                reply = await self.of_leader(request, context)
+        except (NotLeader, TimeoutError):
             reply = await self.of_replica()
         if self._config.object_store.tls and self._stores.addresses:  # its operators cannot ask them
             reply.stores_hidden = True
@@ -141,7 +143,7 @@ class StatusFace:
             )  # fmt: skip
         return reply
 
-    async def replicas(self, timeout_s: float = PEER_TIMEOUT_S) -> list[admin_pb2.Replica]:
+    async def replicas(self, timeout_s: float) -> list[admin_pb2.Replica]:
         """All replicas, by node id, as each says of itself now."""
         others = await asyncio.gather(*(self._ask(node_id, timeout_s) for node_id in self._peers.others))
         return sorted([self._myself(), *others], key=lambda r: r.node_id)
@@ -233,10 +235,11 @@ class StatusFace:
         return "up"
 
     async def of_replica(self) -> admin_pb2.StatusReply:
-        """What this replica knows, and which others answer it."""
+        """What this replica knows, and which others answer it. One that follows it lives, and gets more time."""
         reply = self.local()
+        all_follow = self._consensus.leadership().is_leader and not self._consensus.misses_a_follower()
         del reply.replicas[:]
-        reply.replicas.extend(await self.replicas())
+        reply.replicas.extend(await self.replicas(PLAN_TIMEOUT_S if all_follow else PEER_TIMEOUT_S))
         return reply
 
     async def _with_peers(self, request: admin_pb2.StatusRequest) -> admin_pb2.StatusReply:

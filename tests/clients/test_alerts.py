@@ -44,6 +44,7 @@ WRONG = {
     "CertificateEnds": ({"metasrv_certificate_end_timestamp_seconds": 0}, 1),
     "CertificateUnusable": ({"metasrv_certificate_usable": 0}, 11),
     "UsersNotRead": ({"frontend_users_stale": 1}, 2),
+    "ProcessRestartsOften": ({'process_start_time_seconds{job="datanode"}': "0+60"}, 5),
     "ProcessDown": ({'up{job="metasrv"}': 0}, 2),
     "NoBackupYet": ({'metasrv_regions{phase="serving"}': 3}, 2 * DAY + 1),
     "NoProofYet": ({'metasrv_backup_age_seconds{kind="backup"}': 3_600}, 8 * DAY + 1),
@@ -103,7 +104,11 @@ SLOW_WITH_KAFKA = {
     'metasrv_backup_age_seconds{kind="log"}': "3+60x9 3+60",
 }
 # Labels that an alert has from what is wrong.
-CARRIED = {"ProcessDown": {"job": "metasrv"}, "DirectoryNearlyFull": {"directory": "/data"}}
+CARRIED = {
+    "ProcessDown": {"job": "metasrv"},
+    "ProcessRestartsOften": {"job": "datanode"},
+    "DirectoryNearlyFull": {"directory": "/data"},
+}
 
 
 def test_each_alert_is_raised(tmp_path: Path) -> None:

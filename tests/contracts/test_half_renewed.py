@@ -16,7 +16,7 @@ from groundwork.runtime import certificates
 from groundwork.runtime.calls import plain_calls
 from groundwork.runtime.certificates import end_s, first_end_s, shown_ends_s, why_refused
 from groundwork.runtime.config import TlsConfig
-from groundwork.runtime.pages import CertificateMetrics
+from groundwork.runtime.pages import ProcessMetrics
 from groundwork.runtime.rpc import aio_channel
 from groundwork.runtime.uploads import upload
 from metasrv.core.chores import of_certificates
@@ -49,7 +49,7 @@ def test_the_alert_stays_until_the_key_is_there(tmp_path: Path) -> None:
     authority, registry = Authority(tmp_path), CollectorRegistry()
     here, new = authority.issue("here"), authority.issue("new", days=90)
     old_s, new_s = end_s(Path(here.certificate)), end_s(Path(new.certificate))
-    CertificateMetrics(registry, here)
+    ProcessMetrics(registry, here)
     for source, target, wanted_s in ((new.certificate, here.certificate, old_s), (new.key, here.key, new_s)):
         shutil.copy(source, target)
         shown_s = registry.get_sample_value("metasrv_certificate_end_timestamp_seconds", {"file": here.certificate})

@@ -4,13 +4,22 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
+import pytest
+
+from groundwork.core.consensus import Leadership
 from groundwork.protos.metasrv.v1 import admin_pb2, replica_pb2, types_pb2
 from groundwork.protos.metasrv.v1.admin_pb2_grpc import AdminServicer, AdminStub, add_AdminServicer_to_server
 from groundwork.protos.metasrv.v1.replica_pb2_grpc import ReplicasServicer, add_ReplicasServicer_to_server
+from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.rpc import aio_channel
 from groundwork.runtime.shared_port import shared_server
+from metasrv.api.metrics import Metrics
+from metasrv.api.parts import Parts
+from metasrv.api.status import StatusFace
+from metasrv.core.machine import Machine
 from metasrv.core.replicated.records import NodeStatus
 from tests.integration.metasrv.world import CLUSTER, configs, datanode, eventually, replica
+from tests.sim.solo import SoloConsensus
 
 LEASE_MS = 1_000
 
@@ -61,3 +70,27 @@ async def test_p3_a_new_leader_waits_for_no_replica_that_hangs(tmp_path: Path) -
     finally:
         for server in servers:
             await server.stop(None)
+
+
+async def test_a_follower_whose_leader_does_not_answer_tells_what_it_knows_itself(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A line that drops large packets passes the heartbeats of a leader. `metactl doctor` then said nothing at all."""
+    mine, leader, _ = configs(tmp_path, 3, LEASE_MS)
+
+    class Following(SoloConsensus):
+        def leadership(self) -> Leadership:
+            return Leadership(1, leader.node_id, False)
+
+    monkeypatch.setattr("metasrv.api.status.LEADER_S", 0.1)
+    server, machine = shared_server((), None), Machine()
+    add_AdminServicer_to_server(Hanging(), server)
+    server.add_insecure_port(leader.listen)
+    await server.start()
+    parts = Parts(mine, SystemClock(), machine, Following(machine), Metrics())
+    try:
+        status = await StatusFace(parts).of_cluster(admin_pb2.StatusRequest(), None)
+        assert [replica.node_id for replica in status.replicas if replica.reachable] == [mine.node_id]
+    finally:
+        await parts.peers.close()
+        await server.stop(None)

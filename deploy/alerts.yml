@@ -295,7 +295,7 @@ groups:
             systemctl --failed                    # on its host
           runbook_url: http://localhost:8000/docs/alerts.html#processdown
       - alert: ProcessRestartsOften
-        expr: changes(process_start_time_seconds{job=~"metasrv|datanode|frontend|sitestore"}[15m]) >= 4
+        expr: changes(metasrv_process_start_time_seconds{job=~"metasrv|datanode|frontend|sitestore"}[15m]) >= 4
         labels: {severity: warning}
         annotations:
           means: This process has begun anew four times in 15 minutes. If it is back at once, nothing fails it over, and its clients wait each time.

@@ -31,7 +31,7 @@ class ProcessMetrics:
     def __init__(self, registry: CollectorRegistry, *sections: Certified | None) -> None:
         """`sections`: those of the configuration, where there are any."""
         self.start = Gauge(
-            "process_start_time_seconds", "When this process began, in seconds since 1970", registry=registry
+            "metasrv_process_start_time_seconds", "When this process began, in seconds since 1970", registry=registry
         )
         self.start.set_to_current_time()
         self.end = Gauge(

@@ -44,7 +44,7 @@ WRONG = {
     "CertificateEnds": ({"metasrv_certificate_end_timestamp_seconds": 0}, 1),
     "CertificateUnusable": ({"metasrv_certificate_usable": 0}, 11),
     "UsersNotRead": ({"frontend_users_stale": 1}, 2),
-    "ProcessRestartsOften": ({'process_start_time_seconds{job="datanode"}': "0+60"}, 5),
+    "ProcessRestartsOften": ({'metasrv_process_start_time_seconds{job="datanode"}': "0+60"}, 5),
     "ProcessDown": ({'up{job="metasrv"}': 0}, 2),
     "NoBackupYet": ({'metasrv_regions{phase="serving"}': 3}, 2 * DAY + 1),
     "NoProofYet": ({'metasrv_backup_age_seconds{kind="backup"}': 3_600}, 8 * DAY + 1),

@@ -181,6 +181,8 @@ def _function(call: exp.Anonymous, session: Mapping[str, str], settings: Mapping
         return exp.Literal.string(session[_WORDS[name]])
     if name not in ("current_setting", "set_config") or not call.expressions:
         return call
+    if call.expressions[0].find(exp.Null) is not None:  # it is described
+        return exp.cast(exp.null(), "text")
     asked = call.expressions[0].name
     if name == "set_config":
         value: exp.Expr = call.expressions[1]

@@ -50,7 +50,7 @@ _RESULTS = {
 _CASTS = {
     "tinyint": INT2, "smallint": INT2, "int": INT4, "bigint": INT8, "oid": OID, "float": FLOAT4, "double": FLOAT8,
     "decimal": NUMERIC, "boolean": BOOL, "date": DATE, "timestamp": TIMESTAMP, "timestamptz": TIMESTAMPTZ,
-    "interval": INTERVAL,
+    "interval": INTERVAL, "utinyint": INT2, "usmallint": INT4, "uint": INT8, "ubigint": INT8, "pg_catalog.oid": OID,
 }  # fmt: skip
 
 

@@ -72,6 +72,8 @@ def _told(wanted: Types, widens: bool) -> int:
     kind = next((kind for kind in _WIDEST_FIRST if kind in wanted), any_number if WHOLE in wanted else TEXT)
     if kind == FLOAT4 and wanted & NUMBERS - {FLOAT4, WHOLE}:
         kind = FLOAT8
+    if kind == TIMESTAMPTZ and DATE in wanted:  # asyncpg would begin a day in the zone of its own host
+        kind = TIMESTAMP
     if widens and wanted & {GUESS, UNKNOWN}:
         kind = TIMESTAMP if kind == DATE and UNKNOWN in wanted else _LOSSLESS.get(kind, kind)
     return LISTS[kind] if LIST in wanted else kind
@@ -179,11 +181,13 @@ class _Places:
             return self.wanted(around)
         if isinstance(around, ARITHMETIC):
             return self._in_arithmetic(node, around)
+        if isinstance(around, exp.Between) and (subject := self._parts.of(around.this)) & TIMES:
+            return subject
         if isinstance(around, _COMPARISONS):
             return self._compared(around)
         match around:
             case exp.Cast():
-                return cast_to(around.to)
+                return frozenset(FLOAT8 if one == FLOAT4 else one for one in cast_to(around.to))  # `::float` is either
             case exp.Limit() | exp.Offset():
                 return types(INT8)
             case exp.Array():
@@ -200,6 +204,8 @@ class _Places:
                 return self._chosen(around)
             case exp.If() | exp.Where() | exp.Having() | exp.Connector() | exp.Not():
                 return types(BOOL)
+            case exp.BitwiseAnd() | exp.BitwiseOr():
+                return types(INT8)
         return self._in_call(node, around)
 
     def _compared(self, comparison: exp.Expr, index: int | None = None) -> Types:
@@ -215,7 +221,8 @@ class _Places:
 
     def _chosen(self, choice: exp.Expr) -> Types:
         """For one of several values that a CASE or a function chooses from."""
-        return self._parts.of(choice) | self.wanted(choice) | {GUESS}
+        both = self._parts.of(choice) | self.wanted(choice)
+        return both if self.wanted(choice) == {FLOAT4} else both | {GUESS}  # as a DOUBLE, 0.1 equals no FLOAT
 
     def _in_arithmetic(self, node: exp.Expr, around: exp.Expr) -> Types:
         is_first = node is around.this

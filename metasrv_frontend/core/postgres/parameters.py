@@ -22,7 +22,8 @@ VALUES_MAX = 65_535  # the protocol counts them in two bytes
 GROUPS_MAX = 300  # of four digits in a number: more than any DOUBLE has
 ZERO_GROUPS_MAX = 100  # of four digits, between a number and its point: more than any DOUBLE has
 _LIST_HEAD_BYTES = 20  # of a binary list with one dimension
-_PARTS = re.compile(HIDDEN + r"|(?<![\w$])\$(?P<number>[1-9][0-9]{0,4})\b", re.DOTALL | re.VERBOSE)
+_PLACE = r"(?<![\w$])\$(?P<number>[1-9][0-9]{0,4})\b(?P<float>::(?i:float)\b(?!\s*+\())?"
+_PARTS = re.compile(f"{HIDDEN}|{_PLACE}", re.DOTALL | re.VERBOSE)
 _CAST = re.compile(r"\s*+::")
 _MARKS = re.compile(HIDDEN + r"|\?", re.DOTALL | re.VERBOSE)
 _WORDS = re.compile(HIDDEN + r"|\$[1-9][0-9]{0,4}\b|\w[\w$]*+|\S", re.DOTALL | re.VERBOSE)
@@ -94,6 +95,8 @@ def bound(sql: str, literals: Sequence[str]) -> str:
         if written > SQL_BYTES_MAX:  # before it is put together: one value may stand in many places
             raise SqlSyntax(f"with its values the text is longer than {SQL_BYTES_MAX} bytes")
         value = literals[place - 1]
+        if found["float"]:  # so SQLAlchemy sends a double. It has 64 bits in PostgreSQL, and would have 32 here
+            return f"{value}::float8"
         is_cast_time = value.startswith("TIMESTAMP") and _CAST.match(sql, found.end())
         return f"({value})" if is_cast_time else value  # so that the cast is of all of it
 

@@ -140,6 +140,8 @@ def _each(values: Array, make: Callable[[Any], bytes]) -> Array:
 
 def _in_microseconds(arrow: Any) -> Any:
     """The same type without nanoseconds, which Python's times do not hold."""
+    if pa.types.is_time64(arrow):
+        return pa.time64("us")
     if pa.types.is_list(arrow) or pa.types.is_large_list(arrow):
         return pa.large_list(_in_microseconds(arrow.value_type))
     if pa.types.is_struct(arrow):

@@ -20,8 +20,10 @@ _MONTHS = re.compile(r"[1-9]0*+(?:\.0*+)?\s*+(?:mon|y|decade|centur|millenni)") 
 _NAMES = frozenset({TokenType.STRING, TokenType.IDENTIFIER})
 _FLOAT = re.compile(r"(?:\d*+\.\d*+|\d{19,}+|\d++(?=[eE]))(?:[eE][+-]?\d\d?)?")
 _ARRAY = re.compile(r'\{(?:(?:"(?:[^"\\]|\\.)*+"|[^",{}\\]++)(?:,(?!\})|(?=\})))*+\}', re.DOTALL)
-_CAST_OF_LIST = re.compile(r"(?::: \w+(?: \w+){0,3} \[ \])?")  # as in `$1::int[]`
-_CAST_WORDS = 8  # one more than that may have
+_LIST_TYPE = r"\w+(?: \w+){0,3}(?: \( \d+ \))? \[ \]"
+_CAST_OF_LIST = re.compile(rf"(?::: {_LIST_TYPE})?")  # as in `$1::int[]`
+_TO_LIST = re.compile(rf"(?:\) )*(?:::|as) {_LIST_TYPE}", re.IGNORECASE)
+_CAST_WORDS = 11  # one more than that may have
 _ELEMENT = re.compile(r'"((?:[^"\\]|\\.)*+)"|([^",{}\\]++)', re.DOTALL)
 # The parts of a time as PostgreSQL's to_char names them, the longer ones first, and as the engine does.
 _PARTS = {
@@ -59,11 +61,21 @@ def with_engine_names(statement: Statement) -> str:
         change = _CHANGES.get(word.text.lower()) if word.token_type not in _NAMES else None
         if change is not None and inside is not None and inside.end > 0:
             changes += change(words, place, inside)
+    _check_lists(words, changes)
     sql, at, parts = statement.sql, words[0].start, []
     for start, stop, put in sorted(changes):
         parts += [sql[at:start], put]
         at = stop
     return "".join([*parts, sql[at : words[-1].end + 1]])
+
+
+def _check_lists(words: Sequence[Token], changes: Sequence[Change]) -> None:
+    """Of `'{a,b}'::text[]` the engine makes a list with one text. Raises Unsupported where that is left to it."""
+    for at, word in enumerate(words):
+        if word.token_type is TokenType.STRING and word.text[:1] == "{":
+            is_cast = _TO_LIST.match(" ".join(one.text for one in words[at + 1 : at + 12]))
+            if is_cast and not any(start <= word.start < stop for start, stop, _ in changes):
+                raise Unsupported("a list can only stand in = ANY ($1) and <> ALL ($1), with a cast such as ::text[]")
 
 
 def _is_now_in_zone(words: Sequence[Token], at: int) -> bool:

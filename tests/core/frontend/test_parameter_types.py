@@ -9,9 +9,11 @@ from groundwork.core.errors import BadInput
 from groundwork.core.table import Column, ColumnRole, Schema, Table
 from metasrv_frontend.core.postgres.expression_types import Relations
 from metasrv_frontend.core.postgres.parameter_types import parameter_types
-from metasrv_frontend.core.postgres.parameters import literal, parameters
+from metasrv_frontend.core.postgres.parameters import bound, literal, parameters
 from metasrv_frontend.core.postgres.system_tables import TYPES
 from metasrv_frontend.core.session import Session
+from metasrv_frontend.core.sql.errors import Unsupported
+from metasrv_frontend.core.sql.spellings import with_engine_names
 from metasrv_frontend.core.sql.text import statements
 
 NAMES = {one.oid: one.name for one in TYPES} | {one.listed: f"{one.name}[]" for one in TYPES}
@@ -56,6 +58,7 @@ def told(sql: str, widens: bool = True, zone: str = "UTC") -> str:
         ("EXPLAIN ANALYZE SELECT * FROM t WHERE f = $1; COPY (SELECT 1 FROM t WHERE n = $2) TO STDOUT", "float4 int8"),
         ("CREATE TABLE other AS SELECT * FROM t WHERE d = $1 OR day = $2", "numeric date"),
         ("SELECT relname FROM pg_catalog.pg_class c WHERE c.oid = $1 AND relname = $2", "int8 text"),
+        ("SELECT $1::int unsigned FROM t WHERE f = coalesce($2, f) AND n = $3 & 3", "int8 float4 int8"),
         ("SELECT what cannot be read here, $1::double precision, $2 WHERE WHERE", "float8 text"),
     ],
 )  # fmt: skip
@@ -156,3 +159,26 @@ def test_a_binary_list_is_written_as_one_in_text() -> None:
     for wrong in (binary_list(b"a", dimensions=2), binary_list(b"abc")[:-1], b"\0"):
         with pytest.raises(BadInput):
             literal(wrong, 1009, True)
+
+
+def test_a_day_is_not_told_as_a_time_with_a_zone() -> None:
+    """asyncpg would begin it in the zone of its own host, and a row of that day would be missed."""
+    sql = "SELECT 1 FROM t WHERE day BETWEEN $1 AND now() OR day = $2 AND ts >= $2"
+    assert told(sql, zone="Asia/Tokyo") == "date timestamp"
+
+
+def test_a_value_that_is_cast_to_float_keeps_its_digits() -> None:
+    """SQLAlchemy writes that cast for every double, and the engine's FLOAT has 32 bits."""
+    sql = "SELECT $1::FLOAT, $1::float4, '$1::float'"
+    assert (told(sql), bound(sql, ["0.1"])) == ("float8", "SELECT 0.1::float8, 0.1::float4, '$1::float'")
+
+
+@pytest.mark.parametrize(
+    "condition", ["h <> ALL(CAST('{a}' AS text[]))", "h = SOME('{a}'::text[])", "h IN (SELECT unnest(('{a}')::text[]))"]
+)
+def test_p1_a_list_that_the_engine_would_take_for_one_text_is_refused(condition: str) -> None:
+    """P1: no row is that text, so a DELETE of all that are not in the list took every row."""
+    with pytest.raises(Unsupported, match="a list can only"):
+        with_engine_names(statements(f"SELECT 1 WHERE {condition}")[0])
+    (known,) = statements("SELECT 1 WHERE h <> ALL('{a,b}'::varchar(10)[])")
+    assert with_engine_names(known) == "SELECT 1 WHERE h NOT IN ('a', 'b')"

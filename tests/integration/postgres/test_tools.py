@@ -61,6 +61,7 @@ async def see_through_asyncpg(address: str) -> None:
         ] == hosts
     assert await client.fetchval("SELECT array_agg(cores) FROM cpu WHERE host = 'a' HAVING count(*) > $1", 0) == [4]
     assert await client.fetchval("SELECT relname FROM pg_class WHERE relname = ANY($1)", ["cpu", "gpu"]) == "cpu"
+    assert await client.fetchval("SELECT current_setting($1::varchar)", "TimeZone") == "UTC"  # as SQLAlchemy asks
     await client.close()
     works("asyncpg", "queries and inserts with values and lists")
 

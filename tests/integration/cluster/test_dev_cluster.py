@@ -200,7 +200,7 @@ NEEDED = {
     },
     "fe": {"frontend_requests", "frontend_write_seconds", "frontend_query_seconds", "frontend_in_flight_bytes"},
 }  # fmt: skip
-SHARED = ("metasrv_store_", "metasrv_certificate_")  # what several programs have has one name
+SHARED = ("metasrv_store_", "metasrv_certificate_", "metasrv_process_")  # what several programs have has one name
 OURS = {"metasrv": "metasrv_", "dn": ("datanode_", *SHARED), "fe": ("frontend_", *SHARED)}
 
 

@@ -33,7 +33,7 @@ from metasrv_frontend.core.sql.scopes import Readable
 from metasrv_frontend.core.sql.spellings import with_engine_names
 from metasrv_frontend.core.sql.text import Statement, statements
 from metasrv_frontend.core.sql.whole_times import times_of, with_days, with_whole_times
-from metasrv_frontend.core.sql.zones import kinds_of_columns, with_times_of_the_zone
+from metasrv_frontend.core.sql.zones import kinds_of_columns, with_days_as_written, with_times_of_the_zone
 from metasrv_frontend.core.users import ANYBODY, User
 from metasrv_frontend.flow import Flow
 from metasrv_frontend.ingest import Ingest
@@ -378,6 +378,7 @@ def _with_exact_bounds(query: Query) -> Query:
     readable = Readable(query.tables, query.session.database, query.views, query.system)
 
     def exact(sql: str) -> str:
+        sql = with_days_as_written(sql, query.tables, (view.sql for view in query.views))
         sql = with_usual_meanings(sql, query.tables, readable)
         sql = with_exact_numbers(with_exact_bounds(sql, query.tables), query.tables)
         return sql if query.session.zone == UTC else with_times_of_the_zone(sql, kinds)

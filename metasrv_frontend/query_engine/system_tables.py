@@ -35,7 +35,8 @@ to_regclass(a) AS (SELECT any_value(oid) FROM things WHERE name = replace(split_
 to_regnamespace(a) AS (SELECT any_value(oid) FROM pg_namespace WHERE nspname = a)
 to_regrole(a) AS (SELECT any_value(oid) FROM pg_roles WHERE rolname = a)
 to_regtype(a) AS (SELECT any_value(oid) FROM type_titles WHERE a IN (name, title))
-format_type(a, b) AS (SELECT any_value(title) FROM type_titles WHERE oid = a)
+digits_of(a, b) AS if(a = 1700 AND b >= 0, '(' || (b >> 16) || ',' || (b & 65535) || ')', '')
+format_type(a, b) AS (SELECT any_value(title) FROM type_titles WHERE oid = a) || digits_of(a, b::INT - 4)
 name_of_type(a) AS format_type(a, NULL)
 pg_get_expr(a, b) AS a, (a, b, c) AS a
 key_columns(a) AS (SELECT any_value(columns) FROM key_texts WHERE oid = a)

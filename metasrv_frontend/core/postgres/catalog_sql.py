@@ -103,6 +103,9 @@ def rewritten(sql: str, session: Mapping[str, str], settings: Mapping[str, str])
         raise QueryFailed(Code.INVALID_SYNTAX, in_one_line(error)) from error
     if not isinstance(query, exp.Query):
         raise QueryFailed(Code.UNSUPPORTED, "the system tables can only be read")
+    for column in query.selects:  # knex reads it by its name when it connects
+        if isinstance(column, exp.CurrentVersion):
+            column.replace(exp.alias_(column.copy(), "version"))
     lower = {name.lower(): value for name, value in settings.items()}
     for node in reversed(list(query.walk())):  # what is inside comes first
         made = _changed(node, session, lower)

@@ -24,6 +24,9 @@ ZERO_GROUPS_MAX = 100  # of four digits, between a number and its point: more th
 _LIST_HEAD_BYTES = 20  # of a binary list with one dimension
 _PLACE = r"(?<![\w$])\$(?P<number>[1-9][0-9]{0,4})\b(?P<float>::(?i:float)\b(?!\s*+\())?"
 _PARTS = re.compile(f"{HIDDEN}|{_PLACE}", re.DOTALL | re.VERBOSE)
+_ZONELESS = re.compile(
+    HIDDEN + r"|(?<![\w$])\$(?P<number>[1-9][0-9]{0,4})::TIMESTAMP\ WITHOUT\ TIME\ ZONE", re.DOTALL | re.VERBOSE
+)
 _CAST = re.compile(r"\s*+::")
 _MARKS = re.compile(HIDDEN + r"|\?", re.DOTALL | re.VERBOSE)
 _WORDS = re.compile(HIDDEN + r"|\$[1-9][0-9]{0,4}\b|\w[\w$]*+|\S", re.DOTALL | re.VERBOSE)
@@ -36,7 +39,8 @@ _ELEMENTS = {listed: kind for kind, listed in LISTS.items()}
 _INTEGERS = {INT2: ">h", INT4: ">i", INT8: ">q", OID: ">I"}
 _FLOATS = {FLOAT4: ">f", FLOAT8: ">d"}
 _TEXTS = frozenset({0, TEXT, UNKNOWN, 18, 19, 1042, 1043})  # char, name, char(n), varchar
-_STAND_INS = {INTERVAL: b"1 day", DATE: b"2000-01-01", TIMESTAMP: b"2000-01-01", TIMESTAMPTZ: b"2000-01-01 00:00Z"}
+# With whole days, a day and an interval would be described as a day, and the hours of the answer be cut off.
+_STAND_INS = {INTERVAL: b"1 hour", DATE: b"2000-01-01", TIMESTAMP: b"2000-01-01", TIMESTAMPTZ: b"2000-01-01 00:00Z"}
 _EPOCH = datetime.datetime(2000, 1, 1)  # noqa: DTZ001  # the zone is the type's
 
 
@@ -74,8 +78,19 @@ def with_values(kept: Parse, bind: Bind) -> str:
     formats = bind.formats * len(bind.values) if len(bind.formats) == 1 else bind.formats or (0,) * len(bind.values)
     if len(formats) != len(bind.values):
         raise BadMessage(f"{len(formats)} formats for {len(bind.values)} values")
-    use_of, values = uses_of(kept.sql), zip(bind.values, types, map(bool, formats), strict=False)
-    return bound(kept.sql, [literal(*one, use_of(place)) for place, one in enumerate(values, 1)])
+    sql = _with_zones_kept(kept.sql, types)
+    use_of, values = uses_of(sql), zip(bind.values, types, map(bool, formats), strict=False)
+    return bound(sql, [literal(*one, use_of(place)) for place, one in enumerate(values, 1)])
+
+
+def _with_zones_kept(sql: str, types: Sequence[int]) -> str:
+    """SQLAlchemy casts a time with a zone to one without. That is in UTC here, and then taken for the session's."""
+
+    def put(found: re.Match[str]) -> str:
+        is_zoned = found["number"] and TIMESTAMPTZ in types[int(found["number"]) - 1 : int(found["number"])]
+        return f"${found['number']}::TIMESTAMP WITH TIME ZONE" if is_zoned else found[0]
+
+    return _ZONELESS.sub(put, sql) if TIMESTAMPTZ in types and "WITHOUT TIME ZONE" in sql else sql
 
 
 def bound(sql: str, literals: Sequence[str]) -> str:

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import pyarrow as pa
 
 from groundwork.core.arrow import arrow_schema
-from groundwork.core.table import Column, ColumnRole, Table
+from groundwork.core.table import Column, ColumnRole, Table, decimal_digits
 from metasrv_frontend.core.postgres.rows import kind_of
 from metasrv_frontend.core.postgres.system_columns import COLUMNS
 from metasrv_frontend.core.views import ListedView
@@ -152,6 +152,12 @@ def table_oid(info: Table) -> int:
     return FIRST_OID + 2 * info.table_id
 
 
+def _modifier(kind: str) -> int:
+    """The digits of a decimal. Without them SQLAlchemy casts its values to NUMERIC, which has ten behind the point."""
+    digits = decimal_digits(kind)
+    return (digits[0] << 16 | digits[1]) + 4 if digits else -1
+
+
 def _key(info: Table) -> list[int]:
     """The places of the columns that tell rows apart, from 1."""
     return [n for n, column in enumerate(info.schema.columns, 1) if column.role is not ColumnRole.FIELD]
@@ -188,7 +194,8 @@ def _relations(
             "atttypid": [kind.oid for _, _, _, kind in columns],
             "attlen": [kind.size for _, _, _, kind in columns],
             "attnotnull": [column.role is not ColumnRole.FIELD for _, _, column, _ in columns],
-            "atttypmod": -1, "attstattarget": -1, "attstorage": "p", "attislocal": True,
+            "atttypmod": [_modifier(column.type) for _, _, column, _ in columns],
+            "attstattarget": -1, "attstorage": "p", "attislocal": True,
         },
         "pg_index": {
             "indexrelid": [oid + 1 for oid in oids], "indrelid": oids, "indkey": keys,

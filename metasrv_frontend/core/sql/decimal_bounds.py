@@ -46,6 +46,8 @@ def _exact(sql: str, names: Set[str], compared: exp.Expr) -> tuple[int, int, str
     value = next((side for side in sides if any(c.name.lower() in names for c in side.find_all(exp.Column))), None)
     if value is None or compared.find(exp.Query) or not all("place" in side.meta for side in sides):
         return None
+    if isinstance(value, exp.Tuple):
+        return _exact_rows(sql, names, value, [side for side in sides if isinstance(side, exp.Tuple)])
     numbers = sorted((*side.meta["place"], said) for side in sides if (said := _as_decimal(side)))
     if not numbers:
         return None
@@ -60,9 +62,23 @@ def _exact(sql: str, names: Set[str], compared: exp.Expr) -> tuple[int, int, str
     return start, stop, f"CASE WHEN starts_with({kind}, 'Decimal') THEN {exact} ELSE {sql[start:stop]} END"
 
 
+def _exact_rows(sql: str, names: Set[str], value: exp.Tuple, rows: list[exp.Tuple]) -> tuple[int, int, str] | None:
+    """The same for `(id, price) IN ((1, 8.2))`, by which an ORM finds rows with several columns in their key."""
+    exact = [isinstance(one, exp.Column) and one.name.lower() in names for one in value.expressions]
+    parts = (part for row in rows for part, is_exact in zip(row.expressions, exact, strict=False) if is_exact)
+    numbers = [(*part.meta["place"], said) for part in parts if "place" in part.meta and (said := _as_decimal(part))]
+    if not numbers or value.parent is None:
+        return None
+    start = min(side.meta["place"][0] for side in value.parent.iter_expressions())
+    stop = value.parent.meta.get("stop", max(side.meta["place"][1] for side in value.parent.iter_expressions()))
+    return start, stop, changed(sql[start:stop], [(a - start, b - start, said) for a, b, said in numbers])
+
+
 def _as_decimal(side: exp.Expr) -> str:
     """A number that the engine would read as a float, and that a decimal holds; else nothing."""
     side = side.unnest()
+    if isinstance(side, exp.Cast) and side.to.is_type("double"):  # so SQLAlchemy sends a float over asyncpg
+        side = side.this.unnest()
     sign, number = ("-", side.this) if isinstance(side, exp.Neg) else ("", side)
     if not (number.is_number and _NUMBER.fullmatch(number.name) and _MAY_BE_FLOAT.search(number.name)):
         return ""

@@ -19,6 +19,7 @@ _WIDTH_WORDS = 6  # INTERVAL '1 month' has two
 _MONTHS = re.compile(r"[1-9]0*+(?:\.0*+)?\s*+(?:mon|y|decade|centur|millenni)")  # not '0 months 7 days'
 _NAMES = frozenset({TokenType.STRING, TokenType.IDENTIFIER})
 _FLOAT = re.compile(r"(?:\d*+\.\d*+|\d{19,}+|\d++(?=[eE]))(?:[eE][+-]?\d\d?)?")
+_HEX = re.compile(r"\\x(?:[0-9a-fA-F]{2})*+")
 _ARRAY = re.compile(r'\{(?:(?:"(?:[^"\\]|\\.)*+"|[^",{}\\]++)(?:,(?!\})|(?=\})))*+\}', re.DOTALL)
 _LIST_TYPE = r"\w+(?: \w+){0,3}(?: \( \d+ \))? \[ \]"
 _CAST_OF_LIST = re.compile(rf"(?::: {_LIST_TYPE})?")  # as in `$1::int[]`
@@ -55,8 +56,12 @@ def with_engine_names(statement: Statement) -> str:
             changes.append((word.end + 1, word.end + 1, " 1"))
         if word.text.lower() == "at" and _is_now_in_zone(words, place):  # else it is taken for that zone's time of day
             changes.append((word.start, word.start, " AT TIME ZONE 'UTC' "))
+        if word.token_type in (TokenType.LIMIT, TokenType.OFFSET) and _is_count(count := words[place + 1]):
+            changes.append((count.start, count.end + 1, f" {count.text} "))
         if word.token_type is TokenType.NUMBER and _FLOAT.fullmatch(word.text):
             changes += _as_text(words, place)
+        if word.token_type is TokenType.STRING and "\\" in word.text:
+            changes += _as_bytes(words, place)
         inside = brackets.get(place + 1)
         change = _CHANGES.get(word.text.lower()) if word.token_type not in _NAMES else None
         if change is not None and inside is not None and inside.end > 0:
@@ -76,6 +81,11 @@ def _check_lists(words: Sequence[Token], changes: Sequence[Change]) -> None:
             is_cast = _TO_LIST.match(" ".join(one.text for one in words[at + 1 : at + 12]))
             if is_cast and not any(start <= word.start < stop for start, stop, _ in changes):
                 raise Unsupported("a list can only stand in = ANY ($1) and <> ALL ($1), with a cast such as ::text[]")
+
+
+def _is_count(word: Token) -> bool:
+    """Whether it is a whole number in quotes: node-postgres sends every value as text."""
+    return word.token_type is TokenType.STRING and word.text.isascii() and word.text.isdecimal()
 
 
 def _is_now_in_zone(words: Sequence[Token], at: int) -> bool:
@@ -101,6 +111,16 @@ def _as_text(words: Sequence[Token], at: int) -> list[Change]:
     if behind == [TokenType.DCOLON, TokenType.DECIMAL] or (is_all and behind == [TokenType.ALIAS, TokenType.DECIMAL]):
         return [(words[first].start, words[at].end + 1, f" '{'-' * (at - first)}{Decimal(words[at].text):f}'")]
     return []
+
+
+def _as_bytes(words: Sequence[Token], at: int) -> list[Change]:
+    r"""psycopg writes bytes as `'\x61'::bytea`. To the engine those are four. Raises Unsupported."""
+    behind = [word.text.lower() for word in words[at + 1 : at + 3]]
+    if behind not in (["::", "bytea"], ["as", "bytea"]):
+        return []
+    if not _HEX.fullmatch(words[at].text):
+        raise Unsupported(r"bytes with escapes are not supported: write all in hexadecimal, as '\x00ff'::bytea")
+    return [(words[at].start, words[at].end + 1, f" decode('{words[at].text[2:]}', 'hex')")]
 
 
 def _brackets(words: Sequence[Token]) -> dict[int, _Bracket]:

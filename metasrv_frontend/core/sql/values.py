@@ -90,7 +90,10 @@ def plain_of(scalar: "pa.Scalar[Any]") -> str:
         return f"'\\x{scalar.as_py().hex()}'"
     if pa.types.is_timestamp(kind):
         scalar = fit_for_text(pa.repeat(cast(Any, scalar), 1))[0]
-    text = str(scalar.cast(pa.string()).as_py())
+    try:
+        text = str(scalar.cast(pa.string()).as_py())
+    except pa.ArrowNotImplementedError as error:
+        raise BadValue(f"no column takes a value of the type {kind}: give it as text or as a number") from error
     return text if pa.types.is_integer(kind) else "'" + text.replace("'", "''") + "'"
 
 

@@ -19,6 +19,7 @@ from metasrv_frontend.core.sql.nodes import name_of
 Kind = Literal["day", "time", "whole", "float", ""]
 ALIASES_DEEP = 3  # a name for a name for a name
 _MAY_HAVE_DAY = re.compile(r"date\b|today", re.IGNORECASE)
+_ZONED_TEXT = re.compile(r"'\d{4}-\d\d-\d\d[T ]\d\d:[\d:.]++ ?[+-]\d\d(?::?\d\d)?'")
 _TO_TIMESTAMP = re.compile(r"\bto_timestamp\s*+\(", re.IGNORECASE)
 _MAKE: dict[str, Kind] = dict.fromkeys(("make_date", "to_date", "today", "current_date"), "day")
 _MAKE |= dict.fromkeys(("now", "from_unixtime"), "time")
@@ -46,6 +47,23 @@ def with_times_of_the_zone(sql: str, stored: list[tuple[str, Kind]]) -> str:
         kinds = _kinds(tree, stored)
         sql = changed(sql, [one for call in tree.find_all(exp.Anonymous) for one in _since_1970(sql, call, kinds)])
     return sql
+
+
+def with_days_as_written(sql: str, tables: Iterable[Table], views: Iterable[str]) -> str:
+    """node-postgres sends a day as its midnight with a zone. Beside a day, the engine would take that day in UTC."""
+    if not _ZONED_TEXT.search(sql):
+        return sql
+    stored = kinds_of_columns(tables, views)
+    if not (_MAY_HAVE_DAY.search(sql) or any(kind == "day" for _, kind in stored)) or not (tree := tree_of(sql)):
+        return sql
+    kinds, changes = _kinds(tree, stored), list[Change]()
+    for sides in (list(compared.iter_expressions()) for compared in comparisons(tree)):
+        if {_kind(side, kinds) for side in sides if not side.is_string and not isinstance(side, exp.Null)} == {"day"}:
+            texts = (side for side in sides if "place" in side.meta and side.is_string)
+            changes += [
+                (*one.meta["place"], f"'{one.name[:10]}'") for one in texts if _ZONED_TEXT.match(f"'{one.name}'")
+            ]
+    return changed(sql, changes)
 
 
 def _of_type(name: str) -> Kind:

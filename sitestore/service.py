@@ -83,7 +83,7 @@ class Service:
         self._witness = Witness(self._machine, self._bodies, self._workers, sites, complete, self._group_id)
         self._spot_check = SpotCheck(self._machine, self._bodies, self._workers)
         self._own_name = OwnName(config, self._process, operators.values())
-        self._slow_leader = SlowLeader(config.node_id, self._raft, agreement, operators)
+        self._slow_leader = SlowLeader(config.node_id, self._raft, self._machine, agreement, operators)
         check_says_role(config.tls, config.access)
         callers = Callers(config.cluster_id, self._group_id, config.peers, config.access)
         self._server = shared_server([callers], config.tls)

@@ -5,21 +5,24 @@ the leadership if the leader is much slower, for the third site too. Where all a
 """
 
 import asyncio
+import statistics
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 import grpc.aio
 import structlog
 
-from groundwork.core.consensus import Consensus
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1 import sitestore_pb2_grpc as pb_grpc
+from groundwork.raft import EmbeddedRaft
 from sitestore.agreement import ANSWER_S, SLOW_S, Agreement
+from sitestore.machine import Machine
 from sitestore.neighbours import LOOK_S
 
 log = structlog.get_logger()
 TIMES = 4  # how much sooner the third site answers
 ROUNDS, SLOW_ROUNDS, APART_S = 10, 3, 0.3  # one pause of the leader makes one of them slow, or brings an election
+UNEVEN = 0.618  # rounds at equal distances would fall into step with a leader that runs in bursts, and find it awake
 PADDING = bytes(2_000)  # it fills a packet: some lines pass only small ones
 OWN_LINE_TRIES = 24
 AGAIN_S = 10.0
@@ -47,10 +50,11 @@ class SlowLeader:
     """`others` are the other sites, by their names."""
 
     def __init__(
-        self, node_id: str, consensus: Consensus, agreement: Agreement,
+        self, node_id: str, consensus: EmbeddedRaft, machine: Machine, agreement: Agreement,
         others: "Mapping[str, pb_grpc.OperatorsAsyncStub]",
     ) -> None:  # fmt: skip
         self._node_id, self._consensus, self._agreement, self._others = node_id, consensus, agreement, others
+        self._machine = machine
 
     async def watch(self) -> None:
         """For ever. It asks nobody while commands are quick."""
@@ -76,12 +80,16 @@ class SlowLeader:
         while not is_slow(rounds):
             if len(rounds) == ROUNDS:
                 return False
-            await asyncio.sleep(APART_S if rounds else 0)
+            await asyncio.sleep(APART_S * (0.5 + len(rounds) * UNEVEN % 1) if rounds else 0)
             times = await asyncio.gather(self._time(leader), self._time(third), self._time(third, of=leader))
             rounds.append(Round(*times))
             if self._consensus.leadership() != before:
                 return False
-        if not is_slow(rounds, await self._worst(third)) or self._consensus.leadership() != before:
+        if self._consensus.last_sync_s() >= max(SLOW_S, statistics.median(one.leader_s for one in rounds)):
+            return False  # every write would wait for this disk instead, until this site gives the leadership back
+        if not is_slow(rounds, await self._worst(third)) or not await self._keeps_up(third):
+            return False
+        if self._consensus.leadership() != before:
             return False
         log.warning("leader_is_slow", leader_id=leader, means="this site takes over: look at that host, and its line")
         try:
@@ -89,6 +97,18 @@ class SlowLeader:
         except grpc.aio.AioRpcError as error:
             log.info("leadership_not_handed_over", to=self._node_id, reason=error.details())
         return True
+
+    async def _keeps_up(self, third: str) -> bool:
+        """Whether it has what that site has. A leader that hands over takes no write until the other has caught up."""
+        for _ in range(ROUNDS):
+            try:
+                there = await self._others[third].Status(pb.StatusRequest(), timeout=LOOK_S)
+            except grpc.aio.AioRpcError:
+                return False
+            if self._machine.names.revision >= there.revision:
+                return True
+            await asyncio.sleep(APART_S / ROUNDS)
+        return False
 
     async def _worst(self, name: str) -> float:
         """Of many in a row: a site whose own line loses packets must not take the leader for slow by chance."""

@@ -153,6 +153,10 @@ class EmbeddedRaft:
         """Whether this replica counts for a majority."""
         return self._replica is not None and self._replica.journal.standing is not Membership.REJOINING
 
+    def last_sync_s(self) -> float:
+        """How long this replica's disk last took for new entries."""
+        return self._slow_disk.last_s
+
     async def home(self) -> str:
         """Replicas that name other peers do not hear each other."""
         return f"among {', '.join(sorted(self.config.peers))}"

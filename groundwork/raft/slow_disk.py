@@ -18,6 +18,7 @@ class SlowDisk:
     def __init__(self) -> None:
         self._began_s, self._index, self._slow_syncs = 0.0, 0, 0
         self._has_new_entries = False
+        self.last_s = 0.0  # what the last sync of new entries took, on a follower too
         self._first: tuple[str, float] | None = None  # who had them first, and after how long
 
     def begin(self, last_index: int, now_s: float) -> None:
@@ -40,6 +41,7 @@ class SlowDisk:
         took_s = now_s - self._began_s
         if not self._has_new_entries:  # a follower has nothing to sync before it answers
             return None
+        self.last_s = took_s
         if took_s < SLOW_S or self._first is None or took_s < TIMES * self._first[1]:
             self._slow_syncs = int(took_s >= SLOW_S)
             return None

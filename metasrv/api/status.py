@@ -13,7 +13,7 @@ import grpc.aio
 import msgspec
 from zlib_ng.zlib_ng import crc32
 
-from groundwork.core.errors import NotLeader
+from groundwork.core.errors import NotLeader, Unknown
 from groundwork.core.heartbeat import Heartbeat
 from groundwork.core.levels import FEATURE_LEVEL
 from groundwork.core.routes import Phase
@@ -84,7 +84,7 @@ class StatusFace:
         try:
             async with asyncio.timeout(None if self._consensus.leadership().is_leader else LEADER_S):
                 reply = await self.of_leader(request, context)
-        except (NotLeader, TimeoutError):
+        except (NotLeader, TimeoutError, Unknown):
             reply = await self.of_replica()
         if self._config.object_store.tls and self._stores.addresses:  # its operators cannot ask them
             reply.stores_hidden = True

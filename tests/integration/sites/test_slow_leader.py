@@ -2,7 +2,9 @@
 
 import asyncio
 import itertools
-from contextlib import AsyncExitStack, suppress
+import time
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -11,19 +13,21 @@ import pytest
 from groundwork.core.errors import StoreUnavailable
 from sitestore.api import Operators, Sites
 from sitestore.slow_leader import Round, is_slow
+from tests.integration.raft.cluster import until
 from tests.stores import NAMES, Stores
 
+LATE_S = 0.4
 QUICK = Round(0.002, 0.002, 0.004)
 
 
-@pytest.mark.slow
-async def test_a_leader_that_answers_late_is_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Every write of every site waited for it, for ever, while two others were well."""
+@asynccontextmanager
+async def late_leader(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[tuple[Stores, str]]:
+    """Three stores whose leader answers the others late, and the name of one of those."""
     slow: list[object] = []
 
     def late(call: Any, part: str) -> Any:
         async def answer(self: Any, request: Any, context: Any) -> Any:
-            await asyncio.sleep(0.4 if getattr(self, part) in slow else 0)
+            await asyncio.sleep(LATE_S if getattr(self, part) in slow else 0)
             return await call(self, request, context)
 
         return answer
@@ -37,12 +41,31 @@ async def test_a_leader_that_answers_late_is_replaced(tmp_path: Path, monkeypatc
             stack.push_async_callback(end)
         leader = stores.running["store-1"].status().leader_id
         slow += stores.running[leader]._agreement, stores.running[leader]._raft
-        other = next(name for name in NAMES if name != leader)
+        yield stores, next(name for name in NAMES if name != leader)
+
+
+@pytest.mark.slow
+async def test_a_leader_that_answers_late_is_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Every write of every site waited for it, for ever, while two others were well."""
+    async with late_leader(tmp_path, monkeypatch) as (stores, other):
         store, numbers = stores.client(other), itertools.count()
-        async with asyncio.timeout(30):
+        async with asyncio.timeout(40):
             while stores.running[other].status().leader_id != other:
                 with suppress(StoreUnavailable):
                     await store.create(f"key-{next(numbers)}", b"x")
+
+
+@pytest.mark.slow
+async def test_a_site_whose_disk_is_slower_still_does_not_take_over(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It would hand the leadership back for the sake of its disk, and ask for it again."""
+    async with late_leader(tmp_path, monkeypatch) as (stores, other):
+        service, disk = stores.running[other], stores.running[other]._disk
+        monkeypatch.setattr(disk, "sync", lambda descriptor, sync=disk.sync: time.sleep(2 * LATE_S) or sync(descriptor))
+        await stores.client(service.status().leader_id).create("key", b"x")
+        await until(lambda: service._raft.last_sync_s() >= 2 * LATE_S, "it has synced that")
+        assert not await service._slow_leader._replace()
 
 
 @pytest.mark.parametrize(

@@ -32,6 +32,7 @@ from metasrv_frontend.core.sql.meanings import with_unique_names, with_usual_mea
 from metasrv_frontend.core.sql.scopes import Readable
 from metasrv_frontend.core.sql.spellings import with_engine_names
 from metasrv_frontend.core.sql.text import Statement, statements
+from metasrv_frontend.core.sql.typed_texts import with_typed_texts
 from metasrv_frontend.core.sql.whole_times import times_of, with_days, with_whole_times
 from metasrv_frontend.core.sql.zones import kinds_of_columns, with_days_as_written, with_times_of_the_zone
 from metasrv_frontend.core.users import ANYBODY, User
@@ -378,8 +379,9 @@ def _with_exact_bounds(query: Query) -> Query:
     readable = Readable(query.tables, query.session.database, query.views, query.system)
 
     def exact(sql: str) -> str:
+        sql = with_typed_texts(sql, query.tables, bool(query.views))
+        sql = with_usual_meanings(sql, query.tables, readable)  # first: it makes a time of a day with hours added
         sql = with_days_as_written(sql, query.tables, (view.sql for view in query.views))
-        sql = with_usual_meanings(sql, query.tables, readable)
         sql = with_exact_numbers(with_exact_bounds(sql, query.tables), query.tables)
         return sql if query.session.zone == UTC else with_times_of_the_zone(sql, kinds)
 

@@ -31,7 +31,7 @@ from metasrv_frontend.core.postgres.expression_types import (
     types,
     union,
 )  # fmt: skip
-from metasrv_frontend.core.postgres.parameters import BOOL, DATE, FLOAT4, FLOAT8, INT2, INT4, LISTS, OID, UNKNOWN
+from metasrv_frontend.core.postgres.parameters import BOOL, BYTEA, DATE, FLOAT4, FLOAT8, INT2, INT4, LISTS, OID, UNKNOWN
 from metasrv_frontend.core.postgres.rows import INT8, INTERVAL, NUMERIC, TEXT, TIMESTAMP, TIMESTAMPTZ
 from metasrv_frontend.core.sql.errors import SqlSyntax, Unsupported
 from metasrv_frontend.core.sql.finer_bounds import tree_of
@@ -70,6 +70,8 @@ def _told(wanted: Types, widens: bool) -> int:
     """One type that holds them all."""
     any_number = NUMERIC if widens else FLOAT8
     kind = next((kind for kind in _WIDEST_FIRST if kind in wanted), any_number if WHOLE in wanted else TEXT)
+    if widens and wanted - {LIST, GUESS} == {BYTEA}:  # Go would send its bytes as they are for a text
+        kind = BYTEA
     if kind == FLOAT4 and wanted & NUMBERS - {FLOAT4, WHOLE}:
         kind = FLOAT8
     if kind == TIMESTAMPTZ and DATE in wanted:  # asyncpg would begin a day in the zone of its own host

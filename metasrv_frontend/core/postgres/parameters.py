@@ -186,18 +186,22 @@ def _text_literal(text: str, kind: int) -> str:
         return _number(str(int(text)))
     if kind in (*_FLOATS, NUMERIC):
         found = decimal.Decimal(text)
+        if kind == FLOAT4 and found.is_finite():  # as a DOUBLE, 0.1 equals no FLOAT
+            found = decimal.Decimal(repr(struct.unpack(">f", struct.pack(">f", float(found)))[0]))
         return _number(format(found)) if found.is_finite() else f"CAST('{found}' AS DOUBLE)"
     if kind == BOOL:
         if text.lower() not in ("t", "f", "true", "false", "1", "0", "on", "off", "yes", "no"):
             raise ValueError("not true or false")
         return "TRUE" if text.lower() in ("t", "true", "1", "on", "yes") else "FALSE"
-    if kind in (TIMESTAMP, TIMESTAMPTZ, DATE):
-        text = re.sub(ZONE_OF_DAY, "", text) if kind == DATE else re.sub(DAY_WITH_ZONE, r"\1 00:00:00\2", text)
-        return _time(datetime.datetime.fromisoformat(text))
+    if kind == DATE:  # lib/pq and postgres.js send a time with a zone. PostgreSQL takes the day that is written
+        day = datetime.datetime.fromisoformat(re.sub(ZONE_OF_DAY, "", text))
+        return _time(datetime.datetime.combine(day, datetime.time()))
+    if kind in (TIMESTAMP, TIMESTAMPTZ):
+        return _time(datetime.datetime.fromisoformat(re.sub(DAY_WITH_ZONE, r"\1 00:00:00\2", text)))
     if kind == INTERVAL:
         return f"INTERVAL {_quoted(text)}"
     if kind == BYTEA:
-        raise ValueError("bytes cannot be sent as a parameter")
+        return f"{_quoted(text)}::bytea"
     return _quoted(text)
 
 
@@ -220,6 +224,8 @@ def _binary_literal(value: bytes, kind: int) -> str:
         return _number(numeric_text(value))
     if kind in _TEXTS:
         return _quoted(value.decode())
+    if kind == BYTEA:
+        return _text_literal(f"\\x{value.hex()}", kind)
     if kind in _ELEMENTS:
         return _quoted("{" + ",".join(_elements(value, _ELEMENTS[kind])) + "}")
     raise ValueError("send it as text")

@@ -38,6 +38,7 @@ _SET = re.compile(
     re.IGNORECASE | re.DOTALL,
 )
 _TRANSACTION = re.compile(r"SET\s+(?:SESSION\s+CHARACTERISTICS\s+AS\s+)?TRANSACTION\b", re.IGNORECASE)
+_SPAN = re.compile(r"INTERVAL\s++'([+-]\d\d:\d\d)'(?:\s++HOUR\s++TO\s++MINUTE)?\s*+", re.IGNORECASE)
 _SHOW = re.compile(r"SHOW\s+(?P<name>TIME\s+ZONE|TRANSACTION\s+ISOLATION\s+LEVEL|[\w.\"]+)\s*", re.IGNORECASE)
 _RESET = re.compile(r"(?:RESET|DISCARD)\s+(?P<name>[\w.\"]+)\s*", re.IGNORECASE)
 _DEALLOCATE = re.compile(r'DEALLOCATE\s+(?:PREPARE\s+)?(?:(?P<plain>\w+)|"(?P<quoted>[^"]+)")', re.IGNORECASE)
@@ -237,6 +238,8 @@ def about_settings(verb: str, sql: str, settings: Settings) -> Done | None:
             raise QueryFailed(Code.INVALID_SYNTAX, "write SET name = value")
         value = _unquoted(found["value"])
         name = "TimeZone" if found["zone"] else "client_encoding" if found["names"] else _unquoted(found["name"])
+        if found["zone"] and (span := _SPAN.fullmatch(found["value"])):  # so Sequelize begins each connection
+            value = span[1]
         settings.change(name, value, bool(found["local"]))
         return Done("SET")
     if verb in ("RESET", "DISCARD") and (found := _RESET.fullmatch(sql)):

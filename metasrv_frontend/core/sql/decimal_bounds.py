@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterable, Set
 from decimal import Decimal
 from functools import partial
+from itertools import compress
 
 from sqlglot import exp
 
@@ -71,7 +72,13 @@ def _exact_rows(sql: str, names: Set[str], value: exp.Tuple, rows: list[exp.Tupl
         return None
     start = min(side.meta["place"][0] for side in value.parent.iter_expressions())
     stop = value.parent.meta.get("stop", max(side.meta["place"][1] for side in value.parent.iter_expressions()))
-    return start, stop, changed(sql[start:stop], [(a - start, b - start, said) for a, b, said in numbers])
+    # The engine takes no row that begins with a cast.
+    firsts = (row.meta["place"][0] for row in rows if exact[0] and any(map(_as_decimal, row.expressions[:1])))
+    numbers += [(at, at, " struct") for at in firsts]
+    anew = changed(sql[start:stop], [(a - start, b - start, said) for a, b, said in numbers])
+    columns = (sql[slice(*one.meta["place"])] for one in compress(value.expressions, exact))
+    are = " AND ".join(f"starts_with(arrow_typeof(cast_to_type(NULL, {one})), 'Decimal')" for one in columns)
+    return start, stop, f"CASE WHEN {are} THEN {anew} ELSE {sql[start:stop]} END"
 
 
 def _as_decimal(side: exp.Expr) -> str:
@@ -79,6 +86,9 @@ def _as_decimal(side: exp.Expr) -> str:
     side = side.unnest()
     if isinstance(side, exp.Cast) and side.to.is_type("double"):  # so SQLAlchemy sends a float over asyncpg
         side = side.this.unnest()
+        if side.is_string and _NUMBER.fullmatch(digits_given := side.name.removeprefix("-")):  # and JDBC writes one so
+            bare = exp.Literal(this=digits_given, is_string=False)
+            side = exp.Neg(this=bare) if side.name[0] == "-" else bare
     sign, number = ("-", side.this) if isinstance(side, exp.Neg) else ("", side)
     if not (number.is_number and _NUMBER.fullmatch(number.name) and _MAY_BE_FLOAT.search(number.name)):
         return ""

@@ -7,6 +7,7 @@ from decimal import Decimal
 
 from sqlglot import Token, TokenType
 
+from groundwork.core.table import DECIMAL_DIGITS_MAX
 from metasrv_frontend.core.sql.errors import Unsupported
 from metasrv_frontend.core.sql.finer_bounds import Change
 from metasrv_frontend.core.sql.meanings import check_words
@@ -15,11 +16,14 @@ from metasrv_frontend.core.sql.text import Statement
 
 # From where spans are counted, as in TimescaleDB: a Monday, so that weeks begin with one.
 MONDAY = "TIMESTAMP '2000-01-03'"
+_DIGITS_BEHIND = 10  # the point, of a NUMERIC that does not say
 _WIDTH_WORDS = 6  # INTERVAL '1 month' has two
 _MONTHS = re.compile(r"[1-9]0*+(?:\.0*+)?\s*+(?:mon|y|decade|centur|millenni)")  # not '0 months 7 days'
 _NAMES = frozenset({TokenType.STRING, TokenType.IDENTIFIER})
 _FLOAT = re.compile(r"(?:\d*+\.\d*+|\d{19,}+|\d++(?=[eE]))(?:[eE][+-]?\d\d?)?")
 _HEX = re.compile(r"\\x(?:[0-9a-fA-F]{2})*+")
+_TIME = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d[\d:.]*+ ?[+-]\d\d(?::?\d\d)?\Z")
+_LONG = re.compile(r"-?\d{0,38}+(?:\.\d{11,38}+|(?:\.\d{0,38}+)?(?<=\d)[eE][+-]?\d\d?)")
 _ARRAY = re.compile(r'\{(?:(?:"(?:[^"\\]|\\.)*+"|[^",{}\\]++)(?:,(?!\})|(?=\})))*+\}', re.DOTALL)
 _LIST_TYPE = r"\w+(?: \w+){0,3}(?: \( \d+ \))? \[ \]"
 _CAST_OF_LIST = re.compile(rf"(?::: {_LIST_TYPE})?")  # as in `$1::int[]`
@@ -62,6 +66,10 @@ def with_engine_names(statement: Statement) -> str:
             changes += _as_text(words, place)
         if word.token_type is TokenType.STRING and "\\" in word.text:
             changes += _as_bytes(words, place)
+        if word.token_type is TokenType.STRING and _TIME.match(word.text) and _cast_of(words, place) == "date":
+            changes.append((word.start, word.end + 1, f"'{word.text[:10]}'"))  # else it is the day in UTC
+        if word.token_type in (TokenType.STRING, TokenType.NUMBER) and _LONG.fullmatch(word.text):
+            changes += _with_digits(words, place)
         inside = brackets.get(place + 1)
         change = _CHANGES.get(word.text.lower()) if word.token_type not in _NAMES else None
         if change is not None and inside is not None and inside.end > 0:
@@ -113,10 +121,34 @@ def _as_text(words: Sequence[Token], at: int) -> list[Change]:
     return []
 
 
+def _cast_of(words: Sequence[Token], at: int) -> str:
+    """The type that this word is cast to, where that has one word and no digits; else nothing."""
+    first = at - (words[at].token_type is TokenType.NUMBER and words[at - 1].token_type is TokenType.DASH)
+    before = [word.text.lower() for word in words[max(0, first - 2) : first]]
+    behind = [*(word.text.lower() for word in words[at + 1 : at + 5]), "", "", ""]
+    is_given = first > 1 and words[first - 2].token_type in (TokenType.VAR, TokenType.IDENTIFIER)  # to a function
+    if before[-1:] == ["("] and behind[0] == ")" and not is_given:
+        del behind[0]
+    is_cast = behind[0] == "::" or (behind[0] == "as" and before == ["cast", "("])
+    return behind[1] if is_cast and behind[2] not in ("(", "[") else ""
+
+
+def _with_digits(words: Sequence[Token], at: int) -> list[Change]:
+    """JDBC writes `'0.123456789012'::numeric`. Without its digits that type has ten behind the point."""
+    if _cast_of(words, at) not in ("numeric", "decimal") or words[max(0, at - 3)].token_type is TokenType.SLASH:
+        return []  # a divisor stays: it becomes a float
+    word, text = words[at], format(Decimal(words[at].text), "f")
+    whole, _, part = text.lstrip("-0").partition(".")
+    changes = [(word.start, word.end + 1, f"'{text}'")] if word.token_type is TokenType.STRING else []
+    if _DIGITS_BEHIND < (behind := len(part.rstrip("0"))) <= DECIMAL_DIGITS_MAX - len(whole):
+        end = next(one.end + 1 for one in words[at + 2 : at + 4] if one.text.lower() in ("numeric", "decimal"))
+        changes.append((end, end, f"({len(whole) + behind}, {behind})"))
+    return changes
+
+
 def _as_bytes(words: Sequence[Token], at: int) -> list[Change]:
     r"""psycopg writes bytes as `'\x61'::bytea`. To the engine those are four. Raises Unsupported."""
-    behind = [word.text.lower() for word in words[at + 1 : at + 3]]
-    if behind not in (["::", "bytea"], ["as", "bytea"]):
+    if _cast_of(words, at) != "bytea":
         return []
     if not _HEX.fullmatch(words[at].text):
         raise Unsupported(r"bytes with escapes are not supported: write all in hexadecimal, as '\x00ff'::bytea")
@@ -197,11 +229,12 @@ def _part(found: re.Match[str]) -> str:
 
 def _listed(words: Sequence[Token], place: int, inside: _Bracket) -> list[Change]:
     """`= ANY ('{a,b}')`, as clients send a list, is `IN ('a', 'b')`. `<> ALL` is `NOT IN`."""
-    before, told = words[place - 1], words[place + 2]
+    more = int(words[place + 2].token_type is TokenType.L_PAREN and words[inside.end - 1].text == ")")  # from JDBC
+    before, told = words[place - 1], words[place + 2 + more]
     is_any = words[place].text.lower() == "any"
     if before.token_type is not (TokenType.EQ if is_any else TokenType.NEQ) or told.token_type is not TokenType.STRING:
         return []
-    cast = " ".join(word.text for word in words[place + 3 : min(inside.end, place + 3 + _CAST_WORDS)])
+    cast = " ".join(word.text for word in words[place + 3 + more : min(inside.end - more, place + 4 + _CAST_WORDS)])
     if (values := values_of_list(told.text)) is None or not _CAST_OF_LIST.fullmatch(cast):
         return []
     if values:

@@ -57,7 +57,7 @@ def with_days_as_written(sql: str, tables: Iterable[Table], views: Iterable[str]
     if not (_MAY_HAVE_DAY.search(sql) or any(kind == "day" for _, kind in stored)) or not (tree := tree_of(sql)):
         return sql
     kinds, changes = _kinds(tree, stored), list[Change]()
-    for sides in (list(compared.iter_expressions()) for compared in comparisons(tree)):
+    for sides in ([side.unnest() for side in one.iter_expressions()] for one in comparisons(tree)):
         if {_kind(side, kinds) for side in sides if not side.is_string and not isinstance(side, exp.Null)} == {"day"}:
             texts = (side for side in sides if "place" in side.meta and side.is_string)
             changes += [

@@ -82,7 +82,7 @@ def test_parameters_are_written_where_they_stand() -> None:
     assert literal(b"2024-01-01 02:00:00+02", 1184, False) == "TIMESTAMPTZ '2024-01-01 00:00:00+00:00'"
     with pytest.raises(BadInput):
         bound("SELECT $2", ["A"])
-    for wrong in ((b"1; DROP TABLE cpu", 23, False), (b"\0\0", 23, True), (b"x", 1700, False), (b"x", 17, True)):
+    for wrong in ((b"1; DROP TABLE cpu", 23, False), (b"\0\0", 23, True), (b"x", 1700, False), (b"x", 2950, True)):
         with pytest.raises(BadInput):
             literal(*wrong)
 

@@ -7,7 +7,9 @@ from pathlib import Path
 import asyncpg
 import psycopg
 import pytest
+from psycopg.types.numeric import Float4
 
+from metasrv_frontend.core.postgres.parameters import DATE, literal
 from tests.integration.postgres.harness import Connection, connected, rows
 
 
@@ -78,3 +80,35 @@ async def test_what_libraries_ask_is_answered(tmp_path: Path) -> None:
         finally:
             await other.close()
         assert str(found) == "2024-01-01 05:00:00"
+
+
+SAME_AS_POSTGRES = {
+    "day + INTERVAL '12 hours' < '2024-01-01 18:00:00+00'": [1, 2],
+    "d > 82 / CAST(10 AS NUMERIC)": [],
+    "k / CAST(2 AS NUMERIC)IN (0.5) AND round(145 / CAST(1000 AS NUMERIC), 2) > 0.145": [1],
+    "(d, k) > (8.2, 0)": [1],
+    "day = '2024-01-01T00:00:00.000+01:00'::date": [2],
+    "day = ('2024-01-01 00:00:00+01')": [2],
+    r"v = E'\\x61'": [1],
+    r"v IN ('\x61') AND v = ('\x61')::bytea": [1],
+    "b = 'f'": [2],
+    "w = ('1.000000000000000001'::numeric)": [1],
+    "d = ('8.2'::double precision)": [1],
+    "k = ANY (('{2,3}'))": [2],
+}
+
+
+async def test_p1_values_of_jdbc_go_and_javascript(tmp_path: Path) -> None:
+    """P1: each found other rows than in PostgreSQL, or was refused."""
+    async with connected(tmp_path) as (_, client, _):
+        await client.execute("SET TIME ZONE INTERVAL '+00:00' HOUR TO MINUTE; SET TIME ZONE 'UTC'")
+        columns = "day DATE, d DECIMAL(12, 3), w DECIMAL(38, 18), v BYTEA, b BOOL, f REAL"
+        await client.execute(f"CREATE TABLE j (k INT PRIMARY KEY, {columns}, ts TIMESTAMP TIME INDEX)")
+        await client.execute("INSERT INTO j VALUES (1, '2023-12-31', 8.2, 1.000000000000000001, 'a', TRUE, 0.1, 0)")
+        await client.execute("INSERT INTO j VALUES (2, '2024-01-01', 1, 1, %s, FALSE, 1, 0)", [b"\\x41"])
+        for where, keys in SAME_AS_POSTGRES.items():
+            assert await rows(client, f"SELECT k FROM j WHERE {where} ORDER BY k") == [(k,) for k in keys], where
+        assert await rows(client, "SELECT v FROM j WHERE k = 2") == [(b"\\x41",)]
+        assert await rows(client, "SELECT k FROM j WHERE f = %t", Float4(0.1)) == [(1,)]
+    # lib/pq and postgres.js ask for the type, and send a time as text.
+    assert literal(b"2024-01-01 00:00:00+01:00", DATE, False) == "TIMESTAMP '2024-01-01 00:00:00'"

@@ -19,6 +19,7 @@ from groundwork.core.table import DECIMAL_DIGITS_MAX, Table, decimal_digits
 from metasrv_frontend.core.sql.finer_bounds import changed, comparisons, tree_of, with_comparisons
 
 _MAY_BE_FLOAT = re.compile(r"\d[.eE]|\.\d|\d{20}")
+_DOUBLE_DIGITS_MAX = 18  # behind the point. With more, the column may have no room before it
 _MAY_CAST = re.compile(r"::|cast", re.IGNORECASE)
 _NUMBER = re.compile(r"(?:\d++\.?\d*+|\.\d++)(?:[eE][+-]?\d\d?)?")
 
@@ -83,9 +84,9 @@ def _exact_rows(sql: str, names: Set[str], value: exp.Tuple, rows: list[exp.Tupl
 
 def _as_decimal(side: exp.Expr) -> str:
     """A number that the engine would read as a float, and that a decimal holds; else nothing."""
-    side = side.unnest()
+    side, most = side.unnest(), DECIMAL_DIGITS_MAX
     if isinstance(side, exp.Cast) and side.to.is_type("double"):  # so SQLAlchemy sends a float over asyncpg
-        side = side.this.unnest()
+        side, most = side.this.unnest(), _DOUBLE_DIGITS_MAX
         if side.is_string and _NUMBER.fullmatch(digits_given := side.name.removeprefix("-")):  # and JDBC writes one so
             bare = exp.Literal(this=digits_given, is_string=False)
             side = exp.Neg(this=bare) if side.name[0] == "-" else bare
@@ -95,4 +96,5 @@ def _as_decimal(side: exp.Expr) -> str:
     text = format(Decimal(number.name), "f")
     whole, _, part = text.partition(".")
     digits = max(1, len(whole.lstrip("0")) + len(part))
-    return f" CAST('{sign}{text}' AS DECIMAL({digits}, {len(part)})) " if digits <= DECIMAL_DIGITS_MAX else ""
+    fits = digits <= DECIMAL_DIGITS_MAX and len(part) <= most
+    return f" CAST('{sign}{text}' AS DECIMAL({digits}, {len(part)})) " if fits else ""

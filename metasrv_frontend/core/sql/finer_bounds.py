@@ -61,12 +61,6 @@ class _Placing(BoundedParser):
             found.meta["place"] = (start, self._prev.end + 1)
         return found
 
-    def _parse_function(self, *given: Any, **named: Any) -> Any:
-        found = super()._parse_function(*given, **named)
-        if isinstance(found, exp.Cast):
-            found.meta["stop"] = self._prev.end + 1
-        return found
-
     def _parse_paren(self) -> Any:
         start = self._curr.start if self._curr else 0
         found = super()._parse_paren()

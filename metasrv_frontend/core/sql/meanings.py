@@ -37,8 +37,6 @@ _SPAN = r"(?:interval\b(?:\s*+'[^']*+')?\s*+\w*+|'[^']*+'\s*+(?:::|as)\s*+interv
 _COMPARED_SPAN = re.compile(rf"(?:[<>=]|between|\bin)[\s(-]*+(?:cast\s*+\()?{_SPAN}|{_SPAN}[\s)]*+[<>=]", re.IGNORECASE)
 _DISTINCT_FROM = re.compile(r"\bdistinct\s*+(?:from\b|--|/\*)", re.IGNORECASE)
 _TO_TIMESTAMP = re.compile(r"\bto_timestamp\s*+\(", re.IGNORECASE)
-_TRUE_DIVISION = re.compile(r"/\s*+cast\s*+\(", re.IGNORECASE)
-_QUOTIENT_DIGITS = 4  # behind the point, of whole numbers that are divided as decimals
 _EPOCH = re.compile(r"epoch", re.IGNORECASE)
 _DIFFERENCE = re.compile(r"-(?!\s*+(?:\d|interval\b))", re.IGNORECASE)
 _PART_OF_DAY = re.compile(r"hour|min|sec|\d\s*+(?:h|hrs?|m|[mun]?s)\b|\.", re.IGNORECASE)
@@ -91,11 +89,6 @@ def with_usual_meanings(sql: str, tables: Collection[Table], readable: Readable 
     if _TO_TIMESTAMP.search(sql) and (tree := tree_of(sql)):
         floats = {one.name for one in columns if "float" in one.type}
         sql = changed(sql, [change for call in tree.find_all(exp.Anonymous) for change in _rounded(call, floats)])
-    if _TRUE_DIVISION.search(sql) and (tree := tree_of(sql)):
-        decimals = {one.name for one in columns if one.type.startswith("decimal")}
-        named = (one for one in tree.find_all(exp.Alias) if not one.find(exp.Div))
-        decimals |= {one.alias for one in named if any(name_of(c.this) in decimals for c in one.find_all(exp.Column))}
-        sql = changed(sql, [change for one in tree.find_all(exp.Div) for change in _divided(one, decimals)])
     if _COMPARED_SPAN.search(sql):
         sql = with_comparisons(sql, partial(_spans, sql))
     if "~" in sql or "regexp_like" in sql.lower():
@@ -240,29 +233,6 @@ def _is_float(value: exp.Expr, floats: set[str]) -> bool:
         or (isinstance(part, exp.Cast) and part.to.is_type(*exp.DataType.REAL_TYPES))
         for part in value.walk(prune=lambda part: not isinstance(part, arithmetic))
     )
-
-
-def _divided(division: exp.Div, decimals: set[str]) -> Iterator[Change]:
-    """SQLAlchemy divides whole numbers as `a / CAST(b AS NUMERIC)`. The engine cuts that to four digits."""
-    given, by = division.this, division.expression
-    if not (isinstance(by, exp.Cast) and by.to.is_type("decimal") and not by.to.expressions and "stop" in by.meta):
-        return
-    is_exact = any(name_of(column.this) in decimals for column in given.find_all(exp.Column))
-    if is_exact or any(cast.to.is_type("decimal") for cast in given.find_all(exp.Cast)):
-        return
-    if not _is_wanted_exact(division, decimals):
-        yield by.meta["stop"], by.meta["stop"], "::DOUBLE "
-
-
-def _is_wanted_exact(quotient: exp.Expr, decimals: set[str]) -> bool:
-    """Whether four exact digits serve better than a float: it is rounded to fewer, or compared with a decimal."""
-    while isinstance(quotient.parent, exp.Paren):
-        quotient = quotient.parent
-    around = quotient.parent
-    if isinstance(around, exp.Anonymous) and around.name.lower() in ("round", "trunc"):
-        return all(digits.is_int and digits.to_py() < _QUOTIENT_DIGITS for digits in around.expressions[1:])
-    sides = around.iter_expressions() if isinstance(around, exp.Predicate) else ()
-    return any(isinstance(side, exp.Column) and name_of(side.this) in decimals for side in sides)
 
 
 def _spans(sql: str, compared: exp.Expr) -> Change | None:

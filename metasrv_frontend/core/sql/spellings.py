@@ -2,6 +2,7 @@
 
 import re
 import string
+from bisect import bisect
 from collections.abc import Callable, Sequence
 from decimal import Decimal
 
@@ -17,6 +18,7 @@ from metasrv_frontend.core.sql.text import Statement
 # From where spans are counted, as in TimescaleDB: a Monday, so that weeks begin with one.
 MONDAY = "TIMESTAMP '2000-01-03'"
 _DIGITS_BEHIND = 10  # the point, of a NUMERIC that does not say
+_DIGITS_WITH_ROOM = 18  # behind the point: so any BIGINT has room before it
 _WIDTH_WORDS = 6  # INTERVAL '1 month' has two
 _MONTHS = re.compile(r"[1-9]0*+(?:\.0*+)?\s*+(?:mon|y|decade|centur|millenni)")  # not '0 months 7 days'
 _NAMES = frozenset({TokenType.STRING, TokenType.IDENTIFIER})
@@ -55,6 +57,7 @@ def with_engine_names(statement: Statement) -> str:
     words = statement.words
     brackets = _brackets(words)
     changes: list[Change] = []
+    reads = any(word.token_type is TokenType.FROM for word in words)
     for place, word in enumerate(words[:-1]):
         if word.token_type is TokenType.SELECT and words[place + 1].token_type is TokenType.FROM:
             changes.append((word.end + 1, word.end + 1, " 1"))
@@ -69,14 +72,15 @@ def with_engine_names(statement: Statement) -> str:
         if word.token_type is TokenType.STRING and _TIME.match(word.text) and _cast_of(words, place) == "date":
             changes.append((word.start, word.end + 1, f"'{word.text[:10]}'"))  # else it is the day in UTC
         if word.token_type in (TokenType.STRING, TokenType.NUMBER) and _LONG.fullmatch(word.text):
-            changes += _with_digits(words, place)
+            changes += _with_digits(words, place, _DIGITS_WITH_ROOM if reads else DECIMAL_DIGITS_MAX)
         inside = brackets.get(place + 1)
         change = _CHANGES.get(word.text.lower()) if word.token_type not in _NAMES else None
         if change is not None and inside is not None and inside.end > 0:
             changes += change(words, place, inside)
+    changes.sort()
     _check_lists(words, changes)
     sql, at, parts = statement.sql, words[0].start, []
-    for start, stop, put in sorted(changes):
+    for start, stop, put in changes:
         parts += [sql[at:start], put]
         at = stop
     return "".join([*parts, sql[at : words[-1].end + 1]])
@@ -87,7 +91,8 @@ def _check_lists(words: Sequence[Token], changes: Sequence[Change]) -> None:
     for at, word in enumerate(words):
         if word.token_type is TokenType.STRING and word.text[:1] == "{":
             is_cast = _TO_LIST.match(" ".join(one.text for one in words[at + 1 : at + 12]))
-            if is_cast and not any(start <= word.start < stop for start, stop, _ in changes):
+            last = bisect(changes, (word.start + 1,)) - 1
+            if is_cast and (last < 0 or changes[last][1] <= word.start):
                 raise Unsupported("a list can only stand in = ANY ($1) and <> ALL ($1), with a cast such as ::text[]")
 
 
@@ -129,20 +134,24 @@ def _cast_of(words: Sequence[Token], at: int) -> str:
     is_given = first > 1 and words[first - 2].token_type in (TokenType.VAR, TokenType.IDENTIFIER)  # to a function
     if before[-1:] == ["("] and behind[0] == ")" and not is_given:
         del behind[0]
+    if before[-1:] == ["timestamptz"] or before == ["time", "zone"]:  # it has a type already
+        return ""
     is_cast = behind[0] == "::" or (behind[0] == "as" and before == ["cast", "("])
     return behind[1] if is_cast and behind[2] not in ("(", "[") else ""
 
 
-def _with_digits(words: Sequence[Token], at: int) -> list[Change]:
+def _with_digits(words: Sequence[Token], at: int, most: int) -> list[Change]:
     """JDBC writes `'0.123456789012'::numeric`. Without its digits that type has ten behind the point."""
-    if _cast_of(words, at) not in ("numeric", "decimal") or words[max(0, at - 3)].token_type is TokenType.SLASH:
-        return []  # a divisor stays: it becomes a float
+    if _cast_of(words, at) not in ("numeric", "decimal"):
+        return []
+    if any(one.token_type in (TokenType.STAR, TokenType.SLASH) for one in words[max(0, at - 3) : at + 5]):
+        return []  # with more digits, a product or a quotient might not fit
     word, text = words[at], format(Decimal(words[at].text), "f")
     whole, _, part = text.lstrip("-0").partition(".")
     changes = [(word.start, word.end + 1, f"'{text}'")] if word.token_type is TokenType.STRING else []
-    if _DIGITS_BEHIND < (behind := len(part.rstrip("0"))) <= DECIMAL_DIGITS_MAX - len(whole):
+    if _DIGITS_BEHIND < (behind := min(most, len(part.rstrip("0")))) <= DECIMAL_DIGITS_MAX - len(whole):
         end = next(one.end + 1 for one in words[at + 2 : at + 4] if one.text.lower() in ("numeric", "decimal"))
-        changes.append((end, end, f"({len(whole) + behind}, {behind})"))
+        changes.append((end, end, f"({DECIMAL_DIGITS_MAX}, {behind})"))
     return changes
 
 

@@ -56,6 +56,8 @@ def with_days_as_written(sql: str, tables: Iterable[Table], views: Iterable[str]
     stored = kinds_of_columns(tables, views)
     if not (_MAY_HAVE_DAY.search(sql) or any(kind == "day" for _, kind in stored)) or not (tree := tree_of(sql)):
         return sql
+    if any(one.find(exp.SetOperation) for one in tree.find_all(exp.From, exp.Join, exp.CTE)):
+        return sql  # a day and a time may make one column
     kinds, changes = _kinds(tree, stored), list[Change]()
     for sides in ([side.unnest() for side in one.iter_expressions()] for one in comparisons(tree)):
         if {_kind(side, kinds) for side in sides if not side.is_string and not isinstance(side, exp.Null)} == {"day"}:

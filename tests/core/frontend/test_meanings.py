@@ -33,7 +33,6 @@ def first_row(sql: str) -> list[Any]:
     [
         (f"SELECT gap > INTERVAL '1 day', '3 days'::interval <= gap FROM {GAP}", [True, False]),
         (f"SELECT gap NOT BETWEEN INTERVAL '1' DAY AND INTERVAL '1 month' FROM {GAP}", [False]),
-        ("SELECT 1 / CAST(1000000 AS NUMERIC), 1 / CAST(20000::INTEGER AS NUMERIC) > 0", [1e-6, True]),
         ("SELECT INTERVAL '1 day' = INTERVAL '24 hours'", [True]),
         ("SELECT '60' AS interval, extract(epoch FROM CAST('60' AS interval)) AS b", ["60", 60]),
         ("SELECT true AND CASE WHEN 1 IS NULL IS DISTINCT FROM true THEN true END", [True]),

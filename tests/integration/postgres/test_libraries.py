@@ -84,8 +84,9 @@ async def test_what_libraries_ask_is_answered(tmp_path: Path) -> None:
 
 SAME_AS_POSTGRES = {
     "day + INTERVAL '12 hours' < '2024-01-01 18:00:00+00'": [1, 2],
-    "d > 82 / CAST(10 AS NUMERIC)": [],
-    "k / CAST(2 AS NUMERIC)IN (0.5) AND round(145 / CAST(1000 AS NUMERIC), 2) > 0.145": [1],
+    "1700000000000 + k > 0.3333333333333333333333333333::numeric": [1, 2],
+    "day > timestamptz '2023-12-30 23:00:00-05'::date": [2],
+    "k IN (SELECT k FROM (SELECT k, day FROM j UNION SELECT 1, ts FROM j) WHERE day < '1970-01-01 10:00:00+00')": [1],
     "(d, k) > (8.2, 0)": [1],
     "day = '2024-01-01T00:00:00.000+01:00'::date": [2],
     "day = ('2024-01-01 00:00:00+01')": [2],

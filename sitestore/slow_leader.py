@@ -1,7 +1,8 @@
-"""A leader that is starved, or behind a bad line, is heard in time. Nobody deposes it, and every write waits for it.
+"""Takes the leadership from a store that answers late, for lack of processor time or behind a bad line.
 
-So a site whose command took long compares: how soon the leader answers, and how soon the third site does. It asks for
-the leadership if the leader is much slower, for the third site too. Where all are slow or far apart, nothing happens.
+Such a leader still sends its heartbeats in time, so no election replaces it, and every write waits for it. A follower
+whose command took long therefore measures how soon the leader answers, and how soon the third site does. It asks for
+the leadership if the leader is much slower for both followers. Where all are slow or far apart, nothing happens.
 """
 
 import asyncio

@@ -2,6 +2,7 @@
 
 import secrets
 import shutil
+import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -72,6 +73,17 @@ class Stores:
         addresses = [self.configs[name].listen for name in sorted(NAMES, key=lambda name: name != first)]
         self._clients.append(SitesStore(addresses, tls))
         return self._clients[-1]
+
+    def slow_down(self, name: str, sync_s: float) -> None:
+        """From now on each sync of this store takes so much longer, as on a failing disk."""
+        disk = self.running[name]._disk
+        sync = disk.sync
+
+        def slowly(descriptor: int) -> None:
+            time.sleep(sync_s)
+            sync(descriptor)
+
+        disk.sync = slowly  # type: ignore[method-assign]
 
     async def hang_up(self) -> None:
         """Close the connections of all clients so far. Each has some dozens, and the stores may serve many tests."""

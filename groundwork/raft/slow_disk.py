@@ -1,6 +1,7 @@
-"""A leader whose disk is slow, and does not hang, is heard in time. Nobody deposes it, and every commit waits for it.
+"""Finds out that the leader's disk is much slower than that of a follower.
 
-So it hands over to a follower that had the same entries on its disk far sooner. Where all are slow, it stays.
+Such a leader still sends its heartbeats in time, so no election replaces it, and every commit waits for its disk.
+It therefore hands over to a follower that synced the same entries far sooner. Where all disks are slow, it stays.
 """
 
 from collections.abc import Sequence
@@ -32,12 +33,12 @@ class SlowDisk:
         return self._slow_syncs > 0 and self._first is None
 
     def heard(self, peer: str, messages: Sequence[pb.Message], now_s: float) -> None:
-        """These came during the sync."""
+        """Note the first follower that acknowledges the entries while the leader still syncs them."""
         if any(one.next_index.success and one.next_index.next_index > self._index for one in messages):
             self._first = peer, now_s - self._began_s
 
     def end(self, now_s: float) -> str | None:
-        """The sync has ended. Who should lead instead, if anybody."""
+        """The sync has ended. Return the follower that should lead instead, or None."""
         took_s = now_s - self._began_s
         if not self._has_new_entries:  # a follower has nothing to sync before it answers
             return None

@@ -235,7 +235,7 @@ class StatusFace:
         return "up"
 
     async def of_replica(self) -> admin_pb2.StatusReply:
-        """What this replica knows, and which others answer it. One that follows it lives, and gets more time."""
+        """What this replica knows, and which others answer it. They get more time while Raft hears all of them."""
         reply = self.local()
         all_follow = self._consensus.leadership().is_leader and not self._consensus.misses_a_follower()
         del reply.replicas[:]

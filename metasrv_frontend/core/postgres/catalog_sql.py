@@ -29,7 +29,8 @@ _FUNCTIONS = ("current_setting", "set_config", "current_database", "current_sche
 _ASKED = re.compile(
     rf"{HIDDEN}|(?<![\w.])(?P<word>{'|'.join([*NAMES, *_FUNCTIONS, 'from'])})\b", re.DOTALL | re.IGNORECASE | re.VERBOSE
 )
-# asyncpg asks so what the types of lists are. The answer to its own query would have a list that it must ask about.
+# asyncpg looks up each type of list before it uses it. Its own query for that would return a list of another type,
+# which it would look up in turn, without end. So it gets the answer to a simpler query.
 _ASKED_TYPES = re.compile(r"any\((NULL|'\{[\d,]*\}')::oid\[\]\)")
 _TYPES_FOR_ASYNCPG = (
     "SELECT oid, 'pg_catalog' AS ns, typname AS name, typtype AS kind, typelem AS elemtype, typdelim AS elemdelim, "
@@ -184,7 +185,7 @@ def _function(call: exp.Anonymous, session: Mapping[str, str], settings: Mapping
         return exp.Literal.string(session[_WORDS[name]])
     if name not in ("current_setting", "set_config") or not call.expressions:
         return call
-    if call.expressions[0].find(exp.Null) is not None:  # it is described
+    if call.expressions[0].find(exp.Null) is not None:  # the statement has no values yet
         return exp.cast(exp.null(), "text")
     asked = call.expressions[0].name
     if name == "set_config":

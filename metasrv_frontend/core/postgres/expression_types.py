@@ -94,7 +94,7 @@ class Relations:
         self._known |= {(one.database, one.name): (one, NONE) for one in tables}
 
     def columns(self, database: str, name: str) -> Columns:
-        """None where it is not known."""
+        """Those of one table or view. The list is empty for a name that is not known."""
         if (found := self._known.get((database or self._database, name))) is None:
             return [(column, types(kind)) for column, kind in system_columns(database, name)]
         kinds = ((column.name, kind_of(arrow_type(column.type)).oid) for column in found[0].schema.columns)

@@ -14,6 +14,7 @@ from metasrv_frontend.core.sql.finer_bounds import Change
 from metasrv_frontend.core.sql.meanings import check_words
 from metasrv_frontend.core.sql.quoting import literal, quoted
 from metasrv_frontend.core.sql.text import Statement
+from metasrv_frontend.core.sql.values import TIME_WITH_ZONE
 
 # From where spans are counted, as in TimescaleDB: a Monday, so that weeks begin with one.
 MONDAY = "TIMESTAMP '2000-01-03'"
@@ -24,7 +25,7 @@ _MONTHS = re.compile(r"[1-9]0*+(?:\.0*+)?\s*+(?:mon|y|decade|centur|millenni)") 
 _NAMES = frozenset({TokenType.STRING, TokenType.IDENTIFIER})
 _FLOAT = re.compile(r"(?:\d*+\.\d*+|\d{19,}+|\d++(?=[eE]))(?:[eE][+-]?\d\d?)?")
 _HEX = re.compile(r"\\x(?:[0-9a-fA-F]{2})*+")
-_TIME = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d[\d:.]*+ ?[+-]\d\d(?::?\d\d)?\Z")
+_TIME = re.compile(rf"{TIME_WITH_ZONE}\Z")
 _LONG = re.compile(r"-?\d{0,38}+(?:\.\d{11,38}+|(?:\.\d{0,38}+)?(?<=\d)[eE][+-]?\d\d?)")
 _ARRAY = re.compile(r'\{(?:(?:"(?:[^"\\]|\\.)*+"|[^",{}\\]++)(?:,(?!\})|(?=\})))*+\}', re.DOTALL)
 _LIST_TYPE = r"\w+(?: \w+){0,3}(?: \( \d+ \))? \[ \]"

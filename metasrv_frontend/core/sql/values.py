@@ -36,6 +36,7 @@ _CLOCKS = ("NOW", "CURRENT_TIMESTAMP", "LOCALTIMESTAMP")
 _ZONED = r"(?::\d\d|T\d\d)(?:\.\d+)?(?:Z|[+-]\d\d(?::?\d\d)?)$"
 ZONE_OF_DAY = r" [+-]\d\d(:\d\d){0,2}$"  # JDBC sends it behind a day, and PostgreSQL passes over it
 DAY_WITH_ZONE = r"^(\d{4}-\d\d-\d\d) ([+-]\d\d(?::\d\d)?)$"  # as a time, it is midnight there
+TIME_WITH_ZONE = r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d[\d:.]*+ ?[+-]\d\d(?::?\d\d)?"  # as Go and JavaScript send a day
 _BOOLS = {"t": "true", "f": "false", "yes": "true", "no": "false", "on": "true", "off": "false"}
 _WORDS, _TRUTHS = pa.array(_BOOLS.keys()), pa.array(_BOOLS.values())
 

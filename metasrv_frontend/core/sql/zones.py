@@ -15,11 +15,12 @@ from groundwork.core.table import TIME_UNITS_NS, Table
 from metasrv_frontend.core.sql.finer_bounds import Change, changed, comparisons, tree_of
 from metasrv_frontend.core.sql.meanings import is_span
 from metasrv_frontend.core.sql.nodes import name_of
+from metasrv_frontend.core.sql.values import TIME_WITH_ZONE
 
 Kind = Literal["day", "time", "whole", "float", ""]
 ALIASES_DEEP = 3  # a name for a name for a name
 _MAY_HAVE_DAY = re.compile(r"date\b|today", re.IGNORECASE)
-_ZONED_TEXT = re.compile(r"'\d{4}-\d\d-\d\d[T ]\d\d:[\d:.]++ ?[+-]\d\d(?::?\d\d)?'")
+_ZONED_TEXT = re.compile(f"'{TIME_WITH_ZONE}'")
 _TO_TIMESTAMP = re.compile(r"\bto_timestamp\s*+\(", re.IGNORECASE)
 _MAKE: dict[str, Kind] = dict.fromkeys(("make_date", "to_date", "today", "current_date"), "day")
 _MAKE |= dict.fromkeys(("now", "from_unixtime"), "time")

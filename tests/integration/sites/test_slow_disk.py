@@ -2,7 +2,6 @@
 
 import asyncio
 import itertools
-import time
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 
@@ -16,7 +15,7 @@ from tests.stores import NAMES, Stores
 
 
 @pytest.mark.slow
-async def test_a_leader_with_a_slow_disk_hands_over(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_leader_with_a_slow_disk_hands_over(tmp_path: Path) -> None:
     """Every write of every site waited for that disk, for ever, while two others were well."""
     stores = Stores(tmp_path)
     await stores.start()
@@ -24,8 +23,8 @@ async def test_a_leader_with_a_slow_disk_hands_over(tmp_path: Path, monkeypatch:
         for end in (stores.stop, stores.hang_up):
             stack.push_async_callback(end)
         leader = stores.running["store-1"].status().leader_id
-        other, disk = next(name for name in NAMES if name != leader), stores.running[leader]._disk
-        monkeypatch.setattr(disk, "sync", lambda descriptor, sync=disk.sync: time.sleep(0.2) or sync(descriptor))
+        other = next(name for name in NAMES if name != leader)
+        stores.slow_down(leader, 0.2)
         store, numbers = stores.client(other), itertools.count()
         with capture_logs() as logged:
             async with asyncio.timeout(30):

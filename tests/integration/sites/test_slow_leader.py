@@ -2,7 +2,6 @@
 
 import asyncio
 import itertools
-import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
@@ -61,8 +60,8 @@ async def test_a_site_whose_disk_is_slower_still_does_not_take_over(
 ) -> None:
     """It would hand the leadership back for the sake of its disk, and ask for it again."""
     async with late_leader(tmp_path, monkeypatch) as (stores, other):
-        service, disk = stores.running[other], stores.running[other]._disk
-        monkeypatch.setattr(disk, "sync", lambda descriptor, sync=disk.sync: time.sleep(2 * LATE_S) or sync(descriptor))
+        service = stores.running[other]
+        stores.slow_down(other, 2 * LATE_S)
         await stores.client(service.status().leader_id).create("key", b"x")
         await until(lambda: service._raft.last_sync_s() >= 2 * LATE_S, "it has synced that")
         assert not await service._slow_leader._replace()

@@ -40,7 +40,6 @@ ANSWER_S = 3.0  # a writer's time-out
 EVERY_S = 0.5
 PATIENCE_S = 300.0  # two processors may have much else to do
 DISK_BYTES = 8 << 30  # of a site; what is not used takes no memory
-CLOCK = Path(__file__).with_name("clock.c")
 ON_PROCESSES = [
     pytest.mark.skipif(
         "network" not in ASKED_FOR,
@@ -63,6 +62,7 @@ class Processes:
         self.cluster = Hosts(self._layout, sources)
         self._metasrv = Metasrv(self._layout.metasrv_addresses, self._layout.cluster_id)
         self._frontends = [member.http for member in self._layout.of("frontend")]
+        self._stores = [member.listen for member in self._layout.of("store")]
         self._tables = 0
         self._ahead_s: dict[str, int] = {}  # by site, of clocks that were set
         self._load: Workload
@@ -164,8 +164,7 @@ class Processes:
             raise AssertionError(f"{error}; last refused: {load.complaint}") from error
 
     def _says(self, said: str) -> bool:
-        addresses = [member.listen for member in self._layout.of("store")]
-        return told(statuses(addresses, None)).startswith(said)
+        return told(statuses(self._stores, None)).startswith(said)
 
     async def refused(self) -> None:
         await self._until(
@@ -242,17 +241,22 @@ class Processes:
         command = ["mount", "-o", f"remount,size={size}", str(self._disk(site))]
         subprocess.run(command, capture_output=True, check=True)
 
+    async def _preload(self, site: str, source: str, **files: Path) -> None:
+        """Start its programs again, with the library of that source, and these files in their environment."""
+        library = _built(Path(__file__).with_name(source), self._folder)
+        await self.kill(site)
+        with pytest.MonkeyPatch.context() as patch:
+            for name, file in {"LD_PRELOAD": library, **files}.items():
+                patch.setenv(name, str(file))
+            await self.start(site)
+        await self.well()
+
     async def clock(self, site: str, seconds: str) -> None:
         """Their wall clocks alone: nobody can set the others."""
         said = self._folder / f"site-{site}.clock"
         if site not in self._ahead_s:
             said.write_bytes(bytes(8))
-            await self.kill(site)
-            with pytest.MonkeyPatch.context() as patch:
-                patch.setenv("LD_PRELOAD", _built(CLOCK, self._folder))
-                patch.setenv("WALL_CLOCK_AHEAD", str(said))
-                await self.start(site)
-            await self.well()
+            await self._preload(site, "clock.c", WALL_CLOCK_AHEAD=said)
         self._ahead_s[site] = ahead_s = self._ahead_s.get(site, 0) + int(seconds)
         with said.open("r+b") as file:  # it is never empty: programs have it in their memory
             file.write(ahead_s.to_bytes(8, sys.byteorder, signed=True))
@@ -287,7 +291,7 @@ class Processes:
 
 def _built(source: Path, folder: Path) -> str:
     if not shutil.which("cc"):
-        pytest.skip("there is no `cc`: a C compiler makes the clocks that can be set")
+        pytest.skip("there is no `cc`: a C compiler makes the clocks that can be set, and the disks that are slow")
     library = folder / f"{source.stem}.so"
     subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", str(library), str(source)], check=True)
     return str(library)

@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import threading
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
@@ -65,6 +66,24 @@ async def test_a_site_whose_disk_is_slower_still_does_not_take_over(
         await stores.client(service.status().leader_id).create("key", b"x")
         await until(lambda: service._raft.last_sync_s() >= 2 * LATE_S, "it has synced that")
         assert not await service._slow_leader._replace()
+
+
+@pytest.mark.slow
+async def test_a_site_that_is_behind_does_not_take_over(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A leader that hands over takes no write until the other has caught up."""
+    async with late_leader(tmp_path, monkeypatch) as (stores, other):
+        service = stores.running[other]
+        leader = service.status().leader_id
+        await stores.client(leader).create("first", b"x")
+        await until(lambda: service.status().revision == stores.running[leader].status().revision, "it has that")
+        ends = threading.Event()  # until its next sync does, nobody knows that its disk is slow
+        monkeypatch.setattr(service._disk, "sync", lambda _: ends.wait())
+        try:
+            for key in ("second", "third"):
+                await stores.client(leader).create(key, b"x")
+            assert not await service._slow_leader._replace()
+        finally:
+            ends.set()
 
 
 @pytest.mark.parametrize(

@@ -106,7 +106,8 @@ class Agent:
             self._objects = open_object_store(self._config.object_store, syncs, self._config.tls, keeps_reserve=True)
             store, self._is_store_new = CountedStore(self._objects), True
             store.metrics.register(self._metrics.registry)
-            ProcessMetrics(self._metrics.registry, self._config.tls)
+            kafka = self._config.kafka
+            ProcessMetrics(self._metrics.registry, self._config.tls, kafka.shown if kafka else None)
             logs = await self._let_in(store, lanes)
             if logs is None:
                 return EXIT_OK

@@ -249,7 +249,7 @@ groups:
         labels: {severity: warning}
         annotations:
           means: A certificate ends within two weeks. Then nobody talks to this process any more, and it talks to nobody.
-          look: The label `file` says which one, on the host of this process.
+          look: The label `file` says which one, on the host of this process. One for Kafka or etcd is renewed by whoever signed it.
           do: |-
             metactl doctor                        # all that end soon
             metactl pki renew                     # where the authority is; then copy the files to where the old ones are

@@ -104,6 +104,12 @@ class KafkaConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     sasl_username: str = ""  # the name by which brokers know this datanode then
     sasl_password: str = ""  # the password of that name: let only the datanode read this file
 
+    @property
+    def shown(self) -> TlsConfig | None:
+        """The files of the certificate that brokers are shown, if there is one."""
+        files = TlsConfig(self.ssl_certificate_location, self.ssl_key_location, self.ssl_ca_location)
+        return files if files.certificate else None
+
 
 class EtcdConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """An etcd cluster of version 3.5 or newer, for `state = "etcd"`. The names are those of `etcdctl`'s options.
@@ -121,6 +127,11 @@ class EtcdConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     key: str = ""  # its private key
     user: str = ""  # where etcd has authentication enabled
     password: str = ""  # that of `user`
+
+    @property
+    def shown(self) -> TlsConfig | None:
+        """The files of the certificate that etcd is shown, if there is one."""
+        return TlsConfig(self.cert, self.key, self.cacert) if self.cert else None
 
 
 def load_config(path: Path, kind: type[T]) -> T:

@@ -5,13 +5,15 @@ from pathlib import Path
 
 import pytest
 from cryptography.hazmat.primitives import serialization
+from prometheus_client import CollectorRegistry
 
 from groundwork.core.errors import BadInput
 from groundwork.etcd.client import Client
 from groundwork.lanes.kafka.brokers import Brokers
-from groundwork.runtime.certificates import context
+from groundwork.runtime.certificates import context, end_s
 from groundwork.runtime.client_files import ClientFiles
 from groundwork.runtime.config import EtcdConfig, KafkaConfig, TlsConfig
+from groundwork.runtime.pages import ProcessMetrics
 from metactl.commands.pki import pki
 
 
@@ -76,3 +78,16 @@ def test_nobody_is_asked_for_a_passphrase(tls: TlsConfig) -> None:
         context(tls, is_server=True)
     with pytest.raises(BadInput, match="has a passphrase"):
         ClientFiles("kafka", tls.authority, tls.certificate, tls.key)
+
+
+def test_the_ends_of_these_certificates_are_among_the_metrics(tls: TlsConfig) -> None:
+    """No alert came before they ended. Kafka's needs no authority of its own."""
+    kafka = KafkaConfig(("localhost:1",), ssl_certificate_location=tls.certificate, ssl_key_location=tls.key)
+    etcd = EtcdConfig(("localhost:1",), cacert=tls.authority, cert=tls.certificate, key=tls.key)
+    for shown in (kafka.shown, etcd.shown):
+        registry, file = CollectorRegistry(), {"file": tls.certificate}
+        ProcessMetrics(registry, shown)
+        ends_s = registry.get_sample_value("metasrv_certificate_end_timestamp_seconds", file)
+        assert ends_s == end_s(Path(tls.certificate)) > 0
+        assert registry.get_sample_value("metasrv_certificate_usable", file) == 1
+    assert KafkaConfig(("localhost:1",)).shown is EtcdConfig(("localhost:1",), cacert=tls.authority).shown is None

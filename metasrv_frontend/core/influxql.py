@@ -11,6 +11,7 @@ from groundwork.core.errors import BadInput
 from groundwork.core.table import COLUMNS_MAX, TIME_UNITS_NS, Table
 from metasrv_frontend.core.influx_conditions import condition_of
 from metasrv_frontend.core.influx_words import UNITS_NS, Token, Words, tokens_of
+from metasrv_frontend.core.samples import VALUE
 from metasrv_frontend.core.sql.quoting import as_text, quoted
 
 _AGGREGATES = {
@@ -133,7 +134,7 @@ class Selection:
         # A row is there where it has one of the fields.
         of_tags = {quoted(tag.name): as_text(tag) for tag in schema.tags}
         fields = [_column(field, table) for _, field in self._calls] or [sql for _, sql in columns]
-        there = " OR ".join(f"{sql} IS NOT NULL" for sql in fields if sql not in of_tags) or "FALSE"
+        there = " OR ".join(_has_value(sql, table) for sql in fields if sql not in of_tags) or "FALSE"
         condition = f"({condition}) AND ({there})" if condition else there
         condition = _within_its_years(condition, table, since, until)
         if step_ns and not until:  # steps end now, whatever is stored of the future
@@ -315,9 +316,13 @@ class Selection:
 
 
 def _calls_in(tokens: Sequence[Token]) -> list[tuple[str, str]]:
-    """Each function, and its first word."""
-    threes = zip(tokens, tokens[1:], tokens[2:], strict=False)
-    return [(one.text.lower(), field.text) for one, sign, field in threes if one.kind == "word" and sign.is_word("(")]
+    """Each function, and its field: none where it takes another function, though a field may have that name."""
+    fours = zip(tokens, tokens[1:], tokens[2:], [*tokens[3:], Token("sign", "")], strict=False)
+    return [
+        (one.text.lower(), "" if after.is_word("(") else field.text)
+        for one, sign, field, after in fours
+        if one.kind == "word" and sign.is_word("(")
+    ]
 
 
 def _is_time(tokens: Sequence[Token], table: Table) -> bool:
@@ -341,6 +346,12 @@ def _numbered(columns: list[tuple[str, str]]) -> list[tuple[str, str]]:
 
 def _column(name: str, table: Table) -> str:
     return quoted(name) if table.schema.column(name) else "CAST(NULL AS DOUBLE)"
+
+
+def _has_value(sql: str, table: Table) -> str:
+    """Prometheus ends a series with a NaN. InfluxDB stores none, and one would spoil its whole step."""
+    column = table.schema.column(VALUE) if sql == quoted(VALUE) else None
+    return f"NOT isnan({sql})" if column and column.type == "float64" else f"{sql} IS NOT NULL"
 
 
 def _within_its_years(condition: str, table: Table, since: str, until: str) -> str:

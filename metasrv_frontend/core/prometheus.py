@@ -5,6 +5,7 @@ Read back, every number of every table is a metric: `greptime_value` under its t
 """
 
 import itertools
+import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
@@ -53,24 +54,47 @@ class Metric(NamedTuple):
     name: str
     table: Table
     field: str
+    labels: dict[str, str]  # the name of each tag, as a label
 
 
-def metrics_of(tables: Iterable[Table], matchers: Sequence[wire.LabelMatcher]) -> list[Metric]:
-    """The metrics whose names match. Raises BadInput where they are too many, or a matcher is no pattern."""
+def metrics_of(tables: Iterable[Table], matchers: Sequence[wire.LabelMatcher], plain: bool = False) -> list[Metric]:
+    """The metrics whose names match. Raises BadInput where they are too many, or a matcher is no pattern.
+
+    `plain`: with names that Prometheus 2 knows. For one other name it drops the whole answer.
+    """
     of_name = [matcher for matcher in matchers if matcher.name == NAME]
     equal = [matcher.value for matcher in of_name if matcher.type == wire.LabelMatcher.EQ]
     found = []
     for table in tables:
-        if equal and not equal[0].startswith(table.name):
+        first = _plain(table.name, ":") if plain else table.name
+        if equal and not equal[0].startswith(first):
             continue  # the usual question is for one metric, and tables may be many
         for column in table.schema.columns:
             if column.role is ColumnRole.FIELD and column.type in NUMBERS:
                 name = table.name if column.name == VALUE else f"{table.name}_{column.name}"
+                name = _plain(name, ":") if plain else name
                 if all(_matches(name, matcher) for matcher in of_name):
-                    found.append(Metric(name, table, column.name))
+                    found.append(Metric(name, table, column.name, _labels(table, plain)))
     if len(found) > METRICS_MAX:
         raise BadInput("matchers", f"{len(found)} metrics match, of at most {METRICS_MAX}: name them")
     return found
+
+
+def _plain(name: str, also: str = "") -> str:
+    return re.sub(f"[^A-Za-z0-9{also}]|^(?=[0-9])", "_", name)
+
+
+def _labels(table: Table, plain: bool) -> dict[str, str]:
+    """A name that is in the way of another is changed as Prometheus does it."""
+    labels: dict[str, str] = {}
+    taken = {NAME, *(column.name for column in table.schema.columns)}
+    for tag in table.schema.tags:
+        label = _plain(tag.name) if plain else tag.name
+        while label == NAME or (label != tag.name and label in taken):
+            label = f"exported_{label}"
+        labels[tag.name] = label
+        taken.add(label)
+    return labels
 
 
 def _matches(value: str, matcher: wire.LabelMatcher) -> bool:
@@ -94,7 +118,7 @@ def _whole(pattern: str) -> str:
 def sql_of(metric: Metric, query: wire.Query) -> str | None:
     """The query for the samples of one metric, series by series; None where none can match."""
     schema = metric.table.schema
-    tags = {column.name: as_text(column) for column in schema.tags}
+    tags = {metric.labels[column.name]: as_text(column) for column in schema.tags}
     time = quoted(schema.time.name)
     wanted = [
         f"{quoted(metric.field)} IS NOT NULL",
@@ -109,7 +133,7 @@ def sql_of(metric: Metric, query: wire.Query) -> str | None:
         elif not _matches("", matcher):  # an absent label is an empty one
             return None
     columns = ", ".join([*(f"{label} AS {quoted(name)}" for name, label in tags.items()), time, quoted(metric.field)])
-    order = ", ".join([*(quoted(tag.name) for tag in schema.tags), time])
+    order = ", ".join([*map(quoted, tags), time])
     table, condition = f"{quoted(metric.table.database)}.{quoted(metric.table.name)}", " AND ".join(wanted)
     return f"SELECT {columns} FROM {table} WHERE {condition} ORDER BY {order}"  # noqa: S608 - all in it is quoted
 
@@ -146,8 +170,6 @@ def series_of(metric: Metric, rows: pa.Table) -> Iterator[wire.TimeSeries]:
         labels = {
             name: tag[start].as_py() for name, tag in zip(rows.column_names, tags, strict=False) if tag[start].as_py()
         }
-        if NAME in labels:  # a tag of line protocol; so Prometheus renames a label that is in its way
-            labels[f"exported_{NAME}"] = labels[NAME]
         labels[NAME] = metric.name
         yield wire.TimeSeries(
             labels=[wire.Label(name=name, value=value) for name, value in sorted(labels.items())],

@@ -66,7 +66,8 @@ class BucketsApi:
     async def _list(self, request: Request, until_ms: float) -> Response:
         asked = request.query_params
         databases = self._routes.databases().values()
-        found = [_bucket(one) for one in databases if _database(asked.get("name", "")) in ("", one.name)]
+        name = asked.get("name", "")
+        found = [_bucket(one, name) for one in databases if _database(name) in ("", one.name)]
         return JSONResponse({"buckets": [one for one in found if asked.get("id", one["id"]) == one["id"]]})
 
     async def drop(self, request: Request) -> Response:
@@ -96,17 +97,17 @@ class BucketsApi:
         if len(wanted.retentionRules) > 1:
             raise BadInput("retentionRules", "a bucket has one time to live: give one rule")
         made = Database(_database(wanted.name), sum(1_000 * rule.everySeconds for rule in wanted.retentionRules))
-        if made.ttl_ms and wanted.name.partition("/")[2] not in ("", "autogen"):
+        if made.ttl_ms and _names_a_policy(wanted.name):
             raise BadInput("name", f"all retention policies of {made.name!r} are one bucket here: name it without one")
         left_ms = max(1.0, until_ms - self._clock.now_ms())
         await self._routes.create_database(new_database(made.name), ttl_ms=made.ttl_ms, deadline_ms=left_ms)
-        return JSONResponse(_bucket(made), 201)
+        return JSONResponse(_bucket(made, wanted.name), 201)
 
     async def _drop(self, request: Request, until_ms: float) -> Response:
         wanted = request.path_params["id"]
         name = next((name for name in self._routes.databases() if _id(name) == wanted), None)
         if name is None:
-            raise Refused("not_found", f"there is no bucket {wanted}")
+            raise Refused("not_found", f"there is no bucket {wanted}; a retention policy cannot be deleted by itself")
         gone = asyncio.create_task(left(request))
         try:
             await check_still_wanted(self._clock, gone, until_ms)
@@ -125,9 +126,15 @@ def _database(bucket: str) -> str:
     return bucket.partition("/")[0]
 
 
-def _bucket(database: Database) -> dict[str, Any]:
+def _names_a_policy(bucket: str) -> bool:
+    return bucket.partition("/")[2] not in ("", "autogen")
+
+
+def _bucket(database: Database, asked: str) -> dict[str, Any]:
+    """Who asked for `prod/scratch` gets an id that deletes nothing: it would be all of `prod`."""
     name, rules = database.name, [{"type": "expire", "everySeconds": -(-database.ttl_ms // 1_000)}]
-    return {"id": _id(name), "orgID": ORG_ID, "type": "user", "name": name, "retentionRules": rules}
+    its_id = _id(asked if _names_a_policy(asked) else name)
+    return {"id": its_id, "orgID": ORG_ID, "type": "user", "name": name, "retentionRules": rules}
 
 
 def _refusal(status: int, words: str) -> Response:

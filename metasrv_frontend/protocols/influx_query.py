@@ -38,11 +38,13 @@ from metasrv_frontend.still_wanted import check_still_wanted
 QUERY_BYTES_MAX = 1 << 20
 TYPES = {"float64": "float", "float32": "float", "string": "string", "bool": "boolean"}
 QUOTE_IT = 'nothing was changed; a name with other signs than letters, digits and _ has quotes, as in "prod-test"'
+NOT_RUN = "not executed, since a statement before it has failed"
+DURATION_MS_MIN = 3_600_000  # as in InfluxDB: who writes 6m may mean months
 Series = list[dict[str, Any]]
 
 
 class QueryApi:
-    """See the module docstring. Each statement has a result or an error of its own."""
+    """See the module docstring. Each statement has a result or an error of its own. None runs after an error."""
 
     def __init__(
         self,
@@ -78,14 +80,20 @@ class QueryApi:
                 asked |= {name: values[-1] for name, values in parse_qs(body.decode(errors="replace")).items()}
             if asked.get("epoch", "") not in EPOCHS_NS:
                 raise BadInput("epoch", f"{asked['epoch']!r} is not one of {', '.join(filter(None, EPOCHS_NS))}")
-            text = asked.get("q", "")
+            if not (text := asked.get("q", "")):
+                raise BadInput("q", "there is no statement: give it in the URL, or in a form that is not multipart")
             read = await self._ingest.worked(len(text), functools.partial(statements, text))
             gone = asyncio.create_task(left(request))
             try:
                 session = Session(database_named(asked["db"]) if asked.get("db") else database_of(request))
                 asker = Asker(session, False, True, until_ms, gone, request.state.user)
                 room = Room(self._config.query_rows_max)
-                results = [await self._result(n, s, request, asked, asker, room) for n, s in enumerate(read)]
+                results: list[dict[str, Any]] = []
+                for number, statement in enumerate(read):
+                    if results and "error" in results[-1]:  # it may drop what the one before should have copied
+                        results.append({"statement_id": number, "error": NOT_RUN})
+                    else:
+                        results.append(await self._result(number, statement, request, asked, asker, room))
             finally:
                 gone.cancel()
         except (ClientDisconnect, Gone):
@@ -238,6 +246,8 @@ def _duration_ms(words: Words) -> int:
     if not words.took("WITH"):
         return 0
     ttl_ms = words.span_ns() // 10**6 if words.took("DURATION") and not words.took("INF") else 0
+    if 0 < ttl_ms < DURATION_MS_MIN:
+        raise BadInput("q", "DURATION must be at least 1h, and m means minutes: nothing was changed")
     if words.took("REPLICATION"):
         words.whole()
     if words.took("SHARD", "DURATION") and not words.took("INF"):

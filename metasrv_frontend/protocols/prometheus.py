@@ -86,7 +86,8 @@ class PrometheusApi:
             gone = asyncio.create_task(left(request))
             try:
                 asker = Asker(Session(database_of(request)), False, True, until_ms, gone, request.state.user)
-                results = await self._results(_decoded(wire.ReadRequest(), asked), asker)
+                plain = request.headers.get("user-agent", "").startswith("Prometheus/2.")
+                results = await self._results(_decoded(wire.ReadRequest(), asked), asker, plain)
             finally:
                 gone.cancel()
             packed = await self._ingest.worked(1 << 20, functools.partial(_packed, results))
@@ -99,12 +100,12 @@ class PrometheusApi:
         self._requests("200").inc()
         return Response(packed, headers=PACKED)
 
-    async def _results(self, request: wire.ReadRequest, asker: Asker) -> list[wire.QueryResult]:
+    async def _results(self, request: wire.ReadRequest, asker: Asker, plain: bool) -> list[wire.QueryResult]:
         """The rows of all its metrics together may have as many bytes as those of one query. Raises BadInput."""
         await self._routes.ready(asker.until_ms - self._clock.now_ms())
         results, size = [wire.QueryResult() for _ in request.queries], 0
         for query, result in zip(request.queries, results, strict=True):
-            for metric in metrics_of(self._routes.tables(asker.session.database), query.matchers):
+            for metric in metrics_of(self._routes.tables(asker.session.database), query.matchers, plain):
                 if (sql := sql_of(metric, query)) is None:
                     continue
                 (statement,) = await self._queries.read(sql)

@@ -9,6 +9,7 @@ from groundwork.core.errors import BadInput
 from groundwork.core.table import Column, ColumnRole, Schema, Table
 from metasrv_frontend.core.influx_results import Room, series_of
 from metasrv_frontend.core.influxql import Selection, statements
+from metasrv_frontend.core.samples import STALE, VALUE
 from metasrv_frontend.core.session import Session
 from metasrv_frontend.query_engine.engine import QueryEngine
 from metasrv_frontend.query_engine.wire import Query
@@ -74,6 +75,13 @@ def test_a_number_fills_also_without_steps() -> None:
     found = ask("SELECT count(used), 1 + sum(used) AS v, sum(used_percent) FROM m WHERE time = 2s fill(0)")
     assert (found["count"], found["v"], found["sum"]) == ([0], [1], [10.0])
     assert ask("SELECT sum(used) % count(used) AS v FROM m fill(0)")["v"] == [2]
+
+
+def test_a_field_with_the_name_of_a_function_leaves_no_gap() -> None:
+    """The step at 2 has `max` and no `used`."""
+    table = Table(1, "m", Schema(1, (*COLUMNS[:2], Column("max", "float64", ColumnRole.FIELD))), (), 1)
+    rows = ROWS.rename_columns(["ts", "used", "max"])
+    assert ask("SELECT difference(max(used)) FROM m GROUP BY time(2s)", table, rows)["difference"] == [1, 6]
 
 
 def test_a_percentile_is_one_of_the_values() -> None:
@@ -153,6 +161,18 @@ def test_steps_end_now() -> None:
     """One point of a wrong clock would make more steps than an answer may have."""
     found = ask("SELECT sum(used) FROM m WHERE time > 0 GROUP BY time(10s) fill(none)", TAGGED, TAGGED_ROWS)
     assert found["sum"] == [63]
+
+
+def test_the_end_of_a_series_of_prometheus_is_no_point() -> None:
+    """Its NaN made a mean null, and `max` forget the values before it. Regions still work out the steps."""
+    table = Table(1, "m", Schema(1, (COLUMNS[0], Column(VALUE, "float64", ColumnRole.FIELD))), (), 1)
+    rows = pa.record_batch({"ts": pa.array([1, 2, 3, 4], pa.timestamp("ns")), VALUE: [9.0, STALE, 5.0, STALE]})
+    q = f"SELECT max({VALUE}), mean({VALUE}), count({VALUE}) FROM m GROUP BY time(1m)"
+    assert ask(q, table, rows) == {"time": [0], "max": [9], "mean": [7], "count": [2]}
+    assert ask(f"SELECT last({VALUE}) FROM m", table, rows)["last"] == [5]
+    sql = Selection(statements(q)[0].rest).select(table).sql
+    _, split, _ = QueryEngine(1 << 26).plan(Query(sql, (table,), Session()))
+    assert [bool(part.merge) for part in split.parts] == [True], split.why
 
 
 def test_nothing_lies_between_two_truths() -> None:

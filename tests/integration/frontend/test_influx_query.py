@@ -54,6 +54,8 @@ async def test_what_clients_send_at_start(tmp_path: Path) -> None:
         assert "=~ or !~ is expected" in await ask(w, "SHOW MEASUREMENTS WITH MEASUREMENT != cpu", **db)
         assert (await ask(w, "SHOW RETENTION POLICIES ON telegraf"))[0]["values"][0][:2] == ["autogen", "0s"]
         await w.http.post("/query", data={"q": "CREATE DATABASE short WITH DURATION 3d REPLICATION 1"})
+        months = await w.http.post("/query", data={"q": "CREATE DATABASE half WITH DURATION 6m"})
+        assert "at least 1h" in months.text
         assert (await ask(w, "SHOW RETENTION POLICIES ON short"))[0]["values"][0][1] == "72h0m0s"
 
 
@@ -240,3 +242,27 @@ async def test_a_name_that_means_another_database(tmp_path: Path) -> None:
         ):
             assert "choose another name" in answer.text
         assert (await ask(w, "SHOW DATABASES"))[0]["values"] == [["prod"], ["public"]]
+
+
+async def test_nothing_runs_after_a_statement_that_failed(tmp_path: Path) -> None:
+    """The copy was refused, and the original was dropped."""
+    async with cluster(tmp_path) as c:
+        w = c.world
+        assert (await w.write("m v=1 1", "/write", params={"db": "old"})).status_code == 204
+        move = "SELECT * INTO new..m FROM m GROUP BY *; DROP DATABASE old"
+        _, dropped = (await w.http.post("/query", data={"q": move, "db": "old"})).json()["results"]
+        assert dropped["error"].startswith("not executed")
+        assert len(await ask(w, "SELECT v FROM m", db="old")) == 1
+        assert (await w.http.post("/query", files={"q": b"SHOW DATABASES"})).status_code == 400, "it ran nothing"
+
+
+async def test_who_deletes_a_retention_policy_does_not_drop_its_database(tmp_path: Path) -> None:
+    """The bucket `prod/scratch` had the id of `prod`."""
+    async with cluster(tmp_path) as c:
+        w = c.world
+        made = (await w.http.post("/api/v2/buckets", json={"name": "prod/scratch"})).json()
+        assert (await w.write("m v=1 1", "/write", params={"db": "prod"})).status_code == 204
+        (found,) = (await w.http.get("/api/v2/buckets?name=prod/scratch")).json()["buckets"]
+        for bucket in (made, found):
+            assert (await w.http.delete(f"/api/v2/buckets/{bucket['id']}")).status_code == 404
+        assert len(await ask(w, "SELECT v FROM m", db="prod")) == 1

@@ -216,3 +216,15 @@ async def test_a_read_of_many_metrics_is_bounded(tmp_path: Path) -> None:
         assert len(await read(c.world, (RE, "__name__", "m[0-3]"))) == 4
         with pytest.raises(AssertionError, match="name fewer metrics"):
             await read(c.world, (RE, "__name__", "m.*"))
+
+
+async def test_prometheus_2_gets_names_that_it_knows(tmp_path: Path) -> None:
+    """For one tag with a dot, as Telegraf writes them of Docker, it dropped the whole answer."""
+    async with cluster(tmp_path) as c:
+        w = c.world
+        assert (await w.write("disk-io,a.b=x,c.d=y,c_d=z p99.9=1 1000000")).status_code == 204
+        written = {"__name__": "disk-io_p99.9", "a.b": "x", "c.d": "y", "c_d": "z"}
+        assert await read(w, (EQ, "a.b", "x")) == [(written, [(1, 1.0)])]
+        w.http.headers["user-agent"] = "Prometheus/2.42.0"
+        plain = {"__name__": "disk_io_p99_9", "a_b": "x", "exported_c_d": "y", "c_d": "z"}
+        assert await read(w, (EQ, "__name__", "disk_io_p99_9"), (EQ, "a_b", "x")) == [(plain, [(1, 1.0)])]

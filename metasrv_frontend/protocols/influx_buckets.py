@@ -67,7 +67,7 @@ class BucketsApi:
         asked = request.query_params
         databases = self._routes.databases().values()
         name = asked.get("name", "")
-        found = [_bucket(one, name) for one in databases if _database(name) in ("", one.name)]
+        found = [_bucket(one, name) for one in databases if not name or _database(name) == one.name]
         return JSONResponse({"buckets": [one for one in found if asked.get("id", one["id"]) == one["id"]]})
 
     async def drop(self, request: Request) -> Response:

@@ -2,6 +2,7 @@
 
 from groundwork.core.errors import MetasrvError
 from metasrv_frontend.core.postgres.messages import BadMessage, report
+from metasrv_frontend.core.postgres.safeguards import ReadOnly
 from metasrv_frontend.core.postgres.settings import InFailedBlock
 from metasrv_frontend.core.results import Code, QueryFailed
 from metasrv_frontend.core.users import NotLetIn
@@ -77,6 +78,8 @@ def sqlstate(error: MetasrvError) -> str:
             return "28000"
         case InFailedBlock():
             return "25P02"
+        case ReadOnly():
+            return "25006"
         case Gone() | SlowLogin():
             return "57014"
         case _:

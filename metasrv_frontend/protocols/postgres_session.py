@@ -37,6 +37,7 @@ from metasrv_frontend.core.postgres.parameters import (
     with_values,
 )
 from metasrv_frontend.core.postgres.rows import columns_of, data_rows
+from metasrv_frontend.core.postgres.safeguards import check_safe, may_be_unsafe
 from metasrv_frontend.core.postgres.settings import REPORTED, Block, Done, Settings, about_settings, config_column
 from metasrv_frontend.core.results import Code, NoDatabase, QueryFailed
 from metasrv_frontend.core.session import Session as Asking
@@ -296,9 +297,12 @@ class Session:
         """Run a statement, unless it is about this connection alone. With `flows` its rows may still come."""
         verb, sql = statement.verb, statement.text
         self._block.check(verb)
+        self._settings.take_access(verb, sql)
         done = self._block.step(verb, sql) or about_settings(verb, sql, self._settings)
         if done is not None:
             return self._own(done)
+        if may_be_unsafe(statement, self._settings):
+            check_safe(verb, await self._queries.parsed(statement), self._settings)
         if verb == "COPY":
             copy = await self._queries.parsed(statement)
             if isinstance(copy, CopyIn):

@@ -20,6 +20,7 @@ from groundwork.core.ports import Clock, Workers
 from metasrv_frontend.bodies import TooLarge, TooSlow, UnknownEncoding, read_body
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.budget import Overloaded, TooMuchData
+from metasrv_frontend.core.flight_texts import change_something
 from metasrv_frontend.core.results import Code, QueryFailed, as_file, check_rows, failure, records, success
 from metasrv_frontend.core.session import Session, database_named, zone_of
 from metasrv_frontend.core.sql.errors import BadValue, NoColumn, SqlSyntax, Unsupported
@@ -96,6 +97,10 @@ class SqlApi:
         A client of HTTP 1.0 could not tell half of these from all, so it gets the whole at once.
         """
         named = asked.get("db") or request.headers.get("x-greptime-db-name", "")
+        if not named and change_something(read) and (meant := asked.keys() & {"db", "database", "bucket"}):
+            raise BadInput(min(meant), "it names no database here, so the change would be one of public: write db=NAME")
+        if read[-1].verb == "USE":  # the next request would change a table of another database
+            raise BadInput("sql", "USE holds only for the statements behind it in the same request: write db=NAME")
         database = database_named(named)
         session = Session(database, zone_of(request.headers.get("x-greptime-timezone", "")))
         gone = asyncio.create_task(left(request))  # which ends with the answer

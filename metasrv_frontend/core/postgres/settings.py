@@ -38,6 +38,7 @@ _SET = re.compile(
     re.IGNORECASE | re.DOTALL,
 )
 _TRANSACTION = re.compile(r"SET\s+(?:SESSION\s+CHARACTERISTICS\s+AS\s+)?TRANSACTION\b", re.IGNORECASE)
+_ACCESS = re.compile(r"\bREAD\s+(?:(?P<only>ONLY)|WRITE)\b", re.IGNORECASE)
 _SPAN = re.compile(r"INTERVAL\s++'([+-]\d\d:\d\d)'(?:\s++HOUR\s++TO\s++MINUTE)?\s*+", re.IGNORECASE)
 _SHOW = re.compile(r"SHOW\s+(?P<name>TIME\s+ZONE|TRANSACTION\s+ISOLATION\s+LEVEL|[\w.\"]+)\s*", re.IGNORECASE)
 _RESET = re.compile(r"(?:RESET|DISCARD)\s+(?P<name>[\w.\"]+)\s*", re.IGNORECASE)
@@ -73,7 +74,8 @@ def of_options(options: str) -> dict[str, str]:
     for word in re.findall(r"(?:\\.|\S)+", options):
         name, _, value = re.sub(r"\\(.)", r"\1", word).partition("=")
         found[name.removeprefix("--").removeprefix("-c").replace("-", "_").lower()] = _unquoted(value)
-    return {name: found[name] for name in ("search_path", "statement_timeout", "timezone") if name in found}
+    working = ("search_path", "statement_timeout", "timezone", "default_transaction_read_only")
+    return {name: found[name] for name in working if name in found}
 
 
 class Settings:
@@ -142,20 +144,32 @@ class Settings:
             self._now[name.lower()] = self._first.get(name.lower(), (name, ""))
             self._lasting.pop(name.lower(), None)
 
-    def change(self, name: str, value: str, local: bool) -> None:
-        """As SET does, a local one until `end_block`. Raises as `set` does."""
+    def change(self, name: str, value: str | None, local: bool) -> None:
+        """As SET does, a local one until `end_block`; None is DEFAULT. Raises as `set` does."""
         lasting = self._lasting.get(name.lower()) or self._now.get(name.lower(), (name, ""))
-        if value.upper() == "DEFAULT":
+        if value is None:
             self.reset(name)
         else:
             self.set(name, value)
-        if local:
+        if local or name.lower() == "transaction_read_only":
             self._lasting[name.lower()] = lasting
 
     def end_block(self) -> None:
         """Take back what SET LOCAL changed."""
         self._now.update(self._lasting)
         self._lasting = {}
+
+    @property
+    def read_only(self) -> bool:
+        """What the block was told, or else the connection."""
+        own = "transaction_read_only" in self._lasting
+        return _plain(self.get("transaction_read_only" if own else "default_transaction_read_only")) in ("on", "t")
+
+    def take_access(self, verb: str, sql: str) -> None:
+        """READ ONLY or READ WRITE, of a statement that begins a block or says how blocks are."""
+        if (verb in _BEGIN or _TRANSACTION.match(sql)) and (found := _ACCESS.search(sql)):
+            name = "default_transaction_read_only" if "CHARACTERISTICS" in sql.upper() else "transaction_read_only"
+            self.change(name, "on" if found["only"] else "off", local=False)
 
     @property
     def timeout_ms(self) -> int:
@@ -196,6 +210,8 @@ class Block:
             return Done(verb)
         if verb not in _END:
             return None
+        if re.search(r"\bAND\s+CHAIN\b", sql, re.IGNORECASE):
+            raise QueryFailed(Code.UNSUPPORTED, f"AND CHAIN is not supported: write {verb}, and then BEGIN")
         back = verb in ("ROLLBACK", "ABORT")
         if back and re.match(r"\w+\s+(?:\w+\s+)?TO\b", sql, re.IGNORECASE):
             self.status = "T" if self.status == "E" else self.status
@@ -240,7 +256,7 @@ def about_settings(verb: str, sql: str, settings: Settings) -> Done | None:
         name = "TimeZone" if found["zone"] else "client_encoding" if found["names"] else _unquoted(found["name"])
         if found["zone"] and (span := _SPAN.fullmatch(found["value"])):  # so Sequelize begins each connection
             value = span[1]
-        settings.change(name, value, bool(found["local"]))
+        settings.change(name, None if found["value"].upper() == "DEFAULT" else value, bool(found["local"]))
         return Done("SET")
     if verb in ("RESET", "DISCARD") and (found := _RESET.fullmatch(sql)):
         if verb == "RESET" or found["name"].upper() == "ALL":

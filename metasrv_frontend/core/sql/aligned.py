@@ -14,7 +14,7 @@ from sqlglot import Token, TokenType
 from groundwork.core.table import TIME_UNITS_NS, Schema
 from metasrv_frontend.core.session import UTC, TableName
 from metasrv_frontend.core.sql.errors import BadValue, NoColumn, SqlSyntax, Unsupported
-from metasrv_frontend.core.sql.quoting import quoted
+from metasrv_frontend.core.sql.quoting import folded, quoted
 from metasrv_frontend.core.sql.tables import span_ms
 from metasrv_frontend.core.sql.text import Statement
 from metasrv_frontend.core.sql.values import NOT_OF_TYPE, times_of_text
@@ -249,4 +249,4 @@ class Aligned:
 
 
 def _name(word: Token) -> str:
-    return word.text if word.token_type is TokenType.IDENTIFIER else word.text.lower()
+    return word.text if word.token_type is TokenType.IDENTIFIER else folded(word.text)

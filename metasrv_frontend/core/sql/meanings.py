@@ -19,7 +19,7 @@ from metasrv_frontend.core.sql.lists import with_lists_apart
 from metasrv_frontend.core.sql.misread import check_conditions
 from metasrv_frontend.core.sql.nodes import name_of
 from metasrv_frontend.core.sql.quantified import with_subqueries_apart
-from metasrv_frontend.core.sql.quoting import quoted
+from metasrv_frontend.core.sql.quoting import folded, quoted
 from metasrv_frontend.core.sql.scopes import Readable
 from metasrv_frontend.core.sql.text import Statement, statements
 
@@ -28,6 +28,7 @@ _MISREAD: dict[tuple[TokenType, ...], str] = {
     (TokenType.CARET,): "^ is not supported: write power(a, b)",
     (TokenType.SIMILAR_TO,): "SIMILAR TO is not supported: write LIKE, or ~ with a regular expression",
     (TokenType.TABLE_SAMPLE,): "TABLESAMPLE is not supported: write WHERE random() < 0.1",
+    (TokenType.INTO,): "INTO within a query is not supported: write CREATE TABLE ... AS, or begin with INSERT INTO",
     (TokenType.INTERSECT, TokenType.ALL): "INTERSECT ALL is not supported: leave out ALL, or compare counts",
     (TokenType.EXCEPT, TokenType.ALL): "EXCEPT ALL is not supported: leave out ALL, or compare counts",
 }
@@ -299,7 +300,7 @@ def _is_day(before: Token, word: Token, days: set[str]) -> bool:
     """Whether `current_date`, `DATE '...'`, `::date`, `CAST(... AS DATE)` or a column of days ends with this word."""
     if word.token_type in (TokenType.STRING, TokenType.R_PAREN):
         return before.token_type is TokenType.DATE
-    name = word.text if word.token_type is TokenType.IDENTIFIER else word.text.lower()
+    name = word.text if word.token_type is TokenType.IDENTIFIER else folded(word.text)
     return name in days or word.token_type is TokenType.CURRENT_DATE or (before.text, name) == ("::", "date")
 
 

@@ -6,6 +6,7 @@ from sqlglot import exp
 
 from metasrv_frontend.core.session import CATALOG, TableName
 from metasrv_frontend.core.sql.errors import SqlSyntax
+from metasrv_frontend.core.sql.quoting import folded
 
 
 class TimeIndex(exp.Expression):
@@ -38,7 +39,7 @@ class Source(exp.Expression):
 
 def name_of(identifier: exp.Expr) -> str:
     """Lower case unless quoted."""
-    return identifier.name if identifier.args.get("quoted") else identifier.name.lower()
+    return identifier.name if identifier.args.get("quoted") else folded(identifier.name)
 
 
 def table_of(table: exp.Expr) -> TableName:

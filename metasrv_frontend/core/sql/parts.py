@@ -5,6 +5,7 @@ refused.
 """
 
 from collections.abc import Callable
+from itertools import pairwise
 from typing import Any, ClassVar, NoReturn
 
 from sqlglot import Token, TokenType, exp
@@ -191,6 +192,15 @@ class PartsParser(BoundedParser):
         if tree is None:
             self.expected("a value")
         return Source(this=self._find_sql(start, self._prev), tree=tree)
+
+    def _parse_table_parts(self, *given: Any, **named: Any) -> Any:
+        """The library passes over an empty part, as `$DB.cpu` has where the variable is not set."""
+        start = self._index
+        found = super()._parse_table_parts(*given, **named)
+        dots = [word.token_type is TokenType.DOT for word in self._tokens[start : self._index]]
+        if any(map(all, pairwise([True, *dots]))):
+            raise SqlSyntax("a part of the name is empty: there is nothing before a dot")
+        return found
 
     def table(self) -> TableName:
         """Its name."""

@@ -1,5 +1,7 @@
 """Names and text as a statement has them."""
 
+from string import ascii_lowercase, ascii_uppercase
+
 from groundwork.core.table import Column
 
 # Strings, quoted names and comments, in which nothing else begins. Nothing is looked at twice, and what has no end goes
@@ -7,6 +9,12 @@ from groundwork.core.table import Column
 HIDDEN = r"""(?P<hidden>(?<![\w$])[eE]'(?:[^'\\]++|\\.|'')*+(?:'|\Z)|'(?:[^']++|'')*+(?:'|\Z)
     |"(?:[^"]++|"")*+(?:"|\Z)|`[^`]*+(?:`|\Z)|--[^\n]*+|/\*(?>.*?(?:\*/|\Z))
     |(?<![\w$])\$(?P<tag>(?!\d)\w*+)\$(?>.*?(?:\$(?P=tag)\$|\Z)))"""
+_LOWER = str.maketrans(ascii_uppercase, ascii_lowercase)
+
+
+def folded(name: str) -> str:
+    """A name that had no quotes. The engine and PostgreSQL make only the letters of ASCII lower case."""
+    return name.translate(_LOWER)
 
 
 def quoted(name: str) -> str:

@@ -251,3 +251,15 @@ Parsed = (
     | DropView | AlterTable | Show | Describe | Use | SetZone | Insert | InsertQuery | Delete | Flush | MigrateRegion
     | CopyTo | CopyFrom | CopyOut | CopyIn
 )  # fmt: skip
+
+
+def changed_by(statement: Parsed) -> tuple[TableName, ...]:
+    """The tables and views that it makes, changes or drops by their names."""
+    if isinstance(statement, DropTable):
+        return statement.tables
+    if isinstance(statement, DropView):
+        return statement.views
+    if isinstance(statement, CreateView):
+        return (statement.view,)
+    made_or_written = CreateTable | CreateAs | CreateLike | Insert | InsertQuery | Delete | CopyFrom | CopyIn
+    return (statement.table,) if isinstance(statement, made_or_written | AlterTable) else ()

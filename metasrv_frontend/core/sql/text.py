@@ -13,6 +13,7 @@ from metasrv_frontend.core.sql.errors import SqlSyntax, Unsupported
 from metasrv_frontend.core.sql.parts import NOT_SUPPORTED
 from metasrv_frontend.core.sql.plain_inserts import plain_insert
 from metasrv_frontend.core.sql.plain_texts import with_plain_texts
+from metasrv_frontend.core.sql.quoting import folded
 from metasrv_frontend.core.sql.statements import Insert, Parsed
 
 SQL_BYTES_MAX = 1 << 20
@@ -71,7 +72,7 @@ class Statement(NamedTuple):
     def names(self) -> set[str]:
         """What may be a table's name in it: lower case unless quoted."""
         return {
-            word.text if word.token_type is TokenType.IDENTIFIER else word.text.lower()
+            word.text if word.token_type is TokenType.IDENTIFIER else folded(word.text)
             for word in self.words
             if word.token_type is not TokenType.STRING
         }
@@ -94,6 +95,8 @@ def statements(sql: str) -> list[Statement]:
     ends = [place for place, word in enumerate(words) if word.token_type is TokenType.SEMICOLON]
     for begin, end in zip([0, *(end + 1 for end in ends)], [*ends, len(words)], strict=True):
         if begin < end:
+            if found and words[begin].token_type in (TokenType.WHERE, TokenType.AND):  # the DELETE would take more
+                raise SqlSyntax(f"there is a semicolon before {words[begin].text}, so nothing was run")
             found.append(Statement(rest, words[begin:end], size=words[end - 1].end - words[begin].start))
     if not found:
         raise SqlSyntax("there is no statement")

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from sqlglot import Token, TokenType
 
 from groundwork.core.table import TIME_UNITS_NS, ColumnType, Table
+from metasrv_frontend.core.sql.quoting import folded
 from metasrv_frontend.core.sql.text import Statement
 from metasrv_frontend.core.sql.values import DAY_WITH_ZONE
 
@@ -119,4 +120,4 @@ def _compared_with(words: Sequence[Token], place: int, times: Mapping[str, Colum
 
 
 def _name(word: Token) -> str:
-    return word.text if word.token_type is TokenType.IDENTIFIER else word.text.lower()
+    return word.text if word.token_type is TokenType.IDENTIFIER else folded(word.text)

@@ -26,7 +26,7 @@ async def test_it_does_not_say_that_there_is_nothing() -> None:
     await frontend.start()
     try:
         async with httpx.AsyncClient(base_url=f"http://{address}", verify=False) as http:
-            for sql in ("SHOW TABLES", "USE plant", "SELECT * FROM information_schema.tables"):
+            for sql in ("SHOW TABLES", "USE plant; SELECT 1", "SELECT * FROM information_schema.tables"):
                 assert (await http.post("/v1/sql", data={"sql": sql})).status_code in (503, 504), sql
             assert "sent its routes" in (await http.get("/query", params={"q": "SELECT * FROM cpu"})).text
             assert (await http.get("/api/v2/buckets")).status_code == 503

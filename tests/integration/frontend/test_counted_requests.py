@@ -37,8 +37,8 @@ async def test_influxql() -> None:
     """Its errors come inside an answer with status 200. A mistake of the client is no failure."""
     async with world() as w:
         await _has_a_table(w)
-        asked = "SHOW DATABASES; DROP DATABASE x; SELECT greptime_value FROM cpu"
-        await w.http.get("/query", params={"q": asked}, headers=SHORT)
+        for asked in ("SHOW DATABASES; DROP DATABASE x", "SELECT greptime_value FROM cpu"):
+            await w.http.get("/query", params={"q": asked}, headers=SHORT)
         assert _failed(w, "influxql") == [False, False, True]
 
 

@@ -1,0 +1,88 @@
+"""What protects data in PostgreSQL does so here, too, or is refused."""
+
+from pathlib import Path
+
+import psycopg
+import pytest
+
+from tests.integration.postgres.harness import connected, rows
+
+COUNT = "SELECT count(*) FROM public.cpu"
+
+
+async def test_a_client_of_another_database_changes_nothing_in_public(tmp_path: Path) -> None:
+    async with connected(tmp_path) as (_, client, address):
+        await client.execute("CREATE DATABASE lab")
+        async with await psycopg.AsyncConnection.connect(address, dbname="lab", autocommit=True) as other:
+            await other.execute("CREATE TABLE cpu AS SELECT * FROM public.cpu")
+            for sql in (
+                "DROP TABLE IF EXISTS public.cpu",
+                'INSERT INTO "public".cpu SELECT * FROM cpu',
+                "COPY public.cpu FROM STDIN",
+                "SET search_path TO public; TRUNCATE cpu",
+            ):
+                with pytest.raises(psycopg.DataError, match="no schema of 'lab'"):
+                    await other.execute(sql.encode())
+        assert await rows(client, COUNT) == [(2,)]
+
+
+async def test_who_says_that_he_only_reads_changes_nothing(tmp_path: Path) -> None:
+    async with connected(tmp_path) as (_, client, address):
+        for begin, end in (
+            ("BEGIN ISOLATION LEVEL READ COMMITTED, READ ONLY", "ROLLBACK"),
+            ("BEGIN; SET TRANSACTION READ ONLY", "COMMIT"),
+            ("SET SESSION CHARACTERISTICS AS TRANSACTION READ ONLY", "RESET ALL"),
+            ("SET default_transaction_read_only = true", "RESET ALL"),
+        ):
+            await client.execute(begin.encode())
+            with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
+                await client.execute("TRUNCATE cpu")
+            await client.execute(end.encode())
+            await client.execute("DELETE FROM cpu WHERE host = 'nobody'")
+        options = "-c default_transaction_read_only=on"
+        async with await psycopg.AsyncConnection.connect(address, autocommit=True, options=options) as other:
+            async with other.cursor().copy("COPY cpu TO STDOUT") as copy:
+                assert len([row async for row in copy]) == 2
+            with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
+                await other.execute("DROP TABLE cpu")
+            await other.execute("BEGIN READ WRITE; DELETE FROM cpu WHERE host = 'a'; COMMIT")
+        assert await rows(client, COUNT) == [(1,)]
+
+
+async def test_a_database_may_be_named_default(tmp_path: Path) -> None:
+    async with connected(tmp_path) as (_, client, _):
+        await client.execute('CREATE DATABASE "default"; CREATE TABLE "default".cpu LIKE cpu')
+        await client.execute('SET search_path TO "default"; TRUNCATE cpu; SET search_path TO default')
+        assert await rows(client, "SELECT count(*) FROM cpu") == [(2,)]
+
+
+async def test_a_name_beyond_ascii_means_one_table_to_all_statements(tmp_path: Path) -> None:
+    async with connected(tmp_path) as (_, client, _):
+        await client.execute('CREATE TABLE "Öl" AS SELECT * FROM cpu; CREATE TABLE "öl" AS SELECT * FROM cpu')
+        await client.execute("DELETE FROM Öl")
+        assert [await rows(client, f"SELECT count(*) FROM {name}") for name in ("Öl", "öl")] == [[(0,)], [(2,)]]
+
+
+async def test_nothing_is_deleted_by_a_text_that_says_something_else(tmp_path: Path) -> None:
+    async with connected(tmp_path) as (_, client, _):
+        for sql, why in (
+            ("SELECT * INTO kept FROM cpu UNION ALL SELECT * FROM cpu; DROP TABLE cpu", "INTO within a query"),
+            ("DELETE FROM cpu; WHERE host = 'a'", "semicolon before WHERE"),
+            ("DELETE FROM cpu WHERE usage > 0; AND host = 'a'", "semicolon before AND"),
+            ("DROP TABLE IF EXISTS .cpu", "is empty"),
+            ("TRUNCATE public..cpu", "is empty"),
+            ("BEGIN; COMMIT AND CHAIN", "AND CHAIN"),
+            ("DROP TABLE cpu", "a statement before this one failed"),
+        ):
+            with pytest.raises(psycopg.Error, match=why):
+                await client.execute(sql.encode())
+        await client.execute("ROLLBACK")
+        assert await rows(client, COUNT) == [(2,)]
+
+
+async def test_a_change_that_was_meant_for_another_database_is_none_of_public(tmp_path: Path) -> None:
+    async with connected(tmp_path) as (found, client, _):
+        for parameters in ({"db": ""}, {"database": "lab"}, {"bucket": "lab"}):
+            assert (await found.world.sql("TRUNCATE cpu", **parameters)).status_code == 400
+        assert "same request" in (await found.world.sql("USE public")).text
+        assert await rows(client, COUNT) == [(2,)]

@@ -13,6 +13,7 @@ import click
 from groundwork.core.errors import BadInput, ForeignCluster, MetasrvError, Refused
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.extras import brought_by
+from groundwork.runtime.names import keep_look_ups_short
 from metactl import access_token
 from metactl.asking import DEADLINE_S, Unreachable
 
@@ -137,6 +138,7 @@ for _command in (
 
 def main() -> None:
     """The console script."""
+    keep_look_ups_short()
     try:
         sys.exit(cli(prog_name="metactl", standalone_mode=False))
     except click.exceptions.NoArgsIsHelpError as error:

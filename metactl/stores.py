@@ -9,6 +9,7 @@ from groundwork.core.errors import BadInput
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import OperatorsStub
 from groundwork.runtime.config import TlsConfig
+from groundwork.runtime.names import look_up_s
 from groundwork.runtime.rpc import sync_channel
 from metactl.asking import Unreachable
 
@@ -20,9 +21,10 @@ def statuses(addresses: Sequence[str], tls: TlsConfig | None) -> Mapping[str, pb
     """What each says of itself, by its address; None for one that does not answer."""
 
     def ask(address: str) -> pb.StatusReply | None:
+        patience_s = ANSWER_S + len(addresses) * look_up_s(address)  # gRPC may look them up one after the other
         with sync_channel(address, tls) as channel:
             try:
-                return OperatorsStub(channel).Status(pb.StatusRequest(), timeout=ANSWER_S)
+                return OperatorsStub(channel).Status(pb.StatusRequest(), timeout=patience_s)
             except grpc.RpcError as error:
                 if error.code() is grpc.StatusCode.PERMISSION_DENIED:
                     raise BadInput("--tls-certificate", str(error.details())) from error

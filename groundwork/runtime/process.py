@@ -12,6 +12,7 @@ from prometheus_client import disable_created_metrics
 from groundwork.runtime.defects import end_on_violation
 from groundwork.runtime.free_memory import keep_free_memory
 from groundwork.runtime.logs import configure_logs
+from groundwork.runtime.names import keep_look_ups_short
 from groundwork.runtime.systemd import kept_informed, notify
 from groundwork.runtime.workers import take_short_turns
 
@@ -43,6 +44,7 @@ def begin(name: str, log_level: str) -> None:
     end_on_violation()
     _, allowed = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (allowed, allowed))  # a shell gives 1,024
+    keep_look_ups_short()
     keep_free_memory()
     take_short_turns()
     gc.freeze()

@@ -43,6 +43,7 @@ _OPTIONS = [
     # Two servers must never share a port: the second one has to fail.
     ("grpc.so_reuseport", 0),
     ("grpc.use_local_subchannel_pool", 1),
+    ("grpc.enable_http_proxy", 0),  # https_proxy is for the way to a bucket: plain streams do not take it either
 ]
 
 

@@ -17,6 +17,7 @@ from groundwork.runtime import rpc
 from groundwork.runtime.certificates import client_context
 from groundwork.runtime.clock import rest
 from groundwork.runtime.config import TlsConfig
+from groundwork.runtime.names import reach
 
 MARK = b"\0"  # what a connection begins with, there and back: neither HTTP/2 nor TLS does
 CONNECT_S = HANDSHAKE_S = 2.0
@@ -225,7 +226,8 @@ async def connect(
     host, _, port = address.rpartition(":")
     server_name = server_name or host.strip("[]")
     async with asyncio.timeout(CONNECT_S):
-        connection, stream = await asyncio.get_running_loop().create_connection(TcpStream, host.strip("[]"), int(port))
+        reached = await reach(host.strip("[]"), int(port))
+        connection, stream = await asyncio.get_running_loop().create_connection(TcpStream, sock=reached)
         try:
             connection.write(MARK)
             await stream.greeted(before_tls=tls is not None)

@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from groundwork.core.wire import table_from_wire
+from groundwork.runtime.config import TlsConfig
 from metactl.asking import Metasrv
 from metactl.drill.inputs import create_table_sql
 from metactl.drill.ledger import Row
@@ -24,7 +25,7 @@ from metactl.drill.sql import SqlFailed, read_back, run_sql
 from metactl.drill.verify import check
 from metactl.drill.workload import Workload
 from metactl.local.layout import DATANODE_SITES, Layout, LocalTiming, Member, StoreKind, plan_layout, ports_needed
-from metactl.stores import statuses
+from metactl.stores import lead, statuses
 from metasrv.core.stores import told
 from tests.chaos.run import defects
 from tests.disasters import SITES, play, ways
@@ -53,19 +54,27 @@ ON_PROCESSES = [
 class Processes:
     """Does the steps of disasters.toml."""
 
-    def __init__(self, folder: Path, network: Network, stores: StoreKind = "sites", sources: Path = ROOT) -> None:
+    def __init__(
+        self, folder: Path, network: Network, stores: StoreKind = "sites", sources: Path = ROOT,
+        tls: Callable[[str], TlsConfig] | None = None,
+    ) -> None:  # fmt: skip
         self._folder = folder.resolve()
         free = free_ports(ports_needed(stores=stores))
-        layout = plan_layout(self._folder, free, LocalTiming(), stores=stores)
-        self._layout: Layout = network.between_sites(readdressed(layout, self._on_its_disk))
+        layout = plan_layout(self._folder, free, LocalTiming(), stores=stores, tls=tls)
+        self._layout: Layout = self._as_told(network.between_sites(readdressed(layout, self._on_its_disk)))
+        self._tls = tls("operator") if tls else None
         self._network = network
         self.cluster = Hosts(self._layout, sources)
-        self._metasrv = Metasrv(self._layout.metasrv_addresses, self._layout.cluster_id)
+        self._metasrv = Metasrv(self._layout.metasrv_addresses, self._layout.cluster_id, self._tls)
         self._frontends = [member.http for member in self._layout.of("frontend")]
         self._stores = [member.listen for member in self._layout.of("store")]
         self._tables = 0
         self._ahead_s: dict[str, int] = {}  # by site, of clocks that were set
         self._load: Workload
+
+    def _as_told(self, layout: Layout) -> Layout:
+        """With the settings that the programs get."""
+        return layout
 
     def _disk(self, site: int | str) -> Path:
         return self._folder / f"site-{site}"
@@ -164,7 +173,7 @@ class Processes:
             raise AssertionError(f"{error}; last refused: {load.complaint}") from error
 
     def _says(self, said: str) -> bool:
-        return told(statuses(self._stores, None)).startswith(said)
+        return told(statuses(self._stores, self._tls)).startswith(said)
 
     async def refused(self) -> None:
         await self._until(
@@ -185,6 +194,14 @@ class Processes:
             return {node.status for node in status.nodes} == {"up"} and set(status.regions_by_phase) <= {"serving"}
 
         await self._until("all datanodes are up, and nothing is in flight", settled)
+
+    async def lead(self, site: str) -> None:
+        """Its store leads the three. The simulator does not have this step."""
+        await asyncio.to_thread(lead, self._stores, self._tls, f"store-{site}")
+        await self._until(f"store-{site} leads", lambda: self._leaders() == {f"store-{site}"})
+
+    def _leaders(self) -> set[str]:
+        return {reply.leader_id if reply else "" for reply in statuses(self._stores, self._tls).values()}
 
     async def wait(self, seconds: str) -> None:
         await asyncio.sleep(float(seconds))

@@ -10,7 +10,6 @@ from collections.abc import Iterator
 
 import pytest
 
-from metactl import stores
 from tests.disasters.network import Network
 from tests.disasters.processes import ON_PROCESSES, Processes
 
@@ -23,11 +22,6 @@ class Sick(Processes):
     """The cluster of the disasters, with steps that make a site slow. `mend` ends these too."""
 
     _starving: "asyncio.Task[None] | None" = None
-
-    async def lead(self, site: str) -> None:
-        """Its store leads the three."""
-        await asyncio.to_thread(stores.lead, self._stores, None, f"store-{site}")
-        await self._until(f"store-{site} leads", lambda: self._leaders() == {f"store-{site}"})
 
     async def starve(self, site: str) -> None:
         """Its store gets a tenth of the processor time, in bursts."""
@@ -76,9 +70,6 @@ class Sick(Processes):
         if self._starving is not None:
             self._starving.cancel()
             await asyncio.wait([self._starving])
-
-    def _leaders(self) -> set[str]:
-        return {reply.leader_id if reply else "" for reply in stores.statuses(self._stores, None).values()}
 
 
 @pytest.fixture

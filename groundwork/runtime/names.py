@@ -1,0 +1,95 @@
+"""Connections to hosts by their names, also while a name server, or one of a host's addresses, does not answer.
+
+The name server may be in the site that is lost, and a look-up then takes longer than anybody waits for a connection.
+So a host is sought where it was last, while its name is looked up for the next time.
+"""
+
+import asyncio
+import ipaddress
+import os
+import socket
+import threading
+import time
+from concurrent.futures import Future
+from contextlib import suppress
+
+HEAD_START_S = 0.25  # of an address, before the next one is tried beside it (RFC 8305)
+_known: dict[str, list[str]] = {}  # by name; the address that answered last comes first
+_look_ups: dict[str, Future[None]] = {}
+
+
+def keep_look_ups_short() -> None:
+    """For the libraries of this process, before its first connection. What its environment says already holds."""
+    os.environ.setdefault("GRPC_DNS_RESOLVER", "native")  # its own asks a name server even where /etc/hosts knows
+    os.environ.setdefault("RES_OPTIONS", "timeout:1 attempts:5")  # else the second name server is asked after 5 s
+
+
+def look_up_s(address: str) -> float:
+    """How long it takes to find the host of host:port; 0 where it is not found. That time is not the host's fault."""
+    began_s = time.monotonic()
+    try:
+        socket.getaddrinfo(address.rpartition(":")[0].strip("[]"), None)
+    except (OSError, UnicodeError):
+        return 0.0
+    return time.monotonic() - began_s
+
+
+async def reach(host: str, port: int) -> socket.socket:
+    """A connection to the first address of the host that answers. Raises OSError."""
+    waiting = await _addresses(host)
+    tries: dict[asyncio.Task[socket.socket], str] = {}
+    try:
+        while True:
+            if waiting:
+                address = waiting.pop(0)
+                tries[asyncio.create_task(_connected(address, port))] = address
+            patience_s = HEAD_START_S if waiting else None
+            done, _ = await asyncio.wait(tries, timeout=patience_s, return_when=asyncio.FIRST_COMPLETED)
+            for one in done:
+                address = tries.pop(one)
+                if one.exception() is None or not (tries or waiting):
+                    if host in _known:
+                        _known[host] = sorted(_known[host], key=address.__ne__)
+                    return one.result()
+    finally:
+        for one in tries:
+            if not one.cancel() and one.exception() is None:
+                one.result().close()
+
+
+async def _connected(address: str, port: int) -> socket.socket:
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    connection = socket.socket(family, proto=socket.IPPROTO_TCP)  # only then does asyncio send small pieces at once
+    try:
+        connection.setblocking(False)
+        await asyncio.get_running_loop().sock_connect(connection, (address, port))
+    except BaseException:
+        connection.close()
+        raise
+    return connection
+
+
+async def _addresses(host: str) -> list[str]:
+    with suppress(ValueError):
+        return [str(ipaddress.ip_address(host))]
+    look_up = _look_ups.get(host)
+    if look_up is None or look_up.done():
+        look_up = Future()
+        look_up.set_running_or_notify_cancel()  # it goes on when its caller gives up
+        # Not in the loop's threads: two names that hang would hold up all others there.
+        threading.Thread(target=_look_up, args=(host, look_up), name="look-up", daemon=True).start()
+        _look_ups[host] = look_up
+    if host not in _known:
+        await asyncio.wrap_future(look_up)
+    return list(_known[host])
+
+
+def _look_up(host: str, ended: Future[None]) -> None:
+    try:
+        found = [str(each[4][0]) for each in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)]
+    except (OSError, UnicodeError) as error:
+        ended.set_exception(OSError(f"{host} cannot be looked up: {error}"))
+        return
+    first = _known.get(host, found)[0]
+    _known[host] = sorted(found, key=first.__ne__)
+    ended.set_result(None)

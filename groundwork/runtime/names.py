@@ -9,9 +9,10 @@ import ipaddress
 import os
 import socket
 import threading
-import time
 from concurrent.futures import Future
 from contextlib import suppress
+
+from groundwork.runtime.clock import boottime_ms
 
 HEAD_START_S = 0.25  # of an address, before the next one is tried beside it (RFC 8305)
 _known: dict[str, list[str]] = {}  # by name; the address that answered last comes first
@@ -26,12 +27,12 @@ def keep_look_ups_short() -> None:
 
 def look_up_s(address: str) -> float:
     """How long it takes to find the host of host:port; 0 where it is not found. That time is not the host's fault."""
-    began_s = time.monotonic()
+    began_ms = boottime_ms()
     try:
         socket.getaddrinfo(address.rpartition(":")[0].strip("[]"), None)
     except (OSError, UnicodeError):
         return 0.0
-    return time.monotonic() - began_s
+    return (boottime_ms() - began_ms) / 1000
 
 
 async def reach(host: str, port: int) -> socket.socket:

@@ -5,12 +5,14 @@ So a host is sought where it was last, while its name is looked up for the next 
 """
 
 import asyncio
+import errno
 import ipaddress
 import os
 import socket
 import threading
 from concurrent.futures import Future
 from contextlib import suppress
+from pathlib import Path
 
 from groundwork.runtime.clock import boottime_ms
 
@@ -20,9 +22,11 @@ _look_ups: dict[str, Future[None]] = {}
 
 
 def keep_look_ups_short() -> None:
-    """For the libraries of this process, before its first connection. What its environment says already holds."""
+    """For the libraries of this process, before its first connection. What an operator has set stays."""
     os.environ.setdefault("GRPC_DNS_RESOLVER", "native")  # its own asks a name server even where /etc/hosts knows
-    os.environ.setdefault("RES_OPTIONS", "timeout:1 attempts:5")  # else the second name server is asked after 5 s
+    with suppress(OSError):  # without that file there is no second name server
+        if b"timeout:" not in Path("/etc/resolv.conf").read_bytes():
+            os.environ.setdefault("RES_OPTIONS", "timeout:1 attempts:5")  # else the second one is asked after 5 s
 
 
 def look_up_s(address: str) -> float:
@@ -59,11 +63,21 @@ async def reach(host: str, port: int) -> socket.socket:
 
 
 async def _connected(address: str, port: int) -> socket.socket:
-    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    """Not by sock_connect(): that of uvloop looks up even a number, behind the look-ups of others that hang."""
+    family, _, _, _, where = socket.getaddrinfo(address, port, flags=socket.AI_NUMERICHOST)[0]
+    loop, ended = asyncio.get_running_loop(), asyncio.Event()
     connection = socket.socket(family, proto=socket.IPPROTO_TCP)  # only then does asyncio send small pieces at once
     try:
         connection.setblocking(False)
-        await asyncio.get_running_loop().sock_connect(connection, (address, port))
+        if (code := connection.connect_ex(where)) == errno.EINPROGRESS:
+            loop.add_writer(connection.fileno(), ended.set)
+            try:
+                await ended.wait()
+            finally:
+                loop.remove_writer(connection.fileno())
+            code = connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+        if code:
+            raise OSError(code, os.strerror(code))
     except BaseException:
         connection.close()
         raise
@@ -78,7 +92,10 @@ async def _addresses(host: str) -> list[str]:
         look_up = Future()
         look_up.set_running_or_notify_cancel()  # it goes on when its caller gives up
         # Not in the loop's threads: two names that hang would hold up all others there.
-        threading.Thread(target=_look_up, args=(host, look_up), name="look-up", daemon=True).start()
+        try:
+            threading.Thread(target=_look_up, args=(host, look_up), name="look-up", daemon=True).start()
+        except RuntimeError as error:  # no thread is to be had just now
+            look_up.set_exception(OSError(f"{host} cannot be looked up: {error}"))
         _look_ups[host] = look_up
     if host not in _known:
         await asyncio.wrap_future(look_up)

@@ -297,7 +297,8 @@ class Session:
         """Run a statement, unless it is about this connection alone. With `flows` its rows may still come."""
         verb, sql = statement.verb, statement.text
         self._block.check(verb)
-        self._settings.take_access(verb, sql)
+        if verb in ("BEGIN", "START", "SET"):  # by its words, since a comment may say anything
+            self._settings.take_access(verb, " ".join(word.text for word in statement.words))
         done = self._block.step(verb, sql) or about_settings(verb, sql, self._settings)
         if done is not None:
             return self._own(done)

@@ -98,6 +98,21 @@ async def test_an_address_that_drops_packets_does_not_hide_the_next(names: NameS
         assert await _reached(names.name, port) == "127.0.0.1"  # the queue of the other is full
 
 
+async def test_a_known_host_is_reached_while_no_thread_can_be_started(
+    names: NameServer, port: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Callers expect an OSError at worst: any other would end their programs."""
+    await _reached(names.name, port)
+
+    def start(_: threading.Thread) -> None:
+        raise RuntimeError("can't start new thread")
+
+    monkeypatch.setattr(threading.Thread, "start", start)
+    assert await _reached(names.name, port) == "127.0.0.1"
+    with pytest.raises(OSError, match="new thread"):
+        await reach(f"other-{names.name}", port)
+
+
 async def test_calls_do_not_go_to_the_proxy_of_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     """With `https_proxy` for a bucket, each program was ready and nothing could be written."""
     monkeypatch.setenv("https_proxy", "http://127.0.0.1:1")

@@ -106,7 +106,8 @@ class Settings:
 
     def get(self, name: str) -> str:
         """Raises QueryFailed for one that is not known."""
-        found = self._now.get(name.lower())
+        follows = name.lower() == "transaction_read_only" and name.lower() not in self._lasting
+        found = self._now.get("default_transaction_read_only" if follows else name.lower())
         if found is None:
             raise QueryFailed(Code.INVALID_ARGUMENTS, f"there is no setting {name!r}")
         return found[1]
@@ -138,7 +139,9 @@ class Settings:
     def reset(self, name: str) -> None:
         """As it was when the connection began."""
         if name.lower() == "all":
-            self._now, self._lasting = dict(self._first), {}
+            kept = self._lasting.keys() & {"transaction_read_only"}
+            self._now = self._first | {name: self._now[name] for name in kept}
+            self._lasting = {name: self._lasting[name] for name in kept}
         else:
             self.get(name)
             self._now[name.lower()] = self._first.get(name.lower(), (name, ""))
@@ -162,11 +165,12 @@ class Settings:
     @property
     def read_only(self) -> bool:
         """What the block was told, or else the connection."""
-        own = "transaction_read_only" in self._lasting
-        return _plain(self.get("transaction_read_only" if own else "default_transaction_read_only")) in ("on", "t")
+        return _plain(self.get("transaction_read_only")) in ("on", "t", "y")
 
     def take_access(self, verb: str, sql: str) -> None:
         """READ ONLY or READ WRITE, of a statement that begins a block or says how blocks are."""
+        if verb in _BEGIN:  # a default that is changed within a block holds from the next one on
+            self.change("transaction_read_only", "on" if self.read_only else "off", local=False)
         if (verb in _BEGIN or _TRANSACTION.match(sql)) and (found := _ACCESS.search(sql)):
             name = "default_transaction_read_only" if "CHARACTERISTICS" in sql.upper() else "transaction_read_only"
             self.change(name, "on" if found["only"] else "off", local=False)

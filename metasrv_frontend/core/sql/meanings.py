@@ -51,6 +51,8 @@ _SPAN_WORDS = 8  # behind a day: two intervals, as in `- INTERVAL '1' DAY + INTE
 def check_words(statement: Statement) -> None:
     """Raises Unsupported for a word that the engine takes for something else, or passes over."""
     kinds = [word.token_type for word in statement.words]
+    named = {at + 1 for at, kind in enumerate(kinds) if kind in (TokenType.DOT, TokenType.ALIAS)}
+    kinds = [TokenType.VAR if kind is TokenType.INTO and at in named else kind for at, kind in enumerate(kinds)]
     present = {*zip(kinds), *pairwise(kinds)}
     for misread, said in _MISREAD.items():
         if misread in present:

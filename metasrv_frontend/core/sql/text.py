@@ -32,6 +32,7 @@ _KNOWN = (
     "there are SELECT, INSERT, DELETE, TRUNCATE, CREATE, ALTER, DROP, COPY, SHOW, DESCRIBE, EXPLAIN, ADMIN, USE and "
     "SET TIME_ZONE"
 )
+_NARROWS = (TokenType.WHERE, TokenType.AND, TokenType.LIMIT, TokenType.ORDER_BY, TokenType.USING)
 _DIALECT = People()
 _LONE_RETURN = re.compile(r"\r(?!\n)")
 
@@ -95,7 +96,7 @@ def statements(sql: str) -> list[Statement]:
     ends = [place for place, word in enumerate(words) if word.token_type is TokenType.SEMICOLON]
     for begin, end in zip([0, *(end + 1 for end in ends)], [*ends, len(words)], strict=True):
         if begin < end:
-            if found and words[begin].token_type in (TokenType.WHERE, TokenType.AND):  # the DELETE would take more
+            if found and words[begin].token_type in _NARROWS:  # the DELETE would take more
                 raise SqlSyntax(f"there is a semicolon before {words[begin].text}, so nothing was run")
             found.append(Statement(rest, words[begin:end], size=words[end - 1].end - words[begin].start))
     if not found:

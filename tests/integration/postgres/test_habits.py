@@ -31,6 +31,8 @@ async def test_who_says_that_he_only_reads_changes_nothing(tmp_path: Path) -> No
         for begin, end in (
             ("BEGIN ISOLATION LEVEL READ COMMITTED, READ ONLY", "ROLLBACK"),
             ("BEGIN; SET TRANSACTION READ ONLY", "COMMIT"),
+            ("BEGIN /* READ WRITE */ READ ONLY; RESET ALL", "ROLLBACK"),
+            ("SET default_transaction_read_only = y; BEGIN; SET default_transaction_read_only = off", "ROLLBACK"),
             ("SET SESSION CHARACTERISTICS AS TRANSACTION READ ONLY", "RESET ALL"),
             ("SET default_transaction_read_only = true", "RESET ALL"),
         ):
@@ -69,6 +71,7 @@ async def test_nothing_is_deleted_by_a_text_that_says_something_else(tmp_path: P
             ("SELECT * INTO kept FROM cpu UNION ALL SELECT * FROM cpu; DROP TABLE cpu", "INTO within a query"),
             ("DELETE FROM cpu; WHERE host = 'a'", "semicolon before WHERE"),
             ("DELETE FROM cpu WHERE usage > 0; AND host = 'a'", "semicolon before AND"),
+            ("DELETE FROM cpu; LIMIT 1", "semicolon before LIMIT"),
             ("DROP TABLE IF EXISTS .cpu", "is empty"),
             ("TRUNCATE public..cpu", "is empty"),
             ("BEGIN; COMMIT AND CHAIN", "AND CHAIN"),
@@ -77,6 +80,7 @@ async def test_nothing_is_deleted_by_a_text_that_says_something_else(tmp_path: P
             with pytest.raises(psycopg.Error, match=why):
                 await client.execute(sql.encode())
         await client.execute("ROLLBACK")
+        assert await rows(client, "SELECT t.into FROM (SELECT 1 AS into) t") == [(1,)]
         assert await rows(client, COUNT) == [(2,)]
 
 

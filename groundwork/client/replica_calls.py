@@ -21,7 +21,8 @@ from groundwork.protos.metasrv.v1 import admin_pb2, admin_pb2_grpc, catalog_pb2,
 from groundwork.runtime.calls import plain_calls
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import TlsConfig
-from groundwork.runtime.rpc import raise_if_cancelled
+from groundwork.runtime.names import look_up_early
+from groundwork.runtime.rpc import raise_if_cancelled, transport_in_use
 from groundwork.runtime.rpc_errors import leader_hint, typed
 
 R = TypeVar("R")
@@ -61,6 +62,8 @@ class ReplicaCalls:
         self._tls = tls
         self._channels: dict[str, grpc.aio.Channel] = {}
         self._preferred = 0
+        if transport_in_use() is None:
+            look_up_early(self.addresses)
 
     def channel(self, address: str) -> grpc.aio.Channel:
         if address not in self._channels:

@@ -19,6 +19,7 @@ import structlog
 from groundwork.core.errors import BadInput, PermissionDenied
 from groundwork.runtime.clock import SystemClock, boottime_ms
 from groundwork.runtime.config import Access, Role, TlsConfig, role_name
+from groundwork.runtime.names import reach
 
 log = structlog.get_logger()
 LOOK_MS = 1_000  # a channel does not look before each call
@@ -194,7 +195,8 @@ async def shown_ends_s(addresses: Mapping[str, str], tls: TlsConfig) -> dict[str
         host, _, port = address.rpartition(":")
         try:
             async with turns, asyncio.timeout(SHOWN_S):
-                _, writer = await asyncio.open_connection(host.strip("[]"), int(port), ssl=asking)
+                reached = await reach(host.strip("[]"), int(port))
+                _, writer = await asyncio.open_connection(sock=reached, ssl=asking, server_hostname=host.strip("[]"))
         except ssl.SSLCertVerificationError as error:
             return 0.0 if "expired" in error.verify_message else error.verify_message.rstrip(".")
         except OSError:  # TimeoutError too

@@ -1,7 +1,6 @@
 """A violated invariant ends the process, whatever task, thread or RPC met it: no handler may go on behind it."""
 
 import os
-import sys
 import traceback
 
 import structlog
@@ -21,5 +20,4 @@ def end_on_violation() -> None:
 def _end(message: str) -> None:
     frames = traceback.format_stack(limit=FRAMES_MAX)[:-2]
     log.critical("invariant_violated", why=message, means="a defect: this process ends now", stack="".join(frames))
-    sys.stderr.flush()
     os._exit(EXIT_DEFECT)

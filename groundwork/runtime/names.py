@@ -10,9 +10,11 @@ import ipaddress
 import os
 import socket
 import threading
+from collections.abc import Iterable
 from concurrent.futures import Future
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 from groundwork.runtime.clock import boottime_ms
 
@@ -39,6 +41,13 @@ def look_up_s(address: str) -> float:
     return (boottime_ms() - began_ms) / 1000
 
 
+def look_up_early(addresses: Iterable[str]) -> None:
+    """Begin to find the hosts of these host:port. One may be needed first when the name server has just been lost."""
+    for host in {address.rpartition(":")[0].strip("[]") for address in addresses} - {*_known}:
+        if _is_name(host):
+            _under_way(host)
+
+
 async def reach(host: str, port: int) -> socket.socket:
     """A connection to the first address of the host that answers. Raises OSError."""
     waiting = await _addresses(host)
@@ -63,43 +72,59 @@ async def reach(host: str, port: int) -> socket.socket:
 
 
 async def _connected(address: str, port: int) -> socket.socket:
-    """Not by sock_connect(): that of uvloop looks up even a number, behind the look-ups of others that hang."""
     family, _, _, _, where = socket.getaddrinfo(address, port, flags=socket.AI_NUMERICHOST)[0]
-    loop, ended = asyncio.get_running_loop(), asyncio.Event()
     connection = socket.socket(family, proto=socket.IPPROTO_TCP)  # only then does asyncio send small pieces at once
     try:
-        connection.setblocking(False)
-        if (code := connection.connect_ex(where)) == errno.EINPROGRESS:
-            loop.add_writer(connection.fileno(), ended.set)
-            try:
-                await ended.wait()
-            finally:
-                loop.remove_writer(connection.fileno())
-            code = connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
-        if code:
-            raise OSError(code, os.strerror(code))
+        await _connect(connection, where)
     except BaseException:
         connection.close()
         raise
     return connection
 
 
+async def _connect(connection: socket.socket, where: tuple[Any, ...]) -> None:
+    """Not by sock_connect(): that of uvloop looks up even a number, behind the look-ups of others that hang."""
+    loop, ended = asyncio.get_running_loop(), asyncio.Event()
+    connection.setblocking(False)
+    if (code := connection.connect_ex(where)) == errno.EINPROGRESS:
+        loop.add_writer(connection.fileno(), ended.set)
+        try:
+            await ended.wait()
+        finally:
+            loop.remove_writer(connection.fileno())
+        code = connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+    if code:
+        raise OSError(code, os.strerror(code))
+
+
+def _is_name(host: str) -> bool:
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return True
+    return False
+
+
 async def _addresses(host: str) -> list[str]:
-    with suppress(ValueError):
-        return [str(ipaddress.ip_address(host))]
+    if not _is_name(host):
+        return [host]
+    look_up = _under_way(host)
+    if host not in _known:
+        await asyncio.wrap_future(look_up)
+    return list(_known[host])
+
+
+def _under_way(host: str) -> Future[None]:
     look_up = _look_ups.get(host)
     if look_up is None or look_up.done():
         look_up = Future()
         look_up.set_running_or_notify_cancel()  # it goes on when its caller gives up
-        # Not in the loop's threads: two names that hang would hold up all others there.
-        try:
+        try:  # not in the loop's threads: two names that hang would hold up all others there
             threading.Thread(target=_look_up, args=(host, look_up), name="look-up", daemon=True).start()
         except RuntimeError as error:  # no thread is to be had just now
             look_up.set_exception(OSError(f"{host} cannot be looked up: {error}"))
         _look_ups[host] = look_up
-    if host not in _known:
-        await asyncio.wrap_future(look_up)
-    return list(_known[host])
+    return look_up
 
 
 def _look_up(host: str, ended: Future[None]) -> None:

@@ -1,7 +1,11 @@
 """A violated invariant ends a process, even where somebody catches everything."""
 
+import json
+import os
+import select
 import subprocess
 import sys
+from subprocess import PIPE
 
 import pytest
 
@@ -46,6 +50,15 @@ def test_it_ends_the_process(where: str) -> None:
     assert '"event": "invariant_violated"' in line and "two owners" in line and "in violate" in line
 
 
+def test_it_ends_the_process_whose_log_is_full() -> None:
+    """The flush before the end raised an OSError, and whoever caught that went on."""
+    with open("/dev/full", "w") as full:  # noqa: PTH123  # each write to it finds no room
+        command = [sys.executable, "-c", PROGRAM.format(where="loop")]
+        buffered = {**os.environ, "PYTHONUNBUFFERED": ""}  # as under systemd
+        done = subprocess.run(command, stdout=subprocess.PIPE, stderr=full, env=buffered, check=False)
+    assert (done.returncode, done.stdout) == (1, b"")
+
+
 def test_a_log_that_cannot_be_written_ends_nothing() -> None:
     """T10: a leader whose log is on the full disk, too, must say so and step down, not fail at saying so."""
     program = (
@@ -54,6 +67,26 @@ def test_a_log_that_cannot_be_written_ends_nothing() -> None:
     with open("/dev/full", "w") as full:  # noqa: PTH123  # each write to it finds no room
         done = subprocess.run([sys.executable, "-c", program], stdout=subprocess.PIPE, stderr=full, check=False)
     assert done.stdout == b"on\n"
+
+
+@pytest.mark.parametrize("size", [10, 5_000])
+def test_a_log_that_nobody_reads_holds_up_nothing(size: int) -> None:
+    """A failover begins with a line in the log, and so it never began. A reader that is back is told what it missed."""
+    program = (
+        'from groundwork.runtime.logs import *; configure_logs("dn-1"); log = structlog.get_logger()\n'
+        f'for _ in range(2_000): log.info("x" * {size}); logging.getLogger("asyncio").error("y")\n'
+        'print("on", flush=True); input(); log.info("last")'
+    )
+    with subprocess.Popen([sys.executable, "-c", program], stdin=PIPE, stdout=PIPE, stderr=PIPE) as process:
+        assert process.stdout is not None and process.stderr is not None
+        try:
+            assert select.select([process.stdout], [], [], 30)[0], "it waits for its log"
+            read = os.read(process.stderr.fileno(), 1 << 20)
+            read += process.communicate(b"\n", 30)[1]
+        finally:
+            process.kill()
+    *_, lost, last = read.splitlines()
+    assert json.loads(lost)["lines"] > 0 and json.loads(last)["event"] == "last"
 
 
 def test_without_a_watcher_it_raises() -> None:

@@ -10,6 +10,7 @@ from typing import Any
 import grpc
 import pytest
 
+from groundwork.client.replica_calls import ReplicaCalls
 from groundwork.runtime.names import reach
 from groundwork.runtime.rpc import aio_channel, aio_server, listen
 from tests.integration.raft.cluster import until
@@ -63,6 +64,12 @@ async def test_a_host_is_sought_where_it_was_while_its_name_server_is_silent(nam
     for _ in range(3):
         assert await _reached(names.name, port) == "127.0.0.1"
     assert names.asked <= 2, "each connection left a thread that waits"
+
+
+async def test_every_replica_is_looked_up_before_it_is_needed(names: NameServer, port: int) -> None:
+    """A frontend that had watched only the lost replica never heard of the failover."""
+    ReplicaCalls([f"127.0.0.1:{port}", f"{names.name}:{port}"], "cluster")
+    await until(lambda: names.asked == 1, "it has asked")
 
 
 async def test_an_answer_that_comes_too_late_serves_the_next_try(names: NameServer, port: int) -> None:

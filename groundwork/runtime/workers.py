@@ -12,8 +12,12 @@ from collections.abc import Callable
 from queue import SimpleQueue
 from typing import Any, NamedTuple, TypeVar
 
+import structlog
+
+log = structlog.get_logger()
 T = TypeVar("T")
 SWITCH_S = 0.0005
+AGAIN_S = 0.1  # after a thread could not be started
 
 
 def take_short_turns() -> None:
@@ -76,6 +80,7 @@ class ThreadWorkers:
         self._work: dict[asyncio.Future[Any], Callable[[], Any]] = {}  # of the jobs that no thread has taken yet
         self._deliveries: _Deliveries | None = None
         self._unfinished: list[None] = []  # a count that threads change without a lock, of abandoned work too
+        self._again: asyncio.TimerHandle | None = None
         self._closed = False
 
     async def run(self, work: Callable[[], T]) -> T:
@@ -100,11 +105,24 @@ class ThreadWorkers:
         self._unfinished.append(None)
         self._work[answer] = work
         self._jobs.put(_Job(self._deliveries, answer))
-        if len(self._threads) < min(len(self._unfinished), self._threads_max):
-            thread = threading.Thread(target=self._serve, name=f"{self._name}_{len(self._threads)}", daemon=True)
-            self._threads.append(thread)
-            thread.start()
+        self._grow(loop)
         return answer
+
+    def _grow(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Start the threads that are needed. While the machine gives none (TasksMax, memory), the work waits."""
+        while not self._closed and len(self._threads) < min(len(self._unfinished), self._threads_max):
+            thread = threading.Thread(target=self._serve, name=f"{self._name}_{len(self._threads)}", daemon=True)
+            try:
+                thread.start()
+            except RuntimeError as error:
+                if self._again is None:
+                    log.warning("thread_not_started", workers=self._name, why=str(error), means="it is tried again")
+                else:
+                    self._again.cancel()
+                self._again = loop.call_later(AGAIN_S, self._grow, loop)
+                return
+            self._threads.append(thread)
+            self._again = None
 
     def close(self, *, wait: bool = True) -> None:
         """Stop, and wait for the work that was given; or not, where it may be cut off by the process's end."""

@@ -108,3 +108,21 @@ def test_work_that_was_given_up_holds_no_data() -> None:
         workers.close()
 
     asyncio.run(scenario())
+
+
+def test_work_waits_while_no_thread_can_be_started(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A thread that had not begun kept its place in the pool, so all later work waited for ever."""
+
+    def refuse(_: threading.Thread) -> None:
+        raise RuntimeError("can't start new thread")
+
+    async def scenario() -> None:
+        with monkeypatch.context() as lack:
+            lack.setattr(threading.Thread, "start", refuse)
+            answers = [workers.start(lambda: "done") for _ in range(3)]
+        async with asyncio.timeout(10):
+            assert await asyncio.gather(*answers) == 3 * ["done"]
+
+    workers = ThreadWorkers("test", 2)
+    asyncio.run(scenario())
+    workers.close()

@@ -144,7 +144,7 @@ class Metasrv:
 
     def _hint(self, said: str) -> str:
         """What may be wrong here: a server does not tell those whom it does not let in."""
-        if "Connect call failed" in said:
+        if any(words in said for words in ("Connection refused", "No route to host")):
             return ". Does it run there? Start it, or name another cluster by --metasrv"
         if self._tls is None:
             closed = any(word in said for word in ("Socket closed", "handshake", "SSL"))

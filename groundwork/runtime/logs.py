@@ -1,11 +1,16 @@
 """Structured logs: one JSON line an event on stderr, or coloured text where a person is watching."""
 
 import contextlib
+import functools
 import json
 import logging
+import os
 import select
+import socket
+import stat
 import sys
-from collections.abc import MutableMapping
+import threading
+from collections.abc import Callable, MutableMapping
 from typing import Any, TextIO, cast
 
 import structlog
@@ -21,22 +26,52 @@ class _Stderr:
     def __init__(self) -> None:
         self._lost = 0  # since the reader last took one
         self._is_cut = False  # it has only the beginning of a line
+        self._turn = threading.RLock()  # structlog and logging each have a lock of their own
+        self._put = _without_waiting()
 
     def write(self, text: str) -> None:
-        with contextlib.suppress(OSError):
-            if self._lost and _has_room(0):
+        with self._turn:
+            if self._lost:
                 said = json.dumps({"level": "warning", "event": "log_lines_lost", "lines": self._lost})
-                text, self._lost = "\n" * self._is_cut + f"{said}\n{text}", 0
-            for at in range(0, len(text), select.PIPE_BUF):  # so much fits into a pipe that has room
-                if self._lost or not _has_room(READER_S):
-                    self._lost += 1
-                    return
-                self._is_cut = at + select.PIPE_BUF < len(text)
-                sys.stderr.write(text[at : at + select.PIPE_BUF])
-                sys.stderr.flush()
+                if self._is_taken("\n" * self._is_cut + f"{said}\n", 0):
+                    self._lost = 0
+            if self._lost or not self._is_taken(text, READER_S):
+                self._lost += 1
 
     def flush(self) -> None:
         """Each write has done it."""
+
+    def _is_taken(self, text: str, within_s: float) -> bool:
+        rest = text.encode(errors="backslashreplace")
+        with contextlib.suppress(OSError):
+            while rest:
+                try:
+                    rest = rest[self._put(rest) :]
+                    self._is_cut = bool(rest)
+                except BlockingIOError:
+                    if not (within_s and _has_room(within_s)):
+                        break
+        return not rest
+
+
+def _without_waiting() -> Callable[[bytes], int]:
+    """What writes as much as there is room for. Not by O_NONBLOCK on stderr itself: others share that."""
+    with contextlib.suppress(OSError):
+        mode = os.fstat(STDERR).st_mode
+        if stat.S_ISREG(mode):  # in one piece, or the lines of others get in between
+            return functools.partial(os.write, STDERR)
+        if stat.S_ISSOCK(mode):  # select() calls it full when a quarter is used
+            journal = socket.socket(fileno=os.dup(STDERR))
+            return lambda data: journal.send(data, socket.MSG_DONTWAIT)
+        own = os.open(f"/proc/self/fd/{STDERR}", os.O_WRONLY | os.O_NONBLOCK | os.O_NOCTTY)
+        return functools.partial(os.write, own)
+    return _put_piece
+
+
+def _put_piece(data: bytes) -> int:
+    if not _has_room(0):
+        raise BlockingIOError
+    return os.write(STDERR, data[: select.PIPE_BUF])  # so much fits into a pipe that has room
 
 
 def _has_room(within_s: float) -> bool:

@@ -8,6 +8,7 @@ import asyncio
 import errno
 import ipaddress
 import os
+import re
 import socket
 import threading
 from collections.abc import Iterable
@@ -27,7 +28,7 @@ def keep_look_ups_short() -> None:
     """For the libraries of this process, before its first connection. What an operator has set stays."""
     os.environ.setdefault("GRPC_DNS_RESOLVER", "native")  # its own asks a name server even where /etc/hosts knows
     with suppress(OSError):  # without that file there is no second name server
-        if b"timeout:" not in Path("/etc/resolv.conf").read_bytes():
+        if not re.search(rb"(?m)^options\s.*\btimeout:", Path("/etc/resolv.conf").read_bytes()):
             os.environ.setdefault("RES_OPTIONS", "timeout:1 attempts:5")  # else the second one is asked after 5 s
 
 

@@ -122,7 +122,7 @@ class ThreadWorkers:
                 self._again = loop.call_later(AGAIN_S, self._grow, loop)
                 return
             self._threads.append(thread)
-            self._again = None
+        self._again = None
 
     def close(self, *, wait: bool = True) -> None:
         """Stop, and wait for the work that was given; or not, where it may be cut off by the process's end."""

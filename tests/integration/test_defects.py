@@ -3,6 +3,7 @@
 import json
 import os
 import select
+import socket
 import subprocess
 import sys
 from subprocess import PIPE
@@ -87,6 +88,17 @@ def test_a_log_that_nobody_reads_holds_up_nothing(size: int) -> None:
             process.kill()
     *_, lost, last = read.splitlines()
     assert json.loads(lost)["lines"] > 0 and json.loads(last)["event"] == "last"
+
+
+def test_a_journal_that_pauses_loses_no_line_for_which_it_has_room() -> None:
+    """It is read through a socket, which counts as full for select() long before it is."""
+    program = 'from groundwork.runtime.logs import *; configure_logs("dn-1")\n'
+    program += 'for _ in range(120): structlog.get_logger().info("x")'
+    ours, journal = socket.socketpair()
+    with journal, journal.makefile() as lines:
+        with ours:
+            subprocess.run([sys.executable, "-c", program], stderr=ours.fileno(), check=True)
+        assert [json.loads(line)["event"] for line in lines] == 120 * ["x"]
 
 
 def test_without_a_watcher_it_raises() -> None:

@@ -5,6 +5,7 @@ import secrets
 import socket
 import threading
 from collections.abc import Iterator
+from contextlib import closing
 from typing import Any
 
 import grpc
@@ -13,6 +14,7 @@ import pytest
 from groundwork.client.replica_calls import ReplicaCalls
 from groundwork.runtime.names import reach
 from groundwork.runtime.rpc import aio_channel, aio_server, listen
+from metactl.asking import Metasrv, Unreachable
 from tests.integration.raft.cluster import until
 
 
@@ -118,6 +120,12 @@ async def test_a_known_host_is_reached_while_no_thread_can_be_started(
     assert await _reached(names.name, port) == "127.0.0.1"
     with pytest.raises(OSError, match="new thread"):
         await reach(f"other-{names.name}", port)
+
+
+def test_an_operator_is_asked_whether_it_runs_where_nobody_listens() -> None:
+    """That hint depends on the words of a connection that is refused."""
+    with closing(Metasrv(["127.0.0.1:1"], deadline_s=1)) as metasrv, pytest.raises(Unreachable, match="Does it run"):
+        metasrv.status()
 
 
 async def test_calls_do_not_go_to_the_proxy_of_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:

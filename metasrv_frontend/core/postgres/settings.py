@@ -13,7 +13,7 @@ from metasrv_frontend.core.session import zone_of
 SERVER_VERSION = "15.0"  # whose catalog is offered: what clients ask depends on it
 REPORTED = ("server_version", "server_encoding", "client_encoding", "application_name", "is_superuser",
             "session_authorization", "DateStyle", "IntervalStyle", "TimeZone", "integer_datetimes",
-            "standard_conforming_strings")  # fmt: skip
+            "standard_conforming_strings", "default_transaction_read_only")  # fmt: skip
 _FIXED = {
     "server_version": SERVER_VERSION, "server_version_num": "150000", "server_encoding": "UTF8",
     "client_encoding": "UTF8", "is_superuser": "off", "integer_datetimes": "on", "standard_conforming_strings": "on",
@@ -114,7 +114,7 @@ class Settings:
 
     def all(self) -> dict[str, str]:
         """Every one, by its name as PostgreSQL writes it."""
-        return dict(self._now.values())
+        return dict(self._now.values()) | {"transaction_read_only": self.get("transaction_read_only")}
 
     def set(self, name: str, value: str) -> None:
         """Raises QueryFailed for a name that is not known, QueryFailed or BadInput for a value that cannot be had."""
@@ -133,6 +133,8 @@ class Settings:
             )
         if lower == "timezone":
             zone_of(value)
+        if lower in ("transaction_read_only", "default_transaction_read_only"):  # clients compare it with "on"
+            value = "on" if _plain(value) in ("on", "t", "tr", "tru", "y", "ye") else "off"
         self._now[lower] = (known, now if known in _FIXED else value)
         self._lasting.pop(lower, None)
 
@@ -165,7 +167,7 @@ class Settings:
     @property
     def read_only(self) -> bool:
         """What the block was told, or else the connection."""
-        return _plain(self.get("transaction_read_only")) in ("on", "t", "y")
+        return self.get("transaction_read_only") == "on"
 
     def take_access(self, verb: str, sql: str) -> None:
         """READ ONLY or READ WRITE, of a statement that begins a block or says how blocks are."""

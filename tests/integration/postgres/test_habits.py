@@ -41,7 +41,9 @@ async def test_who_says_that_he_only_reads_changes_nothing(tmp_path: Path) -> No
                 await client.execute("TRUNCATE cpu")
             await client.execute(end.encode())
             await client.execute("DELETE FROM cpu WHERE host = 'nobody'")
-        options = "-c default_transaction_read_only=on"
+        options = "-c default_transaction_read_only=true"
+        with pytest.raises(psycopg.OperationalError, match="read-only"):
+            await psycopg.AsyncConnection.connect(address, options=options, target_session_attrs="read-write")
         async with await psycopg.AsyncConnection.connect(address, autocommit=True, options=options) as other:
             async with other.cursor().copy("COPY cpu TO STDOUT") as copy:
                 assert len([row async for row in copy]) == 2

@@ -1,7 +1,7 @@
 """Connections to hosts by their names, also while a name server, or one of a host's addresses, does not answer.
 
 The name server may be in the site that is lost, and a look-up then takes longer than anybody waits for a connection.
-So a host is sought where it was last, while its name is looked up for the next time.
+So a connection uses the last known addresses, and the name is looked up meanwhile for the next one.
 """
 
 import asyncio
@@ -25,15 +25,18 @@ _look_ups: dict[str, Future[None]] = {}
 
 
 def keep_look_ups_short() -> None:
-    """For the libraries of this process, before its first connection. What an operator has set stays."""
-    os.environ.setdefault("GRPC_DNS_RESOLVER", "native")  # its own asks a name server even where /etc/hosts knows
+    """Configure the resolvers of gRPC and the C library. Call it before the first connection.
+
+    Settings of the operator are kept. gRPC's own resolver would wait for a name server even for a name in /etc/hosts.
+    """
+    os.environ.setdefault("GRPC_DNS_RESOLVER", "native")
     with suppress(OSError):  # without that file there is no second name server
         if not re.search(rb"(?m)^options\s.*\btimeout:", Path("/etc/resolv.conf").read_bytes()):
             os.environ.setdefault("RES_OPTIONS", "timeout:1 attempts:5")  # else the second one is asked after 5 s
 
 
 def look_up_s(address: str) -> float:
-    """How long it takes to find the host of host:port; 0 where it is not found. That time is not the host's fault."""
+    """How long it takes to find the host of host:port; 0 where it is not found."""
     began_ms = boottime_ms()
     try:
         socket.getaddrinfo(address.rpartition(":")[0].strip("[]"), None)
@@ -84,7 +87,7 @@ async def _connected(address: str, port: int) -> socket.socket:
 
 
 async def _connect(connection: socket.socket, where: tuple[Any, ...]) -> None:
-    """Not by sock_connect(): that of uvloop looks up even a number, behind the look-ups of others that hang."""
+    """uvloop's sock_connect() is not used: it resolves even an IP address, in threads where other look-ups hang."""
     loop, ended = asyncio.get_running_loop(), asyncio.Event()
     connection.setblocking(False)
     if (code := connection.connect_ex(where)) == errno.EINPROGRESS:

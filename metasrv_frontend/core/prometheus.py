@@ -81,6 +81,8 @@ def metrics_of(tables: Iterable[Table], matchers: Sequence[wire.LabelMatcher], p
 
 
 def _plain(name: str, also: str = "") -> str:
+    if name.isascii() and name.isidentifier():  # most are, and each question looks at the names of all tables
+        return name
     return re.sub(f"[^A-Za-z0-9{also}]|^(?=[0-9])", "_", name)
 
 

@@ -134,7 +134,7 @@ class Settings:
         if lower == "timezone":
             zone_of(value)
         if lower in ("transaction_read_only", "default_transaction_read_only"):  # clients compare it with "on"
-            value = "on" if _plain(value) in ("on", "t", "tr", "tru", "y", "ye") else "off"
+            value = _on_or_off(known, value)
         self._now[lower] = (known, now if known in _FIXED else value)
         self._lasting.pop(lower, None)
 
@@ -188,6 +188,15 @@ def _plain(value: str) -> str:
     """Spellings of one value: utf-8 and UTF8, true and on, Etc/UTC and UTC."""
     lower = value.lower().strip("'\"").replace("-", "").removeprefix("etc/")
     return {"true": "on", "1": "on", "yes": "on", "unicode": "utf8", "gmt": "utc", "default": "utc"}.get(lower, lower)
+
+
+def _on_or_off(name: str, value: str) -> str:
+    """Raises QueryFailed for any other value: its client may believe that it protects."""
+    if value.lower() in ("on", "true", "t", "yes", "y", "1"):
+        return "on"
+    if value.lower() in ("off", "false", "f", "no", "n", "0"):
+        return "off"
+    raise QueryFailed(Code.INVALID_ARGUMENTS, f"{name}: {value!r} is neither on nor off")
 
 
 class Block:

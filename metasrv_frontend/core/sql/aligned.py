@@ -9,14 +9,14 @@ import re
 from typing import Any, NamedTuple
 
 import pyarrow as pa
-from sqlglot import Token, TokenType
+from sqlglot import TokenType
 
 from groundwork.core.table import TIME_UNITS_NS, Schema
 from metasrv_frontend.core.session import UTC, TableName
 from metasrv_frontend.core.sql.errors import BadValue, NoColumn, SqlSyntax, Unsupported
-from metasrv_frontend.core.sql.quoting import folded, quoted
+from metasrv_frontend.core.sql.quoting import quoted
 from metasrv_frontend.core.sql.tables import span_ms
-from metasrv_frontend.core.sql.text import Statement
+from metasrv_frontend.core.sql.text import Statement, as_name
 from metasrv_frontend.core.sql.values import NOT_OF_TYPE, times_of_text
 from metasrv_frontend.core.sql.whole_times import TIME_FUNCTIONS
 
@@ -74,7 +74,7 @@ class Aligned:
         names = [word for word in self._words[slice(*self._clauses["FROM"])] if word.token_type is not TokenType.DOT]
         if len(names) > 3 or self._clauses["FROM"][1] - self._clauses["FROM"][0] != 2 * len(names) - 1:
             raise Unsupported(f"RANGE ... ALIGN reads one table, without another name: {_FORM}")
-        self.table = TableName("", *map(_name, names)) if len(names) == 1 else TableName(*map(_name, names[-2:]))
+        self.table = TableName("", *map(as_name, names)) if len(names) == 1 else TableName(*map(as_name, names[-2:]))
         self._ranges: list[_Range] = []
         self._items = self._read_items()
         self._read_align()
@@ -156,7 +156,9 @@ class Aligned:
             self._origin, at = self._words[at + 1].text, at + 2
         if self._is(at, "BY") and at + 1 in self._pairs:
             close = self._pairs[at + 1]
-            self._keys = [_name(word) for word in self._words[at + 2 : close] if word.token_type is not TokenType.COMMA]
+            self._keys = [
+                as_name(word) for word in self._words[at + 2 : close] if word.token_type is not TokenType.COMMA
+            ]
             at = close + 1
         fill, at = self._fill(at, end)
         if at != end:
@@ -246,7 +248,3 @@ class Aligned:
                     made = f"coalesce({value}, {fill})"
             values.append(f"{made} AS {_VALUE}_{place}")
         return f"SELECT {', '.join([_AT, *keys, *values])} FROM ({every})"  # noqa: S608
-
-
-def _name(word: Token) -> str:
-    return word.text if word.token_type is TokenType.IDENTIFIER else folded(word.text)

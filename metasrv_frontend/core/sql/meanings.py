@@ -19,9 +19,9 @@ from metasrv_frontend.core.sql.lists import with_lists_apart
 from metasrv_frontend.core.sql.misread import check_conditions
 from metasrv_frontend.core.sql.nodes import name_of
 from metasrv_frontend.core.sql.quantified import with_subqueries_apart
-from metasrv_frontend.core.sql.quoting import folded, quoted
+from metasrv_frontend.core.sql.quoting import quoted
 from metasrv_frontend.core.sql.scopes import Readable
-from metasrv_frontend.core.sql.text import Statement, statements
+from metasrv_frontend.core.sql.text import Statement, as_name, statements
 
 # By a word, or by two that follow each other.
 _MISREAD: dict[tuple[TokenType, ...], str] = {
@@ -302,7 +302,7 @@ def _is_day(before: Token, word: Token, days: set[str]) -> bool:
     """Whether `current_date`, `DATE '...'`, `::date`, `CAST(... AS DATE)` or a column of days ends with this word."""
     if word.token_type in (TokenType.STRING, TokenType.R_PAREN):
         return before.token_type is TokenType.DATE
-    name = word.text if word.token_type is TokenType.IDENTIFIER else folded(word.text)
+    name = as_name(word)
     return name in days or word.token_type is TokenType.CURRENT_DATE or (before.text, name) == ("::", "date")
 
 

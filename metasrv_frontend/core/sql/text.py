@@ -72,11 +72,12 @@ class Statement(NamedTuple):
 
     def names(self) -> set[str]:
         """What may be a table's name in it: lower case unless quoted."""
-        return {
-            word.text if word.token_type is TokenType.IDENTIFIER else folded(word.text)
-            for word in self.words
-            if word.token_type is not TokenType.STRING
-        }
+        return {as_name(word) for word in self.words if word.token_type is not TokenType.STRING}
+
+
+def as_name(word: Token) -> str:
+    """The name that this word means: lower case unless quoted."""
+    return word.text if word.token_type is TokenType.IDENTIFIER else folded(word.text)
 
 
 def statements(sql: str) -> list[Statement]:

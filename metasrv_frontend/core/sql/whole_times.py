@@ -11,8 +11,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from sqlglot import Token, TokenType
 
 from groundwork.core.table import TIME_UNITS_NS, ColumnType, Table
-from metasrv_frontend.core.sql.quoting import folded
-from metasrv_frontend.core.sql.text import Statement
+from metasrv_frontend.core.sql.text import Statement, as_name
 from metasrv_frontend.core.sql.values import DAY_WITH_ZONE
 
 TIME_FUNCTIONS: dict[ColumnType, str] = {
@@ -108,16 +107,12 @@ def _is_cast(words: Sequence[Token], place: int) -> bool:
 def _compared_with(words: Sequence[Token], place: int, times: Mapping[str, ColumnType]) -> ColumnType | None:
     """The type of the time beside a value, or None."""
     if place >= 2 and words[place - 1].token_type in (*_COMPARISONS, TokenType.BETWEEN):
-        return times.get(_name(words[place - 2]))
+        return times.get(as_name(words[place - 2]))
     if place >= 4 and words[place - 1].token_type is TokenType.AND and words[place - 3].token_type is TokenType.BETWEEN:
-        return times.get(_name(words[place - 4]))
+        return times.get(as_name(words[place - 4]))
     if place + 2 < len(words) and words[place + 1].token_type in _COMPARISONS:
         after = place + 2
         while after + 2 < len(words) and words[after + 1].token_type is TokenType.DOT:
             after += 2
-        return times.get(_name(words[after]))
+        return times.get(as_name(words[after]))
     return None
-
-
-def _name(word: Token) -> str:
-    return word.text if word.token_type is TokenType.IDENTIFIER else folded(word.text)

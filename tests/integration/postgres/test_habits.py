@@ -41,6 +41,8 @@ async def test_who_says_that_he_only_reads_changes_nothing(tmp_path: Path) -> No
                 await client.execute("TRUNCATE cpu")
             await client.execute(end.encode())
             await client.execute("DELETE FROM cpu WHERE host = 'nobody'")
+        with pytest.raises(psycopg.DataError, match="neither on nor off"):
+            await client.execute("SET default_transaction_read_only = enabled")
         options = "-c default_transaction_read_only=true"
         with pytest.raises(psycopg.OperationalError, match="read-only"):
             await psycopg.AsyncConnection.connect(address, options=options, target_session_attrs="read-write")

@@ -62,7 +62,7 @@ class Procedures:
         self._trim_held: dict[Lane, tuple[int, float]] = {}  # a limit within its grace, and when it was found
         self._trim_next: deque[Lane] = deque()  # chosen, and not looked at yet
         self._trim_last: Lane | None = None  # looked at last: the next are those behind it
-        self._lane_ended_ms: float | None = None
+        self._lanes_ended_ms: dict[Hashable, float] = {}  # within the last minute, by each of its causes
         self._even = (-1, -1, 0.0)  # what there was when nothing had to be evened out, and when to look again
         self._told: dict[int, tuple[float, Lane]] = {}  # regions that were told to move lately: when, and from where
         self._targets = FailedTargets()
@@ -190,16 +190,18 @@ class Procedures:
         self, now_ms: float, wall_ms: int, state: ClusterState, inventory: Inventory, seen: dict[Hashable, float]
     ) -> list[Decision]:
         again: list[int] = []
+        self._lanes_ended_ms = {key: ms for key, ms in self._lanes_ended_ms.items() if now_ms - ms < LANE_ENDS_EVERY_MS}
         for region_id, failure in state.failures.items():
             region = state.regions[region_id]
             waiting = region.phase is Phase.OPENING and not state.is_over(region.lane) and not failure.read_only
             if not waiting or failure.kind in HOPELESS or failure.epoch != region.epoch:
                 continue
             age_ms = self._since(seen, (region_id, failure.epoch, failure.kind), now_ms)
-            if _needs_lane_end(region, failure) and self._may_end_a_lane(now_ms):
+            causes = _causes_of_lane_end(region_id, region, failure)
+            if causes and self._lanes_ended_ms.keys().isdisjoint(causes):
                 ended = self._end_lane(region_id, region, failure, wall_ms, state, inventory)
                 if ended:
-                    self._lane_ended_ms = now_ms
+                    self._lanes_ended_ms |= dict.fromkeys(causes, now_ms)
                     return [ended]
             if age_ms >= wait_ms(region, failure):
                 again.append(region_id)
@@ -208,9 +210,6 @@ class Procedures:
         again = sorted(again)[: state.config.failover_regions_max]  # an apply stalls all else (0030)
         said = f"{regions_said(len(again))} that failed to open: again, under a new epoch"
         return [Decision("reopen", said, Reopen(region_ids=tuple(again), sentence=said))]
-
-    def _may_end_a_lane(self, now_ms: float) -> bool:
-        return self._lane_ended_ms is None or now_ms - self._lane_ended_ms >= LANE_ENDS_EVERY_MS
 
     def _end_lane(
         self,
@@ -294,11 +293,12 @@ def wait_ms(region: RegionRecord, failure: Failure) -> float:
     return min(RETRY_MS_MAX, RETRY_MS * 2.0 ** min(failure.times - 1, DOUBLINGS_MAX))
 
 
-def _needs_lane_end(region: RegionRecord, failure: Failure) -> bool:
-    if failure.kind == "lane_over":
-        return True  # its own writer is out of it: no claim can begin a stay there
+def _causes_of_lane_end(region_id: int, region: RegionRecord, failure: Failure) -> tuple[Hashable, ...]:
+    """Nothing unless the lane has to end. Each cause ends one lane a minute, so a lasting fault sets off no storm."""
+    if failure.kind == "lane_over":  # its own writer is out of it, so no region has anything to lose there
+        return region_id, (region.lane.node_id, region.lane.index)
     stuck = failure.kind in ("lane_not_over", "fenced") and failure.times >= TIMES_BEFORE_LANE_ENDS
-    return stuck and not _left_its_lane(region)
+    return ("a lane that works",) if stuck and not _left_its_lane(region) else ()
 
 
 class ProcedureView(Struct, frozen=True):

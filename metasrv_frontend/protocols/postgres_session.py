@@ -252,11 +252,11 @@ class Session:
         if is_empty(sql):
             return None
         statement = (await self._queries.read(sql))[0]
+        if name := config_column(statement.text):  # to describe it must set nothing
+            return pa.schema([(name, pa.string())])
         if can_flow(statement):
             statement = await self._plain(statement)
             return await self._within(lambda asker: self._queries.columns(statement, asker))
-        if name := config_column(statement.text):  # to describe it must set nothing
-            return pa.schema([(name, pa.string())])
         if statement.verb not in SHOWS:
             return columns_of_order(await self._queries.parsed(statement)) if statement.verb == "ADMIN" else None
         outcome = await self._run(statement)
@@ -370,6 +370,8 @@ class Session:
         if done.tag in ("DEALLOCATE ALL", "DISCARD ALL"):
             for name in self._kept.statements.keys() - {""}:
                 self._kept.forget("S", name)
+        if done.tag == "CLOSE CURSOR ALL":
+            self._kept.close_portals()
         if done.warning:
             self._stream.write(warning(done.warning))
         if done.tag in ("COMMIT", "ROLLBACK") and self._block.status == "I":

@@ -44,10 +44,14 @@ _SHOW = re.compile(r"SHOW\s+(?P<name>TIME\s+ZONE|TRANSACTION\s+ISOLATION\s+LEVEL
 _RESET = re.compile(r"(?:RESET|DISCARD)\s+(?P<name>[\w.\"]+)\s*", re.IGNORECASE)
 _DEALLOCATE = re.compile(r'DEALLOCATE\s+(?:PREPARE\s+)?(?:(?P<plain>\w+)|"(?P<quoted>[^"]+)")', re.IGNORECASE)
 _SET_CONFIG = re.compile(  # as Django sets the time zone
-    r"SELECT\s+(?:pg_catalog\.)?set_config\(\s*'(?P<name>TimeZone|search_path|statement_timeout)'\s*,"
+    r"SELECT\s+(?:pg_catalog\.)?set_config\("
+    r"\s*'(?P<name>TimeZone|search_path|statement_timeout|(?:default_)?transaction_read_only)'\s*,"
     r"\s*'(?P<value>[^']*)'\s*,\s*(?:(?P<local>true|'t')|false|'f')\s*\)(?:\s*AS\s+(?P<alias>\w+))?\s*",
     re.IGNORECASE,
 )
+# Pools clean a connection with these. Nobody can hold a lock here, or listen.
+_UNLOCK = re.compile(r"SELECT\s+(?:pg_catalog\.)?pg_advisory_unlock_all\(\s*\)\s*", re.IGNORECASE)
+_CLEAN = re.compile(r"UNLISTEN\s*\*|CLOSE\s+ALL|SET\s+SESSION\s+AUTHORIZATION\s+DEFAULT", re.IGNORECASE)
 _BEGIN = frozenset({"BEGIN", "START"})
 _END = frozenset({"COMMIT", "END", "ROLLBACK", "ABORT"})
 _SAVEPOINTS = frozenset({"SAVEPOINT", "RELEASE"})
@@ -248,13 +252,19 @@ class InFailedBlock(QueryFailed):
 
 
 def config_column(sql: str) -> str:
-    """The name of the one column of a query that only changes a setting; "" for any other statement."""
+    """The name of the one column of a query that only changes its connection; "" for any other statement."""
+    if _UNLOCK.fullmatch(sql):
+        return "pg_advisory_unlock_all"
     found = _SET_CONFIG.fullmatch(sql)
     return (found["alias"] or "set_config").lower() if found else ""
 
 
 def about_settings(verb: str, sql: str, settings: Settings) -> Done | None:
-    """SET, RESET, DISCARD and SHOW of a setting, set_config() and DEALLOCATE; None for all else. Raises QueryFailed."""
+    """Run a statement about settings, or one that cleans the connection; None for others. Raises QueryFailed."""
+    if verb == "SELECT" and _UNLOCK.fullmatch(sql):
+        return Done("SELECT", (config_column(sql), ""))
+    if _CLEAN.fullmatch(sql):
+        return Done("CLOSE CURSOR ALL" if verb == "CLOSE" else verb)
     if verb == "DEALLOCATE" and (found := _DEALLOCATE.fullmatch(sql)):
         plain = (found["plain"] or "").lower()
         return Done("DEALLOCATE ALL") if plain == "all" else Done("DEALLOCATE", forgets=found["quoted"] or plain)

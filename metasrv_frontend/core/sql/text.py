@@ -32,7 +32,9 @@ _KNOWN = (
     "there are SELECT, INSERT, DELETE, TRUNCATE, CREATE, ALTER, DROP, COPY, SHOW, DESCRIBE, EXPLAIN, ADMIN, USE and "
     "SET TIME_ZONE"
 )
-_NARROWS = (TokenType.WHERE, TokenType.AND, TokenType.LIMIT, TokenType.ORDER_BY, TokenType.USING)
+_CHANGES = ("ADMIN", "ALTER", "COPY", "CREATE", "DELETE", "DROP", "INSERT", "TRUNCATE")
+_OF_POSTGRES = ("ABORT", "CLOSE", "DEALLOCATE", "DISCARD", "END", "RELEASE", "RESET", "SAVEPOINT", "UNLISTEN")
+_VERBS = frozenset({*READS, *_CHANGES, *_OF_POSTGRES, *_ELSEWHERE})
 _DIALECT = People()
 _LONE_RETURN = re.compile(r"\r(?!\n)")
 
@@ -97,8 +99,9 @@ def statements(sql: str) -> list[Statement]:
     ends = [place for place, word in enumerate(words) if word.token_type is TokenType.SEMICOLON]
     for begin, end in zip([0, *(end + 1 for end in ends)], [*ends, len(words)], strict=True):
         if begin < end:
-            if found and words[begin].token_type in _NARROWS:  # the DELETE would take more
-                raise SqlSyntax(f"there is a semicolon before {words[begin].text}, so nothing was run")
+            if found and words[begin].text.upper() not in _VERBS:  # it may be the end of a DELETE's condition
+                stray = f"there is a semicolon before {words[begin].text[:40]}, which begins no statement here"
+                raise SqlSyntax(f"{stray}, so nothing was run")
             found.append(Statement(rest, words[begin:end], size=words[end - 1].end - words[begin].start))
     if not found:
         raise SqlSyntax("there is no statement")

@@ -35,6 +35,8 @@ async def test_who_says_that_he_only_reads_changes_nothing(tmp_path: Path) -> No
             ("SET default_transaction_read_only = y; BEGIN; SET default_transaction_read_only = off", "ROLLBACK"),
             ("SET SESSION CHARACTERISTICS AS TRANSACTION READ ONLY", "RESET ALL"),
             ("SET default_transaction_read_only = true", "RESET ALL"),
+            ("SELECT set_config('default_transaction_read_only', 'on', false)", "RESET ALL"),
+            ("BEGIN; SELECT set_config('transaction_read_only', 'on', true)", "ROLLBACK"),
         ):
             await client.execute(begin.encode())
             with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
@@ -76,6 +78,8 @@ async def test_nothing_is_deleted_by_a_text_that_says_something_else(tmp_path: P
             ("DELETE FROM cpu; WHERE host = 'a'", "semicolon before WHERE"),
             ("DELETE FROM cpu WHERE usage > 0; AND host = 'a'", "semicolon before AND"),
             ("DELETE FROM cpu; LIMIT 1", "semicolon before LIMIT"),
+            ("DELETE FROM cpu WHERE greptime_timestamp < now(); - INTERVAL '100 years'", "semicolon before -"),
+            ("DROP TABLE cpu;_old", "semicolon before _old"),
             ("DROP TABLE IF EXISTS .cpu", "is empty"),
             ("TRUNCATE public..cpu", "is empty"),
             ("BEGIN; COMMIT AND CHAIN", "AND CHAIN"),

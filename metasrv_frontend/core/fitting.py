@@ -4,8 +4,10 @@ A table that is still to be made is one that has only its time column. A value t
 that has it, with words, and no other.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Container, Iterable, Iterator, Sequence
 
+import numpy as np
+import numpy.typing as npt
 import pyarrow as pa
 
 from groundwork.core.arrow import arrow_type
@@ -14,6 +16,8 @@ from metasrv_frontend.core.decimals import checked_cast
 from metasrv_frontend.core.refusals import Refusals
 from metasrv_frontend.core.sql.values import NOT_OF_TYPE, of_text
 from metasrv_frontend.core.table_rows import FieldColumn, TableRows
+
+Mask = npt.NDArray[np.bool_]  # for each row, whether it has something
 
 
 def time_column(name: str) -> Column:
@@ -55,21 +59,13 @@ def fits(rows: TableRows, columns: Iterable[Column]) -> bool:
 def fitting(rows: TableRows, columns: Sequence[Column], refusals: Refusals) -> TableRows:
     """The rows that a table of these columns can hold, once it is widened by what is new. The others are refused."""
     known = {c.name: c for c in columns}
-    room = COLUMNS_MAX - len(columns)
     # These go first: else a row that is refused would make a tag of what the others have as a field.
-    unfit = {
-        row: f"{name!r} is a tag, not a field"
-        for name in rows.tags
-        if name in rows.fields and name not in known
-        for row, value in enumerate(rows.fields[name].values)
-        if value is not None and rows.tags[name][rows.row_series[row]]
-    }
-    rows, unfit = _without(rows, unfit, refusals), {}
+    rows = _without(rows, dict(_in_other_role(rows, known)), refusals)
+    rows = _without(rows, dict(_without_room(rows, known)), refusals)
+    unfit: dict[int, str] = {}
     for tag, values in rows.tags.items():
-        new = Column(tag, "string", ColumnRole.TAG)
-        column = known.setdefault(tag, new)
-        room -= column is new
-        reason = _no_room(tag) if room < 0 and column is new else _no_tag(column)
+        column = known.setdefault(tag, Column(tag, "string", ColumnRole.TAG))
+        reason = _no_tag(column)
         if reason:
             unfit.update((row, reason) for row, series in enumerate(rows.row_series) if values[series])
         elif column.type != "string" and (wrong := _not_of_type(set(values) - {""}, column)):
@@ -77,13 +73,44 @@ def fitting(rows: TableRows, columns: Sequence[Column], refusals: Refusals) -> T
             unfit.update((row, reason) for row, series in enumerate(rows.row_series) if values[series] in wrong)
     for field in rows.fields.values():
         if field.name in known:
-            unfit.update(_unfit_rows(known[field.name], field, room))
+            unfit.update(_unfit_rows(known[field.name], field))
     rows, unfit = _without(rows, unfit, refusals), {}  # a row that is refused gives no new field its type
     for field in rows.fields.values():
         if field.name not in known:
-            room -= 1
-            unfit.update(_unfit_rows(None, field, room))
+            unfit.update(_unfit_rows(Column(field.name, field.best_type(), ColumnRole.FIELD), field))
     return _without(rows, unfit, refusals)
+
+
+def _with_tag(rows: TableRows, name: str) -> Mask:
+    return np.array([bool(value) for value in rows.tags[name]], bool)[np.frombuffer(rows.row_series, np.int32)]
+
+
+def _with_field(rows: TableRows, name: str) -> Mask:
+    return np.array([value is not None for value in rows.fields[name].values], bool)
+
+
+def _in_other_role(rows: TableRows, known: Container[str]) -> Iterator[tuple[int, str]]:
+    """A new name that is both a tag and a field becomes what more rows have it as. The other rows, and why."""
+    for name in rows.tags:
+        if name in rows.fields and name not in known:
+            tag, field = _with_tag(rows, name), _with_field(rows, name)
+            yield from ((row, f"{name!r} is a tag, not a field") for row in np.flatnonzero(tag & field).tolist())
+            is_tag = tag.sum() >= field.sum()
+            reason = f"{name!r} is a tag, not a field" if is_tag else f"{name!r} is a field, not a tag"
+            yield from ((row, reason) for row in np.flatnonzero(field & ~tag if is_tag else tag & ~field).tolist())
+
+
+def _without_room(rows: TableRows, known: Collection[str]) -> Iterator[tuple[int, str]]:
+    """Where the new columns are too many, those that most rows have are made. The rows that need another, and why."""
+    tags, fields = ([name for name in names if name not in known] for names in (rows.tags, rows.fields))
+    room = COLUMNS_MAX - len(known)
+    if len(tags) + len(fields) <= room:
+        return
+    having = {name: _with_tag(rows, name) for name in tags} | {name: _with_field(rows, name) for name in fields}
+    left = np.ones(len(rows.row_series), bool)
+    for name in sorted(having, key=lambda name: -int(having[name].sum()))[room:]:
+        yield from ((row, _no_room(name)) for row in np.flatnonzero(having[name] & left).tolist())
+        left &= ~having[name]
 
 
 def not_needing(rows: TableRows, columns: Sequence[Column], reason: str, refusals: Refusals) -> TableRows:
@@ -124,12 +151,10 @@ def _not_of_type(texts: set[str], column: Column) -> set[str]:
     return set() if readable(list(texts)) else {text for text in texts if not readable([text])}
 
 
-def _unfit_rows(column: Column | None, field: FieldColumn, room: int) -> Iterator[tuple[int, str]]:
+def _unfit_rows(column: Column, field: FieldColumn) -> Iterator[tuple[int, str]]:
     """The rows that have a value of this field for which there is no place, and why."""
-    if column is None and room >= 0:
-        column = Column(field.name, field.best_type(), ColumnRole.FIELD)
-    if column is None or column.role is not ColumnRole.FIELD:
-        reason = _no_room(field.name) if column is None else f"{field.name!r} is {_what(column)}, not a field"
+    if column.role is not ColumnRole.FIELD:
+        reason = f"{field.name!r} is {_what(column)}, not a field"
         yield from ((row, reason) for row, value in enumerate(field.values) if value is not None)
         return
     for row, has in field.unfit(column.type):

@@ -42,7 +42,7 @@ from metasrv_frontend.core.table_rows import FieldColumn, TableRows, Value
 _HASH = ord("#")  # a comment begins with it; blanks and control characters lie below
 # Absent fields and tags in one body: lines that each have one of their own would make far more of them than bytes.
 NULLS_MAX = 10_000_000
-TABLES_MAX = 1_000  # each may have to be made first, one after another
+TABLES_MAX = 10_000  # as many as a batch of an agent has lines: not every agent splits what gets 413
 HEADS_KEPT_MAX = 100_000  # a head that is forgotten is parsed again, and becomes another series
 
 
@@ -60,13 +60,19 @@ def parse_lines(
     return parser.good()
 
 
+def _check_count(count: int, most: int, what: str, table: TableRows, number: int) -> None:
+    if count > most:
+        raise BadLine(number, f"more than {most} {what} in table {table.name!r}")
+
+
 class _Parser:
     def __init__(self, body: bytes, unit_ns: int, now_ns: int, refusals: Refusals, columns_max: int) -> None:
         self._body = body
         self._unit_ns = unit_ns
         self._now_ns = now_ns
         self._refusals = refusals
-        self._columns_max = columns_max
+        self._columns_max = columns_max  # of one line
+        self._names_max = 2 * columns_max  # of one table: a wide line leaves room for the others until they are fitted
         self._begin()
 
     def _begin(self) -> None:
@@ -204,7 +210,9 @@ class _Parser:
         rows = len(table.row_series)
         by_raw = table.by_raw
         filled = 0
-        for part in fields.split(b",", self._columns_max + 1):  # one more than may be: a line may be all of the body
+        parts = fields.split(b",", self._columns_max)  # one more than may be: a line may be all of the body
+        _check_count(len(parts), self._columns_max, "fields", table, number)
+        for part in parts:
             key, _, raw = part.partition(b"=")
             column = by_raw.get(key)
             if (
@@ -263,8 +271,7 @@ class _Parser:
             name = checked_name(grammar.plain_name(key), number, "field")
             column = table.fields.get(name)
             if column is None:
-                if len(table.fields) >= self._columns_max:
-                    raise BadLine(number, f"more than {self._columns_max} fields in table {table.name!r}")
+                _check_count(len(table.fields) + 1, self._names_max, "fields", table, number)
                 self._count_nulls(rows)
                 column = table.fields[name] = FieldColumn(name, column_type, rows)
             table.by_raw[key] = column
@@ -304,8 +311,9 @@ class _Parser:
             if tag in found:
                 raise BadLine(number, f"the tag {tag!r} is there twice")
             found[tag] = decoded(value, number, f"the value of tag {tag!r}")
-        if len(table.tags) + len(found) > self._columns_max < len(table.tags.keys() | found):
-            raise BadLine(number, f"more than {self._columns_max} tags in table {name!r}")
+        _check_count(len(found), self._columns_max, "tags", table, number)
+        if len(table.tags) + len(found) > self._names_max:
+            _check_count(len(table.tags.keys() | found), self._names_max, "tags", table, number)
         if not table.series:
             if len(self._tables) >= TABLES_MAX:
                 raise TooCostly(f"more than {TABLES_MAX} tables")
@@ -341,6 +349,7 @@ class _Parser:
         rows, filled = len(table.row_series), 0
         position = grammar.spaces(body, position, number, "there are no fields")
         while True:
+            _check_count(filled + 1, self._columns_max, "fields", table, number)
             key, typed, position = grammar.field(body, position, number)
             self._field(table, key, typed, rows, number)
             filled += 1

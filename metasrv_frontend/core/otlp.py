@@ -117,13 +117,14 @@ def _scope_labels(metrics: wire.ScopeMetrics) -> dict[str, str]:
 
 
 def _labels(attributes: Iterable[KeyValue]) -> dict[str, str]:
-    values: dict[str, list[str]] = {}
+    values: dict[str, list[tuple[str, str]]] = {}
     for attribute in attributes:
         name = _NOT_IN_LABELS.sub("_", attribute.key)
         if name[:1].isdigit() or (name.startswith("_") and not name.startswith("__")):
             name = f"key_{name.lstrip('_')}"
-        values.setdefault(name, []).append(_text(attribute.value))
-    return {name: ";".join(texts) for name, texts in values.items()}  # `a.b` and `a_b` are one label
+        values.setdefault(name, []).append((attribute.key, _text(attribute.value)))
+    # `a.b` and `a_b` are one label, whichever comes first.
+    return {name: ";".join(text for _, text in sorted(pairs)) for name, pairs in values.items()}
 
 
 def _text(value: AnyValue) -> str:

@@ -31,13 +31,14 @@ class Guard:
         """Let it through, or refuse it."""
         user = ANYBODY
         if self._users.needed and scope["path"] not in FOR_ALL:
+            path = scope["path"].removesuffix("\n")  # a route also takes its path with a line end behind it
+            writes = scope["method"] not in ("GET", "HEAD") and path not in BY_STATEMENT | READS_BY_POST
             try:
                 user = await self._user(scope)
-                path = scope["path"].removesuffix("\n")  # a route also takes its path with a line end behind it
                 if path not in BY_STATEMENT:
-                    user.check("r" if scope["method"] in ("GET", "HEAD") or path in READS_BY_POST else "w")
+                    user.check("w" if writes else "r")
             except (NotLetIn, NotAllowed, TooManyTries) as error:
-                await _refusal(error)(scope, receive, send)
+                await _refusal(error, writes)(scope, receive, send)
                 return
         scope.setdefault("state", {})["user"] = user
         if scope["path"] not in FOR_ALL:
@@ -71,11 +72,13 @@ def credentials(headers: Headers, query: str) -> tuple[str, str] | None:
     return (name, password) if colon else None
 
 
-def _refusal(error: MetasrvError) -> JSONResponse:
-    """In the fields that clients of InfluxDB and GreptimeDB read."""
-    status, code = {NotLetIn: (401, "unauthorized"), NotAllowed: (403, "forbidden")}.get(
-        type(error), (429, "too many requests")
-    )
+def _refusal(error: MetasrvError, writes: bool) -> JSONResponse:
+    """In the fields that clients of InfluxDB and GreptimeDB read.
+
+    A password that was not looked at may be right, and agents drop the rows that get a 429.
+    """
+    later = (503, "unavailable") if writes else (429, "too many requests")
+    status, code = {NotLetIn: (401, "unauthorized"), NotAllowed: (403, "forbidden")}.get(type(error), later)
     headers = {"WWW-Authenticate": 'Basic realm="metasrv"'} if status == 401 else {}
-    headers |= {"Retry-After": "60"} if status == 429 else {}
+    headers |= {"Retry-After": "60"} if isinstance(error, TooManyTries) else {}
     return JSONResponse({"code": code, "message": str(error), "error": str(error)}, status, headers)

@@ -35,8 +35,13 @@ def test_more_tables_than_could_be_made_are_refused() -> None:
     """One a line, those of 32 MiB took 5 GiB."""
     body = b"\n".join(b"t%d v=1" % n for n in range(line_protocol.TABLES_MAX))
     assert len(parse_lines(body)) == line_protocol.TABLES_MAX
-    with pytest.raises(TooCostly, match="more than 1000 tables: send smaller ones"):
+    with pytest.raises(TooCostly, match="more than 10000 tables: send smaller ones"):
         parse_lines(body + b"\nt v=1")
+
+
+def test_each_line_of_an_agents_batch_may_have_its_own_table() -> None:
+    """As from statsd or a scrape. For a 413 one output of Telegraf drops the batch, and another is stuck with it."""
+    assert len(parse_lines(b"\n".join(b"t%d v=1" % n for n in range(5_000)))) == 5_000
 
 
 def test_absent_tags_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -153,3 +153,24 @@ def test_a_line_that_is_refused_gives_no_new_field_its_type() -> None:
     """The good lines were refused for a column that the table never got."""
     rows, refused = written('m v="s",b="x" 1\nm b=1 2\nm b=2 3', V)
     assert (rows, [line for line, _ in refused]) == ([(None, 1.0), (None, 2.0)], [1])
+
+
+@pytest.mark.parametrize("place", [0, 2])
+@pytest.mark.parametrize(
+    "odd",
+    [
+        pytest.param("m,v=a x=1", id="a field as a tag"),
+        pytest.param("m h=1", id="a tag as a field"),
+        *(pytest.param(f"m,{','.join(f't{i}=a' for i in range(n))} x=1", id=f"{n} tags") for n in (998, 1_000)),
+        *(pytest.param(f"m {','.join(f'f{i}=1' for i in range(n))}", id=f"{n} fields") for n in (999, 1_500)),
+        pytest.param("m " + ",".join(f'f{i}="a"' for i in range(2_500)), id="2500 strings"),
+    ],
+)
+def test_one_odd_line_does_not_take_the_new_columns_of_the_others(odd: str, place: int) -> None:
+    """It did, also where it was refused itself, and an agent dropped the whole batch."""
+    lines = [f"m,h=a v={n},w=1 {n}" for n in range(4)]
+    lines.insert(place, odd)
+    refusals = Refusals()
+    rows = fitting(parse_lines("\n".join(lines).encode(), refusals=refusals)["m"], (TIME,), refusals)
+    assert [refusal.line for refusal in refusals.listed] == [place + 1]
+    assert [column.name for column in new_columns(rows, (TIME,))] == ["h", "v", "w"]

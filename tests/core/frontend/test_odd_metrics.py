@@ -91,3 +91,9 @@ def test_attributes_that_json_has_no_number_for_stay_apart() -> None:
     odd = ["Infinity", "-Infinity", "NaN"]
     points = [POINT | {"attributes": [{"key": "d", "value": {"doubleValue": value}}]} for value in odd]
     assert list(otlp.rows_of(request_of("gauge", points), Refusals())["m"].tags["d"]) == odd
+
+
+@pytest.mark.parametrize("step", [1, -1])
+def test_the_order_of_two_attributes_with_one_label_makes_no_other_series(step: int) -> None:
+    sent = request_of("gauge", [POINT], [("a.b", "y"), ("a_b", "x")][::step])
+    assert otlp.rows_of(sent, Refusals())["m"].tags["a_b"] == ["y;x"]

@@ -127,6 +127,8 @@ async def test_users_and_tls(tmp_path: Path) -> None:
             assert (last.status_code, "wrong_passwords_max" in last.text) == (429, True)
             for who, status in ((("agent", "another"), 429), (("ann", "secret"), 200)):  # she had been let in
                 assert (await http.get("/metrics", auth=who)).status_code == status
+            for path in ("/write", "/v1/prometheus/write"):  # agents drop what gets 429
+                assert (await http.post(path, auth=("agent", "another"))).status_code == 503
             with pytest.raises(psycopg.OperationalError, match="wrong_passwords_max"):
                 await psycopg.AsyncConnection.connect(f"{address} user=ann password=secret")
 

@@ -130,6 +130,7 @@ class Frontend:
     async def stop(self) -> None:
         """Say that it is not ready, finish what is under way for a while, stop listening, let go of everything."""
         self._stopping = True
+        self._postgres.take_no_more()
         until_ms = self._clock.now_ms() + STOP_MS_MAX
         while (self._under_way or self._postgres.busy or self._flight.busy) and self._clock.now_ms() < until_ms:
             await self._clock.sleep(STOP_LOOK_MS)

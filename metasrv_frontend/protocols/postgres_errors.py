@@ -41,6 +41,17 @@ class SlowLogin(MetasrvError):
     """A client took too long to log in, or the longest of too many."""
 
 
+class Stopping(MetasrvError):
+    """A client that is let in begins a statement, and the frontend is about to end."""
+
+    def __init__(self) -> None:
+        super().__init__("this frontend is stopping, so nothing more is run: connect again, to another one")
+
+
+class NoLogins(Stopping):
+    """A client comes, and the frontend is about to end. By this code it tries the next host of its address."""
+
+
 class NoSuchStatement(MetasrvError):
     """A client names a statement or a portal that it has not made, or has closed."""
 
@@ -70,6 +81,8 @@ def sqlstate(error: MetasrvError) -> str:
             return "08P01"
         case TooManyConnections():
             return "53300"
+        case Stopping():
+            return "57P03" if isinstance(error, NoLogins) else "57P01"
         case NoSuchStatement():
             return "26000"
         case NotLetIn():

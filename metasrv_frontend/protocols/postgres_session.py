@@ -49,7 +49,7 @@ from metasrv_frontend.core.users import NotLetIn, User
 from metasrv_frontend.flow import Flow
 from metasrv_frontend.metrics import Metrics
 from metasrv_frontend.protocols.postgres_copy import ROWS_AT_ONCE, give_rows, take_rows
-from metasrv_frontend.protocols.postgres_errors import OtherColumns, refusal, sqlstate, warning
+from metasrv_frontend.protocols.postgres_errors import OtherColumns, Stopping, refusal, sqlstate, warning
 from metasrv_frontend.protocols.postgres_kept import Described, Kept, Portal
 from metasrv_frontend.protocols.postgres_outcomes import Outcome, outcome_of, tag_of
 from metasrv_frontend.protocols.postgres_stream import Left, Stream
@@ -74,6 +74,7 @@ class Session:
         self._settings = settings
         self._user = user
         self.secret = secret
+        self.stopping = False  # then nothing new is begun
         self._block = Block()
         self._kept = Kept()
         self._stop: asyncio.Future[None] | None = None  # of the statement that runs
@@ -81,8 +82,8 @@ class Session:
 
     @property
     def busy(self) -> bool:
-        """Whether a statement runs."""
-        return self._stop is not None
+        """Whether a statement runs, or a block has made some of its changes."""
+        return self._stop is not None or (self._block.status == "T" and self._block.changed)
 
     def cancel(self) -> None:
         """End the statement that runs, if one does."""
@@ -90,7 +91,7 @@ class Session:
             self._stop.set_result(None)
 
     async def run(self) -> None:
-        """Until the client leaves. Raises Left, BadMessage, NotLetIn."""
+        """Until the client leaves. Raises Left, BadMessage, NotLetIn, Stopping."""
         self._stream.gone.add_done_callback(lambda _: self.cancel())
         try:
             await self._converse()
@@ -101,8 +102,11 @@ class Session:
         self._tell_settings()
         self._stream.write(messages.ready("I"))
         await self._stream.flush()
-        skipping = False
+        skipping, at_rest = False, True
         while not isinstance(message := await self._stream.next(), Terminate):
+            if self.stopping and at_rest and self._block.status == "I":
+                raise Stopping
+            at_rest = isinstance(message, Query | Sync)
             if isinstance(message, Sync):
                 skipping = False
             elif skipping or isinstance(message, CopyPart):

@@ -121,10 +121,15 @@ def _changed(node: exp.Expr, session: Mapping[str, str], settings: Mapping[str, 
     match node:
         case exp.Table():
             return _table(node)
+        case exp.Unnest() if node.alias and not node.alias_column_names:  # its one column has the same name
+            node.args["alias"].set("columns", [node.args["alias"].this.copy()])
         case exp.Select() if not node.expressions:  # which PostgreSQL takes behind EXISTS
             return node.select("1")
         case exp.Column() if node.name.lower() in _WORDS and not (node.table or node.this.quoted):
             return exp.Literal.string(session[_WORDS[node.name.lower()]])
+        case exp.Column(parent=exp.EQ() | exp.NEQ() as comparison) if node.name.lower() == "typreceive":
+            by_name = any(literal.is_string for literal in comparison.find_all(exp.Literal))
+            return node if by_name else exp.func("to_regproc", node.copy())  # a function has a name and a number
         case exp.Column() if node.db.lower() == INFORMATION:
             node.set("db", None)
         case exp.Operator() if node.text("operator") == "~":

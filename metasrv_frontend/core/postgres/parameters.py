@@ -41,6 +41,7 @@ _FLOATS = {FLOAT4: ">f", FLOAT8: ">d"}
 _TEXTS = frozenset({0, TEXT, UNKNOWN, 18, 19, 1042, 1043})  # char, name, char(n), varchar
 # With whole days, a day and an interval would be described as a day, and the hours of the answer be cut off.
 _STAND_INS = {INTERVAL: b"1 hour", DATE: b"2000-01-01", TIMESTAMP: b"2000-01-01", TIMESTAMPTZ: b"2000-01-01 00:00Z"}
+_TYPE_NAMES = {BOOL: "BOOLEAN", INT2: "SMALLINT", INT4: "INT", INT8: "BIGINT", FLOAT4: "REAL", FLOAT8: "DOUBLE"}
 _EPOCH = datetime.datetime(2000, 1, 1)  # noqa: DTZ001  # the zone is the type's
 
 
@@ -120,7 +121,26 @@ def bound(sql: str, literals: Sequence[str]) -> str:
 
 def with_stand_ins(sql: str, types: Sequence[int]) -> str:
     """The statement as it is planned before it has values. The engine takes `now() - NULL` for a length of time."""
-    return bound(sql, [literal(_STAND_INS.get(kind), kind, False) for kind in types])
+    literals = [literal(_STAND_INS.get(kind), kind, False) for kind in types]
+    for place in _whole_columns(sql):
+        if place <= len(types) and types[place - 1] in _TYPE_NAMES:  # a bare NULL would be described as text
+            literals[place - 1] = f"CAST(NULL AS {_TYPE_NAMES[types[place - 1]]})"
+    return bound(sql, literals)
+
+
+def _whole_columns(sql: str) -> Iterator[int]:
+    """Each `$n` that is by itself a column of the answer."""
+    if uses_of(sql)(0) is not Use.ASKED:
+        return
+    words, depth = _words(sql), 0
+    for before, word, behind in zip(["", *words], words, [*words[1:], ";"], strict=False):
+        depth += (word == "(") - (word == ")")
+        if not depth and before in (",", "SELECT") and behind in _BEHIND_A_VALUE and re.fullmatch(_PLACE, word):
+            yield int(word[1:])
+
+
+def _words(sql: str) -> list[str]:
+    return [found[0].upper() for found in _WORDS.finditer(sql) if not found[0].startswith(("--", "/*"))]
 
 
 def numbered(sql: str) -> str:
@@ -140,7 +160,7 @@ def uses_of(sql: str) -> Callable[[int], Use]:
 
 def _in_expressions(sql: str) -> Iterator[int]:
     """Each `$n` of an INSERT that is no whole value of a row, no whole column of its query, and has no cast."""
-    words = [found[0].upper() for found in _WORDS.finditer(sql) if not found[0].startswith(("--", "/*"))]
+    words = _words(sql)
     depth, listed_at = 0, -1  # the depth of brackets at which values are listed
     for before, word, behind in zip(["", *words], words, [*words[1:], ";"], strict=False):
         depth += (word == "(") - (word == ")")

@@ -129,7 +129,8 @@ class Settings:
         if len(name) + len(value) > SETTING_CHARACTERS_MAX or len(self._now) + (lower not in self._now) > SETTINGS_MAX:
             limits = f"at most {SETTINGS_MAX} settings, of {SETTING_CHARACTERS_MAX:,} characters each"
             raise QueryFailed(Code.RESOURCES_EXHAUSTED, f"a connection has {limits}")
-        if known in _FIXED and _plain(value) != _plain(now):
+        as_it_is = lower == "client_encoding" and _plain(value) == "sql_ascii"  # so psql asks where no locale is set
+        if known in _FIXED and _plain(value) != _plain(now) and not as_it_is:
             raise QueryFailed(Code.UNSUPPORTED, f"{known} is always {now} here, not {value!r}")
         if lower == "statement_timeout" and _TIMEOUT.fullmatch(value) is None:
             raise QueryFailed(

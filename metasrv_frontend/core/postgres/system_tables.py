@@ -16,6 +16,7 @@ from metasrv_frontend.core.postgres.system_columns import COLUMNS
 from metasrv_frontend.core.views import ListedView
 
 PG_CATALOG, PG_CLASS, PUBLIC, OWNER, HEAP, BTREE = 11, 1259, 2200, 10, 2, 403
+RECEIVERS = 2_400  # the number of the first function that reads a binary value
 FIRST_OID = 16_384  # below are PostgreSQL's own
 _ARROW: dict[str, Any] = {
     "": pa.string(), "text": pa.string(), "char": pa.string(), "bool": pa.bool_(), "int2": pa.int16(),
@@ -51,6 +52,9 @@ TYPES = [
     Type(1186, "interval", 16, "T", 1187, "interval"), Type(1700, "numeric", -1, "N", 1231, "numeric"),
 ]  # fmt: skip
 _BY_OID = {kind.oid: kind for kind in TYPES}
+# ADBC knows a type by the name of this function, and Npgsql a list.
+_PARTED = ("date", "time", "timestamp", "timestamptz", "interval", "numeric", "json")
+_RECEIVERS = [*(f"{kind.name}{'_' * (kind.name in _PARTED)}recv" for kind in TYPES), "array_recv"]
 
 
 def _layout() -> dict[str, list[tuple[str, str]]]:
@@ -106,6 +110,10 @@ def system_tables(
             "name": list(settings), "setting": list(settings.values()), "context": "user", "vartype": "string",
         },
         "pg_type": _types(),
+        "pg_proc": {
+            "oid": [RECEIVERS + n for n in range(len(_RECEIVERS))], "proname": _RECEIVERS,
+            "pronamespace": PG_CATALOG, "proowner": OWNER, "prokind": "f",
+        },
         "information_schema.schemata": {"catalog_name": database, "schema_name": names, "schema_owner": user},
         **_relations(tables, views, schemas, user),
         **_information(tables, views, database),
@@ -116,6 +124,8 @@ def system_tables(
 def helper_tables(tables: Sequence[Table], schema: str) -> dict[str, pa.Table]:
     """What the functions look up: the names of types and of things, those of the schema, and the columns of keys."""
     names = {"pg_class": PG_CLASS, "pg_type": 1247, "pg_proc": 1255, "pg_constraint": 2606, "pg_namespace": 2615}
+    names |= {f"pg_catalog.{name}": oid for name, oid in names.items()}
+    names |= {f"{info.database}.{info.name}": table_oid(info) for info in tables}
     names |= {info.name: table_oid(info) for info in tables if info.database == schema}
     visible = [table_oid(info) + n for info in tables if info.database == schema for n in (0, 1)]
     keys = [", ".join(info.schema.columns[place - 1].name for place in _key(info)) for info in tables]
@@ -142,6 +152,7 @@ def _types() -> Columns:
         "typcategory": [t.category for t in TYPES] + ["A"] * len(lists),
         "typarray": [t.listed for t in TYPES] + [0] * len(lists),
         "typelem": [0] * len(TYPES) + [t.oid for t in lists],
+        "typreceive": _RECEIVERS[:-1] + _RECEIVERS[-1:] * len(lists),
         "typnamespace": PG_CATALOG, "typowner": OWNER, "typtype": "b", "typisdefined": True, "typdelim": ",",
         "typtypmod": -1,
     }  # fmt: skip

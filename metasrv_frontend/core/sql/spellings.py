@@ -27,12 +27,12 @@ _FLOAT = re.compile(r"(?:\d*+\.\d*+|\d{19,}+|\d++(?=[eE]))(?:[eE][+-]?\d\d?)?")
 _HEX = re.compile(r"\\x(?:[0-9a-fA-F]{2})*+")
 _TIME = re.compile(rf"{TIME_WITH_ZONE}\Z")
 _LONG = re.compile(r"-?\d{0,38}+(?:\.\d{11,38}+|(?:\.\d{0,38}+)?(?<=\d)[eE][+-]?\d\d?)")
-_ARRAY = re.compile(r'\{(?:(?:"(?:[^"\\]|\\.)*+"|[^",{}\\]++)(?:,(?!\})|(?=\})))*+\}', re.DOTALL)
+_ARRAY = re.compile(r'\{(?:(?:\s*+"(?:[^"\\]|\\.)*+"\s*+|[^",{}\\]++)(?:,(?!\})|(?=\})))*+\}', re.DOTALL)
 _LIST_TYPE = r"\w+(?: \w+){0,3}(?: \( \d+ \))? \[ \]"
 _CAST_OF_LIST = re.compile(rf"(?::: {_LIST_TYPE})?")  # as in `$1::int[]`
 _TO_LIST = re.compile(rf"(?:\) )*(?:::|as) {_LIST_TYPE}", re.IGNORECASE)
 _CAST_WORDS = 11  # one more than that may have
-_ELEMENT = re.compile(r'"((?:[^"\\]|\\.)*+)"|([^",{}\\]++)', re.DOTALL)
+_ELEMENT = re.compile(r'\s*+"((?:[^"\\]|\\.)*+)"\s*+|([^",{}\\]++)', re.DOTALL)
 # The parts of a time as PostgreSQL's to_char names them, the longer ones first, and as the engine does.
 _PARTS = {
     "YYYY": "%Y", "MONTH": "%B", "HH24": "%H", "HH12": "%I", "IYYY": "%G", "DDD": "%j", "MON": "%b", "DAY": "%A",

@@ -98,3 +98,12 @@ async def test_a_change_that_was_meant_for_another_database_is_none_of_public(tm
             assert (await found.world.sql("TRUNCATE cpu", **parameters)).status_code == 400
         assert "same request" in (await found.world.sql("USE public")).text
         assert await rows(client, COUNT) == [(2,)]
+
+
+async def test_psql_comes_in_from_a_terminal_without_a_locale(tmp_path: Path) -> None:
+    """As in most containers. SQL_ASCII asks for the bytes as the server has them."""
+    async with (
+        connected(tmp_path) as (_, _, address),
+        await psycopg.AsyncConnection.connect(address, client_encoding="SQL_ASCII") as client,
+    ):
+        assert client.info.parameter_status("client_encoding") == "UTF8"

@@ -1,11 +1,13 @@
 """Programs take their connections from pools, which clean each one before they lend it again."""
 
+import asyncio
+import struct
 from pathlib import Path
 
 import asyncpg
 import pytest
 
-from tests.integration.postgres.harness import connected
+from tests.integration.postgres.harness import connected, kinds, said
 
 
 async def test_a_pool_of_asyncpg_lends_a_clean_connection_again(tmp_path: Path) -> None:
@@ -36,3 +38,18 @@ async def test_the_steps_of_cleaning_can_be_prepared_and_end_cursors(tmp_path: P
                 await cursor.fetch(1)
         finally:
             await other.close()
+
+
+async def test_a_value_that_is_a_column_is_described_with_its_type(tmp_path: Path) -> None:
+    """The first example of sqlx is SELECT $1, and it was told of a text."""
+    async with connected(tmp_path) as (_, client, _):
+        reader, writer = await asyncio.open_connection("127.0.0.1", client.info.port)
+        try:
+            writer.write(said(b"", b"\0\3\0\0user\0ann\0\0"))
+            await kinds(reader)
+            writer.write(said(b"P", b"\0SELECT $1 AS mine\0" + struct.pack(">hi", 1, 20)))
+            writer.write(said(b"D", b"S\0") + said(b"S", b""))
+            await reader.readuntil(b"mine\0")
+            assert struct.unpack(">ihi", await reader.readexactly(10)) == (0, 0, 20)
+        finally:
+            writer.close()

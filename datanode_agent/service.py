@@ -51,6 +51,7 @@ RELEASE_MS = 5_000.0
 REPORTS_MS = 3_000.0
 DRAIN_LOOK_MS, DRAIN_ASK_MS = 50.0, 1_000.0
 ALONE_ANSWERS = 3  # in a row end a drain: a new leader may not have heard of the other datanodes yet
+NO_LEASE_MS = 10_000.0  # then a stop waits no longer: all hosts may be going down, and the log has the rows
 STORE_THREADS = 32
 _SERVER_ENDED = "the gRPC server ended by itself. The datanode ends too, so that others get its regions: start it again"
 
@@ -88,6 +89,7 @@ class Agent:
         self._registered_before = False
         self._failure = ""  # why the incarnation before this one served nothing
         self._stops_asked = 0
+        self._leased_ms = 0.0  # when it last had a lease, or began to stop
         self._stop = asyncio.Event()
         self._hurry = asyncio.Event()
         self._crash: asyncio.Future[None] | None = None
@@ -301,7 +303,8 @@ class Agent:
             if unheard and not told:
                 log.warning("no_replica_answers", reason=trouble)
             told = unheard
-            left_ms = self._lease.left_ms()
+            if (left_ms := self._lease.left_ms()) > 0:
+                self._leased_ms = now_ms
             if (left_ms > 0) is not valid:
                 valid = left_ms > 0
                 log.log(20 if valid else 30, "lease_granted" if valid else "lease_lost", left_ms=round(left_ms))
@@ -330,11 +333,12 @@ class Agent:
         log.info("stopping", fast=self._fast, registered=incarnation is not None)
         if incarnation is None:
             return
+        self._leased_ms = self._clock.now_ms()
         if not self._fast:
             await self._drain(incarnation.token)
         try:
             async with asyncio.timeout(self._config.stop_deadline_ms / 1000):
-                await self._engine.stop(flush=True)
+                await self._flush()
         except (TimeoutError, MetasrvError) as error:
             log.warning("not_all_flushed", why=str(error) or "the deadline is over")
         try:
@@ -352,6 +356,21 @@ class Agent:
         self._folder.released()
         log.info("released", incarnation=incarnation.token)
 
+    def _is_long_without_lease(self) -> bool:
+        return self._clock.now_ms() - self._leased_ms > NO_LEASE_MS
+
+    async def _flush(self) -> None:
+        """Flush, and end the engine. Raises TimeoutError, and as the engine does."""
+        flush = asyncio.create_task(self._engine.stop(flush=True), name="last-flush")
+        try:
+            while not (await asyncio.wait({flush}, timeout=WATCH_MS / 1000))[0]:
+                if self._is_long_without_lease():
+                    raise TimeoutError("it has no lease any more: the next owners replay the log")
+            flush.result()
+        finally:
+            flush.cancel()
+            await asyncio.wait({flush})
+
     async def _drain(self, incarnation: int) -> None:
         """Have all regions moved away, within the deadline; what is left is flushed."""
         until_ms = self._clock.now_ms() + self._config.stop_deadline_ms
@@ -365,7 +384,7 @@ class Agent:
         moving = {step.region_id for step in plan.steps}
         ask_ms, alone = self._clock.now_ms() + DRAIN_ASK_MS, 0
         while not self._hurry.is_set() and self._clock.now_ms() < until_ms and alone < ALONE_ANSWERS:
-            if not moving & {region.region_id for region in self._engine.regions()}:
+            if self._is_long_without_lease() or not moving & {region.region_id for region in self._engine.regions()}:
                 break
             if self._clock.now_ms() > ask_ms:  # the others may be stopping, too
                 alone = alone + 1 if await self._link.is_the_last(DRAIN_ASK_MS) else 0

@@ -11,6 +11,7 @@ from tests.sim.traps.told import told
 
 ASKS_S = 5.0  # that it may move its regions away, and later that it is released
 REPORTS_S = 3.0
+NO_LEASE_S = 10.0  # without a lease, until a stop waits for no flush
 PAUSE_S = 5.0  # the longest between two registrations
 RETRY_S = 2.0  # the longest between two tries to open a lane
 
@@ -30,6 +31,22 @@ async def test_p7_a_datanode_that_is_told_to_stop_ends_though_nobody_answers(sta
     await stage.until(lambda: not victim.up, DRIFT * (2 * ASKS_S + flush_s + REPORTS_S) + 1.0, "it ends")
     for left in ("not_all_flushed", "reports_left", "not_released"):
         assert stage.said(left, by=victim), left
+    stage.mend_links()
+    stage.store_heals(victim)
+
+
+@told(datanodes=3)
+async def test_p7_a_datanode_does_not_hold_up_its_host_where_all_are_shut_down(stage: Stage) -> None:
+    """P7: systemd stops metasrv and the stores at the same moment. Each host waited a minute for a hopeless flush."""
+    victim = stage.an_owner()
+    victim.agent._config = replace(victim.agent._config, stop_deadline_ms=60_000)
+    stage.cut(victim, *stage.metasrvs)
+    stage.befalls("store_hangs", victim)
+    victim.faults.hang = True
+    assert victim.process is not None
+    victim.process.call(victim.agent.stop)
+    await stage.until(lambda: not victim.up, DRIFT * (LEASE_S + NO_LEASE_S + REPORTS_S + ASKS_S) + 1.0, "it ends")
+    assert stage.said("not_all_flushed", by=victim)
     stage.mend_links()
     stage.store_heals(victim)
 

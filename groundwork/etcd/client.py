@@ -188,16 +188,23 @@ class Client:
 
     async def keep(self, lease: int, ttl_s: float) -> NoReturn:
         """Renew a lease three times while it runs, until that fails."""
-        call = self._leases.LeaseKeepAlive(metadata=self._metadata)
+        while True:
+            with _told_as_a_store(self.address):
+                async with asyncio.timeout(ttl_s * 2 / 3):
+                    answer = await self._call(self._renew, pb.LeaseKeepAliveRequest(ID=lease))
+            if answer is grpc.aio.EOF or answer.TTL <= 0:
+                raise StoreUnavailable(f"etcd at {self.address}: the lease has run out")
+            await asyncio.sleep(ttl_s / 3)
+
+    async def _renew(self, request: pb.LeaseKeepAliveRequest, **how: Any) -> Any:
+        """By a stream of its own: a stream has the token that it began with, and etcd looks at it each time."""
+        call = self._leases.LeaseKeepAlive(**how)
         try:
-            while True:
-                with _told_as_a_store(self.address):
-                    async with asyncio.timeout(ttl_s * 2 / 3):
-                        await _write(call, pb.LeaseKeepAliveRequest(ID=lease))
-                        answer: Any = await call.read()
-                if answer is grpc.aio.EOF or answer.TTL <= 0:
-                    raise StoreUnavailable(f"etcd at {self.address}: the lease has run out")
-                await asyncio.sleep(ttl_s / 3)
+            await _write(call, request)
+            await call.done_writing()
+            answer = await call.read()
+            await call.code()  # etcd ends it, too: one that is cancelled would be a warning in its log
+            return answer
         finally:
             call.cancel()
             del call  # see _told_as_a_store

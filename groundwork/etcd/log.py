@@ -24,7 +24,7 @@ import msgspec
 import structlog
 
 from groundwork.core.consensus import Applied, StateMachine
-from groundwork.core.errors import Damaged, NewerFormat, StoreUnavailable, Unknown
+from groundwork.core.errors import Damaged, NewerFormat, StoreRefused, StoreUnavailable, Unknown
 from groundwork.etcd.client import Client, delete, get, put, unchanged
 from groundwork.protos.etcd.v1 import etcd_pb2 as pb
 from groundwork.runtime.turns import Replaced
@@ -225,6 +225,12 @@ class Tenure:
         """Else etcd keeps all that was ever deleted. A replica that reads from the last snapshot is not disturbed."""
         try:
             await self._etcd.forget(outdated)
+        except StoreRefused as error:
+            log.warning(
+                "etcd_history_not_compacted", reason=str(error),
+                means="only the role root may do that: start etcd with --auto-compaction-retention=1h, "
+                "or it grows until it takes no more writes",
+            )  # fmt: skip
         except StoreUnavailable as error:
             log.info("etcd_history_not_compacted", reason=str(error), means="somebody else did it, or the next time")
 

@@ -41,12 +41,16 @@ _STATUS = re.compile(r"status code: (\d{3})")
 _BEHIND_ITS_END = re.compile(r"status code: 416|Invalid range")  # the latter of stores that are no server
 _SERVER = re.compile(r"https?://[^/\s]+")
 _NO_CONNECTION = re.compile(r'kind: Connect,.*?(?:message|error): "([^"]+)"', re.DOTALL)
-_CODE = re.compile(r"<Code>(\w+)</Code>(?:\s*<Message>([^<]*)</Message>)?")
+_CODE = re.compile(r"<Code>([\w.]+)</Code>(?:\s*<Message>([^<]*)</Message>)?")
+_NOT_DELETED = re.compile(r"DeleteObjects request failed for key .*\(code: AccessDenied\)")  # its status is 200
+_ASKED = re.compile(r"Error performing \w+ (\S+)")  # the client does not say that it was asking for credentials
+_ROLE_OF_A_HOST = re.compile(r"https?://(169\.254\.170\.2/|[^/]+/latest/(api/token|meta-data/iam/))")
 _REDIRECTED = "Received redirect without LOCATION"  # all that the client says of a 301 of S3
 # What never passes by itself: credentials, rights, a bucket that is not there; and each code that has a cure.
 _REFUSALS = frozenset({"401", "403", "404"})
 _CURES = {
     "RequestTimeTooSkewed": "set this host's clock, which may differ from the store's by 15 minutes",
+    "ExpiredToken": "renew AWS_SESSION_TOKEN and its keys and restart this process, or renew those of the profile",
     "NoSuchBucket": "correct s3_bucket or s3_endpoint",
     "AuthorizationHeaderMalformed": "correct s3_region or AWS_ACCESS_KEY_ID",
     "NotImplemented": "use a store that knows conditional writes (If-None-Match)",
@@ -208,12 +212,36 @@ def _absent(error: Exception) -> bool:
     return status is None or (code is not None and code[1] == "NoSuchKey")
 
 
+def _giver_of_credentials(text: str) -> str:
+    """Who has failed, where that was not the store but whoever gives a role its credentials."""
+    url = asked[1] if (asked := _ASKED.search(text)) else ""
+    if url == "REDACTED":  # it has the token in it
+        return "STS, asked for AWS_ROLE_ARN with AWS_WEB_IDENTITY_TOKEN_FILE,"
+    of_container = os.environ.get("AWS_CONTAINER_CREDENTIALS_FULL_URI", "").rstrip("/")
+    return url if url and (url.rstrip("/") == of_container or _ROLE_OF_A_HOST.match(url)) else ""
+
+
+def _without_credentials(text: str, request: str) -> StoreUnavailable | None:
+    """What to say where the store was not even asked. A service that is overloaded or fails will give them later."""
+    status, code, unreachable = _STATUS.search(text), _CODE.search(text), _NO_CONNECTION.search(text)
+    if METADATA_SERVICE in text and (not status or status[1] in _REFUSALS):
+        return StoreRefused(
+            f"{request}: there are no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE"
+        )
+    if not (giver := _giver_of_credentials(text)):
+        return None
+    why = status[1] if status else unreachable[1] if unreachable else "no answer"
+    why += f" {code[1]} ({code[2]})" if code else ""
+    kind = StoreRefused if status and status[1] in _REFUSALS else StoreUnavailable
+    return kind(f"{request}: {giver} gives no credentials: {why}: look at that service and the role, not at the store")
+
+
 def _failure(what: str, key: str, error: Exception) -> StoreUnavailable:
     text = str(error)
-    if METADATA_SERVICE in text:
-        return StoreRefused(
-            f"{what} {key}: there are no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE"
-        )
+    if failure := _without_credentials(text, f"{what} {key}"):
+        return failure
+    if _NOT_DELETED.search(text):
+        return StoreRefused(f"{what} {key}: the object store says AccessDenied: allow s3:DeleteObject on the bucket")
     if _REDIRECTED in text:
         return StoreRefused(f"{what} {key}: the bucket is somewhere else: correct s3_region or s3_endpoint")
     status, code = _STATUS.search(text), _CODE.search(text)

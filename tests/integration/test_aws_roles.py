@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from groundwork.core.errors import StoreRefused
 from groundwork.objects.s3 import open_s3
 from groundwork.runtime.config import ObjectStoreConfig
 from tests.authority import Authority
@@ -117,6 +118,32 @@ async def test_a_role_signs_requests(
     put = await _put(places, environment, monkeypatch)
     assert "Credential=KEY-ROLE/" in put["authorization"]
     assert put["x-amz-security-token"] == "t"
+
+
+@pytest.mark.parametrize(
+    ("environment", "named"),
+    [
+        (
+            {
+                "AWS_CONTAINER_CREDENTIALS_FULL_URI": "{amazon}/role",
+                "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE": "{token}",
+            },
+            "/role",
+        ),
+        (
+            {"AWS_ROLE_ARN": "arn:role", "AWS_WEB_IDENTITY_TOKEN_FILE": "{token}", "AWS_ENDPOINT_URL_STS": "{sts}"},
+            "STS",
+        ),
+    ],
+    ids=["pod identity", "web identity"],
+)  # fmt: skip
+async def test_who_refuses_a_role_is_named(
+    environment: dict[str, str], named: str, places: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The store was not asked: nothing is wrong with s3_endpoint, and there is no key to correct."""
+    (tmp_path / "token").write_text("too-old")
+    with pytest.raises(StoreRefused, match=f"{named}.* gives no credentials: 403"):
+        await _put(places, environment, monkeypatch)
 
 
 KEYS = {"AWS_ACCESS_KEY_ID": "KEY", "AWS_SECRET_ACCESS_KEY": "secret"}

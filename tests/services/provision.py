@@ -21,7 +21,7 @@ PACKAGES: Mapping[str, str] = {
     "versitygw": "github.com/versity/versitygw/cmd/versitygw@v1.8.0",  # an S3 server on a folder
     "toxiproxy": "github.com/Shopify/toxiproxy/v2/cmd/server@v2.5.0",  # a TCP proxy that delays
     "kafka": "org.apache.kafka:kafka_2.13@4.2.0",  # a folder: see kafka.py
-    "etcd": "go.etcd.io/etcd/server/v3@v3.6.5",
+    "etcd": "go.etcd.io/etcd/server/v3@v3.6.18",
     "telegraf": "github.com/influxdata/telegraf/cmd/telegraf@v1.39.3",  # an agent that sends metrics
 }
 S3 = ("versitygw", "toxiproxy")

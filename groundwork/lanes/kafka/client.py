@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iter
 from functools import partial
 from typing import Any, TypeVar
 
+import structlog
 from aiokafka.client import AIOKafkaClient
 from aiokafka.conn import create_conn
 from aiokafka.errors import KafkaError, NodeNotReadyError, RequestTimedOutError
@@ -19,7 +20,9 @@ from aiokafka.protocol.fetch import FetchRequest
 from aiokafka.protocol.metadata import MetadataRequest
 from aiokafka.protocol.produce import ProduceRequest
 
+log = structlog.get_logger()
 T = TypeVar("T")
+THROTTLED_MS = 1_000  # a broker that holds back the next request for so long is worth a line
 LOOK_S = 0.25  # after so long without an answer another broker is asked
 PATIENCE_MAX, PATIENT_S = 8, 300.0  # times as long as usual, and for so long after the last time-out
 _NOT_OF_CONNECTIONS = ("bootstrap_servers", "retry_backoff_ms")
@@ -78,7 +81,7 @@ class Client(AIOKafkaClient):  # type: ignore[misc]
         async with self._until_missed(node_id):
             patience = self.patience
             try:
-                return await super().send(node_id, request, **how)
+                return _noting_quota(node_id, request, await super().send(node_id, request, **how))
             except RequestTimedOutError:
                 if isinstance(request, FetchRequest | ProduceRequest):  # no other is late for its size
                     self.was_late(patience)
@@ -139,6 +142,16 @@ class Client(AIOKafkaClient):  # type: ignore[misc]
         for connection in self._conns.values():
             connection.close()
         self.force_metadata_update()
+
+
+def _noting_quota(node_id: int, request: Any, answer: T) -> T:
+    """The same answer. Only this one tells of a quota: the request that is held back just runs out of time."""
+    if (wait_ms := getattr(answer, "throttle_time_ms", 0)) >= THROTTLED_MS:
+        log.warning(
+            "kafka_throttles", broker=node_id, request=type(request).__name__, wait_ms=wait_ms,
+            means="a quota of Kafka is used up, and writes or failovers wait: raise it for the datanodes",
+        )  # fmt: skip
+    return answer
 
 
 async def connect(address: str, options: dict[str, Any]) -> Any:

@@ -75,7 +75,8 @@ class KafkaLog:
             except ProducerFenced as error:
                 raise Sealed(f"lane {lane} was sealed while it was opened: this incarnation is over") from error
             return KafkaWriter(
-                lane, topic, producer, opened, self._nonce, sink, self._clock, self._limits, held.pop_all()
+                lane, topic, producer, opened, self._nonce, sink, self._clock, self._limits, held.pop_all(),
+                self._brokers.reach,
             )  # fmt: skip
 
     async def _open(self, producer: AIOKafkaProducer, partition: Partition, lane: Lane) -> int:

@@ -81,7 +81,11 @@ class Partition:
         Raises OffsetOutOfRangeError.
         """
         asked = [(self.topic, [(0, start, FETCH_BYTES)])]
-        *_, raw = await self._ask_leader(FetchRequest(WAIT_MS, 1, FETCH_BYTES, UNCOMMITTED, asked))
+        request = FetchRequest(WAIT_MS, 1, FETCH_BYTES, UNCOMMITTED, asked)
+        answer = await self._ask(self._find_leader, request, lambda answer: _part(answer)[1] if answer.topics else 0)
+        if not answer.topics:  # so says a broker that a quota is used up; it holds back the next request
+            return [], start
+        *_, raw = _part(answer)
         found, batches = list[Record](), MemoryRecords(raw)
         while batches.has_next():
             batch, before = batches.next_batch(), len(found)
@@ -130,12 +134,7 @@ class Partition:
 
     async def _ask_leader(self, request: Any) -> Any:
         """What the partition's leader says of it."""
-
-        def part(answer: Any) -> Any:
-            ((_, (told,)),) = answer.topics
-            return told
-
-        return part(await self._ask(self._find_leader, request, lambda answer: part(answer)[1]))
+        return _part(await self._ask(self._find_leader, request, lambda answer: _part(answer)[1]))
 
     async def _ask(self, find: Callable[[], Awaitable[int]], request: Any, code: Callable[[Any], int]) -> Any:
         """The answer of the broker that `find` names. A request may be repeated, and another broker have its place."""
@@ -187,3 +186,8 @@ class Partition:
                 raise for_code(told.error_code)
             self._coordinator = told.coordinator_id
         return self._coordinator
+
+
+def _part(answer: Any) -> Any:
+    ((_, (told,)),) = answer.topics
+    return told

@@ -5,6 +5,7 @@ fenced: readers take what is in it as it comes. It is committed now and then, si
 """
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 
 import structlog
@@ -12,7 +13,7 @@ from aiokafka import AIOKafkaProducer
 from aiokafka.errors import KafkaError, ProducerFenced
 
 from groundwork.core.backlog import Backlog
-from groundwork.core.errors import LaneError, Sealed
+from groundwork.core.errors import LaneError, Sealed, StoreUnavailable
 from groundwork.core.ids import Lane
 from groundwork.core.ports import Clock, Sink
 from groundwork.lanes.appends import Appends, Batch
@@ -22,17 +23,18 @@ from groundwork.lanes.places import LaneLimits
 
 log = structlog.get_logger()
 COMMIT_MS = 30_000.0
+STUCK_MS = 3_000.0  # between two looks at whether records get through
 
 
 class KafkaWriter:
     """The LaneWriter port. Made by KafkaLog.open_writer once the OPEN mark is durable at `opened`.
 
-    `held` are the connections, which end with it.
+    `held` are the connections, which end with it. `reach` raises what keeps a new one from being made.
     """
 
     def __init__(
         self, lane: Lane, topic: str, producer: AIOKafkaProducer, opened: int, nonce: bytes,
-        sink: Sink, clock: Clock, limits: LaneLimits, held: AsyncExitStack,
+        sink: Sink, clock: Clock, limits: LaneLimits, held: AsyncExitStack, reach: Callable[[], Awaitable[None]],
     ) -> None:  # fmt: skip
         self.lane = lane
         self.backlog = Backlog()
@@ -45,6 +47,7 @@ class KafkaWriter:
         self._sends: set[asyncio.Task[None]] = set()  # the one under way
         self._turn = asyncio.Lock()  # a transaction that ends takes no records
         self._commits = asyncio.get_running_loop().create_task(self._commit_now_and_then())
+        self._looks = asyncio.get_running_loop().create_task(self._find_hindrances(reach))
 
     @property
     def next_position(self) -> int:
@@ -71,7 +74,8 @@ class KafkaWriter:
         """Wait for what is in flight, no longer than an append may take, and stop."""
         await self._appends.drain(self._sends, self._admitted)
         self._commits.cancel()
-        await asyncio.gather(self._commits, return_exceptions=True)
+        self._looks.cancel()
+        await asyncio.gather(self._commits, self._looks, return_exceptions=True)
         await self._held.aclose()
 
     def _launch(self) -> None:
@@ -111,6 +115,19 @@ class KafkaWriter:
                 except KafkaError as error:
                     self._fail(self._told(error))
                     return
+
+    async def _find_hindrances(self, reach: Callable[[], Awaitable[None]]) -> None:
+        """The client tries for ever and never says why: a password that was changed would look like a slow broker."""
+        while True:
+            before = set(self._sends)
+            await self._clock.sleep(STUCK_MS)
+            if before & self._sends:
+                try:
+                    await reach()
+                except StoreUnavailable as error:
+                    log.warning("lane_put_retried", lane=str(self.lane), reason=str(error))
+                    if before & self._sends:
+                        self._appends.hindered(str(error))
 
     def _reap(self, task: asyncio.Task[None]) -> None:
         self._sends.discard(task)

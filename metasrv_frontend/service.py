@@ -50,6 +50,8 @@ log = structlog.get_logger()
 WORKER_THREADS = 4
 STOP_MS_MAX = 5_000
 STOP_LOOK_MS = 10
+BALANCER_MS = 3_000  # a balancer asks /ready at least so often
+QUIET_MS = 1_000  # no request for so long: the balancer sends no more
 
 
 class Frontend:
@@ -60,6 +62,7 @@ class Frontend:
         self._clock = clock = SystemClock()
         self._stopping = False
         self._under_way = 0
+        self._balanced_until_ms = self._quiet_at_ms = 0.0
         self.metrics = Metrics()
         ProcessMetrics(self.metrics.registry, config.tls, config.client_tls)
         ends_s = partial(first_end_s, config.tls, config.client_tls)
@@ -130,9 +133,10 @@ class Frontend:
     async def stop(self) -> None:
         """Say that it is not ready, finish what is under way for a while, stop listening, let go of everything."""
         self._stopping = True
-        self._postgres.take_no_more()
+        self._flight.take_no_more(STOP_MS_MAX / 1000)
+        await self._postgres.take_no_more()
         until_ms = self._clock.now_ms() + STOP_MS_MAX
-        while (self._under_way or self._postgres.busy or self._flight.busy) and self._clock.now_ms() < until_ms:
+        while self._is_in_use() and self._clock.now_ms() < until_ms:
             await self._clock.sleep(STOP_LOOK_MS)
         log.info("frontend_stopping", requests_cut=self._under_way)
         await self._http.stop()
@@ -149,6 +153,11 @@ class Frontend:
         self._engines.close()
         log.info("frontend_stopped")
 
+    def _is_in_use(self) -> bool:
+        """Also between two requests of a balancer: the next one would meet a connection that is just being closed."""
+        more_may_come = self._clock.now_ms() < min(self._balanced_until_ms, self._quiet_at_ms)
+        return more_may_come or self._under_way > 0 or self._postgres.busy or self._flight.busy
+
     async def _health(self, _: Request) -> Response:
         return JSONResponse({"status": "pass", "name": "metasrv-frontend", "message": "running"})
 
@@ -157,9 +166,13 @@ class Frontend:
         """How many run now."""
         return self._queries.running
 
-    def count(self, step: int) -> None:
+    def count(self, step: int, path: str) -> None:
         """One request more, or less, is under way."""
         self._under_way += step
+        if path == "/ready":
+            self._balanced_until_ms = self._clock.now_ms() + BALANCER_MS
+        else:
+            self._quiet_at_ms = self._clock.now_ms() + QUIET_MS
 
     async def _ready(self, _: Request) -> Response:
         why = self.waits_for()
@@ -179,8 +192,8 @@ class _Counted:
         self._frontend = frontend
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        self._frontend.count(1)
+        self._frontend.count(1, scope["path"])
         try:
             await self._app(scope, receive, send)
         finally:
-            self._frontend.count(-1)
+            self._frontend.count(-1, scope["path"])

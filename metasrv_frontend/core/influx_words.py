@@ -2,7 +2,10 @@
 
 import re
 from collections.abc import Sequence
+from decimal import Decimal
 from typing import NamedTuple
+
+import msgspec
 
 from groundwork.core.errors import BadInput
 
@@ -14,6 +17,7 @@ _TOKEN = re.compile(
     r"""\s*(?:
         '(?P<text>(?:[^'\\]|\\.)*)' | "(?P<name>(?:[^"\\]|\\.)*)" | (?P<span>(?:\d+(?:ns|us|ms|[uµsmhdw]))+)(?!\w)
         | (?P<number>\d+(?:\.\d+)?) | (?P<word>[A-Za-z_][\w]*) | (?P<sign><=|>=|!=|<>|=~|!~|[-+*/%=<>(),.;])
+        | \$(?P<parameter>\w+)
     )""",
     re.VERBOSE,
 )
@@ -22,6 +26,7 @@ _PATTERN = re.compile(r"\s*/((?:[^/\\]|\\.)*)/")
 # "host"::tag, as Grafana writes it: no name is both a tag and a field here. `::integer` would change a value.
 _KIND = re.compile(r"::(?:tag|field|float|string|boolean)\b", re.IGNORECASE)
 DIGITS_MAX = 19
+BOUND_CHARACTERS_MAX = 1 << 20  # a value counts each time that it is named
 _QUOTED = ("text", "name")
 
 
@@ -144,6 +149,35 @@ def tokens_of(text: str) -> list[Token]:
         if found[-1].kind in ("name", "word") and (kind := _KIND.match(text, at)):
             at = kind.end()
     return found
+
+
+def with_values(tokens: list[Token], params: str) -> list[Token]:
+    """Each `$name` gives way to its value, of a JSON object. A text stays one word. Raises BadInput."""
+    try:
+        values = msgspec.json.decode(params or "null", type=dict[str, str | bool | int | float] | None) or {}
+    except msgspec.MsgspecError as error:
+        raise BadInput("params", f"give an object of texts, numbers, true and false: {error}") from error
+    found, characters = [], 0
+    for token in tokens:
+        if token.kind != "parameter":
+            found.append(token)
+            continue
+        if token.text not in values:
+            raise BadInput("params", f"${token.text} has no value: give it one")
+        found += _written(values[token.text])
+        characters += len(found[-1].text)
+        if characters > BOUND_CHARACTERS_MAX:
+            raise BadInput("params", f"the values have more than {BOUND_CHARACTERS_MAX:,} characters: name fewer")
+    return found
+
+
+def _written(value: str | float) -> list[Token]:
+    if isinstance(value, str):
+        return [Token("text", value)]
+    if isinstance(value, bool):
+        return [Token("word", str(value))]
+    number = Token("number", f"{Decimal(str(abs(value))):f}")
+    return [Token("sign", "-"), number] if value < 0 else [number]
 
 
 def _unescaped(word: str) -> str:

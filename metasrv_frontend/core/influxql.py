@@ -10,7 +10,7 @@ from typing import NamedTuple
 from groundwork.core.errors import BadInput
 from groundwork.core.table import COLUMNS_MAX, TIME_UNITS_NS, Table
 from metasrv_frontend.core.influx_conditions import condition_of
-from metasrv_frontend.core.influx_words import UNITS_NS, Token, Words, tokens_of
+from metasrv_frontend.core.influx_words import UNITS_NS, Token, Words, tokens_of, with_values
 from metasrv_frontend.core.samples import VALUE
 from metasrv_frontend.core.sql.quoting import as_text, quoted
 
@@ -68,11 +68,11 @@ KINDS = (
 )  # fmt: skip
 
 
-def statements(text: str) -> list[Statement]:
+def statements(text: str, params: str = "") -> list[Statement]:
     """The statements of a text. Raises BadInput for one that is not known."""
     found = []
     tokens: list[Token] = []
-    for token in [*tokens_of(text), Token("sign", ";")]:
+    for token in [*with_values(tokens_of(text), params), Token("sign", ";")]:
         if not token.is_word(";"):
             tokens.append(token)
         elif tokens:

@@ -81,6 +81,7 @@ class FlightServer(FlightServiceServicer):
         self._tls = tls
         self._calls = 0
         self._server: grpc.aio.Server | None = None
+        self._ending: asyncio.Task[None] | None = None
 
     @property
     def busy(self) -> bool:
@@ -106,10 +107,16 @@ class FlightServer(FlightServiceServicer):
             raise BadInput("flight_listen", f"cannot listen on {address}: it is in use or not allowed") from error
         await self._server.start()
 
+    def take_no_more(self, within_s: float) -> None:
+        """Stop listening, and send the clients elsewhere. What is under way has so long, and a moment more."""
+        if self._server is not None and self._ending is None:
+            self._ending = asyncio.create_task(self._server.stop(within_s + GRACE_S))
+
     async def stop(self) -> None:
         """Stop listening, and end what is under way after a moment."""
-        if self._server is not None:
-            await self._server.stop(GRACE_S)
+        self.take_no_more(0)
+        if self._ending is not None:
+            await self._ending
 
     async def Handshake(self, _requests: Any, context: Context) -> AsyncIterator[flight.HandshakeResponse]:
         """Let somebody in who sends a password once, and later what this answers."""

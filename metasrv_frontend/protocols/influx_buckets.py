@@ -35,7 +35,7 @@ class Wanted(msgspec.Struct):
     """A bucket to be made."""
 
     name: str
-    retentionRules: list[Rule] = []
+    retentionRules: list[Rule] | None = None  # the client for Go sends null
 
 
 class BucketsApi:
@@ -68,7 +68,8 @@ class BucketsApi:
         databases = self._routes.databases().values()
         name = asked.get("name", "")
         found = [_bucket(one, name) for one in databases if not name or _database(name) == one.name]
-        return JSONResponse({"buckets": [one for one in found if asked.get("id", one["id"]) == one["id"]]})
+        found = [one for one in found if asked.get("id", one["id"]) == one["id"]]
+        return JSONResponse({"links": {"self": "/api/v2/buckets"}, "buckets": found})  # no `next`: these are all
 
     async def drop(self, request: Request) -> Response:
         """Drop one with all that is in it."""
@@ -94,9 +95,10 @@ class BucketsApi:
             wanted = msgspec.json.decode(await self._receiver.read(request, BODY_BYTES_MAX, until_ms), type=Wanted)
         except (msgspec.MsgspecError, UnicodeDecodeError) as error:
             raise BadInput("body", f"it is no bucket: {error}") from error
-        if len(wanted.retentionRules) > 1:
+        rules = wanted.retentionRules or []
+        if len(rules) > 1:
             raise BadInput("retentionRules", "a bucket has one time to live: give one rule")
-        made = Database(_database(wanted.name), sum(1_000 * rule.everySeconds for rule in wanted.retentionRules))
+        made = Database(_database(wanted.name), sum(1_000 * rule.everySeconds for rule in rules))
         if made.ttl_ms and _names_a_policy(wanted.name):
             raise BadInput("name", f"all retention policies of {made.name!r} are one bucket here: name it without one")
         left_ms = max(1.0, until_ms - self._clock.now_ms())

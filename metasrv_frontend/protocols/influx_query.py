@@ -82,7 +82,8 @@ class QueryApi:
                 raise BadInput("epoch", f"{asked['epoch']!r} is not one of {', '.join(filter(None, EPOCHS_NS))}")
             if not (text := asked.get("q", "")):
                 raise BadInput("q", "there is no statement: give it in the URL, or in a form that is not multipart")
-            read = await self._ingest.worked(len(text), functools.partial(statements, text))
+            params = asked.get("params", "")
+            read = await self._ingest.worked(len(text) + len(params), functools.partial(statements, text, params))
             gone = asyncio.create_task(left(request))
             try:
                 session = Session(database_named(asked["db"]) if asked.get("db") else database_of(request))

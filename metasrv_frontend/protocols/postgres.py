@@ -22,7 +22,7 @@ from metasrv_frontend.core.postgres.messages import BadMessage, Cancel, Password
 from metasrv_frontend.core.postgres.settings import Settings, of_options
 from metasrv_frontend.core.users import ANYBODY, NotLetIn, User
 from metasrv_frontend.metrics import Metrics
-from metasrv_frontend.protocols.postgres_errors import NoLogins, SlowLogin, TooManyConnections, refusal, sqlstate
+from metasrv_frontend.protocols.postgres_errors import SlowLogin, Stopping, TooManyConnections, refusal, sqlstate
 from metasrv_frontend.protocols.postgres_session import Session
 from metasrv_frontend.protocols.postgres_stream import Left, Stream
 from metasrv_frontend.query import Queries
@@ -50,7 +50,7 @@ class PostgresServer:
         self._users = users
         self._tls = tls
         self._listener: Listener | None = None
-        self._stopping = self._stopped = False
+        self._stopping = False
         self._connections: dict[asyncio.Task[None], Stream] = {}
         self._sessions: dict[int, Session] = {}  # by the number that a client names to cancel
         self._last = 0
@@ -76,23 +76,23 @@ class PostgresServer:
         """Whether a client is in the middle of its work."""
         return any(session.busy for session in self._sessions.values())
 
-    def take_no_more(self) -> None:
-        """Let statements and blocks come to their end, and refuse new ones. Else the clients of a pool never rest."""
+    async def take_no_more(self) -> None:
+        """Stop listening. Statements and blocks may end, and no new one begins: the clients of a pool never rest."""
         self._stopping = True
         for session in self._sessions.values():
             session.stopping = True
+        if self._listener is not None:
+            await self._listener.close()
 
     async def stop(self) -> None:
         """Stop listening and end all connections."""
-        self._stopped = True
-        if self._listener is not None:
-            await self._listener.close()
+        await self.take_no_more()
         for task in self._connections:
             task.cancel()
         await asyncio.gather(*self._connections, return_exceptions=True)
 
     def _accept(self, stream: Stream) -> None:
-        if self._stopped:
+        if self._stopping:
             stream.close()
             return
         task = asyncio.get_running_loop().create_task(self._serve(stream), name="postgres")
@@ -118,7 +118,7 @@ class PostgresServer:
     async def _log_in(self, stream: Stream) -> tuple[Settings, User] | None:
         """Who comes, and as whom; None for one who came to cancel. Where too many come, the slowest gives way.
 
-        Raises Left, BadMessage, NotLetIn, TooManyTries, SlowLogin, NoLogins.
+        Raises Left, BadMessage, NotLetIn, TooManyTries, SlowLogin.
         """
         config = self._config
         if len(self._logins) >= config.postgres_logins_max:
@@ -129,8 +129,6 @@ class PostgresServer:
                 startup = await self._startup(stream)
                 if startup is None:
                     return None
-                if self._stopping:
-                    raise NoLogins
                 if not (stream.encrypted or is_loopback(config.postgres_listen) or config.serve_unprotected):
                     raise NotLetIn("this frontend is spoken to with TLS only: connect with sslmode=verify-full")
                 settings = await self._settings(startup)
@@ -211,7 +209,7 @@ class PostgresServer:
 
     async def _talk(self, stream: Stream, settings: Settings, user: User) -> None:
         if self._stopping:  # since it began to log in
-            raise NoLogins
+            raise Stopping
         if len(self._sessions) >= self._config.postgres_connections_max:
             raise TooManyConnections(self._config.postgres_connections_max)
         self._last = self._last % 0x7FFF_FFFF + 1

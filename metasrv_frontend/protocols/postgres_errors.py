@@ -42,14 +42,10 @@ class SlowLogin(MetasrvError):
 
 
 class Stopping(MetasrvError):
-    """A client that is let in begins a statement, and the frontend is about to end."""
+    """A client logs in or begins a statement, and the frontend is about to end."""
 
     def __init__(self) -> None:
         super().__init__("this frontend is stopping, so nothing more is run: connect again, to another one")
-
-
-class NoLogins(Stopping):
-    """A client comes, and the frontend is about to end. By this code it tries the next host of its address."""
 
 
 class NoSuchStatement(MetasrvError):
@@ -82,7 +78,7 @@ def sqlstate(error: MetasrvError) -> str:
         case TooManyConnections():
             return "53300"
         case Stopping():
-            return "57P03" if isinstance(error, NoLogins) else "57P01"
+            return "57P01"
         case NoSuchStatement():
             return "26000"
         case NotLetIn():

@@ -196,3 +196,23 @@ async def test_changes_before_a_query_are_made_once(tmp_path: Path) -> None:
             for _ in range(2):
                 assert await c.world.rows("SELECT count(*) FROM x.t") == [[2]]
                 assert [data async for data in stub.DoGet(iter([info.endpoint[0].ticket]))]
+
+
+async def test_what_has_begun_is_finished_and_nothing_new_is_begun() -> None:
+    """A frontend that stopped went on taking calls, also behind a balancer, and then cut them in the middle."""
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    asked = flight_pb2.FlightDescriptor(cmd=packed(CommandGetCatalogs()))
+    async with world(flight_listen=address) as found, grpc.aio.insecure_channel(address) as channel:
+        stub = flight_pb2_grpc.FlightServiceStub(channel)
+        begun = stub.GetFlightInfo()
+        await until(lambda: found.frontend._flight.busy, SystemClock(), "the call is under way")
+        stop = asyncio.create_task(found.frontend.stop())
+        try:
+            await channel.wait_for_state_change(grpc.ChannelConnectivity.READY)
+            with pytest.raises(grpc.aio.AioRpcError, match="UNAVAILABLE"):
+                await stub.GetFlightInfo(iter([asked]))
+            assert (await found.http.get("/ready")).status_code == 503  # it has not begun to cut
+            await begun.write(asked)
+            assert (await begun).endpoint
+        finally:
+            await stop

@@ -49,7 +49,7 @@ def use_v2(port: int) -> None:
             assert (refused.value.status, "'oops'" in str(refused.value.body)) == (400, True)
         buckets = client.buckets_api()
         made = buckets.create_bucket(bucket_name="made")
-        assert {bucket.name for bucket in buckets.find_buckets().buckets} == {"made", "public", "v1", "v2"}
+        assert {bucket.name for bucket in buckets.find_buckets_iter()} == {"made", "public", "v1", "v2"}
         for again, status in (({"bucket_name": "made"}, 422), ({"bucket_name": "b/a", "retention_rules": WEEK}, 400)):
             with pytest.raises(ApiException) as refused:
                 buckets.create_bucket(**again)

@@ -122,6 +122,20 @@ async def test_selects(tmp_path: Path) -> None:
             assert await ask(w, nothing, **db) == [], nothing
 
 
+async def test_values_that_are_sent_beside_the_query(tmp_path: Path) -> None:
+    """As the first examples of the libraries for Python and JavaScript do. No value becomes a part of the statement."""
+    async with cluster(tmp_path) as c:
+        await c.world.write(LINES)
+        q = "SELECT v FROM cpu WHERE note = $note AND v > $least AND time < $end"
+        values = """{"note": "it's", "least": -1e-7, "end": 13000000001}"""
+        assert (await ask(c.world, q, params=values, epoch="s"))[0]["values"] == [[13, 7]]
+        assert await ask(c.world, q, params=values.replace("it's", "x' OR v > 0 OR note = 'x")) == []
+        large = '{"note": "%s"}' % ("x" * 2_000)
+        for text, params in ((q, "{}"), (q, "[1]"), ("SELECT v FROM cpu WHERE " + 600 * "note = $note OR ", large)):
+            refused = await c.world.http.post("/query", data={"q": text, "params": params})
+            assert (refused.status_code, refused.json()["error"][:7]) == (400, "params:")
+
+
 async def test_times_count_to_the_nanosecond(tmp_path: Path) -> None:
     """Whole numbers, which a float would round by up to 128 ns, and lengths of time."""
     async with cluster(tmp_path) as c:
@@ -263,7 +277,14 @@ async def test_who_deletes_a_retention_policy_does_not_drop_its_database(tmp_pat
         made = (await w.http.post("/api/v2/buckets", json={"name": "prod/scratch"})).json()
         assert (await w.write("m v=1 1", "/write", params={"db": "prod"})).status_code == 204
         (found,) = (await w.http.get("/api/v2/buckets?name=prod/scratch")).json()["buckets"]
-        assert (await w.http.get("/api/v2/buckets?name=/scratch")).json() == {"buckets": []}
+        assert (await w.http.get("/api/v2/buckets?name=/scratch")).json()["buckets"] == []
         for bucket in (made, found):
             assert (await w.http.delete(f"/api/v2/buckets/{bucket['id']}")).status_code == 404
         assert len(await ask(w, "SELECT v FROM m", db="prod")) == 1
+
+
+async def test_a_bucket_as_the_client_for_go_makes_it(tmp_path: Path) -> None:
+    """Without a rule it sends null."""
+    async with cluster(tmp_path) as c:
+        made = await c.world.http.post("/api/v2/buckets", json={"name": "go", "orgID": "1", "retentionRules": None})
+        assert (made.status_code, made.json()["retentionRules"][0]["everySeconds"]) == (201, 0)

@@ -43,7 +43,7 @@ async def test_what_has_begun_is_finished_and_nothing_new_is_begun(tmp_path: Pat
             await asyncio.sleep(0)
             with pytest.raises(psycopg.errors.AdminShutdown):
                 await client.execute("DELETE FROM cpu")
-            with pytest.raises(psycopg.OperationalError, match="is stopping"):
+            with pytest.raises(psycopg.OperationalError, match="refused"):
                 await psycopg.AsyncConnection.connect(address)
             assert (await in_block.execute("DELETE FROM cpu WHERE host = 'b'")).rowcount == 1
             await in_block.commit()

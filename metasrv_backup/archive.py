@@ -75,6 +75,7 @@ class Archive:
         self.behind: Record | None = None  # the backup that it goes on from
         self._known = Placement.of(cluster)  # by that backup
         self.copied_ms = 0  # everything that was written before is copied
+        self.found_ms = 0  # when there was last something to copy
         self._known_since = 0  # the number of the first backup that knew the same
         self._copied: Copied | None = None  # what is to be noted
         self._noted: Copied | None = None
@@ -198,6 +199,7 @@ class Archive:
         """Nothing where there are none."""
         if not chunks:
             return
+        self.found_ms = self._clock.wall_ms()
         earliest_ms = min(chunk.wall_ms for chunk in chunks)
         piece = Piece(lane, chunks[0].position, chunks[-1].position + 1, self._clock.wall_ms(), earliest_ms)
         body = b"".join(

@@ -1,7 +1,9 @@
 """One backup after the other, for ever, and the log behind the last one: what a disaster takes is a second or two."""
 
+import asyncio
 import re
 from collections.abc import Callable
+from datetime import UTC, datetime
 
 from groundwork.core.errors import BadInput, MetasrvError, StoreUnavailable
 from groundwork.core.ports import Clock
@@ -18,6 +20,7 @@ THIN_MS = 600_000  # to look what may go takes a look at every backup
 OTHERS_MAX = 3  # a nightly backup comes in between once
 REST_MS = 1_000  # after a backup, also where a region has moved since
 LOG_MS, NOTE_MS = 1_000, 5_000  # between two looks at the log; between two words about it, to metasrv and beside it
+LAST_MS, LAST_LOOK_MS = 8_000, 100  # it goes on when it is told to end: a frontend that stops writes for five seconds
 
 
 class Following:
@@ -38,6 +41,27 @@ class Following:
         What the first one raises ends it, and later a BadInput: somebody has to begin anew, with other settings.
         """
         await together((self._backups(rule, every_ms), self._log(), self._notes(), self._notes_beside()))
+
+    async def run_until(self, stop: asyncio.Event, rule: Rule, every_ms: float) -> None:
+        """As run(), and after `stop` until the log has nothing new: the cluster may be stopped at the same moment."""
+        tasks = [asyncio.create_task(self.run(rule, every_ms)), asyncio.create_task(self._last_rows(stop))]
+        try:
+            await next(asyncio.as_completed(tasks))
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def _last_rows(self, stop: asyncio.Event) -> None:
+        await stop.wait()
+        archive, told_ms, until_ms = self._archive, self._clock.wall_ms(), self._clock.now_ms() + LAST_MS
+        if archive.behind is None:
+            self._told("it ends before its first backup is done")
+            return
+        while archive.copied_ms <= max(told_ms, archive.found_ms) and self._clock.now_ms() < until_ms:
+            await self._clock.sleep(LAST_LOOK_MS)
+        moment = datetime.fromtimestamp(archive.copied_ms // 1000, UTC)
+        self._told(f"it ends: what was written after {moment:%Y-%m-%d %H:%M:%S} UTC may be in no backup")
 
     async def _backups(self, rule: Rule, every_ms: float) -> None:
         first, lacking, thin_ms, before_ms = True, False, self._clock.now_ms(), 0.0

@@ -201,8 +201,8 @@ class Client:
         call = self._leases.LeaseKeepAlive(**how)
         try:
             await _write(call, request)
-            await call.done_writing()
             answer = await call.read()
+            await call.done_writing()  # no sooner: etcd's grpc-proxy then ends the stream without an answer
             await call.code()  # etcd ends it, too: one that is cancelled would be a warning in its log
             return answer
         finally:

@@ -218,7 +218,10 @@ def _giver_of_credentials(text: str) -> str:
     if url == "REDACTED":  # it has the token in it
         return "STS, asked for AWS_ROLE_ARN with AWS_WEB_IDENTITY_TOKEN_FILE,"
     of_container = os.environ.get("AWS_CONTAINER_CREDENTIALS_FULL_URI", "").rstrip("/")
-    return url if url and (url.rstrip("/") == of_container or _ROLE_OF_A_HOST.match(url)) else ""
+    if url and (url.rstrip("/") == of_container or _ROLE_OF_A_HOST.match(url)):
+        server = url.split("/")[2].rpartition("@")[2]  # its path may be all that it takes to get the credentials
+        return f"the service for the role of this host or container, at {server},"
+    return ""
 
 
 def _without_credentials(text: str, request: str) -> StoreUnavailable | None:

@@ -1,7 +1,9 @@
 """`metactl backup` and `metactl restore`: to a second object store, and back."""
 
+import asyncio
 import logging
 import re
+import signal
 import threading
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
@@ -186,7 +188,9 @@ def follow(ctx: click.Context, place: str, every_ms: int, endpoint: str, config:
             traffic = Traffic(world.clock, bytes_a_second)
             archive = Archive(there.cluster, there.store, there.lanes, shelf, traffic, world.clock)
             following = Following(begin, shelf, archive, there.cluster, world.clock, told)
-            await following.run(FOLLOWED, every_ms)
+            stop = asyncio.Event()
+            asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
+            await following.run_until(stop, FOLLOWED, every_ms)
 
     run(work, "from now on no backups are taken here")
 

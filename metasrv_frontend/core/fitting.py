@@ -4,7 +4,7 @@ A table that is still to be made is one that has only its time column. A value t
 that has it, with words, and no other.
 """
 
-from collections.abc import Collection, Container, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 import numpy as np
 import numpy.typing as npt
@@ -17,7 +17,8 @@ from metasrv_frontend.core.refusals import Refusals
 from metasrv_frontend.core.sql.values import NOT_OF_TYPE, of_text
 from metasrv_frontend.core.table_rows import FieldColumn, TableRows
 
-Mask = npt.NDArray[np.bool_]  # for each row, whether it has something
+Mask = npt.NDArray[np.bool_]  # for each row or series, whether it has something
+Known = Mapping[str, Column]  # the columns of a table, by their names
 
 
 def time_column(name: str) -> Column:
@@ -59,58 +60,76 @@ def fits(rows: TableRows, columns: Iterable[Column]) -> bool:
 def fitting(rows: TableRows, columns: Sequence[Column], refusals: Refusals) -> TableRows:
     """The rows that a table of these columns can hold, once it is widened by what is new. The others are refused."""
     known = {c.name: c for c in columns}
-    # These go first: else a row that is refused would make a tag of what the others have as a field.
-    rows = _without(rows, dict(_in_other_role(rows, known)), refusals)
-    rows = _without(rows, dict(_without_room(rows, known)), refusals)
-    unfit: dict[int, str] = {}
+    # Step by step: a row that is refused gives no new column its role, its room or its type.
+    for unfit in (_unfit_for_known, _in_other_role, _without_room, _unfit_for_new):
+        rows = _without(rows, dict(unfit(rows, known)), refusals)
+    return rows
+
+
+def _unfit_for_known(rows: TableRows, known: Known) -> Iterator[tuple[int, str]]:
     for tag, values in rows.tags.items():
-        column = known.setdefault(tag, Column(tag, "string", ColumnRole.TAG))
-        reason = _no_tag(column)
-        if reason:
-            unfit.update((row, reason) for row, series in enumerate(rows.row_series) if values[series])
+        if (column := known.get(tag)) is None:
+            continue
+        if reason := _no_tag(column):
+            yield from ((row, reason) for row, series in enumerate(rows.row_series) if values[series])
         elif column.type != "string" and (wrong := _not_of_type(set(values) - {""}, column)):
             reason = f"tag type conflict: {tag!r} is {column.type}, and this line has other text"
-            unfit.update((row, reason) for row, series in enumerate(rows.row_series) if values[series] in wrong)
+            yield from ((row, reason) for row, series in enumerate(rows.row_series) if values[series] in wrong)
     for field in rows.fields.values():
         if field.name in known:
-            unfit.update(_unfit_rows(known[field.name], field))
-    rows, unfit = _without(rows, unfit, refusals), {}  # a row that is refused gives no new field its type
+            yield from _unfit_rows(known[field.name], field)
+
+
+def _unfit_for_new(rows: TableRows, known: Known) -> Iterator[tuple[int, str]]:
     for field in rows.fields.values():
         if field.name not in known:
-            unfit.update(_unfit_rows(Column(field.name, field.best_type(), ColumnRole.FIELD), field))
-    return _without(rows, unfit, refusals)
+            yield from _unfit_rows(Column(field.name, field.best_type(), ColumnRole.FIELD), field)
 
 
-def _with_tag(rows: TableRows, name: str) -> Mask:
-    return np.array([bool(value) for value in rows.tags[name]], bool)[np.frombuffer(rows.row_series, np.int32)]
+def _series_with(rows: TableRows, name: str) -> Mask:
+    return np.array([bool(value) for value in rows.tags[name]], bool)
 
 
 def _with_field(rows: TableRows, name: str) -> Mask:
     return np.array([value is not None for value in rows.fields[name].values], bool)
 
 
-def _in_other_role(rows: TableRows, known: Container[str]) -> Iterator[tuple[int, str]]:
+def _in_other_role(rows: TableRows, known: Known) -> Iterator[tuple[int, str]]:
     """A new name that is both a tag and a field becomes what more rows have it as. The other rows, and why."""
     for name in rows.tags:
         if name in rows.fields and name not in known:
-            tag, field = _with_tag(rows, name), _with_field(rows, name)
+            tag, field = _series_with(rows, name)[np.frombuffer(rows.row_series, np.int32)], _with_field(rows, name)
             yield from ((row, f"{name!r} is a tag, not a field") for row in np.flatnonzero(tag & field).tolist())
             is_tag = tag.sum() >= field.sum()
             reason = f"{name!r} is a tag, not a field" if is_tag else f"{name!r} is a field, not a tag"
             yield from ((row, reason) for row in np.flatnonzero(field & ~tag if is_tag else tag & ~field).tolist())
 
 
-def _without_room(rows: TableRows, known: Collection[str]) -> Iterator[tuple[int, str]]:
-    """Where the new columns are too many, those that most rows have are made. The rows that need another, and why."""
+def _without_room(rows: TableRows, known: Known) -> Iterator[tuple[int, str]]:
+    """Where the new columns are too many, those that most rows have are made. The rows that need another, and why.
+
+    Among equals those of the earlier row come first, so that it gets all of its own. Tags are looked at by series:
+    tags by rows would be far more than a body may have.
+    """
     tags, fields = ([name for name in names if name not in known] for names in (rows.tags, rows.fields))
     room = COLUMNS_MAX - len(known)
     if len(tags) + len(fields) <= room:
         return
-    having = {name: _with_tag(rows, name) for name in tags} | {name: _with_field(rows, name) for name in fields}
-    left = np.ones(len(rows.row_series), bool)
-    for name in sorted(having, key=lambda name: -int(having[name].sum()))[room:]:
-        yield from ((row, _no_room(name)) for row in np.flatnonzero(having[name] & left).tolist())
-        left &= ~having[name]
+    used, firsts, counts = np.unique(np.frombuffer(rows.row_series, np.int32), return_index=True, return_counts=True)
+    ranks: dict[str, tuple[int, int]] = {}
+    for name in tags:
+        has = _series_with(rows, name)[used]
+        ranks[name] = -int(counts[has].sum()), int(firsts[has].min(initial=len(rows.row_series)))
+    for name in fields:
+        has = _with_field(rows, name)
+        ranks[name] = -int(has.sum()), int(has.argmax())
+    of_series: dict[int, str] = {}
+    for name in reversed(sorted(ranks, key=ranks.__getitem__)[room:]):  # the first that lacks room is named
+        if name in rows.tags:
+            of_series |= dict.fromkeys(np.flatnonzero(_series_with(rows, name)).tolist(), _no_room(name))
+        else:
+            yield from dict.fromkeys(np.flatnonzero(_with_field(rows, name)).tolist(), _no_room(name)).items()
+    yield from ((row, of_series[series]) for row, series in enumerate(rows.row_series) if series in of_series)
 
 
 def not_needing(rows: TableRows, columns: Sequence[Column], reason: str, refusals: Refusals) -> TableRows:

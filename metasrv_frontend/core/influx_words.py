@@ -153,6 +153,8 @@ def tokens_of(text: str) -> list[Token]:
 
 def with_values(tokens: list[Token], params: str) -> list[Token]:
     """Each `$name` gives way to its value, of a JSON object. A text stays one word. Raises BadInput."""
+    if all(token.kind != "parameter" for token in tokens):
+        return tokens
     try:
         values = msgspec.json.decode(params or "null", type=dict[str, str | bool | int | float] | None) or {}
     except msgspec.MsgspecError as error:

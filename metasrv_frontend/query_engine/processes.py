@@ -33,6 +33,8 @@ from metasrv_frontend.temporary import QueriesFolder
 ENVIRONMENT = {
     # Memory that the C library sets aside counts against the limit of an engine, though it is not used.
     "MALLOC_ARENA_MAX": "2",
+    # So does the stack of each thread, and the engine would begin one for each processor.
+    "TOKIO_WORKER_THREADS": "2",
     # No thread is begun by loading a library: a fork copies only one.
     "OPENBLAS_NUM_THREADS": "1", "JE_ARROW_MALLOC_CONF": f"{ARROW_ALLOCATOR},background_thread:false",
 }  # fmt: skip

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from groundwork.core.errors import StoreRefused
+from groundwork.core.errors import StoreRefused, StoreUnavailable
 from groundwork.objects.s3 import open_s3
 from groundwork.runtime.config import ObjectStoreConfig
 from tests.authority import Authority
@@ -128,7 +128,7 @@ async def test_a_role_signs_requests(
                 "AWS_CONTAINER_CREDENTIALS_FULL_URI": "{amazon}/role",
                 "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE": "{token}",
             },
-            "/role",
+            "container",
         ),
         (
             {"AWS_ROLE_ARN": "arn:role", "AWS_WEB_IDENTITY_TOKEN_FILE": "{token}", "AWS_ENDPOINT_URL_STS": "{sts}"},
@@ -168,3 +168,16 @@ async def test_what_the_environment_says_of_the_bucket_is_told_to_it(
     """How it encrypts each object, and whether the endpoint names it already."""
     put = await _put(places, KEYS | environment, monkeypatch)
     assert put.items() >= told.items()
+
+
+async def test_the_secret_part_of_the_address_of_a_role_is_not_told(
+    places: dict[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """In ECS the path is all that it takes to get the credentials, and errors reach logs and clients."""
+    environment = {
+        "AWS_CONTAINER_CREDENTIALS_FULL_URI": "http://127.0.0.1:1/v2/credentials/secret-id",
+        "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE": "{token}",
+    }
+    with pytest.raises(StoreUnavailable, match="gives no credentials") as raised:
+        await _put(places, environment, monkeypatch)
+    assert "secret-id" not in str(raised.value)

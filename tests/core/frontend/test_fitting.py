@@ -1,6 +1,7 @@
 """What a table can hold, what it is widened by, and what is refused: row by row, with words."""
 
 import json
+import tracemalloc
 from typing import Any
 
 import pyarrow as pa
@@ -93,7 +94,7 @@ def test_a_full_table_takes_what_it_has_columns_for() -> None:
     full = [Column(f"f{n}", "float64", ColumnRole.FIELD) for n in range(COLUMNS_MAX - 2)]
     found, refused = written("m f0=1 1\nm new=1 2\nm newer=1 3\nm,tag=a f0=1 4", *full)
     assert [len(row) for row in found] == [COLUMNS_MAX - 1] * 2
-    assert [line for line, _ in refused] == [2, 3]
+    assert [line for line, _ in refused] == [3, 4]
     assert "as many as may be" in refused[0][1]
 
 
@@ -174,3 +175,31 @@ def test_one_odd_line_does_not_take_the_new_columns_of_the_others(odd: str, plac
     rows = fitting(parse_lines("\n".join(lines).encode(), refusals=refusals)["m"], (TIME,), refusals)
     assert [refusal.line for refusal in refusals.listed] == [place + 1]
     assert [column.name for column in new_columns(rows, (TIME,))] == ["h", "v", "w"]
+
+
+def test_a_line_that_is_refused_takes_no_room() -> None:
+    columns = (TIME, *(Column(f"f{n}", "float64", ColumnRole.FIELD) for n in range(998)))
+    refusals = Refusals()
+    rows = fitting(parse_lines(b'm f0="text",a=1 1\nm f0=1,b=1 2')["m"], columns, refusals)
+    assert ([refusal.line for refusal in refusals.listed], list(rows.lines)) == ([1], [2])
+
+
+def test_of_two_wide_lines_one_is_written() -> None:
+    """Each got some of its columns, and neither all."""
+    lines = [
+        f"m,{','.join(f'{own}t{n}=a' for n in range(300))} {','.join(f'{own}f{n}=1' for n in range(600))}"
+        for own in "ab"
+    ]
+    assert list(fitting(parse_lines("\n".join(lines).encode())["m"], (TIME,), Refusals()).lines) == [1]
+
+
+def test_too_many_tags_take_no_memory_for_each_row() -> None:
+    """Absent tags are counted by series. A byte for each tag and row was gigabytes for a body of a few kilobytes."""
+    wide = "".join(f"m,{','.join(f'{own}{n}=a' for n in range(1_000))} v=1\n" for own in "ab")
+    rows = parse_lines(wide.encode() + b"m v=1\n" * 20_000)["m"]
+    tracemalloc.start()
+    try:
+        assert len(fitting(rows, (TIME,), Refusals()).lines) == 20_000
+        assert tracemalloc.get_traced_memory()[1] < 10 << 20
+    finally:
+        tracemalloc.stop()

@@ -101,6 +101,31 @@ def test_it_moves_to_a_shared_store(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
+def test_a_follower_that_is_stopped_with_it_copies_the_last_rows(tmp_path: Path) -> None:
+    """As when the host is shut down: both are told at once, and the follower has not looked since the last write."""
+    kept = tmp_path / "kept"
+    address, start = prepared(tmp_path / "data")
+    settings = [f"{key}={value}" for key, value in environment(tmp_path).items()]
+
+    def copied(word: bytes) -> bool:
+        return any(word in path.read_bytes() for path in kept.glob("log/*/*/*/*"))
+
+    with start() as first:
+        until("it listens", (tmp_path / "context.json").exists)
+        http(address, "/v1/influxdb/write?db=public", "cpu,host=a v=1")
+        follow = "backup", "follow", str(kept), "--every", "1h"
+        with running("/usr/bin/env", "-i", *settings, str(METACTL), *follow) as follower:
+            until("there is a backup", lambda: any(kept.glob("backups/*")))
+            http(address, "/v1/influxdb/write?db=public", "cpu,host=earlier v=1")
+            until("it is copied", lambda: copied(b"earlier"))
+            http(address, "/v1/influxdb/write?db=public", "cpu,host=latest v=1")
+            follower.send_signal(signal.SIGTERM)
+            first.send_signal(signal.SIGTERM)
+            status = follower.wait(30)
+            assert (copied(b"latest"), status) == (True, 0)
+
+
+@pytest.mark.long
 def test_a_backup_of_a_folder_that_was_set_back_has_its_new_rows(tmp_path: Path) -> None:
     """P1: twice it starts from the same copy, and does the same. Its files must not get the same names."""
     data, copy, kept = tmp_path / "data", tmp_path / "copy", str(tmp_path / "kept")

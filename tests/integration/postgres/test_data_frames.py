@@ -20,7 +20,7 @@ async def test_a_table_is_found_in_the_database_that_is_named(tmp_path: Path) ->
     async with connected(tmp_path) as (_, client, _):
         await client.execute("CREATE DATABASE other; CREATE TABLE other.cpu (at TIMESTAMP TIME INDEX)")
         first = "SELECT attname FROM pg_attribute WHERE attrelid = %s::regclass::oid AND attnum = 1"
-        for name, found in (("other.cpu", [("at",)]), ('"public" . "cpu"', [("host",)]), ("none.cpu", [])):
+        for name, found in (("OTHER.cpu", [("at",)]), ('"public" . "cpu"', [("host",)]), ("none.cpu", [])):
             assert await rows(client, first, name) == found
 
 

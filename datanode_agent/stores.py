@@ -18,6 +18,7 @@ from groundwork.runtime.clock import rest
 log = structlog.get_logger()
 WATCH_MS = 500.0
 MEASURE_MS = 5_000.0  # between two looks at the disk of a directory that has room
+RACES = 8  # a store that has no lock may still get one of them right
 _UNSAFE = (
     "two datanodes could own a region at once, and rows would be lost. Use one with conditional writes, as S3 has them"
 )
@@ -37,11 +38,28 @@ async def check_access(store: ObjectStore, node_id: str) -> None:
         await store.get(key)
         if key not in await store.list("probes/"):
             raise BadInput("object_store", f"it does not list what was just written: {_UNSAFE}")
-        await store.delete([key])
+        raced = [f"{key}-{number}" for number in range(RACES)]
+        taken_twice = any(await asyncio.gather(*(_both_win(store, one) for one in raced)))
+        await store.delete([key, *raced])
+        if taken_twice:
+            raise BadInput("object_store", f"it takes two creates of one object that come at once: {_UNSAFE}")
     except StoreRefused as error:
         raise BadInput("object_store", str(error)) from error
     except StoreUnavailable as error:
         log.warning("object_store_unavailable", why=str(error), means="it registers, and opens its lanes when it can")
+
+
+async def _both_win(store: ObjectStore, key: str) -> bool:
+    """Some stores look whether an object exists and then write it, with no lock between the two."""
+
+    async def wins() -> bool:
+        try:
+            await store.create(key, b"")
+        except (AlreadyExists, StoreUnavailable):  # Amazon may answer creates that meet with 409
+            return False
+        return True
+
+    return all(await asyncio.gather(wins(), wins()))
 
 
 async def watch_store(store: ObjectStore | None, engine: Engine, metrics: Metrics, clock: Clock) -> None:

@@ -55,6 +55,7 @@ pg_get_function_identity_arguments(a) AS NULL::TEXT
 pg_get_viewdef(a) AS NULL::TEXT, (a, b) AS NULL::TEXT
 pg_get_triggerdef(a) AS NULL::TEXT, (a, b) AS NULL::TEXT
 pg_get_partkeydef(a) AS NULL::TEXT
+pg_partition_ancestors(a) AS unnest([]::BIGINT[])
 obj_description(a) AS (SELECT any_value(description) FROM pg_description WHERE objoid = a AND objsubid = 0), \
     (a, b) AS (SELECT any_value(description) FROM pg_description WHERE objoid = a AND objsubid = 0)
 col_description(a, b) AS (SELECT any_value(description) FROM pg_description WHERE objoid = a AND objsubid = b)

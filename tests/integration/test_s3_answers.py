@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import os
+import re
 import socket
 import threading
 import time
@@ -352,13 +353,13 @@ def test_a_datanode_that_the_store_does_not_let_in_does_not_start(
 
 
 @pytest.mark.parametrize(
-    ("replaces", "lists", "said"),
-    [(True, True, "it replaces objects that exist"), (False, False, "it does not list what was just written")],
+    ("flaw", "said"),
+    [("replaces", "it replaces objects"), ("hides", "it does not list what"), ("races", "it takes two creates")],
 )
 async def test_p2_a_store_that_does_not_do_what_safety_rests_on_is_refused(
-    replaces: bool, lists: bool, said: str, monkeypatch: pytest.MonkeyPatch
+    flaw: str, said: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Some servers take a conditional write for any other, or list it later."""
+    """Some servers take a conditional write for any other, or list it later, or look first and write later."""
     kept: set[str] = set()
 
     class Handler(BaseHTTPRequestHandler):
@@ -371,16 +372,20 @@ async def test_p2_a_store_that_does_not_do_what_safety_rests_on_is_refused(
             self.wfile.write(body.encode())
 
         def do_PUT(self) -> None:
-            exists = self.path in kept and not replaces
+            exists = self.path in kept and flaw != "replaces"
+            time.sleep(0.2 if flaw == "races" else 0)
             kept.add(self.path)
             self.answer(412 if exists else 200, xml("PreconditionFailed", "It exists.") if exists else "")
+
+        def do_POST(self) -> None:
+            keys = re.findall("<Key>.*?</Key>", self.rfile.read(int(self.headers["content-length"])).decode())
+            self.answer(200, f"<DeleteResult>{''.join(f'<Deleted>{key}</Deleted>' for key in keys)}</DeleteResult>")
 
         def do_GET(self) -> None:
             found = "".join(
                 f"<Contents><Key>{key.removeprefix('/b/')}</Key><LastModified>2026-12-20T10:00:00.000Z</LastModified>"
                 "<Size>0</Size></Contents>"
-                for key in kept
-                if lists
+                for key in (() if flaw == "hides" else kept)
             )
             self.answer(200, f"<ListBucketResult>{found}</ListBucketResult>" if "list-type" in self.path else "")
 

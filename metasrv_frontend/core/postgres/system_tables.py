@@ -15,7 +15,7 @@ from metasrv_frontend.core.postgres.rows import kind_of
 from metasrv_frontend.core.postgres.system_columns import COLUMNS
 from metasrv_frontend.core.views import ListedView
 
-PG_CATALOG, PG_CLASS, PUBLIC, OWNER, HEAP, BTREE = 11, 1259, 2200, 10, 2, 403
+PG_CATALOG, PG_CLASS, PUBLIC, OWNER, HEAP, BTREE, TABLESPACE = 11, 1259, 2200, 10, 2, 403, 1663
 RECEIVERS = 2_400  # the number of the first function that reads a binary value
 FIRST_OID = 16_384  # below are PostgreSQL's own
 _ARROW: dict[str, Any] = {
@@ -100,7 +100,9 @@ def system_tables(
         "pg_database": {
             "oid": list(range(5, 5 + len(others))), "datname": others, "datdba": OWNER, "encoding": 6,
             "datallowconn": True, "datconnlimit": -1, "datcollate": "C", "datctype": "C", "datlocprovider": "c",
+            "dattablespace": TABLESPACE,
         },
+        "pg_tablespace": {"oid": [TABLESPACE], "spcname": "pg_default", "spcowner": OWNER},
         "pg_am": {"oid": [HEAP, BTREE], "amname": ["heap", "btree"], "amtype": ["t", "i"]},
         "pg_roles": {
             "oid": [OWNER], "rolname": [user], "rolinherit": True, "rolcanlogin": True, "rolconnlimit": -1,

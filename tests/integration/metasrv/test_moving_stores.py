@@ -167,10 +167,12 @@ def test_a_datanode_may_try_the_store_while_a_move_ends(tmp_path: Path) -> None:
     source, target = Bucket(), Bucket()
     asyncio.run(Standalone().live(source))
     target.objects[f"{MOVING}{CLUSTER}"] = b""
+    one_move = asyncio.Lock()
 
     async def meanwhile(operation: str, key: str, moment: str) -> None:
         if (operation, moment) == ("create", "after"):
-            await asyncio.to_thread(moving, tmp_path, source, target)
+            async with one_move:
+                await asyncio.to_thread(moving, tmp_path, source, target)
 
     asyncio.run(check_access(SimObjectStore(target, gate=meanwhile), "dn-1"))
 

@@ -38,6 +38,12 @@ async def see_through_psql(client: Connection) -> None:
         WHERE i.indrelid = 'cpu'::regclass AND i.indrelid = '{oid}'"""
     assert await rows(client, keys) == [("cpu_pkey", "PRIMARY KEY (host, greptime_timestamp)")]
     assert await rows(client, "SELECT datname, pg_encoding_to_char(encoding) FROM pg_database") == [("public", "UTF8")]
+    referring = f"""SELECT conname FROM pg_catalog.pg_constraint c WHERE contype = 'f' AND confrelid IN
+        (SELECT pg_catalog.pg_partition_ancestors('{oid}') UNION ALL VALUES ('{oid}'::pg_catalog.regclass))"""
+    assert await rows(client, referring) == []  # psql 18 asks this of every table
+    placed = """SELECT d.datname, t.spcname FROM pg_catalog.pg_database d
+        JOIN pg_catalog.pg_tablespace t ON d.dattablespace = t.oid"""
+    assert await rows(client, placed) == [("public", "pg_default")]  # \l+
     works("psql", r"`\d`, `\d NAME` and `\l`", REQUESTS)
 
 

@@ -104,6 +104,8 @@ def check(config: DatanodeConfig) -> None:
         raise BadInput("metasrv", "names no replica: give the gRPC addresses of all metasrv replicas")
     if len(set(config.metasrv)) < len(config.metasrv):
         raise BadInput("metasrv", "names a replica twice")
+    if config.address.rpartition(":")[0] in ("0.0.0.0", "[::]"):  # noqa: S104  it would get regions that nobody reaches
+        raise BadInput("advertise", f"nobody reaches this datanode at {config.address}: write its host and port here")
     for address in (config.listen, *config.metasrv):
         check_transport(address, config.tls, "tls")
     _check_kafka(config)

@@ -26,12 +26,19 @@ class SavedContext(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     folder: str = ""
 
 
+class NoHome(BadInput):
+    """There is no place for the context file, as for an account that a container knows only by its number."""
+
+
 def context_path() -> Path:
-    """Where the context file is: METACTL_CONTEXT, else in the user's configuration folder."""
+    """Where the context file is: METACTL_CONTEXT, else in the user's configuration folder. Raises NoHome."""
     named = os.environ.get("METACTL_CONTEXT")
     if named:
         return Path(named)
-    return Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config") / "metasrv" / "context.json"
+    try:
+        return Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config") / "metasrv" / "context.json"
+    except RuntimeError as error:
+        raise NoHome("METACTL_CONTEXT", "this account has no home: name a file for the context") from error
 
 
 def write_context(context: SavedContext) -> Path:
@@ -56,7 +63,10 @@ def forget_context(folder: Path) -> None:
 
 def read_context() -> SavedContext | None:
     """The context file, None where there is none. Raises BadInput when it is damaged."""
-    path = context_path()
+    try:
+        path = context_path()
+    except NoHome:
+        return None
     if not os.path.exists(path):  # noqa: PTH110  it does not raise where the home is hidden, as from a service
         return None
     try:

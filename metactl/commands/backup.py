@@ -331,14 +331,18 @@ def prune(ctx: click.Context, place: str, last: int, days: int, weeks: int, mont
         size = gone.beyond(await needs_of(shelf, (record for record in records if record.number in numbers)))
         said = ", ".join(str(record.number) for record in going) or "none"
         plan = f"backups that go: {said}; {len(numbers)} stay; {render.bytes_text(size)} become free"
-        click.echo(f"plan: {plan}")
-        click.echo("also to go: files that no backup needs, and log that no moment of the last hour needs")
+        in_json = settings(ctx).output == "json"
+        click.echo(f"plan: {plan}", err=in_json)
+        click.echo("also to go: files that no backup needs, and log that no moment of the last hour needs", err=in_json)
         if not dry_run:
             confirm(yes)
             if records[-1] not in await shelf.records():  # the disk may have been changed during the question
                 raise BadInput("PLACE", f"{place} has other backups by now, so nothing was deleted: type it again")
             with audited(plan):
-                click.echo(f"done: deleted {counted(await prune(shelf, going, world.clock.wall_ms()), 'file')}")
+                deleted = await prune(shelf, going, world.clock.wall_ms())
+                click.echo(f"done: deleted {counted(deleted, 'file')}", err=in_json)
+        if in_json:
+            click.echo(as_json({"done": not dry_run, "going": [record.number for record in going], "bytes": size}))
 
     run(work, "the next time it goes on")
 

@@ -1,6 +1,6 @@
 """`metactl export`: a table as Parquet files, for DuckDB, Polars, Spark, and whatever else reads them."""
 
-import os
+import secrets
 import time
 from collections.abc import Iterator
 from contextlib import closing
@@ -13,6 +13,7 @@ from groundwork.core.errors import BadInput, Refused, Unknown
 from groundwork.core.table import DATABASE
 from groundwork.core.words import counted
 from groundwork.runtime.disk import exists
+from metactl.commands.backup import as_json
 from metactl.context import settings, started_here
 
 ROWS_A_FILE = 1_000_000
@@ -139,14 +140,17 @@ def export(ctx: click.Context, table: str, folder: Path, url: str | None) -> Non
     folder.mkdir(parents=True, exist_ok=True)
     for left in list(folder.glob(f"*{UNFINISHED}")):
         left.unlink()
-    files, size, ending = 0, 0, f".{os.getpid()}{UNFINISHED}"  # who still runs beside this one fails, and mixes in none
+    # Who still runs beside this one fails, and mixes in none. Not by the pid: in containers all have the same.
+    files, size, ending = 0, 0, f".{secrets.token_hex(8)}{UNFINISHED}"
     with closing(Frontend(url, database)) as frontend:
         for files, file in enumerate(_files(frontend, name), 1):
             (folder / f"{files:06}{ending}").write_bytes(file)
             size += len(file)
     for number in range(1, files + 1):
         (folder / f"{number:06}{ending}").rename(folder / f"{number:06}.parquet")
-    click.echo(f"{counted(files, 'file')} with {size:,} bytes in {folder}")
+    said = f"{counted(files, 'file')} with {size:,} bytes in {folder}"
+    in_json = ctx.find_root().params.get("output") == "json"
+    click.echo(as_json({"files": files, "bytes": size, "folder": str(folder)}) if in_json else said)
 
 
 COMMANDS = (export,)

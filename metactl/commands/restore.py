@@ -68,11 +68,8 @@ def restore(ctx: click.Context, place: str, number: int | None, to_ms: int | Non
             tables: tuple[str, ...], database: str, new_name: str, endpoint: str, config: Path | None, rate: str,
             dry_run: bool, yes: bool) -> None:  # fmt: skip
     """Bring a backup back, the last one unless told: all of it into an empty cluster, or some tables, or a database."""
-    bytes_a_second = speed(rate)
-    if tables and database:
-        raise BadInput("--table", "names a table by itself, as DATABASE/NAME outside of public: leave --database out")
-    if new_name and len(tables) != 1 and not database:
-        raise BadInput("--as", "is another name for one table or database: say which by --table or --database")
+    bytes_a_second, in_json = speed(rate), settings(ctx).output == "json"
+    _check_choice(tables, database, new_name)
     if number and to_ms:
         raise BadInput("--to", "says which backup, and so does its number: give one of them")
 
@@ -104,27 +101,42 @@ def restore(ctx: click.Context, place: str, number: int | None, to_ms: int | Non
                 _check_room(wanted, await world.workers.run(there.room))
             behind = ", and the log behind them" if log else ""
             said = f"{_described(wanted)}{behind}, {_as_of(record, as_of_ms, newest_ms, to_ms)}"
-            click.echo(f"plan: {said}, into cluster {there.cluster_id}", err=settings(ctx).output == "json")
+            click.echo(f"plan: {said}, into cluster {there.cluster_id}", err=in_json)
             if log:
-                click.echo(_catalog_of(record), err=settings(ctx).output == "json")
+                click.echo(_catalog_of(record), err=in_json)
             if goes_on:  # a trial would copy what is there already once more, and room may be what it ran out of
-                click.echo("it goes on where it was interrupted", err=settings(ctx).output == "json")
+                click.echo("it goes on where it was interrupted", err=in_json)
             else:
                 takes = render.duration_text(await _copying_ms(world, shelf, there, wanted, bytes_a_second))
-                click.echo(f"copying its files takes {takes}", err=settings(ctx).output == "json")
-            say_incomplete([*aside, *incomplete(wanted)], err=settings(ctx).output == "json")
-            _say_expired(expired(wanted, record.began_ms, world.clock.wall_ms()), err=settings(ctx).output == "json")
+                click.echo(f"copying its files takes {takes}", err=in_json)
+            say_incomplete([*aside, *incomplete(wanted)], err=in_json)
+            _say_expired(expired(wanted, record.began_ms, world.clock.wall_ms()), err=in_json)
+            plan = {"done": False, "backup": record.number, "as_of_ms": as_of_ms, "tables": len(wanted)}
             if dry_run:
-                return
+                return _answer(in_json, plan, [*aside, *incomplete(wanted)])
             confirm(yes)
             began_ms = world.clock.now_ms()
             await restoring.run(wanted, databases)
         line.end()
         took_s = (world.clock.now_ms() - began_ms) / 1000
-        click.echo(f"done in {took_s:,.1f} s: {_came_back(len(wanted), restoring.earlier)}")
-        say_incomplete([*aside, *restoring.lacking], err=settings(ctx).output == "json")
+        click.echo(f"done in {took_s:,.1f} s: {_came_back(len(wanted), restoring.earlier)}", err=in_json)
+        say_incomplete([*aside, *restoring.lacking], err=in_json)
+        return _answer(in_json, {**plan, "done": True}, [*aside, *restoring.lacking])
 
     run(work, "type the same again, and it goes on")
+
+
+def _check_choice(tables: Sequence[str], database: str, new_name: str) -> None:
+    """Raises BadInput."""
+    if tables and database:
+        raise BadInput("--table", "names a table by itself, as DATABASE/NAME outside of public: leave --database out")
+    if new_name and len(tables) != 1 and not database:
+        raise BadInput("--as", "is another name for one table or database: say which by --table or --database")
+
+
+def _answer(in_json: bool, said: dict[str, Any], incomplete: list[str]) -> None:
+    if in_json:
+        click.echo(as_json({**said, "incomplete": incomplete}))
 
 
 def _came_back(wanted: int, earlier: list[str]) -> str:

@@ -30,7 +30,7 @@ from groundwork.runtime.config import KafkaConfig, ObjectStoreConfig, load_confi
 from groundwork.runtime.disk import Disk, exists, make_folder
 from groundwork.runtime.process import Program, Serving, begin, run
 from groundwork.runtime.rpc import check_free
-from metactl.context import SavedContext, write_context
+from metactl.context import NoHome, SavedContext, write_context
 from metactl.local.layout import Toml, how_to_talk, section_of, to_toml
 from metactl.local.moving import SETTINGS, move
 from metactl.local.ports import OF_A_STANDALONE, is_free
@@ -137,8 +137,8 @@ def _run(
         uvloop.run(open_kafka(datanode, datanode.kafka, SystemClock()))
 
     def greet() -> None:
-        write_context(SavedContext(replica.cluster_id, [replica.listen], str(folder.resolve())))
-        for line in how_to_talk(frontend.http_listen, frontend.postgres_listen, replica.http_listen):
+        unknown = _make_known(SavedContext(replica.cluster_id, [replica.listen], str(folder.resolve())))
+        for line in (*how_to_talk(frontend.http_listen, frontend.postgres_listen, replica.http_listen), *unknown):
             console.print(line, markup=False, highlight=False, soft_wrap=True)
 
     def program() -> Program:
@@ -152,6 +152,16 @@ def _run(
     begin("standalone", "warning" if sys.stderr.isatty() else frontend.log_level)  # a person wants the last line only
     status: int = uvloop.run(run(program, greet))
     return status
+
+
+def _make_known(context: SavedContext) -> list[str]:
+    """Write the context file. It serves as well without one: then the lines that say how metactl finds it."""
+    try:
+        write_context(context)
+    except (OSError, NoHome) as error:
+        named = f"METASRV_ADDR={context.metasrv[0]} METASRV_CLUSTER_ID={context.cluster_id}"
+        return [f"metactl does not find it by itself ({error}): set {named}"]
+    return []
 
 
 def _check_free(port: int) -> None:

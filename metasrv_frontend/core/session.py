@@ -46,11 +46,19 @@ def zone_of(text: str) -> str:
         return UTC
     distance = _DISTANCE.fullmatch(text)
     zone = f"{distance[1]}{distance[2]:0>2}:{distance[3] or '00'}" if distance else text
+    if _is_known(zone):
+        return zone
+    if not _is_known(UTC):
+        raise BadInput("time zone", "the frontend's host knows none by name: install the package tzdata there")
+    raise BadInput("time zone", f"{text!r} is none: write one like Europe/Oslo or +02:00")
+
+
+def _is_known(zone: str) -> bool:
     try:
         pc.assume_timezone(pa.array([0], pa.timestamp("us")), zone)
-    except pa.ArrowInvalid as error:
-        raise BadInput("time zone", f"{text!r} is none: write one like Europe/Oslo or +02:00") from error
-    return zone
+    except pa.ArrowInvalid:
+        return False
+    return True
 
 
 class Session(msgspec.Struct):

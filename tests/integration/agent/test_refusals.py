@@ -34,6 +34,8 @@ def _refused(done: Done, *words: str) -> None:
         ({"cluster_id": "abc"}, ["cluster_id", "32 hex digits"]),
         ({"node_id": "DN 1"}, ["node_id"]),
         ({"locality": "site-1"}, ["locality", "site/zone"]),
+        ({"listen": "0.0.0.0:4002"}, ["advertise", "0.0.0.0:4002"]),
+        ({"advertise": "[::]:4002"}, ["advertise", "[::]:4002"]),
         ({"metasrv": []}, ["metasrv", "no replica"]),
         ({"metasrv": ["127.0.0.1:9", "127.0.0.1:9"]}, ["metasrv", "twice"]),
         ({"metasrv": ["nowhere"]}, ["metasrv", "host:port"]),

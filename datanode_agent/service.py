@@ -86,6 +86,7 @@ class Agent:
         self._incarnation: Incarnation | None = None
         self._objects: ObjectStore | None = None
         self._is_store_new = False  # run() has opened it, and it was not compared with that of metasrv yet
+        self._is_store_untried = False  # it did not answer when run() tried it
         self._registered_before = False
         self._failure = ""  # why the incarnation before this one served nothing
         self._stops_asked = 0
@@ -125,7 +126,7 @@ class Agent:
 
         async def ask() -> LogStore:
             logs = await open_logs(self._config, store, self._clock, workers)
-            await check_access(store, self._config.node_id)
+            self._is_store_untried = not await check_access(store, self._config.node_id)
             return logs
 
         check = asyncio.create_task(ask())
@@ -242,6 +243,8 @@ class Agent:
     async def _check_store(self) -> None:
         """Before a lane is opened: nobody else would ever read what it acknowledges in another store."""
         await generations.check_begun(self._store, self._config.cluster_id)
+        if self._is_store_untried:
+            self._is_store_untried = not await check_access(self._store, self._config.node_id)
         if self._is_store_new:
             await check_same_store(self._store, self._link.calls)
             await check_same_log(self._config, self._store)

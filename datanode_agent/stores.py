@@ -24,12 +24,22 @@ _UNSAFE = (
 )
 
 
-async def check_access(store: ObjectStore, node_id: str) -> None:
+async def check_access(store: ObjectStore, node_id: str) -> bool:
+    """As try_store(); False where the store does not answer now. It may do so later."""
+    try:
+        await try_store(store, node_id)
+    except StoreUnavailable as error:
+        log.warning("object_store_unavailable", why=str(error), means="it registers, and opens its lanes when it can")
+        return False
+    return True
+
+
+async def try_store(store: ObjectStore, who: str) -> None:
     """Do everything once that a datanode needs. Raises BadInput where the store refuses any of it, or does it wrongly.
 
-    A store that does not answer now may do so later.
+    Raises StoreUnavailable where that cannot be told.
     """
-    key = f"probes/{node_id}-{secrets.token_hex(8)}"
+    key = f"probes/{who}-{secrets.token_hex(8)}"
     try:
         await store.create(key, b"")
         with contextlib.suppress(AlreadyExists):
@@ -45,8 +55,6 @@ async def check_access(store: ObjectStore, node_id: str) -> None:
             raise BadInput("object_store", f"it takes two creates of one object that come at once: {_UNSAFE}")
     except StoreRefused as error:
         raise BadInput("object_store", str(error)) from error
-    except StoreUnavailable as error:
-        log.warning("object_store_unavailable", why=str(error), means="it registers, and opens its lanes when it can")
 
 
 async def _both_win(store: ObjectStore, key: str) -> bool:

@@ -19,7 +19,7 @@ from pathlib import Path
 
 import structlog
 
-from groundwork.core.errors import AlreadyExists, BadInput, NotFound, StoreUnavailable
+from groundwork.core.errors import AlreadyExists, BadInput, NotFound, StoreRefused, StoreUnavailable
 from groundwork.core.ports import Workers
 from groundwork.objects.batches import Batches, BatchWorkers
 from groundwork.objects.keys import check_key, check_prefix
@@ -32,6 +32,7 @@ PIECE_BYTES = 1 << 20
 BEGIN_BYTES = 8 << 20
 _TEMPORARY = ".tmp"
 _TEMPORARY_S_MAX = 24 * 3600  # a create takes seconds; nobody is still writing a file that is this old
+_NO_LINKS = frozenset({errno.EPERM, errno.ENOSYS, errno.EOPNOTSUPP})
 Keys = list[str]
 New = tuple[str, bytes | memoryview]  # a key and its body
 
@@ -374,4 +375,9 @@ def _failed_before(folder: str) -> OSError:
 
 
 def _unavailable(what: str, key: str, error: OSError) -> StoreUnavailable:
+    if error.filename2 is not None and error.errno in _NO_LINKS:  # only a link has two names
+        return StoreRefused(
+            f"{what} {key}: its file system makes no hard link ({error.strerror}). exFAT, FAT and mounted buckets have"
+            " none: use another, such as ext4 or NTFS"
+        )
     return StoreUnavailable(f"{what} {key}: {error.strerror or error}; its outcome is not known")

@@ -39,6 +39,7 @@ _FIRST_ENDPOINT = "AWS_ENDPOINT_URL_S3"  # the client prefers it to any endpoint
 _URL = re.compile(r"https?://([\w.-]+|\[[0-9A-Fa-f:.]+\])(:\d{1,5})?(/\S*)?")
 _STATUS = re.compile(r"status code: (\d{3})")
 _BEHIND_ITS_END = re.compile(r"status code: 416|Invalid range")  # the latter of stores that are no server
+_WHOLE = "non-partial response"  # HTTP lets a server send it all; rclone does where the range has all of it
 _SERVER = re.compile(r"https?://[^/\s]+")
 _NO_CONNECTION = re.compile(r'kind: Connect,.*?(?:message|error): "([^"]+)"', re.DOTALL)
 _CODE = re.compile(r"<Code>([\w.]+)</Code>(?:\s*<Message>([^<]*)</Message>)?")
@@ -123,6 +124,8 @@ class ObstoreStore:
                 raise NotFound(f"{key} does not exist") from error
             if _BEHIND_ITS_END.search(str(error)):
                 return b""
+            if _WHOLE in str(error):
+                return (await self.get(key))[start:end]
             raise _failure("get", key, error) from error
 
     async def get_many(self, keys: Sequence[str]) -> Sequence[bytes | None]:

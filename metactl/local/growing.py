@@ -241,6 +241,7 @@ def _files(folder: Path) -> Iterator[os.stat_result]:
 class Growth(Move):
     """`may_start` is called once the programs of the cluster may be started: they wait for all of it."""
 
+    TRIES_TARGET = False  # the stores of the sites are our own
     NOT_EMPTY = (
         "--config",
         "a cluster has begun in these stores, as it does where metasrv is started too early. If it has nothing that you"

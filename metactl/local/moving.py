@@ -26,6 +26,7 @@ from typing import TypeVar
 import uvloop
 
 from datanode_agent.config import load as load_datanode
+from datanode_agent.stores import try_store
 from groundwork.core.errors import BadInput, Lost, NotFound, StoreUnavailable
 from groundwork.core.ids import Lane
 from groundwork.core.manifest import COPIES_FOLDER
@@ -163,6 +164,7 @@ class Move:
     """One standalone's. `datanode` is the data_dir of its datanode."""
 
     NOT_EMPTY = ("--store", "it is not empty: name a folder or a prefix of its own")
+    TRIES_TARGET = True
 
     def __init__(
         self, replica: MetasrvConfig, datanode: Path, source: ObjectStore, target: ObjectStore, workers: Workers,
@@ -210,6 +212,8 @@ class Move:
                 raise BadInput(*self.NOT_EMPTY)
             await self.target.put(self._mark, b"")
             self.say(f"{await self._mirror()} objects are there")
+            if self.TRIES_TARGET:  # a datanode would refuse it only when there is no way back
+                await try_store(self._to, "move")
             then = await self.ready()
             await self._mirror()
             away = f"from its end on it is away for {await self._rehearse():.1f} s, and {then}"

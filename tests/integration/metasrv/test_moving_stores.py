@@ -186,7 +186,8 @@ def test_a_move_gives_room_back_before_it_takes_more(tmp_path: Path) -> None:
         asyncio.run(standalone.live(source))
 
     def has_room(key: str, body: bytes) -> None:
-        assert target.objects.keys() - source.objects.keys() == {f"{MOVING}{CLUSTER}"}
+        extra = {key for key in target.objects.keys() - source.objects.keys() if not key.startswith("probes/")}
+        assert extra == {f"{MOVING}{CLUSTER}"}
 
     target.on_put = has_room
     moving(tmp_path, source, target)
@@ -297,3 +298,16 @@ def test_p1_a_store_that_was_given_up_is_not_taken_for_the_one_that_has_all(tmp_
     moving(tmp_path, source, Bucket())
     with pytest.raises(BadInput, match="another store than this one"):
         moving(tmp_path, source, given_up)
+
+
+def test_nothing_moves_into_a_store_that_a_datanode_would_refuse(tmp_path: Path) -> None:
+    source, target, standalone = Bucket(), Bucket(), Standalone()
+    asyncio.run(standalone.live(source))
+
+    async def replaces(operation: str, key: str, moment: str) -> None:
+        if (operation, moment) == ("create", "before"):
+            target.objects.pop(key, None)
+
+    with pytest.raises(BadInput, match="it replaces objects"):
+        moving(tmp_path, source, target, replaces)
+    asyncio.run(standalone.live(source))

@@ -98,3 +98,28 @@ async def test_t06_a_datanode_that_starts_without_its_store_loses_its_regions(st
     await stage.writes_go_on(config.unwell_ms / 1000 + BEAT_S + HAND_OFF_S)
     assert not stage.regions_on(victim)
     stage.store_heals(victim)
+
+
+@pytest.mark.slow
+@told(datanodes=3, keys=1, regions=1)
+async def test_p2_a_store_that_was_away_at_the_start_is_tried_before_a_lane_opens(stage: Stage) -> None:
+    """P2: a datanode that starts sooner than its store had never found out whether that refuses a second create."""
+    victim, probes, watching = stage.an_owner(), list[str](), stage.bucket.on_put
+
+    def note(key: str, body: bytes) -> None:
+        if key.startswith(f"probes/{victim.name}-"):
+            probes.append(key)
+        if watching is not None:
+            watching(key, body)
+
+    stage.bucket.on_put = note
+    stage.befalls("store_unreachable", victim, silent_s=60.0)
+    victim.faults.unreachable = True
+    stage.power_off(victim)
+    victim.start()
+    await stage.hears("registered", 5.0)
+    victim.agent._is_store_untried = True  # as run() leaves it, which the simulator begins behind
+    assert not probes
+    stage.store_heals(victim)
+    await stage.hears("lanes_open", DRIFT * RETRY_S + 1.0)
+    assert probes

@@ -188,11 +188,21 @@ def follow(ctx: click.Context, place: str, every_ms: int, endpoint: str, config:
             traffic = Traffic(world.clock, bytes_a_second)
             archive = Archive(there.cluster, there.store, there.lanes, shelf, traffic, world.clock)
             following = Following(begin, shelf, archive, there.cluster, world.clock, told)
-            stop = asyncio.Event()
-            asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
-            await following.run_until(stop, FOLLOWED, every_ms)
+            await following.run_until(_first_sigterm(), FOLLOWED, every_ms)
 
     run(work, "from now on no backups are taken here")
+
+
+def _first_sigterm() -> asyncio.Event:
+    """The second one ends the process at once: its end may wait for a mount that hangs."""
+    stop, loop = asyncio.Event(), asyncio.get_running_loop()
+
+    def heard() -> None:
+        loop.remove_signal_handler(signal.SIGTERM)
+        stop.set()
+
+    loop.add_signal_handler(signal.SIGTERM, heard)
+    return stop
 
 
 @backup.command("list")

@@ -10,9 +10,8 @@ import asyncio
 import contextlib
 import os
 import time
-from collections.abc import Awaitable, Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
-from typing import TypeVar
 
 import uvloop
 
@@ -30,7 +29,6 @@ from groundwork.runtime.accounts import Owner, OwnersWorkers
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import KafkaConfig, ObjectStoreConfig, load_config
 from groundwork.runtime.disk import exists, is_folder
-from groundwork.runtime.retry import while_unavailable
 from groundwork.runtime.workers import ThreadWorkers
 from metactl.local.cluster import Cluster
 from metactl.local.moving import AT_ONCE, LOOK_S, SETTINGS, Move, Say, name_store, whole
@@ -40,14 +38,12 @@ from metactl.render import bytes_text
 from metactl.stores import statuses
 from metasrv.config import MetasrvConfig
 from metasrv.config import load as load_metasrv
-from metasrv_backup.patience import PATIENCE_MS, PAUSE_MS, PAUSE_MS_MAX
 from metasrv_frontend.config import FrontendConfig
 from sitestore.config import SitestoreConfig
 from sitestore.config import load as load_store
 from sitestore.core.body import LOGGED_BYTES
 from sitestore.linking import Linking
 
-T = TypeVar("T")
 OPENING_MS = 1_000  # as promised for the loss of a leader with a datanode: P5 in docs/ARCHITECTURE.md
 
 
@@ -290,10 +286,6 @@ class Growth(Move):
             if process == self._process:
                 return count
             self._process, self._in_doubt = process, True
-
-    async def _patiently(self, call: Callable[[], Awaitable[T]]) -> T:
-        until_ms = self.clock.now_ms() + PATIENCE_MS
-        return await while_unavailable(self.clock, PAUSE_MS, PAUSE_MS_MAX, call, self.waits_for, until_ms)
 
     async def ready(self) -> str:
         """When all replicas of metasrv wait."""

@@ -44,13 +44,14 @@ from groundwork.runtime.config import ObjectStoreConfig
 from groundwork.runtime.confirming import confirm
 from groundwork.runtime.disk import Disk
 from groundwork.runtime.host_audit import audited
+from groundwork.runtime.retry import while_unavailable
 from groundwork.runtime.turns import Replaced
 from groundwork.runtime.workers import ThreadWorkers
 from metactl.local.layout import section_of, to_toml
 from metactl.logs import logs_from
 from metasrv.config import MetasrvConfig
 from metasrv.core.machine import Machine
-from metasrv_backup.patience import PatientStore
+from metasrv_backup.patience import PATIENCE_MS, PAUSE_MS, PAUSE_MS_MAX, PatientStore
 
 T = TypeVar("T")
 SETTINGS = ("metasrv.toml", "datanode.toml", "frontend.toml")  # of a standalone
@@ -190,6 +191,10 @@ class Move:
         with contextlib.suppress(NotFound):
             await self.target.put(key, await fetch(self.source, key, self._workers))
 
+    async def _patiently(self, call: Callable[[], Awaitable[T]]) -> T:
+        until_ms = self.clock.now_ms() + PATIENCE_MS
+        return await while_unavailable(self.clock, PAUSE_MS, PAUSE_MS_MAX, call, self.waits_for, until_ms)
+
     def _in_folder(self) -> contextlib.AbstractContextManager[None]:
         """Around what is done in the folder of the standalone."""
         return contextlib.nullcontext()
@@ -213,7 +218,7 @@ class Move:
             await self.target.put(self._mark, b"")
             self.say(f"{await self._mirror()} objects are there")
             if self.TRIES_TARGET:  # a datanode would refuse it only when there is no way back
-                await try_store(self._to, "move")
+                await self._patiently(lambda: try_store(self._to, "move"))
             then = await self.ready()
             await self._mirror()
             away = f"from its end on it is away for {await self._rehearse():.1f} s, and {then}"

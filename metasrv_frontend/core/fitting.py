@@ -61,7 +61,7 @@ def fitting(rows: TableRows, columns: Sequence[Column], refusals: Refusals) -> T
     """The rows that a table of these columns can hold, once it is widened by what is new. The others are refused."""
     known = {c.name: c for c in columns}
     # Step by step: a row that is refused gives no new column its role, its room or its type.
-    for unfit in (_unfit_for_known, _in_other_role, _without_room, _unfit_for_new):
+    for unfit in (_unfit_for_known, _in_both_roles, _in_other_role, _too_wide, _without_room, _unfit_for_new):
         rows = _without(rows, dict(unfit(rows, known)), refusals)
     return rows
 
@@ -94,15 +94,48 @@ def _with_field(rows: TableRows, name: str) -> Mask:
     return np.array([value is not None for value in rows.fields[name].values], bool)
 
 
-def _in_other_role(rows: TableRows, known: Known) -> Iterator[tuple[int, str]]:
-    """A new name that is both a tag and a field becomes what more rows have it as. The other rows, and why."""
+def _tags_and_fields(rows: TableRows, known: Known) -> Iterator[tuple[str, Mask, Mask]]:
+    """The new names that are both, with the rows that have them as a tag, and those that have them as a field."""
     for name in rows.tags:
         if name in rows.fields and name not in known:
-            tag, field = _series_with(rows, name)[np.frombuffer(rows.row_series, np.int32)], _with_field(rows, name)
-            yield from ((row, f"{name!r} is a tag, not a field") for row in np.flatnonzero(tag & field).tolist())
-            is_tag = tag.sum() >= field.sum()
-            reason = f"{name!r} is a tag, not a field" if is_tag else f"{name!r} is a field, not a tag"
-            yield from ((row, reason) for row in np.flatnonzero(field & ~tag if is_tag else tag & ~field).tolist())
+            yield name, _series_with(rows, name)[np.frombuffer(rows.row_series, np.int32)], _with_field(rows, name)
+
+
+def _in_both_roles(rows: TableRows, known: Known) -> Iterator[tuple[int, str]]:
+    for name, tag, field in _tags_and_fields(rows, known):
+        yield from ((row, f"{name!r} is a tag, not a field") for row in np.flatnonzero(tag & field).tolist())
+
+
+def _in_other_role(rows: TableRows, known: Known) -> Iterator[tuple[int, str]]:
+    """A new name that is both a tag and a field becomes what more rows have it as. The other rows, and why."""
+    left = np.ones(len(rows.row_series), bool)
+    for name, tag, field in _tags_and_fields(rows, known):
+        is_tag = (tag & left).sum() >= (field & left).sum()
+        reason = f"{name!r} is a tag, not a field" if is_tag else f"{name!r} is a field, not a tag"
+        other = (field if is_tag else tag) & left
+        yield from ((row, reason) for row in np.flatnonzero(other).tolist())
+        left &= ~other
+
+
+def _new_names(rows: TableRows, known: Known) -> tuple[list[str], list[str]]:
+    return [name for name in rows.tags if name not in known], [name for name in rows.fields if name not in known]
+
+
+def _too_wide(rows: TableRows, known: Known) -> Iterator[tuple[int, str]]:
+    """The rows that would lack room even if they came alone, and why."""
+    (tags, fields), room = _new_names(rows, known), COLUMNS_MAX - len(known)
+    if len(tags) + len(fields) <= room:
+        return
+    of_row, of_series = np.frombuffer(rows.row_series, np.int32), np.zeros(rows.series, np.int32)
+    over: dict[int, str] = {}  # by series: its first tag without room
+    for name in tags:
+        of_series += (has := _series_with(rows, name))
+        over |= dict.fromkeys(np.flatnonzero(has & (of_series == room + 1)).tolist(), _no_room(name))
+    yield from ((row, over[series]) for row, series in enumerate(rows.row_series) if series in over)
+    needs = of_series[of_row]
+    for name in fields:
+        needs += (has := _with_field(rows, name))
+        yield from ((row, _no_room(name)) for row in np.flatnonzero(has & (needs == room + 1)).tolist())
 
 
 def _without_room(rows: TableRows, known: Known) -> Iterator[tuple[int, str]]:
@@ -111,8 +144,7 @@ def _without_room(rows: TableRows, known: Known) -> Iterator[tuple[int, str]]:
     Among equals those of the earlier row come first, so that it gets all of its own. Tags are looked at by series:
     tags by rows would be far more than a body may have.
     """
-    tags, fields = ([name for name in names if name not in known] for names in (rows.tags, rows.fields))
-    room = COLUMNS_MAX - len(known)
+    (tags, fields), room = _new_names(rows, known), COLUMNS_MAX - len(known)
     if len(tags) + len(fields) <= room:
         return
     used, firsts, counts = np.unique(np.frombuffer(rows.row_series, np.int32), return_index=True, return_counts=True)

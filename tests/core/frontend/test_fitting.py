@@ -203,3 +203,14 @@ def test_too_many_tags_take_no_memory_for_each_row() -> None:
         assert tracemalloc.get_traced_memory()[1] < 10 << 20
     finally:
         tracemalloc.stop()
+
+
+@pytest.mark.parametrize("body", [b"m e=1 1\nm,a=x,e=x a=1 2", b"m,a=x b=1 1\nm,b=x a=1 2"])
+def test_a_line_that_is_refused_for_one_name_gives_no_other_its_role(body: bytes) -> None:
+    """Both lines were refused, the first for a tag that the table did not get."""
+    assert list(fitting(parse_lines(body)["m"], (TIME,), Refusals()).lines) == [1]
+
+
+def test_a_line_that_is_too_wide_by_itself_takes_no_room() -> None:
+    body = f"m {','.join(f'f{n}=1' for n in range(COLUMNS_MAX - 1))} 1\nm,host=a v=1 2"
+    assert list(fitting(parse_lines(body.encode())["m"], (TIME, V), Refusals()).lines) == [2]

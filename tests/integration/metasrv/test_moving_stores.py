@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from datanode_agent.stores import check_access
-from groundwork.core.errors import BadInput
+from groundwork.core.errors import BadInput, StoreUnavailable
 from groundwork.core.ids import Lane
 from groundwork.lanes.format import ObjectKind, encode_object
 from groundwork.lanes.places import LaneStore
@@ -311,3 +311,18 @@ def test_nothing_moves_into_a_store_that_a_datanode_would_refuse(tmp_path: Path)
     with pytest.raises(BadInput, match="it replaces objects"):
         moving(tmp_path, source, target, replaces)
     asyncio.run(standalone.live(source))
+
+
+def test_a_store_that_fails_once_while_it_is_tried_is_waited_for(tmp_path: Path) -> None:
+    """As with every other request of a move."""
+    source, target, standalone = Bucket(), Bucket(), Standalone()
+    asyncio.run(standalone.live(source))
+    failures = [StoreUnavailable("503 SlowDown")]
+
+    async def fails_once(operation: str, key: str, moment: str) -> None:
+        if key.startswith("probes/") and failures:
+            raise failures.pop()
+
+    moving(tmp_path, source, target, fails_once)
+    assert not failures
+    asyncio.run(standalone.live(target))

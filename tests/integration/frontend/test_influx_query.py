@@ -277,7 +277,8 @@ async def test_who_deletes_a_retention_policy_does_not_drop_its_database(tmp_pat
         made = (await w.http.post("/api/v2/buckets", json={"name": "prod/scratch"})).json()
         assert (await w.write("m v=1 1", "/write", params={"db": "prod"})).status_code == 204
         (found,) = (await w.http.get("/api/v2/buckets?name=prod/scratch")).json()["buckets"]
-        assert (await w.http.get("/api/v2/buckets?name=/scratch")).json()["buckets"] == []
+        nothing = {"links": {"self": "/api/v2/buckets"}, "buckets": []}
+        assert (await w.http.get("/api/v2/buckets?name=/scratch")).json() == nothing
         for bucket in (made, found):
             assert (await w.http.delete(f"/api/v2/buckets/{bucket['id']}")).status_code == 404
         assert len(await ask(w, "SELECT v FROM m", db="prod")) == 1

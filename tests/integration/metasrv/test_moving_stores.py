@@ -186,8 +186,8 @@ def test_a_move_gives_room_back_before_it_takes_more(tmp_path: Path) -> None:
         asyncio.run(standalone.live(source))
 
     def has_room(key: str, body: bytes) -> None:
-        extra = {key for key in target.objects.keys() - source.objects.keys() if not key.startswith("probes/")}
-        assert extra == {f"{MOVING}{CLUSTER}"}
+        if body or not key.startswith("probes/"):  # those are empty, and are gone before the next copy
+            assert target.objects.keys() - source.objects.keys() == {f"{MOVING}{CLUSTER}"}
 
     target.on_put = has_room
     moving(tmp_path, source, target)

@@ -353,6 +353,7 @@ class OrderExecutor:
         """
         with_rows = [r for r in self._regions.values() if r.lane is lane and r.can_flush and r.unflushed_bytes]
         flushes = asyncio.gather(*(self.flusher.flush(r, "lane_over") for r in with_rows), return_exceptions=True)
+        flushes.add_done_callback(outcome_seen)
         try:
             await within(self._context.clock, flushes, LAST_FLUSH_MS)
         finally:

@@ -7,6 +7,7 @@ reason nothing may come from threads: use InlineWorkers.
 
 import asyncio
 import contextvars
+import gc
 import selectors
 from collections.abc import Coroutine
 from typing import Any, TypeVar
@@ -54,9 +55,18 @@ class SimLoop(asyncio.SelectorEventLoop):
 
 
 def run_sim(main: Coroutine[Any, Any, T]) -> T:
-    """Run `main` to its end on a fresh loop with virtual time."""
+    """Run `main` to its end on a fresh loop with virtual time.
+
+    It fails for an error that nobody took from its task or future. A program would log that as a traceback.
+    """
+    told: list[dict[str, Any]] = []
     with asyncio.Runner(loop_factory=SimLoop) as runner:
-        return runner.run(main)
+        runner.get_loop().set_exception_handler(lambda _, context: told.append(context))
+        result = runner.run(main)
+    gc.collect(1)  # such an error is told when its future is freed; a look at the oldest objects takes too long
+    unhandled = [context for context in told if "exception" in context]
+    assert not unhandled, f"errors that nobody handled: {unhandled}"
+    return result
 
 
 def _running_loops_s() -> float:

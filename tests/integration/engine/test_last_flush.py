@@ -75,3 +75,16 @@ async def test_a_store_that_hangs_keeps_the_regions_of_an_ended_lane_only_so_lon
     assert a.state(R) == "failed" and a.engine.out_of_lanes
     a.faults.heal()
     await a.kill()
+
+
+async def test_a_last_flush_that_is_given_up_leaves_no_traceback(bucket: Bucket) -> None:
+    """A datanode wakes from a pause, finds its lane sealed, and then hears that it was superseded."""
+    _, a = await written(bucket, Bucket())
+    a.faults.hang = True
+    await end_lane(a)
+    await a.clock.sleep(100)
+    assert a.state(R) == "serving"
+    await a.engine.abandon()
+    assert a.state(R) == "closed"
+    a.faults.heal()
+    await a.kill()

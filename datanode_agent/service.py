@@ -21,7 +21,7 @@ from datanode_agent.environment import Environment, of_this_machine
 from datanode_agent.logs import check_same_log, open_logs
 from datanode_agent.metrics import Metrics
 from datanode_agent.server import DatanodeServicer, ExpectedTarget
-from datanode_agent.stores import check_access, watch_store
+from datanode_agent.stores import check_access, try_store, watch_store
 from groundwork.client.same_store import check_same_store
 from groundwork.core.errors import BadInput, ForeignCluster, MetasrvError, Refused
 from groundwork.core.levels import FEATURE_LEVEL
@@ -244,7 +244,8 @@ class Agent:
         """Before a lane is opened: nobody else would ever read what it acknowledges in another store."""
         await generations.check_begun(self._store, self._config.cluster_id)
         if self._is_store_untried:
-            self._is_store_untried = not await check_access(self._store, self._config.node_id)
+            await try_store(self._store, self._config.node_id)
+            self._is_store_untried = False
         if self._is_store_new:
             await check_same_store(self._store, self._link.calls)
             await check_same_log(self._config, self._store)

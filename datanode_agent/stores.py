@@ -50,11 +50,21 @@ async def try_store(store: ObjectStore, who: str) -> None:
             raise BadInput("object_store", f"it does not list what was just written: {_UNSAFE}")
         raced = [f"{key}-{number}" for number in range(RACES)]
         taken_twice = any(await asyncio.gather(*(_both_win(store, one) for one in raced)))
-        await store.delete([key, *raced])
+        await _clear_away(store, [key, *raced])
         if taken_twice:
             raise BadInput("object_store", f"it takes two creates of one object that come at once: {_UNSAFE}")
     except StoreRefused as error:
         raise BadInput("object_store", str(error)) from error
+
+
+async def _clear_away(store: ObjectStore, keys: list[str]) -> None:
+    """Raises StoreRefused. Any other failure changes nothing about the verdict, and each new try would leave more."""
+    try:
+        await store.delete(keys)
+    except StoreRefused:
+        raise
+    except StoreUnavailable as error:
+        log.warning("probes_not_deleted", why=str(error), means="some empty objects may stay under probes/")
 
 
 async def _both_win(store: ObjectStore, key: str) -> bool:

@@ -139,6 +139,8 @@ class StatementParser(PartsParser):
             return DropDatabase(name, bool(dropped.args.get("exists")), bool(if_empty))
         if dropped.args["kind"] not in ("TABLE", "VIEW"):
             self.unsupported(f"DROP {dropped.args['kind']}")
+        if dropped.args["restrict"]:
+            self.unsupported("RESTRICT, which keeps what a view reads,")
         names = tuple(map(table_of, dropped.args["tables"]))
         return (DropView if dropped.args["kind"] == "VIEW" else DropTable)(names, bool(dropped.args.get("exists")))
 

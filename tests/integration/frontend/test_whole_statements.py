@@ -11,6 +11,7 @@ REFUSED = (
     ("DROP SCHEMA lab", "CASCADE"),
     ("DROP DATABASE lab RESTRICT", "CASCADE"),
     ("DROP TEMPORARY TABLE IF EXISTS r", "TEMPORARY in DROP"),
+    ("DROP TABLE r RESTRICT", "RESTRICT, which keeps what a view reads"),
     ("DROP TABLE r ON lab", "ON in DROP"),
     ('DROP TABLE "".r', "name is NAME"),
     ("DROP VIEW v, other", "not found"),

@@ -3,7 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from groundwork.core.errors import Damaged
+from datanode_agent.stores import RACES
+from groundwork.core.errors import Damaged, StoreUnavailable
 from groundwork.lanes.places import LaneLimits
 from metasrv.core.commands import SetConfig
 from tests.sim.traps.stage import BEAT_S, DRIFT, HAND_OFF_S, LANES, LEASE_S, NO_LANES, Stage
@@ -109,6 +110,8 @@ async def test_p2_a_store_that_was_away_at_the_start_is_tried_before_a_lane_open
     def note(key: str, body: bytes) -> None:
         if key.startswith(f"probes/{victim.name}-"):
             probes.append(key)
+            if len(probes) == 1:
+                raise StoreUnavailable("a store that has just come back may fail once more")
         if watching is not None:
             watching(key, body)
 
@@ -121,5 +124,5 @@ async def test_p2_a_store_that_was_away_at_the_start_is_tried_before_a_lane_open
     victim.agent._is_store_untried = True  # as run() leaves it, which the simulator begins behind
     assert not probes
     stage.store_heals(victim)
-    await stage.hears("lanes_open", DRIFT * RETRY_S + 1.0)
-    assert probes
+    await stage.hears("lanes_open", 2 * DRIFT * RETRY_S + 1.0)
+    assert sum(key.endswith(f"-{RACES - 1}") for key in probes) == 1

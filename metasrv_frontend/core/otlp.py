@@ -18,6 +18,7 @@ from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import ExportM
 from opentelemetry.proto.common.v1.common_pb2 import AnyValue, KeyValue
 from opentelemetry.proto.metrics.v1 import metrics_pb2 as wire
 
+from groundwork.core.table import NAME_BYTES_MAX
 from metasrv_frontend.core.refusals import Refusals, TooCostly
 from metasrv_frontend.core.samples import STALE, Samples
 from metasrv_frontend.core.table_rows import TableRows
@@ -43,7 +44,8 @@ def rows_of(request: ExportMetricsServiceRequest, refusals: Refusals) -> dict[st
     found = Samples(refusals)
     number = 0
     for resource in request.resource_metrics:
-        of_resource = _resource_labels(resource.resource.attributes)
+        of_resource = _labels(resource.resource.attributes)
+        origin = _origin(of_resource)
         for scope in resource.scope_metrics:
             of_scope = _scope_labels(scope)
             for metric in scope.metrics:
@@ -53,12 +55,30 @@ def rows_of(request: ExportMetricsServiceRequest, refusals: Refusals) -> dict[st
                     if wrong := _wrong(point, series):
                         found.refuse(number, wrong)
                         continue
-                    labels = of_resource | of_scope | _labels(point.attributes)
+                    of_point = _over(_unlike(_labels(point.attributes), of_scope), of_scope)
+                    labels = origin | _over(_unlike(of_resource, of_point), of_point, "resource_")
                     for end, own, value in series:
-                        moved = {f"exported_{key}": labels[key] for key in own if key in labels}
-                        if not found.add(number, name + end, labels | moved | own, (point.time_unix_nano,), (value,)):
+                        if not found.add(number, name + end, _over(labels, own), (point.time_unix_nano,), (value,)):
                             break
     return found.tables
+
+
+def _unlike(labels: dict[str, str], known: dict[str, str]) -> dict[str, str]:
+    """Without those that only repeat a known one."""
+    if labels.keys().isdisjoint(known):
+        return labels
+    return {name: value for name, value in labels.items() if known.get(name) != value}
+
+
+def _over(below: dict[str, str], above: dict[str, str], prefix: str = "exported_") -> dict[str, str]:
+    """The labels of both. One that would be hidden gets the prefix, as often as it takes to make a free name."""
+    labels = below | above
+    for name in sorted(below.keys() & above.keys()):
+        free = prefix + name
+        while free in labels and len(free) <= NAME_BYTES_MAX:  # a longer one is refused
+            free = prefix + free
+        labels[free] = below[name]
+    return labels
 
 
 def _wrong(point: wire.NumberDataPoint | wire.HistogramDataPoint, series: Sequence[Series]) -> str:
@@ -98,22 +118,18 @@ def _unit_word(unit: str, words: Mapping[str, str]) -> str:
     return "" if "{" in unit else words.get(unit, "_".join(filter(None, _WORDS_OF_UNITS.split(unit))))
 
 
-def _resource_labels(attributes: Iterable[KeyValue]) -> dict[str, str]:
-    """With `job` and `instance`, by which Prometheus knows where a series is from."""
-    labels = _labels(attributes)
-    service = labels.get("service_name")
-    if service:
-        space = labels.get("service_namespace")
-        labels.setdefault("job", f"{space}/{service}" if space else service)
-    if labels.get("service_instance_id"):
-        labels.setdefault("instance", labels["service_instance_id"])
-    return labels
+def _origin(of_resource: Mapping[str, str]) -> dict[str, str]:
+    """`job` and `instance`, by which Prometheus knows where a series is from. They only repeat other labels."""
+    service, space = of_resource.get("service_name", ""), of_resource.get("service_namespace")
+    job = f"{space}/{service}" if space and service else service
+    return {"job": job, "instance": of_resource.get("service_instance_id", "")}
 
 
 def _scope_labels(metrics: wire.ScopeMetrics) -> dict[str, str]:
     scope = metrics.scope
+    named = {"otel_scope_name": scope.name, "otel_scope_version": scope.version}
     own = {f"otel_scope_{name}": value for name, value in _labels(scope.attributes).items()}
-    return {"otel_scope_name": scope.name, "otel_scope_version": scope.version} | own
+    return _over(own, {name: value for name, value in named.items() if value})
 
 
 def _labels(attributes: Iterable[KeyValue]) -> dict[str, str]:

@@ -75,3 +75,17 @@ class Refusals:
         """In a sentence, where there are some. `what` is what is counted: `line`, `data point`."""
         first = min(self.listed)
         return f"not written: {self.count} ({what} {first.line}: {first.reason}); all others were"
+
+
+class RefusalsOnce(Refusals):
+    """Of what has many rows under one number, as a histogram or a series: it counts once, with its first reason."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._numbers: set[int] = set()
+
+    def add(self, line: int, reason: str, following: int = 0) -> None:
+        """Refuse it, unless it is already."""
+        if line not in self._numbers:
+            self._numbers.add(line)
+            super().add(line, reason, following)

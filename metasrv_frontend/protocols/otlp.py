@@ -4,6 +4,7 @@ import functools
 import json
 from typing import Any
 
+import structlog
 from google.protobuf import json_format
 from google.protobuf.message import DecodeError
 from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import (
@@ -19,11 +20,12 @@ from groundwork.core.errors import BadInput
 from metasrv_frontend.core.density import DEPTH_MAX, check_json, check_protobuf
 from metasrv_frontend.core.json_depth import check_json_depth
 from metasrv_frontend.core.otlp import rows_of
-from metasrv_frontend.core.refusals import Refusals
+from metasrv_frontend.core.refusals import Refusals, RefusalsOnce
 from metasrv_frontend.core.table_rows import TableRows
 from metasrv_frontend.ingest import Ingest, Intake
 from metasrv_frontend.protocols.receiver import Outcome, Receiver
 
+log = structlog.get_logger()
 PROTOBUF, JSON = "application/x-protobuf", "application/json"
 DECODED_TIMES = 10  # what a body takes once it is read, by its size
 
@@ -48,7 +50,7 @@ class OtlpApi:
             decode = functools.partial(_rows, body, kind, intake.refusals)
             return await self._ingest.write_tables(await self._ingest.worked(len(body), decode), intake)
 
-        return await self._receiver.receive(request, Refusals(), write, functools.partial(_answer, kind))
+        return await self._receiver.receive(request, RefusalsOnce(), write, functools.partial(_answer, kind))
 
 
 def _rows(body: bytes, kind: str, refusals: Refusals) -> dict[str, TableRows]:
@@ -91,12 +93,13 @@ def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 
 
 def _answer(kind: str, outcome: Outcome) -> Response:
-    """A part that is refused is a success for the protocol: exporters log it, and send nothing again."""
+    """A part that is refused is a success for the protocol: exporters send nothing again, and not all log it."""
     if outcome.error is not None:
         return Response(str(outcome.error), outcome.status, media_type="text/plain")
     told = ExportMetricsServiceResponse()
     if outcome.refusals.count:
         said = outcome.refusals.said("data point")
+        log.warning("data_points_refused", reason=said)
         told.partial_success.CopyFrom(
             ExportMetricsPartialSuccess(rejected_data_points=outcome.refusals.count, error_message=said)
         )

@@ -19,7 +19,7 @@ from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.budget import TooMuchData
 from metasrv_frontend.core.density import check_protobuf
 from metasrv_frontend.core.prometheus import Metric, metrics_of, rows_of, series_of, sql_of
-from metasrv_frontend.core.refusals import Refusals
+from metasrv_frontend.core.refusals import Refusals, RefusalsOnce
 from metasrv_frontend.core.session import Session
 from metasrv_frontend.core.table_rows import TableRows
 from metasrv_frontend.ingest import Ingest, Intake
@@ -69,7 +69,7 @@ class PrometheusApi:
         """Write samples: 204 when every region has them."""
         if "write.v2" in request.headers.get("content-type", ""):
             return PlainTextResponse("remote write 2.0 is not spoken here: send prometheus.WriteRequest", 415)
-        return await self._receiver.receive(request, Refusals(), self._write, _answer)
+        return await self._receiver.receive(request, RefusalsOnce(), self._write, _answer)
 
     async def _write(self, body: bytes, intake: Intake) -> int:
         intake.share.cover(DECODED_TIMES * len(body))

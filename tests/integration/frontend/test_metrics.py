@@ -11,6 +11,7 @@ from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import (
     ExportMetricsServiceRequest,
     ExportMetricsServiceResponse,
 )
+from structlog.testing import capture_logs
 
 from groundwork.protos.prometheus.v1 import remote_pb2 as wire
 from metasrv_frontend.core.samples import STALE
@@ -150,6 +151,29 @@ async def test_what_opentelemetry_sends_is_there(tmp_path: Path, kind: str) -> N
             assert await rows(f"SELECT greptime_value FROM http_duration_milliseconds_{name}") == [[value]]
         assert await rows("SELECT quantile, greptime_value FROM old") == [["0.5", 1.0]]
         assert await rows("SELECT greptime_value FROM old_sum") == [[3.0]]
+
+
+async def test_what_is_refused_counts_once_however_many_rows_it_has(tmp_path: Path) -> None:
+    """A histogram has rows in several tables, and a series one for each sample."""
+    point = {"timeUnixNano": 7, "sum": 1, "explicitBounds": [1, 2], "bucketCounts": [1, 2, 3]}
+    unfit = point | {"attributes": [{"key": "greptime_timestamp", "value": {"stringValue": "x"}}]}
+    sent = wire.WriteRequest(timeseries=[series({"__name__": "up", "greptime_timestamp": "x"}, [(1, 1.0), (2, 1.0)])])
+    async with cluster(tmp_path) as c:
+        body = request_of("histogram", [point, unfit]).SerializeToString()
+        answer = await c.world.http.post("/v1/metrics", content=body)
+        assert ExportMetricsServiceResponse.FromString(answer.content).partial_success.rejected_data_points == 1
+        answer = await c.world.http.post("/v1/prometheus/write", content=packed(sent), headers=SNAPPY)
+        assert answer.text.startswith("not written: 1 (series 1: ")
+
+
+async def test_a_refusal_that_looks_like_success_is_logged(tmp_path: Path) -> None:
+    """Python's exporter does not read an answer with 200, so nobody else would tell."""
+    async with cluster(tmp_path) as c:
+        with capture_logs() as logs:
+            for points in ([POINT], [POINT, {"asInt": 1}]):
+                await c.world.http.post("/v1/metrics", content=request_of("gauge", points).SerializeToString())
+        said = [line["reason"] for line in logs if line["event"] == "data_points_refused"]
+        assert said == ["not written: 1 (data point 2: it has no time); all others were"]
 
 
 async def test_bodies_that_are_none(tmp_path: Path) -> None:

@@ -397,7 +397,7 @@ groups:
         labels: {severity: warning}
         annotations:
           means: The last proof found damage in a backup or in the copied log, or the loss of a site would cost something.
-          look: The page of that proof, under `proofs/` in PLACE. It names each region, and up to ten damaged objects of the log.
+          look: The page of that proof, under `proofs/` in PLACE. It names each region, and up to ten damaged objects of the log. A proof that could not open its backup has no page, and its own output says why.
           do: |-
             metactl doctor                        # which of the two
             metactl backup create PLACE           # a new one

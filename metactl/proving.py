@@ -8,7 +8,7 @@ from datanode_agent.engine.summing import Summed
 from groundwork.core.errors import Damaged, NotFound
 from groundwork.core.ids import partition_of
 from groundwork.core.ports import Clock, Workers
-from metasrv_backup.checking import check_copy, check_log
+from metasrv_backup.checking import check_copy, check_log, damage
 from metasrv_backup.core.documents import Contents, File, KeptRegion, Proof, ProvenTable, Record
 from metasrv_backup.core.returning import returns, title
 from metasrv_backup.shelf import Shelf
@@ -21,8 +21,8 @@ async def prove(
 ) -> Proof:  # fmt: skip
     """Region by region, so it holds no more than a scan of one. `told` gets the regions so far.
 
-    What was written before `kept_ms` would have come back, had everything been lost now. That counts on the copied log,
-    so all of it is read, too. Where it is damaged, only this backup is sure.
+    What was written before `kept_ms` would have come back, had everything been lost now. That counts on the newest
+    backup and on the copied log, so these are read, too. Where they are damaged, only this backup is sure.
     """
     began_ms, began_wall_ms, traffic = clock.now_ms(), clock.wall_ms(), Traffic(clock)
     wrong, tables, done = list[str](), list[ProvenTable](), 0
@@ -45,8 +45,9 @@ async def prove(
             told(done)
         tables.append(ProvenTable(title(one.table), len(one.regions), compared, rows))
     log = await check_log(shelf, traffic, workers, lambda _: None)
-    if log.damaged:
-        wrong.append(log.complaint())
+    behind = await _of_newest(shelf, contents, traffic, workers) + ([log.complaint()] if log.damaged else [])
+    if behind:
+        wrong += behind
         kept_ms = min(kept_ms, record.began_ms)
     return Proof(
         number=record.number,
@@ -58,6 +59,17 @@ async def prove(
         tables=tuple(tables),
         wrong=tuple(wrong),
     )
+
+
+async def _of_newest(shelf: Shelf, read: Contents, traffic: Traffic, workers: Workers) -> list[str]:
+    """What is wrong with the backup that a restore takes unless told, in the files that were not `read`."""
+    newest, known = await shelf.record(), {File(*pair).key for pair in read.copies()}
+    try:
+        found = await damage(shelf, await shelf.contents(newest), traffic, workers, lambda _: None, known)
+        wrong = [f"backup {newest.number}, the newest, cannot restore {name}: {why[0]}" for name, why in found.items()]
+    except Damaged as error:
+        wrong = [str(error)]
+    return wrong if wrong and newest in await shelf.records() else []  # it may have been pruned meanwhile
 
 
 async def _read(shelf: Shelf, region: KeptRegion, traffic: Traffic, workers: Workers) -> Summed:

@@ -1,7 +1,7 @@
 """Reading the copies of a backup again, and the copied log: the name of each says what is in it."""
 
 import hashlib
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from functools import partial
 from typing import NamedTuple
 
@@ -69,9 +69,13 @@ async def bring_back(file: File, store: PatientStore, target: PatientStore, key:
 
 
 async def damage(
-    shelf: Shelf, contents: Contents, traffic: Traffic, workers: Workers, told: Callable[[int], None]
-) -> dict[str, list[str]]:
-    """What is wrong with the copies of each table; a table is absent where nothing is. `told` gets the bytes so far."""
+    shelf: Shelf, contents: Contents, traffic: Traffic, workers: Workers, told: Callable[[int], None],
+    known: Container[str] = (),
+) -> dict[str, list[str]]:  # fmt: skip
+    """What is wrong with the copies of each table; a table is absent where nothing is. `told` gets the bytes so far.
+
+    Those with a `known` key are not read.
+    """
     read = 0
 
     async def look(file: File, size: int) -> str:
@@ -86,7 +90,8 @@ async def damage(
 
     found: dict[str, list[str]] = {}
     for one in returns(contents):
-        said = await together(look(file, sst.bytes) for file, sst in zip(one.files, one.ssts, strict=True))
+        files = zip(one.files, one.ssts, strict=True)
+        said = await together(look(file, sst.bytes) for file, sst in files if file.key not in known)
         wrong = [text for text in said if text]
         if wrong:
             found[title(one.table)] = wrong

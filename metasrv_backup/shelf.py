@@ -155,8 +155,10 @@ class Shelf:
                 written = contents.without(await self._based_on(name, before), name)
             await self.store.put(f"{CONTENTS}{record.contents}", encode(written))
             self._remember(record.contents, replace(contents, base=written.base))
-        body = encode(record)
-        mine = await self.store.settle(record_key(record.number), body) == body
+        key, body = record_key(record.number), encode(record)
+        # Some stores let a second create write over the first, though prune may have deleted the files of the second.
+        (first,) = await self.store.get_many([key])
+        mine = (await self.store.settle(key, body) if first is None else first) == body
         if not mine or not all(staying.counts(record.number) for staying in await self._staying()):
             raise Refused(
                 "conflict",
@@ -196,6 +198,7 @@ class Shelf:
         until = records[-1].number
         staying = Staying(until, tuple(record.number for record in records if record.number not in numbers))
         key = f"{STAYING}{until:010d}-{secrets.token_hex(8)}"
+        await self.store.delete([f"{STAYING}none"])  # who may not delete shall not hide backups, either
         await self.store.put_in_place_of(self._spares, key, encode(staying))
         return older
 

@@ -54,6 +54,7 @@ _CURES = {
     "ExpiredToken": "renew AWS_SESSION_TOKEN and its keys and restart this process, or renew those of the profile",
     "NoSuchBucket": "correct s3_bucket or s3_endpoint",
     "AuthorizationHeaderMalformed": "correct s3_region or AWS_ACCESS_KEY_ID",
+    "InvalidObjectState": "it was archived: have the store bring it back, and end the rule that archives objects",
     "NotImplemented": "use a store that knows conditional writes (If-None-Match)",
 }
 _CURE = "correct AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, their rights on the bucket, s3_region or s3_endpoint"

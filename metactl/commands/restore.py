@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 from msgspec.structs import replace
 
-from groundwork.core.errors import BadInput, Damaged, MetasrvError
+from groundwork.core.errors import BadInput, Damaged, MetasrvError, NewerFormat, Refused
 from groundwork.core.words import counted
 from groundwork.runtime.confirming import confirm
 from groundwork.runtime.extras import brought_by
@@ -311,13 +311,22 @@ async def _of_backup(ctx: click.Context, world: "World", shelf: "Shelf", number:
     from metasrv_backup.core.pages import of_backup
     from metasrv_backup.kept_log import all_kept_ms
 
-    kept_ms = await all_kept_ms(shelf, world.clock)
-    record = await shelf.record(number) if number is not None else to_prove(await shelf.records())
-    line = Line()
-    found = await prove(
-        shelf, record, await shelf.contents(record), kept_ms, world.clock, world.workers,
-        lambda done: line.tell(f"{done:,} of {record.regions:,} regions"),
-    )  # fmt: skip
+    line, record = Line(), None
+    try:
+        kept_ms = await all_kept_ms(shelf, world.clock)
+        record = await shelf.record(number) if number is not None else to_prove(await shelf.records())
+        regions = record.regions
+        found = await prove(
+            shelf, record, await shelf.contents(record), kept_ms, world.clock, world.workers,
+            lambda done: line.tell(f"{done:,} of {regions:,} regions"),
+        )  # fmt: skip
+    except (Damaged, Refused) as error:  # what cannot even be opened has failed, too
+        if record is not None:
+            await shelf.record(record.number)  # raises where it was pruned meanwhile
+        if not isinstance(error, NewerFormat) and (record or isinstance(error, Damaged)):  # else PLACE may be mistyped
+            tried, cluster_id = (record.number, record.cluster_id) if record else (number or 0, "")
+            _note(ctx, cluster_id, kind="proof", number=tried, ended_ms=world.clock.wall_ms(), took_ms=0, incomplete=1)
+        raise
     line.end()
     if found.wrong:
         await shelf.record(record.number)  # raises where it was pruned meanwhile, which is no damage
@@ -367,10 +376,13 @@ async def _of_sites(ctx: click.Context, world: "World", shelf: "Shelf", config: 
 
 
 def _tell(ctx: click.Context, kind: str, found: "Proof | Losses", number: int, cluster_id: str) -> None:
-    """The cluster, where there is one: a backup is also proven where all else is lost."""
-    ctx.obj = replace(settings(ctx), cluster_id=settings(ctx).cluster_id or cluster_id)
     ended_ms, wrong = found.began_ms + found.took_ms, len(found.wrong)
-    body = {"kind": kind, "number": number, "ended_ms": ended_ms, "took_ms": found.took_ms, "incomplete": wrong}
+    _note(ctx, cluster_id, kind=kind, number=number, ended_ms=ended_ms, took_ms=found.took_ms, incomplete=wrong)
+
+
+def _note(ctx: click.Context, cluster_id: str, **body: str | int) -> None:
+    """Tell the cluster, where there is one: a backup is also proven where all else is lost."""
+    ctx.obj = replace(settings(ctx), cluster_id=settings(ctx).cluster_id or cluster_id)
     try:
         with connected(ctx) as client:
             client.operate("note-backup", body, "metactl proof")

@@ -91,7 +91,7 @@ def of_backups(status: admin_pb2.StatusReply, now_s: float) -> Iterator[Finding]
         said = "it is not proven that the loss of each site would be borne"
         yield Finding(said, "`metactl proof PLACE --sites` says why")
     if "proof" in wrong:
-        said = f"the last proof of a backup found {counted(wrong['proof'], 'fault')}: see its page in PLACE/proofs"
+        said = f"the last proof of a backup found {counted(wrong['proof'], 'fault')}: see its output, or PLACE/proofs"
         yield Finding(said, "`metactl backup create PLACE`, then `metactl proof PLACE`")
     if "backup" not in ended_s:
         said = "there is no backup: a table that is dropped is gone for ever"

@@ -12,11 +12,11 @@ scrape_configs:
     scheme: https
     tls_config: *cluster
     static_configs: [{targets: ["s1.example.net:4102", "s2.example.net:4102"]}]
-  # Where objects are kept in the three sites themselves:
-  # - job_name: sitestore
-  #   scheme: https
-  #   tls_config: *cluster
-  #   static_configs: [{targets: ["s1.example.net:4103", "s2.example.net:4103", "s3.example.net:4103"]}]
+  # Take this job out where objects are kept in a bucket.
+  - job_name: sitestore
+    scheme: https
+    tls_config: *cluster
+    static_configs: [{targets: ["s1.example.net:4103", "s2.example.net:4103", "s3.example.net:4103"]}]
   # Where clients of other machines use the frontends. Prometheus is one of them, with a name and a password:
   # - job_name: frontend
   #   scheme: https

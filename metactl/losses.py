@@ -2,6 +2,7 @@
 
 The regions of a site are read from what the object store has without that site: their files, and the log behind these,
 as a datanode does that takes them over. Their rows are compared with what their owners say for the same moment.
+Where a store that is left lacks something, the regions of the other sites are read, too: it may be theirs.
 """
 
 import asyncio
@@ -120,6 +121,21 @@ def too_few_left(status: admin_pb2.StatusReply, stores: Stores, site: str, witho
         yield f"{sum(left)} of {len(left)} stores would be left: `metactl stores` says why"
 
 
+def _others_lack(stores: Stores, without: str) -> bool:
+    """Whether something may be in that store only, by what the others say."""
+    left = (reply for address, reply in stores.items() if reply is not None and address != without)
+    return bool(without) and any(reply.lacking and not reply.lacks_only_new for reply in left)
+
+
+def _unknown_store(homes: Mapping[str, str], stores: Sequence[str], site: str) -> Iterator[str]:
+    """Whether it is unknown which store is lost with a site. `homes` are those that its replicas name first."""
+    if stores and not homes.get(site):
+        yield "no replica of metasrv is there to say which store is lost with it"
+    elif stores and list(homes.values()).count(homes[site]) > 1 and set(stores) - set(homes.values()):
+        cure = "in each metasrv.toml, `object_store.sites` has to begin with the store of its own site"
+        yield f"it is not known which store is lost with it, since several sites name {homes[site]}: {cure}"
+
+
 async def everybody(
     status: Callable[[], admin_pb2.StatusReply], stores: Callable[[], Stores], clock: Clock
 ) -> tuple[admin_pb2.StatusReply, Stores]:
@@ -152,22 +168,21 @@ async def prove_losses(
         raise BadInput("--sites", f"all datanodes are in {', '.join(sites) or 'no site'}: its loss takes everything")
     homes = {Locality.parse(r.locality).site: r.store for r in status.replicas if r.reachable and r.locality}
     losses = []
-    for site in sorted(sites):
-        here, done = regions.get(site, []), 0
+    for site in sorted(sites | homes.keys()):
+        here, done, without = regions.get(site, []), 0, homes.get(site, "")
+        read = [one for some in regions.values() for one in some] if _others_lack(stores, without) else here
 
-        def more(count: int, site: str = site, of: int = len(here)) -> None:
+        def more(count: int, site: str = site, of: int = len(read)) -> None:
             nonlocal done
             done += count
             told(f"without {site}: {done:,} of {of:,} regions")
 
-        without = homes.get(site, "")
         found, wrong = dict[int, Compared](), list(too_few_left(status, stores, site, without))
-        if status.stores and not without:
-            wrong.append("no replica of metasrv is there to say which store is lost with it")
+        wrong += _unknown_store(homes, status.stores, site)
         left = _left(stores, without)
         if not left or 2 * sum(left) > len(left):  # else who read them now might wait in vain
             try:
-                found = await Survivors(there.cluster, there.without(without), clock, workers).read(here, more)
+                found = await Survivors(there.cluster, there.without(without), clock, workers).read(read, more)
             except StoreUnavailable as error:
                 wrong.append(f"its regions could not be read, which does not say that something is lost: {error}")
         wrong += [f"region {region_text(region)}: {one.wrong}" for region, one in sorted(found.items()) if one.wrong]
@@ -175,6 +190,9 @@ async def prove_losses(
         if homeless:
             mend = "start another datanode, or end a drain by `metactl drain NODE --undo`"
             wrong.append(f"{homeless:,} of its regions would fit nowhere: {mend}")
+        if site not in sites and not wrong:  # it has no datanode, and nothing would be missed
+            continue
+        found = {region: found[region] for region in here if region in found}
         losses.append(
             SiteLoss(
                 site=site,

@@ -14,7 +14,7 @@ import pytest
 from groundwork.core.errors import BadInput, StoreUnavailable
 from metactl.backups import World as CommandWorld
 from metactl.commands.backup import run
-from metactl.commands.restore import _of_backup, proof
+from metactl.commands.proof import _of_backup, proof
 from metasrv_backup.core.behind import LOG
 from metasrv_backup.core.documents import MOVES, Copy, File
 from metasrv_backup.patience import PatientStore

@@ -6,6 +6,7 @@ The rules, and the interleaving that breaks each of them when it is left out, ar
 import asyncio
 import itertools
 from collections.abc import AsyncIterator, Callable, Collection
+from weakref import WeakValueDictionary
 
 import structlog
 
@@ -38,6 +39,7 @@ class ObjectsLog:
         self._places = LaneStore(store, clock, workers, limits or LaneLimits(), nonce)
         self._opens: dict[Lane, bytes] = {}  # OPEN bodies tried, so that trying again tries the same body
         self._writers: set[Lane] = set()
+        self._living: WeakValueDictionary[Lane, ObjectsWriter] = WeakValueDictionary()
 
     async def open_writer(self, lane: Lane, sink: Sink) -> ObjectsWriter:
         """Put the OPEN mark. Raises Sealed, Damaged, StoreUnavailable (then it may be called again)."""
@@ -51,7 +53,8 @@ class ObjectsLog:
             raise Damaged(f"lane {lane} was opened by another process: register again for lanes of one's own")
         require(lane not in self._writers, f"lane {lane} has a writer already: one in its whole life")
         self._writers.add(lane)
-        return ObjectsWriter(places, lane, sink)
+        writer = self._living[lane] = ObjectsWriter(places, lane, sink)
+        return writer
 
     async def seal(self, lane: Lane) -> int:
         """End the lane for good; its end. Raises StoreUnavailable (then it may be called again).
@@ -92,6 +95,8 @@ class ObjectsLog:
         if below > end:
             log.warning("lane_trim_clamped", lane=str(lane), below=below, end=end)
             below = end
+        if (writer := self._living.get(lane)) is not None:
+            writer.trimmed(below)
         marker = f"{places.folder(lane)}trim/{below:020d}"
         await places.settle(marker, b"", until_ms)
         data = [seq for seq in await places.patiently(lambda: places.seqs(lane, 1), until_ms) if seq < below]

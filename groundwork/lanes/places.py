@@ -56,6 +56,7 @@ class LaneLimits(NamedTuple):
     queue_bytes: int = 64 << 20  # waiting and in flight
     append_ms: float = 10_000.0  # an appender waits no longer
     settle_ms: float = 30_000.0  # open, seal and trim try no longer
+    look_ms: float = 5_000.0  # rows that are put so long after the last look at the trim marker wait for another
     read_ahead: int = 8  # gets in flight
     reads_heads: bool = True  # a SEAL is looked for by a small request for each object, and not by one for all of them
     segments: tuple[SegmentSize, ...] = (SegmentSize(32, 2 << 20), SegmentSize(1024, 8 << 20))

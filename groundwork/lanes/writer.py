@@ -4,6 +4,9 @@ An entry that finds the lane idle goes at once. What comes while a put is under 
 next. Only where much waits are a few puts in flight at once; they are acknowledged as a contiguous prefix. A put never
 changes its body: while its outcome is not known it is repeated. What the name holds when it exists already decides:
 one's own, done; a SEAL, out for good; anything else, the lane is damaged.
+
+A machine that is set back to a snapshot with its memory puts at positions that it has used before. Those that were
+trimmed are free again, and nobody reads them. So the writer looks at the trim marker from time to time.
 """
 
 import asyncio
@@ -15,6 +18,7 @@ import structlog
 from groundwork.core import probes as marks
 from groundwork.core.backlog import Backlog
 from groundwork.core.check import require
+from groundwork.core.entry import HEADER_BYTES
 from groundwork.core.errors import Damaged, LaneError, Sealed
 from groundwork.core.ids import Lane
 from groundwork.core.ports import Sink
@@ -49,6 +53,7 @@ class ObjectsWriter:
         self._began_ms = -math.inf  # the last put, unless the next one is in a hurry
         self._due: asyncio.Task[None] | None = None  # waits until the next one may begin
         self._closing = False
+        self._looked_ms = places.clock.now_ms()  # at the trim marker
 
     @property
     def next_position(self) -> int:
@@ -82,6 +87,12 @@ class ObjectsWriter:
         """See LaneWriter. What keeps puts apart is only what they cost."""
         self._began_ms = -math.inf
         self._appends.schedule()
+
+    def trimmed(self, below: int) -> None:
+        """The lane is trimmed so far. That is never beyond what its writer has put, unless it has forgotten puts."""
+        if below > self._next:
+            where = f"lane {self.lane} is trimmed below {below}, and its writer is at {self._next}"
+            self._fail(Damaged(f"{where}: this machine was set back to a snapshot, and its last writes may be lost"))
 
     async def close(self) -> None:
         """Wait for what is in flight, no longer than an append may take, and stop."""
@@ -137,7 +148,13 @@ class ObjectsWriter:
             lambda: encode_object(ObjectKind.DATA, lane, seq, nonce, batch.parts, batch.wall_ms, pending=pending),
         )
         began_ms = places.clock.now_ms()
-        found = await places.settle(places.key(lane, seq), body, note=partial(self._hindered, began_ms))
+        put = places.settle(places.key(lane, seq), body, note=partial(self._hindered, began_ms))
+        # Entries without rows lose nothing. So a lane at rest pays for no listing, and its next write has one.
+        if began_ms - self._looked_ms >= places.limits.look_ms and max(batch.sizes) > HEADER_BYTES:
+            self._looked_ms = began_ms
+            found, _ = await asyncio.gather(put, self._look_at_marker())
+        else:
+            found = await put
         if self._appends.failure:
             return
         self._flight.landed(batch.size, in_flight_bytes, places.clock.now_ms() - began_ms)
@@ -152,6 +169,9 @@ class ObjectsWriter:
             self._fail(
                 Damaged(f"object {seq} of lane {lane} is neither this writer's nor a SEAL: stop, and see who writes")
             )
+
+    async def _look_at_marker(self) -> None:
+        self.trimmed(await self._places.patiently(lambda: self._places.marker(self.lane), math.inf))
 
     def _hindered(self, began_ms: float, why: str) -> None:
         """A put is repeated. One that failed at once did not fail for its size, and gets no time for that."""

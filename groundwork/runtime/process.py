@@ -7,6 +7,7 @@ import signal
 from collections.abc import Callable
 from typing import Protocol
 
+import grpc.aio
 from prometheus_client import disable_created_metrics
 
 from groundwork.runtime.defects import end_on_violation
@@ -117,5 +118,6 @@ async def run(make: Callable[[], Program], on_ready: Callable[[], None] = lambda
 
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, stop)
-    async with kept_informed(program.waits_for, on_ready):
+    # Never connected. gRPC starts its threads with the first channel, and crashes the process where it gets none.
+    async with grpc.aio.insecure_channel("127.0.0.1:1"), kept_informed(program.waits_for, on_ready):
         return await program.run()

@@ -67,8 +67,8 @@ class Endpoint:
                 connection.request("POST", self._path, body, {"content-type": "application/json", **headers})
                 answer = connection.getresponse()
                 return answer.status, answer.read(SAID_BYTES_MAX).decode(errors="replace").strip()
-        except (OSError, ValueError, http.client.HTTPException) as error:
-            return 0, str(error) or type(error).__name__
+        except (OSError, ValueError, RuntimeError, http.client.HTTPException) as error:  # RuntimeError: no thread
+            return 0, str(error)[:SAID_BYTES_MAX].strip() or type(error).__name__
         finally:
             connection.close()
 

@@ -236,7 +236,10 @@ def _typed(error: BaseException, session: Session) -> QueryFailed:
     if missing:
         return NoSuchTable(TableName("" if missing[1] == session.database else missing[1], missing[2]))
     code = Code.ENGINE_EXECUTE_QUERY
-    if not isinstance(error, Exception):
+    if "can't spawn worker thread" in text:
+        code = Code.RESOURCES_EXHAUSTED
+        text = "the engine got no thread for the query: the machine lacks memory, or may have no more; try again"
+    elif not isinstance(error, Exception):
         text = f"the engine has a defect with this query ({text}): where an ORDER BY has a column twice, name it once"
     elif _NO_COLUMN.search(text):
         code, text = Code.TABLE_COLUMN_NOT_FOUND, _IN_STORED.sub("", text)

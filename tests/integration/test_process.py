@@ -5,6 +5,8 @@ import gc
 import subprocess
 import sys
 
+import pytest
+
 from groundwork.runtime.free_memory import FREE_BYTES_KEPT, QUIET_S, AfterWork, rest_collector
 from tests.sim.clock import run_sim
 
@@ -144,3 +146,34 @@ def test_the_collector_is_back_after_its_rest() -> None:
 
     run_sim(main())
     assert gc.get_threshold() == usual
+
+
+NO_THREADS = """
+import asyncio, os, resource
+from groundwork.runtime.process import run
+from groundwork.runtime.rpc import aio_channel
+
+class Program:
+    def waits_for(self):
+        return ""
+
+    async def run(self):
+        resource.setrlimit(resource.RLIMIT_NPROC, (0, 0))
+        if os.getuid() == 0:  # who has no limit
+            try:
+                os.setuid(65534)
+            except OSError:
+                os._exit(77)
+        await aio_channel("127.0.0.1:1", None).close()
+        return 0
+
+asyncio.run(run(Program))
+"""
+
+
+def test_the_first_channel_needs_no_new_thread() -> None:
+    """Where it got none, gRPC ended the process with a segmentation fault: a frontend, at its first datanode."""
+    done = subprocess.run([sys.executable, "-c", NO_THREADS], capture_output=True, timeout=60, check=False)
+    if done.returncode == 77:
+        pytest.skip("root has no limit of threads, and cannot become another user here")
+    assert done.returncode == 0, done.stderr

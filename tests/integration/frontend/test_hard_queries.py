@@ -109,3 +109,11 @@ async def test_an_engine_that_cannot_begin_says_so(monkeypatch: pytest.MonkeyPat
             assert "no engine could be begun" in refused.json()["error"]
         templates = [p for p in psutil.Process().children() if program in p.cmdline()]
         assert len(templates) == program.startswith("tests")
+
+
+async def test_an_engine_that_gets_no_thread_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It had blamed the query, and told to change its ORDER BY."""
+    monkeypatch.setitem(PROGRAMS, Question, "tests.integration.frontend.no_threads")
+    async with world() as w:
+        refused = (await w.sql("SELECT 1")).json()
+        assert (refused["code"], "may have no more" in refused["error"]) == (6000, True), refused

@@ -246,6 +246,18 @@ def test_an_answer_that_is_no_http_is_none(tmp_path: Path) -> None:
         sender.join()
 
 
+def test_who_gets_no_thread_has_no_answer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """So the event is sent again. `metactl webhook` had ended with a traceback."""
+
+    def refuse(_: threading.Thread) -> None:
+        raise RuntimeError("can't start new thread")
+
+    monkeypatch.setattr(threading.Thread, "start", refuse)
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        receiver = Receiver(f"http://127.0.0.1:{server.getsockname()[1]}/", _secret(tmp_path), 5)
+        assert receiver.tell("1", 0, b"") == (0, "can't start new thread")
+
+
 def test_an_answer_that_trickles_is_given_up(tmp_path: Path) -> None:
     """Each byte comes in time, and the whole answer does not."""
 

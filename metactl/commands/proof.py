@@ -1,5 +1,6 @@
 """`metactl proof`: that a backup can be restored, and that the loss of each site would be borne."""
 
+import contextlib
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -127,7 +128,8 @@ async def _of_sites(ctx: click.Context, world: "World", shelf: "Shelf", config: 
         async with world.cluster(settings(ctx), config) as there:
             found = await prove_losses(there, status, stores, world.clock, world.workers, line.tell)
     except MetasrvError as error:
-        if not (wanted and isinstance(error, BadInput)):  # else somebody has mistyped, and reads that
+        mistyped = wanted and isinstance(error, BadInput)  # whoever typed it reads the error
+        if not mistyped and not _is_never_tried(config):
             _tell_not_done(ctx, "sites", world, 0, status.cluster_id)
         raise
     line.end()
@@ -141,6 +143,17 @@ async def _of_sites(ctx: click.Context, world: "World", shelf: "Shelf", config: 
         raise Damaged(f"it is not proven that the loss of each site would be borne, as {page} says: {why}")
     said = [*map(of_site, found.sites), f"the record: {page}"]
     click.echo(as_json(found) if settings(ctx).output == "json" else "\n".join(said))
+
+
+def _is_never_tried(config: Path | None) -> bool:
+    """With the log in Kafka, no later proof of the sites could end the alert. This host may know it, too."""
+    from metactl.backups import has_log_in_kafka
+
+    for one in (config, None):
+        with contextlib.suppress(BadInput):
+            if has_log_in_kafka(one):
+                return True
+    return False
 
 
 def _tell(ctx: click.Context, kind: str, found: "Proof | Losses", number: int, cluster_id: str) -> None:

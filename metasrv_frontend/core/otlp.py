@@ -73,6 +73,8 @@ def _unlike(labels: dict[str, str], known: dict[str, str]) -> dict[str, str]:
 def _over(below: dict[str, str], above: dict[str, str], prefix: str = "exported_") -> dict[str, str]:
     """The labels of both. One that would be hidden gets the prefix, as often as it takes to make a free name."""
     labels = below | above
+    if len(labels) == len(below) + len(above):
+        return labels
     for name in sorted(below.keys() & above.keys()):
         free = prefix + name
         while free in labels and len(free) <= NAME_BYTES_MAX:  # a longer one is refused
@@ -129,7 +131,7 @@ def _scope_labels(metrics: wire.ScopeMetrics) -> dict[str, str]:
     scope = metrics.scope
     named = {"otel_scope_name": scope.name, "otel_scope_version": scope.version}
     own = {f"otel_scope_{name}": value for name, value in _labels(scope.attributes).items()}
-    return _over(own, {name: value for name, value in named.items() if value})
+    return _over(_unlike(own, named), {name: value for name, value in named.items() if value})
 
 
 def _labels(attributes: Iterable[KeyValue]) -> dict[str, str]:

@@ -25,8 +25,10 @@ def test_a_log_that_it_cannot_read_fails_no_proof(tmp_path: Path) -> None:
             http(frontend_of(tmp_path), "/write", "cpu v=1 1")
             ask_json(tmp_path, "backup", "create", "kept")
             http(frontend_of(tmp_path), "/write", "cpu v=2 2")
+            assert in_process(tmp_path, "proof", "kept", "--all", "--config=gone.toml").returncode == 2
             proven = in_process(tmp_path, "proof", "kept", "--all")
             assert (proven.returncode, "is not tried" in proven.stderr) == (0, True), proven.stderr
+            assert "the loss of each site" not in in_process(tmp_path, "doctor").stdout
             assert in_process(tmp_path, "proof", "kept", "--sites").returncode == 1
         finally:
             metactl(tmp_path, "dev", "down", "--dir=here")

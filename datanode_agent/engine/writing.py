@@ -21,7 +21,7 @@ from datanode_agent.engine.waiting import Changed, within
 from groundwork.core import probes as marks
 from groundwork.core.arrow import arrow_schema, check_batch, check_times
 from groundwork.core.entry import ENTRY_BYTES_MAX, Bytes, Entry, EntryKind
-from groundwork.core.errors import BadInput, LaneError, StoreUnavailable
+from groundwork.core.errors import LATER_ROUND, BadInput, LaneError, StoreUnavailable
 from groundwork.core.ids import table_of
 from groundwork.core.large_writes import Write
 from groundwork.core.table import ColumnRole, Schema
@@ -231,7 +231,7 @@ class Writer:
         if refusal is not None or self._regions.get(write.region_id) is not region:
             return refusal or pb.RegionOutcome(region_id=write.region_id, outcome=pb.NOT_OWNER)
         if not counts():
-            outcome.outcome, outcome.message = pb.UNKNOWN_OUTCOME, "a later attempt of its sender took its place"
+            outcome.outcome, outcome.message = pb.UNKNOWN_OUTCOME, LATER_ROUND
             return outcome
         if 0 < write.within_ms <= self._context.clock.now_ms() - came_ms:  # its client may have corrected it since
             outcome.outcome, outcome.message = pb.UNKNOWN_OUTCOME, "its deadline passed while it waited on the datanode"

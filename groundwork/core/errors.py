@@ -78,6 +78,7 @@ class Lost(Damaged):
     """The object store has this name, and is certain that no copy of its bytes is left."""
 
 
+LATER_ROUND = "a later attempt of its sender took its place"  # frontends know this refusal by its words
 OR_DAMAGED = "If no newer release has run, it is damaged"  # for a version that no checksum covers
 
 

@@ -106,6 +106,16 @@ class Core(SyncObj):  # type: ignore[misc]
         self._wait_s = timeout_s * self._patience
         return self._wait_s
 
+    def _SyncObj__setState(self, state: int) -> None:
+        """Who stops leading gives up the commands that it has put into the log and not committed.
+
+        No other leader has counted its copies. And if its machine was set back with its memory, they have the places
+        and the term of other commands, which no later message would tell apart.
+        """
+        if self.leads and state != LEADER:
+            self._journal.cut_behind(max(self.raftCommitIndex, self._SyncObj__noopIDx))
+        super()._SyncObj__setState(state)
+
     def _SyncObj__tryLogCompaction(self) -> None:
         """Compaction is ours (compaction.py)."""
 

@@ -303,6 +303,9 @@ class Filters(Transport):  # type: ignore[misc]
         )
 
     def _append_entries(self, peer: str, message: codec.Message) -> None:
+        if self._has_forgotten(peer, message["term"], message["commit_index"]):
+            log.warning("leader_was_set_back", leader=peer, means="it has forgotten commits, so its term is ended")
+            self.adopt(peer, self.core.term + 1)
         if not self.from_leader(peer, message["term"], message["sequence"]):
             return
         before = message["prevLogIdx"]
@@ -322,6 +325,11 @@ class Filters(Transport):  # type: ignore[misc]
         known = self.rejoin_point is not None and self.rejoin_point[0] == self.core.term
         if self._journal.standing is Membership.REJOINING and not known:
             self.post(peer, pb.Message(rejoin_request=pb.RejoinRequest(term=self.core.term)))
+
+    def _has_forgotten(self, peer: str, term: int, commit_index: int) -> bool:
+        """Whether a leader has committed less than before in its term: its machine was set back with its memory."""
+        core, known = self.core, self._journal.commit_index
+        return commit_index < known and self._journal.term_of(known) == term == core.term and core.leader_id == peer
 
     def _request_vote(self, peer: str, message: codec.Message) -> None:
         if not may_vote(self._journal.standing, message["last_log_index"]):

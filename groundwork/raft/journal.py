@@ -312,6 +312,11 @@ class Journal(LibraryJournal):  # type: ignore[misc]
         self.commit_index = index
         self._records.append(_BASE.pack(b"B", index, term))
 
+    def cut_behind(self, index: int) -> None:
+        """Drop the entries above `index`. Durable with the next sync()."""
+        if index < self.last_index:
+            self._truncate(index + 1 - self.first_index)
+
     def cut_front(self, index: int) -> None:
         """Drop the entries below `index`, which a snapshot covers, and write the rest to a new file.
 

@@ -21,12 +21,12 @@ OVERRIDDEN = (
     "_SyncObj__getEntries",
     "_SyncObj__applyLogEntries",
     "_SyncObj__generateRaftTimeout",
+    "_SyncObj__setState",
     "_SyncObj__tryLogCompaction",
     "_checkCommandsToApply",
 )
 CALLED = (
     "_SyncObj__sendNextNodeIdx",
-    "_SyncObj__setState",
     "doTick",
 )
 FIELDS = (

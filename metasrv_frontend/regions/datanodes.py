@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 import grpc
 import grpc.aio
 
-from groundwork.core.errors import BadInput, Unknown
+from groundwork.core.errors import LATER_ROUND, BadInput, Unknown
 from groundwork.core.large_writes import LARGE_BYTES, encode_large
 from groundwork.core.routes import Phase, Route
 from groundwork.protos.datanode.v1 import datanode_pb2, datanode_pb2_grpc
@@ -195,6 +195,10 @@ class _Link:
                 self._round = max(self._round, request.round + 1)
             refusal = unreachable(self.target.node_id, error)
             return [refusal] * len(items)
+        is_newest = (request.sender, request.round) == (self._sender, self._round)
+        if is_newest and any(o.message == LATER_ROUND for o in reply.outcomes):
+            # This machine was set back with its memory, and has forgotten rounds: it goes on as another sender.
+            self._sender = secrets.randbits(64)
         if [o.region_id for o in reply.outcomes] != [i.piece.region_id for i in items]:
             return [
                 FailedAttempt("UNKNOWN_OUTCOME", Then.NEWER_ROUTE, f"{self.target.node_id} answered for others")

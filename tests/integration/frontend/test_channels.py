@@ -7,8 +7,10 @@ from pathlib import Path
 import grpc
 import pyarrow as pa
 
+from datanode_agent.core.rounds import Rounds
 from groundwork.client.routes import RouteClient
 from groundwork.core.arrow import END_OF_STREAM
+from groundwork.core.errors import LATER_ROUND
 from groundwork.core.routes import Phase, Route
 from groundwork.core.table import Column, ColumnRole, Schema, Table
 from groundwork.core.wire import table_to_wire
@@ -118,3 +120,34 @@ async def test_a_write_is_tried_again_while_the_certificate_cannot_be_used(tmp_p
     failed = await nodes.write(route, Piece(R, 1, 1, b""), 1_000, retried=False)
     assert failed is not None
     assert (failed.code, failed.then) == ("UNREACHABLE", Then.NEWER_ROUTE)
+
+
+class KnowsRounds(datanode_pb2_grpc.DatanodeServicer):
+    """A datanode that takes only the newest round of each sender."""
+
+    def __init__(self) -> None:
+        self.rounds, self.sender = Rounds(), 0
+
+    async def Write(self, request: datanode_pb2.WriteRequest, context: Context) -> datanode_pb2.WriteReply:
+        """Done, if it counts."""
+        self.sender = request.sender
+        outcome = datanode_pb2.RegionOutcome(region_id=R, outcome=datanode_pb2.DONE)
+        if not self.rounds.heard(request.sender, request.round)():
+            outcome.outcome, outcome.message = datanode_pb2.UNKNOWN_OUTCOME, LATER_ROUND
+        return datanode_pb2.WriteReply(outcomes=[outcome])
+
+
+async def test_p5_a_frontend_that_has_forgotten_its_rounds_writes_again() -> None:
+    """P5: its machine was set back to a snapshot with its memory. That datanode refused all its writes, for good."""
+    node, server = KnowsRounds(), aio_server()
+    datanode_pb2_grpc.add_DatanodeServicer_to_server(node, server)
+    address = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
+    await server.start()
+    nodes = Datanodes(CLUSTER_ID, None)
+    route, piece = Route(R, "dn-1", 1, address, 1, Phase.SERVING, ""), Piece(R, 1, 1, b"rows")
+    assert await nodes.write(route, piece, 20_000, retried=False) is None
+    node.rounds.heard(node.sender, 100)
+    answers = [await nodes.write(route, piece, 20_000, retried=n > 0) for n in range(2)]
+    await nodes.stop()
+    await server.stop(0)
+    assert [answer and answer.code for answer in answers] == ["UNKNOWN_OUTCOME", None]

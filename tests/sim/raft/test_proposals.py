@@ -24,6 +24,8 @@ def test_what_waits_to_be_committed_is_bounded(tmp_path: Path, bound: dict[str, 
     answers = trio.propose(A, *(b"%100d" % n for n in range(8)))
     trio.pump(A, seconds=5)
     assert len(answers) == 8
+    for follower in (B, C):
+        trio.wires[A, follower].clear()  # else they would have more than A has kept
     trio.elect(A)
     trio.pump()
     again = trio.propose(A, b"%100d" % 0)

@@ -28,7 +28,7 @@ class Trio:
 
     def __init__(self, folder: Path, peers: tuple[str, ...] = NAMES, **limits: Any) -> None:
         self.now, self.folder, self.peers, self.limits = 1000.0, folder, peers, limits
-        library.use_clock(lambda: self.now)
+        self.keep_time()
         library.use_random(random.Random(1))
         self.wires: dict[tuple[str, str], deque[pb.Message]] = {(a, b): deque() for a in peers for b in peers if a != b}
         self.replicas: dict[str, Replica] = {}
@@ -37,6 +37,10 @@ class Trio:
         self.hanging: set[str] = set()  # whose state machine waits for a disk
         for name in peers:
             self.boot(name)
+
+    def keep_time(self) -> None:
+        """All replicas of this process go by the clock of this trio."""
+        library.use_clock(lambda: self.now)
 
     def boot(self, name: str, rejoin: bool = False) -> Replica:
         """Start a replica on what its disk holds, linked to all that run."""

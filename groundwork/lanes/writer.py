@@ -25,8 +25,9 @@ from groundwork.core.ports import Sink
 from groundwork.lanes.appends import Appends, Batch
 from groundwork.lanes.flight import Flight
 from groundwork.lanes.format import PENDING_LEVEL, ObjectKind, decode_object, encode_object
-from groundwork.lanes.places import WINDOW_MAX, LaneStore
+from groundwork.lanes.places import BACKOFF_MS, BACKOFF_MS_MAX, WINDOW_MAX, LaneStore
 from groundwork.lanes.segments import Segments
+from groundwork.runtime.retry import while_unavailable
 
 log = structlog.get_logger()
 
@@ -148,16 +149,22 @@ class ObjectsWriter:
             lambda: encode_object(ObjectKind.DATA, lane, seq, nonce, batch.parts, batch.wall_ms, pending=pending),
         )
         began_ms = places.clock.now_ms()
-        put = places.settle(places.key(lane, seq), body, note=partial(self._hindered, began_ms))
+        look: asyncio.Task[None] | None = None
         # Entries without rows lose nothing. So a lane at rest pays for no listing, and its next write has one.
         if began_ms - self._looked_ms >= places.limits.look_ms and max(batch.sizes) > HEADER_BYTES:
-            self._looked_ms = began_ms
-            found, _ = await asyncio.gather(put, self._look_at_marker())
-        else:
-            found = await put
+            self._looked_ms, look = began_ms, asyncio.create_task(self._look_at_marker())
+            look.add_done_callback(self._reap)
+        try:
+            found = await places.settle(places.key(lane, seq), body, note=partial(self._hindered, began_ms))
+            took_ms = places.clock.now_ms() - began_ms
+            if look is not None and found is None:
+                await look
+        finally:
+            if look is not None:
+                look.cancel()
         if self._appends.failure:
             return
-        self._flight.landed(batch.size, in_flight_bytes, places.clock.now_ms() - began_ms)
+        self._flight.landed(batch.size, in_flight_bytes, took_ms)
         if found is None:
             self._excuse()
             self._landed[seq] = batch, body
@@ -171,7 +178,12 @@ class ObjectsWriter:
             )
 
     async def _look_at_marker(self) -> None:
-        self.trimmed(await self._places.patiently(lambda: self._places.marker(self.lane), math.inf))
+        def retried(reason: str) -> None:
+            log.warning("lane_listing_retried", lane=str(self.lane), reason=reason)
+            self._appends.hindered(reason)
+
+        marker = partial(self._places.marker, self.lane)
+        self.trimmed(await while_unavailable(self._places.clock, BACKOFF_MS, BACKOFF_MS_MAX, marker, retried))
 
     def _hindered(self, began_ms: float, why: str) -> None:
         """A put is repeated. One that failed at once did not fail for its size, and gets no time for that."""

@@ -59,7 +59,7 @@ class Signs:
 
     def _is_known(self, peer: str, told: pb.AppendEntries) -> bool:
         core, journal = self._core, self._journal
-        if told.entries or told.term != core.term or core.leader_id != peer or told.commit_index > core.raftCommitIndex:
+        if told.entries or (told.term, peer, told.commit_index) != (core.term, core.leader_id, core.raftCommitIndex):
             return False
         last = journal.last_index
         holds = told.prev_log_index == last and told.prev_log_term == journal.term_of(last)

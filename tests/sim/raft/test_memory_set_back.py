@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from groundwork.core.consensus import Applied
+from groundwork.protos.raft.v1 import raft_pb2 as pb
 from groundwork.raft.journal import Membership
 from tests.sim.raft.test_random import quiet
 from tests.sim.raft.trio import NAMES, A, B, C, Trio, trio
@@ -80,3 +81,18 @@ def test_a_leader_that_was_not_replaced_is_not_followed(trio: Trio, tmp_path: Pa
     if away:
         trio.boot(away)
     _all_have(trio, FORGOTTEN)
+
+
+def test_a_heartbeat_that_ends_a_term_is_no_sign_of_life(trio: Trio) -> None:
+    """P5: those are handled between the parts of a turn. The new term would leave unsynced, and end the process."""
+    leader, follower = trio.elect(A), trio.replicas[B]
+    trio.propose(A, b"sent before the snapshot, and committed after it")
+    trio.pump()
+    term, last = leader.core.term, leader.journal.last_index
+    told = pb.AppendEntries(term=term, commit_index=last - 1, prev_log_index=last, prev_log_term=term)
+    follower.begin()
+    wants_a_turn = follower.receive(A, [pb.Message(append_entries=told)])
+    follower.finish()
+    assert wants_a_turn
+    follower.turn()
+    assert follower.core.term == term + 1

@@ -110,6 +110,8 @@ def test_a_file_is_put_back_and_another_is_given_up(operator: Operator) -> None:
     bucket.copy(f"kept/{copy.relative_to(operator.kept)}", f"live/{file.relative_to(operator.live)}")
     assert operator.hosts() == ["backed-up"]
     operator.accepts_the_loss()
+    # Else the region flushes by itself five seconds after it was opened anew, and may take the next row along.
+    http(operator.address, "/v1/sql", "sql=ADMIN flush_table('cpu')")
 
     settings = [f"{key}={value}" for key, value in environment(operator.folder).items()]
     with running("/usr/bin/env", "-i", *settings, str(METACTL), "backup", "follow", PLACE, "--every", "1h"):

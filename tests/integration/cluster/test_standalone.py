@@ -53,7 +53,8 @@ def test_it_keeps_what_it_took(tmp_path: Path) -> None:
         assert "1 table," in in_process(tmp_path, "status").stdout
         port = address.rpartition(":")[2]
         other = in_process(tmp_path, "standalone", "--data", str(tmp_path / "other"), "--port", port)
-        assert f"another program listens on {port}, " in other.stderr
+        # More ports follow only where the first one was given the next ones, which another test may hold.
+        assert re.search(f"another program listens on {port}[,:] ", other.stderr), other.stderr
         assert not (tmp_path / "other").exists(), "its settings would keep the port"
         moved = in_process(tmp_path, "standalone", "--data", str(data), "--port", "1")
         assert (moved.returncode, f"has its settings already, with {address}: change" in moved.stderr) == (2, True)

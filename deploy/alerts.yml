@@ -391,6 +391,7 @@ groups:
             metactl proof schedule                # how it stands
             journalctl -u metasrv-proof -n 20
             systemctl start metasrv-proof         # proves the last backup now
+            metactl stop-expecting sites          # only if you have ended the proofs of the sites for good
           runbook_url: http://localhost:8000/docs/alerts.html#prooftooold
       - alert: ProofFailed
         expr: max(metasrv_proof_faults and on(instance) topk(1, metasrv_leader)) > 0

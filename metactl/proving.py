@@ -8,7 +8,7 @@ from datanode_agent.engine.summing import Summed
 from groundwork.core.errors import Damaged, NotFound
 from groundwork.core.ids import partition_of
 from groundwork.core.ports import Clock, Workers
-from metasrv_backup.checking import check_copy, check_log, damage
+from metasrv_backup.checking import check_log, damage, fault_of
 from metasrv_backup.core.documents import Contents, File, KeptRegion, Proof, ProvenTable, Record
 from metasrv_backup.core.returning import returns, title
 from metasrv_backup.shelf import Shelf
@@ -65,7 +65,7 @@ async def _of_newest(shelf: Shelf, read: Contents, traffic: Traffic, workers: Wo
     """What is wrong with the backup that a restore takes unless told, in the files that were not `read`."""
     newest, known = await shelf.record(), {File(*pair).key for pair in read.copies()}
     try:
-        found = await damage(shelf, await shelf.contents(newest), traffic, workers, lambda _: None, known)
+        found = await damage(shelf, await shelf.contents(newest), traffic, workers, lambda _: None, known, mark=True)
         wrong = [f"backup {newest.number}, the newest, cannot restore {name}: {why[0]}" for name, why in found.items()]
     except Damaged as error:
         wrong = [str(error)]
@@ -75,10 +75,12 @@ async def _of_newest(shelf: Shelf, read: Contents, traffic: Traffic, workers: Wo
 async def _read(shelf: Shelf, region: KeptRegion, traffic: Traffic, workers: Workers) -> Summed:
     """All its rows, merged as for a scan, once each file is what a restore would take."""
     files = {name: File(name, copy) for name, copy in region.files()}
-    await together(
-        check_copy(shelf.store, file, sst.bytes, traffic, workers)
+    faults = await together(
+        fault_of(shelf, file, sst.bytes, traffic, workers, mark=True)
         for file, sst in zip(files.values(), region.manifest.ssts, strict=True)
     )
+    for fault in filter(None, faults):
+        raise Damaged(fault)
 
     async def get_part(name: str, start: int, end: int) -> bytes:
         return await shelf.store.get_part(files[name].key, start, end)

@@ -50,6 +50,17 @@ async def check_copy(store: PatientStore, file: File, size: int, traffic: Traffi
         raise _altered(file)
 
 
+async def fault_of(shelf: Shelf, file: File, size: int, traffic: Traffic, workers: Workers, mark: bool) -> str:
+    """What is wrong with a copy; "" where nothing is. With `mark`, the next backup is told to mend it."""
+    try:
+        await check_copy(shelf.store, file, size, traffic, workers)
+    except Damaged as error:
+        if mark:
+            await shelf.store.put(file.mark, b"")
+        return str(error)
+    return ""
+
+
 def _altered(file: File) -> Damaged:
     return Damaged(f"{file.key} was altered: it is not what its name says")
 
@@ -70,7 +81,7 @@ async def bring_back(file: File, store: PatientStore, target: PatientStore, key:
 
 async def damage(
     shelf: Shelf, contents: Contents, traffic: Traffic, workers: Workers, told: Callable[[int], None],
-    known: Container[str] = (),
+    known: Container[str] = (), mark: bool = False,
 ) -> dict[str, list[str]]:  # fmt: skip
     """What is wrong with the copies of each table; a table is absent where nothing is. `told` gets the bytes so far.
 
@@ -80,13 +91,10 @@ async def damage(
 
     async def look(file: File, size: int) -> str:
         nonlocal read
-        try:
-            await check_copy(shelf.store, file, size, traffic, workers)
-        except Damaged as error:
-            return str(error)
+        fault = await fault_of(shelf, file, size, traffic, workers, mark)
         read += size
         told(read)
-        return ""
+        return fault
 
     found: dict[str, list[str]] = {}
     for one in returns(contents):

@@ -100,7 +100,7 @@ class Following:
             self._told(f"old backups are still there, and go later: {error}")
 
     async def _lacks_copies(self) -> bool:
-        """Whether somebody has deleted files of the newest backup. Else each later one would name them, too."""
+        """Whether files of the newest backup are gone or marked. Else each later one would name them, too."""
         try:
             _, newest = await self._shelf.newest()
             gone = await self._shelf.lacking(newest) if newest is not None else 0

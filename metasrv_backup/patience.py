@@ -45,7 +45,7 @@ class PatientStore:
 
     def __init__(self, store: ObjectStore, clock: Clock, note: Callable[[str], None]) -> None:
         """`note` is told why something is waited for."""
-        self._store, self._clock, self._note = store, clock, note
+        self._store, self._clock, self.note = store, clock, note
 
     async def get(self, key: str) -> bytes:
         """Raises NotFound."""
@@ -106,7 +106,7 @@ class PatientStore:
     async def _while_away(self, attempt: Callable[[], Awaitable[T]]) -> T:
         async def ask() -> T:
             try:
-                return await unless_it_hangs(attempt(), self._note)
+                return await unless_it_hangs(attempt(), self.note)
             except StoreRefused as error:
                 raise Refused("store", str(error)) from error
 
@@ -116,7 +116,7 @@ class PatientStore:
         except StoreUnavailable as error:  # patience begins now: a large put may have had more time than all of it
             if self._clock.now_ms() - began_ms >= 1_000 * SILENT_S_MAX:
                 raise
-            self._note(str(error))
+            self.note(str(error))
         until_ms = self._clock.now_ms() + PATIENCE_MS
         await self._clock.sleep(PAUSE_MS)
-        return await while_unavailable(self._clock, PAUSE_MS, PAUSE_MS_MAX, ask, self._note, until_ms)
+        return await while_unavailable(self._clock, PAUSE_MS, PAUSE_MS_MAX, ask, self.note, until_ms)

@@ -42,7 +42,8 @@ async def prune(shelf: Shelf, going: Collection[Record], now_ms: int) -> int:
     log = [key for key in await shelf.keys(LOG) if piece_of(key).copied_ms < since_ms]
     moves = [key for key in await shelf.keys(MOVES) if number_of(key) < since_ms]
     notes = [key for key in await shelf.keys(COPIED) if number_of(key) < since_ms]
-    for keys in (files, contents, records, lists, log, moves, notes):
+    marks = [file.mark for file in await shelf.marked() if needs.unneeded([file.key], newest)]
+    for keys in (files, marks, contents, records, lists, log, moves, notes):
         for at in range(0, len(keys), KEYS_AT_ONCE):
             await shelf.store.delete(keys[at : at + KEYS_AT_ONCE])
     return len(files)

@@ -11,6 +11,7 @@ from metasrv_backup.core.behind import LOG
 from metasrv_backup.core.documents import (
     CONTENTS,
     COPIED,
+    DAMAGED,
     FILES,
     MOVES,
     ORIGIN,
@@ -26,6 +27,7 @@ from metasrv_backup.core.documents import (
     Staying,
     decode,
     encode,
+    file_of,
     number_of,
     record_key,
 )
@@ -38,7 +40,7 @@ SET_ASIDE = ".bad"  # an operator adds this to the name of an object that cannot
 SPARES, SPARE_BYTES = tuple(f"{SPARE}{n}" for n in range(4)), 256 << 10
 _NOTHING = ("", Contents((), (), ()))
 _OURS = re.compile(
-    rf"{FILES}.+\.\d{{10}}\.[0-9a-f]{{64}}|{RECORDS}\d{{10}}|({CONTENTS}|{STAYING}|{MOVES})\d+-[0-9a-f]+"
+    rf"({FILES}|{DAMAGED}).+\.\d{{10}}\.[0-9a-f]{{64}}|{RECORDS}\d{{10}}|({CONTENTS}|{STAYING}|{MOVES})\d+-[0-9a-f]+"
     rf"|{LOG}[^/]+/[0-9a-f]+/\d+/\d+-\d+-\d+-\d+|{COPIED}\d+-\d+|{ORIGIN}\d+"
 )
 
@@ -110,6 +112,15 @@ class Shelf:
             self._remember(record.contents, found)
         return self._last[1]
 
+    async def to_build_on(self, last: Record) -> Contents | None:
+        """None where they cannot be read: then everything is copied anew, since older backups may go at any moment."""
+        try:
+            return await self.contents(last)
+        except NewerFormat:
+            raise
+        except Damaged:
+            return None
+
     def _remember(self, name: str, contents: Contents) -> None:
         self._last = (name, contents)
         if not contents.base:
@@ -138,10 +149,18 @@ class Shelf:
         """The keys of all files that are there."""
         return set(await self.keys(FILES))
 
+    async def marked(self) -> list[File]:
+        """Those that a proof has found damaged or gone, and that nobody has mended."""
+        return [file_of(key.removeprefix(DAMAGED)) for key in await self.keys(DAMAGED)]
+
+    async def good_files(self) -> set[str]:
+        """The keys of the files that are there, and not marked."""
+        return await self.files() - {file.key for file in await self.marked()}
+
     async def lacking(self, record: Record) -> int:
-        """How many files of that backup are not there. Raises as contents() does."""
+        """How many files of that backup are not there, or marked. Raises as contents() does."""
         named = {File(*pair).key for pair in (await self.contents(record)).copies()}
-        return len(named - await self.files())
+        return len(named - await self.good_files())
 
     async def finish(self, record: Record, contents: Contents, before: Record | None) -> None:
         """Make it a backup; `before` is the one that it was built on.

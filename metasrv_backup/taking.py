@@ -33,6 +33,7 @@ from metasrv_backup.core.documents import ORIGIN, Contents, Copy, File, KeptRegi
 from metasrv_backup.core.manifests import empty_manifest, with_epoch
 from metasrv_backup.core.ports import Cluster, Held, Logged, Logs, LogsBehind, Settled
 from metasrv_backup.core.returning import is_from_before, moment
+from metasrv_backup.mending import mended_files
 from metasrv_backup.patience import PatientStore
 from metasrv_backup.rescuing import rescued
 from metasrv_backup.shelf import Shelf
@@ -63,7 +64,7 @@ class Taking:
         traffic: Traffic, clock: Clock, workers: Workers, told: Callable[[Progress], None], sums: bool = True,
         every: bool = True,
     ) -> None:  # fmt: skip
-        """With `every`, it is looked whether each copy of the last backup is there still."""
+        """With `every`, marked copies are mended, and it is looked whether each one of the last backup is there."""
         self._cluster, self._cluster_id, self._source, self._logs = cluster, cluster_id, source, logs
         self._shelf, self._traffic, self._clock, self._workers, self._told = shelf, traffic, clock, workers, told
         self._copied, self._sums, self._every = copied, sums, every
@@ -118,7 +119,7 @@ class Taking:
                 f"{self._shelf.name} has backups of cluster {newest.cluster_id}, and this is {self._cluster_id}:"
                 " name another folder or prefix for this one",
             )
-        base = self._base = await self._to_build_on(newest) if newest is not None and newest.number == last else None
+        base = self._base = await self._shelf.to_build_on(newest) if newest and newest.number == last else None
         first_token = self._cluster.first_token()
         origins = await self._shelf.origins() if self._every and first_token else {first_token}
         if last and first_token not in origins and (origins or (base and is_from_before(base, first_token))):
@@ -133,16 +134,8 @@ class Taking:
         await self._shelf.keep_room()
         self._newest, self._number = newest if base is not None else None, last + 1
         self._before = {region.manifest.region: region for region in base.regions} if base is not None else {}
-        self._there = reusable(base, self._number, await self._shelf.files() if self._every else None)
-
-    async def _to_build_on(self, last: Record) -> Contents | None:
-        """None where they cannot be read: then everything is copied anew, since older backups may go at any moment."""
-        try:
-            return await self._shelf.contents(last)
-        except NewerFormat:
-            raise
-        except Damaged:
-            return None
+        good = await mended_files(self._shelf, self._source, self._traffic, self._workers) if self._every else None
+        self._there = reusable(base, self._number, good)
 
     # ---------------------------------------------------------------- regions
 

@@ -287,8 +287,8 @@ def verify(ctx: click.Context, place: str, number: int | None, endpoint: str, ra
             lost = "; ".join(f"{name}: {', '.join(files)}" for name, files in found.items())
             raise Damaged(
                 f"backup {record.number} cannot bring back {len(found)} of {record.tables} tables: {lost}."
-                " The others can be restored, each by --table. Delete what was altered: `metactl backup create`"
-                " copies anew what is missing, where the cluster still has it"
+                " The others can be restored, each by --table. `metactl proof` marks these files, and then"
+                " `metactl backup create` replaces those that the cluster still has"
             )
         _say(ctx, record, f"every file of backup {record.number} is whole: {_has(record)}")
         say_incomplete(incomplete(returns(contents)), err=settings(ctx).output == "json")

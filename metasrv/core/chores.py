@@ -12,6 +12,7 @@ from metasrv.core.sites import AWAY
 
 DAY_S = 24 * 3600
 BACKUP_AGE_S, PROOF_AGE_S = 2 * DAY_S, 8 * DAY_S  # a nightly one that failed once, and a weekly one
+LOG_AGE_S = 600  # a follower copies it each second
 RENEW_S = 30 * DAY_S
 _RELEASE = re.compile(r"\d[\w.+]{0,39}", re.ASCII)  # whoever sends another name of one is not quoted
 
@@ -89,7 +90,9 @@ def of_backups(status: admin_pb2.StatusReply, now_s: float) -> Iterator[Finding]
     wrong = {last.kind: last.incomplete for last in status.backups if last.incomplete}
     if "sites" in wrong:
         said = "it is not proven that the loss of each site would be borne"
-        yield Finding(said, "`metactl proof PLACE --sites` says why")
+        yield Finding(
+            said, "`metactl proof PLACE --sites` says why; with only one site, `metactl stop-expecting sites`"
+        )
     if "proof" in wrong:
         said = f"the last proof of a backup found {counted(wrong['proof'], 'fault')}: see its output, or PLACE/proofs"
         yield Finding(said, "`metactl backup create PLACE`, then `metactl proof PLACE`")
@@ -100,11 +103,25 @@ def of_backups(status: admin_pb2.StatusReply, now_s: float) -> Iterator[Finding]
     if now_s - ended_s["backup"] > BACKUP_AGE_S:
         days = (now_s - ended_s["backup"]) / DAY_S
         yield Finding(f"the last backup is {days:,.0f} days old", "`metactl backup schedule` says why", "later")
+    yield from _of_follower({last.kind: last for last in status.backups}, now_s)
     if "backup" in wrong:
         said = f"the last backup has only the beginning of {regions_said(wrong['backup'])}"
         yield Finding(said, "`metactl backup show PLACE` says why", "later")
     if now_s - ended_s.get("proof", 0) > PROOF_AGE_S:
         yield Finding("no backup was opened and proven within the last week", "`metactl proof PLACE`", "later")
+
+
+def _of_follower(last: Mapping[str, admin_pb2.Backup], now_s: float) -> Iterator[Finding]:
+    """With the log in Kafka, a follower only notes when its backup began. It may then rest for any time."""
+    log, backup = last.get("log"), last["backup"]
+    if log is None or log.ended_wall_ms == backup.ended_wall_ms - backup.took_ms:
+        return
+    if (age_s := now_s - log.ended_wall_ms / 1000) > LOG_AGE_S:
+        yield Finding(
+            f"the log was last copied {age_s / 60:,.0f} minutes ago: a disaster may cost all since the last backup",
+            "`systemctl status metasrv-backup-follow`; if it was ended on purpose, `metactl stop-expecting log`",
+            "later",
+        )
 
 
 def of_level(status: admin_pb2.StatusReply) -> Iterator[Finding]:

@@ -1,9 +1,10 @@
-"""What is in a store of backups. Nothing there is ever changed:
+"""What is in a store of backups. Nothing there is ever changed, unless it was damaged:
 
     backups/0000000012                 the record of backup 12
     contents/0000000012-5f0c...        its tables, views and manifests; later ones name the same where nothing changed
     files/regions/....0000000009.e3b0  a file under the name that it has in the cluster, with the backup that was the
                                        first to need it, and the SHA-256 of what is in it
+    damaged/regions/....               empty: a proof has found that the copy of this name is damaged or gone
     staying/0000000011-81d3...         which backups up to 11 were not given up
     spare/3                            on a disk: bytes without a meaning, which make room for such a list
     log/dn-1/...                       what came behind the files of the last backups: see behind.py
@@ -33,7 +34,7 @@ from groundwork.core.table import Table
 
 FORMAT_VERSION = 1
 RECORDS, CONTENTS, FILES, STAYING, PROOFS = "backups/", "contents/", "files/", "staying/", "proofs/"
-MOVES, COPIED, SPARE, ORIGIN = "moves/", "copied/", "spare/", "origin/"
+MOVES, COPIED, SPARE, ORIGIN, DAMAGED = "moves/", "copied/", "spare/", "origin/", "damaged/"
 Digest = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$")]
 T = TypeVar("T")
 
@@ -242,6 +243,11 @@ class File(NamedTuple):
     def key(self) -> str:
         """Its key in the store of backups."""
         return f"{FILES}{self.name}.{self.copy.backup:010d}.{self.copy.digest}"
+
+    @property
+    def mark(self) -> str:
+        """The key of the object which says that it is damaged."""
+        return DAMAGED + self.key.removeprefix(FILES)
 
 
 def record_key(number: int) -> str:

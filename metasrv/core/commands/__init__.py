@@ -48,6 +48,7 @@ from metasrv.core.commands.reports import Reports
 from metasrv.core.commands.restore_table import ReserveTable, ReserveTableRequest, RestoreTable, RestoreTableRequest
 from metasrv.core.commands.set_config import SetConfig
 from metasrv.core.commands.set_options import SetOptions
+from metasrv.core.commands.stop_expecting import StopExpecting, StopExpectingRequest
 from metasrv.core.commands.suspect import Clear, Suspect
 from metasrv.core.commands.transfer import TransferRequest
 from metasrv.core.commands.trim import Trim, TrimPoint

@@ -218,6 +218,19 @@ def test_a_cluster_in_which_all_is_well() -> None:
             {"backups": [Backup(kind="backup", ended_wall_ms=1000 * (NOW_S - 9 * DAY_S))]},
             ["the last backup is 9 days old", "no backup was opened and proven"],
         ),
+        *(
+            (
+                {
+                    "backups": [
+                        Backup(kind="backup", ended_wall_ms=1000 * (NOW_S - 900), took_ms=60_000),
+                        Backup(kind="proof", ended_wall_ms=1000 * NOW_S),
+                        Backup(kind="log", ended_wall_ms=1000 * (NOW_S - ago_s)),
+                    ]
+                },
+                said,
+            )
+            for ago_s, said in ((5, []), (840, ["the log was last copied 14 minutes ago"]), (960, []))  # last: Kafka
+        ),
         (
             {"feature_level": 1, "replicas": [_replica(site, level=2) for site in (1, 2, 3)]},
             ["all replicas know feature level 2, and 1 is active"],

@@ -192,15 +192,17 @@ def test_what_was_backed_up_comes_back(tmp_path: Path) -> None:
         http(address, "/v1/sql", "sql=DROP DATABASE plant")
         ask("restore", "kept", "--database", "plant", "--yes")
         assert rows(address, "SELECT host, c, b FROM plant.v ORDER BY host") == [["x", 1, None], ["z", 3, 3.5]]
-        file = next(path for path in (tmp_path / "kept/files").rglob("*.parquet.*"))
+        file = max((tmp_path / "kept/files").rglob("*.parquet.*"), key=lambda path: path.stat().st_size)  # of cpu
         whole = file.read_bytes()
         file.write_bytes(whole + b"x")
         failed = in_process(tmp_path, "proof", "kept")
         assert (failed.returncode, "2 failed its proof" in failed.stderr) == (1, True), failed
         assert "the last proof of a backup found 1 fault" in in_process(tmp_path, "doctor").stdout
-        file.write_bytes(whole)
+        ask("backup", "create", "kept")
+        assert file.read_bytes() == whole
+        assert "backup 2 is proven" in ask("proof", "kept", "2")
     with database(tmp_path, "second") as address:
-        assert "done" in ask("restore", "kept", "--yes")
+        assert "done" in ask("restore", "kept", "2", "--yes")
         write(address, 0, 5, 2)
         assert rows(address, "SELECT count(*), sum(v) FROM cpu") == [[record["rows"] - 4, record["rows"] + 1]]
         assert rows(address, "SELECT * FROM plant.v ORDER BY host") == [["x", 1, None], ["z", 3, 3.5]]

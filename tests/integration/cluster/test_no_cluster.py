@@ -30,6 +30,7 @@ def test_text_that_is_not_utf_8_is_exit_2(tmp_path: Path) -> None:
 
 CHANGES = (
     "migrate 1.0", "drain dn-1", "drain dn-1 --undo", "pause cluster --for 1h", "resume cluster", "cancel 0x1",
+    "stop-expecting log",
     "accept-loss 1.0", "rebalance", "forget dn-1", "transfer-leader metasrv-2", "set moves_max 8", "activate",
 )  # fmt: skip
 

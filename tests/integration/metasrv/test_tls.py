@@ -57,7 +57,7 @@ def _commands(node: Datanode) -> list[tuple[Any, Any]]:
         "reserve-table": {"newest_token": 1},
         "note-backup": {"kind": "backup", "number": 1, "ended_ms": 1, "took_ms": 1},
         "restore-table": {"table": {"table_id": 1, "name": "t", "schema": {"version": 1, "columns": []}}},
-        "activate": {}, "lead-store": {"to": "store-2"},
+        "activate": {}, "stop-expecting": {"kind": "sites"}, "lead-store": {"to": "store-2"},
         "meta-export": {},  # the last one: nothing changes after it
     }  # fmt: skip
     assert changes.keys() == OPERATIONS.keys() - {"note-refusal"}  # which is for replicas alone

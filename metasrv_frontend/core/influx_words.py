@@ -23,6 +23,9 @@ _TOKEN = re.compile(
 )
 _COMMENT = re.compile(r"\s*+(?:--[^\r\n]*|/\*.*?(?:\*/|(?P<open>\Z)))", re.DOTALL)
 _PATTERN = re.compile(r"\s*/((?:[^/\\]|\\.)*)/")
+_ONE_NAME = re.compile(
+    r"\^((?:[^\\^$.|?*+()\[\]{}]|\\[^a-zA-Z0-9])++)\$"
+)  # so Grafana writes a variable with one value
 # "host"::tag, as Grafana writes it: no name is both a tag and a field here. `::integer` would change a value.
 _KIND = re.compile(r"::(?:tag|field|float|string|boolean)\b", re.IGNORECASE)
 DIGITS_MAX = 19
@@ -139,6 +142,8 @@ def tokens_of(text: str) -> list[Token]:
             match = _PATTERN.match(text, at)
             if match:
                 found.append(Token("pattern", match[1].replace("\\/", "/")))
+        elif found and found[-1].is_word("FROM", ".") and (match := _PATTERN.match(text, at)):
+            found.append(Token("name", _measurement(match[1])))
         if match is None:
             match = _TOKEN.match(text, at)
             if match is None or match.lastgroup is None:
@@ -149,6 +154,16 @@ def tokens_of(text: str) -> list[Token]:
         if found[-1].kind in ("name", "word") and (kind := _KIND.match(text, at)):
             at = kind.end()
     return found
+
+
+def _measurement(pattern: str) -> str:
+    """The only name that it matches. Raises BadInput."""
+    found = _ONE_NAME.fullmatch(pattern)
+    if found is None:
+        raise BadInput(
+            "q", "behind FROM, a pattern may only spell out one name, as /^cpu$/ does: ask for each by itself"
+        )
+    return re.sub(r"\\(.)", r"\1", found[1])
 
 
 def with_values(tokens: list[Token], params: str) -> list[Token]:

@@ -14,6 +14,7 @@ from metasrv_frontend.administration import columns_of_order
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.postgres import messages
 from metasrv_frontend.core.postgres.catalog_sql import can_flow, is_of_system, with_session
+from metasrv_frontend.core.postgres.endings import checked_text
 from metasrv_frontend.core.postgres.messages import (
     BadMessage,
     Bind,
@@ -38,7 +39,15 @@ from metasrv_frontend.core.postgres.parameters import (
 )
 from metasrv_frontend.core.postgres.rows import columns_of, data_rows
 from metasrv_frontend.core.postgres.safeguards import check_safe, may_be_unsafe
-from metasrv_frontend.core.postgres.settings import REPORTED, Block, Done, Settings, about_settings, config_column
+from metasrv_frontend.core.postgres.settings import (
+    REPORTED,
+    Block,
+    Done,
+    Settings,
+    about_settings,
+    as_path,
+    config_column,
+)
 from metasrv_frontend.core.results import Code, NoDatabase, QueryFailed
 from metasrv_frontend.core.session import Session as Asking
 from metasrv_frontend.core.session import zone_of
@@ -299,7 +308,7 @@ class Session:
 
     async def _run(self, statement: Statement, flows: bool = False) -> Outcome:
         """Run a statement, unless it is about this connection alone. With `flows` its rows may still come."""
-        verb, sql = statement.verb, statement.text
+        verb, sql = statement.verb, checked_text(statement)
         self._block.check(verb)
         if verb in ("BEGIN", "START", "SET"):  # by its words, since a comment may say anything
             self._settings.take_access(verb, " ".join(word.text for word in statement.words))
@@ -341,7 +350,7 @@ class Session:
         try:
             found = await ask(Asker(asking, False, True, start_ms + within_ms, self._stop, self._user()))
             if asking.database != self._settings.schema:  # by USE
-                self._settings.set("search_path", asking.database)
+                self._settings.set("search_path", as_path(asking.database))
             return found
         finally:
             self._metrics.query_seconds.observe((self._clock.now_ms() - start_ms) / 1000)

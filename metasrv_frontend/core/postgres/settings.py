@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from metasrv_frontend.core.results import Code, QueryFailed
 from metasrv_frontend.core.session import zone_of
+from metasrv_frontend.core.sql.quoting import folded, quoted
 
 SERVER_VERSION = "15.0"  # whose catalog is offered: what clients ask depends on it
 REPORTED = ("server_version", "server_encoding", "client_encoding", "application_name", "is_superuser",
@@ -31,6 +32,7 @@ _CHANGED = {
 }  # fmt: skip
 SETTINGS_MAX, SETTING_CHARACTERS_MAX = 200, 8_192  # of one connection; of a name with its value
 _UNITS_MS = {"": 1, "ms": 1, "s": 1_000, "min": 60_000, "h": 3_600_000}
+_IN_PATH = re.compile(r"""(?:"(?:[^"]|"")*+"|'(?:[^']|'')*+'|[^\s,]++)""")
 _TIMEOUT = re.compile(r"(\d{1,9})\s*(ms|s|min|h|)")
 _SET = re.compile(
     r"SET\s+(?:SESSION\s+|(?P<local>LOCAL)\s+)?"
@@ -72,12 +74,24 @@ def session_words(user: str, database: str, schema: str) -> dict[str, str]:
     return {"user": user, "database": database, "schema": schema, "process": "0", "version": version}
 
 
+def as_path(*names: str) -> str:
+    """A search_path of these databases, with quotes where PostgreSQL shows them."""
+    return ", ".join(name if re.fullmatch(r"[a-z_][a-z0-9_]*", name) else quoted(name) for name in names)
+
+
+def _in_path(path: str) -> list[str]:
+    """The names in a search_path: lower case unless quoted."""
+    names: list[str] = _IN_PATH.findall(path)
+    return [name[1:-1].replace(name[0] * 2, name[0]) if name[0] in "'\"" else folded(name) for name in names]
+
+
 def of_options(options: str) -> dict[str, str]:
     """The settings that change something here, of those that a client gives as `-c name=value` when it connects."""
     found = {}
     for word in re.findall(r"(?:\\.|\S)+", options):
         name, _, value = re.sub(r"\\(.)", r"\1", word).partition("=")
-        found[name.removeprefix("--").removeprefix("-c").replace("-", "_").lower()] = _unquoted(value)
+        name = name.removeprefix("--").removeprefix("-c").replace("-", "_").lower()
+        found[name] = value if name == "search_path" else _unquoted(value)
     working = ("search_path", "statement_timeout", "timezone", "default_transaction_read_only")
     return {name: found[name] for name in working if name in found}
 
@@ -90,7 +104,7 @@ class Settings:
         self.database = database
         self._first = {name.lower(): (name, value) for name, value in {**_FIXED, **_CHANGED}.items()}
         self._first["session_authorization"] = ("session_authorization", user)
-        self._first["search_path"] = ("search_path", database)
+        self._first["search_path"] = ("search_path", as_path(database))
         self._now = dict(self._first)
         self._lasting: dict[str, tuple[str, str]] = {}  # what holds again behind the block, where SET LOCAL changed it
         for name, value in given.items():
@@ -100,7 +114,7 @@ class Settings:
     @property
     def schema(self) -> str:
         """The database of tables that are named without one: the first of search_path, as a database is a schema."""
-        names = [name.strip().strip('"') for name in self.get("search_path").split(",")]
+        names = _in_path(self.get("search_path"))
         return next((name for name in names if name not in ("", "$user", "pg_catalog")), self.database)
 
     @property
@@ -282,6 +296,8 @@ def about_settings(verb: str, sql: str, settings: Settings) -> Done | None:
         name = "TimeZone" if found["zone"] else "client_encoding" if found["names"] else _unquoted(found["name"])
         if found["zone"] and (span := _SPAN.fullmatch(found["value"])):  # so Sequelize begins each connection
             value = span[1]
+        if name.lower() == "search_path":
+            value = as_path(*_in_path(found["value"]))
         settings.change(name, None if found["value"].upper() == "DEFAULT" else value, bool(found["local"]))
         return Done("SET")
     if verb in ("RESET", "DISCARD") and (found := _RESET.fullmatch(sql)):

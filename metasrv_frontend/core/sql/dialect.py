@@ -96,6 +96,12 @@ class StatementParser(PartsParser):
         read: Callable[[StatementParser], Parsed] = self.STATEMENT_PARSERS[self._prev.token_type]
         return read(self)
 
+    def _parse_types(self, *given: Any, **named: Any) -> Any:
+        """Who writes TIMESTAMP WITHOUT TIME ZONE comes from PostgreSQL, where that has microseconds."""
+        kind = super()._parse_types(*given, **named)
+        bare = isinstance(kind, exp.DataType) and kind.is_type("timestamp") and not kind.expressions
+        return exp.DataType.build("timestamp(6)") if bare and self._prev.text.upper() == "ZONE" else kind
+
     def create(self) -> Parsed:
         """CREATE."""
         created = self._parse_create()

@@ -19,7 +19,7 @@ from metasrv_frontend.core.sql.lists import with_lists_apart
 from metasrv_frontend.core.sql.misread import check_conditions
 from metasrv_frontend.core.sql.nodes import name_of
 from metasrv_frontend.core.sql.quantified import with_subqueries_apart
-from metasrv_frontend.core.sql.quoting import quoted
+from metasrv_frontend.core.sql.quoting import HIDDEN, quoted
 from metasrv_frontend.core.sql.scopes import Readable
 from metasrv_frontend.core.sql.text import Statement, as_name, statements
 
@@ -39,6 +39,10 @@ _COMPARED_SPAN = re.compile(rf"(?:[<>=]|between|\bin)[\s(-]*+(?:cast\s*+\()?{_SP
 _DISTINCT_FROM = re.compile(r"\bdistinct\s*+(?:from\b|--|/\*)", re.IGNORECASE)
 _TO_TIMESTAMP = re.compile(r"\bto_timestamp\s*+\(", re.IGNORECASE)
 _EPOCH = re.compile(r"epoch", re.IGNORECASE)
+_SHORT_STEP = re.compile(  # as Grafana writes $__timeGroup
+    rf'{HIDDEN}|\bfloor\((?P<epoch>extract\(epoch\sfrom\s(?:[\w.]|"[^"]*+")++\))/0\.(?P<digits>\d{{1,6}})\)',
+    re.DOTALL | re.IGNORECASE | re.VERBOSE,
+)
 _DIFFERENCE = re.compile(r"-(?!\s*+(?:\d|interval\b))", re.IGNORECASE)
 _PART_OF_DAY = re.compile(r"hour|min|sec|\d\s*+(?:h|hrs?|m|[mun]?s)\b|\.", re.IGNORECASE)
 _BACKSLASH = re.compile(r"\\[\\xuU]")  # in a regular expression: itself, or perhaps its number
@@ -85,6 +89,8 @@ def with_usual_meanings(sql: str, tables: Collection[Table], readable: Readable 
         sql = _with_brackets(sql)
     if _BY_NAMES.search(sql) and _OUTER_JOIN.search(sql) and (tree := tree_of(sql)):
         sql = changed(sql, [change for select in tree.find_all(exp.Select) for change in _joined(select)])
+    if _EPOCH.search(sql):
+        sql = _SHORT_STEP.sub(_in_microseconds, sql)
     if _EPOCH.search(sql) and _DIFFERENCE.search(sql) and (tree := tree_of(sql)):
         stored = {one.name for one in columns} - {one.alias for one in tree.find_all(exp.Alias) if one.find(exp.Sub)}
         calls = tree.find_all(exp.Extract, exp.Anonymous)
@@ -201,6 +207,13 @@ def _ambiguous(column: str) -> Unsupported:
         f"{column} without a table's name is not supported behind this outer join with USING or NATURAL: "
         "say of which table it is, as in coalesce(a.host, b.host)"
     )
+
+
+def _in_microseconds(found: re.Match[str]) -> str:
+    """No float is 0.1, so a time at the beginning of such a step would often fall into the one before."""
+    if not found["epoch"]:
+        return found[0]
+    return f"floor(round({found['epoch']} * 1e6) / {int(found['digits'].ljust(6, '0'))})"
 
 
 def _epoch(call: exp.Expr, stored: set[str]) -> Iterator[Change]:

@@ -85,7 +85,7 @@ def create_table(create: exp.Create, found: Sequence[Column] = ()) -> CreateTabl
 def _columns(parts: Iterable[exp.Expr], of_query: Sequence[Column]) -> tuple[Column, ...]:
     keys = _Keys([], [])
     columns: dict[str, Column] = {}
-    for part in parts:
+    for part in (one for given in parts for one in _without_name(given)):
         if isinstance(part, exp.PrimaryKey):
             keys.primary.extend(name_of(name) for name in part.expressions)
         elif isinstance(part, TimeIndex):
@@ -105,6 +105,15 @@ def _columns(parts: Iterable[exp.Expr], of_query: Sequence[Column]) -> tuple[Col
     check_columns(found)
     check_new_columns(found)
     return found
+
+
+def _without_name(part: exp.Expr) -> Sequence[exp.Expr]:
+    """Tools write CONSTRAINT name PRIMARY KEY (...). That name is not kept."""
+    if not isinstance(part, exp.Constraint):
+        return [part]
+    if not part.expressions or not all(isinstance(one, exp.PrimaryKey) for one in part.expressions):
+        raise Unsupported(f"the constraint {part.name!r} is not supported: only a PRIMARY KEY is")
+    return part.expressions
 
 
 def _add(columns: dict[str, Column], column: Column) -> None:

@@ -175,6 +175,12 @@ def test_the_end_of_a_series_of_prometheus_is_no_point() -> None:
     assert [bool(part.merge) for part in split.parts] == [True], split.why
 
 
+def test_a_measurement_may_be_a_variable_of_grafana() -> None:
+    """Its builder writes that as a pattern."""
+    for name, parts in ((r"/^disk\.io\/s$/", ["disk.io/s"]), ('"autogen"./^cpu$/', ["autogen", "cpu"])):
+        assert Selection(statements(f"SELECT v FROM {name} WHERE v / 2 > 4 / 2")[0].rest).measurement == parts
+
+
 def test_nothing_lies_between_two_truths() -> None:
     """They are no numbers to fill(linear)."""
     found = ask("SELECT last(up) FROM m WHERE time < 6s GROUP BY time(2s) fill(linear)", TAGGED, TAGGED_ROWS)
@@ -189,6 +195,7 @@ def test_nothing_lies_between_two_truths() -> None:
         ("SELECT used_percent::integer FROM m", "::integer"),
         ("SELECT used AS a + 1 FROM m", "a comma or FROM"),
         ("SELECT used FROM other, m", "several measurements"),
+        *((f"SELECT used FROM /{one}/", "spell out one name") for one in ("m", "^(m|n)$", "^m.$", r"^\w$", r"^m\$")),
         ("SELECT * * 2 FROM m", "not known here"),
         ("SELECT percentile(used) FROM m", ", is expected"),
         ("SELECT used FROM m WHERE time != 1s", "time cannot be compared"),

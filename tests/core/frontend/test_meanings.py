@@ -140,3 +140,11 @@ def test_any_and_all_of_the_same_column(condition: str) -> None:
     """The engine compared the inner column with itself, and found all rows or none."""
     rows = "WITH t AS (SELECT * FROM (VALUES ('a', 1), ('a', 5), ('b', 3), ('b', 9)) AS r (h, v))"
     assert first_row(f"{rows} SELECT array_agg(v) FROM (SELECT v FROM t WHERE {condition})") == [[9]]
+
+
+@pytest.mark.parametrize("step_ms", [1, 2, 5, 10, 20, 50, 100, 200, 500])
+def test_grafanas_steps_below_a_second_each_have_their_row(step_ms: int) -> None:
+    """As $__timeGroup writes them. Divided as floats, a time at the beginning of a step falls into the one before."""
+    step = step_ms / 1000
+    times = f"SELECT to_timestamp_millis(1700000000000 + n * {step_ms}) AS at FROM generate_series(1, 1000) AS s (n)"
+    assert first_row(f"SELECT count(DISTINCT floor(extract(epoch from at)/{step})*{step}) FROM ({times})") == [1000]

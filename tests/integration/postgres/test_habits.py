@@ -57,6 +57,15 @@ async def test_who_says_that_he_only_reads_changes_nothing(tmp_path: Path) -> No
         assert await rows(client, COUNT) == [(1,)]
 
 
+async def test_a_time_as_sqlalchemy_declares_it_keeps_its_microseconds(tmp_path: Path) -> None:
+    """Else the rows of one millisecond replace one another."""
+    async with connected(tmp_path) as (_, client, _):
+        await client.execute("CREATE TABLE t (ts TIMESTAMP WITHOUT TIME ZONE NOT NULL, PRIMARY KEY (ts))")
+        for time in ("2024-01-01 00:00:00.000100", "2024-01-01 00:00:00.000200"):
+            await client.execute("INSERT INTO t VALUES (%s::TIMESTAMP WITHOUT TIME ZONE)", [time])
+        assert await rows(client, "SELECT count(*) FROM t") == [(2,)]
+
+
 async def test_a_database_may_be_named_default(tmp_path: Path) -> None:
     async with connected(tmp_path) as (_, client, _):
         await client.execute('CREATE DATABASE "default"; CREATE TABLE "default".cpu LIKE cpu')
@@ -92,6 +101,22 @@ async def test_nothing_is_deleted_by_a_text_that_says_something_else(tmp_path: P
         assert await rows(client, COUNT) == [(2,)]
 
 
+async def test_a_statement_behind_a_missing_semicolon_is_not_passed_over(tmp_path: Path) -> None:
+    """It would be acknowledged, and never run."""
+    async with connected(tmp_path) as (_, client, _):
+        for first in (
+            "BEGIN", "START TRANSACTION", "COMMIT", "ROLLBACK", "SAVEPOINT a", "RELEASE a", "ROLLBACK TO a",
+            "SET TRANSACTION READ WRITE", "SET application_name = 'a'", "SET search_path TO public",
+        ):  # fmt: skip
+            with pytest.raises(psycopg.errors.SyntaxError, match="semicolon"):
+                await client.execute(f"{first}\nINSERT INTO cpu (host) VALUES ('c')".encode())
+        await client.execute("BEGIN WORK ISOLATION LEVEL REPEATABLE READ, READ WRITE NOT DEFERRABLE")
+        await client.execute('SAVEPOINT "a b"; ROLLBACK /* only */ TO SAVEPOINT "a b"; RELEASE SAVEPOINT "a b"')
+        assert client.info.transaction_status.name == "INTRANS"
+        await client.execute("SET search_path TO /* not */ public; END TRANSACTION AND NO CHAIN")
+        assert await rows(client, "SELECT count(*) FROM cpu") == [(2,)]
+
+
 async def test_a_change_that_was_meant_for_another_database_is_none_of_public(tmp_path: Path) -> None:
     async with connected(tmp_path) as (found, client, _):
         for parameters in ({"db": ""}, {"database": "lab"}, {"bucket": "lab"}):
@@ -107,3 +132,22 @@ async def test_psql_comes_in_from_a_terminal_without_a_locale(tmp_path: Path) ->
         await psycopg.AsyncConnection.connect(address, client_encoding="SQL_ASCII") as client,
     ):
         assert client.info.parameter_status("client_encoding") == "UTF8"
+
+
+async def test_search_path_has_names_as_statements_have_them(tmp_path: Path) -> None:
+    """Lower case unless quoted; and Grafana looks there for a name in its quotes."""
+    async with connected(tmp_path) as (_, client, address):
+        for name in ("lab", "Lab", "lab,2"):
+            await client.execute(f'CREATE DATABASE "{name}"'.encode())
+            async with await psycopg.AsyncConnection.connect(address, dbname=name, autocommit=True) as other:
+                asked = "SELECT current_schema(), current_setting('search_path') = quote_ident(%s)"
+                assert await rows(other, asked, name) == [(name, True)]
+        for sql, name in (
+            ("SET search_path TO Lab", "lab"),
+            ('SET search_path TO "Lab", public', "Lab"),
+            ("SET search_path TO 'Lab'", "Lab"),
+            ("SELECT set_config('search_path', 'Lab', false)", "lab"),
+            ('USE "Lab"', "Lab"),
+        ):
+            await client.execute(sql.encode())
+            assert await rows(client, "SELECT current_schema()") == [(name,)], sql

@@ -114,7 +114,7 @@ CREATE TABLE t (a TimestampSecond TIME INDEX, b TimestampMillisecond, c Timestam
 CREATE TABLE t (a DATETIME TIME INDEX, b DATETIME(3), c TIMESTAMPTZ, d TIMESTAMP WITH TIME ZONE, e TIMESTAMPTZ(3));
 --> t: a timestamp_us TIME, b timestamp_ms, c timestamp_us, d timestamp_us, e timestamp_ms
 CREATE TABLE t (a TIMESTAMP WITHOUT TIME ZONE TIME INDEX, b TIMESTAMP(9) WITHOUT TIME ZONE);
---> t: a timestamp_ms TIME, b timestamp_ns
+--> t: a timestamp_us TIME, b timestamp_ns
 CREATE TABLE t (a TIMESTAMP(4) TIME INDEX);
 --> BadValue: TIMESTAMP(4): the fraction of a second has 0, 3, 6 or 9 digits
 CREATE TABLE t (a TIMESTAMP (3) TIME INDEX);
@@ -398,3 +398,7 @@ CREATE TABLE z (t TIMESTAMP TIME INDEX, 'a' DOUBLE)
 --> SqlSyntax: 'a' is no name of a column
 CREATE TABLE z (t TIMESTAMP TIME INDEX, 5 DOUBLE)
 --> SqlSyntax: 5 is no name of a column
+CREATE TABLE t (host TEXT, ts TIMESTAMP TIME INDEX, CONSTRAINT pk_t PRIMARY KEY (host, ts));
+--> t: host string TAG, ts timestamp_ms TIME
+CREATE TABLE t (v INT, ts TIMESTAMP TIME INDEX, CONSTRAINT positive CHECK (v > 0));
+--> Unsupported: the constraint 'positive' is not supported: only a PRIMARY KEY is

@@ -10,6 +10,7 @@ import grpc.aio
 from datanode_agent.core.rounds import Rounds
 from datanode_agent.engine.engine import Engine
 from datanode_agent.metrics import Metrics
+from groundwork.core.errors import ANOTHER_NODE
 from groundwork.core.large_writes import LargeRequest, decode_request
 from groundwork.core.ports import Clock
 from groundwork.protos.datanode.v1 import datanode_pb2, datanode_pb2_grpc
@@ -37,7 +38,7 @@ class ExpectedTarget:
         """Why a request is not for this process, or an empty string. An address may be reused, so all three count."""
         if (target.cluster_id, target.node_id) != (self.cluster_id, self.node_id):
             return (
-                f"this is datanode {self.node_id} of cluster {self.cluster_id}, "
+                f"{ANOTHER_NODE}{self.node_id} of cluster {self.cluster_id}, "
                 f"not {target.node_id} of {target.cluster_id}: ask for the route again"
             )
         if target.incarnation == self.incarnation != 0 or (any_incarnation and target.incarnation == 0):

@@ -35,6 +35,7 @@ TABLE_BYTES = 2_000  # that a table of a body takes beside its rows
 SCHEMA_ROUNDS_MAX = 8
 CHANGES_AT_ONCE = 32  # tables of one request that metasrv makes or widens side by side
 NS_A_MS = 1_000_000
+SET_BACK_NS = 10_007  # more than requests come in a millisecond, and no divisor of one
 AGAIN = "the same request can be sent again"
 
 
@@ -84,7 +85,7 @@ class Ingest:
         self._workers = workers
         self._long = asyncio.Semaphore(LONG_AT_ONCE)
         self._after_work = AfterWork()
-        self._last_ns = 0
+        self._last_ms = self._last_ns = 0
         self._own_ns = crc32(config.node_id.encode()) % NS_A_MS
         self.memory = ByteBudget(config.in_flight_bytes_max, "in_flight_bytes_max")  # of bodies under way
         self._locks: WeakValueDictionary[tuple[str, str], asyncio.Lock] = WeakValueDictionary()
@@ -113,8 +114,13 @@ class Ingest:
         """Wall time for rows without a time; no two requests get the same, or one's row would replace the other's.
 
         Also not two of different frontends in one millisecond: what is below it is the frontend's own.
+        A clock that is set back is followed. Its milliseconds come twice, so what is below them changes then.
         """
-        self._last_ns = max(self._clock.wall_ms() * NS_A_MS + self._own_ns, self._last_ns + 1)
+        wall_ms = self._clock.wall_ms()
+        if wall_ms < self._last_ms:
+            self._last_ns, self._own_ns = 0, (self._own_ns + SET_BACK_NS) % NS_A_MS
+        self._last_ms = wall_ms
+        self._last_ns = max(wall_ms * NS_A_MS + self._own_ns, self._last_ns + 1)
         return self._last_ns
 
     async def _pieces(

@@ -79,6 +79,7 @@ class Lost(Damaged):
 
 
 LATER_ROUND = "a later attempt of its sender took its place"  # frontends know this refusal by its words
+ANOTHER_NODE = "this is datanode "  # and this one by how it begins
 OR_DAMAGED = "If no newer release has run, it is damaged"  # for a version that no checksum covers
 
 

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 import grpc
 import grpc.aio
 
-from groundwork.core.errors import LATER_ROUND, BadInput, Unknown
+from groundwork.core.errors import ANOTHER_NODE, LATER_ROUND, BadInput, Unknown
 from groundwork.core.large_writes import LARGE_BYTES, encode_large
 from groundwork.core.routes import Phase, Route
 from groundwork.protos.datanode.v1 import datanode_pb2, datanode_pb2_grpc
@@ -36,6 +36,7 @@ WAITING_MAX = 1_000  # writes under way to one node, for each of the queues `apa
 APART_FEW = 8  # up to so many writes that travel apart get a request each; more share requests
 APART_REGIONS_MAX = 100  # of such a request: it is answered while the regions of later ones are still opening
 ALIKE = 0.1  # writes share such a request only if their time limits differ by at most this fraction
+DIAL_AGAIN_MS = 1_000  # at most so often while another datanode answers at an address
 Who = tuple[str, str, int]  # address, node id, incarnation
 
 
@@ -135,8 +136,7 @@ class _Link:
     """One incarnation of one datanode."""
 
     def __init__(self, channel: grpc.aio.Channel, target: datanode_pb2.Target, route: Route) -> None:
-        self.stub: datanode_pb2_grpc.DatanodeAsyncStub = datanode_pb2_grpc.DatanodeStub(channel)
-        self._write = channel.unary_unary(WRITE, bytes, datanode_pb2.WriteReply.FromString)  # of what is encoded
+        self.use(channel)
         self.target = target
         self.together = _Queue(REQUEST_REGIONS_MAX, may_wait=False)
         self.apart = _Queue(APART_REGIONS_MAX, may_wait=True)
@@ -147,10 +147,27 @@ class _Link:
         self.calls = 0  # under way, beside writes
         self.route = route  # the last that led here
 
+    def use(self, channel: grpc.aio.Channel) -> None:
+        """For all calls from now on."""
+        self.stub: datanode_pb2_grpc.DatanodeAsyncStub = datanode_pb2_grpc.DatanodeStub(channel)
+        self._write = channel.unary_unary(WRITE, bytes, datanode_pb2.WriteReply.FromString)  # of what is encoded
+        self.dialled_ms = _now_ms()
+        self.is_astray = False  # another datanode answers on this channel
+
+    def refused(self, refusal: FailedAttempt | None) -> FailedAttempt | None:
+        """Note who has refused, and pass it on."""
+        self.is_astray |= refusal is not None and refusal.message.startswith(ANOTHER_NODE)
+        return refusal
+
+    @property
+    def is_calling(self) -> bool:
+        """Whether anything is under way."""
+        return bool(self._tasks or self.calls)
+
     @property
     def idle(self) -> bool:
         """Whether nothing waits here or is under way."""
-        return not (self._tasks or self.together.items or self.apart.items or self.alone.items or self.calls)
+        return not (self.is_calling or self.together.items or self.apart.items or self.alone.items)
 
     def submit(self, item: _Item, queue: _Queue) -> None:
         """Queue an item. It leaves after the callers that are ready now have queued theirs too."""
@@ -203,17 +220,17 @@ class _Link:
             return [
                 FailedAttempt("UNKNOWN_OUTCOME", Then.NEWER_ROUTE, f"{self.target.node_id} answered for others")
             ] * len(items)
-        return [refusal_of(o) for o in reply.outcomes]
+        return [self.refused(refusal_of(o)) for o in reply.outcomes]
 
 
 class Datanodes:
-    """All links. One channel an address; those that nobody uses any more are closed when another is opened."""
+    """All links. One channel a node and address; those that nobody uses any more are closed when another is opened."""
 
     def __init__(self, cluster_id: str, tls: TlsConfig | None) -> None:
         self._cluster_id = cluster_id
         self._tls = tls
         self._links: dict[Who, _Link] = {}
-        self._channels: dict[str, grpc.aio.Channel] = {}
+        self._channels: dict[tuple[str, str], grpc.aio.Channel] = {}
         self._closing: set[asyncio.Task[None]] = set()
 
     def write(
@@ -249,13 +266,18 @@ class Datanodes:
         finally:
             link.calls -= 1
 
+    def refused(self, route: Route, refusal: FailedAttempt) -> None:
+        """Note what a call beside the writes was answered."""
+        if link := self._links.get((route.address, route.node_id, route.incarnation)):
+            link.refused(refusal)
+
     def connections(self) -> Iterator[tuple[Route, bool]]:
         """The last route to each datanode that was asked for something, and whether its channel is connected.
 
         Channels notice by themselves that a peer is gone; they connect again when somebody wants it, as here.
         """
-        for (address, _, _), link in self._links.items():
-            state = self._channels[address].get_state(try_to_connect=True)
+        for who, link in self._links.items():
+            state = self._channels[who[:2]].get_state(try_to_connect=True)
             yield link.route, state is grpc.ChannelConnectivity.READY
 
     async def stop(self) -> None:
@@ -273,26 +295,43 @@ class Datanodes:
         link = self._links.get(who)
         if link is None:
             self._forget([w for w, old in self._links.items() if w[1] == route.node_id and old.idle])
-            channel = self._channels.get(route.address)
-            if channel is None:
-                try:
-                    channel = self._channels[route.address] = aio_channel(route.address, self._tls)
-                except BadInput as error:  # as while the certificate of this frontend is being replaced
-                    raise Unknown(f"{route.node_id} cannot be called just now: {error}") from error
+            channel = self._channels.get(who[:2]) or self._dial(route)
             target = datanode_pb2.Target(
                 cluster_id=self._cluster_id, node_id=route.node_id, incarnation=route.incarnation
             )
             link = self._links[who] = _Link(channel, target, route)
+        elif link.is_astray and _now_ms() - link.dialled_ms >= DIAL_AGAIN_MS and not self._is_in_use(who[:2]):
+            self._dial(route)
         link.route = route
         return link
+
+    def _is_in_use(self, where: tuple[str, str]) -> bool:
+        """Whether a call is under way on that channel. It would never be answered if that were closed."""
+        return any(link.is_calling for who, link in self._links.items() if who[:2] == where)
+
+    def _dial(self, route: Route) -> grpc.aio.Channel:
+        """A new channel, which looks the name up anew: gRPC never does that while its connection holds."""
+        where = (route.address, route.node_id)
+        try:
+            channel = aio_channel(route.address, self._tls)
+        except BadInput as error:  # as while the certificate of this frontend is being replaced
+            raise Unknown(f"{route.node_id} cannot be called just now: {error}") from error
+        if where in self._channels:
+            self._close(where)
+        self._channels[where] = channel
+        for who, link in self._links.items():
+            if who[:2] == where:
+                link.use(channel)
+        return channel
 
     def _forget(self, idle: Iterable[Who]) -> None:
         """Earlier incarnations of a node: their channels stay only where another link uses the address."""
         for who in idle:
             del self._links[who]
-            address = who[0]
-            if not any(w[0] == address for w in self._links):
-                channel = self._channels.pop(address)
-                task = asyncio.create_task(channel.close(grace=1.0))
-                self._closing.add(task)
-                task.add_done_callback(self._closing.discard)
+            if not any(w[:2] == who[:2] for w in self._links):
+                self._close(who[:2])
+
+    def _close(self, where: tuple[str, str]) -> None:
+        task = asyncio.create_task(self._channels.pop(where).close(grace=1.0))
+        self._closing.add(task)
+        task.add_done_callback(self._closing.discard)

@@ -78,6 +78,7 @@ class RegionReader:
             if read.fragment and isinstance(found, FailedAttempt) and found.code == "BAD_REQUEST":
                 raise NotComputed(found.message)
             if isinstance(found, FailedAttempt):
+                self._nodes.refused(route, found)
                 return found
             stream, cost = found
             took_ms = self._owners.clock.now_ms() - began_ms

@@ -147,3 +147,4 @@ async def test_doctor_names_a_certificate_that_callers_refuse(tmp_path: Path, wr
         shown = await shown_ends_s({"dn-1": asked}, authority.issue("here"))
     [found] = of_certificates(shown, 0)
     assert found.what.startswith("the certificate of dn-1 is not good: ") and found.level == "down"
+    assert ("leads to another host" in found.cure) == (wrong == "host"), "two hosts may have swapped their addresses"

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from groundwork.core.wire import table_from_wire
+from groundwork.runtime.clock import boottime_ms
 from metactl.asking import Metasrv
 from metactl.drill.inputs import TABLE, create_table_sql
 from metactl.drill.lines import LineProtocol
@@ -39,10 +40,10 @@ class Loaded:
 
     def takes_writes(self) -> None:
         """Wait until every region has acknowledged one that was sent after this call."""
-        since = len(self.load.acks)
+        since, began_ms = len(self.load.acks), boottime_ms()
 
         def all_do() -> bool:
-            return len({ack.region_id for ack in self.load.acks[since:]}) == REGIONS
+            return len({ack.region_id for ack in self.load.acks[since:] if ack.sent_ms >= began_ms}) == REGIONS
 
         until("every region takes writes", all_do, self.load.check, deadline_s=90)
 

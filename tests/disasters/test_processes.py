@@ -23,7 +23,7 @@ from tests.ports import free_ports
 from tests.upgrade.sources import last_release
 
 pytestmark = ON_PROCESSES
-GONE_S = 1.0  # a packet that has not come by then never does
+GONE_S = 1.0  # so long a packet is waited for that is expected to be lost
 PACKETS = 1_000  # a lossy link loses one of so many, but for a chance of two in a billion
 OLD = "sites of the last release"
 CASES = [
@@ -32,7 +32,7 @@ CASES = [
 ]
 
 
-async def _passes(network: Network, way: Way, packets: int = 1) -> list[float]:
+async def _passes(network: Network, way: Way, packets: int = 1, within_s: float = PATIENCE_S) -> list[float]:
     """How many seconds each of so many packets took that way, up to the first that did not come."""
     with network.inside(way[0]):
         sender = socket.socket(type=socket.SOCK_DGRAM)
@@ -46,7 +46,7 @@ async def _passes(network: Network, way: Way, packets: int = 1) -> list[float]:
             began_s = time.monotonic()
             sender.sendto(b"here", receiver.getsockname())
             try:
-                async with asyncio.timeout(GONE_S):
+                async with asyncio.timeout(within_s):
                     await asyncio.get_running_loop().sock_recv(receiver, 4)
             except TimeoutError:
                 break
@@ -60,11 +60,11 @@ async def test_the_faults_of_links_happen(network: Network) -> None:
         network.cut((1, 2))
         network.slow((1, 3))
         network.lose_some((2, 3))
-        assert not await _passes(network, (1, 2))
+        assert not await _passes(network, (1, 2), within_s=GONE_S)
         assert await _passes(network, (2, 1))
         (slow_s,) = await _passes(network, (1, 3))
         assert slow_s >= SLOW_S
-        runs = [len(await _passes(network, (2, 3), PACKETS)) for _ in range(4)]
+        runs = [len(await _passes(network, (2, 3), PACKETS, GONE_S)) for _ in range(4)]
         assert 0 < max(runs) < PACKETS
     finally:
         network.mend()

@@ -91,8 +91,9 @@ async def test_what_must_not_be_done_twice_is_not_hedged() -> None:
         await calls.close()
 
 
-async def test_one_that_is_away_is_passed_over_and_a_refusal_is_an_answer() -> None:
+async def test_one_that_is_away_is_passed_over_and_a_refusal_is_an_answer(monkeypatch: pytest.MonkeyPatch) -> None:
     """A passing fault goes to the next replica at once; a refusal for good comes from the first that says so."""
+    monkeypatch.setattr("groundwork.client.replica_calls.HEDGE_MS", 3_600_000)  # nobody is asked since another is slow
     away, good = Replica("away", Unknown("told by a test")), Replica("good")
     no = Replica("no", Refused("told", "told by a test"))
     async with served(away) as one, served(good) as two, served(no) as three:

@@ -62,19 +62,26 @@ class Store(ThreadingHTTPServer):
     def __init__(self, honest: bool) -> None:
         super().__init__(("127.0.0.1", 0), Handler)
         self.honest = honest
-        self.lock = threading.Lock()
+        self.lock = threading.Condition()
+        self.first = b""
         self.rows: dict[tuple[str, str, int], tuple[int, int]] = {}
         self.lost: set[tuple[str, str, int]] = set()
         self.forgotten: set[tuple[str, str, int]] = set()
         self.late: dict[bytes, bytes] = {}
 
     def write(self, body: bytes) -> int:
-        """The status of the answer."""
+        """The status of the answer. A lossy one holds its first answer back until it has done both kinds of harm.
+
+        The drill counts its seconds from when all connections are answered, so they cannot be over before that.
+        """
         with self.lock:
             if self.honest and zlib.crc32(body) % 4 == 0 and body not in self.late:
                 self.late[body] = body
                 return 503
             self._apply(body)
+            self.lock.notify_all()
+            self.first = self.first or body
+            self.lock.wait_for(lambda: self.honest or body != self.first or (self.lost and self.forgotten))
             return 204
 
     def _apply(self, body: bytes) -> None:

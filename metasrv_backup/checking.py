@@ -5,7 +5,7 @@ from collections.abc import Callable, Container
 from functools import partial
 from typing import NamedTuple
 
-from groundwork.core.errors import Damaged, NewerFormat, NotFound
+from groundwork.core.errors import Damaged, NewerFormat, NotFound, Refused, StoreUnavailable
 from groundwork.core.ports import Workers
 from groundwork.core.words import counted
 from groundwork.lanes.format import decode_segment
@@ -51,14 +51,30 @@ async def check_copy(store: PatientStore, file: File, size: int, traffic: Traffi
 
 
 async def fault_of(shelf: Shelf, file: File, size: int, traffic: Traffic, workers: Workers, mark: bool) -> str:
-    """What is wrong with a copy; "" where nothing is. With `mark`, the next backup is told to mend it."""
+    """What is wrong with a copy; "" where nothing is. With `mark`, the next backup is told to mend it.
+
+    So it is for one that a working store does not give, as on a bad sector. That raises Refused: each takes minutes.
+    """
     try:
         await check_copy(shelf.store, file, size, traffic, workers)
     except Damaged as error:
         if mark:
             await shelf.store.put(file.mark, b"")
         return str(error)
+    except (Refused, StoreUnavailable) as error:
+        if not mark or not await _is_marked(shelf, file):
+            raise
+        raise Refused("store", f"a copy cannot be read, so the next backup makes it anew: {error}") from error
     return ""
+
+
+async def _is_marked(shelf: Shelf, file: File) -> bool:
+    """It is not where the whole store is away, which says nothing of this copy."""
+    try:
+        await shelf.store.once().put(file.mark, b"")
+    except (Refused, StoreUnavailable):
+        return False
+    return True
 
 
 def _altered(file: File) -> Damaged:

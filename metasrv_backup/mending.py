@@ -4,7 +4,7 @@ A file is copied once, so all backups since then name that one copy. Its key say
 bytes are put there, and then all of those backups are whole again.
 """
 
-from groundwork.core.errors import Damaged, Lost, MetasrvError, NotFound
+from groundwork.core.errors import Damaged, Lost, MetasrvError, NotFound, Refused, StoreUnavailable
 from groundwork.core.ports import Workers
 from groundwork.objects.copying import fetch
 from metasrv_backup.checking import read_copy
@@ -29,8 +29,8 @@ async def mended_files(shelf: Shelf, source: PatientStore, traffic: Traffic, wor
 
 async def _mend(shelf: Shelf, file: File, source: PatientStore, traffic: Traffic, workers: Workers) -> None:
     try:
-        await read_copy(shelf.store, file, workers)  # the proof may have had a bad read
-    except Damaged:
+        await read_copy(shelf.store.once(), file, workers)  # the proof may have had a bad read
+    except (Damaged, Refused, StoreUnavailable):
         body = await fetch(source, file.name, workers)
         if (await workers.run(lambda: copy_of(0, body))).digest != file.copy.digest:
             return

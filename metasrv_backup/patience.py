@@ -43,9 +43,13 @@ async def unless_it_hangs(request: Awaitable[T], note: Callable[[str], None]) ->
 class PatientStore:
     """Raises Refused where the store does not let us in, StoreUnavailable where it did not answer for PATIENCE_MS."""
 
-    def __init__(self, store: ObjectStore, clock: Clock, note: Callable[[str], None]) -> None:
+    def __init__(self, store: ObjectStore, clock: Clock, note: Callable[[str], None], waits: bool = True) -> None:
         """`note` is told why something is waited for."""
-        self._store, self._clock, self.note = store, clock, note
+        self._store, self._clock, self.note, self._waits = store, clock, note, waits
+
+    def once(self) -> "PatientStore":
+        """The same store, for a request that is not to be repeated."""
+        return PatientStore(self._store, self._clock, self.note, waits=False)
 
     async def get(self, key: str) -> bytes:
         """Raises NotFound."""
@@ -114,7 +118,7 @@ class PatientStore:
         try:
             return await ask()
         except StoreUnavailable as error:  # patience begins now: a large put may have had more time than all of it
-            if self._clock.now_ms() - began_ms >= 1_000 * SILENT_S_MAX:
+            if not self._waits or self._clock.now_ms() - began_ms >= 1_000 * SILENT_S_MAX:
                 raise
             self.note(str(error))
         until_ms = self._clock.now_ms() + PATIENCE_MS

@@ -4,8 +4,10 @@ First a list says which ones stay, then it is looked which files these need, and
 is interrupted in between leaves what nobody needs: the next time it goes.
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
+from itertools import groupby
 
+from groundwork.core.errors import Damaged, NewerFormat
 from metasrv_backup.core.behind import LOG, piece_of
 from metasrv_backup.core.documents import CONTENTS, COPIED, MOVES, RECORDS, Record, number_of
 from metasrv_backup.core.keeping import HOUR_MS, Needs, before_last_hour, believed
@@ -15,11 +17,25 @@ KEYS_AT_ONCE = 1_000
 
 
 async def needs_of(shelf: Shelf, records: Iterable[Record]) -> Needs:
-    """Raises Damaged where one of them cannot be read."""
-    needs = Needs()
+    """Raises Damaged where one of them cannot be read. It names all of these: hundreds may build on one document."""
+    needs, first, numbers = Needs(), "", list[int]()
     for record in records:
-        needs.add(record.contents, await shelf.contents(record))
+        try:
+            needs.add(record.contents, await shelf.contents(record))
+        except NewerFormat:
+            raise
+        except Damaged as error:
+            first = first or str(error)
+            numbers.append(record.number)
+    if numbers:
+        raise Damaged(f"{first}. The same holds for {_runs(numbers[1:])}" if numbers[1:] else first)
     return needs
+
+
+def _runs(numbers: Sequence[int]) -> str:
+    """Such as "2 to 9, 14"."""
+    runs = ([number for _, number in run] for _, run in groupby(enumerate(numbers), lambda at: at[1] - at[0]))
+    return ", ".join(f"{run[0]} to {run[-1]}" if run[1:] else str(run[0]) for run in runs)
 
 
 async def prune(shelf: Shelf, going: Collection[Record], now_ms: int) -> int:

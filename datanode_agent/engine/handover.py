@@ -15,7 +15,7 @@ from datanode_agent.engine.replaying import Replays
 from datanode_agent.engine.tailing import Tails, no_room
 from datanode_agent.engine.warm import Warm
 from groundwork.core.entry import Entry, EntryKind
-from groundwork.core.errors import StoreUnavailable, Trimmed
+from groundwork.core.errors import Damaged, NewerFormat, StoreUnavailable, Trimmed
 from groundwork.core.ids import Lane, table_of
 from groundwork.core.manifest import Manifest, Stay, StayKey, Stop, drop
 from groundwork.core.orders import Order
@@ -166,7 +166,7 @@ class Handover:
         nonce = f"drop-{self._context.incarnation:x}-{order.epoch:x}"
         table = self._context.table(region.region_id) or Table(table_of(region.region_id), "", Schema(0, ()))
         for _ in range(CLAIM_ATTEMPTS_MAX):
-            current = await self._manifests.newest(region.region_id)
+            current = await self._to_drop(order, table)
             if current is not None and current.tombstone:
                 return ()
             ended = [(stay, await self._end_of(stay, order)) for stay in (current.stays if current else ())]
@@ -178,6 +178,19 @@ class Handover:
                 log.info("region_dropped", region_id=region.region_id, epoch=order.epoch, state=RegionState.DROPPING)
                 return tuple(replace(stay, end=end, covered=end) for stay, end in ended if end > stay.covered)
         raise OpenFailed("store_unavailable", f"the drop was overtaken {CLAIM_ATTEMPTS_MAX} times")
+
+    async def _to_drop(self, order: Order, table: Table) -> Manifest | None:
+        """The newest manifest. One that is damaged counts as empty, or the drop would never end."""
+        try:
+            return await self._manifests.newest(order.region_id)
+        except NewerFormat:
+            raise
+        except Damaged as error:
+            log.warning("damaged_manifest_dropped", region_id=order.region_id, why=str(error))
+        for lane in order.over:  # it may name any of them
+            await self._replays.of(lane, order.region_id).seal()
+        version = await self._manifests.newest_version(order.region_id)
+        return Manifest(region=order.region_id, version=version, epoch=0, owner="", nonce="", table=table)
 
     async def _end_of(self, stay: Stay, order: Order) -> int:
         """Where a stay of a region that is dropped ends. Raises OpenFailed."""

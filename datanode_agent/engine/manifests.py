@@ -50,6 +50,16 @@ class Manifests:
         look = partial(newest_manifest, self._context.store, region_id, at_least)
         return await self._patiently(look, "manifest_read_waits", region_id, at_least)
 
+    async def newest_version(self, region_id: int) -> int:
+        """Of a region that has manifests, without reading one. Waits for as long as the store is unavailable."""
+
+        async def look() -> int:
+            if not (keys := manifests_among(await self._context.store.list(manifest_folder(region_id)))):
+                raise StoreUnavailable("the store lists no manifest, and had one a moment ago")
+            return version_of(keys[-1])
+
+        return await self._patiently(look, "manifest_read_waits", region_id, 0)
+
     async def is_in_place(self, region_id: int) -> bool:
         """Whether the store lists what it always has. A disk that is not mounted lists nothing, and that may pass."""
         look = partial(self._context.store.list, generations.PREFIX)

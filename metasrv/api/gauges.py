@@ -54,6 +54,8 @@ def refresh_gauges(parts: Parts) -> None:
     metrics.procedures.labels("drop").set(sum(table.dropping > 0 for table in state.tables.values()))
     metrics.pauses.set(len(state.pauses))
     metrics.settings.set(len(state.config.by_hand))
+    metrics.backup_age_s.clear()  # a kind may have been forgotten
+    metrics.proof_faults.clear()
     for kind, last in state.backups.items():
         metrics.backup_age_s.labels(kind).set((parts.clock.wall_ms() - last.ended_ms) / 1000)
         if kind in ("proof", "sites"):

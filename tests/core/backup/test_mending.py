@@ -2,7 +2,7 @@
 
 import pytest
 
-from groundwork.core.errors import StoreRefused
+from groundwork.core.errors import Refused, StoreRefused, StoreUnavailable
 from metasrv_backup.checking import damage
 from metasrv_backup.core.documents import DAMAGED, FILES, file_of
 from metasrv_backup.pruning import prune
@@ -87,5 +87,35 @@ def test_a_copy_that_was_only_read_wrongly_counts_again() -> None:
         world.backups.objects[key] = world.live.objects.pop(file_of(key).name)
         await world.take()
         assert (await world.check(), await world.shelf().marked()) == (3, [])
+
+    run_sim(main())
+
+
+@pytest.mark.parametrize("error", [StoreUnavailable, StoreRefused])
+def test_a_copy_that_the_store_does_not_give_is_mended_too(error: type[StoreUnavailable]) -> None:
+    """A bad sector or an archived object got no mark, so each later backup named it."""
+
+    async def main() -> None:
+        world = World(1)
+        for region in world.regions.values():
+            await region.move()
+            region.write()
+        await world.take()
+        bad = {min(key for key in world.backups.objects if key.startswith(FILES))}
+
+        async def bad_sector(operation: str, key: str, _when: str) -> None:
+            if operation == "delete":
+                bad.discard(key)
+            elif key in bad:
+                raise error("Input/output error")
+
+        shelf = world.shelf(gate=bad_sector)
+        contents = await shelf.contents(await shelf.record())
+        with pytest.raises(Refused, match="the next backup makes it anew"):
+            await damage(shelf, contents, Traffic(world.clock), InlineWorkers(), lambda _: None, mark=True)
+        began_ms = world.clock.now_ms()
+        await world.taking(shelf).run()
+        assert world.clock.now_ms() - began_ms < 60_000, "systemd gives a follower two minutes for its first backup"
+        assert (bad, await world.check(), await shelf.marked()) == (set(), 2, [])
 
     run_sim(main())

@@ -9,6 +9,7 @@ from groundwork.core.ids import region_id
 from groundwork.core.manifest import DROPS_FOLDER, decode_manifest, drop_marker_key, manifest_folder, manifest_key
 from groundwork.core.orders import OrderKind
 from groundwork.core.reports import Closed, RegionFailed
+from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 from tests.integration.engine.cluster import QUIET, TABLE, Node, R, order, simulate
 from tests.sim.objects import Bucket
 
@@ -89,12 +90,30 @@ async def test_a_marker_without_a_tombstone_deletes_nothing(bucket: Bucket) -> N
     await a.kill()
 
 
+async def test_a_region_with_a_damaged_manifest_can_be_dropped(bucket: Bucket) -> None:
+    """Else its name stays taken, its alert fires and its lanes grow, all for ever. A zombie is sealed all the same."""
+    a = await Node(bucket, "a", 1, GRACE).start()
+    await a.open(10)
+    await a.put(10, [("h1", 1, 1.0)])
+    await a.engine.flush([])
+    bucket.objects[manifest_key(R, 2)] = b"damaged"
+    b = await Node(bucket, "b", 2, GRACE).start()
+    b.tell(order(OrderKind.DROP, 11, over=[a.lane]))
+    await b.until(lambda: any(isinstance(report, Closed | RegionFailed) for report in b.reports))
+    assert decode_manifest(bucket.objects[manifest_key(R, 3)], R, 3).tombstone
+    assert (await a.write(10, [("h1", 2, 2.0)])).outcome != pb.DONE
+    await asyncio.sleep(3 * GRACE.delete_grace_ms / 1000)
+    assert of(bucket, R) == {manifest_key(R, 2), manifest_key(R, 3)}
+    await a.kill()
+    await b.kill()
+
+
 async def test_a_drop_that_failed_is_tried_again(bucket: Bucket) -> None:
     """Its newest manifest was unreadable for a while: metasrv gives no other order, so the node tries by itself."""
     a = await Node(bucket, "a", 1, GRACE).start()
     await a.open(10)
     readable = bucket.objects[manifest_key(R, 1)]
-    bucket.objects[manifest_key(R, 1)] = b"damaged"
+    bucket.objects[manifest_key(R, 1)] = b'{"format": 99}'
     a.tell(order(OrderKind.DROP, 11))
     await a.until(lambda: a.state() == "failed")
     bucket.objects[manifest_key(R, 1)] = readable

@@ -93,3 +93,20 @@ def test_a_datanode_that_cannot_open_its_lanes_does_not_blame_the_store_alone() 
     node = state.nodes["dn-1"]
     beat = Heartbeat("dn-1", node.incarnation, (LaneHealth(0, False, 9_000),), 9_000)
     assert "its log or its object store" in _unwell(beat, state.config.unwell_ms)
+
+
+def test_a_proof_that_is_expected_no_more_has_no_gauges() -> None:
+    """They kept their last values, so ProofFailed and ProofTooOld went on until each replica was restarted."""
+    world, metrics = World(), Metrics()
+
+    async def shown() -> int:
+        await (consensus := SoloConsensus(world.machine, "metasrv-1")).start()
+        parts = Parts(configs(Path(), 1)[0], SimClock(), world.machine, consensus, metrics)
+        parts.book = world.book
+        refresh_gauges(parts)
+        return metrics.render().count(b'{kind="sites"}')
+
+    world.propose(c.NoteBackup(kind="sites", number=0, ended_ms=world.wall, took_ms=0, incomplete=1))
+    assert run_sim(shown()) == 2
+    world.propose(c.StopExpecting(kind="sites"))
+    assert run_sim(shown()) == 0

@@ -57,6 +57,12 @@ OF_FILES = {  # what is wrong with a file or a folder that somebody named, and w
 class Metactl(click.Group):
     """The group of all commands: turns our typed errors into one line and an exit code."""
 
+    def resolve_command(self, ctx: click.Context, args: list[str]) -> Any:
+        """The command that is named, if none of its options would be left out."""
+        if not ctx.resilient_parsing:  # as for a shell that completes
+            _check_once(self, args)
+        return super().resolve_command(ctx, args)
+
     def invoke(self, ctx: click.Context) -> Any:
         """Run the command."""
         try:
@@ -78,6 +84,18 @@ class Metactl(click.Group):
             _end("an argument or a variable of the environment is not UTF-8: write it in that encoding", EXIT_BAD_INPUT)
         except KeyboardInterrupt as error:
             _end(f"interrupted: {str(error) or 'everything that was started here is ended'}", EXIT_INTERRUPTED)
+
+
+def _check_once(group: click.Group, args: list[str]) -> None:
+    """Of `--database a --database b` click would take the last, without a word. Raises BadInput."""
+    if not args or (command := group.commands.get(args[0])) is None:
+        return
+    _, rest, given = command.make_parser(click.Context(command, resilient_parsing=True)).parse_args(args[1:])
+    for one in given:
+        if isinstance(one, click.Option) and not (one.multiple or one.is_flag) and given.count(one) > 1:
+            raise BadInput(one.opts[-1], "it takes one value, and is given more than once: nothing was done")
+    if isinstance(command, click.Group):
+        _check_once(command, rest)
 
 
 def _end(message: str, code: int) -> None:

@@ -4,7 +4,6 @@ import asyncio
 import copy
 import functools
 from typing import Any
-from urllib.parse import parse_qs
 
 import msgspec
 import pyarrow as pa
@@ -18,6 +17,7 @@ from groundwork.core.errors import BadInput, MetasrvError
 from groundwork.core.ports import Clock
 from groundwork.core.table import ColumnRole, Table
 from metasrv_frontend.config import FrontendConfig
+from metasrv_frontend.core.forms import fields_of
 from metasrv_frontend.core.influx_conditions import condition_of
 from metasrv_frontend.core.influx_results import EPOCHS_NS, Room, series_of
 from metasrv_frontend.core.influx_words import Words
@@ -74,10 +74,9 @@ class QueryApi:
             until_ms = self._clock.now_ms() + deadline_of(
                 request, self._config.deadline_ms, self._config.deadline_ms_max
             )
-            asked = dict(request.query_params)
-            if request.method == "POST":
-                body = await self._receiver.read(request, QUERY_BYTES_MAX, until_ms)
-                asked |= {name: values[-1] for name, values in parse_qs(body.decode(errors="replace")).items()}
+            body = await self._receiver.read(request, QUERY_BYTES_MAX, until_ms) if request.method == "POST" else b""
+            is_form = "multipart" not in request.headers.get("content-type", "")
+            asked = fields_of(request.scope["query_string"], body if is_form else b"")
             if asked.get("epoch", "") not in EPOCHS_NS:
                 raise BadInput("epoch", f"{asked['epoch']!r} is not one of {', '.join(filter(None, EPOCHS_NS))}")
             if not (text := asked.get("q", "")):

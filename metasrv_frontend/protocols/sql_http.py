@@ -4,7 +4,6 @@ import asyncio
 import functools
 from collections.abc import AsyncIterator, Callable
 from contextlib import closing
-from urllib.parse import parse_qs
 
 import msgspec
 import pyarrow as pa
@@ -21,6 +20,7 @@ from metasrv_frontend.bodies import TooLarge, TooSlow, UnknownEncoding, read_bod
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.budget import Overloaded, TooMuchData
 from metasrv_frontend.core.flight_texts import change_something
+from metasrv_frontend.core.forms import fields_of
 from metasrv_frontend.core.results import Code, QueryFailed, as_file, check_rows, failure, records, success
 from metasrv_frontend.core.session import Session, database_named, zone_of
 from metasrv_frontend.core.sql.errors import BadValue, NoColumn, SqlSyntax, Unsupported
@@ -135,7 +135,7 @@ class SqlApi:
         return outputs
 
     async def _parameters(self, request: Request, until_ms: float) -> dict[str, str]:
-        asked = dict(request.query_params)
+        query, body = request.scope["query_string"], b""
         if request.method == "POST":
             with self._queries.memory.share() as share:
                 within_ms = until_ms - self._clock.now_ms()
@@ -143,7 +143,7 @@ class SqlApi:
             kind = request.headers.get("content-type", "application/x-www-form-urlencoded").split(";")[0].strip()
             if body and kind != "application/x-www-form-urlencoded":
                 raise BadInput("content-type", f"{kind!r}: send application/x-www-form-urlencoded with a field sql")
-            asked.update(await self._queries.beside(len(body), functools.partial(_form, body)))
+        asked = await self._queries.beside(len(body), functools.partial(fields_of, query, body))
         if not asked.get("sql", "").strip():
             raise BadInput("sql", "send a statement as form field or query parameter sql")
         if asked.get("format", "json") not in FORMATS:
@@ -188,14 +188,6 @@ def _check_reads(read: list[Statement]) -> None:
             raise Unsupported(
                 f"{statement.verb} with GET, which only reads (SELECT, SHOW, DESCRIBE): send it with POST"
             )
-
-
-def _form(body: bytes) -> dict[str, str]:
-    try:
-        form = parse_qs(body.decode(), keep_blank_values=True, max_num_fields=64)
-    except ValueError as error:
-        raise BadInput("body", f"not a form: {error}") from error
-    return {name: values[-1] for name, values in form.items()}
 
 
 def _answer(form: str, outputs: list[Output], took_ms: float, rows_max: int) -> Response:

@@ -13,7 +13,7 @@ from metasrv_frontend.core.session import TableName
 from metasrv_frontend.core.sql.admin import order_of
 from metasrv_frontend.core.sql.copy_options import file_form, sent_form
 from metasrv_frontend.core.sql.errors import SqlSyntax
-from metasrv_frontend.core.sql.nodes import Source, database_of, name_of, table_of
+from metasrv_frontend.core.sql.nodes import Source, database_of, name_of, options_of, table_of
 from metasrv_frontend.core.sql.parts import PartsParser
 from metasrv_frontend.core.sql.statements import (
     AddColumns,
@@ -99,6 +99,8 @@ class StatementParser(PartsParser):
     def _parse_types(self, *given: Any, **named: Any) -> Any:
         """Who writes TIMESTAMP WITHOUT TIME ZONE comes from PostgreSQL, where that has microseconds."""
         kind = super()._parse_types(*given, **named)
+        if isinstance(kind, exp.DataType) and not self._curr and self._prev.token_type is TokenType.ARRAY:
+            self.unsupported("type ARRAY")  # at the end of a statement the library passes over that word
         bare = isinstance(kind, exp.DataType) and kind.is_type("timestamp") and not kind.expressions
         return exp.DataType.build("timestamp(6)") if bare and self._prev.text.upper() == "ZONE" else kind
 
@@ -106,6 +108,8 @@ class StatementParser(PartsParser):
         """CREATE."""
         created = self._parse_create()
         assert isinstance(created, exp.Create)
+        if created.args.get("clone"):
+            self.unsupported("CLONE or COPY in CREATE")
         if created.args["kind"] in ("DATABASE", "SCHEMA"):
             return create_database(created)
         properties = created.args.get("properties")
@@ -258,7 +262,7 @@ class StatementParser(PartsParser):
             return None
         if not self._match(TokenType.SET):
             self.unsupported(f"ALTER ... {self._curr.text.upper()}")
-        options = dict(self._parse_wrapped_csv(self.option, optional=True))
+        options = options_of(self._parse_wrapped_csv(self.option, optional=True))
         check_options(options, ("ttl",))
         return ttl_ms(options["ttl"]) if "ttl" in options else self.unsupported("SET without 'ttl'")
 

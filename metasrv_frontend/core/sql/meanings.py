@@ -18,6 +18,7 @@ from metasrv_frontend.core.sql.finer_bounds import Change, changed, tree_of, wit
 from metasrv_frontend.core.sql.lists import with_lists_apart
 from metasrv_frontend.core.sql.misread import check_conditions
 from metasrv_frontend.core.sql.nodes import name_of
+from metasrv_frontend.core.sql.passed_over import check_clauses
 from metasrv_frontend.core.sql.quantified import with_subqueries_apart
 from metasrv_frontend.core.sql.quoting import HIDDEN, quoted
 from metasrv_frontend.core.sql.scopes import Readable
@@ -61,6 +62,7 @@ def check_words(statement: Statement) -> None:
     for misread, said in _MISREAD.items():
         if misread in present:
             raise Unsupported(said)
+    check_clauses(statement.words)
     if TokenType.WINDOW in kinds:
         _check_windows(statement.words)
 

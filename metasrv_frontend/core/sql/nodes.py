@@ -1,5 +1,6 @@
 """What our dialect adds to sqlglot's syntax tree, and how names are read off the tree."""
 
+from collections.abc import Iterable
 from typing import ClassVar
 
 from sqlglot import exp
@@ -57,3 +58,12 @@ def database_of(named: exp.Expr) -> str:
     if before not in ("", CATALOG):
         raise SqlSyntax(f'{named.sql()}: a name with a dot in it has quotes, as in "{before}.{name}"')
     return name
+
+
+def options_of(pairs: Iterable[tuple[str, str]]) -> dict[str, str]:
+    """By their names. Raises SqlSyntax where one has two values."""
+    found: dict[str, str] = {}
+    for name, value in pairs:
+        if found.setdefault(name, value) != value:
+            raise SqlSyntax(f"the option {name!r} stands there twice, with different values")
+    return found

@@ -14,7 +14,16 @@ from sqlglot.parser import Parser
 
 from metasrv_frontend.core.session import TableName
 from metasrv_frontend.core.sql.errors import SqlSyntax, Unsupported
-from metasrv_frontend.core.sql.nodes import Options, Partition, SearchIndex, Source, TimeIndex, name_of, table_of
+from metasrv_frontend.core.sql.nodes import (
+    Options,
+    Partition,
+    SearchIndex,
+    Source,
+    TimeIndex,
+    name_of,
+    options_of,
+    table_of,
+)
 
 STEPS_A_TOKEN = 20  # the statements that people write take 1 to 4
 STEPS_MIN = 2_000
@@ -99,6 +108,13 @@ class PartsParser(BoundedParser):
         """Say that it is known elsewhere. Raises Unsupported."""
         raise Unsupported(f"{what} {NOT_SUPPORTED}")
 
+    def _parse_index_params(self) -> exp.IndexParameters:
+        """Behind PRIMARY KEY (...) the library takes clauses for those of an index, which are meant for the table."""
+        found = super()._parse_index_params()
+        if any(found.args.get(clause) for clause in ("with_storage", "partition_by", "where")):
+            raise SqlSyntax("a clause stands behind PRIMARY KEY (...): close the list of columns with ) before it")
+        return found
+
     def time_index(self) -> exp.Expression | None:
         """Behind TIME: None where that is a column's name."""
         if not self._match_text_seq("INDEX"):
@@ -150,7 +166,7 @@ class PartsParser(BoundedParser):
         """Of COPY: in brackets, or one behind the other as PostgreSQL's older clients write them."""
         self._match(TokenType.WITH)
         if self._match(TokenType.L_PAREN, advance=False):
-            return dict(self._parse_wrapped_csv(self.copy_option))
+            return options_of(self._parse_wrapped_csv(self.copy_option))
         found = {}
         while self._curr:
             if self._match_texts(("CSV", "BINARY")):

@@ -28,6 +28,7 @@ from metasrv_frontend.core.sql.nodes import (
     TimeIndex,
     database_of,
     name_of,
+    options_of,
     table_of,
 )
 from metasrv_frontend.core.sql.ranges import ranges_of
@@ -197,6 +198,8 @@ def _column(part: exp.ColumnDef, keys: _Keys) -> Column:
 
 def create_database(create: exp.Create) -> CreateDatabase:
     """CREATE DATABASE, checked. Raises Unsupported, BadValue."""
+    if create.expression:
+        raise Unsupported("CREATE DATABASE ... AS is not supported")
     properties = create.args.get("properties")
     options = _options(properties.expressions if properties else [], ("ttl",))
     return CreateDatabase(database_of(create.this), bool(create.args.get("exists")), ttl_ms(options.get("ttl", "")))
@@ -204,14 +207,15 @@ def create_database(create: exp.Create) -> CreateDatabase:
 
 def _options(clauses: Iterable[exp.Expr], known: tuple[str, ...] = ("ttl", "merge_mode", "comment")) -> dict[str, str]:
     """All that are given, a comment among them. Raises Unsupported for one that there is not."""
-    found = {}
+    pairs = []
     for clause in clauses:
         if isinstance(clause, Options):
-            found.update(clause.args["pairs"])
+            pairs += clause.args["pairs"]
         elif isinstance(clause, exp.SchemaCommentProperty):
-            found["comment"] = clause.name
+            pairs.append(("comment", clause.name))
         elif not isinstance(clause, exp.EngineProperty | Partition):  # there is one engine, whatever its name
             raise Unsupported(f"{clause.sql()} is not supported for a table")
+    found = options_of(pairs)
     check_options(found, known)
     return found
 

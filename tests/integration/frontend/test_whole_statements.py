@@ -75,3 +75,23 @@ async def test_a_deletion_with_a_named_query(tmp_path: Path) -> None:
         named = "WITH gone AS (SELECT 'b' AS host UNION SELECT 'c') SELECT host FROM gone"
         await c.world.sql(f"{MADE.format('public')}; DELETE FROM r WHERE host IN ({named})")
         assert await c.world.rows("SELECT host FROM r ORDER BY 1") == [["a"], ["d"]]
+
+
+async def test_no_part_of_a_form_is_left_out(tmp_path: Path) -> None:
+    """`curl -d` sends an & as it is, and a second `-d sql=...` as a second field."""
+    async with cluster(tmp_path) as c:
+        w = c.world
+        assert (await w.sql(f"CREATE DATABASE r; {MADE.format('public')}")).status_code == 200
+        for path, form, why in (
+            ("/v1/sql", "sql=DELETE FROM r WHERE ok && host = 'a'", "%26"),
+            ("/v1/sql", "sql=DROP DATABASE r&d", "%26"),
+            ("/v1/sql", "sql=CREATE TABLE kept AS SELECT * FROM r&sql=TRUNCATE r", "twice"),
+            ("/v1/sql?db=lab", "db=public&sql=TRUNCATE r", "twice"),
+            ("/query", "q=DROP DATABASE r&d", "%26"),
+            ("/query?q=CREATE+DATABASE+kept", "q=DROP DATABASE r", "twice"),
+        ):
+            answer = await w.http.post(path, content=form)
+            assert (answer.status_code, why in answer.text) == (400, True), (form, answer.text)
+        assert (await w.http.post("/query?pretty&db=r", content="db=r&rp=&q=SHOW MEASUREMENTS&")).status_code == 200
+        assert await w.rows("SELECT count(*) FROM r") == [[4]]
+        assert await w.rows("SHOW DATABASES") == [["public"], ["r"]]

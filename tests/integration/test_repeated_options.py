@@ -1,0 +1,22 @@
+"""An option of metactl that takes one value is given once."""
+
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from metactl.main import cli
+
+
+@pytest.mark.parametrize(
+    ("typed", "refused"),
+    [
+        ("restore . --database a --database=b --yes", True),
+        ("-o json backup prune . --last 30 --last 1 --yes", True),
+        ("restore . --table a --table b --yes --yes", False),
+    ],
+)
+def test_no_value_of_an_option_is_left_out(typed: str, refused: bool, tmp_path: Path) -> None:
+    """Who names two databases does not get the last one alone, and the word that it is done."""
+    ended = CliRunner().invoke(cli, [str(tmp_path) if word == "." else word for word in typed.split()])
+    assert ("is given more than once" in ended.output) is refused

@@ -35,6 +35,7 @@ TABLE_BYTES = 2_000  # that a table of a body takes beside its rows
 SCHEMA_ROUNDS_MAX = 8
 CHANGES_AT_ONCE = 32  # tables of one request that metasrv makes or widens side by side
 NS_A_MS = 1_000_000
+REPLACED_QUIET_MS = 60_000
 SET_BACK_NS = 10_007  # more than requests come in a millisecond, and no divisor of one
 AGAIN = "the same request can be sent again"
 
@@ -86,6 +87,7 @@ class Ingest:
         self._long = asyncio.Semaphore(LONG_AT_ONCE)
         self._after_work = AfterWork()
         self._last_ms = self._last_ns = 0
+        self._quiet_until_ms = 0.0
         self._own_ns = crc32(config.node_id.encode()) % NS_A_MS
         self.memory = ByteBudget(config.in_flight_bytes_max, "in_flight_bytes_max")  # of bodies under way
         self._locks: WeakValueDictionary[tuple[str, str], asyncio.Lock] = WeakValueDictionary()
@@ -109,6 +111,12 @@ class Ingest:
             pieces, names = await self._pieces(tables, intake)
         await self.write_pieces(pieces, names, intake.until_ms)
         return sum(piece.rows for queue in pieces.values() for piece in queue)
+
+    def note_replaced(self, table: Table, rows: int) -> None:
+        """So many rows of one write were replaced by later ones. Some clients mean that, so it is logged rarely."""
+        if self._clock.now_ms() >= self._quiet_until_ms:
+            self._quiet_until_ms = self._clock.now_ms() + REPLACED_QUIET_MS
+            log.warning("rows_replaced", database=table.database, table=table.name, rows=rows)
 
     def now_ns(self) -> int:
         """Wall time for rows without a time; no two requests get the same, or one's row would replace the other's.

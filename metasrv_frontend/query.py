@@ -35,6 +35,7 @@ from metasrv_frontend.core.sql.inserts import (
     found_to_batch,
     keys_to_batch,
     query_of,
+    replaced_rows,
     rows_to_batch,
     worked_out,
 )  # fmt: skip
@@ -92,6 +93,7 @@ NO_STREAM = (
     "COPY ... FROM STDIN and TO STDOUT are for clients of PostgreSQL, such as psql (postgres_listen); everybody else "
     "names a file of the object store, in quotes"
 )
+Pieces = dict[int, list[Piece]]  # by region
 Batch = Callable[[Schema, str, int], pa.RecordBatch]  # rows for a table, in a zone, at a time for those that have none
 
 
@@ -337,8 +339,11 @@ class Queries(Selects):
         table = to if isinstance(to, Table) else await self._catalog.table(to, asker.session, asker.until_ms)
         check_cells(table, rows)
         made = functools.partial(_pieces, table, batch, asker.session.zone, self._ingest.now_ns())
-        pieces = await self.beside(size, made)
+        pieces, replaced = await self.beside(size, made)
         await self._ingest.write_pieces(pieces, dict.fromkeys(pieces, table.name), asker.until_ms, IN_PART)
+        if replaced:
+            asker.session.replaced_rows += replaced
+            self._ingest.note_replaced(table, replaced)
 
     async def _delete(self, delete: Delete, asker: Asker) -> int:
         """Delete the rows that a condition fits, as they are when it is looked at; how many of them had not expired."""
@@ -361,7 +366,7 @@ class Queries(Selects):
         step = min(DELETED_AT_ONCE, rows_at_once(table))  # each is written as wide as the table is
         for start in range(0, found.num_rows, step):
             rows = functools.partial(keys_to_batch, found.slice(start, step))
-            pieces = await self.beside(found.nbytes, functools.partial(_pieces, table, rows, "UTC", 0, deletes=True))
+            pieces, _ = await self.beside(found.nbytes, functools.partial(_pieces, table, rows, "UTC", 0, deletes=True))
             gone = {region: [piece._replace(deletes=True) for piece in queue] for region, queue in pieces.items()}
             await self._ingest.write_pieces(gone, dict.fromkeys(gone, table.name), asker.until_ms, IN_PART)
         return int((found[table.schema.time.name].cast(pa.int64()).to_numpy() >= alive_from).sum())
@@ -383,9 +388,9 @@ def _copied(copy: CopyIn, table: Table) -> list[Column]:
     return found
 
 
-def _pieces(table: Table, batch: Batch, zone: str, now_ns: int, deletes: bool = False) -> dict[int, list[Piece]]:
+def _pieces(table: Table, batch: Batch, zone: str, now_ns: int, deletes: bool = False) -> tuple[Pieces, int]:
     rows = batch(table.schema, zone, now_ns)
     if not deletes:  # an earlier release took longer ones, and their rows can be deleted
         check_tags(table, rows)
     check_times(rows, table.schema)  # a datanode would refuse them, but others might have taken their part by then
-    return split(table, rows, partitions_of_batch(table, rows))
+    return split(table, rows, partitions_of_batch(table, rows)), 0 if deletes else replaced_rows(rows, table.schema)

@@ -8,6 +8,7 @@ histogram becomes the tables `_bucket`, `_sum` and `_count`, and `_min` and `_ma
 import base64
 import math
 import re
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate
 from typing import Any
@@ -47,9 +48,9 @@ def rows_of(request: ExportMetricsServiceRequest, refusals: Refusals) -> dict[st
         of_resource = _labels(resource.resource.attributes)
         origin = _origin(of_resource)
         for scope in resource.scope_metrics:
-            of_scope = _scope_labels(scope)
-            for metric in scope.metrics:
-                name = metric_name(metric)
+            common = _scope_labels(scope)
+            for metric, name, apart in _named(scope.metrics):
+                of_scope = _over(common, apart)
                 for point, series in _points(metric):
                     number += 1
                     if wrong := _wrong(point, series):
@@ -61,6 +62,33 @@ def rows_of(request: ExportMetricsServiceRequest, refusals: Refusals) -> dict[st
                         if not found.add(number, name + end, _over(labels, own), (point.time_unix_nano,), (value,)):
                             break
     return found.tables
+
+
+def _named(metrics: Sequence[wire.Metric]) -> Iterator[tuple[wire.Metric, str, dict[str, str]]]:
+    """The metrics of one scope with their names. Those that share a table get a label that tells them apart."""
+    named = [(metric, metric_name(metric), _as_sent(metric)) for metric in metrics if metric.WhichOneof("data")]
+    tables = {(name + end, sent) for metric, name, sent in named for end in _ends(metric)}
+    senders = Counter(table for table, _ in tables)
+    sharing = {sent for table, sent in tables if senders[table] > 1}
+    for metric, name, sent in named:
+        yield metric, name, {"otel_metric": sent} if sent in sharing else {}
+
+
+def _as_sent(metric: wire.Metric) -> str:
+    return f"{metric.WhichOneof('data')} {metric.name} {metric.unit}".rstrip()
+
+
+def _ends(metric: wire.Metric) -> list[str]:
+    """What the names of its tables end in."""
+    match metric.WhichOneof("data"):
+        case "histogram" | "exponential_histogram" as kind:
+            points = getattr(metric, kind).data_points
+            had = (f"_{name}" for name in ("sum", "min", "max") if any(point.HasField(name) for point in points))
+            return ["_bucket", "_count", *had]
+        case "summary":
+            return ["", "_count", "_sum"]
+        case _:
+            return [""]
 
 
 def _unlike(labels: dict[str, str], known: dict[str, str]) -> dict[str, str]:

@@ -66,3 +66,12 @@ class Session(msgspec.Struct):
 
     database: str = DATABASE
     zone: str = UTC
+    replaced_rows: int = 0  # that were written with the tags and the time of a later one of the same write
+
+    def warnings(self) -> list[str]:
+        """What the client should know of statements that were done."""
+        said = (
+            f"{self.replaced_rows:,} of the rows had the tags and the time of a later one, and are one row with it: "
+            "name what tells them apart in PRIMARY KEY, or give the time more digits, as TIMESTAMP(6)"
+        )
+        return [said] if self.replaced_rows else []

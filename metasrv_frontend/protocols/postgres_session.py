@@ -349,6 +349,7 @@ class Session:
         asking = Asking(self._settings.schema, zone_of(self._settings.get("TimeZone")))
         try:
             found = await ask(Asker(asking, False, True, start_ms + within_ms, self._stop, self._user()))
+            self._stream.write(b"".join(map(warning, asking.warnings())))
             if asking.database != self._settings.schema:  # by USE
                 self._settings.set("search_path", as_path(asking.database))
             return found

@@ -99,10 +99,13 @@ class StatementParser(PartsParser):
     def _parse_types(self, *given: Any, **named: Any) -> Any:
         """Who writes TIMESTAMP WITHOUT TIME ZONE comes from PostgreSQL, where that has microseconds."""
         kind = super()._parse_types(*given, **named)
-        if isinstance(kind, exp.DataType) and not self._curr and self._prev.token_type is TokenType.ARRAY:
+        if not isinstance(kind, exp.DataType):
+            return kind
+        if not self._curr and self._prev.token_type is TokenType.ARRAY:
             self.unsupported("type ARRAY")  # at the end of a statement the library passes over that word
-        bare = isinstance(kind, exp.DataType) and kind.is_type("timestamp") and not kind.expressions
-        return exp.DataType.build("timestamp(6)") if bare and self._prev.text.upper() == "ZONE" else kind
+        last = kind.meta["last_word"] = self._prev.text.upper()  # to the parser, FLOAT, REAL and FLOAT4 are one
+        bare = kind.is_type("timestamp") and not kind.expressions
+        return exp.DataType.build("timestamp(6)") if bare and last == "ZONE" else kind
 
     def create(self) -> Parsed:
         """CREATE."""

@@ -1,5 +1,6 @@
 """The rows of an INSERT, from values, expressions or a query to the columns of its table."""
 
+import re
 from collections.abc import Sequence
 from typing import Any, TypeVar
 
@@ -26,6 +27,11 @@ from metasrv_frontend.core.sql.values import (
 pc: Any = pyarrow.compute  # whose types do not know all that it takes
 T = TypeVar("T")
 EXPRESSIONS_MAX = 10_000
+_PRESENT = re.compile(r"\s*(?:now\s*\(\s*\)|current_timestamp)\s*", re.IGNORECASE)
+
+
+class _Present(str):
+    """What now() came to: one time for all rows of a statement."""
 
 
 def expressions(insert: Insert) -> list[tuple[int, int]]:
@@ -52,7 +58,8 @@ def worked_out(insert: Insert, places: Sequence[tuple[int, int]], found: pa.Tabl
     """The same INSERT with what its expressions came to."""
     values = tuple(map(list, insert.values))
     for (column, row), result in zip(places, found.columns, strict=True):
-        values[column][row] = plain_of(result[0])
+        kind = _Present if _PRESENT.fullmatch(values[column][row]) else str
+        values[column][row] = kind(plain_of(result[0]))
     return insert._replace(values=values)
 
 
@@ -62,7 +69,8 @@ def rows_to_batch(insert: Insert, schema: Schema, zone: str, now_ns: int) -> pa.
     absent = [DEFAULT] * len(insert.values[0])
     arrays = [column_array(given.get(column.name, absent), column, zone, now_ns) for column in schema.columns]
     batch = pa.RecordBatch.from_arrays(arrays, schema=arrow_schema(schema))
-    timeless = [row for row, value in enumerate(given.get(schema.time.name, absent)) if value in ABSENT]
+    times = given.get(schema.time.name, absent)
+    timeless = [row for row, value in enumerate(times) if value in ABSENT or type(value) is _Present]
     if len(timeless) > 1:
         _check_timeless(batch.take(timeless), schema)
     return batch
@@ -88,25 +96,27 @@ def found_to_batch(insert: InsertQuery, found: pa.Table, schema: Schema, zone: s
 
 
 def _check_timeless(batch: pa.RecordBatch, schema: Schema) -> None:
-    if replaced := _replaced(batch, schema):
+    if replaced := replaced_rows(batch, schema):
         raise BadValue(
-            f"{replaced + 1:,} or more rows have no {schema.time.name}. All would get the present, and replace one "
-            "another, since they have the same tags: give each its time"
+            f"{replaced + 1:,} or more rows have no {schema.time.name}, or now() for it. All would get the present, "
+            "and replace one another, since they have the same tags: give each its time"
         )
 
 
-def _replaced(batch: pa.RecordBatch, schema: Schema) -> int:
+def replaced_rows(batch: pa.RecordBatch, schema: Schema) -> int:
     """How many rows have the tags and the time of a later one."""
+    if batch.num_rows < 2:
+        return 0
     keys = [column.name for column in (*schema.tags, schema.time)]
     places = [str(at) for at in range(len(keys))]  # Arrow takes a name that begins with a dot for a path
     found = pa.Table.from_batches([batch]).select(keys).rename_columns(places)
-    return batch.num_rows - found.group_by(places).aggregate([]).num_rows
+    return batch.num_rows - found.group_by(places, use_threads=False).aggregate([]).num_rows
 
 
 def check_apart(batch: pa.RecordBatch, schema: Schema) -> None:
     """Raise BadValue where rows of a new table would replace one another."""
     keys = [column.name for column in (*schema.tags, schema.time)]
-    if replaced := _replaced(batch, schema):
+    if replaced := replaced_rows(batch, schema):
         raise BadValue(
             f"{replaced} of {batch.num_rows} rows have the same {', '.join(keys)} as another one, and "
             "would replace it: name what tells rows apart, as in CREATE TABLE t (PRIMARY KEY (id), TIME INDEX (ts)) AS"

@@ -71,6 +71,8 @@ def create_table(create: exp.Create, found: Sequence[Column] = ()) -> CreateTabl
         schema = exp.Schema(this=schema)
     if not isinstance(schema, exp.Schema):
         raise SqlSyntax("expected the columns of the table, in brackets")
+    if not schema.find(TimeIndex):  # GreptimeDB demands one, so this was written for PostgreSQL
+        schema = schema.transform(_as_in_postgres)
     columns = _columns(schema.expressions, found)
     properties = create.args.get("properties")
     clauses = properties.expressions if properties else []
@@ -81,6 +83,11 @@ def create_table(create: exp.Create, found: Sequence[Column] = ()) -> CreateTabl
         merge_mode(options.get("merge_mode", "last_row")), ttl_ms(options["ttl"]) if "ttl" in options else None,
         options.get("comment", ""),
     )  # fmt: skip
+
+
+def _as_in_postgres(node: exp.Expr) -> exp.Expr:
+    """FLOAT has 64 bits there, and 32 in GreptimeDB."""
+    return exp.DataType.build("double") if node.meta.get("last_word") == "FLOAT" else node
 
 
 def _columns(parts: Iterable[exp.Expr], of_query: Sequence[Column]) -> tuple[Column, ...]:

@@ -46,3 +46,20 @@ def test_an_attribute_does_not_hide_the_name_of_its_scope() -> None:
 def test_an_attribute_that_gives_way_hides_no_other() -> None:
     tags = stored([histogram("m", {"le": "a", "exported_le": "b"})])["m_bucket"].tags
     assert (tags["exported_le"], tags["exported_exported_le"]) == (["b", "b"], ["a", "a"])
+
+
+def test_metrics_that_get_one_name_stay_apart() -> None:
+    """Each gets a tag that says what was sent, whichever comes first. A histogram has it in all its tables."""
+    metrics = [gauge("a.b", {}), gauge("a_b", {}), histogram("x", {}), gauge("x.count", {})]
+    metrics += [gauge("n", {}) | {"unit": unit} for unit in ("By", "bytes")]
+    for tables in (stored(metrics), stored(metrics[::-1])):
+        assert {name: set(rows.tags.get("otel_metric", ())) for name, rows in tables.items()} == {
+            "a_b": {"gauge a.b", "gauge a_b"}, "n_bytes": {"gauge n By", "gauge n bytes"},
+            "x_count": {"histogram x", "gauge x.count"}, "x_bucket": {"histogram x"},
+        }  # fmt: skip
+
+
+def test_metrics_that_share_no_table_get_no_tag() -> None:
+    """Nor does one that is there twice. Micrometer sends such a gauge beside a histogram that has no maximum."""
+    tables = stored([gauge("m", {"a": "1"}), gauge("m", {"a": "2"}), histogram("x", {}), gauge("x.max", {})])
+    assert not any("otel_metric" in rows.tags for rows in tables.values())

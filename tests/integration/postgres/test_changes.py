@@ -102,3 +102,19 @@ async def test_p1_a_binary_value_without_a_type_is_not_read_as_text(tmp_path: Pa
             assert await other.fetchval("SELECT n FROM t") == 825_373_492
         finally:
             await other.close()
+
+
+async def test_a_client_is_warned_of_rows_that_replace_one_another(tmp_path: Path) -> None:
+    """Their times were cut, or what tells them apart is no tag. PostgreSQL would keep them all, or refuse them."""
+    async with connected(tmp_path) as (_, client, _):
+        told: list[str] = []
+        client.add_notice_handler(lambda notice: told.append(notice.message_primary or ""))
+        await client.execute("CREATE TABLE t (ts TIMESTAMP TIME INDEX, host TEXT)")
+        await client.execute("INSERT INTO t VALUES (1, 'a'), (2, 'a')")
+        assert not told
+        await client.execute("INSERT INTO t VALUES ('2024-01-01 00:00:00.0001', 'a'), ('2024-01-01', 'a')")
+        await client.execute("INSERT INTO t SELECT now(), 'a' FROM generate_series(1, 10)")
+        async with client.cursor().copy("COPY t FROM STDIN CSV") as copy:
+            await copy.write("5,a\n5,b\n5,c\n")
+        assert [words.split()[0] for words in told] == ["1", "9", "2"]
+        assert await rows(client, "SELECT count(*) FROM t") == [(5,)]

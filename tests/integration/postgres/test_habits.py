@@ -151,3 +151,12 @@ async def test_search_path_has_names_as_statements_have_them(tmp_path: Path) -> 
         ):
             await client.execute(sql.encode())
             assert await rows(client, "SELECT current_schema()") == [(name,)], sql
+
+
+async def test_a_float_as_sqlalchemy_declares_it_keeps_its_digits(tmp_path: Path) -> None:
+    """Else each value is rounded to seven digits, and rows whose tags differ behind those replace one another."""
+    async with connected(tmp_path) as (_, client, _):
+        await client.execute("CREATE TABLE t (lat FLOAT, ts TIMESTAMPTZ, v FLOAT, r REAL, PRIMARY KEY (lat, ts))")
+        await client.execute("INSERT INTO t VALUES (52.5200001, 0, 16777217, 16777217), (52.5200002, 0, 0.5, 0.5)")
+        found = await rows(client, "SELECT lat, v, r::int FROM t ORDER BY lat")
+        assert found == [(52.5200001, 16777217, 16777216), (52.5200002, 0.5, 0)]

@@ -180,17 +180,17 @@ class Handover:
         raise OpenFailed("store_unavailable", f"the drop was overtaken {CLAIM_ATTEMPTS_MAX} times")
 
     async def _to_drop(self, order: Order, table: Table) -> Manifest | None:
-        """The newest manifest. One that is damaged counts as empty, or the drop would never end."""
+        """The newest manifest. One that is damaged counts as one without files, or the drop would never end."""
         try:
             return await self._manifests.newest(order.region_id)
         except NewerFormat:
             raise
         except Damaged as error:
             log.warning("damaged_manifest_dropped", region_id=order.region_id, why=str(error))
-        for lane in order.over:  # it may name any of them
-            await self._replays.of(lane, order.region_id).seal()
+        lanes = sorted({*order.over, *filter(None, [order.from_lane])})  # it may have rows in any of them
+        stays = tuple(Stay(lane, order.epoch, 0, None, 0) for lane in lanes)
         version = await self._manifests.newest_version(order.region_id)
-        return Manifest(region=order.region_id, version=version, epoch=0, owner="", nonce="", table=table)
+        return Manifest(region=order.region_id, version=version, epoch=0, owner="", nonce="", table=table, stays=stays)
 
     async def _end_of(self, stay: Stay, order: Order) -> int:
         """Where a stay of a region that is dropped ends. Raises OpenFailed."""

@@ -75,7 +75,7 @@ class QueryApi:
                 request, self._config.deadline_ms, self._config.deadline_ms_max
             )
             body = await self._receiver.read(request, QUERY_BYTES_MAX, until_ms) if request.method == "POST" else b""
-            is_form = "multipart" not in request.headers.get("content-type", "")
+            is_form = not any(kind in request.headers.get("content-type", "") for kind in ("multipart", "json"))
             asked = fields_of(request.scope["query_string"], body if is_form else b"")
             if asked.get("epoch", "") not in EPOCHS_NS:
                 raise BadInput("epoch", f"{asked['epoch']!r} is not one of {', '.join(filter(None, EPOCHS_NS))}")

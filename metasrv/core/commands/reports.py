@@ -19,6 +19,7 @@ from metasrv.core.replicated.records import Failure, RegionRecord, StayRecord
 from metasrv.core.replicated.transaction import Transaction
 
 MESSAGE_CHARS_MAX = 500
+BY_LANE_LEVEL = 2  # from this feature level on, a drop covers each lane that it names
 
 
 class Reports(Command, frozen=True, kw_only=True):
@@ -143,6 +144,9 @@ def _covered(tx: Transaction, batch: _Batch, item: Covered) -> str:
         epoch, now = token_text(item.epoch), token_text(region.epoch)
         return f"no manifest of region {region_text(item.region_id)} can have epoch {epoch}: it is at {now}"
     named = {stay.key: stay for stay in item.stays}
+    if region.phase is Phase.DROPPING and tx.state.feature_level >= BY_LANE_LEVEL:
+        for stay_said in item.stays:  # with a damaged manifest, their lanes are known and their epochs are not
+            tx.cover_lane(stay_said.lane, stay_said.covered)
     kept: list[StayRecord] = []
     for stay in region.stays:
         said = named.get((stay.lane, stay.epoch))

@@ -8,7 +8,7 @@ from sqlglot import Token, TokenType
 from metasrv_frontend.core.sql.errors import Unsupported
 
 _STAND_INS = {TokenType.STRING: "'", TokenType.IDENTIFIER: '"', TokenType.NUMBER: "0"}
-_NO_NAME = r"(?! AS | \( )"  # of a subquery, as in `WITH totals AS`
+_NO_NAME = r"(?! AS (?:NOT |MATERIALIZED )*\( | \( )"  # of a subquery, as in `WITH totals AS`
 # Over words in upper case, with a space on each side.
 _CLAUSES = {
     rf" WITH (?:ROLLUP|CUBE|TOTALS){_NO_NAME} |(?<! BY)(?<! [,(]) GROUPING SETS ": (

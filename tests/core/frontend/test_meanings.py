@@ -87,6 +87,7 @@ def test_the_epoch_of_a_stored_time_costs_no_more() -> None:
         "SELECT * FROM (SELECT host, sum(v) FROM cpu GROUP BY host with totals) AS t",
         "SELECT host, sum(v) FROM cpu GROUP BY host GROUPING SETS ((host), ())",
         "SELECT * FROM generate_series(5, 6) WITH ORDINALITY",
+        "SELECT * FROM generate_series(5, 6) WITH ORDINALITY AS g",
         "SELECT * FROM cpu WITH (ttl = '1d')",
         "SELECT * FROM cpu PREWHERE host = 'a'",
         "SELECT * FROM cpu PARTITION (p0)",

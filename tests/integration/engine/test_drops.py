@@ -8,7 +8,7 @@ from datanode_agent.engine.dropped import LOOK_GRACES
 from groundwork.core.ids import region_id
 from groundwork.core.manifest import DROPS_FOLDER, decode_manifest, drop_marker_key, manifest_folder, manifest_key
 from groundwork.core.orders import OrderKind
-from groundwork.core.reports import Closed, RegionFailed
+from groundwork.core.reports import Closed, Covered, RegionFailed
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 from tests.integration.engine.cluster import QUIET, TABLE, Node, R, order, simulate
 from tests.sim.objects import Bucket
@@ -102,6 +102,7 @@ async def test_a_region_with_a_damaged_manifest_can_be_dropped(bucket: Bucket) -
     await b.until(lambda: any(isinstance(report, Closed | RegionFailed) for report in b.reports))
     assert decode_manifest(bucket.objects[manifest_key(R, 3)], R, 3).tombstone
     assert (await a.write(10, [("h1", 2, 2.0)])).outcome != pb.DONE
+    assert [stay.lane for one in b.reports if isinstance(one, Covered) for stay in one.stays if stay.done] == [a.lane]
     await asyncio.sleep(3 * GRACE.delete_grace_ms / 1000)
     assert of(bucket, R) == {manifest_key(R, 2), manifest_key(R, 3)}
     await a.kill()

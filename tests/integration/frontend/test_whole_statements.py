@@ -93,5 +93,6 @@ async def test_no_part_of_a_form_is_left_out(tmp_path: Path) -> None:
             answer = await w.http.post(path, content=form)
             assert (answer.status_code, why in answer.text) == (400, True), (form, answer.text)
         assert (await w.http.post("/query?pretty&db=r", content="db=r&rp=&q=SHOW MEASUREMENTS&")).status_code == 200
+        assert (await w.http.post("/query?q=SHOW+DATABASES", json={})).status_code == 200, "that body is no form"
         assert await w.rows("SELECT count(*) FROM r") == [[4]]
         assert await w.rows("SHOW DATABASES") == [["public"], ["r"]]

@@ -81,6 +81,7 @@ def test_a_restore_goes_on_with_room_for_the_rest(
     folder = tmp_path_factory.mktemp("standalones")
     monkeypatch.setattr(patience, "PATIENCE_MS", 5_000)
     monkeypatch.setattr(trial, "LONG_ENOUGH_MS", 60_000)
+    monkeypatch.setattr("metasrv_backup.restoring.TABLES_AT_ONCE", 1)  # else the copy that fails may hold up the other
     with database(folder, "first") as address:
         for table in ("one", "two"):
             lines = (f'{table} s="{os.urandom(1_000).hex()}" {n}000000' for n in range(1_400))

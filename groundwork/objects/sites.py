@@ -34,7 +34,6 @@ PIECE_BYTES = 1 << 20
 KEYS_MAX = 1_000  # in one message
 LOOK_AGAIN_S = 0.1
 SILENT_S, PING_S = 0.75, 0.5  # calls wait and none is answered: then it is pinged, and has so long to answer that
-PING_PARTS = 5  # of that time: a pause of this very process uses up only one of them
 NO_ROOM = "no_room"  # the kind of refusal by which a store that works sends a large body on to the next one
 NO_BODY = "no site that answers has the body"
 ALL_FULL = "fewer than two sites have room beyond their reserve_bytes"
@@ -259,9 +258,7 @@ class SitesStore:
             other.channel.get_state(try_to_connect=True)
         asked = [ping := asyncio.create_task(site.answers(pb.GetRequest(ping=True)))]
         try:
-            for _ in range(PING_PARTS):
-                if not ping.done():
-                    await asyncio.wait(asked, timeout=PING_S / PING_PARTS)
+            await asyncio.wait(asked, timeout=PING_S)
             if ping.done() and ping.result():
                 return False
             others = [other for other in self._sites if other is not site and other.is_there]

@@ -84,7 +84,7 @@ class Following:
             until_ms, before_ms = began_ms + max(every_ms, took_ms + min(took_ms, before_ms)), took_ms
             if self._clock.now_ms() >= thin_ms:  # also where it failed: it may be the room that is missing
                 await self._thin(rule)
-                thin_ms = self._clock.now_ms() + THIN_MS
+                thin_ms = began_ms + THIN_MS
                 lacking = lacking or await self._lacks_copies()
             await self._rest(began_ms, until_ms, known)
 

@@ -219,8 +219,7 @@ def test_nothing_piles_up() -> None:
         lines = [line.partition(":")[0] for line in told if isinstance(line, str)]
         assert lines == ["somebody else follows in backups, too"] * 2 and len(told) >= 2 * 18
         left = await world.check()
-        # A look is due ten minutes after the end of the last one, so it may come only with every second round.
-        assert 2 * 6 <= left <= 2 * (6 + 2) + 2 + 2  # and the first of each follower, and one of each earlier hour
+        assert 2 * 6 <= left <= 2 * (6 + 1) + 4  # what came since it was last looked may stay for ten minutes
         assert len([key for key in world.backups.objects if not key.startswith("files/")]) <= 2 * left + 3
 
     run_sim(main())

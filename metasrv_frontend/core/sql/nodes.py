@@ -39,7 +39,10 @@ class Source(exp.Expression):
 
 
 def name_of(identifier: exp.Expr) -> str:
-    """Lower case unless quoted."""
+    """Lower case unless quoted. Raises SqlSyntax for a variable, as psql sends `:old` where that is not set."""
+    if isinstance(identifier, exp.Parameter | exp.Placeholder):
+        written = identifier.sql()
+        raise SqlSyntax(f'{written} is a variable: write a name in its place, or "{written}" if it is one')
     return identifier.name if identifier.args.get("quoted") else folded(identifier.name)
 
 

@@ -37,6 +37,7 @@ from metasrv_frontend.core.sql.types import column_type
 from metasrv_frontend.core.sql.values import default_text
 
 TTL_MS_MAX = 1 << 53
+_IN_POSTGRES = {"FLOAT": "double", "TIMESTAMP": "timestamp(6)"}  # in GreptimeDB, 32 bits and milliseconds
 _SPAN = re.compile(r"(\d{1,18}) ?([A-Za-z]+) ?")
 _SPANS_MS = {
     **dict.fromkeys(("ms", "msec", "millisecond", "milliseconds"), 1),
@@ -86,8 +87,8 @@ def create_table(create: exp.Create, found: Sequence[Column] = ()) -> CreateTabl
 
 
 def _as_in_postgres(node: exp.Expr) -> exp.Expr:
-    """FLOAT has 64 bits there, and 32 in GreptimeDB."""
-    return exp.DataType.build("double") if node.meta.get("last_word") == "FLOAT" else node
+    kind = _IN_POSTGRES.get(node.meta.get("last_word", ""))
+    return exp.DataType.build(kind) if kind else node
 
 
 def _columns(parts: Iterable[exp.Expr], of_query: Sequence[Column]) -> tuple[Column, ...]:
@@ -182,6 +183,8 @@ def _column(part: exp.ColumnDef, keys: _Keys) -> Column:
     if not isinstance(part.this, exp.Identifier):
         raise SqlSyntax(f"{part.this.sql()} is no name of a column")
     name = name_of(part.this)
+    if part.args.get("position"):
+        raise Unsupported(f"column {name!r}: FIRST and AFTER are not supported: a new column is the last one")
     nullable, default, comment = True, "", ""
     kind = column_type(part.args["kind"])
     for constraint in part.args.get("constraints") or ():

@@ -137,6 +137,8 @@ def parse(statement: Statement) -> Parsed:
         (parsed,) = _DIALECT.parser().parse(list(statement.words), statement.sql)
     except (SqlglotError, ValueError) as error:  # the library raises the second for an empty name
         raise (Unsupported if str(error).endswith(NOT_SUPPORTED) else SqlSyntax)(str(error)) from error
+    except IndexError as error:  # the library takes the arguments of some functions without counting them
+        raise SqlSyntax("a function has too few arguments") from error
     except RecursionError as error:
         raise SqlSyntax("the statement is too deep: put fewer brackets into each other") from error
     if isinstance(parsed, Insert) and statement.values:

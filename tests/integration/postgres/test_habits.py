@@ -66,6 +66,14 @@ async def test_a_time_as_sqlalchemy_declares_it_keeps_its_microseconds(tmp_path:
         assert await rows(client, "SELECT count(*) FROM t") == [(2,)]
 
 
+async def test_a_time_as_peewee_declares_it_keeps_its_microseconds(tmp_path: Path) -> None:
+    async with connected(tmp_path) as (_, client, _):
+        await client.execute('CREATE TABLE "t" ("ts" TIMESTAMP NOT NULL PRIMARY KEY)')
+        for time in ("2024-01-01 00:00:00.000100", "2024-01-01 00:00:00.000200"):
+            await client.execute(f"INSERT INTO t VALUES ('{time}'::timestamp)")
+        assert await rows(client, "SELECT count(*) FROM t") == [(2,)]
+
+
 async def test_a_database_may_be_named_default(tmp_path: Path) -> None:
     async with connected(tmp_path) as (_, client, _):
         await client.execute('CREATE DATABASE "default"; CREATE TABLE "default".cpu LIKE cpu')

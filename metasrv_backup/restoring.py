@@ -25,7 +25,7 @@ from groundwork.core.manifest import (
     sst_folder,
 )
 from groundwork.core.ports import Workers
-from groundwork.core.table import Table
+from groundwork.core.table import Table, title_of
 from groundwork.objects.manifests import newest_manifest
 from metasrv_backup.checking import bring_back
 from metasrv_backup.core.behind import goes_on
@@ -119,6 +119,7 @@ class Restoring:
         if taken:
             then = MAKE_WAY if unfinished else "have it come back under another name, by --as"
             raise Refused("exists", f"there is a {taken[0]} already: {then}")
+        _check_views(databases, catalog)
         return bool(own)
 
     async def run(self, wanted: Sequence[Return], databases: Sequence[Database]) -> None:
@@ -291,6 +292,19 @@ class Restoring:
             await bring_back(file, self._shelf.store, self._target, key, self._workers)
         self._progress = self._progress._replace(bytes=self._progress.bytes + size)
         self._told(self._progress)
+
+
+def _check_views(databases: Sequence[Database], catalog: Catalog) -> None:
+    """Raises Refused where the name of one of their views means another query by now: that would stay."""
+    there = {(one.name, view.name): view.query for one in catalog.databases.values() for view in one.views}
+    for database in databases:
+        for view in database.views:
+            if there.get((database.name, view.name), view.query) != view.query:
+                raise Refused(
+                    "exists",
+                    f"there is a view {title_of(database.name, view.name)} already, with another query than in the"
+                    " backup: drop it, and type the same again. Or keep it, and restore the tables by --table",
+                )
 
 
 def _mark_of_reach(mark: str, table_id: int, regions: Iterable[Manifest]) -> str:

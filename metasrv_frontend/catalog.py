@@ -92,18 +92,21 @@ class Catalog:
             raise NoSuchTable(name, next(alike, ""))
         return table
 
-    async def same(self, known: Table, until_ms: float, columns: Collection[str] = ()) -> Table:
+    async def same(self, known: Table, until_ms: float, columns: Collection[str] = (), anew: bool = False) -> Table:
         """That very table with its columns of now, whatever its name is by now. Raises NoSuchTable.
 
-        Raises QueryFailed where one of these names means another column than it did in `known`.
+        Raises QueryFailed where one of these names means another column than it did in `known`. With `anew` it may
+        mean one that was made after that one was dropped.
         """
         await self._routes.catch_up(until_ms)
         table = self._routes.cache.table_by_id(known.table_id)
         if table is None:
             raise NoSuchTable(TableName(database=known.database, name=known.name))
         numbers = {column.name: column.number for column in table.schema.columns}
+        living, last = set(numbers.values()), max(column.number for column in known.schema.columns)
         for was in known.schema.columns:
-            if was.name in columns and numbers.get(was.name) != was.number:
+            is_anew = anew and was.number not in living and numbers.get(was.name, last) > last
+            if was.name in columns and numbers.get(was.name) != was.number and not is_anew:
                 said = f"the column {was.name!r} of {known.name!r} was dropped or renamed meanwhile"
                 raise QueryFailed(Code.TABLE_COLUMN_NOT_FOUND, f"{said}, so these rows were not written")
         return table

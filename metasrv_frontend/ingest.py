@@ -146,7 +146,8 @@ class Ingest:
         while fitted:
             table, rows = fitted.pop()
             found = await self.worked(intake.size, functools.partial(pieces_of_rows, table, rows))
-            pieces.update(found)
+            for region, queue in found.items():  # a table that was renamed meanwhile may come under both names
+                pieces.setdefault(region, []).extend(queue)
             size += sum(len(piece.batch) for queue in found.values() for piece in queue)
             intake.share.cover(size)
             names.update(dict.fromkeys(found, table.name))

@@ -253,8 +253,8 @@ class Queries(Selects):
         step = rows_at_once(await self._catalog.same(table, asker.until_ms))
         for start in range(0, found.num_rows, step):
             insert = InsertQuery(copy.table, copy.columns, "")
-            table = await self._catalog.same(table, asker.until_ms)
-            yield await self._write_found(table, insert, found.slice(start, step), asker)
+            same = await self._catalog.same(table, asker.until_ms, set(copy.columns), anew=True)
+            yield await self._write_found(same, insert, found.slice(start, step), asker)
 
     async def _write_found(self, to: Table, insert: InsertQuery, found: pa.Table, asker: Asker) -> int:
         rows = functools.partial(found_to_batch, insert, found)

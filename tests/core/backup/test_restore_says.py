@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from groundwork.core.database import View
+from groundwork.core.database import Database, View
 from groundwork.core.errors import BadInput, Damaged, Refused
 from metasrv_backup.core.documents import Contents, Record
 from metasrv_backup.core.returning import expired, of_database, returns
@@ -203,5 +203,21 @@ def test_a_table_that_an_outrun_attempt_makes_is_named_as_such() -> None:
         target.tables[7], target.bucket.objects[f"{MARKS}{record.contents}{LEFT}7"] = wanted[0].table, b"7"
         with pytest.raises(Refused, match="made it from another log"):
             await _restoring(target, record).check(wanted, (), whole=False)
+
+    run_sim(main())
+
+
+def test_another_view_of_the_same_name_is_in_the_way() -> None:
+    """The restore said that it was done, and the name went on meaning the other query."""
+
+    async def main() -> None:
+        world = World(1)
+        record, target = await _backup(world), Target(world)
+        there = View("v", "SELECT 1")
+        await target.add_view("public", there)
+        restoring = _restoring(target, record)
+        await restoring.check([], [Database("public", views=(there,))], whole=False)
+        with pytest.raises(Refused, match="there is a view v already, with another query"):
+            await restoring.check([], [Database("public", views=(View("v", "SELECT 2"),))], whole=False)
 
     run_sim(main())

@@ -313,3 +313,16 @@ async def test_a_frontend_that_is_behind_makes_a_table_by_what_the_leader_knows(
         assert [table.ttl_ms for table in w.frontend.routes.tables() if table.name == "alike"] == [10**9]
         assert (await w.sql("CREATE TABLE IF NOT EXISTS report AS SELECT now() AS ts WHERE false")).is_success
         assert w.replica.machine.state.table_named("report") is not None
+
+
+async def test_p1_two_names_of_one_body_may_come_to_one_table(tmp_path: Path) -> None:
+    """P1: it was renamed between the two looks. The answer was 204, and the rows under one name were left out."""
+    async with cluster(tmp_path) as c, AsyncExitStack() as stack:
+        w = c.world
+        assert (await w.write("old v=1 1")).status_code == 204
+        other = RouteClient([w.replica.address], CLUSTER_ID)
+        stack.push_async_callback(other.stop)
+        await _deafen(w)
+        await other.rename_table("old", "new")
+        assert (await w.write("old v=2 2\nnew v=3 3")).status_code == 204
+        assert await w.rows("SELECT v FROM new ORDER BY v") == [[1], [2], [3]]

@@ -193,3 +193,22 @@ async def test_binary_rows_have_the_types_that_the_copy_began_with(tmp_path: Pat
             copy.set_types(["int8"])
             await copy.write_row((42,))
         assert await rows(client, "SELECT n FROM t") == [(42.0,)]
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        "ALTER TABLE t RENAME COLUMN u TO x; ALTER TABLE t RENAME COLUMN v TO u; ALTER TABLE t RENAME COLUMN x TO v",
+        "ALTER TABLE t RENAME COLUMN v TO x; ALTER TABLE t ADD COLUMN v INT",
+        "ALTER TABLE t DROP COLUMN v; ALTER TABLE t RENAME COLUMN u TO v",
+    ],
+)
+async def test_a_copy_ends_where_a_rename_gives_a_name_to_another_column(tmp_path: Path, change: str) -> None:
+    """The rest of its values went into that one, without a word."""
+    async with connected(tmp_path) as (c, client, _):
+        await client.execute("CREATE TABLE t (ts TIMESTAMP TIME INDEX, u INT, v INT)")
+        with pytest.raises(psycopg.errors.UndefinedColumn, match="renamed meanwhile"):
+            async with client.cursor().copy("COPY t (ts, v) FROM STDIN") as copy:
+                assert (await c.world.sql(change)).is_success
+                await copy.write_row((1, 7))
+        assert await rows(client, "SELECT count(*) FROM t") == [(0,)]

@@ -106,7 +106,8 @@ class Agent:
         # Apart as well: a large write would wait behind every scan, and its lane be given up as one that hangs.
         lanes = ThreadWorkers("lanes", self._config.worker_threads)
         try:
-            self._objects = open_object_store(self._config.object_store, syncs, self._config.tls, keeps_reserve=True)
+            own = self._config
+            self._objects = open_object_store(own.object_store, syncs, own.tls, True, cluster_id=own.cluster_id)
             store, self._is_store_new = CountedStore(self._objects), True
             store.metrics.register(self._metrics.registry)
             kafka = self._config.kafka

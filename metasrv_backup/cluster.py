@@ -1,7 +1,9 @@
 """The Cluster port on a running cluster: metasrv for tables and routes, datanodes for flushes."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
+from contextlib import asynccontextmanager
 from functools import partial
 from typing import NamedTuple, TypeVar
 
@@ -9,7 +11,7 @@ import grpc.aio
 
 from groundwork.client.routes import STALL_MS, RouteClient
 from groundwork.core.database import Database, View
-from groundwork.core.errors import BadInput, MetasrvError, Unknown
+from groundwork.core.errors import ANOTHER_NODE, BadInput, MetasrvError, Unknown
 from groundwork.core.ids import Lane, Locality, region_text
 from groundwork.core.ports import Clock
 from groundwork.core.routes import Phase, Route
@@ -54,7 +56,8 @@ class RunningCluster:
         """
         self._check_store = check_store
         self._routes, self._tls, self._clock, self._who, self._tell = routes, tls, clock, who, tell
-        self._channels: dict[str, grpc.aio.Channel] = {}
+        self._channels: dict[tuple[str, str], grpc.aio.Channel] = {}  # by address and node
+        self._calls = Counter[grpc.aio.Channel]()  # under way
         self._waited = False  # for an owner, in vain, since it was last asked what is settled
         self._silent: set[int] = set()  # incarnations of datanodes that do not answer
         self._owners: tuple[int, Mapping[int, int]] = (-1, {})  # as of which revision of the routes
@@ -62,7 +65,7 @@ class RunningCluster:
 
     async def close(self) -> None:
         """The channels to datanodes."""
-        for channel in self._channels.values():
+        for channel in [*self._channels.values()]:
             await channel.close()
 
     async def catalog(self) -> Catalog:
@@ -108,10 +111,10 @@ class RunningCluster:
         )
 
     async def _held_by(self, route: Route) -> Held:
-        stub, target = self._stub(route)
         asked_ms = self._clock.wall_ms()
         try:
-            held = await stub.Regions(datanode_pb2.RegionsRequest(target=target), timeout=SETTLED_MS / 1000)
+            async with self._stub(route) as (stub, target):
+                held = await stub.Regions(datanode_pb2.RegionsRequest(target=target), timeout=SETTLED_MS / 1000)
         except grpc.aio.AioRpcError as error:
             if error.code() in (*RETRIABLE, grpc.StatusCode.FAILED_PRECONDITION):  # each region is asked for by itself
                 return Held({}, {}, {})
@@ -214,40 +217,61 @@ class RunningCluster:
                 raise Unknown(f"nobody did its part for region {region_text(region_id)}: {why}")
             await self._routes.changed(min(left_ms, AGAIN_MS))
 
-    def _stub(self, route: Route) -> "tuple[datanode_pb2_grpc.DatanodeAsyncStub, datanode_pb2.Target]":
-        channel = self._channels.get(route.address)
-        if channel is None:
-            channel = self._channels[route.address] = aio_channel(route.address, self._tls)
-        stub: datanode_pb2_grpc.DatanodeAsyncStub = datanode_pb2_grpc.DatanodeStub(channel)
-        cluster_id = self._routes.calls.sender.cluster_id
-        return stub, datanode_pb2.Target(cluster_id=cluster_id, node_id=route.node_id, incarnation=route.incarnation)
+    @asynccontextmanager
+    async def _stub(
+        self, route: Route
+    ) -> "AsyncIterator[tuple[datanode_pb2_grpc.DatanodeAsyncStub, datanode_pb2.Target]]":
+        """For one call. A channel that was left meanwhile is closed behind its last one."""
+        where = (route.address, route.node_id)
+        if where not in self._channels:
+            self._channels[where] = aio_channel(route.address, self._tls)
+        channel, cluster_id = self._channels[where], self._routes.calls.sender.cluster_id
+        target = datanode_pb2.Target(cluster_id=cluster_id, node_id=route.node_id, incarnation=route.incarnation)
+        self._calls[channel] += 1
+        try:
+            yield datanode_pb2_grpc.DatanodeStub(channel), target
+        except grpc.aio.AioRpcError as error:
+            self._leave_if_astray(route, error.details() or "")
+            raise
+        finally:
+            self._calls[channel] -= 1
+            if not self._calls[channel] and self._channels.get(where) is not channel:
+                del self._calls[channel]
+                await channel.close()
+
+    def _leave_if_astray(self, route: Route, refusal: str) -> None:
+        """Only a new channel looks the name up anew: gRPC never does that while its connection holds."""
+        where = (route.address, route.node_id)
+        if refusal.startswith(ANOTHER_NODE) and where in self._channels and self._calls[self._channels[where]]:
+            del self._channels[where]
 
     async def _flush_at(self, route: Route) -> int | str:
-        stub, target = self._stub(route)
-        request = datanode_pb2.FlushRequest(target=target, region_ids=[route.region_id])
-        try:
-            outcome = (await stub.Flush(request, timeout=FLUSH_MS / 1000)).outcomes[0]
-        except grpc.aio.AioRpcError as error:
-            if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:  # each of its regions would take as long
-                self._silent.add(route.incarnation)
-            raise
-        return outcome.epoch if outcome.outcome == datanode_pb2.DONE else self._refused(outcome)
+        async with self._stub(route) as (stub, target):
+            request = datanode_pb2.FlushRequest(target=target, region_ids=[route.region_id])
+            try:
+                outcome = (await stub.Flush(request, timeout=FLUSH_MS / 1000)).outcomes[0]
+            except grpc.aio.AioRpcError as error:
+                if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:  # each of its regions would take as long
+                    self._silent.add(route.incarnation)
+                raise
+            return outcome.epoch if outcome.outcome == datanode_pb2.DONE else self._refused(route, outcome)
 
     async def _sum_at(self, route: Route, unflushed: bool = False) -> datanode_pb2.Sum | str:
-        stub, target = self._stub(route)
-        request = datanode_pb2.ScanRequest(
-            target=target, region_id=route.region_id, epoch=route.epoch, sum=True, unflushed=unflushed
-        )
-        async for reply in stub.Scan(request, timeout=SUM_MS / 1000):
-            if reply.HasField("refused") and reply.refused.outcome == datanode_pb2.BAD_REQUEST:
-                return datanode_pb2.Sum()  # of no manifest: the region is too large for its memory
-            if reply.HasField("refused"):
-                return self._refused(reply.refused)
-            if reply.HasField("sum"):
-                return reply.sum
+        async with self._stub(route) as (stub, target):
+            request = datanode_pb2.ScanRequest(
+                target=target, region_id=route.region_id, epoch=route.epoch, sum=True, unflushed=unflushed
+            )
+            async for reply in stub.Scan(request, timeout=SUM_MS / 1000):
+                if reply.HasField("refused") and reply.refused.outcome == datanode_pb2.BAD_REQUEST:
+                    return datanode_pb2.Sum()  # of no manifest: the region is too large for its memory
+                if reply.HasField("refused"):
+                    return self._refused(route, reply.refused)
+                if reply.HasField("sum"):
+                    return reply.sum
         return "it answered without a checksum: is it of an older release?"
 
-    def _refused(self, outcome: datanode_pb2.RegionOutcome) -> str:
+    def _refused(self, route: Route, outcome: datanode_pb2.RegionOutcome) -> str:
+        self._leave_if_astray(route, outcome.message)
         if outcome.HasField("moved_to"):
             self._routes.told(outcome.moved_to)
         return outcome.message or datanode_pb2.Outcome.Name(outcome.outcome)

@@ -40,12 +40,12 @@ class Objects(ObjectsServicer):
 
     def __init__(
         self, machine: Machine, agreement: Agreement, copies: Copies, neighbours: Neighbours, peers: Mapping[str, str],
-        cluster_id: str,
+        cluster_id: str, generation: int,
     ) -> None:  # fmt: skip
         """`peers` are the addresses of all stores, by their names."""
         self._machine, self._agreement, self._copies, self._neighbours = machine, agreement, copies, neighbours
         self._names = {address: name for name, address in peers.items()} | {"": ""}
-        self._cluster_id = cluster_id
+        self._cluster_id, self._generation = cluster_id, generation
         self._shared_creates = asyncio.Semaphore(SHARED_CREATES_MAX)
 
     async def Create(self, request: pb.CreateRequest, context: Any) -> pb.CreateReply:
@@ -179,7 +179,9 @@ class Objects(ObjectsServicer):
         check_prefix(request.prefix)
         await self._agreement.caught_up()
         keys = self._machine.names.under(request.prefix, request.start_after, LISTED_MAX)
-        reply = pb.ListReply(keys=keys, more=len(keys) == LISTED_MAX, cluster_id=self._cluster_id)
+        reply = pb.ListReply(
+            keys=keys, more=len(keys) == LISTED_MAX, cluster_id=self._cluster_id, generation=self._generation
+        )
         left = LISTED_MAX - len(keys)
         for asked in request.also:
             if not left:

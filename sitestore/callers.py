@@ -8,6 +8,7 @@ from typing import Any
 
 from groundwork.core.errors import ForeignCluster, PermissionDenied
 from groundwork.core.manifest import COPIES_FOLDER
+from groundwork.raft.again import group_id
 from groundwork.runtime.config import Access
 from groundwork.runtime.rpc_checks import CheckedCalls, certificate_names
 
@@ -22,9 +23,9 @@ class Callers(CheckedCalls):
     Readers may look, as may metasrv for its dashboard. Operators and administrators may also move leadership.
     """
 
-    def __init__(self, cluster_id: str, group_id: str, peers: Collection[str], access: Access) -> None:
-        """Other stores must be of this `group_id`, which includes the generation. Clients only name the cluster."""
-        self._cluster_id, self._group_id = cluster_id, group_id
+    def __init__(self, cluster_id: str, generation: int, peers: Collection[str], access: Access) -> None:
+        """Other stores must be of this generation. Clients may also name an earlier one."""
+        self._cluster_id, self._generation, self._group_id = cluster_id, generation, group_id(cluster_id, generation)
         self._peers, self._nodes = frozenset(peers), frozenset(access.nodes)
         self._frontends = frozenset(access.frontends)
         self._operators = frozenset(access.operators + access.administrators)
@@ -37,6 +38,11 @@ class Callers(CheckedCalls):
         if method.startswith(_OF_CLIENTS) and request.cluster_id not in ("", self._cluster_id):
             whose = f"it is a store of cluster {self._cluster_id}, not of {request.cluster_id}"
             raise ForeignCluster(f"{whose}: correct this address in object_store.sites")
+        if method.startswith(_OF_CLIENTS) and request.generation > self._generation:
+            raise ForeignCluster(
+                f"it is a store of generation {self._generation}, which was given up for {request.generation}: stop it."
+                " If you have gone back to its generation on purpose, restart this program"
+            )
         names = certificate_names(context.auth_context())
         if names is None or names & self._peers:
             return

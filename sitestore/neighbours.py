@@ -157,4 +157,5 @@ class Neighbours:
             self._processes[name] = reply.process
             self._restarted()
         # What another cluster's store has is no reason for a witness to give up anything.
-        self.heard[name] = reply if reply.cluster_id == self._status().cluster_id else None
+        # Nor is what one store says under two names.
+        self.heard[name] = reply if (reply.cluster_id, reply.node_id) == (self._status().cluster_id, name) else None

@@ -85,10 +85,12 @@ class Service:
         self._own_name = OwnName(config, self._process, operators.values())
         self._slow_leader = SlowLeader(config.node_id, self._raft, self._machine, agreement, operators)
         check_says_role(config.tls, config.access)
-        callers = Callers(config.cluster_id, self._group_id, config.peers, config.access)
+        callers = Callers(config.cluster_id, config.generation, config.peers, config.access)
         self._server = shared_server([callers], config.tls)
         self._raft.register(self._server)
-        objects = Objects(self._machine, agreement, self._copies, self._neighbours, config.peers, config.cluster_id)
+        objects = Objects(
+            self._machine, agreement, self._copies, self._neighbours, config.peers, config.cluster_id, config.generation
+        )
         pb_grpc.add_ObjectsServicer_to_server(objects, self._server)
         pb_grpc.add_SitesServicer_to_server(Sites(agreement, self._copies), self._server)
         pb_grpc.add_OperatorsServicer_to_server(Operators(self.status, self._raft, operators), self._server)

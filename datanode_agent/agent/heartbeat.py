@@ -16,8 +16,9 @@ import structlog
 import uvloop
 
 from datanode_agent.agent.beating import Beating, Enrolled, HeartbeatResult, Lease, Now
+from groundwork.client.replica_calls import are_enough
 from groundwork.core.errors import MetasrvError
-from groundwork.core.heartbeat import STREAMS, Heartbeat
+from groundwork.core.heartbeat import STREAMS, Heartbeat, LeaseRefusal
 from groundwork.protos.metasrv.v1 import heartbeat_pb2
 from groundwork.runtime.clock import boottime_ms, rest, wall_ms
 from groundwork.runtime.config import TlsConfig
@@ -34,6 +35,10 @@ UNANSWERED_MIN = 2  # beats; one may be on its way when the process is held up
 _JOIN_S = 5.0
 
 
+def _is_foreign(reply: heartbeat_pb2.BeatReply) -> bool:
+    return reply.refusal == LeaseRefusal.FOREIGN_CLUSTER.value
+
+
 class _Link:
     """The stream to one replica."""
 
@@ -48,6 +53,7 @@ class _Link:
         self._backoff_s = BACKOFF_S_FIRST
         self._why = ""  # the replica hangs up
         self._is_away = False
+        self.is_foreign = False  # another cluster answered, and nobody else since
 
     def send(self, beat: bytes) -> None:
         """Where there is a stream now."""
@@ -99,9 +105,13 @@ class _Link:
         if reply.refused:
             self._why = reply.refused
             return
-        if self._is_away:
-            log.info("replica_answers", replica=self._address)
-        self._backoff_s, self._is_away = BACKOFF_S_FIRST, False
+        self.is_foreign = _is_foreign(reply)
+        if self.is_foreign:
+            self.hang_up("another cluster answers there")  # only a new stream follows a name that was put right
+        else:
+            if self._is_away:
+                log.info("replica_answers", replica=self._address)
+            self._backoff_s, self._is_away = BACKOFF_S_FIRST, False
         self._on_reply(self._address, reply)
 
 
@@ -187,7 +197,9 @@ class Heartbeats:
         return request
 
     def answered(self, replica: str, reply: heartbeat_pb2.BeatReply) -> None:
-        """An answer has come."""
+        """An answer has come. That of another cluster counts only where the own one can have no majority."""
+        if _is_foreign(reply) and not are_enough([link for link in self._links if link.is_foreign], self._links):
+            return
         every_s, self._unanswered, self._has_hung_up = self._beating.every_s, 0, False
         heard = self._beating.answered(replica, reply)
         if self._beating.every_s < every_s:

@@ -2,20 +2,20 @@
 
 The replica that answered last is asked first. What fails for a passing reason is asked of the next one, and again after
 a pause, until the caller's deadline. Changes carry a request id that stays the same over all tries, so that metasrv
-applies them once.
+applies them once. One address where another cluster answers is like one where nobody does.
 """
 
 import asyncio
 import math
 import uuid
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence, Sized
 from typing import Any, TypeVar
 
 import grpc
 import grpc.aio
 import msgspec
 
-from groundwork.core.errors import BadInput, Unknown
+from groundwork.core.errors import BadInput, ForeignCluster, Unknown
 from groundwork.core.ports import Clock
 from groundwork.protos.metasrv.v1 import admin_pb2, admin_pb2_grpc, catalog_pb2, catalog_pb2_grpc, types_pb2
 from groundwork.runtime.calls import plain_calls
@@ -39,6 +39,11 @@ PARTS_MAX = 1_000  # of a list of tables, each of some megabytes
 # Which method of which stub, given a channel: lambda channel: CatalogStub(channel).CreateTable
 DEADLINE_MS = 10_000
 Method = Callable[[grpc.aio.Channel], Callable[..., Awaitable[R]]]
+
+
+def are_enough(strangers: Sized, addresses: Sized) -> bool:
+    """Whether another cluster answers at so many addresses that the rest of them is no majority."""
+    return 2 * len(strangers) >= len(addresses)
 
 
 class ReplicaCalls:
@@ -105,6 +110,7 @@ class ReplicaCalls:
         asked: dict[asyncio.Task[R], int] = {}
         timer: asyncio.Task[None] | None = None
         leader = last = ""
+        strangers: set[int] = set()
         try:
             while turns or asked:
                 if last and self.clock.now_ms() >= until:
@@ -127,8 +133,10 @@ class ReplicaCalls:
                     if not isinstance(error, grpc.aio.AioRpcError):
                         raise error
                     reason = typed(error)
+                    if isinstance(reason, ForeignCluster):
+                        strangers.add(index)
                     # Without a reason of metasrv's own it may be the fault of this one: an older version, or a proxy.
-                    if not isinstance(reason, Unknown):
+                    if not isinstance(reason, Unknown | ForeignCluster) or are_enough(strangers, self.addresses):
                         raise reason from error
                     last = f"{self.addresses[index]}: {reason}"
                     leader = leader_hint(error) or leader
@@ -214,6 +222,7 @@ class ReplicaCalls:
         """
         turn = self._preferred  # it has answered last, and the first of all may be cut off
         broken = told = 0  # `told` are the events of that revision which were heard: one may have many
+        strangers: set[str] = set()
         while not self.closed:
             skipped, after = told, from_revision - (1 if told else 0)
             request = admin_pb2.EventsRequest(
@@ -221,6 +230,7 @@ class ReplicaCalls:
             )
             address = self.addresses[turn % len(self.addresses)]
             turn += 1
+            strangers.discard(address)
             stream = admin_pb2_grpc.AdminStub(self.channel(address)).Events(
                 request, timeout=(FOLLOW_MS if follow else EVENTS_MS_MAX) / 1000
             )
@@ -245,7 +255,10 @@ class ReplicaCalls:
                 raise_if_cancelled()
                 is_quiet = follow and error.code() is grpc.StatusCode.DEADLINE_EXCEEDED
                 broken, reason = 0 if is_quiet else broken + 1, typed(error)
-                if not isinstance(reason, Unknown) or (not follow and broken >= 3 * len(self.addresses)):
+                if isinstance(reason, ForeignCluster):
+                    strangers.add(address)
+                may_pass = isinstance(reason, Unknown | ForeignCluster) and not are_enough(strangers, self.addresses)
+                if not may_pass or (not follow and broken >= 3 * len(self.addresses)):
                     raise reason from error
                 if broken == 3 * len(self.addresses):
                     unreached(f"{address}: {reason}")

@@ -19,7 +19,7 @@ import grpc.aio
 import structlog
 
 from groundwork.client.catalog import CatalogClient
-from groundwork.client.replica_calls import DEADLINE_MS, ReplicaCalls
+from groundwork.client.replica_calls import DEADLINE_MS, ReplicaCalls, are_enough
 from groundwork.core.clocks import CLOCK_OFF_MS, Least
 from groundwork.core.database import Database
 from groundwork.core.errors import ForeignCluster, MetasrvError, Refused, Unknown
@@ -63,6 +63,7 @@ class RouteClient(CatalogClient):
         self._ready = asyncio.Event()
         self._foreign = asyncio.Event()
         self._why_foreign = ""
+        self._strangers: set[str] = set()  # the addresses where another cluster answered the last time
         self._complained = False
         self._last_failure = ""
         self._behind = 0  # how often in a row a replica that hears the leader was behind what is held
@@ -106,7 +107,7 @@ class RouteClient(CatalogClient):
         return f"no metasrv replica has sent its routes yet{self._last_failure}"
 
     async def foreign(self) -> str:
-        """Wait until a replica says, before any sent routes, that it belongs to another cluster; what it said."""
+        """Wait until half of the replicas say, before any sent routes, that they are another cluster; their words."""
         await self._foreign.wait()
         return self._why_foreign
 
@@ -265,9 +266,17 @@ class RouteClient(CatalogClient):
         self._behind = 0
         return True
 
+    def _met_stranger(self, address: str, why: str) -> None:
+        self._strangers.add(address)
+        if are_enough(self._strangers, self.calls.addresses):
+            self._why_foreign = why
+            if not self._ready.is_set():
+                self._foreign.set()
+
     async def _watch_one(self, address: str, anew: bool) -> bool:
         """Watch one replica until its stream breaks or stalls; whether it sent anything that counts."""
         heard = had_more = False
+        self._strangers.discard(address)
         began_ms, self._said_end_s = self._clock.now_ms(), int(self._ends_s())
         self._said_unreached = self.unreached()
         revision = 0 if anew else self.cache.revision
@@ -311,9 +320,7 @@ class RouteClient(CatalogClient):
         except grpc.aio.AioRpcError as error:
             why = typed(error)
             if isinstance(why, ForeignCluster):
-                self._why_foreign = str(why)
-                if not self._ready.is_set():
-                    self._foreign.set()
+                self._met_stranger(address, str(why))
             self._last_failure = f"; the last was {address}: {error.details() or error.code().name}"
             # While no replica can answer this comes again and again: said once until one was heard.
             say = log.info if heard or not self._complained else log.debug

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable
+from typing import TypedDict
 
 import grpc
 import grpc.aio
@@ -18,6 +19,13 @@ log = structlog.get_logger()
 TIMEOUT_S = 10.0
 UNREACHED_S = 60.0  # far more than a restart of a store takes
 CUT_OFF_S, CUT_OFF_S_MAX = 2.0, 32.0  # a store that failed is not asked for so long; twice that the next time
+
+
+class Meant(TypedDict):
+    """The stores that a request is for: those of this cluster, and of this generation or a later one."""
+
+    cluster_id: str
+    generation: int
 
 
 class Site:
@@ -51,9 +59,9 @@ class Site:
         """It was asked whether it works, and has not answered yet."""
         return self._trial is not None and not self._trial.done()
 
-    def try_out(self, cluster_id: str, ended: Callable[[], None]) -> None:
+    def try_out(self, meant: Meant, ended: Callable[[], None]) -> None:
         """Find out whether it works. It is asked for nothing else meanwhile."""
-        self._trial = asyncio.create_task(self.answers(pb.GetRequest(cluster_id=cluster_id)))
+        self._trial = asyncio.create_task(self.answers(pb.GetRequest(**meant)))
         self._trial.add_done_callback(lambda _: ended())
 
     async def close(self) -> None:

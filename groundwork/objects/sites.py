@@ -8,7 +8,8 @@ Calls go back to a store that failed once it has passed a trial, or when there i
 
 The first listing tells which cluster the stores belong to, and each later request names that cluster. So the store of
 another cluster, at a mistyped address, refuses writes that nobody would read. Datanodes and metasrv begin with a
-listing (generations.py).
+listing (generations.py). Requests also name the highest generation that a listing has told of. So the stores that
+were given up by `begin-again` refuse them, when they turn up again.
 """
 
 import asyncio
@@ -23,7 +24,7 @@ from groundwork.core.errors import AlreadyExists, Lost, NotFound, StoreRefused, 
 from groundwork.objects.batches import ALONE_MAX, Batches
 from groundwork.objects.keys import check_key, check_prefix
 from groundwork.objects.link import Link
-from groundwork.objects.site import TIMEOUT_S, Site
+from groundwork.objects.site import TIMEOUT_S, Meant, Site
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.rpc_errors import typed
@@ -46,15 +47,16 @@ class SitesStore:
     """The ObjectStore port. `addresses`: that of the own site first. A body above `logged_bytes` goes in pieces.
 
     With `without`, the address of another store, reads find what there would be if that one were lost. Where more
-    than `alone_max` small calls of one kind are under way, the others share messages.
+    than `alone_max` small calls of one kind are under way, the others share messages. With `cluster_id`, not even the
+    first listing is believed of another cluster's store.
     """
 
     def __init__(
         self, addresses: Sequence[str], tls: TlsConfig | None, logged_bytes: int = MESSAGE_BODY_MAX, without: str = "",
-        alone_max: int = ALONE_MAX,
+        alone_max: int = ALONE_MAX, cluster_id: str = "",
     ) -> None:  # fmt: skip
         self._addresses, self._tls, self._logged_bytes = addresses, tls, logged_bytes
-        self._without, self._cluster_id = without, ""
+        self._without, self._meant = without, Meant(cluster_id=cluster_id, generation=0)
         self._sites: list[Site] = []
         self.refusals_for_room = 0  # each store would have said the same, to anybody
         self._tried = asyncio.Event()
@@ -75,10 +77,10 @@ class SitesStore:
     async def create(self, key: str, body: bytes | memoryview) -> None:
         check_key(key)
         if len(body) <= self._logged_bytes:
-            request = pb.CreateRequest(key=key, body=bytes(body), cluster_id=self._cluster_id)
+            request = pb.CreateRequest(key=key, body=bytes(body), **self._meant)
             reply = await self._creates.call(request, key, len(body))
         else:
-            reply = await self._ask(f"create {key}", lambda site: _put(site, self._up, key, body, self._cluster_id))
+            reply = await self._ask(f"create {key}", lambda site: _put(site, self._up, key, body, self._meant))
         if reply.existed:
             raise AlreadyExists(f"{key} exists")
 
@@ -90,9 +92,7 @@ class SitesStore:
 
     async def _create_many(self, requests: Sequence[pb.CreateRequest]) -> Sequence[pb.CreateReply]:
         first, *also = requests
-        reply = await self._create(
-            pb.CreateRequest(key=first.key, body=first.body, cluster_id=self._cluster_id, also=also)
-        )
+        reply = await self._create(pb.CreateRequest(key=first.key, body=first.body, also=also, **self._meant))
         return [reply, *reply.also]
 
     async def get(self, key: str) -> bytes:
@@ -103,7 +103,7 @@ class SitesStore:
 
     async def get_part(self, key: str, start: int, end: int) -> bytes:
         check_key(key)
-        request = pb.ReadRequest(key=key, start=start, end=end, without=self._without, cluster_id=self._cluster_id)
+        request = pb.ReadRequest(key=key, start=start, end=end, without=self._without, **self._meant)
         body: bytes = await self._read_anywhere(
             f"get {key}", lambda site: _read(site, self._down, request, end - start)
         )
@@ -138,7 +138,7 @@ class SitesStore:
             check_key(key)
         found: list[pb.Found] = []
         for some in _parts(keys):
-            request = pb.GetRequest(keys=some, without=self._without, cluster_id=self._cluster_id)
+            request = pb.GetRequest(keys=some, without=self._without, **self._meant)
             reply = await self._read_anywhere(f"get {some[0]}", lambda site: site.stub.Get(request, timeout=TIMEOUT_S))  # noqa: B023  # awaited here
             found += reply.found
         return found
@@ -150,7 +150,7 @@ class SitesStore:
         if what != "left_out_bytes":
             return found.body if what == "body" else None
         # Without an end: the object may have been replaced meanwhile, by a larger one.
-        request = pb.ReadRequest(key=key, end=_NO_END, without=self._without, cluster_id=self._cluster_id)
+        request = pb.ReadRequest(key=key, end=_NO_END, without=self._without, **self._meant)
         try:
             body: bytes | None = await self._read_anywhere(
                 f"get {key}", lambda site: _read(site, self._down, request, found.left_out_bytes)
@@ -164,7 +164,7 @@ class SitesStore:
         keys: list[str] = []
         while True:
             after = keys[-1] if keys else start_after
-            request = pb.ListRequest(prefix=prefix, start_after=after, cluster_id=self._cluster_id)
+            request = pb.ListRequest(prefix=prefix, start_after=after, **self._meant)
             reply = await self._lists.call(request, prefix)
             keys += reply.keys
             if not reply.more:
@@ -174,13 +174,14 @@ class SitesStore:
         reply: pb.ListReply = await self._read_anywhere(
             _named("list", request.prefix, request.also), lambda site: site.stub.List(request, timeout=TIMEOUT_S)
         )
-        self._cluster_id = self._cluster_id or reply.cluster_id
+        if self._meant["cluster_id"] in ("", reply.cluster_id) and reply.generation >= self._meant["generation"]:
+            self._meant = Meant(cluster_id=reply.cluster_id, generation=reply.generation)
         return reply
 
     async def _list_many(self, requests: Sequence[pb.ListRequest]) -> Sequence[pb.ListReply]:
         first, *also = requests
         reply = await self._list(
-            pb.ListRequest(prefix=first.prefix, start_after=first.start_after, cluster_id=self._cluster_id, also=also)
+            pb.ListRequest(prefix=first.prefix, start_after=first.start_after, also=also, **self._meant)
         )
         return [reply, *reply.also]
 
@@ -188,7 +189,7 @@ class SitesStore:
         for key in keys:
             check_key(key)
         for some in _parts(keys):
-            request = pb.DeleteRequest(keys=some, cluster_id=self._cluster_id)
+            request = pb.DeleteRequest(keys=some, **self._meant)
             await self._ask(f"delete {some[0]}", lambda site: site.stub.Delete(request, timeout=TIMEOUT_S))  # noqa: B023  # awaited here
 
     async def _read_anywhere(self, what: str, call: Callable[[Site], Any]) -> Any:
@@ -262,7 +263,7 @@ class SitesStore:
             if ping.done() and ping.result():
                 return False
             others = [other for other in self._sites if other is not site and other.is_there]
-            request = pb.GetRequest(cluster_id=self._cluster_id)
+            request = pb.GetRequest(**self._meant)
             asked += (asyncio.create_task(other.answers(request)) for other in others)
             for answer in asyncio.as_completed(asked):
                 if await answer:
@@ -278,7 +279,7 @@ class SitesStore:
         stays = (error.details() or "").endswith(NO_BODY) and all(other.is_in_doubt for other in others)
         if stays or site.failed(error):
             for other in others:
-                other.try_out(self._cluster_id, self._tried.set)
+                other.try_out(self._meant, self._tried.set)
 
     async def _choose(self, full: Sequence[Site] = ()) -> Site:
         """The first that is there, and not `full`. While none is, one that can say what is wrong, or else the first."""
@@ -293,7 +294,7 @@ class SitesStore:
                 async with asyncio.timeout(LOOK_AGAIN_S):  # one that failed may be asked again meanwhile
                     await self._tried.wait()
         if there.is_in_doubt and (well := [site for site in sites if site.is_there and not site.is_in_doubt]):
-            there.try_out(self._cluster_id, self._tried.set)
+            there.try_out(self._meant, self._tried.set)
             return well[0]
         return there
 
@@ -306,10 +307,10 @@ def _parts(keys: Sequence[str]) -> Iterator[Sequence[str]]:
     return (keys[at : at + KEYS_MAX] for at in range(0, len(keys), KEYS_MAX))
 
 
-async def _put(site: Site, link: Link, key: str, body: bytes | memoryview, cluster_id: str) -> pb.CreateReply:
+async def _put(site: Site, link: Link, key: str, body: bytes | memoryview, meant: Meant) -> pb.CreateReply:
     async def requests() -> AsyncIterator[WithPiece]:
         for start in range(0, len(body), PIECE_BYTES):
-            request = pb.PutRequest(key="" if start else key, size=len(body), cluster_id=cluster_id)
+            request = pb.PutRequest(key="" if start else key, size=len(body), **meant)
             yield WithPiece(request, memoryview(body)[start : start + PIECE_BYTES])
 
     with link.time_for(len(body), TIMEOUT_S) as time_s:

@@ -8,10 +8,11 @@ import grpc.aio
 import msgspec
 from google.protobuf.message import DecodeError
 
-from groundwork.core.errors import MetasrvError
+from groundwork.core.errors import ForeignCluster, MetasrvError
 from groundwork.runtime.certificates import why_refused
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.rpc import MESSAGE_BYTES_MAX
+from groundwork.runtime.rpc_errors import typed
 from groundwork.runtime.served_calls import ANSWER, FOR_EVER_MS, HEAD, Failure, Metadata
 from groundwork.runtime.streams import Receive, Stream, connect
 
@@ -66,8 +67,8 @@ def read(answer: bytes, deserialize: Callable[[Any], Any]) -> Any:
 
 
 def is_denied(error: grpc.aio.AioRpcError) -> bool:
-    """Its connection is to be given up then: only a new one shows a certificate that was put right meanwhile."""
-    return error.code() is grpc.StatusCode.PERMISSION_DENIED
+    """Its connection is to be given up then: only a new one shows a certificate, or a name, that was put right."""
+    return error.code() is grpc.StatusCode.PERMISSION_DENIED or isinstance(typed(error), ForeignCluster)
 
 
 def error_of(code: grpc.StatusCode, details: str, trailing: Metadata = ()) -> grpc.aio.AioRpcError:

@@ -44,6 +44,9 @@ def _judged(found: Found, replicas: Sequence[Replica] = ()) -> tuple[Literal["do
     if len({reply.cluster_id for reply in answered}) > 1:
         whose = ", ".join(f"{reply.node_id} is of {reply.cluster_id}" for reply in answered)
         return "weak", f"the stores are not of one cluster and generation: {whose}; {_for_strangers(answered)}"
+    twice = [at for at, reply in found.items() if reply and sum(r.node_id == reply.node_id for r in answered) > 1]
+    if twice:
+        return "weak", f"no other site may be lost now: one store answers at {' and '.join(twice)}: correct the address"
     named = {reply.node_id: reply.witness_id or "none" for reply in answered if reply.HasField("witness_id")}
     if len(set(named.values())) > 1:
         whose = ", ".join(f"{name} has {witness}" for name, witness in named.items())

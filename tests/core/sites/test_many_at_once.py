@@ -52,7 +52,7 @@ async def _served(machine: Machine, bodies: Bodies) -> AsyncIterator[SitesStore]
     agreement = Agreement(consensus, machine, {}, "")
     copies = Copies(machine, bodies, workers, {}, agreement, consensus, "")
     neighbours = Neighbours(StatusReply, {}, 0, machine.both_have, agreement.caught_up)
-    add_ObjectsServicer_to_server(Objects(machine, agreement, copies, neighbours, {}, ""), server)
+    add_ObjectsServicer_to_server(Objects(machine, agreement, copies, neighbours, {}, "", 1), server)
     address = f"127.0.0.1:{free_ports(1)[0]}"
     listen(server, address, None)
     await consensus.start()

@@ -26,10 +26,13 @@ class CreateRequest(_message.Message):
     BODY_FIELD_NUMBER: _builtins.int
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     ALSO_FIELD_NUMBER: _builtins.int
+    GENERATION_FIELD_NUMBER: _builtins.int
     key: _builtins.str
     body: _builtins.bytes
     cluster_id: _builtins.str
     """here and below: as the first ListReply had it. Another cluster's store must not answer"""
+    generation: _builtins.int
+    """here and below: the highest that a ListReply had. A store of a lower one must not answer"""
     @_builtins.property
     def also(self) -> _containers.RepeatedCompositeFieldContainer[Global___CreateRequest]:
         """more of them, each as if it came by itself; only `key` and `body` count"""
@@ -41,10 +44,11 @@ class CreateRequest(_message.Message):
         body: _builtins.bytes = ...,
         cluster_id: _builtins.str = ...,
         also: _abc.Iterable[Global___CreateRequest] | None = ...,
+        generation: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "body", b"body", "cluster_id", b"cluster_id", "key", b"key"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "body", b"body", "cluster_id", b"cluster_id", "generation", b"generation", "key", b"key"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -86,11 +90,13 @@ class PutRequest(_message.Message):
     PIECE_FIELD_NUMBER: _builtins.int
     SIZE_FIELD_NUMBER: _builtins.int
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
+    GENERATION_FIELD_NUMBER: _builtins.int
     key: _builtins.str
     piece: _builtins.bytes
     size: _builtins.int
     """of the whole: when fewer bytes come, the connection broke, and it gets no name"""
     cluster_id: _builtins.str
+    generation: _builtins.int
     def __init__(
         self,
         *,
@@ -98,10 +104,11 @@ class PutRequest(_message.Message):
         piece: _builtins.bytes = ...,
         size: _builtins.int = ...,
         cluster_id: _builtins.str = ...,
+        generation: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "key", b"key", "piece", b"piece", "size", b"size"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "generation", b"generation", "key", b"key", "piece", b"piece", "size", b"size"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -115,11 +122,13 @@ class GetRequest(_message.Message):
     WITHOUT_FIELD_NUMBER: _builtins.int
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     PING_FIELD_NUMBER: _builtins.int
+    GENERATION_FIELD_NUMBER: _builtins.int
     without: _builtins.str
     """the address of a store that is not asked for what this one lacks: as if it were lost"""
     cluster_id: _builtins.str
     ping: _builtins.bool
     """only whether this process answers and its disk does not hang: the leader is not asked"""
+    generation: _builtins.int
     @_builtins.property
     def keys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
@@ -129,10 +138,11 @@ class GetRequest(_message.Message):
         without: _builtins.str = ...,
         cluster_id: _builtins.str = ...,
         ping: _builtins.bool = ...,
+        generation: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "keys", b"keys", "ping", b"ping", "without", b"without"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "generation", b"generation", "keys", b"keys", "ping", b"ping", "without", b"without"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -199,6 +209,7 @@ class ReadRequest(_message.Message):
     END_FIELD_NUMBER: _builtins.int
     WITHOUT_FIELD_NUMBER: _builtins.int
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
+    GENERATION_FIELD_NUMBER: _builtins.int
     key: _builtins.str
     start: _builtins.int
     end: _builtins.int
@@ -206,6 +217,7 @@ class ReadRequest(_message.Message):
     without: _builtins.str
     """as in GetRequest"""
     cluster_id: _builtins.str
+    generation: _builtins.int
     def __init__(
         self,
         *,
@@ -214,10 +226,11 @@ class ReadRequest(_message.Message):
         end: _builtins.int = ...,
         without: _builtins.str = ...,
         cluster_id: _builtins.str = ...,
+        generation: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "end", b"end", "key", b"key", "start", b"start", "without", b"without"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "end", b"end", "generation", b"generation", "key", b"key", "start", b"start", "without", b"without"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -254,10 +267,12 @@ class ListRequest(_message.Message):
     START_AFTER_FIELD_NUMBER: _builtins.int
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     ALSO_FIELD_NUMBER: _builtins.int
+    GENERATION_FIELD_NUMBER: _builtins.int
     prefix: _builtins.str
     """a folder, with its '/'"""
     start_after: _builtins.str
     cluster_id: _builtins.str
+    generation: _builtins.int
     @_builtins.property
     def also(self) -> _containers.RepeatedCompositeFieldContainer[Global___ListRequest]:
         """more of them; only `prefix` and `start_after` count"""
@@ -269,10 +284,11 @@ class ListRequest(_message.Message):
         start_after: _builtins.str = ...,
         cluster_id: _builtins.str = ...,
         also: _abc.Iterable[Global___ListRequest] | None = ...,
+        generation: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "cluster_id", b"cluster_id", "prefix", b"prefix", "start_after", b"start_after"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "cluster_id", b"cluster_id", "generation", b"generation", "prefix", b"prefix", "start_after", b"start_after"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -286,10 +302,13 @@ class ListReply(_message.Message):
     MORE_FIELD_NUMBER: _builtins.int
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     ALSO_FIELD_NUMBER: _builtins.int
+    GENERATION_FIELD_NUMBER: _builtins.int
     more: _builtins.bool
     """ask again, after the last of these"""
     cluster_id: _builtins.str
     """of the store that answers, without its generation"""
+    generation: _builtins.int
+    """of the store that answers. An older store says none"""
     @_builtins.property
     def keys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """sorted"""
@@ -305,10 +324,11 @@ class ListReply(_message.Message):
         more: _builtins.bool = ...,
         cluster_id: _builtins.str = ...,
         also: _abc.Iterable[Global___ListReply] | None = ...,
+        generation: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "cluster_id", b"cluster_id", "keys", b"keys", "more", b"more"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "cluster_id", b"cluster_id", "generation", b"generation", "keys", b"keys", "more", b"more"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -320,7 +340,9 @@ class DeleteRequest(_message.Message):
 
     KEYS_FIELD_NUMBER: _builtins.int
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
+    GENERATION_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
+    generation: _builtins.int
     @_builtins.property
     def keys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
@@ -328,10 +350,11 @@ class DeleteRequest(_message.Message):
         *,
         keys: _abc.Iterable[_builtins.str] | None = ...,
         cluster_id: _builtins.str = ...,
+        generation: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "keys", b"keys"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "generation", b"generation", "keys", b"keys"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,0 +1,33 @@
+"""Stores that were given up for a new generation turn up again, at an address that a datanode uses."""
+
+import asyncio
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from groundwork.core.errors import StoreUnavailable
+from groundwork.objects.sites import SitesStore
+from tests.stores import Stores
+
+
+async def test_p1_the_stores_of_an_earlier_generation_take_no_write(tmp_path: Path) -> None:
+    """P1: they work together, so they acknowledged rows that nobody would ever read."""
+    old, new = Stores(tmp_path / "old"), Stores(tmp_path / "new", generation=2)
+    for name, config in old.configs.items():
+        old.configs[name] = msgspec.structs.replace(config, cluster_id=new.configs[name].cluster_id)
+    await asyncio.gather(old.start(), new.start())
+    there = old.configs["store-1"].listen
+    store, other = SitesStore([new.configs["store-1"].listen, there], None), old.client()
+    try:
+        assert await store.list("") == []
+        await new.stop("store-1")
+        said = ""
+        while there not in said:  # the first may still go to the store that has gone
+            with pytest.raises(StoreUnavailable) as refused:
+                await store.create("lane", b"rows")
+            said = str(refused.value)
+            await asyncio.sleep(0.01)
+        assert await other.list("") == []
+    finally:
+        await asyncio.gather(store.close(), other.close(), old.stop(), new.stop())

@@ -53,10 +53,10 @@ async def check_copy(store: PatientStore, file: File, size: int, traffic: Traffi
 async def fault_of(shelf: Shelf, file: File, size: int, traffic: Traffic, workers: Workers, mark: bool) -> str:
     """What is wrong with a copy; "" where nothing is. With `mark`, the next backup is told to mend it.
 
-    So it is for one that a working store does not give, as on a bad sector. That raises Refused: each takes minutes.
+    So it is for one that a working store does not give, as on a bad sector. Only the first is waited for: minutes.
     """
     try:
-        await check_copy(shelf.store, file, size, traffic, workers)
+        await check_copy(shelf.store.once() if shelf.has_unreadable else shelf.store, file, size, traffic, workers)
     except Damaged as error:
         if mark:
             await shelf.store.put(file.mark, b"")
@@ -64,7 +64,8 @@ async def fault_of(shelf: Shelf, file: File, size: int, traffic: Traffic, worker
     except (Refused, StoreUnavailable) as error:
         if not mark or not await _is_marked(shelf, file):
             raise
-        raise Refused("store", f"a copy cannot be read, so the next backup makes it anew: {error}") from error
+        shelf.has_unreadable = True
+        return f"a copy cannot be read, so the next backup makes it anew: {error}"
     return ""
 
 

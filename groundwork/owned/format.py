@@ -5,10 +5,12 @@ import struct
 from typing import TypeVar
 
 import msgspec
+import structlog
 from zlib_ng.zlib_ng import crc32
 
 from groundwork.core.errors import OR_DAMAGED, Damaged, NewerFormat
 
+log = structlog.get_logger()
 VERSION = 1
 _HEAD = struct.Struct("<7sBI")
 _MAGIC = b"msrvown"
@@ -64,3 +66,12 @@ def decode(key: str, raw: bytes, kind: type[T]) -> T:
     if crc32(body) != crc:
         raise Damaged(f"{key} fails its checksum: restore a backup")
     return msgspec.msgpack.decode(body, type=kind)
+
+
+def has_commands(key: str, raw: bytes) -> bool:
+    """Not where it is damaged: it may be a mark."""
+    try:
+        return decode(key, raw, Record).kind is Kind.COMMANDS
+    except Damaged:
+        log.warning("metadata_record_damaged", key=key, means="a snapshot covers it, so nothing is lost")
+        return False

@@ -31,7 +31,7 @@ from groundwork.core.consensus import Applied, StateMachine
 from groundwork.core.errors import AlreadyExists, BadInput, Damaged, ForeignCluster, NotFound, StoreUnavailable
 from groundwork.core.ports import Clock, ObjectStore
 from groundwork.objects import generations
-from groundwork.owned.format import Kind, Record, Snapshot, decode, encode
+from groundwork.owned.format import Kind, Record, Snapshot, decode, encode, has_commands
 from groundwork.runtime.retry import get_each, while_unavailable
 from groundwork.runtime.turns import Replaced
 
@@ -44,8 +44,7 @@ MOVER = "who moved it into another store"  # as the old log names him
 RECORDS_MAX = 500  # since the last snapshot; then there is a new one
 READ_AT_ONCE = 32
 BACKOFF_MS, BACKOFF_MS_MAX = 20.0, 1_000.0
-SLICE_WAIT_MS = 10.0
-COME_MS = 500.0
+SLICE_WAIT_MS, COME_MS = 10.0, 500.0
 
 
 async def has_log(store: ObjectStore, clock: Clock, patience_ms: float = math.inf) -> bool:
@@ -114,10 +113,9 @@ class OwnedLog:
         self._store, self._clock, self._machine, self._patience_ms = store, clock, machine, patience_ms
         self._cluster_id, self._owner, self._records_max = cluster_id, owner, records_max
         self._process = secrets.token_hex(16)
-        self._swept = 0
+        self._swept = self._damaged = 0
         self._snapshot = 0  # where the newest one ends
-        self._revision = 0
-        self._next = 1
+        self._revision, self._next = 0, 1
         self._ended = False  # the last record that was read is an END
         self._last_owner = ""  # whose that record is
         self.term = 0  # the place of its mark: a later owner has a higher one
@@ -326,7 +324,11 @@ class OwnedLog:
 
     async def is_intact(self) -> bool:
         """Whether the store still has this process's last record, or its mark where a snapshot covers that record."""
-        return await self._is_mine(_key(self._next - 1 if self._next - 1 > self._snapshot else self.term))
+        at = self._next - 1 if self._next - 1 > self._snapshot else self.term
+        with contextlib.suppress(Damaged):
+            return await self._is_mine(_key(at))
+        self._damaged = at  # only the memory has what it said, so this process must go on: a snapshot is due
+        return True
 
     async def _is_mine(self, key: str) -> bool:
         """Whether the record is there, and this process's. Raises Replaced where it is another's."""
@@ -343,7 +345,7 @@ class OwnedLog:
     @property
     def is_long(self) -> bool:
         """Whether a snapshot is due."""
-        return self._next - 1 - self._snapshot >= self._records_max
+        return self._next - 1 - self._snapshot >= self._records_max or self._damaged > self._snapshot
 
     def compact(self) -> Coroutine[None, None, None]:
         """Keep the state as of this call as a snapshot, and delete what it covers. One at a time."""
@@ -365,10 +367,9 @@ class OwnedLog:
         """Delete the commands up to `end`, and older snapshots. Marks stay."""
         keys = await self._patiently(lambda: self._store.list(LOG, _key(self._swept)))
         covered = [key for key in keys if key <= _key(end)]
-        for start in range(0, len(covered), READ_AT_ONCE):
-            few = covered[start : start + READ_AT_ONCE]
+        for few in (covered[start : start + READ_AT_ONCE] for start in range(0, len(covered), READ_AT_ONCE)):
             found = zip(few, await self._get(few), strict=True)
-            await self._delete([key for key, raw in found if raw and decode(key, raw, Record).kind is Kind.COMMANDS])
+            await self._delete([key for key, raw in found if raw and has_commands(key, raw)])
         self._swept = end
         snapshots = await self._patiently(lambda: self._store.list(SNAPSHOTS))
         await self._delete([key for key in snapshots if key < _snapshot_key(end)])

@@ -38,7 +38,7 @@ class Compaction:
         self._writer: SnapshotWriter | None = None
         self._not_before_s = self._cut_not_before_s = 0.0
         self._cut_wanted = False
-        self._is_in_doubt = False  # whether the snapshot may have been deleted
+        self._is_in_doubt = False  # whether the snapshot may have been deleted, or is damaged
         self.snapshot = snapshot
 
     @property
@@ -81,6 +81,10 @@ class Compaction:
         """A leader's snapshot took the place of ours, and of the one being written."""
         self.abort()
         self.snapshot, self._cut_wanted = info, False
+
+    def doubt(self, info: SnapshotInfo) -> None:
+        """That snapshot cannot be read. Unless there is a newer one, one is due."""
+        self._is_in_doubt |= info is self.snapshot
 
     def abort(self) -> None:
         """Give up the snapshot being written."""

@@ -64,9 +64,9 @@ class Replica:
         self.core.before_append = self._divert
         self.signs = Signs(self.core, self.journal, self._filters, self._ballot, send)
         path = self._storage.snapshot_path
-        self._sender = SnapshotSender(config, self.core, self._filters, path, disk)
-        self._receiver = SnapshotReceiver(config, self.core, self._filters, self._storage, machine, self._installed)
         self._compaction = Compaction(config, self.core, self.journal, machine, path, disk, snapshot)
+        self._sender = SnapshotSender(config, self.core, self._filters, self._compaction, path, disk)
+        self._receiver = SnapshotReceiver(config, self.core, self._filters, self._storage, machine, self._installed)
         self.questions = Questions(config.others, config.quorum, config.heartbeat_ms / 1000)
         self._inbox: deque[tuple[str, pb.Message]] = deque()
         self._proposals = Proposals(config.limits, metrics)

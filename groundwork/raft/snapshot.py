@@ -116,6 +116,12 @@ def inspect(path: Path, cluster_id: str) -> SnapshotInfo:
     return info
 
 
+def verified(path: Path, cluster_id: str) -> Iterator[bytes]:
+    """As inspect(), a slice at a time."""
+    _read_header(path, cluster_id)
+    yield from slices(path)
+
+
 def slices(path: Path) -> Iterator[bytes]:
     """The slices in order, each verified. Raises Damaged."""
     with path.open("rb") as file:

@@ -3,10 +3,12 @@
 The leader hides the follower from the core meanwhile, sends chunks within a window of unacknowledged bytes, and asks
 again when it hears nothing. The follower writes to a file of its own, verifies the whole, restores it, and then
 renames it. A snapshot that covers no more than what the follower holds anyway is never installed (E14).
+
+The leader verifies what it sends: its file may be months old. Where that is damaged or gone, it writes a new one.
 """
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,12 +18,14 @@ import structlog
 from groundwork.core.consensus import StateMachine
 from groundwork.core.errors import Damaged, ForeignCluster
 from groundwork.protos.raft.v1 import raft_pb2 as pb
+from groundwork.raft.compaction import Compaction
 from groundwork.raft.config import RaftConfig
 from groundwork.raft.core import Core
 from groundwork.raft.filters import Filters
 from groundwork.raft.journal import DiskFull
+from groundwork.raft.journal_header import WHAT_TO_DO
 from groundwork.raft.library import now_s
-from groundwork.raft.snapshot import SnapshotInfo, inspect, slices
+from groundwork.raft.snapshot import SnapshotInfo, inspect, slices, verified
 from groundwork.raft.storage import Storage
 from groundwork.runtime.disk import FULL, Disk
 
@@ -32,19 +36,32 @@ PATIENCE_MAX = 16
 class _Outgoing:
     """One follower's transfer. The file stays readable when a newer snapshot takes its name."""
 
-    def __init__(self, descriptor: int, info: SnapshotInfo) -> None:
+    def __init__(self, info: SnapshotInfo, unverified: Iterator[bytes]) -> None:
         self.info = info
-        self.descriptor = descriptor
+        self.descriptor = -1  # while the file cannot be sent: the follower only hears that it has a leader
+        self._unverified, self._verified = unverified, 0
         self.sent = self.acknowledged = 0
         self.sent_s = self.progress_s = now_s()
         self.patience = 1  # times the usual wait before a window is sent again: on a slow link that only holds it up
+
+    def next_chunk(self, size: int) -> bytes:
+        """What comes behind `sent`. Raises Damaged, ForeignCluster, OSError."""
+        data = os.pread(self.descriptor, size, self.sent)
+        if not data:
+            raise Damaged(f"it ends after {self.sent} of {self.info.size_bytes} bytes")
+        while self._verified < self.sent + len(data) and (piece := next(self._unverified, None)) is not None:
+            self._verified += len(piece)
+        return data
 
 
 class SnapshotSender:
     """The leader's side."""
 
-    def __init__(self, config: RaftConfig, core: Core, filters: Filters, path: Path, disk: Disk) -> None:
+    def __init__(
+        self, config: RaftConfig, core: Core, filters: Filters, compaction: Compaction, path: Path, disk: Disk
+    ) -> None:
         self._core, self._filters, self._path, self._disk = core, filters, path, disk
+        self._compaction, self._cluster_id = compaction, config.cluster_id
         self._chunk = config.limits.chunk_bytes
         self._window = config.limits.chunk_bytes * config.limits.chunks_in_flight_max
         self._again_s = config.append_period_ms / 1000
@@ -59,14 +76,29 @@ class SnapshotSender:
     def begin(self, peer: str, info: SnapshotInfo) -> None:
         """The core cannot serve `peer` from its journal."""
         self._filters.hide(peer)
-        self._outgoing[peer] = _Outgoing(self._disk.open(self._path), info)
+        transfer = self._outgoing[peer] = _Outgoing(info, verified(self._path, self._cluster_id))
         log.info("snapshot_transfer_began", peer=peer, index=info.index, size_bytes=info.size_bytes)
+        try:
+            transfer.descriptor = self._disk.open(self._path)
+        except OSError as error:
+            self._give_up(transfer, error)
+
+    def _give_up(self, transfer: _Outgoing, error: Exception) -> None:
+        """It waits for another snapshot."""
+        log.error("snapshot_damaged", reason=_fault(error), means="it is written anew from memory: look at the disk")
+        self._close(transfer)
+        self._compaction.doubt(transfer.info)
+
+    def _close(self, transfer: _Outgoing) -> None:
+        if transfer.descriptor >= 0:
+            self._disk.close(transfer.descriptor)
+            transfer.descriptor = -1
 
     def end(self, peer: str) -> None:
         """Its next entry is in the journal, or its stream broke, or this replica does not lead any more."""
         transfer = self._outgoing.pop(peer, None)
         if transfer is not None:
-            self._disk.close(transfer.descriptor)
+            self._close(transfer)
             self._filters.show(peer)
 
     def end_all(self) -> None:
@@ -100,17 +132,27 @@ class SnapshotSender:
         if not self._outgoing:
             return
         now = now_s()
-        for peer, transfer in self._outgoing.items():
+        for peer, transfer in list(self._outgoing.items()):
+            if transfer.descriptor < 0 and transfer.info is not self._compaction.snapshot:
+                self.end(peer)  # the next send begins again with the new one
+                continue
             if now - transfer.progress_s > transfer.patience * self._restart_s:
                 transfer.sent, transfer.progress_s = transfer.acknowledged, now
                 transfer.patience = min(PATIENCE_MAX, 2 * transfer.patience)
-            size = transfer.info.size_bytes
-            while transfer.sent < size and transfer.sent - transfer.acknowledged < self._window:
-                data = os.pread(transfer.descriptor, self._chunk, transfer.sent)
-                self._post(peer, transfer, transfer.sent, data)
-                transfer.sent += len(data)
+            if transfer.descriptor >= 0:
+                self._fill_window(peer, transfer)
             if now - transfer.sent_s >= self._again_s:
                 self._post(peer, transfer, transfer.acknowledged, b"")
+
+    def _fill_window(self, peer: str, transfer: _Outgoing) -> None:
+        while transfer.sent < transfer.info.size_bytes and transfer.sent - transfer.acknowledged < self._window:
+            try:
+                data = transfer.next_chunk(self._chunk)
+            except (Damaged, ForeignCluster, OSError) as error:
+                self._give_up(transfer, error)
+                return
+            self._post(peer, transfer, transfer.sent, data)
+            transfer.sent += len(data)
 
     def _post(self, peer: str, transfer: _Outgoing, offset: int, data: bytes) -> None:
         transfer.sent_s = now_s()
@@ -124,6 +166,11 @@ class SnapshotSender:
             sequence=self._filters.next_sequence(),
         )
         self._filters.post(peer, pb.Message(snapshot_chunk=chunk))
+
+
+def _fault(error: Exception) -> str:
+    """Without the advice for a replica that does not start."""
+    return str(error).removesuffix(f". {WHAT_TO_DO}")
 
 
 @dataclass(frozen=True)
@@ -210,7 +257,7 @@ class SnapshotReceiver:
         try:
             info = inspect(self._part, self._cluster_id)
         except (Damaged, ForeignCluster) as error:
-            log.warning("snapshot_refused", peer=peer, reason=str(error))
+            log.warning("snapshot_refused", peer=peer, reason=_fault(error))
             self.close()
             return
         self._disk.close(self._descriptor)

@@ -81,7 +81,7 @@ class KafkaLog:
 
     async def _open(self, producer: AIOKafkaProducer, partition: Partition, lane: Lane) -> int:
         """Put the OPEN mark where there is nothing yet; its position. The others are fenced by now."""
-        tail = await tail_of(partition)
+        tail = await tail_of(lane, partition)
         if tail.sealed:
             raise Sealed(f"lane {lane} was sealed before it was opened: this incarnation is over")
         if tail.nonce and tail.nonce != self._nonce:
@@ -103,7 +103,7 @@ class KafkaLog:
             while True:
                 try:
                     await partition.fence()
-                    tail = await tail_of(partition)
+                    tail = await tail_of(lane, partition)
                     if tail.stray and decode_object(tail.stray, lane, claims_of(tail.stray)[0]).damage is None:
                         tail = tail._replace(end=0)  # its topic was deleted and made again: this is not its log
                     if not tail.sealed:
@@ -126,7 +126,7 @@ class KafkaLog:
             if start >= until:
                 return
             if end is not None:  # a lane that goes on is looked at often: there the read itself finds what is trimmed
-                _check_holds(lane, await tail_of(partition), start, end)
+                _check_holds(lane, await tail_of(lane, partition), start, end)
             try:
                 async for chunk in self._chunks(lane, partition, start, until):
                     yield chunk
@@ -166,7 +166,7 @@ class KafkaLog:
                 return
             topic = self._topics.name(lane)
             async with told_as_a_store(), self._brokers.partition(topic) as partition:
-                tail = await tail_of(partition)
+                tail = await tail_of(lane, partition)
             if below > tail.end:
                 log.warning("lane_trim_clamped", lane=str(lane), below=below, end=tail.end)
                 below = tail.end
@@ -186,7 +186,8 @@ class KafkaLog:
 
 def _check_no_hole(lane: Lane, partition: Partition, between: range) -> None:
     if any(hole in between for hole in partition.holes):
-        raise Trimmed(f"Kafka has compacted lane {lane} before position {between.stop}: see docs/kafka.md", between)
+        said = f"Kafka has compacted lane {lane} before position {between.stop}, or has it damaged: see docs/kafka.md"
+        raise Trimmed(said, between)
 
 
 def _check_holds(lane: Lane, tail: Tail, start: int, end: int) -> None:
@@ -201,8 +202,8 @@ def _check_holds(lane: Lane, tail: Tail, start: int, end: int) -> None:
         )
 
 
-async def tail_of(partition: Partition) -> Tail:
-    """What its last record says."""
+async def tail_of(lane: Lane, partition: Partition) -> Tail:
+    """What its last record says. A hole behind that belongs to the lane, so that readers miss what was there."""
     start, behind = await partition.bounds()
     back = 2  # the last one may be a mark of the brokers
     while behind > start:
@@ -211,12 +212,13 @@ async def tail_of(partition: Partition) -> Tail:
         async with asyncio.timeout(REQUEST_MS / 1000):
             async for records in partition.read(at, behind):
                 last = records[-1] if records else last
+        end = max([start, *(hole + 1 for hole in partition.holes if hole < behind)])
         if last is not None:
             seq, nonce = claims_of(last.value)
-            sealed = last.value[4:5] == bytes([ObjectKind.SEAL])
+            sealed = last.value[4:5] == bytes([ObjectKind.SEAL]) and not decode_object(last.value, lane, seq).damage
             stray = last.value if not sealed and seq > last.offset else b""
-            return Tail(start, seq if sealed else last.offset + 1, sealed, nonce, stray)
+            return Tail(start, seq if sealed else max(end, last.offset + 1), sealed, nonce, stray)
         if at == start:
-            break
+            return Tail(start, end, False, b"")
         back *= 8
     return Tail(start, start, False, b"")

@@ -57,7 +57,7 @@ class Partition:
 
     def __init__(self, client: Client, topic: str, leaders: dict[str, int]) -> None:
         self._client, self.topic, self._leaders = client, topic, leaders
-        self.holes: list[int] = []  # where a fetch found offsets without a record: compaction has taken those
+        self.holes: list[int] = []  # where a fetch found offsets without a record: compacted, or damaged
         self._coordinator: int | None = None
         self._producer = (-1, -1)  # its id and epoch, once the transactional id is taken
 
@@ -89,9 +89,10 @@ class Partition:
         found, batches = list[Record](), MemoryRecords(raw)
         while batches.has_next():
             batch, before = batches.next_batch(), len(found)
-            if not batch.is_control_batch:  # the brokers' own marks
-                found += (Record(record.offset, record.value) for record in batch if record.offset >= start)
-            if batch.next_offset - start > (1 if batch.is_control_batch else len(found) - before):
+            is_whole = batch.validate_crc()
+            is_mark = batch.is_control_batch and is_whole  # the brokers' own
+            found += (record for record in _records_of(batch, is_whole) if start <= record.offset < batch.next_offset)
+            if batch.next_offset - start > (1 if is_mark else len(found) - before):
                 self.holes.append(start)
             start = batch.next_offset
         return found, start
@@ -186,6 +187,16 @@ class Partition:
                 raise for_code(told.error_code)
             self._coordinator = told.coordinator_id
         return self._coordinator
+
+
+def _records_of(batch: Any, is_whole: bool) -> list[Record]:
+    """Empty where it is too damaged for that. A checksum of Kafka that fails is no reason: each record has ours."""
+    try:
+        return [] if batch.is_control_batch else [Record(record.offset, record.value or b"") for record in batch]
+    except Exception:  # as each decompressor has its own
+        if is_whole:
+            raise
+        return []
 
 
 def _part(answer: Any) -> Any:

@@ -2,9 +2,10 @@
 
 import pytest
 
-from groundwork.core.errors import Refused, StoreRefused, StoreUnavailable
-from metasrv_backup.checking import damage
+from groundwork.core.errors import StoreRefused, StoreUnavailable
+from metasrv_backup.checking import damage, fault_of
 from metasrv_backup.core.documents import DAMAGED, FILES, file_of
+from metasrv_backup.patience import PATIENCE_MS
 from metasrv_backup.pruning import prune
 from metasrv_backup.traffic import Traffic
 from tests.core.backup.world import World
@@ -93,15 +94,15 @@ def test_a_copy_that_was_only_read_wrongly_counts_again() -> None:
 
 @pytest.mark.parametrize("error", [StoreUnavailable, StoreRefused])
 def test_a_copy_that_the_store_does_not_give_is_mended_too(error: type[StoreUnavailable]) -> None:
-    """A bad sector or an archived object got no mark, so each later backup named it."""
+    """A bad sector or an archived object got no mark, so each later backup named it. One proof finds them all."""
 
     async def main() -> None:
-        world = World(1)
+        world = World(3)
         for region in world.regions.values():
             await region.move()
             region.write()
         await world.take()
-        bad = {min(key for key in world.backups.objects if key.startswith(FILES))}
+        bad = {key for key in world.backups.objects if key.startswith(FILES)}
 
         async def bad_sector(operation: str, key: str, _when: str) -> None:
             if operation == "delete":
@@ -110,9 +111,11 @@ def test_a_copy_that_the_store_does_not_give_is_mended_too(error: type[StoreUnav
                 raise error("Input/output error")
 
         shelf = world.shelf(gate=bad_sector)
-        contents = await shelf.contents(await shelf.record())
-        with pytest.raises(Refused, match="the next backup makes it anew"):
-            await damage(shelf, contents, Traffic(world.clock), InlineWorkers(), lambda _: None, mark=True)
+        began_ms, traffic = world.clock.now_ms(), Traffic(world.clock)
+        for file in sorted(bad):  # as a proof does, from region to region
+            assert "makes it anew" in await fault_of(shelf, file_of(file), 1, traffic, InlineWorkers(), mark=True)
+        assert len(await shelf.marked()) == len(bad) > 2
+        assert world.clock.now_ms() - began_ms < 2 * PATIENCE_MS
         began_ms = world.clock.now_ms()
         await world.taking(shelf).run()
         assert world.clock.now_ms() - began_ms < 60_000, "systemd gives a follower two minutes for its first backup"

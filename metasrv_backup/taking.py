@@ -100,10 +100,12 @@ class Taking:
         self._held = await self._cluster.held(region_ids)
         regions = await self._all(region_ids, before.tables)
         catalog = await catalog_behind(self._cluster, self._clock, regions)
-        if before.tables.keys() - catalog.tables.keys():  # a new table may have taken the rows of a dropped one
-            new = [r for key, table in catalog.tables.items() if key not in before.tables for r in table.region_ids]
-            self._progress = self._progress._replace(of_regions=len(region_ids) + len(new))
-            regions |= await self._all(new, catalog.tables)
+        if before.tables.keys() - catalog.tables.keys():  # any table may have taken the rows of a dropped one since
+            again = [region_id for table in catalog.tables.values() for region_id in table.region_ids]
+            self._progress = self._progress._replace(regions=0, of_regions=len(again))
+            held = await self._cluster.held(again)
+            self._held = self._held._replace(settled=held.settled, versions=held.versions)
+            regions |= await self._all(again, catalog.tables)
             catalog = await catalog_behind(self._cluster, self._clock, regions)
         contents = catalog.contents(regions)
         record = self._record(contents, began_ms)

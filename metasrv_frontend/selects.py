@@ -287,6 +287,7 @@ class Selects:
         await self._catalog.heard(asker.until_ms)
         statement = await self._in_engine_words(statement, asker)
         asked = Query(statement.text, (), asker.session, analyzes=statement.analyzes, expired_at_ms=asker.expired_at_ms)
+        asked = replace(asked, present_ns=self._ingest.now_ns())
         # Also within a change: its refusal or its count tells of tables, views and their rows.
         query = await self._with_named(asked, statement) if "r" in asker.user.mode else asked
         for _ in range(TABLES_OF_QUERY_MAX):

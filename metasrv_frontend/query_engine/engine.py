@@ -35,6 +35,7 @@ from metasrv_frontend.core.session import CATALOG, STORED, UTC, Session, TableNa
 from metasrv_frontend.core.spelled_out import spelled_bytes
 from metasrv_frontend.core.sql.quoting import quoted
 from metasrv_frontend.query_engine.answering import BESIDE_BYTES, begin, data_bytes, make_own_folder
+from metasrv_frontend.query_engine.present import hold_the_present
 from metasrv_frontend.query_engine.splitting import frame_of, register, split
 from metasrv_frontend.query_engine.wire import Answer, Query, Question, Wire
 
@@ -174,6 +175,7 @@ class QueryEngine:
     def _session(self, query: Query, data: Regions) -> SessionContext:
         database, zone = query.session.database, query.session.zone
         session = self._context(database, zone)
+        hold_the_present(session, query)
         found: dict[tuple[str, str], list[list[pa.RecordBatch]]] = {}
         for table in query.tables:
             schema = arrow_schema(table.schema) if zone == UTC else in_zone(arrow_schema(table.schema), zone)

@@ -245,7 +245,7 @@ class Engines:
         time of day. Raises QueryFailed, NoSuchTable.
         """
         question = Question(query)
-        key = msgspec.msgpack.encode(question)
+        key = msgspec.msgpack.encode(msgspec.structs.replace(query, present_ns=0))
         planned = self._planned.pop(key, None)
         if planned is None:
             answer, _ = await self._ask(question, [])

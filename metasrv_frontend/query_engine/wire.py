@@ -34,6 +34,7 @@ class Query(msgspec.Struct, frozen=True):
     views: tuple[ViewText, ...] = ()  # each behind those that it reads
     analyzes: bool = False  # an EXPLAIN that runs the query, too
     expired_at_ms: int = 0  # where regions send expired rows too: the wall time by which only STORED has them
+    present_ns: int = 0  # what now() is, both when it is planned and when it runs; 0: the engine looks at its clock
 
 
 class Question(msgspec.Struct, frozen=True):

@@ -263,3 +263,32 @@ def test_a_table_that_replaces_another_meanwhile_is_in_the_backup(monkeypatch: p
         assert (record.tables, record.rows) == (1, 2)
 
     run_sim(main())
+
+
+@pytest.mark.parametrize("follows", [False, True])
+def test_a_table_that_was_there_may_take_the_rows_of_a_dropped_one(
+    monkeypatch: pytest.MonkeyPatch, follows: bool
+) -> None:
+    """P1: it was made before the backup began, and filled after its turn. The backup had the rows in neither table."""
+
+    async def main() -> None:
+        world = World(1)
+        for region in world.regions.values():
+            await region.move()
+            if region.table.table_id == 2:
+                region.write()
+        await world.take()
+        looks = iter(range(100))
+
+        async def catalog() -> Catalog:
+            if next(looks) == 1:
+                del world.tables[2]
+                for region in world.regions.values():
+                    region.write()
+            return Catalog(dict(world.tables), {})
+
+        monkeypatch.setattr(world, "catalog", catalog)
+        record = await world.take(world.shelf() if follows else None)
+        assert (record.tables, record.rows) == (1, 2)
+
+    run_sim(main())

@@ -1,7 +1,10 @@
 """Questions that are half answered when a region's owner is lost, or when nobody waits for them any more."""
 
 import asyncio
+from functools import partial
 from pathlib import Path
+
+import pytest
 
 from groundwork.runtime.clock import SystemClock
 from tests.integration.agent.replica import until
@@ -63,3 +66,16 @@ async def test_a_question_that_nobody_waits_for_ends_everywhere(tmp_path: Path) 
         assert not (room.held or queries.running or queries.memory.held)
         assert len(node.wire.scans) == 1, "nobody asks again"
         print(f"nothing was held any more after {clock.now_ms() - began_ms:.0f} ms")
+
+
+@pytest.mark.parametrize("now", ["now()", "current_timestamp"])
+async def test_the_present_stays_while_regions_are_read(tmp_path: Path, now: str) -> None:
+    """Rows were read for the window of the plan, and then held against a later one: none was left."""
+    async with cluster(tmp_path) as c:
+        w, clock = c.world, SystemClock()
+        tenths = range(clock.wall_ms() // 100 - 100, clock.wall_ms() // 100 + 1_000)
+        assert (await w.write("\n".join(f"m v=1 {tenth * 10**8}" for tenth in tenths))).status_code == 204
+        c.nodes["dn-1"].wire.after_piece = partial(clock.sleep, 250)
+        window = f"greptime_timestamp >= {now} - INTERVAL '1 second' AND greptime_timestamp < {now}"
+        here = "last_value(v ORDER BY greptime_timestamp) IGNORE NULLS"  # regions cannot compute that
+        assert await w.rows(f"SELECT count(*), {here} FROM m WHERE {window}") == [[10, 1]]

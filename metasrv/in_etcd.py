@@ -35,7 +35,10 @@ def guarded_etcd(config: MetasrvConfig, machine: Machine, store: ObjectStore, cl
     """The consensus of one replica."""
     assert config.etcd is not None  # load() has checked it
     group, notes = group_id(config.cluster_id, config.generation), Notes(config, machine, store, clock)
-    return EtcdConsensus(config.etcd, group, config.node_id, config.peers, machine, clock, guard=notes)
+    return EtcdConsensus(
+        config.etcd, group, config.node_id, config.peers, machine, clock, guard=notes,
+        level=lambda: machine.state.feature_level,
+    )  # fmt: skip
 
 
 class Notes(Guard):

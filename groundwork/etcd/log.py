@@ -15,27 +15,31 @@ The leader's term is the revision at which etcd wrote `leader`. The rules, each 
 - What a leader left unfinished ends where the next batch begins.
 - Records are deleted by the transaction that makes a snapshot of them count.
 - Where somebody else has deleted a record or the snapshot, the leader writes a new snapshot from its memory.
+- Nothing is applied that fails its checksum: etcd gives out what its file holds, and does not check it.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Coroutine, Iterator
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 
 import msgspec
 import structlog
+from zlib_ng.zlib_ng import crc32
 
 from groundwork.core.consensus import Applied, StateMachine
-from groundwork.core.errors import Damaged, NewerFormat, StoreRefused, StoreUnavailable, Unknown
+from groundwork.core.errors import OR_DAMAGED, Damaged, NewerFormat, StoreRefused, StoreUnavailable, Unknown
 from groundwork.etcd.client import Client, delete, get, put, unchanged
 from groundwork.protos.etcd.v1 import etcd_pb2 as pb
 from groundwork.runtime.turns import Replaced
 
 log = structlog.get_logger()
 VERSION = 1
+SUMMED, SUMMED_LEVEL = 2, 2  # the version of a record that has a checksum, and the feature level from which it may
 FIRST, LAST = 1, 2  # of a batch: flags of a record
 PIECE_BYTES = 512 << 10  # etcd takes requests of up to 1.5 MiB, unless it is told otherwise
 RECORDS_MAX, RECORD_BYTES_MAX = 5_000, 64 << 20  # since the last snapshot; then there is a new one
 SLICE_WAIT_S = 0.01
-_LENGTH_BYTES = 4
+_LENGTH_BYTES = _SUM_BYTES = 4
+_CURE = "check the disk of this member of etcd, and replace the member. If it is the only one, restore a backup of etcd"
 
 
 class Snapshot(msgspec.Struct, frozen=True, array_like=True):
@@ -45,15 +49,48 @@ class Snapshot(msgspec.Struct, frozen=True, array_like=True):
     at: int
     revision: int
     pieces: int
+    crc: int | None = None  # see _sum_of(). Release 0.5 writes none, and passes over it
+
+
+def _sum_of(at: int, revision: int, pieces_crc: int) -> int:
+    return crc32(msgspec.msgpack.encode((at, revision)), pieces_crc)
+
+
+def _snapshot_in(found: pb.KeyValue) -> Snapshot:
+    """Raises Damaged."""
+    try:
+        return msgspec.msgpack.decode(found.value, type=Snapshot)
+    except msgspec.DecodeError as error:
+        raise Damaged(f"{found.key.decode()} in etcd is damaged ({error}): {_CURE}") from error
+
+
+def _record_of(key: str, flags: int, piece: bytes, level: int) -> bytes:
+    if level < SUMMED_LEVEL:
+        return bytes((VERSION, flags)) + piece
+    record = bytes((SUMMED, flags)) + piece
+    return record + crc32(record, crc32(key.encode())).to_bytes(_SUM_BYTES, "big")
+
+
+def _piece_in(record: pb.KeyValue) -> tuple[int, bytes]:
+    """The inverse: its flags and its piece. Raises Damaged, NewerFormat."""
+    key, (version, flags) = record.key.decode(), record.value[:2]
+    if version > SUMMED:
+        raise NewerFormat(f"{key} in etcd has format {version}: run the newer release. {OR_DAMAGED}")
+    if version == VERSION:
+        return flags, record.value[2:]
+    piece = record.value[2:-_SUM_BYTES]
+    if record.value != _record_of(key, flags, piece, SUMMED_LEVEL):
+        raise Damaged(f"{key} in etcd fails its checksum: {_CURE}")
+    return flags, piece
 
 
 class EtcdLog:
-    """The log as a replica reads it: every record, in order, into its machine."""
+    """The log as a replica reads it: every record, in order, into its machine. `level`: its feature level."""
 
-    def __init__(self, prefix: str, machine: StateMachine) -> None:
+    def __init__(self, prefix: str, machine: StateMachine, level: Callable[[], int] = lambda: 1) -> None:
         self.leader, self.snapshot = f"{prefix}leader", f"{prefix}snapshot"
         self.watched = (self.leader, f"{self.snapshot}\0")  # without its pieces
-        self.prefix, self.machine = prefix, machine
+        self.prefix, self.machine, self.level = prefix, machine, level
         self.at = 0  # the last record that was read
         self._last: pb.KeyValue | None = None  # that record; None where it came with a snapshot
         self.revision = 0  # the last command that was applied
@@ -78,9 +115,9 @@ class EtcdLog:
         """
         now = await etcd.do(get(self.leader), get(self.snapshot), get(self.record(self.at)))
         leader, newest, last = (answer.response_range.kvs for answer in now.responses)
-        found = msgspec.msgpack.decode(newest[0].value, type=Snapshot) if newest else None
+        found = _snapshot_in(newest[0]) if newest else None
         if found is not None and found.version > VERSION:
-            raise NewerFormat(f"the snapshot in etcd has format {found.version}: run the newer release")
+            raise NewerFormat(f"the snapshot in etcd has format {found.version}: run the newer release. {OR_DAMAGED}")
         if found is not None and found.at >= self.at:
             await self._restore(etcd, found, now.header.revision)
         elif self.at and list(last) != [self._last]:
@@ -94,14 +131,16 @@ class EtcdLog:
         return now.header.revision, leader[0] if leader else None
 
     async def _restore(self, etcd: Client, found: Snapshot, revision: int) -> None:
-        held, slices, count = bytearray(), list[bytes](), 0
+        held, slices, count, crc = bytearray(), list[bytes](), 0, 0
         prefix = self.pieces(found.at)
         async for piece in etcd.read(prefix, f"{prefix}~", revision):
             held += piece.value
-            count += 1
+            count, crc = count + 1, crc32(piece.value, crc)
             while len(held) >= (end := _LENGTH_BYTES + int.from_bytes(held[:_LENGTH_BYTES], "big")):
                 slices.append(bytes(held[_LENGTH_BYTES:end]))
                 del held[:end]
+        if count == found.pieces and found.crc not in (None, _sum_of(found.at, found.revision, crc)):
+            raise Damaged(f"{self.snapshot} in etcd fails its checksum: {_CURE}")
         if held or count != found.pieces:
             raise Damaged(f"{prefix} in etcd has {count} of {found.pieces} pieces: restore a backup")
         self.machine.restore(slices)
@@ -109,20 +148,18 @@ class EtcdLog:
         self._pieces.clear()
 
     def take(self, record: pb.KeyValue) -> None:
-        """The next record. Raises Damaged where one is missing."""
+        """The next record. Raises Damaged where one is missing, or is not what was written."""
         if record.key.decode() != self.record(self.at + 1):
             raise Damaged(
                 f"after record {self.at:x} of the log in etcd comes {record.key.decode()}: start this replica again, "
                 "and restore a backup where it says the same. Do not stop replicas that still run"
             )
-        version, flags = record.value[:2]
-        if version > VERSION:
-            raise NewerFormat(f"{record.key.decode()} in etcd has format {version}: run the newer release")
+        flags, piece = _piece_in(record)
         self.at, self._last = self.at + 1, record
         self.size += len(record.value)
         if flags & FIRST:
             self._pieces.clear()
-        self._pieces.append(record.value[2:])
+        self._pieces.append(piece)
         if flags & LAST:
             commands = msgspec.msgpack.decode(b"".join(self._pieces), type=list[bytes])
             self._pieces.clear()
@@ -134,7 +171,7 @@ class EtcdLog:
         """A change of a key that is watched, other than `leader`. Raises as take() does."""
         key, is_put = event.kv.key.decode(), event.type == pb.Event.PUT
         if key == self.snapshot and is_put:
-            self.kept = (msgspec.msgpack.decode(event.kv.value, type=Snapshot).at, self.size)
+            self.kept = (_snapshot_in(event.kv).at, self.size)
         elif key == self.snapshot:
             self.deleted, self.kept = self.at, (0, self.size)
         elif key.startswith(f"{self.prefix}log/") and is_put:
@@ -173,8 +210,8 @@ class Tenure:
         for start in range(0, len(body), PIECE_BYTES):
             end = start + PIECE_BYTES
             flags = (FIRST if start == 0 else 0) | (LAST if end >= len(body) else 0)
-            at = first + start // PIECE_BYTES
-            await self._do(put(self._log.record(at), bytes((VERSION, flags)) + body[start:end]))
+            key = self._log.record(first + start // PIECE_BYTES)
+            await self._do(put(key, _record_of(key, flags, body[start:end], self._log.level())))
         return await applied
 
     async def look(self) -> None:
@@ -202,16 +239,16 @@ class Tenure:
         return self._compact((read.at, read.size), read.revision, read.machine.snapshot())
 
     async def _compact(self, kept: tuple[int, int], revision: int, slices: Iterator[bytes]) -> None:
-        read, at, count = self._log, kept[0], 0
+        read, at, count, crc = self._log, kept[0], 0, 0
         async for piece in _pieces_of(slices):
             await self._do(put(f"{read.pieces(at)}{count:08x}", piece))
-            count += 1
+            count, crc = count + 1, crc32(piece, crc)
         before = (await self._etcd.do(get(read.snapshot))).responses[0].response_range.kvs
-        if read.deleted > (msgspec.msgpack.decode(before[0].value, type=Snapshot).at if before else 0):
+        if read.deleted > (_snapshot_in(before[0]).at if before else 0):
             log.error("etcd_records_were_deleted", means="the state is written there again: take a new backup of etcd")
-        known = read.kept
+        known, crc = read.kept, _sum_of(at, revision, crc)
         await self._do(
-            put(read.snapshot, msgspec.msgpack.encode(Snapshot(VERSION, at, revision, count))),
+            put(read.snapshot, msgspec.msgpack.encode(Snapshot(VERSION, at, revision, count, crc))),
             delete(read.record(0), read.record(at + 1)),
             delete(read.pieces(0), read.pieces(at)),
         )

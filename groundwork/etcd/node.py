@@ -57,6 +57,7 @@ class EtcdConsensus:
     """One replica. `replicas` are the ids of all, this one included.
 
     `fatal` is called with a reason when nothing this process says can be trusted any more; it must not return.
+    `level` gives the feature level that is active in `machine`.
     """
 
     def __init__(
@@ -71,10 +72,11 @@ class EtcdConsensus:
         command_bytes_max: int = COMMAND_BYTES_MAX,
         fatal: Callable[[str], None] = exit_at_once,
         guard: Guard | None = None,
+        level: Callable[[], int] = lambda: 1,
     ) -> None:
         self._config, self._node_id, self._replicas = config, node_id, frozenset(replicas)
         self._clock, self._fatal, self._guard = clock, fatal, guard or Guard()
-        self._log = EtcdLog(f"{config.prefix}{cluster_id}/", machine)
+        self._log = EtcdLog(f"{config.prefix}{cluster_id}/", machine, level)
         self._failed = 0  # sessions, and so many members were left
         self._turns = Turns(command_bytes_max)
         self._leadership = Leadership(0, None, False)

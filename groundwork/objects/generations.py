@@ -8,6 +8,7 @@ no lane in a store that holds no marker of its cluster: nobody else would ever r
 from typing import Protocol
 
 import msgspec
+from zlib_ng.zlib_ng import crc32
 
 from groundwork.core.errors import (
     OR_DAMAGED,
@@ -37,6 +38,11 @@ class Marker(msgspec.Struct, frozen=True, omit_defaults=True):
     generation: int
     by: str = ""
     home: str = ""
+    crc: str = ""  # empty in one of release 0.5, and in one that a person has corrected
+
+    def checksum(self) -> str:
+        """Of these fields in every version, so that damage is not taken for another cluster or a newer release."""
+        return f"{crc32(msgspec.json.encode((self.version, self.cluster_id, self.by, self.home))):08x}"
 
 
 class Store(Readable, Protocol):
@@ -67,9 +73,9 @@ async def begin(store: Store, cluster_id: str, generation: int, by: str = "", ho
     check_not_over(begun, generation)
     if begun < generation - 1:
         raise BadInput("object_store", f"it has no generation {generation - 1} of cluster {cluster_id}: name its store")
-    key = key_of(generation)
+    key, marker = key_of(generation), Marker(FORMAT, VERSION, cluster_id, generation, by, home)
     try:
-        await store.create(key, msgspec.json.encode(Marker(FORMAT, VERSION, cluster_id, generation, by, home)))
+        await store.create(key, msgspec.json.encode(msgspec.structs.replace(marker, crc=marker.checksum())))
     except AlreadyExists:
         other = await _read(store, key, cluster_id)
         if other.by != by:
@@ -122,6 +128,8 @@ async def _read(store: Readable, key: str, cluster_id: str) -> Marker:
         raise StoreUnavailable(f"{key} is said to exist, and cannot be read yet") from error
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise Damaged(f"{key} is not a generation marker: {error}. {_cure(key, cluster_id)}") from error
+    if marker.crc and marker.crc != marker.checksum():
+        raise Damaged(f"{key} fails its checksum. {_cure(key, cluster_id)}")
     if marker.version > VERSION:
         raise BadInput(
             "object_store", f"{key} is of version {marker.version}, newer than {VERSION}: upgrade metasrv. {OR_DAMAGED}"

@@ -1,5 +1,7 @@
 """The marker of a generation, in a bucket whose answers are damaged, or contradict each other for a moment."""
 
+from contextlib import suppress
+
 import msgspec
 import pytest
 
@@ -53,3 +55,24 @@ async def test_no_flipped_bit_names_another_generation() -> None:
             assert b'"c1"' not in bad
         except Damaged:
             pass
+
+
+class Keeping(Holding):
+    """An empty bucket that keeps the marker which it is given."""
+
+    async def list(self, prefix: str, start_after: str = "") -> list[str]:
+        return [generations.key_of(1)] if self._body else []
+
+    async def create(self, key: str, body: bytes) -> None:
+        self._body = body
+
+
+async def test_no_flipped_bit_names_another_cluster_or_release() -> None:
+    """P7: that ended one leader after the other, and told the operator to correct the id in the configuration."""
+    store, cluster_id = Keeping(b""), "51" * 16
+    await generations.begin(store, cluster_id, 1, "etcd", "here")
+    for bad in flips(await store.get(generations.key_of(1))):
+        with suppress(Damaged):
+            assert await generations.newest(Holding(bad), cluster_id) == 1
+    with pytest.raises(ForeignCluster):
+        await generations.newest(store, "52" * 16)

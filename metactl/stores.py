@@ -1,5 +1,6 @@
 """Asking the stores of the sites, each for itself: one that does not answer is a part of the answer."""
 
+import sys
 from collections.abc import Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
@@ -18,7 +19,11 @@ LEAD_S = 10.0
 
 
 def statuses(addresses: Sequence[str], tls: TlsConfig | None) -> Mapping[str, pb.StatusReply | None]:
-    """What each says of itself, by its address; None for one that does not answer."""
+    """What each says of itself, by its address; None for one that does not answer.
+
+    Raises BadInput where half of them do not take this certificate. A single one is named, and counts as silent.
+    """
+    denials: dict[str, str] = {}
 
     def ask(address: str) -> pb.StatusReply | None:
         patience_s = ANSWER_S + len(addresses) * look_up_s(address)  # gRPC may look them up one after the other
@@ -27,11 +32,16 @@ def statuses(addresses: Sequence[str], tls: TlsConfig | None) -> Mapping[str, pb
                 return OperatorsStub(channel).Status(pb.StatusRequest(), timeout=patience_s)
             except grpc.RpcError as error:
                 if error.code() is grpc.StatusCode.PERMISSION_DENIED:
-                    raise BadInput("--tls-certificate", str(error.details())) from error
+                    denials[address] = str(error.details())
                 return None
 
     with ThreadPoolExecutor(len(addresses)) as threads:
-        return dict(zip(addresses, threads.map(ask, addresses), strict=True))
+        found = dict(zip(addresses, threads.map(ask, addresses), strict=True))
+    for address, why in denials.items():
+        if 2 * len(denials) >= len(addresses):
+            raise BadInput("--tls-certificate", why)
+        sys.stderr.write(f"the store at {address} runs, but does not answer this certificate: {why}\n")
+    return found
 
 
 def room(found: Iterable[pb.StatusReply | None]) -> int | None:

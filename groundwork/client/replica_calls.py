@@ -2,7 +2,8 @@
 
 The replica that answered last is asked first. What fails for a passing reason is asked of the next one, and again after
 a pause, until the caller's deadline. Changes carry a request id that stays the same over all tries, so that metasrv
-applies them once. One address where another cluster answers is like one where nobody does.
+applies them once. One address where another cluster answers, or a replica that alone does not let the caller in, is
+like one where nobody answers: the others judge for themselves.
 """
 
 import asyncio
@@ -15,7 +16,7 @@ import grpc
 import grpc.aio
 import msgspec
 
-from groundwork.core.errors import BadInput, ForeignCluster, Unknown
+from groundwork.core.errors import BadInput, ForeignCluster, MetasrvError, PermissionDenied, Unknown
 from groundwork.core.ports import Clock
 from groundwork.protos.metasrv.v1 import admin_pb2, admin_pb2_grpc, catalog_pb2, catalog_pb2_grpc, types_pb2
 from groundwork.runtime.calls import plain_calls
@@ -42,8 +43,13 @@ Method = Callable[[grpc.aio.Channel], Callable[..., Awaitable[R]]]
 
 
 def are_enough(strangers: Sized, addresses: Sized) -> bool:
-    """Whether another cluster answers at so many addresses that the rest of them is no majority."""
+    """Whether the caller is turned away at so many addresses that the rest of them is no majority."""
     return 2 * len(strangers) >= len(addresses)
+
+
+def _is_turned_away(reason: MetasrvError) -> bool:
+    """By what is in the file of that one replica. Other refusals come from the state, which all of them share."""
+    return isinstance(reason, ForeignCluster | PermissionDenied)
 
 
 class ReplicaCalls:
@@ -133,10 +139,10 @@ class ReplicaCalls:
                     if not isinstance(error, grpc.aio.AioRpcError):
                         raise error
                     reason = typed(error)
-                    if isinstance(reason, ForeignCluster):
+                    if _is_turned_away(reason):
                         strangers.add(index)
                     # Without a reason of metasrv's own it may be the fault of this one: an older version, or a proxy.
-                    if not isinstance(reason, Unknown | ForeignCluster) or are_enough(strangers, self.addresses):
+                    if not (isinstance(reason, Unknown) or index in strangers) or are_enough(strangers, self.addresses):
                         raise reason from error
                     last = f"{self.addresses[index]}: {reason}"
                     leader = leader_hint(error) or leader
@@ -255,10 +261,11 @@ class ReplicaCalls:
                 raise_if_cancelled()
                 is_quiet = follow and error.code() is grpc.StatusCode.DEADLINE_EXCEEDED
                 broken, reason = 0 if is_quiet else broken + 1, typed(error)
-                if isinstance(reason, ForeignCluster):
+                if _is_turned_away(reason):
                     strangers.add(address)
-                may_pass = isinstance(reason, Unknown | ForeignCluster) and not are_enough(strangers, self.addresses)
-                if not may_pass or (not follow and broken >= 3 * len(self.addresses)):
+                may_pass = isinstance(reason, Unknown) or address in strangers
+                has_tried_all = not follow and broken >= 3 * len(self.addresses)
+                if not may_pass or are_enough(strangers, self.addresses) or has_tried_all:
                     raise reason from error
                 if broken == 3 * len(self.addresses):
                     unreached(f"{address}: {reason}")

@@ -220,6 +220,22 @@ class Client:
                 raise
 
 
+async def is_with_most(config: EtcdConfig, member: Client, key: str) -> bool:
+    """Whether most of the endpoints answer for the same etcd as this member. One that was set up anew is its own."""
+
+    async def whose(address: str) -> int | None:
+        with contextlib.suppress(StoreUnavailable):
+            async with Client(config, address) as etcd:
+                return (await etcd.do(get(key))).header.cluster_id
+        return None
+
+    others = [address for address in dict.fromkeys(config.endpoints) if address != member.address]
+    if not others:
+        return True
+    its = (await member.do(get(key))).header.cluster_id
+    return 2 * (1 + (await asyncio.gather(*map(whose, others))).count(its)) > 1 + len(others)
+
+
 async def _write(call: Any, request: Any) -> None:
     """Send a request of a stream. Where the other side has ended it, the next read() says why."""
     with contextlib.suppress(asyncio.InvalidStateError):

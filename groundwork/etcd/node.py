@@ -6,17 +6,18 @@ So a replica that learns that it leads has applied all that was committed before
 """
 
 import asyncio
+import contextlib
 import os
 import secrets
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from typing import NoReturn
 
 import structlog
 
 from groundwork.core.consensus import Applied, Leadership, StateMachine
-from groundwork.core.errors import BadInput, NewerFormat, NotLeader, StoreRefused, StoreUnavailable, Unknown
+from groundwork.core.errors import BadInput, Damaged, NewerFormat, NotLeader, StoreRefused, StoreUnavailable, Unknown
 from groundwork.core.ports import Clock
-from groundwork.etcd.client import Client, get, put, unchanged
+from groundwork.etcd.client import Client, get, is_with_most, put, unchanged
 from groundwork.etcd.log import EtcdLog, Tenure
 from groundwork.protos.etcd.v1 import etcd_pb2 as pb
 from groundwork.runtime.config import EtcdConfig
@@ -78,6 +79,7 @@ class EtcdConsensus:
         self._clock, self._fatal, self._guard = clock, fatal, guard or Guard()
         self._log = EtcdLog(f"{config.prefix}{cluster_id}/", machine, level)
         self._failed = 0  # sessions, and so many members were left
+        self._refusing: set[str] = set()  # the members that did not let it in at its start
         self._turns = Turns(command_bytes_max)
         self._leadership = Leadership(0, None, False)
         self._callbacks: list[Callable[[Leadership], None]] = []
@@ -95,7 +97,6 @@ class EtcdConsensus:
         await while_unavailable(
             self._clock, RETRY_MS, RETRY_MS_MAX, self._read, lambda why: log.warning("waits_for_etcd", reason=why)
         )
-        await self._wait_for_store(self._guard.after_reading)
         self._loop = asyncio.create_task(self._run(), name="etcd")
         await self._joined.wait()
 
@@ -107,16 +108,33 @@ class EtcdConsensus:
         await while_unavailable(self._clock, RETRY_MS, RETRY_MS_MAX, ask, waits)
 
     async def _read(self) -> None:
+        member = self._member()
         try:
-            async with self._member() as etcd:
+            async with member as etcd, self._doubting(etcd):
                 await etcd.check_version()
                 await self._log.catch_up(etcd)
-        except StoreRefused as error:
-            raise BadInput("etcd", str(error)) from error
+                await self._wait_for_store(self._guard.after_reading)
         except StoreUnavailable as error:
+            if isinstance(error, StoreRefused):
+                self._refusing.add(member.address)
+            if 2 * len(self._refusing) >= len(set(self._config.endpoints)):
+                raise BadInput("etcd", str(error)) from error
             self._failed += 1
             self._notify(Leadership(0, None, False, str(error)))
             raise
+
+    @contextlib.asynccontextmanager
+    async def _doubting(self, etcd: Client) -> AsyncIterator[None]:
+        """That the state is gone, or has gone back, ends this replica. So one member is not believed in that."""
+        try:
+            yield
+        except (BadInput, Damaged) as error:
+            if await is_with_most(self._config, etcd, self._log.leader):
+                raise
+            raise StoreUnavailable(
+                f"etcd at {etcd.address} has not the state that is expected, and most of `etcd.endpoints` do not "
+                "answer for the same etcd: if that member was set up anew, stop it, and add it to the others"
+            ) from error
 
     def _member(self) -> Client:
         """That which is named first, until it fails; then the next one."""
@@ -247,8 +265,9 @@ class EtcdConsensus:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(etcd.keep(self._lease, ttl_s))
             await self._guard.before_reading()  # this answer counts: who begins a generation later sees the lease
-            revision, leader = await self._log.catch_up(etcd)
-            await self._guard.after_reading()
+            async with self._doubting(etcd):
+                revision, leader = await self._log.catch_up(etcd)
+                await self._guard.after_reading()
             # Who led while nobody told is not known.
             self._led_until_ms = dict.fromkeys(self._replicas - {self._node_id}, self._clock.now_ms())
             self._lost_ms = None

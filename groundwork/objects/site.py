@@ -8,12 +8,11 @@ import grpc
 import grpc.aio
 import structlog
 
-from groundwork.core.errors import ForeignCluster
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import ObjectsStub
+from groundwork.runtime.called_server import is_denied
 from groundwork.runtime.calls import over_grpc, plain_calls
 from groundwork.runtime.config import TlsConfig
-from groundwork.runtime.rpc_errors import typed
 
 log = structlog.get_logger()
 TIMEOUT_S = 10.0
@@ -97,7 +96,7 @@ class Site:
         now_s, self.is_in_doubt = asyncio.get_running_loop().time(), True
         if now_s <= self._again_s:
             return False
-        if error is not None and isinstance(typed(error), ForeignCluster):
+        if error is not None and is_denied(error):
             log.error("store_not_used", address=self.address, reason=error.details())
         self._again_s = now_s + self._pause_s
         self._pause_s = min(2 * self._pause_s, CUT_OFF_S_MAX)

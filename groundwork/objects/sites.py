@@ -204,8 +204,11 @@ class SitesStore:
                     raise
         return await self._ask(what, call)
 
-    async def _ask(self, what: str, call: Callable[[Site], Any], full: Sequence[Site] = ()) -> Any:
-        """Once, at one site that has room. Raises StoreUnavailable: the outcome of a change is not known then."""
+    async def _ask(self, what: str, call: Callable[[Site], Any], full: Sequence[Site] = (), denials: int = 0) -> Any:
+        """Once, at one site that has room. Raises StoreUnavailable: the outcome of a change is not known then.
+
+        Each store has an [access] of its own. So this program counts as not let in only where half of them say so.
+        """
         site = await self._choose(full)
         try:
             answer = await self._watched(site, call)
@@ -214,8 +217,12 @@ class SitesStore:
         except grpc.aio.AioRpcError as error:
             if error.code() is grpc.StatusCode.NOT_FOUND:
                 raise NotFound(error.details()) from error
-            if getattr(typed(error), "kind", "") == NO_ROOM and len(full) + 1 < len(self._sites):
-                return await self._ask(what, call, (*full, site))  # nothing was begun there
+            has_next = len(full) + 1 < len(self._sites)
+            if getattr(typed(error), "kind", "") == NO_ROOM and has_next:
+                return await self._ask(what, call, (*full, site), denials)  # nothing was begun there
+            if error.code() is grpc.StatusCode.PERMISSION_DENIED and has_next and 2 * (denials + 1) < len(self._sites):
+                self._failed(site, error)
+                return await self._ask(what, call, (*full, site), denials + 1)
             message = f"{what} at {site.address}: {error.details()}"
             self.refusals_for_room += ALL_FULL in message
             if error.code() in _REFUSALS:

@@ -5,6 +5,7 @@ kept; the log of the replica that was asked has them all.
 """
 
 import asyncio
+import hashlib
 from collections import deque
 
 import msgspec
@@ -30,12 +31,12 @@ class Refusals:
         self._machine = parts.machine
         self._sender = types_pb2.Sender(cluster_id=parts.config.cluster_id, node_id=parts.config.node_id)
         self._minute, self._noted = -1, 0
-        self._last: deque[int] = deque(maxlen=A_MINUTE_MAX)
+        self._last: deque[str] = deque(maxlen=A_MINUTE_MAX)
         self._tasks: set[asyncio.Task[None]] = set()
 
     def note(self, request: admin_pb2.OperateRequest, who: str, error: MetasrvError) -> None:
         """Whoever is refused does not wait for it. A request that came by several replicas counts once."""
-        mark = hash((who, request.request_id, request.name, request.body))
+        mark = hashlib.sha256(msgspec.json.encode((who, request.request_id, request.name, request.body))).hexdigest()
         if request.request_id and mark in self._last:
             return
         self._last.append(mark)
@@ -45,17 +46,19 @@ class Refusals:
         self._minute, self._noted = minute, self._noted + 1 if minute == self._minute else 1
         if self._noted > A_MINUTE_MAX or not has_room(self._machine.state.acts, self._clock.wall_ms()):
             return
-        task = asyncio.create_task(self._note(refused, who), name="note-refusal")
+        task = asyncio.create_task(self._note(refused, who, mark if request.request_id else ""), name="note-refusal")
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _note(self, refused: NoteRefusalRequest, who: str) -> None:
+    async def _note(self, refused: NoteRefusalRequest, who: str, mark: str) -> None:
         async def here(_: admin_pb2.OperateRequest) -> admin_pb2.PlanReply:
-            await self._proposer.commit(msgspec.structs.replace(refused.command(), who=who))
+            await self._proposer.commit(msgspec.structs.replace(refused.command(), who=who, request_id=mark))
             return admin_pb2.PlanReply(committed=True)
 
         body = msgspec.json.encode(refused).decode()
-        request = admin_pb2.OperateRequest(sender=self._sender, name="note-refusal", body=body, who=who)
+        request = admin_pb2.OperateRequest(
+            sender=self._sender, name="note-refusal", body=body, who=who, request_id=mark
+        )
         try:
             await self._forwarder.run(request, None, here, lambda c: AdminStub(c).Operate)
         except MetasrvError as error:

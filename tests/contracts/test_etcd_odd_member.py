@@ -1,0 +1,65 @@
+"""One member of etcd was set up anew by itself, and is named first. `make test-services` runs it."""
+
+from pathlib import Path
+
+import pytest
+
+from groundwork.core.errors import BadInput
+from groundwork.etcd.node import EtcdConsensus, Guard
+from groundwork.runtime.clock import SystemClock
+from groundwork.runtime.config import EtcdConfig
+from tests.contracts.test_etcd import REPEATED, Replica
+from tests.integration.raft.cluster import CLUSTER, NAMES, Ledger, propose_somewhere, until
+from tests.services import ASKED_FOR
+from tests.services.etcd import ask_for_passwords, etcd_members, etcd_server
+
+pytestmark = pytest.mark.skipif("etcd" not in ASKED_FOR, reason="make test-services runs this, with etcd")
+
+
+class _Expects(Guard):
+    """So many commands, as the note in the object store says."""
+
+    def __init__(self, ledger: Ledger, commands: int) -> None:
+        self._ledger, self._commands = ledger, commands
+
+    async def after_reading(self) -> None:
+        if len(self._ledger.commands) < self._commands:
+            raise BadInput("etcd", "it went back")
+
+
+def _expecting(config: EtcdConfig, commands: int) -> EtcdConsensus:
+    ledger = Ledger(REPEATED)
+    return EtcdConsensus(config, CLUSTER, NAMES[1], NAMES, ledger, SystemClock(), guard=_Expects(ledger, commands))
+
+
+async def test_an_empty_member_ends_no_replica(tmp_path: Path) -> None:
+    """Each replica that came to it ended, did not start again, and advised to begin again."""
+    with etcd_members(tmp_path) as members, etcd_server(tmp_path) as empty:
+        first, *others = members
+        ended: list[str] = []
+        config = EtcdConfig((first, empty, *others))
+        runs = EtcdConsensus(config, CLUSTER, NAMES[0], NAMES, Ledger(REPEATED), SystemClock(), fatal=ended.append)
+        await runs.start()
+        await propose_somewhere([runs], b"one", REPEATED)
+        members[first].kill()
+        await until(lambda: bool(ended) or runs._failed > 1, "it has met the empty member")
+        assert not ended
+        config = EtcdConfig((empty, *others))
+        starts = _expecting(config, 1)
+        await starts.start()
+        await propose_somewhere([runs, starts], b"two", REPEATED)
+        await runs.stop()
+        await starts.stop()
+        with pytest.raises(BadInput, match="it went back"):  # two of three are believed
+            await _expecting(config, 9).start()
+
+
+async def test_a_member_that_does_not_let_in_is_passed_over(tmp_path: Path) -> None:
+    """Unless half of them say so."""
+    with etcd_members(tmp_path) as members, etcd_server(tmp_path) as closed:
+        ask_for_passwords(closed, "/others/")
+        node = Replica(EtcdConfig((closed, *list(members)[1:])), NAMES[0]).node
+        await node.start()
+        await node.stop()
+        with pytest.raises(BadInput, match="etcd at"):
+            await Replica(EtcdConfig((closed,)), NAMES[0]).node.start()

@@ -61,6 +61,7 @@ class Asker(NamedTuple):
     user: User = ANYBODY
     expired_at_ms: int = 0  # where given, the catalog STORED also has the rows that have expired by this wall time
     deletes: Table | None = None  # the query finds keys to delete in this table, so its name must mean no other
+    present_ns: int = 0  # where given, what `now()` is: for several queries that make one answer
 
 
 class Result(NamedTuple):
@@ -287,7 +288,7 @@ class Selects:
         await self._catalog.heard(asker.until_ms)
         statement = await self._in_engine_words(statement, asker)
         asked = Query(statement.text, (), asker.session, analyzes=statement.analyzes, expired_at_ms=asker.expired_at_ms)
-        asked = replace(asked, present_ns=self._ingest.now_ns())
+        asked = replace(asked, present_ns=asker.present_ns or self._ingest.now_ns())
         # Also within a change: its refusal or its count tells of tables, views and their rows.
         query = await self._with_named(asked, statement) if "r" in asker.user.mode else asked
         for _ in range(TABLES_OF_QUERY_MAX):

@@ -15,6 +15,7 @@ from datanode_agent.core.region_state import RegionState
 from datanode_agent.engine.answers import Answer, NotComputed, Sent
 from datanode_agent.engine.context import Context
 from datanode_agent.engine.costs import Cost
+from datanode_agent.engine.moments import Moments
 from datanode_agent.engine.reading import Footers, RowGroups, Wanted
 from datanode_agent.engine.region import Region
 from datanode_agent.engine.snapshots import held_bytes, in_files, pieces, plan_scan
@@ -48,6 +49,7 @@ class Scanner:
         self._writer = writer
         self._gets = asyncio.Semaphore(GETS_MAX)
         self._footers = Footers()
+        self._moments = Moments()
         self._room = Room(context.clock, context.config.scan_budget_bytes)
 
     async def scan(self, request: pb.ScanRequest, deadline_ms: float) -> AsyncIterator[pb.ScanReply]:
@@ -87,10 +89,11 @@ class Scanner:
         if refusal is not None:
             yield pb.ScanReply(refused=refusal)
             return
-        snapshot, until = region.snapshot(), region.received if request.unflushed else 0
+        snapshot, wall_ms = self._moments.look(region, request, self._context.clock.wall_ms())
+        until = region.received if request.unflushed else 0
         if request.sum:
             snapshot = in_files(snapshot.manifest, snapshot.parts if request.unflushed else ())
-        plan = plan_scan(request, snapshot.table, self._context.clock.wall_ms())
+        plan = plan_scan(request, snapshot.table, wall_ms)
         if isinstance(plan, str):  # a column was dropped while it waited
             yield pb.ScanReply(refused=self._refuse(request, pb.BAD_REQUEST, plan))
             return

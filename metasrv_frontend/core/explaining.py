@@ -25,7 +25,7 @@ class Sent(NamedTuple):
 
 def in_words(reads: Iterable[Read], data: Mapping[int, Sequence[Sent]], why: str) -> Iterator[str]:
     """What is read, and how much it was where it is known; `why` regions do not share the work."""
-    for number, table, need, part in reads:
+    for number, table, need, part, _ in reads:
         parts = [f"{table.database}.{table.name}: {len(regions_of_need(table, need))} of {table.partitions} regions"]
         parts.append(f"columns {', '.join(sorted(need.columns)) or 'none'}")
         if need.bounded:

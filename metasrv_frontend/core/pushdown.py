@@ -4,6 +4,7 @@ Everything here may only ask for too much, never for too little: the engine filt
 than once the needs are joined; where the plan hides a read of it (a subquery inside an expression) all of it is needed.
 """
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import product
 from math import prod
@@ -82,6 +83,7 @@ class Read(NamedTuple):
     table: Table
     need: Need
     part: Part | None = None
+    looks: int = 1  # so many reads of the query are of this table
 
     @property
     def fragment(self) -> bytes:
@@ -124,10 +126,12 @@ def reads_of(tables: Iterable[Table], needs: Mapping[int, Need], split: Split) -
     if not split.parts:
         return [Read(table.table_id, table, needs[table.table_id]) for table in tables if table.table_id in needs]
     by_id = {table.table_id: table for table in tables}
-    return [
-        Read(number, by_id[part.table_id], needs[part.table_id]._replace(columns=frozenset(part.columns)), part)
-        for number, part in enumerate(split.parts)
-    ]
+    looks = Counter(part.table_id for part in split.parts)
+    reads = []
+    for number, part in enumerate(split.parts):
+        need = needs[part.table_id]._replace(columns=frozenset(part.columns))
+        reads.append(Read(number, by_id[part.table_id], need, part, looks[part.table_id]))
+    return reads
 
 
 def _scans(plan: Any) -> Iterator[tuple[Any, list[Any]]]:

@@ -21,7 +21,7 @@ from metasrv_frontend.core.forms import fields_of
 from metasrv_frontend.core.influx_conditions import condition_of
 from metasrv_frontend.core.influx_results import EPOCHS_NS, Room, series_of
 from metasrv_frontend.core.influx_words import Words
-from metasrv_frontend.core.influxql import Selection, Statement, statements
+from metasrv_frontend.core.influxql import Select, Selection, Statement, statements
 from metasrv_frontend.core.session import Session, database_named, new_database
 from metasrv_frontend.core.sql.quoting import as_text, quoted
 from metasrv_frontend.ingest import IN_PLACE_BYTES_MAX, Ingest
@@ -31,6 +31,7 @@ from metasrv_frontend.protocols.deadlines import deadline_of, left
 from metasrv_frontend.protocols.influx import VERSION_HEADERS
 from metasrv_frontend.protocols.receiver import Receiver
 from metasrv_frontend.protocols.sql_http import counted_as
+from metasrv_frontend.protocols.whole_series import with_all_tags
 from metasrv_frontend.query import Queries
 from metasrv_frontend.selects import Asker, Gone, Result
 from metasrv_frontend.still_wanted import check_still_wanted
@@ -140,7 +141,7 @@ class QueryApi:
                 names = [*self._routes.databases()][words.last_words()]
                 return [_listing("databases", ["name"], [[name] for name in names])]
             case "SELECT":
-                return await self._select(Selection(words), epoch_ns, asker, room)
+                return await self._select(words, epoch_ns, asker._replace(present_ns=self._ingest.now_ns()), room)
         database = words.name() if words.took("ON") else asker.session.database
         if statement.what == "SHOW RETENTION POLICIES":
             columns = ["name", "duration", "shardGroupDuration", "replicaN", "default"]
@@ -171,12 +172,16 @@ class QueryApi:
         self._database(database)
         return self._routes.table(name, database)
 
-    async def _select(self, selection: Selection, epoch_ns: int, asker: Asker, room: Room) -> Series:
-        table = self._table(selection.measurement, asker.session.database)
+    async def _select(self, words: Words, epoch_ns: int, asker: Asker, room: Room) -> Series:
+        table = self._table(Selection(copy.copy(words)).measurement, asker.session.database)
         if table is None:
             return []
-        select = selection.select(table)
-        found = await self._rows(select.sql, asker)
+
+        async def read(table: Table) -> tuple[Select, pa.Table]:
+            select = Selection(copy.copy(words)).select(table)
+            return select, await self._rows(select.sql, asker)
+
+        select, found = await with_all_tags(self._routes, table, read)
         frame = await self._rows(select.frame_sql, asker) if select.frame_sql and found.num_rows else None
         size = found.nbytes + (0 if frame is None else IN_PLACE_BYTES_MAX)  # one row may be filled to a million
         return await self._ingest.worked(size, functools.partial(series_of, select, found, frame, epoch_ns, room))

@@ -2,7 +2,7 @@
 
 import asyncio
 import functools
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 import cramjam
 import pyarrow as pa
@@ -14,6 +14,7 @@ from starlette.routing import Route
 from groundwork.client.routes import RouteClient
 from groundwork.core.errors import BadInput, MetasrvError
 from groundwork.core.ports import Clock
+from groundwork.core.table import Table
 from groundwork.protos.prometheus.v1 import remote_pb2 as wire
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.budget import TooMuchData
@@ -28,6 +29,7 @@ from metasrv_frontend.protocols.databases import database_of
 from metasrv_frontend.protocols.deadlines import deadline_of, left
 from metasrv_frontend.protocols.receiver import Outcome, Receiver
 from metasrv_frontend.protocols.sql_http import counted_as
+from metasrv_frontend.protocols.whole_series import with_all_tags
 from metasrv_frontend.query import Queries
 from metasrv_frontend.selects import Asker, Gone, Result
 
@@ -35,6 +37,13 @@ QUERY_BYTES_MAX = 1 << 20
 DECODED_TIMES = 10  # what a body takes once it is read, by its size: messages of few bytes each take more
 M = TypeVar("M", wire.ReadRequest, wire.WriteRequest)
 PACKED = {"Content-Type": "application/x-protobuf", "Content-Encoding": "snappy"}
+
+
+class Found(NamedTuple):
+    """The samples of a metric, as an Arrow stream."""
+
+    metric: Metric
+    rows: bytes
 
 
 class PrometheusApi:
@@ -106,16 +115,23 @@ class PrometheusApi:
         results, size = [wire.QueryResult() for _ in request.queries], 0
         for query, result in zip(request.queries, results, strict=True):
             for metric in metrics_of(self._routes.tables(asker.session.database), query.matchers, plain):
-                if (sql := sql_of(metric, query)) is None:
+                read = functools.partial(self._samples, metric.field, query, asker, plain)
+                if (found := await with_all_tags(self._routes, metric.table, read)) is None:
                     continue
-                (statement,) = await self._queries.read(sql)
-                found = await self._queries.execute(statement, asker)
-                assert isinstance(found, Result)
-                if (size := size + len(found.body)) > self._config.query_bytes_max:
+                if (size := size + len(found.rows)) > self._config.query_bytes_max:
                     most = f"{self._config.query_bytes_max:,} bytes (query_bytes_max)"
                     raise BadInput("matchers", f"their samples have over {most}: name fewer metrics, or a shorter time")
-                await self._ingest.worked(len(found.body), functools.partial(_add_series, result, metric, found.body))
+                await self._ingest.worked(len(found.rows), functools.partial(_add_series, result, *found))
         return results
+
+    async def _samples(self, field: str, query: wire.Query, asker: Asker, plain: bool, table: Table) -> Found | None:
+        metric = next((one for one in metrics_of([table], query.matchers, plain) if one.field == field), None)
+        if metric is None or (sql := sql_of(metric, query)) is None:
+            return None
+        (statement,) = await self._queries.read(sql)
+        found = await self._queries.execute(statement, asker)
+        assert isinstance(found, Result)
+        return Found(metric, found.body)
 
 
 def _decoded(message: M, body: bytes) -> M:

@@ -73,6 +73,7 @@ class RegionReader:
                     tags=tags,
                     question=question,
                     expired=expired,
+                    looks=read.looks,
                 )
                 found = await self._collect(stub.Scan(request, timeout=left_ms / 1000), route, Stream(budget, disk))
             if read.fragment and isinstance(found, FailedAttempt) and found.code == "BAD_REQUEST":

@@ -10,13 +10,14 @@ from metasrv_frontend.core.sql.quoting import HIDDEN
 
 _BIT_RANKS = {exp.BitwiseOr: 0, exp.BitwiseLeftShift: 1, exp.BitwiseRightShift: 1, exp.BitwiseAnd: 2}  # in the engine
 _TEXTS = re.compile(HIDDEN, re.DOTALL | re.VERBOSE)
-_SIGNS = re.compile(r"<<|>>|&|\|\|?|\)\s*+is\b|\b(?:exists|offset|limit|case|in)\b")
+_SIGNS = re.compile(r"<<|>>|&|\|\|?|\)\s*+is\b|\b(?:exists|offset|limit|case|in|with|random|uuid)\b")
+_CHANCE = ("random", "uuid")
 
 
 def check_conditions(sql: str) -> None:
     """Raises Unsupported, with what to write instead."""
     if _may_be_misread(sql) and (tree := tree_of(sql)):
-        for check in (_check_exists, _check_bits, _check_rows, _check_lists):
+        for check in (_check_exists, _check_bits, _check_rows, _check_lists, _check_chance):
             check(tree)
 
 
@@ -29,6 +30,7 @@ def _may_be_misread(sql: str) -> bool:
         or any(sign.startswith(")") for sign in there)
         or ("exists" in there and not there.isdisjoint(("offset", "limit")))
         or ("in" in there and "case" in signs[signs.index("in") :])
+        or ("with" in there and not there.isdisjoint(_CHANCE))
     )
 
 
@@ -60,3 +62,23 @@ def _check_lists(tree: exp.Expr) -> None:
         cases = (case for value in one.expressions for case in value.find_all(exp.Case))
         if any(case.find(exp.Column) and case.parent_select is one.parent_select for case in cases):
             raise Unsupported("CASE with a column in the list of IN is not supported: write = and OR")
+
+
+def _check_chance(tree: exp.Expr) -> None:
+    """PostgreSQL computes a query of WITH once. The engine does it wherever it is named, and draws anew."""
+    for clause in tree.find_all(exp.With):
+        drawn: set[str] = set()
+        for one in clause.expressions:
+            calls = {call.name.lower() for call in one.find_all(exp.Anonymous)}
+            if one.find(exp.Rand, exp.Uuid) or not calls.isdisjoint(_CHANCE) or not drawn.isdisjoint(_named(one)):
+                name = one.alias.lower()
+                drawn.add(name)
+                if _named(clause.parent or tree).count(name) - _named(one).count(name) > 1:
+                    raise Unsupported(
+                        f"{one.alias} of WITH is named twice, and would have other values of random() or uuid() each "
+                        "time: keep its rows by CREATE TABLE ... AS"
+                    )
+
+
+def _named(query: exp.Expr) -> list[str]:
+    return [table.name.lower() for table in query.find_all(exp.Table) if not table.db]

@@ -103,6 +103,7 @@ class Wire(datanode_pb2_grpc.DatanodeServicer):
         self.scans: list[datanode_pb2.ScanRequest] = []
         self.before_write: Callable[[datanode_pb2.WriteRequest, Context], Awaitable[None]] | None = None
         self.lose_write_replies = 0  # so many replies are lost after the datanode did it
+        self.before_scan: Callable[[], Awaitable[None]] | None = None
         self.cut_scans = 0  # so many scans break after their first piece
         self.after_piece: Callable[[], Awaitable[None]] | None = None  # of a scan, before the next is taken
         self.refuse_writes: list[datanode_pb2.RegionOutcome] = []  # answered instead, one a request
@@ -149,6 +150,8 @@ class Wire(datanode_pb2_grpc.DatanodeServicer):
     async def Scan(self, request: datanode_pb2.ScanRequest, context: Context) -> AsyncIterator[datanode_pb2.ScanReply]:
         """Pass on, or break off."""
         self.scans.append(request)
+        if self.before_scan is not None:
+            await self.before_scan()
         stream = self._stub.Scan(request, timeout=context.time_remaining(), wait_for_ready=True)
         try:
             async for reply in stream:

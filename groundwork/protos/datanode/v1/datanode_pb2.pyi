@@ -258,6 +258,7 @@ class ScanRequest(_message.Message):
     UNFLUSHED_FIELD_NUMBER: _builtins.int
     QUESTION_FIELD_NUMBER: _builtins.int
     EXPIRED_FIELD_NUMBER: _builtins.int
+    LOOKS_FIELD_NUMBER: _builtins.int
     region_id: _builtins.int
     epoch: _builtins.int
     schema_version: _builtins.int
@@ -279,6 +280,8 @@ class ScanRequest(_message.Message):
     """the same in all scans of one question, which take turns with those of others"""
     expired: _builtins.bool
     """also rows past the time to live that are still stored: for who deletes them"""
+    looks: _builtins.int
+    """so many scans of the question read this region: all get the rows of one moment"""
     @_builtins.property
     def target(self) -> Global___Target: ...
     @_builtins.property
@@ -312,10 +315,11 @@ class ScanRequest(_message.Message):
         unflushed: _builtins.bool = ...,
         question: _builtins.int = ...,
         expired: _builtins.bool = ...,
+        looks: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["target", b"target"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["columns", b"columns", "epoch", b"epoch", "expired", b"expired", "fragment", b"fragment", "from_ns", b"from_ns", "limit", b"limit", "names", b"names", "question", b"question", "region_id", b"region_id", "schema_version", b"schema_version", "strong", b"strong", "sum", b"sum", "tags", b"tags", "target", b"target", "to_ns", b"to_ns", "unflushed", b"unflushed"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["columns", b"columns", "epoch", b"epoch", "expired", b"expired", "fragment", b"fragment", "from_ns", b"from_ns", "limit", b"limit", "looks", b"looks", "names", b"names", "question", b"question", "region_id", b"region_id", "schema_version", b"schema_version", "strong", b"strong", "sum", b"sum", "tags", b"tags", "target", b"target", "to_ns", b"to_ns", "unflushed", b"unflushed"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

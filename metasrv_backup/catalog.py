@@ -1,14 +1,35 @@
 """The catalog that goes with the files of a backup. The replica that is asked for it may lag."""
 
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
+
+from msgspec.structs import replace
 
 from groundwork.core.errors import Unknown
 from groundwork.core.ids import table_of
 from groundwork.core.ports import Clock
+from groundwork.core.table import Table
 from metasrv_backup.core.documents import KeptRegion
 from metasrv_backup.core.ports import Catalog, Cluster
 
 LOOK_AGAIN_MS, CATALOG_MS_MAX = 100, 60_000
+LOOKS_MAX = 5  # after drops: where these never end, a backup must
+Look = Callable[[Mapping[int, Table]], Awaitable[Mapping[int, KeptRegion]]]
+
+
+async def catalog_after_drops(
+    cluster: Cluster, clock: Clock, before: Catalog, regions: dict[int, KeptRegion], look: Look
+) -> Catalog:
+    """As catalog_behind(). Any table may have taken the rows of a dropped one, so `regions` are renewed then."""
+    catalog = await catalog_behind(cluster, clock, regions)
+    for _ in range(LOOKS_MAX):
+        if before.tables.keys() <= catalog.tables.keys():
+            break
+        for region_id, found in (await look(catalog.tables)).items():
+            had = regions.get(region_id, found)
+            has_less = found.lacks and had.manifest.highest > found.manifest.highest
+            regions[region_id] = replace(had, lacks=found.lacks) if has_less else found
+        before, catalog = catalog, await catalog_behind(cluster, clock, regions)
+    return catalog
 
 
 async def catalog_behind(cluster: Cluster, clock: Clock, regions: Mapping[int, KeptRegion]) -> Catalog:

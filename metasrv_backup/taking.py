@@ -27,7 +27,7 @@ from groundwork.core.table import Table
 from groundwork.objects.checksums import seems_whole
 from groundwork.objects.copying import fetch
 from groundwork.objects.manifests import newest_manifest
-from metasrv_backup.catalog import catalog_behind
+from metasrv_backup.catalog import catalog_after_drops
 from metasrv_backup.core.behind import log_starts
 from metasrv_backup.core.documents import ORIGIN, Contents, Copy, File, KeptRegion, Record, Sum, copy_of, reusable
 from metasrv_backup.core.manifests import empty_manifest, with_epoch
@@ -99,14 +99,7 @@ class Taking:
         self._progress = Progress(0, len(region_ids), 0, 0)
         self._held = await self._cluster.held(region_ids)
         regions = await self._all(region_ids, before.tables)
-        catalog = await catalog_behind(self._cluster, self._clock, regions)
-        if before.tables.keys() - catalog.tables.keys():  # any table may have taken the rows of a dropped one since
-            again = [region_id for table in catalog.tables.values() for region_id in table.region_ids]
-            self._progress = self._progress._replace(regions=0, of_regions=len(again))
-            held = await self._cluster.held(again)
-            self._held = self._held._replace(settled=held.settled, versions=held.versions)
-            regions |= await self._all(again, catalog.tables)
-            catalog = await catalog_behind(self._cluster, self._clock, regions)
+        catalog = await catalog_after_drops(self._cluster, self._clock, before, regions, self._all_again)
         contents = catalog.contents(regions)
         record = self._record(contents, began_ms)
         await self._shelf.finish(record, contents, self._newest)
@@ -160,6 +153,13 @@ class Taking:
 
         await together(work() for _ in range(REGIONS_AT_ONCE))
         return found | await self._with_copied_log(await self._without_owners(unowned, tables), tables)
+
+    async def _all_again(self, tables: Mapping[int, Table]) -> dict[int, KeptRegion]:
+        again = [region_id for table in tables.values() for region_id in table.region_ids]
+        self._progress = self._progress._replace(regions=0, of_regions=len(again))
+        held = await self._cluster.held(again)
+        self._held = self._held._replace(settled=held.settled, versions=held.versions)
+        return await self._all(again, tables)
 
     def _done(self, regions: int) -> None:
         self._progress = self._progress._replace(regions=self._progress.regions + regions)

@@ -116,7 +116,7 @@ class ReplicaCalls:
         asked: dict[asyncio.Task[R], int] = {}
         timer: asyncio.Task[None] | None = None
         leader = last = ""
-        strangers: set[int] = set()
+        strangers: dict[int, str] = {}
         try:
             while turns or asked:
                 if last and self.clock.now_ms() >= until:
@@ -140,7 +140,7 @@ class ReplicaCalls:
                         raise error
                     reason = typed(error)
                     if _is_turned_away(reason):
-                        strangers.add(index)
+                        strangers[index] = f"{self.addresses[index]}: {reason}"
                     # Without a reason of metasrv's own it may be the fault of this one: an older version, or a proxy.
                     if not (isinstance(reason, Unknown) or index in strangers) or are_enough(strangers, self.addresses):
                         raise reason from error
@@ -151,7 +151,7 @@ class ReplicaCalls:
             await _cancelled([*asked, *([timer] if timer is not None else [])])
         self.prefer_next()
         self.prefer(leader)
-        raise _NoneAnswered(last)
+        raise _NoneAnswered("; and ".join(dict.fromkeys([last, *strangers.values()])))
 
     async def _ask(self, method: Method[R], request: Any, index: int, until: float, hedged: bool) -> R:
         timeout_ms = max(1.0, min(until - self.clock.now_ms(), ATTEMPT_MS_MAX if hedged else ALONE_MS))

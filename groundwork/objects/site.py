@@ -8,11 +8,13 @@ import grpc
 import grpc.aio
 import structlog
 
+from groundwork.core.errors import ForeignCluster
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import ObjectsStub
 from groundwork.runtime.called_server import is_denied
 from groundwork.runtime.calls import over_grpc, plain_calls
 from groundwork.runtime.config import TlsConfig
+from groundwork.runtime.rpc_errors import typed
 
 log = structlog.get_logger()
 TIMEOUT_S = 10.0
@@ -39,6 +41,7 @@ class Site:
         self._trial: asyncio.Task[bool] | None = None
         self._connected_s: float | None = None  # when is_unreached() last found it so, or first looked
         self.is_in_doubt = False  # it failed, and has not shown since that it works
+        self.is_foreign = False  # it last failed as a store of another cluster or generation
         self.waiting: dict[asyncio.Timeout, None] = {}  # the calls that are under way
         self.heard_s = 0.0  # when it last answered, or the first of them began
         self.watch: asyncio.Task[None] | None = None
@@ -94,6 +97,7 @@ class Site:
     def failed(self, error: grpc.aio.AioRpcError | None = None) -> bool:
         """It did not: it may be cut off from the others, and each call would find that out. Whether that is news."""
         now_s, self.is_in_doubt = asyncio.get_running_loop().time(), True
+        self.is_foreign = error is not None and isinstance(typed(error), ForeignCluster)
         if now_s <= self._again_s:
             return False
         if error is not None and is_denied(error):

@@ -20,7 +20,7 @@ from typing import Any, TypeVar
 import grpc
 import grpc.aio
 
-from groundwork.core.errors import AlreadyExists, Lost, NotFound, StoreRefused, StoreUnavailable
+from groundwork.core.errors import AlreadyExists, ForeignCluster, Lost, NotFound, StoreRefused, StoreUnavailable
 from groundwork.objects.batches import ALONE_MAX, Batches
 from groundwork.objects.keys import check_key, check_prefix
 from groundwork.objects.link import Link
@@ -58,6 +58,7 @@ class SitesStore:
         self._addresses, self._tls, self._logged_bytes = addresses, tls, logged_bytes
         self._without, self._meant = without, Meant(cluster_id=cluster_id, generation=0)
         self._sites: list[Site] = []
+        self._has_listed = False
         self.refusals_for_room = 0  # each store would have said the same, to anybody
         self._tried = asyncio.Event()
         self._up, self._down = Link(between_sites=True), Link()
@@ -171,9 +172,17 @@ class SitesStore:
                 return keys
 
     async def _list(self, request: pb.ListRequest) -> pb.ListReply:
-        reply: pb.ListReply = await self._read_anywhere(
-            _named("list", request.prefix, request.also), lambda site: site.stub.List(request, timeout=TIMEOUT_S)
-        )
+        """Raises ForeignCluster where each address has led to another cluster from the start: no waiting helps."""
+        try:
+            reply: pb.ListReply = await self._read_anywhere(
+                _named("list", request.prefix, request.also), lambda site: site.stub.List(request, timeout=TIMEOUT_S)
+            )
+        except StoreUnavailable as error:
+            if self._has_listed or not all(site.is_foreign for site in self._sites):
+                raise
+            whose = f"no store at {', '.join(self._addresses)} belongs to cluster {self._meant['cluster_id']}"
+            raise ForeignCluster(f"cluster_id: {whose}: correct cluster_id or object_store.sites") from error
+        self._has_listed = True
         if self._meant["cluster_id"] in ("", reply.cluster_id) and reply.generation >= self._meant["generation"]:
             self._meant = Meant(cluster_id=reply.cluster_id, generation=reply.generation)
         return reply

@@ -1,5 +1,7 @@
 """Which database a client means."""
 
+import re
+
 from starlette.requests import Request
 
 from groundwork.core.errors import BadInput
@@ -7,10 +9,12 @@ from groundwork.core.table import NAME_BYTES_MAX
 from metasrv_frontend.core.forms import fields_of
 from metasrv_frontend.core.session import database_named
 
+_COUNTS = re.compile(rb"(?:db|bucket|precision)=")  # other parameters may come twice: they mean nothing here
+
 
 def database_of(request: Request) -> str:
     """`db`, or the `bucket` of v2 without a retention policy behind it, or GreptimeDB's header. Raises BadInput."""
-    asked = fields_of(request.scope["query_string"])
+    asked = fields_of(b"&".join(filter(_COUNTS.match, request.scope["query_string"].split(b"&"))))
     named = (
         asked.get("db") or asked.get("bucket", "").partition("/")[0] or request.headers.get("x-greptime-db-name", "")
     )

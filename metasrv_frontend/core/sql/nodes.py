@@ -41,7 +41,9 @@ class Source(exp.Expression):
 def name_of(identifier: exp.Expr) -> str:
     """Lower case unless quoted. Raises SqlSyntax for a variable, as psql sends `:old` where that is not set."""
     if isinstance(identifier, exp.Parameter | exp.Placeholder):
-        written = identifier.sql()
+        written, parent = identifier.sql(), identifier.parent
+        if isinstance(parent, exp.Alias | exp.TableAlias) or (isinstance(parent, exp.Column) and parent.table):
+            return folded(written)  # no variable can stand there, and to the engine `@timestamp` is a name
         raise SqlSyntax(f'{written} is a variable: write a name in its place, or "{written}" if it is one')
     return identifier.name if identifier.args.get("quoted") else folded(identifier.name)
 

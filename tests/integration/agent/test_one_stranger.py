@@ -2,10 +2,12 @@
 
 import asyncio
 
+import pytest
+
 from datanode_agent.core.lease import Registration
 from groundwork.client.replica_calls import ReplicaCalls
 from groundwork.client.routes import RouteClient
-from groundwork.core.errors import ForeignCluster
+from groundwork.core.errors import ForeignCluster, Unknown
 from tests.integration.agent.harness import CLUSTER_ID
 from tests.integration.agent.replica import replica, until
 from tests.integration.agent.test_heartbeat import _Agent
@@ -64,3 +66,13 @@ async def test_the_connection_to_a_stranger_is_not_kept() -> None:
         await calls.close()
         name.close()
         assert [isinstance(one, ForeignCluster) for one in said] == [True, False]
+
+
+async def test_a_stranger_is_named_where_nobody_else_answers() -> None:
+    """The id was wrong and two replicas were away: only their silence was told."""
+    async with replica(cluster_id=OTHER) as stranger:
+        calls = ReplicaCalls([stranger.address, _dead(), _dead()], CLUSTER_ID)
+        for _ in range(3):
+            with pytest.raises(Unknown, match=f"this is cluster {OTHER}"):
+                await calls.status(1_000)
+        await calls.close()

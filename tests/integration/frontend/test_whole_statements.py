@@ -82,6 +82,13 @@ async def test_a_deletion_with_a_named_query(tmp_path: Path) -> None:
         assert await c.world.rows("SELECT host FROM r ORDER BY 1") == [["a"], ["d"]]
 
 
+async def test_a_write_may_repeat_what_means_nothing_here(tmp_path: Path) -> None:
+    """It was refused with 400, for which a writer throws its rows away."""
+    async with cluster(tmp_path) as c:
+        for path in ("/api/v2/write?org=a&org=b&bucket=lab", "/write?extra_label=a=1&extra_label=b=2"):
+            assert (await c.world.write("m v=1 1", path)).status_code == 204
+
+
 async def test_no_part_of_a_form_is_left_out(tmp_path: Path) -> None:
     """`curl -d` sends an & as it is, and a second `-d sql=...` as a second field."""
     async with cluster(tmp_path) as c:
@@ -102,3 +109,14 @@ async def test_no_part_of_a_form_is_left_out(tmp_path: Path) -> None:
         assert (await w.http.post("/query?q=SHOW+DATABASES", json={})).status_code == 200, "that body is no form"
         assert await w.rows("SELECT count(*) FROM r") == [[4]]
         assert await w.rows("SHOW DATABASES") == [["public"], ["r"]]
+
+
+async def test_an_alias_may_begin_with_an_at_sign(tmp_path: Path) -> None:
+    """The engine takes it for a name. A view that had one could not be read in another zone any more."""
+    async with cluster(tmp_path) as c:
+        w = c.world
+        assert (await w.write("m v=1 1")).status_code == 204
+        assert (await w.sql("CREATE VIEW logs AS SELECT greptime_timestamp AS @timestamp FROM m")).is_success
+        for sql in ("SELECT * FROM logs", "SELECT l.@timestamp::date FROM logs l"):
+            answer = await w.http.post("/v1/sql", data={"sql": sql}, headers={"x-greptime-timezone": "Europe/Berlin"})
+            assert answer.is_success, answer.text

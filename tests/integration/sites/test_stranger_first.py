@@ -4,7 +4,9 @@ import asyncio
 from contextlib import closing, suppress
 from pathlib import Path
 
-from groundwork.core.errors import StoreUnavailable
+import pytest
+
+from groundwork.core.errors import ForeignCluster, StoreUnavailable
 from groundwork.objects import open_object_store
 from groundwork.objects.sites import SitesStore
 from groundwork.runtime.config import ObjectStoreConfig
@@ -28,3 +30,18 @@ async def test_a_program_begins_with_the_stores_of_its_own_cluster(tmp_path: Pat
             await asyncio.sleep(0.01)
     await asyncio.gather(store.close(), ours.hang_up(), ours.stop(), theirs.stop())
     assert keys == ["k"]
+
+
+async def test_a_program_that_has_only_the_stores_of_another_cluster_is_told_so(tmp_path: Path) -> None:
+    """A datanode waited for them for ever, as for stores that are away."""
+    theirs = Stores(tmp_path)
+    await theirs.start()
+    store = SitesStore([config.listen for config in theirs.configs.values()], None, cluster_id="a" * 32)
+    try:
+        with pytest.raises(ForeignCluster, match="correct cluster_id or"):
+            for _ in range(500):
+                with suppress(StoreUnavailable):
+                    await store.list("")
+                await asyncio.sleep(0.01)
+    finally:
+        await asyncio.gather(store.close(), theirs.stop())

@@ -1,0 +1,59 @@
+"""A table was dropped under a backup, so that it looks at all others once more."""
+
+import pytest
+
+from groundwork.core.ids import region_id
+from metasrv_backup.core.ports import Catalog
+from tests.core.backup.world import Region, World, table
+from tests.sim.clock import run_sim
+
+
+def test_p1_another_table_is_copied_and_dropped_during_the_second_look(monkeypatch: pytest.MonkeyPatch) -> None:
+    """P1: a script replaces one table after the other. The backup had the rows of the second in neither table."""
+
+    async def main() -> None:
+        world = World(1, regions=1)
+        for number in (3, 4):
+            world.regions[region_id(number, 0)] = Region(world, region_id(number, 0), table(number, f"t{number}", 1))
+        for region in world.regions.values():
+            await region.move()
+        world.regions[region_id(1, 0)].write()
+        looks = iter(range(100))
+
+        async def catalog() -> Catalog:
+            if (look := next(looks)) in (1, 2):
+                new = world.regions[region_id(2 + look, 0)]
+                world.tables[2 + look] = new.table
+                if look == 2:
+                    new.write()
+                del world.tables[3 - look]
+            return Catalog(dict(world.tables), {})
+
+        monkeypatch.setattr(world, "catalog", catalog)
+        record = await world.taking(world.shelf()).run()
+        assert (record.tables, record.rows, record.incomplete) == (2, 1, 0)
+
+    run_sim(main())
+
+
+def test_the_second_look_does_not_lose_what_the_first_has_copied(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The region was damaged in between, and the backup had nothing of it."""
+
+    async def main() -> None:
+        world = World(1, regions=1)
+        for region in world.regions.values():
+            await region.move()
+        lasting, looks = world.regions[region_id(1, 0)], iter(range(100))
+        lasting.write()
+
+        async def catalog() -> Catalog:
+            if next(looks) == 1:
+                del world.tables[2]
+                world.live.objects.clear()
+            return Catalog(dict(world.tables), {})
+
+        monkeypatch.setattr(world, "catalog", catalog)
+        record = await world.taking(world.shelf()).run()
+        assert (record.rows, record.incomplete) == (1, 1)
+
+    run_sim(main())

@@ -224,7 +224,7 @@ class Agent:
                 raise BadInput("node_id", str(error)) from error
             self._incarnation = incarnation = Incarnation(
                 reply, self._config.lanes, self._engine, self._link, self._heartbeats, self._clock, self._metrics,
-                self._check_store,
+                self._check_store, None if self._objects is None else self._store,
             )  # fmt: skip
             self._lease.lease = incarnation.lease
             self._identity.incarnation = incarnation.token

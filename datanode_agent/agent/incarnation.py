@@ -18,10 +18,11 @@ from datanode_agent.core.lease import Registration
 from datanode_agent.core.links import StallWatch
 from datanode_agent.engine.engine import Engine
 from datanode_agent.metrics import Metrics
+from groundwork.client.same_store import keep_comparing
 from groundwork.core.errors import BadInput, ForeignCluster, LaneError, MetasrvError
 from groundwork.core.heartbeat import Heartbeat, LaneHealth
 from groundwork.core.orders import Orders
-from groundwork.core.ports import Clock
+from groundwork.core.ports import Clock, ObjectStore
 from groundwork.protos.metasrv.v1 import nodes_pb2
 from groundwork.runtime.retry import while_unavailable
 
@@ -52,7 +53,9 @@ class Incarnation:
     def __init__(
         self, reply: nodes_pb2.RegisterReply, lanes: int, engine: Engine, link: MetasrvLink,
         heartbeats: HeartbeatSender, clock: Clock, metrics: Metrics, check_store: Callable[[], Awaitable[None]],
+        compared: ObjectStore | None = None,
     ) -> None:  # fmt: skip
+        """`check_store` comes before the lanes open. While it serves, `compared` must stay the store of metasrv."""
         self.token = reply.incarnation
         self.reporter = Reporter(link, self.token)
         self.started = False
@@ -64,6 +67,7 @@ class Incarnation:
         self._clock = clock
         self._metrics = metrics
         self._check_store = check_store
+        self._compared = compared
         self._registered_ms = clock.now_ms()
         self._over = asyncio.Event()
         self._why_over: ForeignCluster | BadInput | None = None
@@ -80,12 +84,13 @@ class Incarnation:
 
     async def serve(self) -> None:
         """Serve until the incarnation is over. Raises ForeignCluster when metasrv, or the object store, is another
-        cluster's, and BadInput when the store is nobody's.
+        cluster's, and BadInput when the store is nobody's, or not that of metasrv.
         """
         async with asyncio.TaskGroup() as group:
             tasks = [
                 group.create_task(self._open_and_follow(), name="orders"),
                 group.create_task(self.reporter.run(), name="reports"),
+                group.create_task(self._keep_comparing(), name="same-store"),
             ]
             await self._over.wait()
             for task in tasks:
@@ -134,10 +139,7 @@ class Incarnation:
             await self._patiently(self._check_store)
             await self._engine.start(self.token, self._lanes, self._patiently)
         except (BadInput, ForeignCluster) as error:
-            self._why_over = error
-            with contextlib.suppress(MetasrvError):  # else its lease runs out
-                await self._link.release(self.token, f"itself: its configuration is wrong: {error}", RELEASE_MS)
-            self._over.set()
+            await self._give_up(error)
             return
         except LaneError as error:
             self._not_opened(str(error))
@@ -148,6 +150,20 @@ class Incarnation:
         self._heartbeats.nudge()
         self._admit(self.lease.keeper.admitted)
         await self._orders.run()
+
+    async def _keep_comparing(self) -> None:
+        if self._compared is None:
+            return
+        try:
+            await keep_comparing(self._compared, self._link.calls, self._clock, lambda: self._engine.used_ms)
+        except BadInput as error:
+            await self._give_up(error)
+
+    async def _give_up(self, error: BadInput | ForeignCluster) -> None:
+        self._why_over = error
+        with contextlib.suppress(MetasrvError):  # else its lease runs out
+            await self._link.release(self.token, f"itself: its configuration is wrong: {error}", RELEASE_MS)
+        self._over.set()
 
     async def _patiently(self, attempt: Callable[[], Awaitable[None]]) -> None:
         """A store is waited for under this registration (T6).

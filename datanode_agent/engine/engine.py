@@ -164,6 +164,11 @@ class Engine:
                 self._context.used()
             self._orders.ahead.expect(expected)
 
+    @property
+    def used_ms(self) -> float:
+        """When somebody last wrote, read, or had something opened here."""
+        return self._context.used_ms
+
     def prove(self) -> None:
         """Something hangs somewhere: show for a while that all works here, also where nobody uses it."""
         self._context.doubted_ms = self._context.clock.now_ms()

@@ -3,18 +3,20 @@
 import asyncio
 import contextlib
 import secrets
+from collections.abc import Callable
 
 import grpc.aio
 import structlog
 
 from groundwork.client.replica_calls import ReplicaCalls
-from groundwork.core.errors import BadInput, StoreUnavailable
-from groundwork.core.ports import ObjectStore
+from groundwork.core.errors import BadInput, StoreError, StoreUnavailable
+from groundwork.core.ports import Clock, ObjectStore
 from groundwork.protos.metasrv.v1 import nodes_pb2, nodes_pb2_grpc
 
 log = structlog.get_logger()
 PROBES = "probes/"
 ASK_S, WHOLE_S = 2.0, 10.0
+AGAIN_MS = 10_000.0
 
 
 async def check_same_store(store: ObjectStore, calls: ReplicaCalls) -> None:
@@ -22,16 +24,7 @@ async def check_same_store(store: ObjectStore, calls: ReplicaCalls) -> None:
 
     Where none can say, nothing is held up.
     """
-    name, said, why = f"same-{secrets.token_hex(8)}", dict[str, bool](), "no replica of metasrv could look"
-    try:
-        async with asyncio.timeout(WHOLE_S):
-            await store.create(PROBES + name, b"")
-            try:
-                said = await _who_finds(name, calls)
-            finally:
-                await store.delete([PROBES + name])
-    except (StoreUnavailable, TimeoutError) as error:
-        why = str(error) or "the store does not answer"
+    said, why = await _probe(store, calls)
     others = sorted(address for address, found in said.items() if not found)
     if 2 * len(others) > len(said):
         raise BadInput(
@@ -48,6 +41,48 @@ async def check_same_store(store: ObjectStore, calls: ReplicaCalls) -> None:
         log.warning("replica_names_another_store", replicas=others, means="correct `object_store` there")
     elif not said:
         log.warning("object_store_not_compared", why=why, means="a copy of the store would not be noticed")
+
+
+async def keep_comparing(store: ObjectStore, calls: ReplicaCalls, clock: Clock, used_ms: Callable[[], float]) -> None:
+    """Until cancelled: a mount, a link or an address may lead elsewhere later. Raises BadInput once it does.
+
+    That ends one who serves. So most of all replicas must say it, and twice: a switch of all programs to another server
+    may lose one probe. Nothing is asked unless `used_ms`, when it last worked, has moved: each request is paid for.
+    """
+    compared_ms = clock.now_ms()
+    while True:
+        await clock.sleep(AGAIN_MS)
+        if used_ms() < compared_ms:
+            continue
+        compared_ms = clock.now_ms()
+        if await _most_who_miss(store, calls) and (others := await _most_who_miss(store, calls)):
+            raise BadInput(
+                "object_store",
+                f"metasrv at {', '.join(others)} no longer finds what is written there, so one of the two has come to "
+                "another store: look at mounts, links and addresses. Keep both stores: the last rows may be in either",
+            )
+
+
+async def _most_who_miss(store: ObjectStore, calls: ReplicaCalls) -> list[str]:
+    """The replicas that do not find a new object, where they are most of all; else none."""
+    said, _ = await _probe(store, calls)
+    others = sorted(address for address, found in said.items() if not found)
+    return others if 2 * len(others) > len(calls.addresses) else []
+
+
+async def _probe(store: ObjectStore, calls: ReplicaCalls) -> tuple[dict[str, bool], str]:
+    """Whether each replica that can say finds a new object; and the reason, should none have said."""
+    name, said, why = f"same-{secrets.token_hex(8)}", dict[str, bool](), "no replica of metasrv could look"
+    try:
+        async with asyncio.timeout(WHOLE_S):
+            await store.create(PROBES + name, b"")
+            try:
+                said = await _who_finds(name, calls)
+            finally:
+                await store.delete([PROBES + name])
+    except (StoreError, TimeoutError) as error:
+        why = str(error) or "the store does not answer"
+    return said, why
 
 
 async def _who_finds(name: str, calls: ReplicaCalls) -> dict[str, bool]:

@@ -11,6 +11,7 @@ from groundwork.core import reports
 from groundwork.core.errors import BadInput, Refused, StoreError, Unknown
 from groundwork.core.ids import Locality, check_node_id, generation_of, token_at
 from groundwork.core.reports import Serving, Stopped
+from groundwork.objects import generations
 from groundwork.objects.keys import check_key
 from groundwork.objects.manifests import Readable
 from groundwork.protos.metasrv.v1 import nodes_pb2
@@ -64,9 +65,11 @@ class Nodes(NodesServicer):
             raise Unknown("this replica has no object store")
         try:
             async with asyncio.timeout(PROBE_S):
-                (body,) = await self._store.get_many([key])
+                body, marker = await self._store.get_many([key, generations.key_of(1)])
         except (TimeoutError, StoreError) as error:
             raise Unknown(f"the object store did not answer: {error}") from error
+        if body is None and marker is None:
+            raise Unknown("the object store of this replica is empty: its disk may not be mounted")
         return nodes_pb2.FindProbeReply(found=body is not None)
 
     async def Orders(self, request: nodes_pb2.OrdersRequest, context: Any) -> AsyncIterator[nodes_pb2.OrdersReply]:

@@ -328,8 +328,10 @@ def test_a_datanode_is_an_outage_only_while_it_has_regions(trouble: Node) -> Non
 
 def test_stores_that_take_nothing_come_before_what_waits_for_them() -> None:
     """They came behind three symptoms. Two full disks also got the advice for two that are lost."""
-    full = sitestore_pb2.StatusReply(waits_for="its disk is full", reserve_bytes=1)
-    stores = at_risk({"a": full, "b": full, "c": sitestore_pb2.StatusReply(waits_for="it hears no leader")})
+    full = {
+        name: sitestore_pb2.StatusReply(node_id=name, waits_for="its disk is full", reserve_bytes=1) for name in "ab"
+    }
+    stores = at_risk({**full, "c": sitestore_pb2.StatusReply(node_id="c", waits_for="it hears no leader")})
     first, *_ = findings(_status(nodes=[_node(1, "unwell")], regions_by_phase={"lost": 3}), stores, {}, NOW_S)
     assert first.level == "down" and first.what.startswith("of the stores, nothing can be written")
     assert "begin-again" not in first.what

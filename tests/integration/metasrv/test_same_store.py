@@ -1,16 +1,21 @@
 """A program asks all replicas whether they have its object store, and most of them decide."""
 
+import asyncio
 from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
 
+from groundwork.client import same_store
 from groundwork.client.replica_calls import ReplicaCalls
 from groundwork.client.same_store import PROBES, check_same_store
 from groundwork.core.errors import BadInput, StoreUnavailable
+from groundwork.objects import generations
+from groundwork.runtime.clock import SystemClock
+from tests.integration.agent.replica import until
 from tests.integration.metasrv.world import CLUSTER, configs, replica
 from tests.ports import free_ports
-from tests.sim.objects import Bucket, SimObjectStore
+from tests.sim.objects import Bucket, Faults, SimObjectStore
 
 
 async def test_one_replica_with_a_copy_keeps_nobody_out_and_lets_nobody_in(tmp_path: Path) -> None:
@@ -34,3 +39,30 @@ async def test_one_replica_with_a_copy_keeps_nobody_out_and_lets_nobody_in(tmp_p
             await check_same_store(copy, two)
         await check_same_store(copy, nobody)
     assert await right.list(PROBES) == await copy.list(PROBES) == []
+
+
+async def test_only_most_of_all_replicas_end_one_who_serves(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """One has a copy, one a disk that is not mounted, and one no store in reach. Then the second has a copy, too."""
+    monkeypatch.setattr(same_store, "AGAIN_MS", 1.0)
+    clock, bucket, faults, probes = SystemClock(), Bucket(), Faults(), list[str]()
+    copy, empty, marker = SimObjectStore(Bucket()), SimObjectStore(Bucket()), generations.key_of(1)
+    async with AsyncExitStack() as stack:
+        settings = [configs(tmp_path / str(number), 1)[0] for number in range(3)]
+        for config, store in zip(settings, (copy, empty, SimObjectStore(bucket, faults)), strict=True):
+            service = await stack.enter_async_context(replica(config, store=store))
+            await until(lambda one=service: not one.waits_for(), clock, "it has begun")  # type: ignore[misc]
+        calls = ReplicaCalls([config.listen for config in settings], CLUSTER)
+        stack.push_async_callback(calls.close)
+        await empty.delete([marker])
+        faults.unreachable, bucket.on_put = True, lambda key, _: probes.append(key)
+        used_ms = [clock.now_ms() - 1]
+        watch = asyncio.create_task(same_store.keep_comparing(SimObjectStore(bucket), calls, clock, lambda: used_ms[0]))
+        await clock.sleep(50)
+        assert not probes
+        used_ms[0] = float("inf")
+        await until(lambda: len(probes) > 3 or watch.done(), clock, "it has compared")
+        assert not watch.done()
+        await empty.create(marker, await copy.get(marker))
+        with pytest.raises(BadInput, match="no longer finds"):
+            async with asyncio.timeout(20):
+                await watch

@@ -18,10 +18,13 @@ ANSWER_S = 2.0
 LEAD_S = 10.0
 
 
-def statuses(addresses: Sequence[str], tls: TlsConfig | None) -> Mapping[str, pb.StatusReply | None]:
+def statuses(
+    addresses: Sequence[str], tls: TlsConfig | None, needs_all: bool = False
+) -> Mapping[str, pb.StatusReply | None]:
     """What each says of itself, by its address; None for one that does not answer.
 
     Raises BadInput where half of them do not take this certificate. A single one is named, and counts as silent.
+    With `needs_all` it raises for that one, too: waiting would not help.
     """
     denials: dict[str, str] = {}
 
@@ -38,7 +41,7 @@ def statuses(addresses: Sequence[str], tls: TlsConfig | None) -> Mapping[str, pb
     with ThreadPoolExecutor(len(addresses)) as threads:
         found = dict(zip(addresses, threads.map(ask, addresses), strict=True))
     for address, why in denials.items():
-        if 2 * len(denials) >= len(addresses):
+        if needs_all or 2 * len(denials) >= len(addresses):
             raise BadInput("--tls-certificate", why)
         sys.stderr.write(f"the store at {address} runs, but does not answer this certificate: {why}\n")
     return found

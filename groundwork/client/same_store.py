@@ -12,6 +12,7 @@ from groundwork.client.replica_calls import ReplicaCalls
 from groundwork.core.errors import BadInput, StoreError, StoreUnavailable
 from groundwork.core.ports import Clock, ObjectStore
 from groundwork.protos.metasrv.v1 import nodes_pb2, nodes_pb2_grpc
+from groundwork.runtime.rpc import raise_if_cancelled
 
 log = structlog.get_logger()
 PROBES = "probes/"
@@ -81,6 +82,7 @@ async def _probe(store: ObjectStore, calls: ReplicaCalls) -> tuple[dict[str, boo
             finally:
                 await store.delete([PROBES + name])
     except (StoreError, TimeoutError) as error:
+        raise_if_cancelled()  # the failure of the deletion has taken its place
         why = str(error) or "the store does not answer"
     return said, why
 

@@ -133,7 +133,8 @@ class EtcdConsensus:
                 raise
             raise StoreUnavailable(
                 f"etcd at {etcd.address} has not the state that is expected, and most of `etcd.endpoints` do not "
-                "answer for the same etcd: if that member was set up anew, stop it, and add it to the others"
+                "answer for the same etcd: if the others run, stop that member, and add it to them. If they are lost, "
+                f"take them out of `etcd.endpoints`; then this holds: {error}"
             ) from error
 
     def _member(self) -> Client:

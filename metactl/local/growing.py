@@ -204,7 +204,7 @@ def _stores(site: SitestoreConfig, say: Say) -> Collection[pb.StatusReply]:
     """What the stores say of themselves, as soon as all three are ready."""
     told: list[str] = []
     while True:
-        found = statuses(list(site.peers.values()), site.tls)
+        found = statuses(list(site.peers.values()), site.tls, needs_all=True)
         ready = [reply for reply in found.values() if reply is not None and not reply.waits_for]
         if len(ready) == len(found):
             return ready

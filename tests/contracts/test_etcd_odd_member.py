@@ -1,5 +1,6 @@
 """One member of etcd was set up anew by itself, and is named first. `make test-services` runs it."""
 
+import asyncio
 from pathlib import Path
 
 import pytest
@@ -63,3 +64,16 @@ async def test_a_member_that_does_not_let_in_is_passed_over(tmp_path: Path) -> N
         await node.stop()
         with pytest.raises(BadInput, match="etcd at"):
             await Replica(EtcdConfig((closed,)), NAMES[0]).node.start()
+
+
+async def test_what_a_lone_member_lacks_is_told(tmp_path: Path) -> None:
+    """A backup was restored to one member, and the others are lost. The only advice was to stop that one."""
+    with etcd_server(tmp_path) as restored:
+        node = _expecting(EtcdConfig((restored, "127.0.0.1:1", "127.0.0.1:2")), 9)
+        told: list[str] = []
+        node.on_leadership(lambda leadership: told.append(str(leadership)))
+        starts = asyncio.create_task(node.start())
+        await until(lambda: bool(told), "it has read")
+        starts.cancel()
+        await asyncio.gather(starts, return_exceptions=True)
+        assert "it went back" in told[0], told[0]

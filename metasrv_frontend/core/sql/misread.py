@@ -10,8 +10,8 @@ from metasrv_frontend.core.sql.quoting import HIDDEN
 
 _BIT_RANKS = {exp.BitwiseOr: 0, exp.BitwiseLeftShift: 1, exp.BitwiseRightShift: 1, exp.BitwiseAnd: 2}  # in the engine
 _TEXTS = re.compile(HIDDEN, re.DOTALL | re.VERBOSE)
-_SIGNS = re.compile(r"<<|>>|&|\|\|?|\)\s*+is\b|\b(?:exists|offset|limit|case|in|with|random|uuid)\b")
-_CHANCE = ("random", "uuid")
+_SIGNS = re.compile(r"<<|>>|&|\|\|?|\)\s*+is\b|\b(?:exists|offset|limit|case|in|with|rand|random|uuid)\b")
+_CHANCE = ("rand", "random", "uuid")
 
 
 def check_conditions(sql: str) -> None:

@@ -14,6 +14,7 @@ SAMPLE = "WITH s AS (SELECT v FROM t WHERE random() < 0.5)"
         f"{SAMPLE} SELECT v FROM s EXCEPT SELECT v FROM S",
         f"{SAMPLE}, u AS (SELECT v FROM s) SELECT * FROM u a, u b",
         "WITH s AS (SELECT uuid() AS id) SELECT * FROM s a JOIN s b USING (id)",
+        "WITH s AS (SELECT rand() AS r) SELECT * FROM s a, s b",
     ],
 )
 def test_chance_that_is_named_twice_is_refused(sql: str) -> None:

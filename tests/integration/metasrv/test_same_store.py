@@ -66,3 +66,26 @@ async def test_only_most_of_all_replicas_end_one_who_serves(tmp_path: Path, monk
         with pytest.raises(BadInput, match="no longer finds"):
             async with asyncio.timeout(20):
                 await watch
+
+
+async def test_comparing_ends_with_its_registration_though_the_store_fails(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The failed deletion of the probe hid the cancellation: the datanode never registered again."""
+    monkeypatch.setattr(same_store, "AGAIN_MS", 1.0)
+    faults, asked, writers = Faults(), asyncio.Event(), list[asyncio.StreamWriter]()
+
+    def is_silent(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writers.append(writer)
+        asked.set()
+
+    async with await asyncio.start_server(is_silent, "127.0.0.1", port := free_ports(1)[0]):
+        calls, store = ReplicaCalls([f"127.0.0.1:{port}"], CLUSTER), SimObjectStore(Bucket(), faults)
+        watch = asyncio.create_task(same_store.keep_comparing(store, calls, SystemClock(), lambda: float("inf")))
+        await asked.wait()
+        faults.unreachable = True
+        watch.cancel()
+        ended, _ = await asyncio.wait([watch], timeout=5)
+        watch.cancel()
+        await calls.close()
+        for writer in writers:
+            writer.close()
+    assert ended

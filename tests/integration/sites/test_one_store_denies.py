@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from groundwork.core.errors import BadInput
 from groundwork.runtime.config import Access
 from metactl.stores import statuses
 from tests.authority import Authority
@@ -25,6 +26,8 @@ async def test_the_next_store_is_asked(tmp_path: Path, capsys: pytest.CaptureFix
         found = await asyncio.to_thread(statuses, list(odd.peers.values()), authority.issue("moves", "operator"))
         assert [address for address, reply in found.items() if reply is None] == [odd.listen]
         assert f"the store at {odd.listen} runs, but" in capsys.readouterr().err
+        with pytest.raises(BadInput, match=r"access\.operators"):  # so `metactl grow` does not wait for ever
+            await asyncio.to_thread(statuses, list(found), authority.issue("grows", "operator"), needs_all=True)
     finally:
         await stores.hang_up()
         await stores.stop()

@@ -81,9 +81,7 @@ class Frontend:
         ingest = Ingest(config, self.routes, writer, clock, self._workers)
         catalog = Catalog(self.routes, clock)
         kept = config.object_store
-        store = None
-        if kept is not None:
-            store = open_object_store(kept, self._store_workers, config.tls, True, cluster_id=config.cluster_id)
+        store = None if kept is None else open_object_store(kept, self._store_workers, config.tls, keeps_reserve=True)
         copies = Copies(store, clock, config.query_bytes_max)
         administration = Administration(catalog, self.routes, owners, self._nodes, clock)
         self._queries = Queries(config, catalog, scanner, ingest, clock, self._engines, administration, copies)

@@ -20,7 +20,7 @@ from typing import Any, TypeVar
 import grpc
 import grpc.aio
 
-from groundwork.core.errors import AlreadyExists, ForeignCluster, Lost, NotFound, StoreRefused, StoreUnavailable
+from groundwork.core.errors import AlreadyExists, Lost, NotFound, StoreRefused, StoreUnavailable
 from groundwork.objects.batches import ALONE_MAX, Batches
 from groundwork.objects.keys import check_key, check_prefix
 from groundwork.objects.link import Link
@@ -48,7 +48,7 @@ class SitesStore:
 
     With `without`, the address of another store, reads find what there would be if that one were lost. Where more
     than `alone_max` small calls of one kind are under way, the others share messages. With `cluster_id`, not even the
-    first listing is believed of another cluster's store.
+    first listing is believed of a single store of another cluster.
     """
 
     def __init__(
@@ -172,16 +172,15 @@ class SitesStore:
                 return keys
 
     async def _list(self, request: pb.ListRequest) -> pb.ListReply:
-        """Raises ForeignCluster where each address has led to another cluster from the start: no waiting helps."""
+        """Stores may have been given an id of their own. Where most have another, their markers say whose they are."""
         try:
             reply: pb.ListReply = await self._read_anywhere(
                 _named("list", request.prefix, request.also), lambda site: site.stub.List(request, timeout=TIMEOUT_S)
             )
-        except StoreUnavailable as error:
-            if self._has_listed or not all(site.is_foreign for site in self._sites):
-                raise
-            whose = f"no store at {', '.join(self._addresses)} belongs to cluster {self._meant['cluster_id']}"
-            raise ForeignCluster(f"cluster_id: {whose}: correct cluster_id or object_store.sites") from error
+        except StoreUnavailable:
+            if not self._has_listed and 2 * sum(site.is_foreign for site in self._sites) > len(self._sites):
+                self._meant = Meant(cluster_id="", generation=0)
+            raise
         self._has_listed = True
         if self._meant["cluster_id"] in ("", reply.cluster_id) and reply.generation >= self._meant["generation"]:
             self._meant = Meant(cluster_id=reply.cluster_id, generation=reply.generation)

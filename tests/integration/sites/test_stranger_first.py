@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from groundwork.core.errors import ForeignCluster, StoreUnavailable
-from groundwork.objects import open_object_store
+from groundwork.objects import generations, open_object_store
 from groundwork.objects.sites import SitesStore
 from groundwork.runtime.config import ObjectStoreConfig
 from groundwork.runtime.workers import ThreadWorkers
@@ -36,12 +36,14 @@ async def test_a_program_that_has_only_the_stores_of_another_cluster_is_told_so(
     """A datanode waited for them for ever, as for stores that are away."""
     theirs = Stores(tmp_path)
     await theirs.start()
+    await generations.begin(theirs.client(), "b" * 32, 1)
     store = SitesStore([config.listen for config in theirs.configs.values()], None, cluster_id="a" * 32)
     try:
-        with pytest.raises(ForeignCluster, match="correct cluster_id or"):
+        with pytest.raises(ForeignCluster, match="belongs to cluster bbbb"):
             for _ in range(500):
                 with suppress(StoreUnavailable):
-                    await store.list("")
+                    await generations.newest(store, "a" * 32)
                 await asyncio.sleep(0.01)
     finally:
+        await theirs.hang_up()
         await asyncio.gather(store.close(), theirs.stop())

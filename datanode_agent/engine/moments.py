@@ -1,4 +1,4 @@
-"""The scans of one question see a region at one moment, so that a table which is joined with itself fits itself."""
+"""The scans of one query share a snapshot of each region, so both sides of a self-join have the same rows."""
 
 import asyncio
 from contextlib import ExitStack
@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datanode_agent.engine.region import Region, Snapshot
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 
-KEPT_S = 30.0  # for a scan that may never come: rows that were flushed meanwhile stay in memory so long
+KEPT_S = 30.0  # a snapshot waits so long for a scan that may never come, and keeps its rows in memory
 
 
 @dataclass
@@ -19,7 +19,7 @@ class _Moment:
 
 
 class Moments:
-    """What the first scan of a question saw, until the last one has begun."""
+    """Keeps the snapshot of a query's first scan until its last scan has begun."""
 
     def __init__(self) -> None:
         self._kept: dict[tuple[int, int, int], _Moment] = {}

@@ -47,8 +47,8 @@ async def check_same_store(store: ObjectStore, calls: ReplicaCalls) -> None:
 async def keep_comparing(store: ObjectStore, calls: ReplicaCalls, clock: Clock, used_ms: Callable[[], float]) -> None:
     """Until cancelled: a mount, a link or an address may lead elsewhere later. Raises BadInput once it does.
 
-    That ends one who serves. So most of all replicas must say it, and twice: a switch of all programs to another server
-    may lose one probe. Nothing is asked unless `used_ms`, when it last worked, has moved: each request is paid for.
+    That ends a datanode. So a majority of the replicas must miss two probes in a row: one may be lost when all programs
+    switch to another server. `used_ms` tells when the datanode was last used. An idle one makes no paid requests here.
     """
     compared_ms = clock.now_ms()
     while True:

@@ -16,8 +16,8 @@ def open_object_store(
     """The store that `[object_store]` names. Raises BadInput when it names none, several, or one that cannot be used.
 
     `tls` is the certificate of this process: the stores of the sites ask for one. `keeps_reserve` is for a directory.
-    `slowness` is for S3: a put has so many times as long for its size. Stores of sites that are not of
-    `cluster_id` are passed over.
+    `slowness` is for S3: a put has so many times as long for its size. A single store of a site whose id is not
+    `cluster_id` is passed over.
     """
     if [bool(config.sites), bool(config.directory), bool(config.s3_bucket)].count(True) != 1:
         raise BadInput("object_store", "name one of `sites`, `directory` and `s3_bucket`")

@@ -12,6 +12,7 @@ from groundwork.client.same_store import PROBES, check_same_store
 from groundwork.core.errors import BadInput, StoreUnavailable
 from groundwork.objects import generations
 from groundwork.runtime.clock import SystemClock
+from metasrv.service import Service
 from tests.integration.agent.replica import until
 from tests.integration.metasrv.world import CLUSTER, configs, replica
 from tests.ports import free_ports
@@ -41,6 +42,10 @@ async def test_one_replica_with_a_copy_keeps_nobody_out_and_lets_nobody_in(tmp_p
     assert await right.list(PROBES) == await copy.list(PROBES) == []
 
 
+async def _begun(service: Service) -> None:
+    await until(lambda: not service.waits_for(), SystemClock(), "it has begun")
+
+
 async def test_only_most_of_all_replicas_end_one_who_serves(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """One has a copy, one a disk that is not mounted, and one no store in reach. Then the second has a copy, too."""
     monkeypatch.setattr(same_store, "AGAIN_MS", 1.0)
@@ -50,7 +55,7 @@ async def test_only_most_of_all_replicas_end_one_who_serves(tmp_path: Path, monk
         settings = [configs(tmp_path / str(number), 1)[0] for number in range(3)]
         for config, store in zip(settings, (copy, empty, SimObjectStore(bucket, faults)), strict=True):
             service = await stack.enter_async_context(replica(config, store=store))
-            await until(lambda one=service: not one.waits_for(), clock, "it has begun")  # type: ignore[misc]
+            await _begun(service)
         calls = ReplicaCalls([config.listen for config in settings], CLUSTER)
         stack.push_async_callback(calls.close)
         await empty.delete([marker])

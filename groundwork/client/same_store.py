@@ -66,19 +66,25 @@ async def keep_comparing(store: ObjectStore, calls: ReplicaCalls, clock: Clock, 
 
 async def _most_who_miss(store: ObjectStore, calls: ReplicaCalls) -> list[str]:
     """The replicas that do not find a new object, where they are most of all; else none."""
-    said, _ = await _probe(store, calls)
+    said, _ = await _probe(store, calls, tells=True)
     others = sorted(address for address, found in said.items() if not found)
     return others if 2 * len(others) > len(calls.addresses) else []
 
 
-async def _probe(store: ObjectStore, calls: ReplicaCalls) -> tuple[dict[str, bool], str]:
-    """Whether each replica that can say finds a new object; and the reason, should none have said."""
+async def _probe(store: ObjectStore, calls: ReplicaCalls, tells: bool = False) -> tuple[dict[str, bool], str]:
+    """Whether each replica that can say finds a new object; and the reason, should none have said.
+
+    With `tells`, the others are told where most replicas find it. So `doctor` can name one that has another store.
+    """
     name, said, why = f"same-{secrets.token_hex(8)}", dict[str, bool](), "no replica of metasrv could look"
     try:
         async with asyncio.timeout(WHOLE_S):
             await store.create(PROBES + name, b"")
             try:
-                said = await _who_finds(name, calls)
+                said = await _who_finds(name, calls, calls.addresses)
+                rest = [address for address in calls.addresses if not said.get(address)]
+                if tells and 2 * len(rest) < len(calls.addresses):
+                    await _who_finds(name, calls, rest, most_found=True)
             finally:
                 await store.delete([PROBES + name])
     except (StoreError, TimeoutError) as error:
@@ -87,20 +93,21 @@ async def _probe(store: ObjectStore, calls: ReplicaCalls) -> tuple[dict[str, boo
     return said, why
 
 
-async def _who_finds(name: str, calls: ReplicaCalls) -> dict[str, bool]:
+async def _who_finds(name: str, calls: ReplicaCalls, whom: list[str], most_found: bool = False) -> dict[str, bool]:
     """Each replica is asked once. Once most of them agree, nobody waits for the rest."""
-    request, said = nodes_pb2.FindProbeRequest(sender=calls.sender, name=name), dict[str, bool]()
+    request = nodes_pb2.FindProbeRequest(sender=calls.sender, name=name, most_found=most_found)
+    said = dict[str, bool]()
 
     async def ask(address: str) -> None:
         with contextlib.suppress(grpc.aio.AioRpcError):  # it is away, of an older release, or without its store
             reply = await nodes_pb2_grpc.NodesStub(calls.channel(address)).FindProbe(request, timeout=ASK_S)
             said[address] = reply.found
 
-    asked = [asyncio.create_task(ask(address)) for address in calls.addresses]
+    asked = [asyncio.create_task(ask(address)) for address in whom]
     try:
         for one in asyncio.as_completed(asked):
             await one
-            if 2 * max(sum(said.values()), len(said) - sum(said.values())) > len(asked):
+            if 2 * max(sum(said.values()), len(said) - sum(said.values())) > len(calls.addresses):
                 break
     finally:
         for task in asked:

@@ -35,7 +35,7 @@ class Nodes(NodesServicer):
     """See the module docstring."""
 
     def __init__(self, parts: Parts, store: Readable | None = None) -> None:
-        self._store = store
+        self._store, self._parts = store, parts
         self._machine, self._proposer, self._forwarder = parts.machine, parts.proposer, parts.forwarder
         self._book, self._feeds, self._metrics = parts.book, parts.feeds, parts.metrics
         self._one_snapshot = asyncio.Lock()
@@ -68,6 +68,10 @@ class Nodes(NodesServicer):
                 body, marker = await self._store.get_many([key, generations.key_of(1)])
         except (TimeoutError, StoreError) as error:
             raise Unknown(f"the object store did not answer: {error}") from error
+        if body is not None:
+            self._parts.probes_missed = 0
+        elif request.most_found:
+            self._parts.probes_missed += 1
         if body is None and marker is None:
             raise Unknown("the object store of this replica is empty: its disk may not be mounted")
         return nodes_pb2.FindProbeReply(found=body is not None)

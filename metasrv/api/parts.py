@@ -31,6 +31,7 @@ class Parts:
         self.forwarder = Forwarder(consensus, self.peers)
         self.feeds = StateFeeds(machine)
         self.frontends = Frontends()
+        self.probes_missed = 0  # in a row, of those that most replicas found
         self.poke = asyncio.Event()  # wakes the leader's loop: there may be something to decide
         self.given_up = asyncio.Event()  # the metadata that were exported are in the object store
 

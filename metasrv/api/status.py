@@ -51,7 +51,7 @@ class StatusFace:
         self._localities: dict[str, str] = {}  # of the other replicas, as they last said
         self._unreached: list[str] = []  # they have missed the last two looks
         self._unheard: list[str] = []  # the same, of datanodes
-        self._metrics = parts.metrics
+        self._metrics, self._parts = parts.metrics, parts
 
     async def watch_peers(self) -> None:
         """Ask the others now and then, for ever.
@@ -192,6 +192,7 @@ class StatusFace:
             had_frontend=self._frontends.had_any,
             unreached=self._unreached,
             unheard=filter(self._is_unheard, self._unheard),
+            has_another_store=self._parts.probes_missed > 1,  # one may have been deleted before it looked
             by_dev_up=self._by_dev_up,
             up_s=int((self._clock.now_ms() - self._started_ms) / 1000),
         )

@@ -48,6 +48,12 @@ def of_settings(status: admin_pb2.StatusReply) -> Iterator[Finding]:
 
 def of_configured(status: admin_pb2.StatusReply) -> Iterator[Finding]:
     """Whoever leads next has the whole cluster do as its own file says."""
+    for replica in status.replicas:
+        if replica.has_another_store:
+            yield Finding(
+                f"{replica.node_id} has another object store than the datanodes and the other replicas",
+                "correct `object_store` in its metasrv.toml and restart it, or mend its mount, link or address",
+            )
     shown = {replica.node_id: replica.configured for replica in status.replicas if replica.configured}
     for name in sorted({name for settings in shown.values() for name in settings}):
         values = {node_id: settings[name] for node_id, settings in shown.items() if name in settings}

@@ -12,6 +12,7 @@ from groundwork.client.same_store import PROBES, check_same_store
 from groundwork.core.errors import BadInput, StoreUnavailable
 from groundwork.objects import generations
 from groundwork.runtime.clock import SystemClock
+from metasrv.core.chores import of_configured
 from metasrv.service import Service
 from tests.integration.agent.replica import until
 from tests.integration.metasrv.world import CLUSTER, configs, replica
@@ -94,3 +95,30 @@ async def test_comparing_ends_with_its_registration_though_the_store_fails(monke
         for writer in writers:
             writer.close()
     assert ended
+
+
+async def test_doctor_finds_a_replica_with_another_store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Only that one, and no longer once its way to the store is mended."""
+    monkeypatch.setattr(same_store, "AGAIN_MS", 1.0)
+    clock, bucket, astray = SystemClock(), Bucket(), SimObjectStore(Bucket())
+    async with AsyncExitStack() as stack:
+        settings = [configs(tmp_path / str(number), 1)[0] for number in range(3)]
+        stores = (astray, SimObjectStore(bucket), SimObjectStore(bucket))
+        each = [ReplicaCalls([config.listen], CLUSTER) for config in settings]
+        for config, store, one in zip(settings, stores, each, strict=True):
+            await stack.enter_async_context(replica(config, store=store))
+            stack.push_async_callback(one.close)
+        calls = ReplicaCalls([config.listen for config in settings], CLUSTER)
+        stack.push_async_callback(calls.close)
+
+        async def becomes(counts: list[int]) -> None:
+            async with asyncio.timeout(20):
+                while [len([*of_configured(await one.status(5_000))]) for one in each] != counts:
+                    await clock.sleep(10)
+
+        watch = asyncio.create_task(same_store.keep_comparing(stores[1], calls, clock, clock.now_ms))
+        await becomes([1, 0, 0])
+        astray.bucket = bucket
+        await becomes([0, 0, 0])
+        watch.cancel()
+        await asyncio.wait({watch})

@@ -63,7 +63,10 @@ class FindProbeRequest(_message.Message):
 
     SENDER_FIELD_NUMBER: _builtins.int
     NAME_FIELD_NUMBER: _builtins.int
+    MOST_FOUND_FIELD_NUMBER: _builtins.int
     name: _builtins.str
+    most_found: _builtins.bool
+    """most replicas have found it, so one that misses it has another store"""
     @_builtins.property
     def sender(self) -> _types_pb2.Sender: ...
     def __init__(
@@ -71,10 +74,11 @@ class FindProbeRequest(_message.Message):
         *,
         sender: _types_pb2.Sender | None = ...,
         name: _builtins.str = ...,
+        most_found: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["sender", b"sender"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name", "sender", b"sender"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["most_found", b"most_found", "name", b"name", "sender", b"sender"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

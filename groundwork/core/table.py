@@ -63,7 +63,7 @@ class Column(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     type: ColumnType
     role: ColumnRole
     since_version: int = 1
-    nullable: bool = True  # of a field
+    nullable: bool = True  # of a field or a tag
     default: str = ""  # an SQL expression, for rows that do not name the column; empty: null
     comment: str = ""
     number: int = 0  # its place in the order of creation, which it keeps whatever becomes of it

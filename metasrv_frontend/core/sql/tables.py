@@ -176,7 +176,7 @@ def _time(columns: dict[str, Column], keys: _Keys) -> str:
 def _with_role(column: Column, time: str, keys: _Keys) -> Column:
     if column.name == time:
         return replace(column, role=ColumnRole.TIME, nullable=True)
-    return replace(column, role=ColumnRole.TAG, nullable=True) if column.name in keys.primary else column
+    return replace(column, role=ColumnRole.TAG) if column.name in keys.primary else column
 
 
 def _column(part: exp.ColumnDef, keys: _Keys) -> Column:

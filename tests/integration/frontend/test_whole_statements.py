@@ -120,3 +120,18 @@ async def test_an_alias_may_begin_with_an_at_sign(tmp_path: Path) -> None:
         for sql in ("SELECT * FROM logs", "SELECT l.@timestamp::date FROM logs l"):
             answer = await w.http.post("/v1/sql", data={"sql": sql}, headers={"x-greptime-timezone": "Europe/Berlin"})
             assert answer.is_success, answer.text
+
+
+async def test_a_tag_that_is_not_null_refuses_rows_without_it(tmp_path: Path) -> None:
+    """The words were passed over. So rows whose tag had gone missing replaced one another."""
+    async with cluster(tmp_path) as c:
+        w = c.world
+        made = "CREATE TABLE t (host STRING NOT NULL, ts TIMESTAMP TIME INDEX, v DOUBLE, PRIMARY KEY (host))"
+        assert (await w.sql(made)).status_code == 200
+        for rows in ("VALUES (NULL, 1, 1)", "(ts, v) VALUES (1, 1)", "SELECT nullif('a', 'a'), 1, 1"):
+            assert "'host' is NOT NULL" in (await w.sql(f"INSERT INTO t {rows}")).text
+        assert '"host" STRING NOT NULL' in (await w.rows("SHOW CREATE TABLE t"))[0][1]
+        assert (await w.write("t v=1 1000000")).status_code == 204  # it holds for SQL alone
+        assert await w.rows("SELECT host, v FROM t") == [[None, 1.0]]
+        assert (await w.sql("DELETE FROM t WHERE host IS NULL")).status_code == 200
+        assert await w.rows("SELECT host, v FROM t") == []

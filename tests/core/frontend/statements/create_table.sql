@@ -28,7 +28,7 @@ CREATE TABLE cpu (host STRING, core STRING, ts TIMESTAMP, busy DOUBLE, PRIMARY K
 CREATE TABLE cpu (host STRING PRIMARY KEY, core STRING PRIMARY KEY, ts TIMESTAMP TIME INDEX);
 --> cpu: host string TAG, core string TAG, ts timestamp_ms TIME
 CREATE TABLE cpu (ts TIMESTAMP NOT NULL TIME INDEX, host STRING NOT NULL, PRIMARY KEY (host));
---> cpu: ts timestamp_ms TIME, host string TAG
+--> cpu: ts timestamp_ms TIME, host string TAG NOT NULL
 CREATE TABLE cpu (ts TIMESTAMP TIME INDEX NOT NULL, host STRING NULL, PRIMARY KEY (host));
 --> cpu: ts timestamp_ms TIME, host string TAG
 CREATE TABLE cpu (ts TIMESTAMP TIME INDEX, host STRING, PRIMARY KEY (rack));
@@ -42,7 +42,7 @@ CREATE TABLE cpu (ts TIMESTAMP TIME INDEX, host STRING, PRIMARY KEY (host), PRIM
 CREATE TABLE cpu (host STRING, ts TIMESTAMP TIME INDEX, PRIMARY KEY (host, ts));
 --> cpu: host string TAG, ts timestamp_ms TIME
 CREATE TABLE readings (at TIMESTAMPTZ NOT NULL, device TEXT NOT NULL, value DOUBLE PRECISION, PRIMARY KEY (device, at));
---> readings: at timestamp_us TIME, device string TAG, value float64
+--> readings: at timestamp_us TIME, device string TAG NOT NULL, value float64
 CREATE TABLE readings (at TIMESTAMPTZ, seen TIMESTAMPTZ, device TEXT, PRIMARY KEY (device, at, seen));
 --> SqlSyntax: name exactly one TIME INDEX, the time of a row, as in: at TIMESTAMP TIME INDEX; PRIMARY KEY names what tells rows of the same time apart
 

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
+from functools import partial
 
 import grpc.aio
 import structlog
@@ -62,7 +63,9 @@ class MetasrvLink:
     async def drain(self, incarnation: int, request_id: str, deadline_ms: float) -> admin_pb2.PlanReply:
         """Ask for all regions to be moved away; the next registration undoes it. Raises as release() does."""
         me, sender = self.calls.sender.node_id, self.sender(incarnation)
-        return await self.calls.operate("drain", {"node_id": me}, me, deadline_ms, request_id=request_id, sender=sender)
+        ask = partial(self.calls.operate, "drain", {"node_id": me}, me, deadline_ms, sender=sender)
+        done = await ask(request_id=request_id)
+        return done if done.steps else await ask(dry_run=True)  # the answer to a repeat has none
 
     async def is_the_last(self, deadline_ms: float) -> bool:
         """Whether metasrv says that no other datanode can have the regions of this one."""

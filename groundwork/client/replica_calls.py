@@ -36,6 +36,7 @@ RETRY_MS_MAX = 1_000
 EVENTS_MS_MAX = 10_000
 FOLLOW_MS = 5_000
 PARTS_MAX = 1_000  # of a list of tables, each of some megabytes
+MAY_BE_DONE = "Whether it was done is not known"
 
 # Which method of which stub, given a channel: lambda channel: CatalogStub(channel).CreateTable
 DEADLINE_MS = 10_000
@@ -293,7 +294,7 @@ class ReplicaCalls:
 def _what_became(request: Any) -> str:
     """What the caller must know of a change; a question has left nothing behind."""
     changes = "request_id" in request.DESCRIPTOR.fields_by_name and not getattr(request, "dry_run", False)
-    return ". Whether it was done is not known" if changes else ""
+    return f". {MAY_BE_DONE}" if changes else ""
 
 
 class _NoneAnswered(Exception):

@@ -160,7 +160,7 @@ def _change(ctx: click.Context, name: str, typed: Mapping[str, Any], dry_run: bo
         shown = plan.summary if OPERATIONS[name].only_as_shown else ""
         with _interrupted(f"whether it was done is not known: see `{called()} audit`"):
             done = client.operate(name, body, who(), shown=shown)
-        if shown and not done.steps:  # the answer to a repeat has none
+        if done.committed and not done.steps:  # the answer to a repeat has none
             done.steps.extend(plan.steps)
         click.echo(render.as_json(done) if output == "json" else render.harmless(_said(done, name)))
         if within_ms:

@@ -140,3 +140,12 @@ async def test_t22_a_replica_that_is_behind_brings_no_dropped_table_back() -> No
             routes.calls.prefer(behind.address)
             assert await routes.refresh("cpu") is None
             assert routes.table("cpu") is None
+
+
+async def test_no_client_is_invited_to_repeat_a_change_that_may_be_done() -> None:
+    """Its repeat has another id: it drops what writers have made since, or takes a table without rows for filled."""
+    async with world() as w:
+        await w.replica.stop()
+        answer = await w.http.post("/v1/sql", data={"sql": "DROP TABLE IF EXISTS cpu"}, headers=SHORT)
+        assert (answer.status_code, "done is not known" in answer.text) == (503, True), answer.text
+        assert "Retry-After" not in answer.headers

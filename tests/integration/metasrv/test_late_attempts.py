@@ -7,6 +7,7 @@ import pytest
 
 from groundwork.client.routes import RouteClient
 from groundwork.core.errors import Refused
+from groundwork.core.table import Column, ColumnRole
 from groundwork.protos.metasrv.v1.catalog_pb2 import AlterTableRequest, DatabaseRequest, DropTableRequest
 from groundwork.protos.metasrv.v1.catalog_pb2_grpc import CatalogStub
 from metasrv.core.commands import CreateDatabase
@@ -79,3 +80,15 @@ async def test_an_attempt_that_gets_into_the_log_first_gives_the_answer(tmp_path
             return "done"
 
         assert await proposer.answer_once("one", answer) == "done"
+
+
+async def test_a_column_that_was_added_is_not_refused_to_the_repeat(tmp_path: Path) -> None:
+    """The first answer was lost, and somebody else has changed the column or the table since."""
+    added = [Column("n", "int32", ColumnRole.FIELD)]
+    async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1"):
+        made = await routes.create_table("cpu", CPU)
+        await routes.widen_table("cpu", added, request_id="one")
+        await routes.change_type("cpu", "n", "int64")
+        assert (await routes.widen_table("cpu", added, request_id="one")).table_id == made.table_id
+        await routes.rename_table("cpu", "old")
+        assert (await routes.widen_table("cpu", added, request_id="one")).name == "old"

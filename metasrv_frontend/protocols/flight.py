@@ -43,6 +43,7 @@ from metasrv_frontend.core.users import ANYBODY, NotLetIn
 from metasrv_frontend.flow import Flow
 from metasrv_frontend.ingest import Ingest
 from metasrv_frontend.metrics import Metrics
+from metasrv_frontend.protocols.flight_changes import run_to_its_end
 from metasrv_frontend.protocols.flight_errors import TooManyCalls, status_of, status_of_cancelled
 from metasrv_frontend.protocols.flight_sending import send_all
 from metasrv_frontend.protocols.guard import credentials
@@ -294,7 +295,7 @@ class FlightServer(FlightServiceServicer):
             return ""
         check_one_row(statement)
         for one in before:
-            await self._queries.execute(one, asker)
+            await run_to_its_end(self._queries, one, asker)
         settings = {one.verb: one for one in before if one.verb in SETTINGS}  # the last of each kind
         return ";\n".join(one.text for one in (*settings.values(), last))
 
@@ -326,10 +327,10 @@ class FlightServer(FlightServiceServicer):
         (text,) = statement.texts()
         *before, last = checked(await self._queries.read(text))
         for read in before:
-            await self._queries.execute(read, asker)
+            await run_to_its_end(self._queries, read, asker)
         if last.verb in PLANNED:
             return await self._queries.flow(last, asker)
-        return as_arrow(await self._queries.execute(last, asker))
+        return as_arrow(await run_to_its_end(self._queries, last, asker))
 
     async def _put(self, command: Message | None, rows: pa.Table, size: int, asker: Asker) -> Message:
         if command is None:
@@ -350,7 +351,7 @@ class FlightServer(FlightServiceServicer):
         changed = 0
         for text in prepared.texts():
             for statement in checked(await self._queries.read(text)):
-                output = await self._queries.execute(statement, asker)
+                output = await run_to_its_end(self._queries, statement, asker)
                 changed += output.rows if isinstance(output, Affected) else 0
         return changed
 

@@ -58,7 +58,7 @@ class Region:
         self.task: asyncio.Task[None] | None = None
         self.lane: OwnLane | None = None
         self.manifest: Manifest | None = None
-        self.files_version = 0  # of the first manifest with these files, as far as this node knows
+        self.files_version = 0  # of the first manifest with these files and rows, as far as this node knows
         self.left: list[
             Stay
         ] = []  # closed stays of its predecessors that files cover to their end, and its manifest no longer names
@@ -212,6 +212,8 @@ class Region:
         """The flush is committed."""
         self.flush_began_ms = math.inf
         if self.frozen is not None:
+            if self.frozen.parts:  # also where no file came of them: a backup may have read some of them in the log
+                self.files_version = manifest.version
             self.context.memory.out_of_memtable(self.frozen.size_bytes)
             self.frozen = None
         assert self.manifest is not None

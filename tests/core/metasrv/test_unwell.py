@@ -110,3 +110,38 @@ def test_who_falls_ill_from_each_share_waits_longer_for_the_next() -> None:
     agent.register()
     world.run(4_000)
     assert world.book.inventory(state, world.now_ms)["dn-1"].settled
+
+
+def _two_sites() -> World:
+    """dn-1 and dn-2 are in site-1, which is paused. dn-3 and dn-4 are in site-2."""
+    world = World(config=Config(settle_ms=10_000_000))
+    for n in range(4):
+        world.add(f"dn-{n + 1}", f"site-{n // 2 + 1}/zone-a")
+    world.run(600)
+    world.create_table("cpu", 8)
+    world.run(300)
+    _pause(world, "site/site-1")
+    return world
+
+
+def test_a_paused_site_that_is_off_does_not_count_as_well() -> None:
+    """The store of all others hung. They were taken for only half of the datanodes, and failed over to each other."""
+    world = _two_sites()
+    world.agents["dn-1"].running = world.agents["dn-2"].running = False
+    world.run(4_000)
+    world.agents["dn-3"].probe_age_ms, world.agents["dn-4"].probe_age_ms = 6_100, 5_900
+    world.run(1_000)
+    assert world.machine.state.nodes["dn-3"].status is NodeStatus.UP
+    assert "2 of 2 datanodes are unwell at once" in world.log[-1].sentence
+
+
+def test_a_paused_site_that_is_off_does_not_count_as_unwell() -> None:
+    """Its last beats said that its store hung. For as long as the pause lasted, no unwell datanode was failed over."""
+    world = _two_sites()
+    world.agents["dn-1"].probe_age_ms = world.agents["dn-2"].probe_age_ms = 3_500
+    world.run(600)
+    world.agents["dn-1"].running = world.agents["dn-2"].running = False
+    world.run(10_000)
+    world.agents["dn-3"].append_age_ms = 60_000
+    world.run(1_000)
+    assert world.machine.state.node_region_count("dn-4") == 4

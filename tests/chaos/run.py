@@ -3,7 +3,8 @@
 One cluster of 3 metasrv, 4 datanodes and 2 frontends on this machine, writers with a ledger, random faults; at last all
 of metasrv is lost. Then everything is brought back: every region must take writes again, nothing acknowledged may be
 missing or wrong, and no process may have ended by itself or logged a defect. The seed gives the order of the faults,
-not their timing. It runs on Kafka, S3 and etcd by the options that `metactl demo` has for them.
+not their timing. With an odd seed, lanes have warm standbys. It runs on Kafka, S3 and etcd by the options that
+`metactl demo` has for them.
 """
 
 import contextlib
@@ -13,6 +14,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -67,7 +69,8 @@ def run(
 ) -> list[str]:  # fmt: skip
     """What was found, also printed. `servers` are those of plan_layout, and `away` takes them from everybody."""
     ports = PortHolder()
-    layout = plan_layout(folder, ports.take(ports_needed()), TIMING, **servers)
+    timing = replace(TIMING, warm_standby=seed % 2 == 1)
+    layout = plan_layout(folder, ports.take(ports_needed()), timing, **servers)
     client = Metasrv(layout.metasrv_addresses, layout.cluster_id)
     try:
         with Cluster(layout) as cluster:

@@ -234,8 +234,7 @@ class Catalog:
             for name in drop.views[1:]:  # so that none is dropped
                 if self.view(name, session) is None:
                     raise NoSuchTable(name)
-        for name in drop.views:
-            database = name.database or session.database
+        for (database, _), name in {(one.database or session.database, one.name): one for one in drop.views}.items():
             try:
                 await self._routes.drop_view(
                     name.name, database=database, if_exists=drop.if_exists, deadline_ms=self._left_ms(until_ms)

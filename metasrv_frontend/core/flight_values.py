@@ -4,6 +4,7 @@ A few bytes of Arrow can stand for very many: nulls take none, a dictionary repe
 compressed. So rows become SQL part by part, and each step has a limit.
 """
 
+import re
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
@@ -18,11 +19,22 @@ from metasrv_frontend.core.postgres.parameters import Use, bound, has_typed_year
 from metasrv_frontend.core.postgres.rows import kind_of
 from metasrv_frontend.core.spelled_out import viewed_bytes
 from metasrv_frontend.core.sql.plain_inserts import head_of
+from metasrv_frontend.core.sql.quoting import HIDDEN
 from metasrv_frontend.core.sql.text import SQL_BYTES_MAX
 
 INSERT_BYTES = 512 << 10  # of values that are sent for many rows, in one statement
 HANDLE_BYTES_MAX = 2 * SQL_BYTES_MAX  # a statement, and as much again for its values
 VALUES_AT_ONCE = 8_192  # that are taken out of Arrow together
+_SETTINGS = re.compile(
+    rf"(?: \s++ | --[^\r\n]*+ | /\*(?>.*?\*/) | (?i:USE|SET)\b (?>(?:{HIDDEN}|[^;$])*) ; )*+", re.DOTALL | re.VERBOSE
+)
+
+
+def settings_apart(sql: str) -> tuple[str, str]:
+    """The `USE` and `SET` with which a text begins, and the rest: that says what is done with the values."""
+    found = _SETTINGS.match(sql)
+    end = found.end() if found else 0
+    return sql[:end], sql[end:]
 
 
 class Prepared(msgspec.Struct, frozen=True):
@@ -33,9 +45,10 @@ class Prepared(msgspec.Struct, frozen=True):
 
     def texts(self) -> Iterator[str]:
         """What to run: one INSERT for many rows, else a statement for each."""
-        head = head_of(self.sql)
+        settings, rest = settings_apart(self.sql)
+        head = len(settings) + head_of(rest)
         values = self.sql[head:].rstrip(" \r\n\t;")
-        if not head or len(self.rows) < 2 or ";" in values:
+        if head == len(settings) or len(self.rows) < 2 or ";" in values:
             yield from (bound(self.sql, row) for row in self.rows or [[]])
             return
         found, size = [], 0
@@ -94,7 +107,7 @@ def in_parts(statement: Prepared, rows: pa.Table) -> Iterator[Prepared]:
         raise BadInput("rows", f"each has {rows.num_columns} values, and the statement has places for {places}")
     part: list[list[str]] = []
     size = 0
-    for row, row_size in _rows(rows, uses_of(statement.sql)):
+    for row, row_size in _rows(rows, uses_of(settings_apart(statement.sql)[1])):
         if part and size + row_size > INSERT_BYTES:
             yield Prepared(statement.sql, part)
             part, size = [], 0

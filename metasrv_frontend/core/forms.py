@@ -7,6 +7,8 @@ from groundwork.core.errors import BadInput
 
 FIELDS_MAX = 64
 _FIELD = re.compile(rb"[\w.-]+=")
+# What follows a statement in a URL. Elsewhere it may have a bare word, and here the switches of InfluxDB.
+_BEHIND_STATEMENT = re.compile(rb"(?:^|&)(?:sql|q)=[^&]*+&++(?!(?:pretty|chunked)(?:&|$))([^&]*+)")
 _CUT = "is no field: an & within a statement is written %26, as curl --data-urlencode does it; nothing was run"
 
 
@@ -17,7 +19,7 @@ def fields_of(query: bytes, body: bytes = b"") -> dict[str, str]:
         if value and found.get(name, "") not in ("", value):
             raise BadInput(name[:40], "it is there twice, with different values: send it once; nothing was run")
         found[name] = value or found.get(name, "")
-    for part in body.split(b"&"):
+    for part in (*_BEHIND_STATEMENT.findall(query), *body.split(b"&")):
         if part and not _FIELD.match(part):
             raise BadInput("form", f"{part[:40].decode(errors='replace')!r} {_CUT}")
     return found

@@ -2,14 +2,16 @@
 
 import re
 
+from starlette.datastructures import Headers
 from starlette.requests import Request
 
 from groundwork.core.errors import BadInput
-from groundwork.core.table import NAME_BYTES_MAX
+from groundwork.core.table import DATABASE, NAME_BYTES_MAX
 from metasrv_frontend.core.forms import fields_of
 from metasrv_frontend.core.session import database_named
 
 _COUNTS = re.compile(rb"(?:db|bucket|precision)=")  # other parameters may come twice: they mean nothing here
+_HEADERS = ("database", "x-greptime-db-name", "db", "bucket", "bucket-name")
 
 
 def database_of(request: Request) -> str:
@@ -22,3 +24,14 @@ def database_of(request: Request) -> str:
     if len(name.encode()) > NAME_BYTES_MAX:
         raise BadInput("db", f"a name of {len(name.encode())} bytes; at most {NAME_BYTES_MAX}")
     return name
+
+
+def database_of_call(headers: Headers) -> str:
+    """That of a call of Flight, by the first header that names one. Raises BadInput where all of them are empty."""
+    sent = [header for header in _HEADERS if header in headers]
+    for header in sent:
+        if named := headers[header]:
+            return named if header == "database" else database_named(named.partition("/")[0])
+    if sent:
+        raise BadInput(sent[0], "this header is empty: name a database in it, or leave it out for `public`")
+    return DATABASE

@@ -6,9 +6,11 @@ client that leaves ends its query, and a slow one holds no thread.
 
 import asyncio
 import base64
+import copy
 import functools
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager, closing
+from itertools import takewhile
 from resource import RLIMIT_NOFILE, getrlimit
 from typing import Any, TypeVar
 from urllib.parse import unquote
@@ -21,7 +23,6 @@ from starlette.datastructures import Headers
 
 from groundwork.core.errors import BadInput, MetasrvError
 from groundwork.core.ports import Clock
-from groundwork.core.table import DATABASE
 from groundwork.protos.flight.v1 import flight_pb2 as flight
 from groundwork.protos.flight.v1 import sql_pb2 as sql
 from groundwork.protos.flight.v1.flight_pb2_grpc import FlightServiceServicer, add_FlightServiceServicer_to_server
@@ -43,7 +44,8 @@ from metasrv_frontend.core.users import ANYBODY, NotLetIn
 from metasrv_frontend.flow import Flow
 from metasrv_frontend.ingest import Ingest
 from metasrv_frontend.metrics import Metrics
-from metasrv_frontend.protocols.flight_changes import run_to_its_end
+from metasrv_frontend.protocols.databases import database_of_call
+from metasrv_frontend.protocols.flight_changes import run_each
 from metasrv_frontend.protocols.flight_errors import TooManyCalls, status_of, status_of_cancelled
 from metasrv_frontend.protocols.flight_sending import send_all
 from metasrv_frontend.protocols.guard import credentials
@@ -267,10 +269,7 @@ class FlightServer(FlightServiceServicer):
             address = unquote(context.peer()).partition(":")[2].rpartition(":")[0].strip("[]")
             user = await self._users.by_password(*found, address)
         headers = _headers(context)
-        session = Session(
-            headers.get("database") or headers.get("x-greptime-db-name") or DATABASE,
-            zone_of(headers.get("x-greptime-timezone", "")),
-        )
+        session = Session(database_of_call(headers), zone_of(headers.get("x-greptime-timezone", "")))
         left_s = context.time_remaining()
         asked_ms = self._config.deadline_ms if left_s is None else 1000 * left_s
         gone: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -294,8 +293,7 @@ class FlightServer(FlightServiceServicer):
         if last.verb not in READS or not change_something(before):
             return ""
         check_one_row(statement)
-        for one in before:
-            await run_to_its_end(self._queries, one, asker)
+        await run_each(self._queries, [*before, last], asker, but_last=True)
         settings = {one.verb: one for one in before if one.verb in SETTINGS}  # the last of each kind
         return ";\n".join(one.text for one in (*settings.values(), last))
 
@@ -325,12 +323,10 @@ class FlightServer(FlightServiceServicer):
         statement = statement_of(command)
         check_one_row(statement)
         (text,) = statement.texts()
-        *before, last = checked(await self._queries.read(text))
-        for read in before:
-            await run_to_its_end(self._queries, read, asker)
-        if last.verb in PLANNED:
-            return await self._queries.flow(last, asker)
-        return as_arrow(await run_to_its_end(self._queries, last, asker))
+        read = checked(await self._queries.read(text))
+        flows = read[-1].verb in PLANNED
+        outputs = await run_each(self._queries, read, asker, but_last=flows)
+        return await self._queries.flow(read[-1], asker) if flows else as_arrow(outputs[-1])
 
     async def _put(self, command: Message | None, rows: pa.Table, size: int, asker: Asker) -> Message:
         if command is None:
@@ -350,9 +346,9 @@ class FlightServer(FlightServiceServicer):
         """Run what changes something; how many rows it changed."""
         changed = 0
         for text in prepared.texts():
-            for statement in checked(await self._queries.read(text)):
-                output = await run_to_its_end(self._queries, statement, asker)
-                changed += output.rows if isinstance(output, Affected) else 0
+            anew = asker._replace(session=copy.copy(asker.session))  # a USE ends with its text
+            outputs = await run_each(self._queries, checked(await self._queries.read(text)), anew)
+            changed += sum(output.rows for output in outputs if isinstance(output, Affected))
         return changed
 
     async def _prepared(self, request: Message, asker: Asker) -> sql.ActionCreatePreparedStatementResult:
@@ -361,6 +357,8 @@ class FlightServer(FlightServiceServicer):
         handle = flight_values.handle_of(flight_values.prepared(request.query))
         text = flight_values.kept(handle).sql
         statements = await self._queries.read(text)
+        for setting in takewhile(lambda one: one.verb in SETTINGS, checked(statements)):  # the types depend on these
+            await self._queries.execute(setting, asker)
         types = await self._queries.parameter_types(text, asker.session, widens=False)  # Arrow has no NUMERIC
         try:
             columns = await self._columns(with_stand_ins(text, types), asker)

@@ -95,11 +95,11 @@ def sqlstate(error: MetasrvError) -> str:
             return SQLSTATES[code_of(error)]
 
 
-def refusal(error: MetasrvError, severity: str = "ERROR") -> bytes:
+def refusal(error: MetasrvError, severity: str = "ERROR", also: str = "") -> bytes:
     """The message for a client."""
     # By this name of PostgreSQL's, clients know that they are to prepare the statement again.
     routine = {"R": "RevalidateCachedQuery"} if isinstance(error, OtherColumns) else {}
-    return report(b"E", {"S": severity, "V": severity, "C": sqlstate(error), "M": _words(error), **routine})
+    return report(b"E", {"S": severity, "V": severity, "C": sqlstate(error), "M": _words(error) + also, **routine})
 
 
 def warning(words: str) -> bytes:

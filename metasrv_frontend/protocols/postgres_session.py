@@ -134,14 +134,13 @@ class Session:
                     self._kept.close_portals()
                     self._settings.end_block()
                     self._tell_settings()
-                self._stream.write(messages.ready(self._block.status))
+                self._stream.write(messages.ready(self._block.ready()))
             if isinstance(message, Query | Sync | Flush):
                 await self._stream.flush()
 
     def _fail(self, error: MetasrvError) -> None:
-        self._block.failed()
         self._metrics.requests.labels("postgres", sqlstate(error)).inc()
-        self._stream.write(refusal(error))
+        self._stream.write(refusal(error, also=self._block.failed()))
 
     async def _answer(self, message: Message) -> None:
         describes = False
@@ -303,6 +302,7 @@ class Session:
         return f"COPY {await self._within(take)}"
 
     def _complete(self, tag: str) -> None:
+        self._block.completed()
         self._stream.write(messages.complete(tag))
         self._metrics.requests.labels("postgres", "00000").inc()
 

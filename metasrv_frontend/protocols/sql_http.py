@@ -2,8 +2,8 @@
 
 import asyncio
 import functools
-from collections.abc import AsyncIterator, Callable
-from contextlib import closing
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import closing, contextmanager
 
 import msgspec
 import pyarrow as pa
@@ -36,7 +36,7 @@ from metasrv_frontend.regions.owners import RegionUnreachable
 from metasrv_frontend.selects import Affected, Asker, Busy, Gone, Output, Result, as_arrow
 
 log = structlog.get_logger()
-HAVE_RUN = "Those before it have run, and what they changed stays: send none of them again, except USE and SET"
+HAVE_RUN = "have run, and what they changed stays: send none of them again, except USE and SET"
 # Forms of the last statement's rows alone. Any other is JSON, with what each statement came to.
 FILES = {
     "arrow": "application/vnd.apache.arrow.stream",
@@ -78,7 +78,8 @@ class SqlApi:
             took_ms = self._clock.now_ms() - start_ms
             form = asked.get("format", "json")
             shape = functools.partial(_answer, form, outputs, took_ms, self._config.query_rows_max)
-            response = await self._queries.beside(sum(map(_size, outputs)), shape)
+            with telling_what_ran(read, read):
+                response = await self._queries.beside(sum(map(_size, outputs)), shape)
         except (ClientDisconnect, Gone):
             response = Response(status_code=499)
         except MetasrvError as error:
@@ -109,13 +110,9 @@ class SqlApi:
         asker = Asker(session, strong, arrow, until_ms, gone, request.state.user)
         flows = asked.get("format") == "arrow" and request.scope["http_version"] != "1.0" and read[-1].verb in PLANNED
         done: list[Statement] = []
-        try:
+        with telling_what_ran(read, done):
             outputs = await self._run_each(read[:-1] if flows else read, asker, done)
             return await self._queries.flow(read[-1], asker) if flows else outputs
-        except MetasrvError as error:
-            if any(statement.verb not in READS for statement in done):
-                error.args = (f"{error}. That was statement {len(done) + 1:,} of {len(read):,}. {HAVE_RUN}",)
-            raise
 
     async def _run_each(self, read: list[Statement], asker: Asker, done: list[Statement]) -> list[Output]:
         outputs: list[Output] = []
@@ -174,6 +171,18 @@ class _Flowing(StreamingResponse):
                 status, _ = _status(error)
                 log.warning("answer_broken_off", reason=str(error))
         self._ended(status)
+
+
+@contextmanager
+def telling_what_ran(read: list[Statement], done: list[Statement]) -> Iterator[None]:
+    """An error behind a change says which statements have run."""
+    try:
+        yield
+    except MetasrvError as error:
+        if any(statement.verb not in READS for statement in done):
+            before = f"That was statement {len(done) + 1:,} of {len(read):,}. Those before it"
+            error.args = (f"{error}. {before if len(done) < len(read) else 'All statements'} {HAVE_RUN}",)
+        raise
 
 
 async def _with_end(flow: Flow) -> AsyncIterator[bytes]:

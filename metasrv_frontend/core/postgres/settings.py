@@ -224,11 +224,23 @@ class Block:
     def __init__(self) -> None:
         self.status = "I"
         self.changed = False  # whether a statement in it may have changed something, for good
+        self._kept = False  # outside of one: whether a change is done that PostgreSQL would take back at an error
 
-    def failed(self) -> None:
-        """A statement failed: those that follow in the block are refused until it ends."""
+    def completed(self) -> None:
+        """A statement is done."""
+        self._kept = self.changed and self.status == "I"
+
+    def ready(self) -> str:
+        """The status at the end of a text, or at a Sync. Outside of a block PostgreSQL commits there."""
+        if self.status == "I":
+            self.changed = self._kept = False
+        return self.status
+
+    def failed(self) -> str:
+        """A statement failed: those that follow in the block are refused until it ends. What to add to its error."""
         if self.status == "T":
             self.status = "E"
+        return ". There are no transactions here: what was changed before this statement stays" if self._kept else ""
 
     def check(self, verb: str) -> None:
         """Raises QueryFailed for a statement that must not run, since one before it in its block has failed."""

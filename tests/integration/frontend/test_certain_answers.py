@@ -37,3 +37,11 @@ async def test_a_table_can_be_made_once_a_datanode_is_back() -> None:
     """So the answer is one after which clients ask again."""
     async with replica(lease_ms=60_000) as one, frontend_of(one) as w:
         assert (await w.sql(MADE)).status_code == 503
+
+
+async def test_an_answer_that_cannot_be_sent_says_that_its_statements_have_run() -> None:
+    """It only advised to ask in another way, so the changes were sent again."""
+    async with world() as w:
+        sql = {"sql": "CREATE DATABASE lab; SELECT INTERVAL '1 day' AS i", "format": "parquet"}
+        answer = await w.http.post("/v1/sql", data=sql)
+        assert (answer.status_code, "All statements have run" in answer.text) == (400, True)

@@ -101,6 +101,8 @@ async def test_no_part_of_a_form_is_left_out(tmp_path: Path) -> None:
             ("/v1/sql?db=lab", "db=public&sql=TRUNCATE r", "twice"),
             ("/write?db=r&db=lab", "cpu v=1", "twice"),
             ("/query", "q=DROP DATABASE r&d", "%26"),
+            ("/v1/sql?sql=DELETE+FROM+r+WHERE+ok+&&+host+=+'a'", "", "%26"),
+            ("/query?q=DROP+DATABASE+r&d", "", "%26"),
             ("/query?q=CREATE+DATABASE+kept", "q=DROP DATABASE r", "twice"),
         ):
             answer = await w.http.post(path, content=form)

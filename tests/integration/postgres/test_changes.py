@@ -118,3 +118,20 @@ async def test_a_client_is_warned_of_rows_that_replace_one_another(tmp_path: Pat
             await copy.write("5,a\n5,b\n5,c\n")
         assert [words.split()[0] for words in told] == ["1", "9", "2"]
         assert await rows(client, "SELECT count(*) FROM t") == [(5,)]
+
+
+async def test_an_error_says_that_the_changes_before_it_stay(tmp_path: Path) -> None:
+    """PostgreSQL takes back all of a text, and all of an `executemany`. Their clients were told only the error."""
+    async with connected(tmp_path) as (_, client, address):
+        with pytest.raises(psycopg.Error, match="before this statement stays"):
+            await client.execute("DELETE FROM cpu; INSERT INTO nowhere VALUES (1)")
+        await client.execute("CREATE TABLE t (ts TIMESTAMP TIME INDEX, v INT NOT NULL)")
+        with pytest.raises(psycopg.Error, match=r"nowhere$"):
+            await client.execute("SELECT 1; INSERT INTO nowhere VALUES (1)")
+        other = await asyncpg.connect(host="127.0.0.1", port=int(address.split("port=")[1].split()[0]), user="ann")
+        try:
+            with pytest.raises(asyncpg.PostgresError, match="before this statement stays"):
+                await other.executemany("INSERT INTO t (v) VALUES ($1)", [(1,), (None,)])
+        finally:
+            await other.close()
+        assert await rows(client, "SELECT v FROM t") == [(1,)]

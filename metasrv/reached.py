@@ -52,7 +52,7 @@ async def note(store: ObjectStore, generation: int, progress: Progress) -> None:
     with contextlib.suppress(AlreadyExists):  # an earlier try has landed
         await store.create(key, b"")
     # One more stays, for a list that is read while this one comes.
-    await store.delete([older for older in await store.list(folder) if older < key][:-1])
+    await store.delete([older for older in await store.list(folder) if older < key and _NAME.search(older)][:-1])
 
 
 class SetBackWatch:

@@ -18,7 +18,7 @@ from groundwork.core.errors import BadInput, ForeignCluster, NotLeader, StoreUna
 from groundwork.core.ports import Clock, ObjectStore
 from groundwork.objects import generations
 from groundwork.owned import OwnedLog
-from groundwork.owned.log import MOVING
+from groundwork.owned.waiting import MOVING
 from groundwork.protos.metasrv.v1 import replica_pb2
 from groundwork.protos.metasrv.v1.replica_pb2_grpc import ReplicasStub
 from groundwork.runtime.certificates import check_says_role

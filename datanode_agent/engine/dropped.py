@@ -9,7 +9,7 @@ import structlog
 
 from datanode_agent.engine.context import Context
 from datanode_agent.engine.manifests import MANIFESTS_KEPT_MIN, Manifests
-from groundwork.core.errors import AlreadyExists, Damaged, StoreRefused, StoreUnavailable
+from groundwork.core.errors import AlreadyExists, Damaged, StoreUnavailable
 from groundwork.core.manifest import DROPS_FOLDER, drop_marker_key, region_of_drop, sst_folder, ssts_below
 from groundwork.runtime.retry import while_unavailable
 
@@ -68,7 +68,7 @@ class Dropped:
             if now_ms - since_ms >= grace_ms * (1 if region_id in self._mine else ORPHAN_GRACES):
                 try:
                     await self._clean(region_id)
-                except StoreRefused as error:  # that may stay so, and only for this one
+                except StoreUnavailable as error:  # the store has just answered: it may stay so for this one alone
                     log.warning("drops_not_cleaned", region_id=region_id, why=str(error))
 
     async def _clean(self, region_id: int) -> None:

@@ -14,18 +14,30 @@ WRITE_S = 60  # for how long nobody else may lead: if this process dies, replica
 
 
 async def answering(config: EtcdConfig) -> EtcdConfig:
-    """The same from the first member on that answers: the other functions ask only that one.
+    """The same with the members that answer for one etcd: the other functions ask only the first of them.
 
+    They are at least half of all, and more than answer for any other: one that was set up anew is an etcd of its own.
     Raises BadInput, StoreUnavailable.
     """
-    try:
-        async with Client(config, config.endpoints[0]) as etcd:
-            await etcd.check_version()
-    except StoreUnavailable as error:
-        if isinstance(error, StoreRefused) or len(config.endpoints) == 1:
-            raise
-        return await answering(replace(config, endpoints=config.endpoints[1:]))
-    return config
+    members, failures = dict[int, list[str]](), list[StoreUnavailable]()
+    endpoints = dict.fromkeys(config.endpoints)
+    for address in endpoints:
+        try:
+            async with Client(config, address) as etcd:
+                await etcd.check_version()
+                members.setdefault((await etcd.do(get(config.prefix))).header.cluster_id, []).append(address)
+        except StoreUnavailable as error:
+            failures.append(error)
+    if not members:
+        raise next((error for error in failures if isinstance(error, StoreRefused)), failures[-1])
+    most, *others = sorted(members.values(), key=len, reverse=True)
+    if 2 * len(most) < len(endpoints) or (others and len(others[0]) == len(most)):
+        said = [*(f"one etcd is at {', '.join(same)}" for same in members.values()), *map(str, failures)]
+        raise StoreUnavailable(
+            f"most of `etcd.endpoints` do not answer for the same etcd: {'; '.join(said)}. Take those out of "
+            "`etcd.endpoints` that are lost, or were set up anew"
+        )
+    return replace(config, endpoints=tuple(most))
 
 
 async def check_stopped(config: EtcdConfig, cluster_id: str) -> None:

@@ -19,6 +19,7 @@ from groundwork.lanes.format import ObjectKind, decode_object, encode_object
 from groundwork.lanes.places import WINDOW_MAX, LaneLimits, LaneStore
 from groundwork.lanes.reader import read_lane
 from groundwork.lanes.writer import ObjectsWriter
+from groundwork.objects.keys import numbered
 
 log = structlog.get_logger()
 
@@ -97,13 +98,14 @@ class ObjectsLog:
             below = end
         if (writer := self._living.get(lane)) is not None:
             writer.trimmed(below)
-        marker = f"{places.folder(lane)}trim/{below:020d}"
+        trims = f"{places.folder(lane)}trim/"
+        marker = f"{trims}{below:020d}"
         await places.settle(marker, b"", until_ms)
         data = [seq for seq in await places.patiently(lambda: places.seqs(lane, 1), until_ms) if seq < below]
-        markers = await places.patiently(lambda: places.store.list(f"{places.folder(lane)}trim/"), until_ms)
+        markers = await places.patiently(lambda: places.store.list(trims), until_ms)
         segments = await places.patiently(lambda: places.segments(lane), until_ms)
         freed = [
-            *(places.key(lane, seq) for seq in data), *(k for k in markers if k < marker),
+            *(places.key(lane, seq) for seq in data), *(k for k in numbered(markers, trims) if k < marker),
             *(places.segment_key(lane, s) for s in segments if s.end <= below),
         ]  # fmt: skip
         await places.patiently(lambda: places.store.delete(freed), until_ms)

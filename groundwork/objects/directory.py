@@ -310,7 +310,7 @@ class DirectoryStore:
                     found.append(key)
 
     def _delete(self, keys: Sequence[str]) -> None:
-        folders: set[str] = set()
+        folders, failed = set[str](), list[tuple[str, OSError]]()
         for key in keys:
             path = f"{self.root}/{key}"
             try:
@@ -318,13 +318,16 @@ class DirectoryStore:
             except (FileNotFoundError, NotADirectoryError):
                 continue
             except OSError as error:
-                raise _unavailable("delete", key, error) from error
+                failed.append((key, error))  # as in a bucket, the others go all the same
+                continue
             folders.add(path.rpartition("/")[0])
         for folder in folders:
             try:
                 self._sync_folder(folder)
             except OSError as error:
-                raise _unavailable("delete", folder, error) from error
+                failed.append((folder, error))
+        if failed:
+            raise _unavailable("delete", *failed[0]) from failed[0][1]
 
 
 def _write(path: str, pieces: Iterable[bytes | memoryview], sync: bool) -> None:

@@ -4,7 +4,8 @@
 its rules.
 """
 
-from groundwork.owned.log import OwnedLog, cluster_of, has_log, still_to_come, while_moving
+from groundwork.owned.log import OwnedLog, cluster_of, has_log
 from groundwork.owned.node import StoreConsensus
+from groundwork.owned.waiting import still_to_come, while_moving
 
 __all__ = ["OwnedLog", "StoreConsensus", "cluster_of", "has_log", "still_to_come", "while_moving"]

@@ -2,12 +2,12 @@
 
 from groundwork.core.ports import ObjectStore
 from groundwork.owned.format import Kind, Record, decode
-from groundwork.owned.log import LOG, SNAPSHOTS
+from groundwork.owned.log import LOG, SNAPSHOTS, listed_in
 
 
 async def is_elsewhere(store: ObjectStore) -> bool:
     """Whether a cluster went on with the state of a standalone, and has not put its own here since."""
-    records, snapshots = await store.list(LOG), await store.list(SNAPSHOTS)
+    records, snapshots = await listed_in(store, LOG), await listed_in(store, SNAPSHOTS)
     if not records or (snapshots and snapshots[-1].removeprefix(SNAPSHOTS) > records[-1].removeprefix(LOG)):
         return False
     return decode(records[-1], await store.get(records[-1]), Record).kind is Kind.END
@@ -15,5 +15,5 @@ async def is_elsewhere(store: ObjectStore) -> bool:
 
 async def went_into(old: ObjectStore, new: ObjectStore) -> bool:
     """Whether the move that ended the log was into `new`, which then has the mark that it put before its END."""
-    last = (await old.list(LOG))[-2:-1]
+    last = (await listed_in(old, LOG))[-2:-1]
     return list(await old.get_many(last)) == list(await new.get_many(last))

@@ -15,6 +15,8 @@ tried, and left out, in tests/model/owned_model.py:
 - Records are deleted only when a snapshot that covers them is durable. Who finds a newer snapshot than it began from,
   after its mark, begins anew: what it read may have lacked what was deleted meanwhile.
 - That it still owns the log, the owner knows from a look at the next name, begun after it was asked.
+
+An owner that finds a record or a snapshot which it does not remember was set back with its memory, and ends.
 """
 
 import asyncio
@@ -31,49 +33,32 @@ from groundwork.core.consensus import Applied, StateMachine
 from groundwork.core.errors import AlreadyExists, BadInput, Damaged, ForeignCluster, NotFound, StoreUnavailable
 from groundwork.core.ports import Clock, ObjectStore
 from groundwork.objects import generations
+from groundwork.objects.keys import numbered
 from groundwork.owned.format import Kind, Record, Snapshot, decode, encode, has_commands
-from groundwork.runtime.retry import get_each, while_unavailable
+from groundwork.owned.waiting import COME, COME_MS, come, patiently
+from groundwork.runtime.retry import get_each
 from groundwork.runtime.turns import Replaced
 
 log = structlog.get_logger()
 T = TypeVar("T")
 
-LOG, SNAPSHOTS, COME, BEGUN = "metadata/log/", "metadata/snapshots/", "metadata/come/", "metadata/begun/"
-FIRST, MOVING = f"{LOG}{0:020d}", "moving/"
+LOG, SNAPSHOTS, BEGUN = "metadata/log/", "metadata/snapshots/", "metadata/begun/"
+FIRST = f"{LOG}{0:020d}"
 MOVER = "who moved it into another store"  # as the old log names him
 RECORDS_MAX = 500  # since the last snapshot; then there is a new one
 READ_AT_ONCE = 32
-BACKOFF_MS, BACKOFF_MS_MAX = 20.0, 1_000.0
-SLICE_WAIT_MS, COME_MS = 10.0, 500.0
+SLICE_WAIT_MS = 10.0
+SET_BACK = "this machine was set back to a snapshot with its memory: start it again, and it reads what it forgot"
+
+
+async def listed_in(store: ObjectStore, folder: str, start_after: str = "") -> list[str]:
+    """The records, or the snapshots. Raises StoreUnavailable."""
+    return numbered(await store.list(folder, start_after), folder)
 
 
 async def has_log(store: ObjectStore, clock: Clock, patience_ms: float = math.inf) -> bool:
     """Whether a standalone has lived in the store. Waits for one that does not answer, as OwnedLog does."""
-    return (await _patiently(clock, lambda: store.get_many([FIRST]), patience_ms))[0] is not None
-
-
-async def while_moving(store: ObjectStore, clock: Clock, replica_id: str, replicas: Collection[str]) -> None:
-    """Return when all of a standalone is here that somebody moves into the store. He is told which replicas wait."""
-    told = False
-    while await _patiently(clock, lambda: store.list(MOVING)):
-        await _come(store, clock, replica_id, replicas)  # again and again: each attempt to move it asks anew
-        if not told:
-            log.info("replica_waits_for_standalone", means="somebody moves it into the object store")
-        told = True
-        await clock.sleep(COME_MS)
-
-
-async def still_to_come(store: ObjectStore, clock: Clock) -> set[str] | None:
-    """The replicas that do not wait yet for the state of a standalone; None before the first one does."""
-    there = await _patiently(clock, lambda: store.list(COME))
-    bodies = await _patiently(clock, lambda: store.get_many(there[:1]))
-    return {*(bodies[0] or b"").decode().split()} - {key.removeprefix(COME) for key in there} if bodies else None
-
-
-async def _come(store: ObjectStore, clock: Clock, replica_id: str, replicas: Collection[str]) -> None:
-    with contextlib.suppress(AlreadyExists):
-        ids = " ".join(sorted(replicas)).encode()
-        await _patiently(clock, lambda: store.create(f"{COME}{replica_id}", ids))
+    return (await patiently(clock, lambda: store.get_many([FIRST]), patience_ms))[0] is not None
 
 
 async def cluster_of(store: ObjectStore, new: str) -> str:
@@ -143,7 +128,7 @@ class OwnedLog:
         Not before all of them have come: else the owner would be out, and nobody in its place.
         """
         await self._check_ours()
-        await _come(self._store, self._clock, replica_id, replicas)
+        await come(self._store, self._clock, replica_id, replicas)
         told, missing = set[str](), set(replicas)
         while missing:
             there = await self._patiently(lambda: self._store.list(COME))
@@ -203,7 +188,8 @@ class OwnedLog:
         await self.read()
         if not self._ended or self._revision >= closed:
             return
-        await self._delete(await self._patiently(lambda: self._store.list(COME)))
+        came = await self._patiently(lambda: self._store.list(COME))
+        await self._patiently(lambda: self._store.delete(came))
         body = encode(Snapshot(self._cluster_id, revision, self._swept, state))
         with contextlib.suppress(AlreadyExists):
             await self._patiently(lambda: self._store.create(_snapshot_key(self._next), body))
@@ -270,7 +256,7 @@ class OwnedLog:
 
     async def _unread(self) -> list[str]:
         """The records that follow. To the client of S3, an error page with the status 200 is an empty listing."""
-        listed = partial(self._store.list, LOG, _key(self._next - 1))
+        listed = partial(listed_in, self._store, LOG, _key(self._next - 1))
         keys = await listed()
         if not keys and (await self._store.get_many([_key(self._next)]))[0] and not (keys := await listed()):
             raise StoreUnavailable(f"the store has {_key(self._next)}, and does not list it")
@@ -286,7 +272,7 @@ class OwnedLog:
             )
 
     async def _newest(self) -> int:
-        keys = await self._patiently(lambda: self._store.list(SNAPSHOTS))
+        keys = await self._patiently(lambda: listed_in(self._store, SNAPSHOTS))
         return int(keys[-1].removeprefix(SNAPSHOTS)) if keys else 0
 
     # ---------------------------------------------------------------- owning it
@@ -307,7 +293,7 @@ class OwnedLog:
                 await self._patiently(lambda: self._store.create(key, body))
                 break
             except AlreadyExists:
-                if await self._is_mine(key):
+                if await self._has(key, body):
                     break  # of which nobody answered
         self._next += 1
 
@@ -319,26 +305,36 @@ class OwnedLog:
         return applied
 
     async def look(self) -> None:
-        """Know that this process owned the log after the call. Not while append() runs. Raises Replaced."""
-        await self._is_mine(_key(self._next))
+        """Know that this process owned the log after the call. Not while append() runs. Raises Replaced, Damaged."""
+        await self._has(_key(self._next), None)
 
     async def is_intact(self) -> bool:
         """Whether the store still has this process's last record, or its mark where a snapshot covers that record."""
         at = self._next - 1 if self._next - 1 > self._snapshot else self.term
-        with contextlib.suppress(Damaged):
-            return await self._is_mine(_key(at))
-        self._damaged = at  # only the memory has what it said, so this process must go on: a snapshot is due
-        return True
+        try:
+            is_there = await self._mine(_key(at)) is not None
+        except Damaged:
+            self._damaged = at  # only the memory has what it said, so this process must go on: a snapshot is due
+            return True
+        # A snapshot that it has forgotten would have freed the names of its next records, and left its mark.
+        if (not is_there or at == self.term) and (newest := await self._newest()) >= self._next:
+            await self.look()  # it may be that of a later owner
+            raise Damaged(f"{_snapshot_key(newest)} is ahead of this process, so {SET_BACK}")
+        return is_there
 
-    async def _is_mine(self, key: str) -> bool:
-        """Whether the record is there, and this process's. Raises Replaced where it is another's."""
+    async def _has(self, key: str, sent: bytes | None) -> bool:
+        """Whether the record is there. Raises Replaced, and Damaged for one of its own that is not the one it sent."""
+        raw = await self._mine(key)
+        if raw not in (None, sent):
+            raise Damaged(f"{key} is of this process, which does not remember it, so {SET_BACK}")
+        return raw is not None
+
+    async def _mine(self, key: str) -> bytes | None:
+        """The record of this process; None where there is none. Raises Replaced where it is another's."""
         raw = (await self._get([key]))[0]
-        if raw is None:
-            return False
-        record = decode(key, raw, Record)
-        if record.process != self._process:
+        if raw is not None and (record := decode(key, raw, Record)).process != self._process:
             raise Replaced(record.owner)
-        return True
+        return raw
 
     # ---------------------------------------------------------------- snapshots
 
@@ -364,32 +360,32 @@ class OwnedLog:
         await self._sweep(at)
 
     async def _sweep(self, end: int) -> None:
-        """Delete the commands up to `end`, and older snapshots. Marks stay."""
-        keys = await self._patiently(lambda: self._store.list(LOG, _key(self._swept)))
+        """Delete the commands up to `end`, and older snapshots. Marks stay. What the store keeps is tried next time."""
+        are_gone = True
+        keys = await self._patiently(lambda: listed_in(self._store, LOG, _key(self._swept)))
         covered = [key for key in keys if key <= _key(end)]
         for few in (covered[start : start + READ_AT_ONCE] for start in range(0, len(covered), READ_AT_ONCE)):
             found = zip(few, await self._get(few), strict=True)
-            await self._delete([key for key, raw in found if raw and has_commands(key, raw)])
-        self._swept = end
-        snapshots = await self._patiently(lambda: self._store.list(SNAPSHOTS))
-        await self._delete([key for key in snapshots if key < _snapshot_key(end)])
+            are_gone &= await self._try_to_delete([key for key, raw in found if raw and has_commands(key, raw)])
+        self._swept = end if are_gone else self._swept
+        snapshots = await self._patiently(lambda: listed_in(self._store, SNAPSHOTS))
+        await self._try_to_delete([key for key in snapshots if key < _snapshot_key(end)])
 
-    async def _delete(self, keys: list[str]) -> None:
-        await self._patiently(lambda: self._store.delete(keys))
+    async def _try_to_delete(self, keys: list[str]) -> bool:
+        """Once: the next snapshot waits for this."""
+        try:
+            await self._store.delete(keys)
+        except StoreUnavailable as error:
+            log.warning("metadata_not_deleted", reason=str(error), means="it is tried after the next snapshot")
+            return False
+        return True
 
     async def _get(self, keys: list[str]) -> list[bytes | None]:
         return list(await get_each(self._store, keys, self._patiently))
 
     async def _patiently(self, call: Callable[[], Awaitable[T]]) -> T:
         """Repeat what may be repeated: reads, and puts of the same bytes under the same name."""
-        return await _patiently(self._clock, call, self._patience_ms)
-
-
-async def _patiently(clock: Clock, call: Callable[[], Awaitable[T]], patience_ms: float = math.inf) -> T:
-    def note(reason: str) -> None:
-        log.warning("metadata_waits_for_store", reason=reason)
-
-    return await while_unavailable(clock, BACKOFF_MS, BACKOFF_MS_MAX, call, note, clock.now_ms() + patience_ms)
+        return await patiently(self._clock, call, self._patience_ms)
 
 
 def _key(at: int) -> str:

@@ -23,7 +23,7 @@ from groundwork.core.ports import Workers
 from groundwork.objects import open_object_store
 from groundwork.objects.sites import SitesStore
 from groundwork.owned import still_to_come
-from groundwork.owned.log import COME
+from groundwork.owned.waiting import COME
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.runtime.accounts import Owner, OwnersWorkers
 from groundwork.runtime.clock import SystemClock

@@ -37,7 +37,8 @@ from groundwork.objects import open_object_store
 from groundwork.objects.copying import fetch
 from groundwork.owned import OwnedLog, cluster_of
 from groundwork.owned.ended import went_into
-from groundwork.owned.log import COME, FIRST, LOG, MOVER, MOVING
+from groundwork.owned.log import FIRST, LOG, MOVER, listed_in
+from groundwork.owned.waiting import COME, MOVING
 from groundwork.runtime.accounts import Owner
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import ObjectStoreConfig
@@ -238,7 +239,7 @@ class Move:
             return False
         _check_ended(log)
         if await cluster_of(self._to, "") != self._cluster_id or not await went_into(self._from, self._to):
-            end = (await self.source.list(LOG))[-1]
+            end = (await listed_in(self._from, LOG))[-1]
             raise BadInput(
                 str(self._folder.parent),
                 "it was moved into another store than this one: name that. If that store was emptied or is lost, stop "

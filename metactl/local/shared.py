@@ -16,10 +16,12 @@ from groundwork.core.ports import ObjectStore
 from groundwork.lanes.format import ObjectKind, decode_object
 from groundwork.lanes.places import LaneStore
 from groundwork.objects import generations, open_object_store
+from groundwork.objects.keys import numbered
 from groundwork.objects.manifests import newest_manifest
 from groundwork.owned import cluster_of
 from groundwork.owned.ended import is_elsewhere
-from groundwork.owned.log import FIRST, MOVING
+from groundwork.owned.log import FIRST
+from groundwork.owned.waiting import MOVING
 from groundwork.runtime.config import ObjectStoreConfig
 from groundwork.runtime.disk import is_folder
 from groundwork.runtime.workers import ThreadWorkers
@@ -107,7 +109,7 @@ def users_in(objects: ObjectStoreConfig, new: str = "") -> str:
 
     async def ask(store: ObjectStore) -> str:
         while True:
-            keys = await store.list(USERS)
+            keys = numbered(await store.list(USERS), USERS)
             held = (await store.get(keys[-1])).decode() if keys else ""
             if held == new or not new:
                 return held

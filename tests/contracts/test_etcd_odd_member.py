@@ -5,11 +5,14 @@ from pathlib import Path
 
 import pytest
 
-from groundwork.core.errors import BadInput
+from groundwork.core.errors import BadInput, StoreUnavailable
+from groundwork.etcd.client import Client, get
 from groundwork.etcd.node import EtcdConsensus, Guard
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import EtcdConfig
+from metasrv.moving_in import move_in
 from tests.contracts.test_etcd import REPEATED, Replica
+from tests.integration.metasrv.test_moving_in import configured, export
 from tests.integration.raft.cluster import CLUSTER, NAMES, Ledger, propose_somewhere, until
 from tests.services import ASKED_FOR
 from tests.services.etcd import ask_for_passwords, etcd_members, etcd_server
@@ -77,3 +80,17 @@ async def test_what_a_lone_member_lacks_is_told(tmp_path: Path) -> None:
         starts.cancel()
         await asyncio.gather(starts, return_exceptions=True)
         assert "it went back" in told[0], told[0]
+
+
+async def test_an_import_goes_where_most_members_are(tmp_path: Path) -> None:
+    """It went into the empty member, said that it was done, and was refused when it was typed again without that."""
+    with etcd_members(tmp_path) as members, etcd_server(tmp_path) as empty:
+        _, second, third = members
+        await asyncio.to_thread(export, tmp_path)
+        with pytest.raises(StoreUnavailable, match="do not answer for the same etcd"):
+            await asyncio.to_thread(move_in, configured(tmp_path, "metasrv-1", 2, EtcdConfig((empty, second))))
+        config = EtcdConfig((empty, second, third))
+        await asyncio.to_thread(move_in, configured(tmp_path, "metasrv-1", 2, config))
+        for address, has_it in ((empty, False), (second, True)):
+            async with Client(config, address) as etcd:
+                assert bool((await etcd.do(get("metasrv/", "metasrv0"))).responses[0].response_range.kvs) == has_it

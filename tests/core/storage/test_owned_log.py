@@ -9,8 +9,9 @@ import pytest
 from groundwork.core.errors import BadInput, Damaged, ForeignCluster, NotLeader
 from groundwork.objects import generations
 from groundwork.owned import OwnedLog, StoreConsensus, cluster_of, still_to_come, while_moving
-from groundwork.owned.log import LOG, MOVING, SNAPSHOTS
+from groundwork.owned.log import LOG, SNAPSHOTS
 from groundwork.owned.node import EXIT_REPLACED, INTACT_S, LOG_GONE
+from groundwork.owned.waiting import MOVING
 from groundwork.runtime.turns import Replaced
 from tests.effort import examples
 from tests.sim.clock import SimClock, run_sim

@@ -17,7 +17,7 @@ from groundwork.core.table import Column, ColumnRole, Schema, Table
 from groundwork.lanes.format import NONCE_BYTES, ObjectKind, encode_object
 from groundwork.lanes.places import LaneStore
 from groundwork.objects import generations
-from groundwork.owned.log import MOVING
+from groundwork.owned.waiting import MOVING
 from groundwork.runtime.config import KafkaConfig, ObjectStoreConfig, load_config
 from metactl.local.growing import grow, settings_of
 from metactl.local.layout import LocalTiming, plan_layout, ports_needed

@@ -21,7 +21,8 @@ from groundwork.core.ids import TEXT_CHARS_MAX, first_token
 from groundwork.core.ports import ObjectStore
 from groundwork.objects import generations, open_object_store
 from groundwork.owned import OwnedLog, StoreConsensus
-from groundwork.owned.log import MOVER, MOVING
+from groundwork.owned.log import MOVER
+from groundwork.owned.waiting import MOVING
 from groundwork.protos.metasrv.v1.admin_pb2 import OperateRequest
 from groundwork.protos.metasrv.v1.admin_pb2_grpc import AdminStub
 from groundwork.protos.metasrv.v1.types_pb2 import Sender

@@ -15,7 +15,8 @@ from groundwork.lanes.format import ObjectKind, encode_object
 from groundwork.lanes.places import LaneStore
 from groundwork.objects import generations
 from groundwork.owned import OwnedLog
-from groundwork.owned.log import FIRST, LOG, MOVING
+from groundwork.owned.log import FIRST, LOG
+from groundwork.owned.waiting import MOVING
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import ObjectStoreConfig
 from groundwork.runtime.disk import Disk

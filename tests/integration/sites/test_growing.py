@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from groundwork.owned.log import COME
+from groundwork.owned.waiting import COME
 from metactl.local.growing import grow, settings_of
 from sitestore.core.body import LOGGED_BYTES
 from tests.integration.cluster.standalones import prepared

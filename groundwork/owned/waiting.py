@@ -1,0 +1,52 @@
+"""Waiting at an owned log: for its store, for a move into that store, and for the replicas that go on with it."""
+
+import contextlib
+import math
+from collections.abc import Awaitable, Callable, Collection
+from typing import TypeVar
+
+import structlog
+
+from groundwork.core.errors import AlreadyExists
+from groundwork.core.ports import Clock, ObjectStore
+from groundwork.runtime.retry import while_unavailable
+
+log = structlog.get_logger()
+T = TypeVar("T")
+COME, MOVING = "metadata/come/", "moving/"
+BACKOFF_MS, BACKOFF_MS_MAX = 20.0, 1_000.0
+COME_MS = 500.0
+
+
+async def while_moving(store: ObjectStore, clock: Clock, replica_id: str, replicas: Collection[str]) -> None:
+    """Return when all of a standalone is here that somebody moves into the store. He is told which replicas wait."""
+    told = False
+    while await patiently(clock, lambda: store.list(MOVING)):
+        await come(store, clock, replica_id, replicas)  # again and again: each attempt to move it asks anew
+        if not told:
+            log.info("replica_waits_for_standalone", means="somebody moves it into the object store")
+        told = True
+        await clock.sleep(COME_MS)
+
+
+async def still_to_come(store: ObjectStore, clock: Clock) -> set[str] | None:
+    """The replicas that do not wait yet for the state of a standalone; None before the first one does."""
+    there = await patiently(clock, lambda: store.list(COME))
+    bodies = await patiently(clock, lambda: store.get_many(there[:1]))
+    return {*(bodies[0] or b"").decode().split()} - {key.removeprefix(COME) for key in there} if bodies else None
+
+
+async def come(store: ObjectStore, clock: Clock, replica_id: str, replicas: Collection[str]) -> None:
+    """Say that this replica waits."""
+    with contextlib.suppress(AlreadyExists):
+        ids = " ".join(sorted(replicas)).encode()
+        await patiently(clock, lambda: store.create(f"{COME}{replica_id}", ids))
+
+
+async def patiently(clock: Clock, call: Callable[[], Awaitable[T]], patience_ms: float = math.inf) -> T:
+    """Repeat a call while the store is unavailable."""
+
+    def note(reason: str) -> None:
+        log.warning("metadata_waits_for_store", reason=reason)
+
+    return await while_unavailable(clock, BACKOFF_MS, BACKOFF_MS_MAX, call, note, clock.now_ms() + patience_ms)

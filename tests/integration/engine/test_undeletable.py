@@ -1,0 +1,56 @@
+"""One object cannot be deleted, as where it is immutable or its folder is root's. All others go."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from groundwork.core.errors import StoreUnavailable
+from groundwork.core.manifest import sst_folder
+from groundwork.core.orders import OrderKind
+from groundwork.objects.directory import DirectoryStore
+from groundwork.owned.log import LOG
+from tests.core.storage.test_owned_log import World
+from tests.integration.engine.cluster import QUIET, Node, R, order
+from tests.sim.objects import Bucket, Gate
+from tests.sim.workers import InlineWorkers
+
+
+def _keeping(prefix: str) -> Gate:
+    """It fails as a directory does."""
+
+    async def gate(operation: str, key: str, when: str) -> None:
+        if operation == "delete" and key.startswith(prefix):
+            raise StoreUnavailable(f"delete {key}: Operation not permitted")
+
+    return gate
+
+
+async def test_a_directory_deletes_the_keys_behind_it(tmp_path: Path) -> None:
+    """No lane was trimmed behind such an object."""
+    store = DirectoryStore(tmp_path, InlineWorkers())
+    (tmp_path / "a").mkdir()
+    await store.create("b", b"")
+    with pytest.raises(StoreUnavailable, match="delete a"):
+        await store.delete(["a", "b"])
+    assert await store.list("") == []
+
+
+async def test_later_drops_give_room_back(bucket: Bucket) -> None:
+    """They did so only in a bucket."""
+    node, regions = await Node(bucket, "a", 1, QUIET, _keeping(sst_folder(R))).start(), (R, R + 1)
+    for region in regions:
+        await node.open(10, region)
+        await node.put(10, [("h1", 1, 1.0)], region)
+    await node.engine.flush([])
+    node.tell(*(order(OrderKind.DROP, 11, region) for region in regions))
+    await asyncio.sleep(3 * QUIET.delete_grace_ms / 1000 + 3)
+    assert [len(await node.store.list(sst_folder(region))) for region in regions] == [1, 0]
+    await node.kill()
+
+
+async def test_a_standalone_goes_on_taking_snapshots(bucket: Bucket) -> None:
+    """It never took another one, and each start had more to read."""
+    world = World()
+    await asyncio.wait_for(world.live("A", 20, gate=_keeping(f"{LOG}{2:020d}")), 600)
+    await world.check()

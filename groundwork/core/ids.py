@@ -5,6 +5,7 @@ A token is `generation << 40 | n`, from one counter in the replicated state; tok
 """
 
 import re
+from collections.abc import Iterable
 from typing import Annotated, NamedTuple
 
 import msgspec
@@ -131,3 +132,8 @@ class Locality(NamedTuple):
         if not (slash and _NODE_ID.fullmatch(site) and _NODE_ID.fullmatch(zone)):
             raise BadInput(field, f"{text!r} is not of the form site/zone, as in site-1/zone-a")
         return cls(site, zone)
+
+
+def numbered(keys: Iterable[str], folder: str) -> list[str]:
+    """Those of a listing whose name in this folder is a number of 20 digits. Others are what a person has left."""
+    return [key for key in keys if re.fullmatch("[0-9]{20}", key.removeprefix(folder))]

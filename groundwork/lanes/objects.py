@@ -13,13 +13,12 @@ import structlog
 from groundwork.core import probes as marks
 from groundwork.core.check import require
 from groundwork.core.errors import Damaged, Sealed, StoreUnavailable
-from groundwork.core.ids import Lane
+from groundwork.core.ids import Lane, numbered
 from groundwork.core.ports import Chunk, Clock, ObjectStore, Sink, Workers
 from groundwork.lanes.format import ObjectKind, decode_object, encode_object
 from groundwork.lanes.places import WINDOW_MAX, LaneLimits, LaneStore
 from groundwork.lanes.reader import read_lane
 from groundwork.lanes.writer import ObjectsWriter
-from groundwork.objects.keys import numbered
 
 log = structlog.get_logger()
 

@@ -1,7 +1,6 @@
 """What a key may look like, the same in every store."""
 
 import re
-from collections.abc import Iterable
 
 from groundwork.core.errors import BadInput
 
@@ -26,8 +25,3 @@ def check_prefix(prefix: str) -> str:
     if prefix:
         check_key(prefix[:-1])
     return prefix
-
-
-def numbered(keys: Iterable[str], folder: str) -> list[str]:
-    """Those of a listing whose name in this folder is a number of 20 digits. Others are what a person has left."""
-    return [key for key in keys if re.fullmatch("[0-9]{20}", key.removeprefix(folder))]

@@ -31,9 +31,9 @@ import structlog
 
 from groundwork.core.consensus import Applied, StateMachine
 from groundwork.core.errors import AlreadyExists, BadInput, Damaged, ForeignCluster, NotFound, StoreUnavailable
+from groundwork.core.ids import numbered
 from groundwork.core.ports import Clock, ObjectStore
 from groundwork.objects import generations
-from groundwork.objects.keys import numbered
 from groundwork.owned.format import Kind, Record, Snapshot, decode, encode, has_commands
 from groundwork.owned.waiting import COME, COME_MS, come, patiently
 from groundwork.runtime.retry import get_each

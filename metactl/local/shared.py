@@ -11,12 +11,11 @@ from typing import TypeVar
 import uvloop
 
 from groundwork.core.errors import AlreadyExists, BadInput, StoreUnavailable
-from groundwork.core.ids import Lane, region_id
+from groundwork.core.ids import Lane, numbered, region_id
 from groundwork.core.ports import ObjectStore
 from groundwork.lanes.format import ObjectKind, decode_object
 from groundwork.lanes.places import LaneStore
 from groundwork.objects import generations, open_object_store
-from groundwork.objects.keys import numbered
 from groundwork.objects.manifests import newest_manifest
 from groundwork.owned import cluster_of
 from groundwork.owned.ended import is_elsewhere

@@ -16,7 +16,7 @@ from groundwork.protos.metasrv.v1 import admin_pb2
 from metasrv.core import chores
 from metasrv.core.cures import Finding, Level, dev_start, for_a_leader, is_here, pasted
 from metasrv.core.replicated.audit import listed, regions_said
-from metasrv.core.sites import ABLE, AWAY, GONE, lost_sites, replicas_needed, site_of, without_room
+from metasrv.core.sites import AWAY, GONE, lost_sites, regions_in, replicas_needed, site_of, takers, without_room
 from metasrv.core.stores import Risk
 
 DRAIN_S = 15 * 60  # far more than moves take
@@ -111,6 +111,7 @@ def _silent(status: admin_pb2.StatusReply) -> Iterator[Finding]:
     silent += [n for n in status.nodes if n.status == "suspect" and n.regions]
     if not silent or not status.leader_id:
         return
+    silent = [node for node in silent if node.regions] or silent  # an empty one may be off for another reason
     names, for_ms = listed([node.node_id for node in silent]), max(node.silent_ms for node in silent)
     scopes = {"cluster", *(f"node/{n.node_id}" for n in silent), *(f"site/{site_of(n.locality)}" for n in silent)}
     paused = next((pause.scope for pause in status.pauses if pause.scope in scopes), "")
@@ -323,6 +324,9 @@ def _disks(status: admin_pb2.StatusReply) -> Iterator[Finding]:
 
 
 def _datanodes(status: admin_pb2.StatusReply) -> Iterator[Finding]:
+    if status.leader_id and not status.nodes:
+        cure = "start one; where one runs, `systemctl status datanode-agent` on its host says what it waits for"
+        yield Finding("no datanode is registered, so nothing can be written", cure, "down")
     told = {node_id for nodes in lost_sites(status).values() for node_id in nodes}
     for node in status.nodes:
         if node.node_id in told:
@@ -368,7 +372,7 @@ def _drains(status: admin_pb2.StatusReply, now_s: float) -> Iterator[Finding]:
 
 def _room(status: admin_pb2.StatusReply) -> Iterator[Finding]:
     """Whether the regions of each site would fit into the others."""
-    able = [node for node in status.nodes if node.status in ABLE]
+    able = takers(status)
     sites = {site_of(node.locality) for node in able}
     if len(able) == 1 and len(status.replicas) > 1:
         yield Finding(f"{able[0].node_id} is the only datanode that can have regions", "start another one")
@@ -376,12 +380,10 @@ def _room(status: admin_pb2.StatusReply) -> Iterator[Finding]:
         yield Finding(
             f"all datanodes are in {sites.pop()}: without that site nobody serves the data", "start one in another site"
         )
-    for site in sorted(sites) if len(sites) > 1 else ():
-        homeless = without_room(status, site)
-        there = sum(node.regions for node in able if site_of(node.locality) == site)
-        if homeless:
+    for site in sorted({site_of(node.locality) for node in status.nodes}) if len(sites) > 1 else ():
+        if homeless := without_room(status, site):
             yield Finding(
-                f"were {site} lost, {homeless:,} of its {there:,} regions would fit nowhere",
+                f"were {site} lost, {homeless:,} of its {regions_in(status, site):,} regions would fit nowhere",
                 "start another datanode, or raise `capacity_regions`",
             )
 

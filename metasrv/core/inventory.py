@@ -128,11 +128,17 @@ def view_of(state: ClusterState, node: NodeRecord, memory: Memory, silent_ms: fl
         good = {h.index for h in beat.lanes if h.open and h.append_age_ms < config.unwell_ms}
         lanes = [i for i in lanes if i in good]
     hung = _hung(beat, config) if beat and not why else ()
+    # One that nobody has heard yet may be off under a pause: what it was given would wait until that ends.
+    dubious = _unheard_ms(memory, silent_ms, now_ms) >= config.dubious_ms or (not memory.known and bool(state.pauses))
     return NodeView(
         memory.known, not why, settled, tuple(lanes), why, hung, doubtful, opening,
-        late=silent_ms >= config.late_ms, dubious=silent_ms >= config.dubious_ms,
-        silent=silent_ms >= config.lease_ms_max,
+        late=silent_ms >= config.late_ms, dubious=dubious, silent=silent_ms >= config.lease_ms_max,
     )  # fmt: skip
+
+
+def _unheard_ms(memory: Memory, silent_ms: float, now_ms: float) -> float:
+    """May be more than its silence. A new leader counts that anew (0007), but an election is not hearing."""
+    return max(silent_ms, now_ms - memory.heard_at_ms) if memory.known else silent_ms
 
 
 def count_relapse(config: Config, memory: Memory, is_ill: bool, now_ms: float) -> None:
@@ -160,6 +166,8 @@ def until_ms(config: Config, memory: Memory, view: NodeView, silent_ms: float, n
     if silent_ms >= means_more_ms:
         later = (config.dubious_ms, config.lease_ms_max)
         means_more_ms = min((ms for ms in later if ms > silent_ms), default=math.inf)
+    if now_ms - memory.heard_at_ms > silent_ms and memory.known and not view.dubious:  # see _unheard_ms()
+        return min(now_ms + means_more_ms - silent_ms, memory.heard_at_ms + config.dubious_ms, settles_ms)
     return min(now_ms + means_more_ms - silent_ms, settles_ms)
 
 

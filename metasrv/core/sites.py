@@ -28,11 +28,20 @@ def lost_sites(status: admin_pb2.StatusReply) -> dict[str, list[str]]:
     }
 
 
+def takers(status: admin_pb2.StatusReply) -> list[admin_pb2.Node]:
+    """Datanodes that may be given regions. One that is off under a pause stays up: only a leader knows its silence."""
+    return [n for n in status.nodes if n.status in ABLE and (n.silent_ms <= status.lease_ms or not status.leader_id)]
+
+
+def regions_in(status: admin_pb2.StatusReply, site: str) -> int:
+    """Also those of datanodes that take no more."""
+    return sum(node.regions for node in status.nodes if node.status not in AWAY and site_of(node.locality) == site)
+
+
 def without_room(status: admin_pb2.StatusReply, site: str) -> int:
     """How many regions of a site would fit nowhere, were it lost."""
-    able = [node for node in status.nodes if node.status in ABLE]
-    room = sum(max(0, n.capacity_regions - n.regions) for n in able if site_of(n.locality) != site)
-    return max(0, sum(node.regions for node in able if site_of(node.locality) == site) - room)
+    room = sum(max(0, n.capacity_regions - n.regions) for n in takers(status) if site_of(n.locality) != site)
+    return max(0, regions_in(status, site) - room)
 
 
 def replicas_needed(status: admin_pb2.StatusReply) -> int:

@@ -257,10 +257,10 @@ class Supervisor:
 
         They do not come to be unwell at one instant: those that are half-way there count among the many, and those with
         a lane that hangs (T17). Nor do they recover at one: for half of unwell_ms, within which the well prove their
-        work, none is given up alone. One that is silent stays up under a pause, and says nothing of what they share.
+        work, none is given up alone.
         """
         ailing = [state.nodes[node_id] for node_id in sorted(inventory.odd) if inventory[node_id].ails]
-        ill = [n for n in ailing if n.status is NodeStatus.UP and not inventory[n.node_id].silent]
+        ill = [n for n in ailing if _is_counted(n, state, inventory)]
         busy = [n for n in ill if state.node_region_count(n.node_id)]
         sick = [n for n in busy if not inventory[n.node_id].well and not pause_of(state, wall_ms, n.node_id)]
         hung = [
@@ -274,7 +274,7 @@ class Supervisor:
         self._keeping &= {n.node_id for n in sick} | {lane.node_id for lane in hung}
         if not ill:
             return [], [], []
-        up = sum(n.status is NodeStatus.UP and not inventory[n.node_id].silent for n in state.nodes.values())
+        up = sum(_is_counted(n, state, inventory) for n in state.nodes.values())
         views = [inventory[n.node_id] for n in ill]
         all_sick = sum(view.doubtful or (up > 1 and bool(view.hung_lanes)) for view in views)
         limit = state.config.breaker_fraction * up
@@ -327,3 +327,9 @@ def _why(
         else:
             parts.append(f"{node_id} was {node_now.why or node_now.status.name.lower()}")
     return listed(parts)
+
+
+def _is_counted(node: NodeRecord, state: ClusterState, inventory: Inventory) -> bool:
+    """Whether it tells of what all share. One that is off stays up under a pause. A drained one may be under repair."""
+    is_drained = node.node_id in state.drains and not state.node_region_count(node.node_id)
+    return node.status is NodeStatus.UP and not inventory[node.node_id].dubious and not is_drained

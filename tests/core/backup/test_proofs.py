@@ -2,10 +2,11 @@
 
 from msgspec.structs import replace
 
-from groundwork.protos.metasrv.v1.admin_pb2 import Replica, StatusReply
+from groundwork.protos.metasrv.v1.admin_pb2 import Node, Replica, StatusReply
 from groundwork.protos.sitestore.v1 import sitestore_pb2
 from groundwork.runtime.clock import SystemClock
 from metactl.losses import everybody, too_few_left
+from metasrv.core.sites import without_room
 from metasrv_backup.core.documents import Losses, Proof, ProvenTable, SiteLoss
 from metasrv_backup.core.pages import page
 
@@ -59,6 +60,15 @@ def test_the_loss_of_a_site_with_two_of_three_replicas_is_not_borne() -> None:
     assert [bool(list(too_few_left(status, {}, f"site-{n}", ""))) for n in (1, 2)] == [True, False]
     status.in_etcd = True
     assert not list(too_few_left(status, {}, "site-1", ""))
+
+
+def test_a_datanode_that_is_off_under_a_pause_has_no_room() -> None:
+    """It stays up. The proof said that it would take over the regions of the only other site."""
+    nodes = [Node(locality=f"site-{n}/a", status="up", regions=4 * n - 4, capacity_regions=9) for n in (1, 2)]
+    status = StatusReply(leader_id="m-1", lease_ms=3_000, nodes=nodes)
+    assert without_room(status, "site-2") == 0
+    status.nodes[0].silent_ms = 60_000
+    assert without_room(status, "site-2") == 4
 
 
 def test_a_replica_without_a_vote_is_not_left() -> None:

@@ -77,6 +77,7 @@ def test_a_cluster_in_which_all_is_well() -> None:
             ["a flush has not succeeded for minutes on dn-1:"],
         ),
         ({"leader_id": ""}, ["no replica of metasrv leads"]),
+        ({"nodes": [], "tables": 0}, ["no datanode is registered"]),
         ({"closed": True, "nodes": [_node(1, "lost")], "regions_by_phase": {"lost": 3}}, ["this cluster was given up"]),
         (
             {"replicas": [Replica(node_id=f"m-{n}", locality="site-1/a", reachable=n < 3) for n in (1, 2, 3)]},
@@ -185,6 +186,14 @@ def test_a_cluster_in_which_all_is_well() -> None:
         ),
         ({"nodes": [_node(1), _node(2, "drained", 0)]}, ["dn-2 is drained", "dn-1 is the only datanode"]),
         ({"nodes": [_node(1), _node(1)]}, ["all datanodes are in site-1"]),
+        (
+            {"lease_ms": 3_000, "nodes": [_node(1), Node(node_id="dn-2", status="up", silent_ms=60_000)]},
+            ["dn-2 has been silent", "dn-1 is the only datanode"],
+        ),
+        (
+            {"nodes": [_node(1, "draining", 90), _node(2, regions=60), _node(3, regions=60)]},
+            ["were site-1 lost, 10 of its 90 regions", "were site-2 lost, 20 of", "were site-3 lost, 20 of"],
+        ),
         (
             {"nodes": [_node(1, regions=90), _node(2, regions=30)]},
             ["were site-1 lost, 20 of its 90 regions would fit nowhere", "were site-2 lost, 20 of its 30"],
@@ -369,3 +378,12 @@ def test_a_replica_without_a_leader_advises_no_activation() -> None:
     """One with an empty disk takes level 1 for the active one."""
     replicas = [_replica(site, level=2) for site in (1, 2, 3)]
     assert list(of_level(_status(replicas=replicas))) and not list(of_level(_status(replicas=replicas, leader_id="")))
+
+
+def test_an_empty_datanode_that_is_off_is_not_blamed_for_the_regions_of_another() -> None:
+    """The cure was to end its pause, which does nothing for dn-2."""
+    off = Node(node_id="dn-1", locality="site-1/a", status="drained", silent_ms=3_600_000)
+    other = Node(node_id="dn-2", locality="site-2/a", status="suspect", silent_ms=9_000, regions=4)
+    status = _status(lease_ms=3_000, nodes=[off, other], pauses=[Pause(scope="node/dn-1")])
+    first = findings(status, None, {}, NOW_S)[0]
+    assert first.what.startswith("dn-2 has been silent for 9.0 s") and "explain dn-2" in first.cure, first

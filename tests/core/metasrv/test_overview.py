@@ -152,7 +152,7 @@ def test_a_large_cluster_is_still_one_page() -> None:
 
 def test_it_does_not_vouch_for_stores_that_do_not_tell() -> None:
     """Those of 0.5 tell only operators."""
-    status = StatusReply(leader_id="metasrv-1", stores=["s1", "s2", "s3"])
+    status = StatusReply(leader_id="metasrv-1", stores=["s1", "s2", "s3"], nodes=[Node(status="up")])
     seen = overview(status, three_nodes().machine.state, Spread(), "metasrv-1", True, 0)
     assert "the stores do not tell" in seen.well
 

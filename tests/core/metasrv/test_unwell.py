@@ -145,3 +145,18 @@ def test_a_paused_site_that_is_off_does_not_count_as_unwell() -> None:
     world.agents["dn-3"].append_age_ms = 60_000
     world.run(1_000)
     assert world.machine.state.node_region_count("dn-4") == 4
+
+
+def test_a_drained_datanode_under_repair_does_not_count_as_unwell() -> None:
+    """Its store was unplugged. So the next unwell one made two of three, and kept its regions."""
+    world = World(config=Config(settle_ms=10_000_000))
+    for n in (1, 2, 3):
+        world.add(f"dn-{n}", f"site-{n}/zone-a")
+    world.run(600)
+    assert not world.propose(c.Drain(node_id="dn-1", who="ops")).refused
+    world.create_table("cpu", 4)
+    world.agents["dn-1"].probe_age_ms = 60_000
+    world.run(10_000)
+    world.agents["dn-2"].append_age_ms = 60_000
+    world.run(1_000)
+    assert world.machine.state.node_region_count("dn-3") == 4

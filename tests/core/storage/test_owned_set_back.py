@@ -47,7 +47,8 @@ def test_p1_it_ends_and_may_be_started_again(before: int, forgotten: int) -> Non
         await _write(log, before)
         await _write(copy.copy(log), forgotten)
         with pytest.raises(NotLeader):
-            await asyncio.wait_for(node.confirm(), 2 * INTACT_S)
+            async with asyncio.timeout(2 * INTACT_S):
+                await node.confirm()
         [(why, status)] = ended
         assert "set back" in why and status == 1
 

@@ -22,7 +22,8 @@ def test_the_next_owner_starts(stray: str) -> None:
         world = World()
         await world.live("A", 6)
         world.bucket.objects[stray] = world.bucket.objects[f"{LOG}{6:020d}"]
-        await asyncio.wait_for(world.live("B", 6, Faults(latency_ms=(1, 1))), 10)
+        async with asyncio.timeout(10):
+            await world.live("B", 6, Faults(latency_ms=(1, 1)))
         await world.check()
         assert stray in world.bucket.objects
         assert not await is_elsewhere(SimObjectStore(world.bucket))

@@ -52,5 +52,6 @@ async def test_later_drops_give_room_back(bucket: Bucket) -> None:
 async def test_a_standalone_goes_on_taking_snapshots(bucket: Bucket) -> None:
     """It never took another one, and each start had more to read."""
     world = World()
-    await asyncio.wait_for(world.live("A", 20, gate=_keeping(f"{LOG}{2:020d}")), 600)
+    async with asyncio.timeout(600):
+        await world.live("A", 20, gate=_keeping(f"{LOG}{2:020d}"))
     await world.check()

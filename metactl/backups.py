@@ -241,7 +241,10 @@ class World:
         found = load_config(path, StoreSettings)
         await self._on_a_worker(partial(_check_account, found.object_store))
         self._own = found.object_store
-        opening = partial(open_object_store, found.object_store, self.workers, found.tls, slowness=SLOWNESS)
+        opening = partial(
+            open_object_store, found.object_store, self.workers, found.tls, slowness=SLOWNESS,
+            cluster_id=found.cluster_id,
+        )  # fmt: skip
         store = await self._on_a_worker(opening) if found.object_store.directory else opening()
         routes = RouteClient(addresses, found.cluster_id, settings.tls, self.clock)
         patient = PatientStore(store, self.clock, self._waits)

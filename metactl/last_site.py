@@ -104,6 +104,9 @@ def begin_again(files: Path, folder: Path, ask: Callable[[str], None], incomplet
             metasrv.generation.prepare([of_metasrv.first_command(told, number)])
         ask(f"{of_stores.LOST}\n{of_metasrv.LOST}")
         for last in (metasrv, store):
+            with last.as_its_account():
+                last.generation.check_alone()
+        for last in (metasrv, store):
             last.give_out(folder)
         for last in (metasrv, store):  # last, since that takes no room
             last.begin()

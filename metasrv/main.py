@@ -75,7 +75,8 @@ class Replica(Serving):
             self._folder.check_peers(config.generation, config.peers)
         check_free(config.listen)
         self._workers, clock = ThreadWorkers("object-store", STORE_THREADS), SystemClock()
-        store = CountedStore(open_object_store(config.object_store, self._workers, config.tls))
+        objects = open_object_store(config.object_store, self._workers, config.tls, cluster_id=config.cluster_id)
+        store = CountedStore(objects)
 
         def embedded(machine: StateMachine, server: SharedServer, registry: CollectorRegistry) -> Consensus:
             told = raft_config(config, rejoin)
@@ -154,12 +155,10 @@ def _begin_again(config: MetasrvConfig, generation: int, incomplete: bool, yes: 
     check_may_begin(config)
     DataFolder(Path(config.data_dir), config.cluster_id, config.node_id).open()
 
-    def take() -> None:
-        confirm(yes, f"give up the two other replicas for good. {LOST}")
-        _take(config, generation)
-
+    ask = partial(confirm, yes, f"give up the two other replicas for good. {LOST}")
+    take = partial(_take, config, generation)
     lowest = next_generation(config, incomplete)
-    print(begin_again(config, generation, [first_command(config, generation)], take, lowest, incomplete))
+    print(begin_again(config, generation, [first_command(config, generation)], take, lowest, incomplete, ask))
     print(LOST)
 
 

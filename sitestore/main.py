@@ -52,11 +52,10 @@ def begin_again_command(path: Path | None, generation: int, incomplete: bool, ye
     with _opened(path, as_owner=True) as config, ExitStack() as act:
 
         def take() -> None:
-            confirm(yes, plan)
             act.enter_context(audited(plan))
 
         check_may_begin(config)
-        print(begin_again(config, generation, take=take, incomplete=incomplete))
+        print(begin_again(config, generation, take=take, incomplete=incomplete, ask=lambda: confirm(yes, plan)))
     print(LOST)
 
 

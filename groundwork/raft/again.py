@@ -81,6 +81,16 @@ class NextGeneration:
             kept = [] if storage.snapshot is None else list(slices(storage.snapshot_path))
             return kept, storage.journal.commands(above=covered)
 
+    def check_alone(self) -> None:
+        """Raises BadInput where another replica answers. Call it after a question, too: that may take long."""
+        for name in () if self.has_begun else self.others:
+            if _answers(self._config.peers[name]):
+                raise BadInput(
+                    "peers",
+                    f"{name} answers: two of three are enough, so start this one instead. "
+                    f"But if {name} is a new host with an empty disk, stop it and type this again",
+                )
+
     def prepare(self, first: Sequence[bytes] = ()) -> None:
         """Write a folder for each of the three replicas, and change nothing else. Raises BadInput, Damaged.
 
@@ -89,13 +99,7 @@ class NextGeneration:
         if self.has_begun:
             return
         config = self._config
-        for name in self.others:
-            if _answers(config.peers[name]):
-                raise BadInput(
-                    "peers",
-                    f"{name} answers: two of three are enough, so start this one instead. "
-                    f"But if {name} is a new host with an empty disk, stop it and type this again",
-                )
+        self.check_alone()
         shutil.rmtree(self.folder, ignore_errors=True)  # of an attempt that broke off
         with self._opened() as storage:
             try:
@@ -154,19 +158,21 @@ def check_not_interrupted(config: Configured) -> None:
 
 def begin_again(
     config: Configured, generation: int, first: Sequence[bytes] = (), take: Callable[[], None] = lambda: None,
-    lowest: int = 0, incomplete: bool = False,
+    lowest: int = 0, incomplete: bool = False, ask: Callable[[], None] = lambda: None,
 ) -> str:  # fmt: skip
     """Begin a generation from what this replica has; what is left to do, for people.
 
-    Its process must have ended. `first` are the first commands of the new generation. `take` is called when nothing
-    speaks against it, and may still raise. Generations below `lowest` are left out. Raises BadInput and Damaged, and
-    then the replica is as it was.
+    Its process must have ended. `first` are the first commands of the new generation. `ask` and then `take` are called
+    when nothing speaks against it, and may still raise. Generations below `lowest` are left out. Raises BadInput and
+    Damaged, and then the replica is as it was.
     """
     following = NextGeneration(config, incomplete)
     following.number = max(following.number, lowest)
     if generation != following.number:
         raise BadInput("--generation", f"this one is {config.generation}, so the next is {following.number}")
     following.prepare(first)
+    ask()
+    following.check_alone()
     take()
     following.begin()
     copies = " and ".join(

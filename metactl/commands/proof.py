@@ -167,8 +167,8 @@ def _tell_not_done(ctx: click.Context, kind: str, world: "World", number: int, c
 
 
 def _note(ctx: click.Context, cluster_id: str, **body: str | int) -> None:
-    """Tell the cluster, where there is one: a backup is also proven where all else is lost."""
-    ctx.obj = replace(settings(ctx), cluster_id=settings(ctx).cluster_id or cluster_id)
+    """Tell the cluster whose backup it is, where that is there: a backup is also proven where all else is lost."""
+    ctx.obj = replace(settings(ctx), cluster_id=cluster_id or settings(ctx).cluster_id)
     try:
         with connected(ctx) as client:
             client.operate("note-backup", body, "metactl proof")

@@ -3,6 +3,7 @@
 import asyncio
 import math
 import os
+import secrets
 import shutil
 from collections.abc import Callable
 from pathlib import Path
@@ -13,7 +14,7 @@ import grpc.aio
 import msgspec
 from zlib_ng.zlib_ng import crc32
 
-from groundwork.core.errors import NotLeader, Unknown
+from groundwork.core.errors import BadInput, NotLeader, Unknown
 from groundwork.core.heartbeat import Heartbeat
 from groundwork.core.levels import FEATURE_LEVEL
 from groundwork.core.routes import Phase
@@ -52,9 +53,10 @@ class StatusFace:
         self._unreached: list[str] = []  # they have missed the last two looks
         self._unheard: list[str] = []  # the same, of datanodes
         self._metrics, self._parts = parts.metrics, parts
+        self._process = secrets.token_hex(8)
 
     async def watch_peers(self) -> None:
-        """Ask the others now and then, for ever.
+        """Ask the others now and then, for ever. Raises BadInput where this is the clone of a replica.
 
         The links of a follower are needed only once the leader is lost. A lost replica cannot say where it was.
         """
@@ -62,6 +64,8 @@ class StatusFace:
         while others := self._peers.others:
             await self._clock.sleep(WATCH_MS if len(self._localities) == len(others) and not missed else LEARN_MS)
             answers = await asyncio.gather(*(self._ask(node_id, PLAN_TIMEOUT_S) for node_id in others))
+            if self._consensus.leadership().leader_id is None:  # nobody dials a clone, so it hears no leader
+                await asyncio.gather(*(self._check_own_name(one.node_id) for one in answers if one.reachable))
             before, missed = missed, {one.node_id for one in answers if not one.reachable}
             self._unreached = sorted(before & missed)
             self._metrics.unreached.set(len(self._unreached))
@@ -71,6 +75,23 @@ class StatusFace:
             before, silent = silent, set(filter(self._is_unheard, self._machine.state.nodes))
             self._unheard = sorted(before & silent)[:UNHEARD_MAX]
         await asyncio.Future()  # the service ends when one of its tasks does
+
+    async def _check_own_name(self, other: str) -> None:
+        """Raises BadInput where that replica, or its leader, reaches another process under the name of this one."""
+        me = self._peers.node_id
+        request = admin_pb2.StatusRequest(sender=types_pb2.Sender(cluster_id=self._config.cluster_id, node_id=me))
+        try:
+            reply = await AdminStub(self._peers.channel(other)).Status(request, timeout=LEADER_S)
+        except grpc.aio.AioRpcError:
+            return  # it is asked again
+        for one in reply.replicas:
+            if one.node_id == me and one.process not in ("", self._process):
+                raise BadInput(
+                    "node_id",
+                    f"another process answers as {me} where the other replicas look for it. Two with one name would "
+                    "push each other out, so this one ends: give its host the files of its own site. To move a "
+                    "replica, stop it first, and correct `peers` everywhere",
+                )
 
     def _is_unheard(self, node_id: str) -> bool:
         """Whether this datanode is up, and its heartbeats do not come here."""
@@ -194,6 +215,7 @@ class StatusFace:
             unheard=filter(self._is_unheard, self._unheard),
             has_another_store=self._parts.probes_missed > 1,  # one may have been deleted before it looked
             by_dev_up=self._by_dev_up,
+            process=self._process,
             up_s=int((self._clock.now_ms() - self._started_ms) / 1000),
         )
 

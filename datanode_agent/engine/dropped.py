@@ -68,7 +68,7 @@ class Dropped:
             if now_ms - since_ms >= grace_ms * (1 if region_id in self._mine else ORPHAN_GRACES):
                 try:
                     await self._clean(region_id)
-                except StoreUnavailable as error:  # the store has just answered: it may stay so for this one alone
+                except StoreUnavailable as error:  # the listing worked, so the fault may be this region's alone
                     log.warning("drops_not_cleaned", region_id=region_id, why=str(error))
 
     async def _clean(self, region_id: int) -> None:

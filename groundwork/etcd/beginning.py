@@ -25,7 +25,7 @@ async def answering(config: EtcdConfig) -> EtcdConfig:
         try:
             async with Client(config, address) as etcd:
                 await etcd.check_version()
-                members.setdefault((await etcd.do(get(config.prefix))).header.cluster_id, []).append(address)
+                members.setdefault((await etcd.do()).header.cluster_id, []).append(address)
         except StoreUnavailable as error:
             failures.append(error)
     if not members:
@@ -34,7 +34,7 @@ async def answering(config: EtcdConfig) -> EtcdConfig:
     if 2 * len(most) < len(endpoints) or (others and len(others[0]) == len(most)):
         said = [*(f"one etcd is at {', '.join(same)}" for same in members.values()), *map(str, failures)]
         raise StoreUnavailable(
-            f"most of `etcd.endpoints` do not answer for the same etcd: {'; '.join(said)}. Take those out of "
+            f"too many of `etcd.endpoints` do not answer for the same etcd: {'; '.join(said)}. Take those out of "
             "`etcd.endpoints` that are lost, or were set up anew"
         )
     return replace(config, endpoints=tuple(most))

@@ -25,14 +25,14 @@ from metasrv_frontend.core.sql.text import SQL_BYTES_MAX
 INSERT_BYTES = 512 << 10  # of values that are sent for many rows, in one statement
 HANDLE_BYTES_MAX = 2 * SQL_BYTES_MAX  # a statement, and as much again for its values
 VALUES_AT_ONCE = 8_192  # that are taken out of Arrow together
-_SETTINGS = re.compile(
-    rf"(?: \s++ | --[^\r\n]*+ | /\*(?>.*?\*/) | (?i:USE|SET)\b (?>(?:{HIDDEN}|[^;$])*) ; )*+", re.DOTALL | re.VERBOSE
-)
+# A setting is short. Without a limit, each of its characters would take 130 bytes until its end.
+_SETTING = rf"(?i:USE|SET)\b (?>(?:{HIDDEN}|[^;$]){{0,1000}}) ;"
+_SETTINGS = re.compile(rf"(?: \s++ | --[^\r\n]*+ | /\*(?>.*?\*/) | {_SETTING} )*+", re.DOTALL | re.VERBOSE)
 
 
 def settings_apart(sql: str) -> tuple[str, str]:
     """The `USE` and `SET` with which a text begins, and the rest: that says what is done with the values."""
-    found = _SETTINGS.match(sql)
+    found = _SETTINGS.match(sql, 0, SQL_BYTES_MAX)  # a longer text is refused later
     end = found.end() if found else 0
     return sql[:end], sql[end:]
 

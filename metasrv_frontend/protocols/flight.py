@@ -10,7 +10,6 @@ import copy
 import functools
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager, closing
-from itertools import takewhile
 from resource import RLIMIT_NOFILE, getrlimit
 from typing import Any, TypeVar
 from urllib.parse import unquote
@@ -31,7 +30,7 @@ from metasrv_frontend.bodies import TooSlow
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core import flight_sql, flight_values
 from metasrv_frontend.core.budget import Share
-from metasrv_frontend.core.flight_texts import SETTINGS, change_something, check_one_row, checked
+from metasrv_frontend.core.flight_texts import SETTINGS, change_something, check_one_row, checked, first_settings
 from metasrv_frontend.core.flight_values import Prepared, statement_of
 from metasrv_frontend.core.influx_ticket import read_influx_ticket
 from metasrv_frontend.core.postgres.parameters import BOOL, DATE, FLOAT4, FLOAT8, INT2, INT4, with_stand_ins
@@ -357,7 +356,7 @@ class FlightServer(FlightServiceServicer):
         handle = flight_values.handle_of(flight_values.prepared(request.query))
         text = flight_values.kept(handle).sql
         statements = await self._queries.read(text)
-        for setting in takewhile(lambda one: one.verb in SETTINGS, checked(statements)):  # the types depend on these
+        for setting in first_settings(checked(statements)):  # the types depend on these
             await self._queries.execute(setting, asker)
         types = await self._queries.parameter_types(text, asker.session, widens=False)  # Arrow has no NUMERIC
         try:

@@ -40,3 +40,21 @@ async def test_settings_hold_for_the_values_behind_them_and_no_further(tmp_path:
         await asyncio.to_thread(use_settings, port)
         assert await c.world.rows("SELECT h, ts FROM t") == [["z", 1_000]]
         assert await c.world.rows("SELECT h, ts FROM lab.t ORDER BY h, ts") == [["a", 2], ["b", 1], ["b", 2]]
+
+
+def set_by_values(port: int) -> None:
+    """Each row has its own zone, or its own database."""
+    with dbapi.connect(f"grpc://127.0.0.1:{port}", autocommit=True) as db, db.cursor() as cursor:
+        zoned = "SET TIME_ZONE = ?; INSERT INTO t VALUES (?, '1970-01-01 09:00:01', 1)"
+        cursor.executemany(zoned, [("Asia/Tokyo", "a"), ("+08:00", "b")])
+        cursor.executemany("USE ?; INSERT INTO t VALUES (?, 5, 1)", [("lab", "c"), ("public", "d")])
+
+
+async def test_a_setting_may_have_a_value(tmp_path: Path) -> None:
+    """It was run when the text was prepared, and `$1` was no time zone."""
+    port = free_ports(1)[0]
+    async with cluster(tmp_path, flight_listen=f"127.0.0.1:{port}") as c:
+        assert (await c.world.sql(MADE)).is_success
+        await asyncio.to_thread(set_by_values, port)
+        assert await c.world.rows("SELECT h, ts FROM t ORDER BY h") == [["a", 1_000], ["b", 3_601_000], ["d", 5]]
+        assert await c.world.rows("SELECT h FROM lab.t") == [["c"]]

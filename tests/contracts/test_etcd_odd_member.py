@@ -94,3 +94,10 @@ async def test_an_import_goes_where_most_members_are(tmp_path: Path) -> None:
         for address, has_it in ((empty, False), (second, True)):
             async with Client(config, address) as etcd:
                 assert bool((await etcd.do(get("metasrv/", "metasrv0"))).responses[0].response_range.kvs) == has_it
+
+
+async def test_an_import_needs_no_prefix(tmp_path: Path) -> None:
+    """The members were asked for the key "", which etcd refuses."""
+    with etcd_server(tmp_path) as address:
+        await asyncio.to_thread(export, tmp_path)
+        await asyncio.to_thread(move_in, configured(tmp_path, "metasrv-1", 2, EtcdConfig((address,), prefix="")))

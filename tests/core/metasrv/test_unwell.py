@@ -160,3 +160,28 @@ def test_a_drained_datanode_under_repair_does_not_count_as_unwell() -> None:
     world.agents["dn-2"].append_age_ms = 60_000
     world.run(1_000)
     assert world.machine.state.node_region_count("dn-3") == 4
+
+
+def _with_dn_1_drained(datanodes: int, *unwell: str) -> World:
+    """dn-1 is empty, and well."""
+    world = World(config=Config(settle_ms=10_000_000))
+    for n in range(1, datanodes + 1):
+        world.add(f"dn-{n}", f"site-{n}/zone-a")
+    world.run(600)
+    assert not world.propose(c.Drain(node_id="dn-1", who="ops")).refused
+    world.create_table("cpu", 6)
+    world.run(300)
+    for node_id in unwell:
+        world.agents[node_id].probe_age_ms = 60_000
+    world.run(1_000)
+    return world
+
+
+def test_a_drained_datanode_that_is_well_shows_that_the_store_works() -> None:
+    """Two of four were taken for two of three, and kept their regions."""
+    assert _with_dn_1_drained(4, "dn-2", "dn-3").machine.state.node_region_count("dn-4") == 6
+
+
+def test_the_operator_hears_that_a_drained_datanode_could_take_over() -> None:
+    """He was told that the store was down."""
+    assert "metactl drain dn-1 --undo" in _with_dn_1_drained(2, "dn-2").log[-1].sentence

@@ -10,7 +10,7 @@ import structlog
 
 from groundwork.core.errors import BadInput, MetasrvError
 from groundwork.core.ports import Clock, Workers
-from metasrv_frontend.core.users import NotLetIn, Scram, User, has_password, nobody, read_users
+from metasrv_frontend.core.users import ANYBODY, NotLetIn, Scram, User, has_password, nobody, read_users
 
 log = structlog.get_logger()
 LOOK_MS = 1_000
@@ -52,6 +52,17 @@ class Users:
         """That user, as the file has it now."""
         self._look_again()
         return self._users.get(name)
+
+    def now(self, came: User) -> User:
+        """As the file has this user now, with the password that was proven. Raises NotLetIn."""
+        if not self.needed:
+            return ANYBODY
+        user = self.named(came.name)
+        if user is None:
+            raise NotLetIn(f"there is no user {came.name} any more")
+        if user.verifier != came.verifier:
+            raise NotLetIn(f"the user {came.name} has another password now")
+        return user
 
     def is_stale(self) -> bool:
         """Whether the file is gone or has a mistake, so that the users of before still count."""

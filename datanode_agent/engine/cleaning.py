@@ -9,6 +9,7 @@ import structlog
 
 from datanode_agent.engine.manifests import Manifests
 from datanode_agent.engine.region import HAS_STAY, OWNS, Region
+from groundwork.core.errors import StoreUnavailable
 from groundwork.core.manifest import Manifest, sst_folder, ssts_below
 
 log = structlog.get_logger()
@@ -16,22 +17,39 @@ log = structlog.get_logger()
 
 async def clean(region: Region) -> None:
     """Delete what may be deleted now. Raises StoreUnavailable: the next round goes on."""
-    manifest = region.manifest
-    if manifest is None or region.state not in HAS_STAY:
+    if region.manifest is None or region.state not in HAS_STAY:
         return
-    stay, now_ms = region.stay, region.context.clock.now_ms()
+    stay, now_ms = region.stay.key, region.context.clock.now_ms()
     region.cleaned_ms = now_ms
+    failed: list[StoreUnavailable] = []
+    for step in (_delete_doomed, _delete_manifests, _delete_orphans):
+        if not region.stays_in(stay) or region.manifest is None:
+            break  # taken away meanwhile: what is an orphan is for its next owner to say
+        try:
+            await step(region, region.manifest, now_ms)
+        except StoreUnavailable as error:  # one object that cannot be deleted must not keep all others
+            failed.append(error)
+    if failed:
+        raise failed[0]
+
+
+async def _delete_doomed(region: Region, _manifest: Manifest, now_ms: float) -> None:
     due = _deletable(region, now_ms)
     if due and region.state in OWNS:
         await region.context.store.delete([key for _, key in due])
-        region.doomed = [d for d in region.doomed if d not in due]
+        gone = set(due)
+        region.doomed = [d for d in region.doomed if d not in gone]
+
+
+async def _delete_manifests(region: Region, manifest: Manifest, _now_ms: float) -> None:
     if _has_old_manifests(region, manifest):
         await Manifests(region.context).clean(region.region_id, manifest.version)
         region.cleaned_version = manifest.version
-    if not region.stays_in(stay.key) or region.manifest is None:
-        return  # taken away meanwhile: what is an orphan is for its next owner to say
+
+
+async def _delete_orphans(region: Region, manifest: Manifest, now_ms: float) -> None:
     if region.state in OWNS and _sweeps(region, now_ms):
-        await _sweep(region, region.manifest, stay.epoch)
+        await _sweep(region, manifest, region.stay.epoch)
 
 
 async def _sweep(region: Region, manifest: Manifest, claim_epoch: int) -> None:

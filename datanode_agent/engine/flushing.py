@@ -172,7 +172,7 @@ class Flusher:
         assert region.manifest is not None
         parts = list(frozen.parts)
         target = self._target(region.region_id, table, epoch, 0, oldest=not region.manifest.ssts)
-        return await self._create(target, lambda: stack(parts, table.schema))
+        return await self._create(region, target, lambda: stack(parts, table.schema))
 
     def _target(self, region_id: int, table: Table, epoch: int, level: int, oldest: bool) -> Target:
         return Target(
@@ -204,20 +204,26 @@ class Flusher:
                 region.stand_on(written)
                 log.info("schema_widened", region_id=region.region_id, schema_version=written.schema.version)
 
-    async def _create(self, target: Target, rows: Callable[[], pa.Table]) -> tuple[Sst, ...]:
+    async def _create(self, region: Region, target: Target, rows: Callable[[], pa.Table]) -> tuple[Sst, ...]:
         """The SSTs of these rows, once they are in the store; none where no row is left."""
-        return await self._put_all(await self._context.workers.run(lambda: target.write(rows())))
+        return await self._put_all(region, await self._context.workers.run(lambda: target.write(rows())))
 
-    async def _put_all(self, made: Sequence[tuple[bytes | memoryview, Sst]]) -> tuple[Sst, ...]:
+    async def _put_all(self, region: Region, made: Sequence[tuple[bytes | memoryview, Sst]]) -> tuple[Sst, ...]:
         try:
             puts = (self._put(stats.key, body) for body, stats in made)
             for error in filter(None, await asyncio.gather(*puts, return_exceptions=True)):  # none lands afterwards
                 raise error
         except StoreUnavailable:
-            if len(made) > 1:  # the next attempt has other names, and the small ones of each would fill the disk
-                await self._context.store.delete([stats.key for _, stats in made])
+            await self._discard(region, [stats for _, stats in made])  # the next attempt has other names
             raise
         return tuple(stats for _, stats in made)
+
+    async def _discard(self, region: Region, ssts: Sequence[Sst]) -> None:
+        """Delete files that no manifest has named. Raises StoreUnavailable: then the clean-up does it."""
+        in_vain = [(self._context.clock.now_ms(), sst.key) for sst in ssts]
+        region.doomed += in_vain
+        await self._context.store.delete([key for _, key in in_vain])  # a region that has left cleans up no more
+        region.doomed = [one for one in region.doomed if one not in in_vain]
 
     async def _put(self, key: str, body: bytes | memoryview) -> None:
         context = self._context
@@ -278,19 +284,12 @@ class Flusher:
                 if region.stays_in(stay) and self._context.lease.valid():
                     raise
                 return False  # its next owner may delete them
-            try:
-                added = await self._put_all(made)
-            except StoreUnavailable:  # it may not have let them be deleted, either
-                region.doomed += [(self._context.clock.now_ms(), sst.key) for _, sst in made]
-                raise
+            added = await self._put_all(region, made)
             del made  # its room on the disk is free before the slot is
             with slot.waiting_for_manifest():
                 if await self._commit_merge(region, stay, merge, added):
                     return True
-        in_vain = [(self._context.clock.now_ms(), sst.key) for sst in added]  # no manifest has named them
-        region.doomed += in_vain  # should this fail
-        await self._context.store.delete([key for _, key in in_vain])  # a region that has left cleans up no more
-        region.doomed = [one for one in region.doomed if one not in in_vain]
+        await self._discard(region, added)
         return False
 
     async def _commit_merge(self, region: Region, stay: StayKey, merge: Merge, added: tuple[Sst, ...]) -> bool:

@@ -14,12 +14,14 @@ _COUNTS = re.compile(rb"(?:db|bucket|precision)=")  # other parameters may come 
 _HEADERS = ("database", "x-greptime-db-name", "db", "bucket", "bucket-name")
 
 
-def database_of(request: Request) -> str:
+def database_of(request: Request, writes: bool = False) -> str:
     """`db`, or the `bucket` of v2 without a retention policy behind it, or GreptimeDB's header. Raises BadInput."""
     asked = fields_of(b"&".join(filter(_COUNTS.match, request.scope["query_string"].split(b"&"))))
     named = (
         asked.get("db") or asked.get("bucket", "").partition("/")[0] or request.headers.get("x-greptime-db-name", "")
     )
+    if writes and not named and (meant := request.query_params.keys() & {"db", "database", "bucket", "bucketID"}):
+        raise BadInput(min(meant), "it names no database here, so the rows would go to public: write db=NAME")
     name = database_named(named)
     if len(name.encode()) > NAME_BYTES_MAX:
         raise BadInput("db", f"a name of {len(name.encode())} bytes; at most {NAME_BYTES_MAX}")

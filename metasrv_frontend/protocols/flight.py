@@ -210,6 +210,8 @@ class FlightServer(FlightServiceServicer):
                 yield
         except TimeoutError as error:
             raise TooSlow("what the client sends did not come within the deadline of the call") from error
+        for right in asker.user.mode:  # it may have come minutes behind the password
+            self._users.now(asker.user).check(right)
 
     async def _taken(
         self, requests: AsyncIterator[flight.FlightData], share: Share, asker: Asker

@@ -6,7 +6,7 @@ from urllib.parse import parse_qs
 
 from starlette.datastructures import Headers
 from starlette.responses import JSONResponse
-from starlette.types import ASGIApp, Receive, Scope, Send
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from groundwork.client.catalog import USER
 from groundwork.core.errors import MetasrvError
@@ -31,20 +31,39 @@ class Guard:
         """Let it through, or refuse it."""
         user = ANYBODY
         if self._users.needed and scope["path"] not in FOR_ALL:
-            path = scope["path"].removesuffix("\n")  # a route also takes its path with a line end behind it
-            writes = scope["method"] not in ("GET", "HEAD") and path not in BY_STATEMENT | READS_BY_POST
             try:
-                user = await self._user(scope)
-                if path not in BY_STATEMENT:
-                    user.check("w" if writes else "r")
+                user = _allowed(await self._user(scope), scope)
             except (NotLetIn, NotAllowed, TooManyTries) as error:
-                await _refusal(error, writes)(scope, receive, send)
+                await _refusal(error, _writes(scope))(scope, receive, send)
                 return
         scope.setdefault("state", {})["user"] = user
         if scope["path"] not in FOR_ALL:
             let_in(scope)
         USER.set(user.name)
-        await self._app(scope, receive, send)
+        app = self._with_body if user is not ANYBODY and scope["method"] == "POST" else self._app
+        await app(scope, receive, send)
+
+    async def _with_body(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """A body may come minutes behind its password, so its user counts as he is at its end."""
+        refused: list[MetasrvError] = []
+
+        async def checked() -> Message:
+            message = await receive()
+            if message["type"] == "http.request" and not message.get("more_body"):
+                try:
+                    scope["state"]["user"] = _allowed(self._users.now(scope["state"]["user"]), scope)
+                except (NotLetIn, NotAllowed) as error:
+                    refused.append(error)
+                    return {"type": "http.disconnect"}
+            return message
+
+        async def unless_refused(message: Message) -> None:
+            if not refused:
+                await send(message)
+
+        await self._app(scope, checked, unless_refused)
+        if refused:
+            await _refusal(refused[0], _writes(scope))(scope, receive, send)
 
     async def _user(self, scope: Scope) -> User:
         found = credentials(Headers(scope=scope), scope["query_string"].decode("latin-1"))
@@ -52,6 +71,21 @@ class Guard:
             raise NotLetIn("say who you are: Authorization: Basic, or Token NAME:PASSWORD")
         client = scope.get("client")
         return await self._users.by_password(*found, client[0] if client else "")
+
+
+def _path(scope: Scope) -> str:
+    return str(scope["path"]).removesuffix("\n")  # a route also takes its path with a line end behind it
+
+
+def _writes(scope: Scope) -> bool:
+    return scope["method"] not in ("GET", "HEAD") and _path(scope) not in BY_STATEMENT | READS_BY_POST
+
+
+def _allowed(user: User, scope: Scope) -> User:
+    """The same user. Raises NotAllowed."""
+    if _path(scope) not in BY_STATEMENT:
+        user.check("w" if _writes(scope) else "r")
+    return user
 
 
 def credentials(headers: Headers, query: str) -> tuple[str, str] | None:

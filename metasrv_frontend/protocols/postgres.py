@@ -196,17 +196,6 @@ class PostgresServer:
             raise BadMessage("a password was expected")
         return message.body
 
-    def _user(self, came: User) -> User:
-        """As users_file has this user now, with the password that was proven. Raises NotLetIn."""
-        if not self._users.needed:
-            return ANYBODY
-        user = self._users.named(came.name)
-        if user is None:
-            raise NotLetIn(f"there is no user {came.name} any more")
-        if user.verifier != came.verifier:
-            raise NotLetIn(f"the user {came.name} has another password now")
-        return user
-
     async def _talk(self, stream: Stream, settings: Settings, user: User) -> None:
         if self._stopping:  # since it began to log in
             raise Stopping
@@ -216,7 +205,7 @@ class PostgresServer:
         number = self._last
         session = Session(
             self._config, self._queries, self._clock, self._metrics, stream, settings,
-            functools.partial(self._user, user), secrets.randbits(31),
+            functools.partial(self._users.now, user), secrets.randbits(31),
         )  # fmt: skip
         self._sessions[number], stream.let_in = session, True
         try:

@@ -77,7 +77,8 @@ class Receiver:
                 within_ms = until_ms - self._clock.now_ms()
                 with step("receive"):
                     body = await read_body(request, self._config.request_bytes_max, share, within_ms, self._workers)
-                rows = await write(body, Intake(len(body), until_ms, share, refusals, database_of(request)))
+                database = database_of(request, writes=True)
+                rows = await write(body, Intake(len(body), until_ms, share, refusals, database))
             self._metrics.rows.inc(rows)
             self._metrics.write_seconds.observe((self._clock.now_ms() - start_ms) / 1000)
             outcome = Outcome(*((400, "invalid") if refusals.count else (204, "")), body, rows, refusals, None)

@@ -157,3 +157,25 @@ async def test_the_next_owner_says_how_far_its_predecessor_had_flushed(bucket: B
     await b.open(20, over=[a.lane])
     assert msgspec.structs.replace(stay, end=stay.covered) in b.last(Covered).stays
     await b.kill()
+
+
+@pytest.mark.parametrize("deletes", [True, False])
+async def test_a_flush_whose_answers_are_lost_leaves_no_file(bucket: Bucket, deletes: bool) -> None:
+    """Each attempt left one, for as long as the region stayed on its datanode."""
+    a = await Node(bucket, "a", 1, TICKING).start()
+    await a.open(10)
+    await a.put(10, [("h", 1, 1.0)])
+
+    async def gate(operation: str, key: str, _moment: str) -> None:
+        landed = operation == "create" and key in bucket.objects
+        if is_sst(key) and (landed or (operation == "delete" and not deletes)):
+            raise StoreUnavailable("no answer")
+
+    a.store.gate = gate
+    for _ in range(3):
+        assert (await a.engine.flush([R]))[0].outcome != pb.DONE
+    a.store.gate = None
+    await a.engine.flush([R])
+    await asyncio.sleep(LONG_S)
+    assert {*filter(is_sst, bucket.objects)} == {file.key for file in files(a)}
+    await a.kill()

@@ -5,8 +5,9 @@ from pathlib import Path
 
 import pytest
 
+from datanode_agent.engine.cleaning import clean
 from groundwork.core.errors import StoreUnavailable
-from groundwork.core.manifest import sst_folder
+from groundwork.core.manifest import manifest_folder, sst_folder
 from groundwork.core.orders import OrderKind
 from groundwork.objects.directory import DirectoryStore
 from groundwork.owned.log import LOG
@@ -55,3 +56,23 @@ async def test_a_standalone_goes_on_taking_snapshots(bucket: Bucket) -> None:
     async with asyncio.timeout(600):
         await world.live("A", 20, gate=_keeping(f"{LOG}{2:020d}"))
     await world.check()
+
+
+async def test_a_file_that_stays_keeps_no_manifests(bucket: Bucket) -> None:
+    """Its region never deleted a manifest again."""
+    node = await Node(bucket, "a", 1, QUIET).start()
+    await node.open(10)
+    for n in range(2):
+        await node.put(10, [("h1", 1, 1.0)])
+        await node.engine.flush([R], merge=True)
+        if not n:
+            [first] = await node.store.list(sst_folder(R))
+            node.store.gate = _keeping(first)
+    await asyncio.sleep(QUIET.delete_grace_ms / 1000 + 1)
+    for _ in range(3 * QUIET.manifests_kept):
+        await node.put(10, [("h1", 1, 1.0)])
+        await node.engine.flush([R])
+    with pytest.raises(StoreUnavailable):
+        await clean(node.engine._regions[R])
+    assert len(await node.store.list(manifest_folder(R))) <= 2 * QUIET.manifests_kept
+    await node.kill()

@@ -26,7 +26,7 @@ async def test_p1_no_client_of_metasrv_can_make_a_column_that_rows_keep_their_or
         await w.frontend.routes.create_table("cpu", [time, Column("v", "float64", ColumnRole.FIELD)])
         with pytest.raises(BadInput, match="datanodes' own"):
             await w.frontend.routes.widen_table("cpu", [own])
-        whole = {"accept_partial": "false"}
+        whole = {"accept_partial": "False"}  # as Python writes it
         refused = await w.write("cpu v=1 1\ncpu v=1,_metasrv_epoch=1i 2", params=whole)
         assert (refused.status_code, refused.json()["data"][0]["line_number"]) == (400, 2)
 

@@ -5,6 +5,8 @@ first the node that dropped the region, much later any other. The tombstone and 
 late owner must meet them.
 """
 
+import contextlib
+
 import structlog
 
 from datanode_agent.engine.context import Context
@@ -48,13 +50,15 @@ class Dropped:
     async def run(self) -> None:
         """Until cancelled: clean up what is due."""
         every_ms = max(LOOK_MS_MIN, self._context.config.delete_grace_ms)
+        has_looked = False  # the incarnation before may have left something
         while True:
             for _ in range(LOOK_GRACES):
                 await self._context.clock.sleep(every_ms)
-                if self._since_ms:
+                if self._since_ms or not has_looked:
                     break
             try:
                 await self.look()
+                has_looked = True
             except StoreUnavailable as error:
                 log.warning("drops_not_cleaned", why=str(error))
 
@@ -62,14 +66,22 @@ class Dropped:
         """One round. Raises StoreUnavailable: the next round goes on."""
         now_ms, grace_ms = self._context.clock.now_ms(), self._context.config.delete_grace_ms
         known = [r for key in await self._context.store.list(DROPS_FOLDER) if (r := _region_of(key)) is not None]
+        new = [region for region in known if region not in self._since_ms]
         self._since_ms = {region: self._since_ms.get(region, now_ms) for region in known}
         self._mine &= set(known)
+        with contextlib.suppress(Damaged):  # a marker that is lost is left for later, as those of others are
+            self._mine.update(await self._noted_here(new))
         for region_id, since_ms in list(self._since_ms.items()):
             if now_ms - since_ms >= grace_ms * (1 if region_id in self._mine else ORPHAN_GRACES):
                 try:
                     await self._clean(region_id)
                 except StoreUnavailable as error:  # the listing worked, so the fault may be this region's alone
                     log.warning("drops_not_cleaned", region_id=region_id, why=str(error))
+
+    async def _noted_here(self, regions: list[int]) -> list[int]:
+        """Those that this node has dropped before it started again: their markers have its name."""
+        names = await self._context.store.get_many([drop_marker_key(region) for region in regions]) if regions else []
+        return [region for region, name in zip(regions, names, strict=True) if name == self._context.node_id.encode()]
 
     async def _clean(self, region_id: int) -> None:
         try:

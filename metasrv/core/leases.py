@@ -164,6 +164,11 @@ class LeaseBook:
             memory.well_since_ms = None
             memory.in_vain_since_ms = None
 
+    @property
+    def has_predecessor(self) -> bool:
+        """Whether somebody may have led before, and seen what this leader has not."""
+        return self._term > 1
+
     def reported(self, replica_id: str, nodes: Iterable[HeardNode], now_ms: float, past: Past = NO_PAST) -> None:
         """Another replica's answer to Replicas.Heard."""
         self._anew = True

@@ -58,6 +58,8 @@ class Supervisor:
             out.append(Decision("credit", said, Note(kind="credit", sentence=said)))
         if not self._asked:
             self._asked = True
+            if book.has_predecessor:  # what the datanodes share may have come back with the majority that elected it
+                self._shared_until_ms = now_ms + state.config.unwell_ms / 2
             out.append(Decision("ask", "a new leader asks the other replicas what they heard", ask_replicas=True))
             return out
         out += self._run_out(now_ms, state.config)

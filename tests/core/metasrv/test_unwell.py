@@ -185,3 +185,19 @@ def test_a_drained_datanode_that_is_well_shows_that_the_store_works() -> None:
 def test_the_operator_hears_that_a_drained_datanode_could_take_over() -> None:
     """He was told that the store was down."""
     assert "metactl drain dn-1 --undo" in _with_dn_1_drained(2, "dn-2").log[-1].sentence
+
+
+@pytest.mark.parametrize("recovers", [True, False])
+def test_a_new_leader_lets_datanodes_recover_from_what_they_shared(recovers: bool) -> None:
+    """Stores and metasrv get their majority back together. Whose next beat had not come yet was failed over."""
+    world = _cluster()
+    for agent in world.agents.values():
+        agent.append_age_ms = 10_000
+    world.run(1_000)
+    world.agents["dn-2"].append_age_ms = world.agents["dn-3"].append_age_ms = 0
+    world.run(600)
+    world.elect("metasrv-2")
+    world.run(1_000)
+    world.agents["dn-1"].append_age_ms = 0 if recovers else 10_000
+    world.run(world.machine.state.config.unwell_ms / 2)
+    assert world.machine.state.node_region_count("dn-1") == (4 if recovers else 0)

@@ -4,7 +4,7 @@ import asyncio
 
 import msgspec
 
-from datanode_agent.engine.dropped import LOOK_GRACES
+from datanode_agent.engine.dropped import LOOK_GRACES, ORPHAN_GRACES
 from groundwork.core.ids import region_id
 from groundwork.core.manifest import DROPS_FOLDER, decode_manifest, drop_marker_key, manifest_folder, manifest_key
 from groundwork.core.orders import OrderKind
@@ -66,7 +66,7 @@ async def test_another_node_finishes_a_drop(bucket: Bucket) -> None:
     a = await dropped(bucket)
     await a.kill()
     b = await Node(bucket, "b", 2, GRACE).start()
-    look_s = LOOK_GRACES * GRACE.delete_grace_ms / 1_000
+    look_s = ORPHAN_GRACES * GRACE.delete_grace_ms / 1_000
     await asyncio.sleep(look_s - 1)
     assert drop_marker_key(R) in bucket.objects, "the node that dropped it may be at it still"
     b.faults.unavailable = 1.0
@@ -75,6 +75,16 @@ async def test_another_node_finishes_a_drop(bucket: Bucket) -> None:
     await asyncio.sleep(look_s)
     await b.until(lambda: only_the_tombstone(bucket))
     await b.kill()
+
+
+async def test_a_restart_within_the_grace_does_not_put_a_drop_off(bucket: Bucket) -> None:
+    """The first look came after an hour. A standalone that never ran for so long kept the files for ever."""
+    a = await dropped(bucket)
+    await a.kill()
+    a = await Node(bucket, "a", 2, GRACE).start()
+    await asyncio.sleep(3 * GRACE.delete_grace_ms / 1_000)
+    assert only_the_tombstone(bucket)
+    await a.kill()
 
 
 async def test_a_marker_without_a_tombstone_deletes_nothing(bucket: Bucket) -> None:
@@ -134,8 +144,8 @@ def test_a_datanode_looks_for_drops_now_and_then() -> None:
             looks += (operation, key, when) == ("list", DROPS_FOLDER, "before")
 
         a = await Node(bucket, "a", 1, msgspec.structs.replace(QUIET, delete_grace_ms=0), gate).start()
-        await asyncio.sleep(10 * LOOK_GRACES + 1)  # a grace counts as a second at least
-        assert looks == 10
+        await asyncio.sleep(10 * LOOK_GRACES + 2)  # a grace counts as a second at least
+        assert looks == 1 + 10
         await a.kill()
 
     simulate(main)

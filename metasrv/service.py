@@ -100,6 +100,8 @@ class Service:
     async def start(self) -> None:
         """Recover, listen, and begin. Raises BadInput, Damaged, ForeignCluster: one line for the operator each."""
         await self._generation.look()
+        if self.config.state == "replicas":
+            await self._faces.check_no_clone()
         self._faces.add_to(self._server, self._guard)
         listen(self._server, self.config.listen, self.config.tls)
         self.machine.subscribe(self._applied)

@@ -5,8 +5,6 @@ first the node that dropped the region, much later any other. The tombstone and 
 late owner must meet them.
 """
 
-import contextlib
-
 import structlog
 
 from datanode_agent.engine.context import Context
@@ -19,6 +17,7 @@ log = structlog.get_logger()
 ORPHAN_GRACES = 10  # that others wait for the node that dropped the region
 LOOK_GRACES = 60  # between two looks for what others have dropped: each is paid for
 LOOK_MS_MIN = 1_000.0
+MARKERS_AT_ONCE = 16  # on S3 each takes a connection
 
 
 class Dropped:
@@ -29,6 +28,7 @@ class Dropped:
         self._manifests = manifests
         self._mine: set[int] = set()
         self._since_ms: dict[int, float] = {}
+        self._has_looked = False  # the incarnation before may have left something
 
     async def note(self, region_id: int) -> None:
         """Its tombstone is committed: what it had is to go. Waits for as long as the store is unavailable."""
@@ -50,15 +50,13 @@ class Dropped:
     async def run(self) -> None:
         """Until cancelled: clean up what is due."""
         every_ms = max(LOOK_MS_MIN, self._context.config.delete_grace_ms)
-        has_looked = False  # the incarnation before may have left something
         while True:
             for _ in range(LOOK_GRACES):
                 await self._context.clock.sleep(every_ms)
-                if self._since_ms or not has_looked:
+                if self._since_ms or not self._has_looked:
                     break
             try:
                 await self.look()
-                has_looked = True
             except StoreUnavailable as error:
                 log.warning("drops_not_cleaned", why=str(error))
 
@@ -66,11 +64,11 @@ class Dropped:
         """One round. Raises StoreUnavailable: the next round goes on."""
         now_ms, grace_ms = self._context.clock.now_ms(), self._context.config.delete_grace_ms
         known = [r for key in await self._context.store.list(DROPS_FOLDER) if (r := _region_of(key)) is not None]
-        new = [region for region in known if region not in self._since_ms]
         self._since_ms = {region: self._since_ms.get(region, now_ms) for region in known}
         self._mine &= set(known)
-        with contextlib.suppress(Damaged):  # a marker that is lost is left for later, as those of others are
-            self._mine.update(await self._noted_here(new))
+        if not self._has_looked:
+            self._has_looked = True
+            await self._find_own([region for region in known if region not in self._mine])
         for region_id, since_ms in list(self._since_ms.items()):
             if now_ms - since_ms >= grace_ms * (1 if region_id in self._mine else ORPHAN_GRACES):
                 try:
@@ -78,10 +76,16 @@ class Dropped:
                 except StoreUnavailable as error:  # the listing worked, so the fault may be this region's alone
                     log.warning("drops_not_cleaned", region_id=region_id, why=str(error))
 
-    async def _noted_here(self, regions: list[int]) -> list[int]:
-        """Those that this node has dropped before it started again: their markers have its name."""
-        names = await self._context.store.get_many([drop_marker_key(region) for region in regions]) if regions else []
-        return [region for region, name in zip(regions, names, strict=True) if name == self._context.node_id.encode()]
+    async def _find_own(self, regions: list[int]) -> None:
+        """Find those that this node dropped before it started again: their markers have its name."""
+        me = self._context.node_id.encode()
+        for at in range(0, len(regions), MARKERS_AT_ONCE):
+            some = regions[at : at + MARKERS_AT_ONCE]
+            try:
+                names = await self._context.store.get_many([drop_marker_key(region) for region in some])
+            except Damaged:
+                continue  # they are left for later, as those of others are
+            self._mine.update(region for region, name in zip(some, names, strict=True) if name == me)
 
     async def _clean(self, region_id: int) -> None:
         try:

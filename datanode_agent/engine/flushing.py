@@ -7,7 +7,7 @@ takes it.
 import asyncio
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from typing import Any, TypeVar
 
 import msgspec
@@ -214,7 +214,8 @@ class Flusher:
             for error in filter(None, await asyncio.gather(*puts, return_exceptions=True)):  # none lands afterwards
                 raise error
         except StoreUnavailable:
-            await self._discard(region, [stats for _, stats in made])  # the next attempt has other names
+            with suppress(StoreUnavailable):  # why the put failed is what people need to know
+                await self._discard(region, [stats for _, stats in made])  # the next attempt has other names
             raise
         return tuple(stats for _, stats in made)
 

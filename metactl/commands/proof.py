@@ -168,12 +168,15 @@ def _tell_not_done(ctx: click.Context, kind: str, world: "World", number: int, c
 
 def _note(ctx: click.Context, cluster_id: str, **body: str | int) -> None:
     """Tell the cluster whose backup it is, where that is there: a backup is also proven where all else is lost."""
-    ctx.obj = replace(settings(ctx), cluster_id=cluster_id or settings(ctx).cluster_id)
+    own = settings(ctx)
+    ctx.obj = replace(own, cluster_id=cluster_id or own.cluster_id)
     try:
         with connected(ctx) as client:
             client.operate("note-backup", body, "metactl proof")
     except MetasrvError as error:
         click.echo(f"`metactl status` does not know of it: {error}", err=True)
+    finally:
+        ctx.obj = own  # `--all` goes on with the live cluster, which may be another one
 
 
 COMMANDS = (proof,)

@@ -39,6 +39,7 @@ class Services:
         summary = Summary(parts, status)
         self._admin = Admin(parts, status, summary)
         self.denied, self.watch_peers = self._admin.denied, status.watch_peers
+        self.check_no_clone = status.check_no_clone
         self._http = HttpApi(parts, self._routes, self._admin, status, summary, waits_for)
 
     def add_to(self, server: SharedServer, guard: CheckedCalls) -> None:

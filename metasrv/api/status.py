@@ -24,6 +24,7 @@ from groundwork.protos.sitestore.v1 import sitestore_pb2
 from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import OperatorsStub
 from groundwork.runtime.certificates import first_end_s
 from groundwork.runtime.release import release
+from metasrv.api.forward import Peers
 from metasrv.api.interceptor import FORWARDED
 from metasrv.api.parts import Parts
 from metasrv.config import MetasrvConfig, replicated
@@ -36,6 +37,7 @@ from metasrv.core.stores import at_risk
 PEER_TIMEOUT_S = 0.5
 PLAN_TIMEOUT_S = 1.5  # where a change is refused for a replica that does not answer
 LEADER_S = 3.0  # a leader whose heartbeats come may be behind a line that passes no answer of this size
+START_S = 1.0  # a replica that does not answer puts off the start of this one for so long
 STUCK_MAX = UNHEARD_MAX = 100
 WATCH_MS, LEARN_MS = 60_000, 5_000  # between two looks at the others: while all answer, and while one does not
 
@@ -53,7 +55,16 @@ class StatusFace:
         self._unreached: list[str] = []  # they have missed the last two looks
         self._unheard: list[str] = []  # the same, of datanodes
         self._metrics, self._parts = parts.metrics, parts
-        self._process = secrets.token_hex(8)
+        self._generation = f"{parts.config.generation}-"  # one that was given up may still run, with the same names
+        self._process = self._generation + secrets.token_hex(8)
+
+    async def check_no_clone(self) -> None:
+        """Before it dials anybody: a clone is started again and again. Raises BadInput."""
+        peers = Peers(self._peers.node_id, self._peers.addresses, self._config.tls)  # no later call waits for these
+        try:
+            await asyncio.gather(*(self._check_own_name(peers.channel(other), START_S) for other in peers.others))
+        finally:
+            await peers.close()
 
     async def watch_peers(self) -> None:
         """Ask the others now and then, for ever. Raises BadInput where this is the clone of a replica.
@@ -65,7 +76,8 @@ class StatusFace:
             await self._clock.sleep(WATCH_MS if len(self._localities) == len(others) and not missed else LEARN_MS)
             answers = await asyncio.gather(*(self._ask(node_id, PLAN_TIMEOUT_S) for node_id in others))
             if self._consensus.leadership().leader_id is None:  # nobody dials a clone, so it hears no leader
-                await asyncio.gather(*(self._check_own_name(one.node_id) for one in answers if one.reachable))
+                reached = (self._peers.channel(one.node_id) for one in answers if one.reachable)
+                await asyncio.gather(*(self._check_own_name(other, LEADER_S) for other in reached))
             before, missed = missed, {one.node_id for one in answers if not one.reachable}
             self._unreached = sorted(before & missed)
             self._metrics.unreached.set(len(self._unreached))
@@ -76,16 +88,16 @@ class StatusFace:
             self._unheard = sorted(before & silent)[:UNHEARD_MAX]
         await asyncio.Future()  # the service ends when one of its tasks does
 
-    async def _check_own_name(self, other: str) -> None:
+    async def _check_own_name(self, other: grpc.aio.Channel, timeout_s: float) -> None:
         """Raises BadInput where that replica, or its leader, reaches another process under the name of this one."""
         me = self._peers.node_id
         request = admin_pb2.StatusRequest(sender=types_pb2.Sender(cluster_id=self._config.cluster_id, node_id=me))
         try:
-            reply = await AdminStub(self._peers.channel(other)).Status(request, timeout=LEADER_S)
+            reply = await AdminStub(other).Status(request, timeout=timeout_s)
         except grpc.aio.AioRpcError:
             return  # it is asked again
         for one in reply.replicas:
-            if one.node_id == me and one.process not in ("", self._process):
+            if one.node_id == me and one.process.startswith(self._generation) and one.process != self._process:
                 raise BadInput(
                     "node_id",
                     f"another process answers as {me} where the other replicas look for it. Two with one name would "

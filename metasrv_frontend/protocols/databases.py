@@ -21,7 +21,7 @@ def database_of(request: Request, writes: bool = False) -> str:
         asked.get("db") or asked.get("bucket", "").partition("/")[0] or request.headers.get("x-greptime-db-name", "")
     )
     if writes and not named and (meant := request.query_params.keys() & {"db", "database", "bucket", "bucketID"}):
-        raise BadInput(min(meant), "it names no database here, so the rows would go to public: write db=NAME")
+        raise BadInput(min(meant), "it is empty, or not read here, so the rows would go to public: write db=NAME")
     name = database_named(named)
     if len(name.encode()) > NAME_BYTES_MAX:
         raise BadInput("db", f"a name of {len(name.encode())} bytes; at most {NAME_BYTES_MAX}")

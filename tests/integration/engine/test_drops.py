@@ -87,6 +87,23 @@ async def test_a_restart_within_the_grace_does_not_put_a_drop_off(bucket: Bucket
     await a.kill()
 
 
+async def test_the_markers_of_others_are_read_only_after_a_start(bucket: Bucket) -> None:
+    """After a large DROP DATABASE each datanode asked S3 for all of them, with a connection for each."""
+    asked: list[float] = []
+
+    async def gate(operation: str, key: str, when: str) -> None:
+        if operation.startswith("get") and when == "before" and key.startswith(DROPS_FOLDER):
+            asked.append(asyncio.get_running_loop().time())
+
+    b = await Node(bucket, "b", 1, GRACE, gate).start()
+    await asyncio.sleep(2 * GRACE.delete_grace_ms / 1_000)
+    for number in range(200):
+        await b.store.create(drop_marker_key(region_id(99, number)), b"a")
+    await asyncio.sleep(LOOK_GRACES * GRACE.delete_grace_ms / 1_000)
+    assert not asked, "only a restart makes it forget its own"
+    await b.kill()
+
+
 async def test_a_marker_without_a_tombstone_deletes_nothing(bucket: Bucket) -> None:
     """Whatever the marker says: only a region whose newest manifest is a tombstone is cleaned up."""
     a = await Node(bucket, "a", 1, GRACE).start()

@@ -179,3 +179,18 @@ async def test_a_flush_whose_answers_are_lost_leaves_no_file(bucket: Bucket, del
     await asyncio.sleep(LONG_S)
     assert {*filter(is_sst, bucket.objects)} == {file.key for file in files(a)}
     await a.kill()
+
+
+async def test_a_flush_says_why_its_file_was_not_taken(bucket: Bucket) -> None:
+    """Whoever asked was told that a file could not be deleted, which had never been there."""
+    a = await Node(bucket, "a", 1, CONFIG).start()
+    await a.open(10)
+    await a.put(10, [("h", 1, 1.0)])
+
+    async def gate(operation: str, key: str, _moment: str) -> None:
+        if is_sst(key):
+            raise StoreUnavailable("it is full" if operation == "create" else "it deletes nothing")
+
+    a.store.gate = gate
+    assert "it is full" in str((await a.engine.flush([R]))[0])
+    await a.kill()

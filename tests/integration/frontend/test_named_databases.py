@@ -12,6 +12,6 @@ async def test_a_write_that_names_no_database_by_mistake_is_refused(tmp_path: Pa
         for asked in ("db=", "bucket=", "bucket=/autogen", "database=prod", "bucketID=1"):
             for path in ("/write", "/v1/prometheus/write", "/v1/metrics"):
                 answer = await one.write("cpu v=2 1", f"{path}?{asked}")
-                assert answer.status_code == 400 and "names no database" in answer.text
+                assert answer.status_code == 400 and "would go to public" in answer.text
         assert (await one.write("cpu v=3 1", "/write?db=&bucket=prod")).status_code == 204
         assert await one.rows("SELECT v FROM cpu") == [[1.0]]

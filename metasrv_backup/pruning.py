@@ -7,7 +7,7 @@ is interrupted in between leaves what nobody needs: the next time it goes.
 from collections.abc import Collection, Iterable, Sequence
 from itertools import groupby
 
-from groundwork.core.errors import Damaged, NewerFormat
+from groundwork.core.errors import Damaged, NewerFormat, Refused, StoreUnavailable
 from metasrv_backup.core.behind import LOG, piece_of
 from metasrv_backup.core.documents import CONTENTS, COPIED, MOVES, RECORDS, Record, number_of
 from metasrv_backup.core.keeping import HOUR_MS, Needs, before_last_hour, believed
@@ -59,7 +59,19 @@ async def prune(shelf: Shelf, going: Collection[Record], now_ms: int) -> int:
     moves = [key for key in await shelf.keys(MOVES) if number_of(key) < since_ms]
     notes = [key for key in await shelf.keys(COPIED) if number_of(key) < since_ms]
     marks = [file.mark for file in await shelf.marked() if needs.unneeded([file.key], newest)]
-    for keys in (files, marks, contents, records, lists, log, moves, notes):
-        for at in range(0, len(keys), KEYS_AT_ONCE):
-            await shelf.store.delete(keys[at : at + KEYS_AT_ONCE])
+    await _delete(shelf, files, contents, records, log, moves, notes)
+    await _delete(shelf, marks, lists)  # last: a damaged file that is still there must not pass for a whole one
     return len(files)
+
+
+async def _delete(shelf: Shelf, *kinds: Sequence[str]) -> None:
+    """One object that cannot be deleted keeps no others: all are tried before any is waited for."""
+    left = list[Sequence[str]]()
+    for keys in kinds:
+        for at in range(0, len(keys), KEYS_AT_ONCE):
+            try:
+                await shelf.store.once().delete(keys[at : at + KEYS_AT_ONCE])
+            except (Refused, StoreUnavailable):
+                left.append(keys[at : at + KEYS_AT_ONCE])
+    for keys in left:
+        await shelf.store.delete(keys)

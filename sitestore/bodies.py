@@ -16,6 +16,7 @@ from concurrent.futures import Executor, Future
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from threading import Lock
+from typing import TypeVar
 
 import structlog
 
@@ -26,6 +27,7 @@ from sitestore.core.body import BLOCK_BYTES, PIECE_BYTES, SEGMENT_BYTES, Body, c
 from sitestore.disk_watch import READ_HANGS_MS, DiskWatch
 
 log = structlog.get_logger()
+T = TypeVar("T")
 SYNC_BYTES = 256 << 10  # a sync of the log waits for all that the disk has to write, so that is kept little
 _CLOSE = 4  # bodies lie close together if the space from the first to the last is at most so many times theirs
 _PART, _DAMAGED = ".part", ".damaged"
@@ -40,8 +42,8 @@ class Bodies:
         self._disk, self._reserve_bytes = disk, reserve_bytes
         self._coming_bytes = 0  # of the large bodies that are on their way to the disk
         make_folder(self._large, disk.sync_folder)
-        for part in self._large.glob(f"*{_PART}"):
-            part.unlink()
+        with suppress(OSError):  # one that stays does no harm
+            _each(Path.unlink, self._large.glob(f"*{_PART}"))
         disk.sync_folder(self._large)  # who gave one of them its name may have been killed before that was durable
         self._unsynced: dict[int, int] = {}  # segment -> descriptor: only one that was open hears of a failed write
         self._unsynced_bytes = 0  # in whole blocks, as the disk writes them
@@ -132,38 +134,31 @@ class Bodies:
             if not body.file and not body.is_inline:
                 self._no_room.pop(body.at, None)
 
-        def free() -> None:
-            for body in gone:
-                if body.file:
-                    self._unlink(body.file)
-                elif not body.is_inline:
-                    self._punch(body.at // SEGMENT_BYTES, body.at % SEGMENT_BYTES, body.size)
+        def free(body: Body) -> None:
+            if body.file:
+                self._unlink(body.file)
+            elif not body.is_inline:
+                self._punch(body.at // SEGMENT_BYTES, body.at % SEGMENT_BYTES, body.size)
 
-        self._later(free)
+        self._later(lambda: _each(free, gone))
 
     def give_back_segments(self, is_used: Callable[[int], bool]) -> None:
         """Delete the files of the long space in which nothing lives. `is_used` is asked now."""
         unused = [number for number in self._segments() if not is_used(number)]
-
-        def free() -> None:
-            for number in unused:
-                self._segment(number).unlink()
-
-        self._later(free)
+        self._later(lambda: _each(Path.unlink, map(self._segment, unused)))
 
     def give_back_gaps(self, living: Mapping[int, Sequence[tuple[int, int]]], end: int) -> None:
         """Free all below `end` but what lives, by segment, as sorted (offset, size): deletes were missed."""
         places = {number * SEGMENT_BYTES + offset for number, spans in living.items() for offset, _ in spans}
         self._no_room = {at: content for at, content in self._no_room.items() if at in places}
 
-        def free() -> None:
-            for number in self._segments():
-                at, stop = 0, min(SEGMENT_BYTES, end - number * SEGMENT_BYTES)
-                for offset, size in [*living.get(number, ()), (stop, 0)]:
-                    self._punch(number, at, offset - at)
-                    at = _in_blocks(offset + size)
+        def free(number: int) -> None:
+            at, stop = 0, min(SEGMENT_BYTES, end - number * SEGMENT_BYTES)
+            for offset, size in [*living.get(number, ()), (stop, 0)]:
+                self._punch(number, at, offset - at)
+                at = _in_blocks(offset + size)
 
-        self._later(free)
+        self._later(lambda: _each(free, self._segments()))
 
     def _later(
         self,
@@ -320,6 +315,18 @@ class Bodies:
             yield large
         finally:
             self._later(large.close)
+
+
+def _each(work: Callable[[T], object], items: Iterable[T]) -> None:
+    """Raises the first OSError, when all were tried."""
+    failed = list[OSError]()
+    for item in items:
+        try:
+            work(item)
+        except OSError as error:
+            failed.append(error)
+    if failed:
+        raise failed[0]
 
 
 def _in_blocks(size: int) -> int:

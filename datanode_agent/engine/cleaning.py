@@ -34,7 +34,7 @@ async def clean(region: Region) -> None:
 
 
 async def _delete_doomed(region: Region, _manifest: Manifest, now_ms: float) -> None:
-    due = _deletable(region, now_ms)
+    due = deletable(region, now_ms)
     if due and region.state in OWNS:
         await region.context.store.delete([key for _, key in due])
         gone = set(due)
@@ -68,7 +68,7 @@ def deletes(region: Region, now_ms: float) -> bool:
     waited = now_ms - region.cleaned_ms >= region.context.config.retry_ms_max
     # Old manifests of a region that has just come wait for its sweep: a takeover has no requests to spare.
     piled_up = region.swept_epoch == region.stay.epoch and _has_old_manifests(region, region.manifest)
-    return waited and (piled_up or _sweeps(region, now_ms) or bool(_deletable(region, now_ms)))
+    return waited and (piled_up or _sweeps(region, now_ms) or bool(deletable(region, now_ms)))
 
 
 def _has_old_manifests(region: Region, newest: Manifest | None) -> bool:
@@ -76,7 +76,7 @@ def _has_old_manifests(region: Region, newest: Manifest | None) -> bool:
     return newest is not None and newest.version // kept > region.cleaned_version // kept
 
 
-def _deletable(region: Region, now_ms: float) -> list[tuple[float, str]]:
+def deletable(region: Region, now_ms: float) -> list[tuple[float, str]]:
     """Return the removed files whose grace period is over, unless a scan here still reads them."""
     grace_ms = region.context.config.delete_grace_ms
     return [d for d in region.doomed if now_ms - d[0] >= grace_ms and not region.readers.get(d[1])]

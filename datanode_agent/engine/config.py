@@ -18,7 +18,7 @@ class EngineConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     # has to commit how far its files go, and a bucket is paid by the request.
     idle_lag_max: int = 1_000
     settle_ms: float = 5_000  # this long after it took a region over, a datanode flushes what it replayed
-    flushes_queued_max: int = 64  # regions that wait for a flush, or are flushed, at once
+    flushes_queued_max: int = 64  # regions that wait for a flush, or are flushed, at once, beside those that are stuck
     # Regions are flushed so that, were this datanode lost now, replaying its log would take no longer than this.
     replay_objective_ms: float = 500
     # Regions whose manifests are read, and claimed, at once in a failover. 0 means 128 in a bucket, where each needs a

@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from datanode_agent.core import flush_policy
 from datanode_agent.core.region_state import RegionState
-from datanode_agent.engine.cleaning import clean, deletes
+from datanode_agent.engine.cleaning import clean, deletable, deletes
 from datanode_agent.engine.context import Context
-from datanode_agent.engine.flushing import Flusher, NotOwned
+from datanode_agent.engine.flushing import FILE_MS_MAX, Flusher, NotOwned
 from datanode_agent.engine.lanes import OwnLane
 from datanode_agent.engine.manifests import Fenced
 from datanode_agent.engine.region import TAKES_WRITES, Region
@@ -53,6 +53,7 @@ class Upkeep:
         self._flusher = flusher
         self._tasks: set[asyncio.Task[None]] = set()
         self._busy: set[int] = set()  # regions that are flushed, or cleaned up
+        self._queued_ms: dict[int, float] = {}  # since when each of these is
         self._merging: set[int] = set()  # apart: a merge takes many seconds, and flushes are due meanwhile
         self._merges_put_off: dict[Region, float] = {}  # until when, since the store did not let them
         self._clearing: set[int] = set()  # apart: their flush may wait for the room that this makes
@@ -139,11 +140,13 @@ class Upkeep:
             if region.state is not RegionState.REPLAYING and not region.committing.locked()
             if not (region.flushing.locked() and region.flush_began_ms < now_ms)  # it failed, and may free no memory
         ]
+        stuck = self._stuck(now_ms)
         for due in flush_policy.choose(lanes, free, limits):
-            if len(self._busy) >= context.config.flushes_queued_max:
+            if len(self._busy) - stuck >= context.config.flushes_queued_max:
                 break
             if due.region_id not in self._busy:
                 self._busy.add(due.region_id)
+                self._queued_ms[due.region_id] = now_ms
                 self.spawn(self._maintain(self._regions[due.region_id], due.reason), f"flush {due.region_id}")
         self._go_on(now_ms, loads)
         trying = (r for r in owned if r.flush_began_ms < now_ms and (r.region_id in self._busy or r.flushing.locked()))
@@ -151,6 +154,12 @@ class Upkeep:
         self._tell_failures(now_ms)
         if not self._makes_files and context.memory.emptied():
             self.freed_much()
+
+    def _stuck(self, now_ms: float) -> int:
+        """How many regions have long waited for the store. They keep no other out of the queue: it may be for good."""
+        self._queued_ms = {region_id: self._queued_ms[region_id] for region_id in self._busy}
+        old = (self._regions.get(one) for one, since_ms in self._queued_ms.items() if now_ms - since_ms > FILE_MS_MAX)
+        return sum(r is None or r.flush_began_ms < now_ms or r.committing.locked() for r in old)
 
     def _go_on(self, now_ms: float, loads: Sequence[flush_policy.RegionLoad]) -> None:
         """Delete files beside work that waits for room in a full store, and resume merges that were put off."""
@@ -168,10 +177,22 @@ class Upkeep:
 
     async def _clear(self, region: Region) -> None:
         with self._keeping(region, self._clearing):
-            await clean(region)
-            if not region.doomed and not region.committing.locked():  # else this might wait for the room of those
+            if await self._cleaned(region) and not region.committing.locked():
                 await self._flusher.widen(region)
                 await self._flusher.expire(region)
+
+    async def _cleaned(self, region: Region) -> bool:
+        """Clean up; whether no file is still to go. Else a manifest might wait for the room that it is going to make.
+
+        One that the store does not delete is not waited for: that may be for good.
+        """
+        tried = deletable(region, self._context.clock.now_ms())
+        try:
+            await clean(region)
+        except StoreUnavailable as error:
+            self._context.failed("upkeep", str(error))
+            log.warning("flush_put_off", region_id=region.region_id, why=str(error))
+        return set(region.doomed) <= set(tried)
 
     def freed_much(self) -> None:
         """Give free memory back to the machine, unless a flush or a merge is about to need it again."""
@@ -206,8 +227,8 @@ class Upkeep:
                 try:
                     await self.flush(region, reason)
                 except StoreUnavailable:
-                    await clean(region)  # the store may be full, and a flush that stays due would always come first
-                    if not region.doomed:  # a manifest may wait for the room that these files are going to make
+                    # The store may be full, and a flush that stays due would always come first.
+                    if await self._cleaned(region):
                         await self._flusher.expire(region)
                     raise
                 self._merge_soon(region)

@@ -196,6 +196,8 @@ class DirectoryStore:
                     path.unlink()
             except FileNotFoundError:
                 continue  # its process was alive and is done with it
+            except OSError as error:
+                log.warning("leftover_not_deleted", path=str(path), reason=error.strerror)
 
     # ---------------------------------------------------------------- blocking, on a worker
 

@@ -185,6 +185,23 @@ def test_topics_are_made_as_they_must_be_and_deleted(kafka: KafkaConfig) -> None
     run_with_client(main())
 
 
+def test_a_topic_that_cannot_be_sealed_keeps_no_others(kafka: KafkaConfig) -> None:
+    """Each attempt ended at the oldest lane, so no later topic was ever deleted."""
+
+    async def main() -> None:
+        cluster_id = secrets.token_hex(16)
+        log, topics = log_of(kafka, cluster_id), Topics(Brokers(kafka), cluster_id)
+        other = Lane("dn-1", first_token(1) + 5, 0)
+        async with Brokers(kafka).admin() as admin:
+            await admin.create_topics([NewTopic(topics.name(LANE), 1, 1, topic_configs={"max.message.bytes": "1"})])
+        await (await log.open_writer(other, lambda position, entries: None)).close()
+        with pytest.raises(StoreUnavailable):
+            await log.forget([LANE, other])
+        assert await topics.left([LANE, other]) == [LANE]
+
+    run_with_client(main())
+
+
 def test_refused_before_anything_is_written(kafka_with_tls: KafkaConfig) -> None:
     """A certificate that brokers do not know, or none; and more copies than there are brokers."""
 

@@ -176,12 +176,25 @@ class KafkaLog:
 
     async def forget(self, lanes: Collection[Lane]) -> None:
         """Delete their topics. Each is sealed first: without its SEAL, the fence alone keeps a late writer out."""
+        failed = list[StoreUnavailable]()
         async with self._tidying:
-            for lane in await self._topics.left(lanes):
+            left = await self._topics.left(lanes)
+            self._forgotten.update(set(lanes).difference(left))
+        for lane in left:
+            try:
+                await self._forget(lane)
+            except StoreUnavailable as error:  # one topic that stays for good must keep no others
+                failed.append(error)
+        if failed:
+            raise failed[0]
+
+    async def _forget(self, lane: Lane) -> None:
+        async with self._tidying:  # for each anew, so that trims have their turn
+            if lane not in self._forgotten and await self._topics.exists(lane, anew=True):
                 await self.seal(lane)
                 await self._topics.delete(lane)
                 log.info("lane_topic_deleted", lane=str(lane))
-            self._forgotten.update(lanes)
+            self._forgotten.add(lane)
 
 
 def _check_no_hole(lane: Lane, partition: Partition, between: range) -> None:

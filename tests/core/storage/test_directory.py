@@ -183,6 +183,16 @@ def test_what_a_crash_leaves_is_no_object(store: DirectoryStore, tmp_path: Path)
     assert [p.name for p in (tmp_path / ".tmp").iterdir()] == ["fresh"]
 
 
+def test_a_leftover_that_cannot_be_deleted_keeps_nobody_from_starting(store: DirectoryStore, tmp_path: Path) -> None:
+    """A day after it was made, no program that shares the directory started any more."""
+    (tmp_path / ".tmp" / "@eaDir").mkdir()  # as a NAS leaves it
+    (tmp_path / ".tmp" / "half").write_bytes(b"half")
+    for path in (tmp_path / ".tmp").iterdir():
+        os.utime(path, (0, 0))
+    DirectoryStore(tmp_path, InlineWorkers())
+    assert [p.name for p in (tmp_path / ".tmp").iterdir()] == ["@eaDir"]
+
+
 def test_the_configuration_names_exactly_one_store(tmp_path: Path) -> None:
     """Neither or both is a mistake that must not be guessed at."""
     workers = InlineWorkers()

@@ -374,3 +374,27 @@ async def test_a_flush_that_fails_leaves_none_of_its_files(bucket: Bucket) -> No
     assert await _flush(node, STUCK) == [pb.UNKNOWN_OUTCOME]
     assert await node.store.list(sst_folder(STUCK)) == []
     await node.kill()
+
+
+@pytest.mark.parametrize("folder", [sst_folder, manifest_folder])
+async def test_regions_that_cannot_be_flushed_leave_the_queue_to_others(
+    bucket: Bucket, folder: Callable[[int], str]
+) -> None:
+    """A table with as many regions as may be queued kept all other tables of its datanode from being flushed."""
+    stuck, refused = [region_id(TABLE, 2 + n) for n in range(6)], list[str]()
+
+    async def gate(operation: str, key: str, when: str) -> None:
+        if operation == "create" and key.startswith(tuple(refused)):
+            raise StoreRefused(f"create {key}: access denied")
+
+    node = await Node(bucket, "a", 1, replace(QUIET, tick_ms=2_000, flush_age_ms=1, flushes_queued_max=4), gate).start()
+    for region in (*stuck, OTHER):
+        await node.open(10, region)
+    refused += map(folder, stuck)
+    for region in stuck:
+        await node.put(10, [("h1", 1, 1.0)], region)
+    await asyncio.sleep(10)
+    await node.put(10, [("h1", 1, 1.0)], OTHER)
+    await asyncio.sleep(600)
+    assert node.info(OTHER).sst_files == 1
+    await node.kill()

@@ -4,6 +4,7 @@ import asyncio
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from datanode_agent.engine.cleaning import clean
 from groundwork.core.errors import StoreUnavailable
@@ -12,7 +13,8 @@ from groundwork.core.orders import OrderKind
 from groundwork.objects.directory import DirectoryStore
 from groundwork.owned.log import LOG
 from tests.core.storage.test_owned_log import World
-from tests.integration.engine.cluster import QUIET, Node, R, order
+from tests.integration.engine.cluster import QUIET, V1, Node, R, order
+from tests.integration.engine.test_wrong_clocks import files
 from tests.sim.objects import Bucket, Gate
 from tests.sim.workers import InlineWorkers
 
@@ -75,4 +77,29 @@ async def test_a_file_that_stays_keeps_no_manifests(bucket: Bucket) -> None:
     with pytest.raises(StoreUnavailable):
         await clean(node.engine._regions[R])
     assert len(await node.store.list(manifest_folder(R))) <= 2 * QUIET.manifests_kept
+    await node.kill()
+
+
+async def test_a_file_that_stays_lets_others_expire_in_a_full_store(bucket: Bucket) -> None:
+    """A lower time to live made no room, so the flush that waited for it never ended."""
+    node = await Node(bucket, "a", 1, replace(QUIET, tick_ms=1_000, flush_age_ms=5_000)).start()
+    await node.open(10)
+    await node.put(10, [("h1", 1, 1.0)])
+    await node.engine.flush([R])
+    [first] = await node.store.list(sst_folder(R))
+    await node.put(10, [("h1", 2, 1.0)])
+    await node.engine.flush([R], merge=True)
+    [merged] = files(node)
+
+    async def gate(operation: str, key: str, when: str) -> None:
+        await _keeping(first)(operation, key, when)
+        if (operation, when) == ("create", "before") and key.endswith(".parquet") and merged.key in bucket.objects:
+            raise StoreUnavailable("no room")
+
+    node.store.gate = gate
+    await node.put(10, [("h1", 1 << 62, 1.0)])
+    await asyncio.sleep(10)
+    node.tell(schema=replace(V1, version=V1.version + 1), ttl_ms=1)
+    await asyncio.sleep(600)
+    assert node.info(R).memtable_bytes == 0
     await node.kill()

@@ -194,3 +194,27 @@ async def test_a_flush_says_why_its_file_was_not_taken(bucket: Bucket) -> None:
     a.store.gate = gate
     assert "it is full" in str((await a.engine.flush([R]))[0])
     await a.kill()
+
+
+async def test_an_expiry_beside_a_full_queue_lets_merged_files_go_first(bucket: Bucket) -> None:
+    """Its manifest would wait for the room of those files, and nobody else would delete them."""
+    config = msgspec.structs.replace(TICKING, flushes_queued_max=1, delete_grace_ms=45_000)
+    a, other = await Node(bucket, "a", 1, config).start(), region_id(table_of(R), 1)
+    a.tell(*(order(OrderKind.OPEN, 10, region) for region in (R, other)), regions=2)
+    await a.until(lambda: a.engine.serving() == 2)
+    await flushed(a, rows("h", 0))
+    [old] = files(a)
+    await a.put(10, [("h", 1, 1.0)])
+    await a.engine.flush([R], merge=True)
+
+    async def gate(operation: str, key: str, moment: str) -> None:
+        if (operation, moment) == ("create", "before") and key.startswith("regions/") and old.key in bucket.objects:
+            raise StoreUnavailable("it is full")
+
+    a.store.gate = gate
+    await a.put(10, [("h", 1 << 62, 1.0)], other)
+    await asyncio.sleep(20)
+    a.engine.learn([msgspec.structs.replace(a.engine._regions[R].table, ttl_ms=1, schema=V2)])
+    await asyncio.sleep(600)
+    assert not a.engine._regions[other].unflushed_bytes
+    await a.kill()

@@ -53,7 +53,7 @@ class Upkeep:
         self._flusher = flusher
         self._tasks: set[asyncio.Task[None]] = set()
         self._busy: set[int] = set()  # regions that are flushed, or cleaned up
-        self._queued_ms: dict[int, float] = {}  # since when each of these is
+        self._queued_ms: dict[int, float] = {}  # when each of these was queued
         self._merging: set[int] = set()  # apart: a merge takes many seconds, and flushes are due meanwhile
         self._merges_put_off: dict[Region, float] = {}  # until when, since the store did not let them
         self._clearing: set[int] = set()  # apart: their flush may wait for the room that this makes
@@ -156,7 +156,7 @@ class Upkeep:
             self.freed_much()
 
     def _stuck(self, now_ms: float) -> int:
-        """How many regions have long waited for the store. They keep no other out of the queue: it may be for good."""
+        """How many regions have waited long for the store. That may last for good, so the queue ignores them."""
         self._queued_ms = {region_id: self._queued_ms[region_id] for region_id in self._busy}
         old = (self._regions.get(one) for one, since_ms in self._queued_ms.items() if now_ms - since_ms > FILE_MS_MAX)
         return sum(r is None or r.flush_began_ms < now_ms or r.committing.locked() for r in old)
@@ -182,9 +182,10 @@ class Upkeep:
                 await self._flusher.expire(region)
 
     async def _cleaned(self, region: Region) -> bool:
-        """Clean up; whether no file is still to go. Else a manifest might wait for the room that it is going to make.
+        """Clean up, and return whether no removed file is still in its grace period.
 
-        One that the store does not delete is not waited for: that may be for good.
+        In a full store a new manifest might wait for the room of such a file. A file that the store refuses to delete
+        does not count, since it may stay for good.
         """
         tried = deletable(region, self._context.clock.now_ms())
         try:

@@ -59,8 +59,8 @@ class StatusFace:
         self._process = self._generation + secrets.token_hex(8)
 
     async def check_no_clone(self) -> None:
-        """Before it dials anybody: a clone is started again and again. Raises BadInput."""
-        peers = Peers(self._peers.node_id, self._peers.addresses, self._config.tls)  # no later call waits for these
+        """Raises BadInput where this is a clone. Call it before Raft starts: systemd restarts a clone for ever."""
+        peers = Peers(self._peers.node_id, self._peers.addresses, self._config.tls)  # a failed dial delays no later call
         try:
             await asyncio.gather(*(self._check_own_name(peers.channel(other), START_S) for other in peers.others))
         finally:

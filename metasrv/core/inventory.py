@@ -137,7 +137,7 @@ def view_of(state: ClusterState, node: NodeRecord, memory: Memory, silent_ms: fl
 
 
 def _unheard_ms(memory: Memory, silent_ms: float, now_ms: float) -> float:
-    """May be more than its silence. A new leader counts that anew (0007), but an election is not hearing."""
+    """For how long no replica has heard it. That may be more than its silence, which a new leader counts anew."""
     return max(silent_ms, now_ms - memory.heard_at_ms) if memory.known else silent_ms
 
 

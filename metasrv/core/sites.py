@@ -34,7 +34,7 @@ def takers(status: admin_pb2.StatusReply) -> list[admin_pb2.Node]:
 
 
 def regions_in(status: admin_pb2.StatusReply, site: str) -> int:
-    """Also those of datanodes that take no more."""
+    """How many regions a site has, also on datanodes that take no more."""
     return sum(node.regions for node in status.nodes if node.status not in AWAY and site_of(node.locality) == site)
 
 

@@ -332,7 +332,10 @@ def _why(
 
 
 def _is_counted(node: NodeRecord, state: ClusterState, inventory: Inventory) -> bool:
-    """Whether it tells of what all share. One that is off stays up under a pause. A drained one may be under repair."""
+    """Whether its health says something about the store that all datanodes share.
+
+    A silent one stays up under a pause, with its last heartbeat. A drained one that ails may be under repair.
+    """
     view = inventory[node.node_id]
     is_under_repair = view.ails and node.node_id in state.drains and not state.node_region_count(node.node_id)
     return node.status is NodeStatus.UP and not view.dubious and not is_under_repair

@@ -25,7 +25,7 @@ from metasrv_frontend.core.sql.text import SQL_BYTES_MAX
 INSERT_BYTES = 512 << 10  # of values that are sent for many rows, in one statement
 HANDLE_BYTES_MAX = 2 * SQL_BYTES_MAX  # a statement, and as much again for its values
 VALUES_AT_ONCE = 8_192  # that are taken out of Arrow together
-# A setting is short. Without a limit, each of its characters would take 130 bytes until its end.
+# A setting is short. Without a limit, matching a long one would take much memory for each of its characters.
 _SETTING = rf"(?i:USE|SET)\b (?>(?:{HIDDEN}|[^;$]){{0,1000}}) ;"
 _SETTINGS = re.compile(rf"(?: \s++ | --[^\r\n]*+ | /\*(?>.*?\*/) | {_SETTING} )*+", re.DOTALL | re.VERBOSE)
 

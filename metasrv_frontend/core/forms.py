@@ -7,7 +7,7 @@ from groundwork.core.errors import BadInput
 
 FIELDS_MAX = 64
 _FIELD = re.compile(rb"[\w.-]+=")
-# What follows a statement in a URL. Elsewhere it may have a bare word, and here the switches of InfluxDB.
+# The part of a URL right behind a statement. It must be a field, or one of InfluxDB's two switches.
 _BEHIND_STATEMENT = re.compile(rb"(?:^|&)(?:sql|q)=[^&]*+&++(?!(?:pretty|chunked)(?:&|$))([^&]*+)")
 _CUT = "is no field: an & within a statement is written %26, as curl --data-urlencode does it; nothing was run"
 

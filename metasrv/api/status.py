@@ -60,7 +60,8 @@ class StatusFace:
 
     async def check_no_clone(self) -> None:
         """Raises BadInput where this is a clone. Call it before Raft starts: systemd restarts a clone for ever."""
-        peers = Peers(self._peers.node_id, self._peers.addresses, self._config.tls)  # a failed dial delays no later call
+        # These channels are its own, so that a dial which fails here delays no later call.
+        peers = Peers(self._peers.node_id, self._peers.addresses, self._config.tls)
         try:
             await asyncio.gather(*(self._check_own_name(peers.channel(other), START_S) for other in peers.others))
         finally:

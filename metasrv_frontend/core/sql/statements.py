@@ -254,7 +254,9 @@ Parsed = (
 
 
 def changed_by(statement: Parsed) -> tuple[TableName, ...]:
-    """The tables and views that it makes, changes or drops by their names."""
+    """The tables and views that it makes, changes or drops by their names. An empty name stands for all tables."""
+    if isinstance(statement, SetDatabaseTtl):
+        return (TableName(statement.name, ""),)
     if isinstance(statement, DropTable):
         return statement.tables
     if isinstance(statement, DropView):

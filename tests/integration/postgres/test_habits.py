@@ -19,6 +19,7 @@ async def test_a_client_of_another_database_changes_nothing_in_public(tmp_path: 
                 "DROP TABLE IF EXISTS public.cpu",
                 'INSERT INTO "public".cpu SELECT * FROM cpu',
                 "COPY public.cpu FROM STDIN",
+                "ALTER SCHEMA public SET 'ttl' = '1h'",
                 "SET search_path TO public; TRUNCATE cpu",
             ):
                 with pytest.raises(psycopg.DataError, match="no schema of 'lab'"):

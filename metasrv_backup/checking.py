@@ -69,6 +69,18 @@ async def fault_of(shelf: Shelf, file: File, size: int, traffic: Traffic, worker
     return ""
 
 
+async def is_unreadable(shelf: Shelf, file: File, size: int, other: str, traffic: Traffic, workers: Workers) -> bool:
+    """Whether the store fails for this copy, and gives the object `other`. Raises Damaged as check_copy() does."""
+    store, works = shelf.store.once(), False
+    try:
+        await store.get_many([other])
+        works = True
+        await check_copy(store, file, size, traffic, workers)
+    except (Refused, StoreUnavailable):
+        return works
+    return False
+
+
 async def _is_marked(shelf: Shelf, file: File) -> bool:
     """It is not where the whole store is away, which says nothing of this copy."""
     try:

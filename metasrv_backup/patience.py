@@ -16,8 +16,12 @@ SILENT_S_MAX = 3_600.0  # one request may carry a large file over a slow line
 PAUSE_MS, PAUSE_MS_MAX = 100.0, 5_000.0
 
 
+class Hangs(StoreUnavailable):
+    """A request has had no answer for SILENT_S_MAX."""
+
+
 async def unless_it_hangs(request: Awaitable[T], note: Callable[[str], None]) -> T:
-    """Its answer. `note` is told while that is late. Raises StoreUnavailable after SILENT_S_MAX."""
+    """Its answer. `note` is told while that is late. Raises Hangs after SILENT_S_MAX."""
     timer: asyncio.TimerHandle
 
     def silent() -> None:
@@ -32,7 +36,7 @@ async def unless_it_hangs(request: Awaitable[T], note: Callable[[str], None]) ->
     except TimeoutError as error:
         if not limit.expired():
             raise
-        raise StoreUnavailable(
+        raise Hangs(
             "a request has had no answer for an hour, and was given up; a disk or a mount may hang. Look at those of"
             " the backups and of the cluster's object store"
         ) from error

@@ -11,6 +11,7 @@ from groundwork.core.errors import Damaged, NewerFormat, Refused, StoreUnavailab
 from metasrv_backup.core.behind import LOG, piece_of
 from metasrv_backup.core.documents import CONTENTS, COPIED, MOVES, RECORDS, Record, number_of
 from metasrv_backup.core.keeping import HOUR_MS, Needs, before_last_hour, believed
+from metasrv_backup.patience import Hangs
 from metasrv_backup.shelf import Shelf
 
 KEYS_AT_ONCE = 1_000
@@ -59,8 +60,8 @@ async def prune(shelf: Shelf, going: Collection[Record], now_ms: int) -> int:
     moves = [key for key in await shelf.keys(MOVES) if number_of(key) < since_ms]
     notes = [key for key in await shelf.keys(COPIED) if number_of(key) < since_ms]
     marks = [file.mark for file in await shelf.marked() if needs.unneeded([file.key], newest)]
-    await _delete(shelf, files, contents, records, log, moves, notes)
-    await _delete(shelf, marks, lists)  # last: a damaged file that is still there must not pass for a whole one
+    await _delete(shelf, files, contents, records, log, moves, notes, lists)
+    await _delete(shelf, marks)  # last: a damaged file that is still there must not pass for a whole one
     return len(files)
 
 
@@ -71,6 +72,8 @@ async def _delete(shelf: Shelf, *kinds: Sequence[str]) -> None:
         for at in range(0, len(keys), KEYS_AT_ONCE):
             try:
                 await shelf.store.once().delete(keys[at : at + KEYS_AT_ONCE])
+            except Hangs:
+                raise  # each of the others would take another hour
             except (Refused, StoreUnavailable):
                 left.append(keys[at : at + KEYS_AT_ONCE])
     for keys in left:

@@ -27,9 +27,9 @@ from groundwork.core.manifest import (
 from groundwork.core.ports import Workers
 from groundwork.core.table import Table, title_of
 from groundwork.objects.manifests import newest_manifest
-from metasrv_backup.checking import bring_back
+from metasrv_backup.checking import bring_back, is_unreadable
 from metasrv_backup.core.behind import goes_on
-from metasrv_backup.core.documents import File, Record
+from metasrv_backup.core.documents import File, Record, record_key
 from metasrv_backup.core.ports import Catalog, Cluster, Logged, LogsBehind
 from metasrv_backup.core.returning import Return, first_manifest, new_key, title
 from metasrv_backup.patience import PatientStore
@@ -46,6 +46,10 @@ CAME_EARLIER = (
     "it came back before the interruption, when more or less of the log could be read, so it may have other rows than"
     " this plan. To compare, restore it by --table and --as"
 )
+
+
+class _Unreadable(StoreUnavailable):
+    """The store of backups works, and does not give one copy."""
 
 
 class Restored(NamedTuple):
@@ -137,7 +141,7 @@ class Restoring:
                 await self._cluster.add_database(database)
                 ttls[database.name] = database.ttl_ms
         waiting, damaged = (one.under(ttls.get(one.table.database, 0)) for one in wanted), list[str]()
-        taken = list[str]()
+        taken, unread = list[str](), list[str]()
 
         async def work() -> None:
             for one in waiting:
@@ -145,6 +149,8 @@ class Restoring:
                     await self._table(one, self._mark(one))
                 except Damaged as error:
                     damaged.append(f"{title(one.table)}: {error}")
+                except _Unreadable as error:  # it may be for good, so the tables behind it must not wait
+                    unread.append(f"{title(one.table)}: {error}")
                 except Refused as error:
                     if error.kind != "exists":
                         raise
@@ -155,10 +161,9 @@ class Restoring:
         try:
             await together(work() for _ in range(TABLES_AT_ONCE))
         except StoreUnavailable as error:
-            raise StoreUnavailable(
-                f"the restore of backup {self._record.number} is not finished: {error}. The tables that are back are"
-                " whole, and the others are not there yet. Mend that, and type the same again: it goes on"
-            ) from error
+            raise self._unfinished(str(error)) from error
+        if unread:
+            raise self._unfinished("; ".join(sorted(unread)[:NAMES_MAX]))
         if taken:
             raise Refused(
                 "exists",
@@ -178,6 +183,12 @@ class Restoring:
                 f" others are back: {'; '.join(damaged)}. Another backup may have them: restore them by --table"
                 f"{lacking}"
             )
+
+    def _unfinished(self, why: str) -> StoreUnavailable:
+        return StoreUnavailable(
+            f"the restore of backup {self._record.number} is not finished: {why}. The tables that are back are"
+            " whole, and the others are not there yet. Mend that, and type the same again: it goes on"
+        )
 
     # ---------------------------------------------------------------- one table
 
@@ -288,8 +299,14 @@ class Restoring:
     async def _copy(self, file: File, key: str, size: int, there: Collection[str]) -> None:
         if key in there:
             return
-        async with self._traffic.room_for(size):
-            await bring_back(file, self._shelf.store, self._target, key, self._workers)
+        try:
+            async with self._traffic.room_for(size):
+                await bring_back(file, self._shelf.store, self._target, key, self._workers)
+        except (Refused, StoreUnavailable) as error:
+            other = record_key(self._record.number)
+            if await is_unreadable(self._shelf, file, size, other, self._traffic, self._workers):
+                raise _Unreadable(str(error)) from error
+            raise
         self._progress = self._progress._replace(bytes=self._progress.bytes + size)
         self._told(self._progress)
 

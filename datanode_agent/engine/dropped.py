@@ -11,6 +11,7 @@ from datanode_agent.engine.context import Context
 from datanode_agent.engine.manifests import MANIFESTS_KEPT_MIN, Manifests
 from groundwork.core.errors import AlreadyExists, Damaged, StoreUnavailable
 from groundwork.core.manifest import DROPS_FOLDER, drop_marker_key, region_of_drop, sst_folder, ssts_below
+from groundwork.objects.manifests import newest_manifest
 from groundwork.runtime.retry import while_unavailable
 
 log = structlog.get_logger()
@@ -89,7 +90,7 @@ class Dropped:
 
     async def _clean(self, region_id: int) -> None:
         try:
-            newest = await self._manifests.newest(region_id)
+            newest = await newest_manifest(self._context.store, region_id)  # once: other regions wait for this
         except Damaged as error:
             log.exception("drop_not_cleaned", region_id=region_id, why=str(error))
             return

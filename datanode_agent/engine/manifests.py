@@ -6,6 +6,7 @@ where a name had been freed there is a higher one. A predecessor would prove les
 had been freed, put there by another late owner.
 """
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TypeVar
@@ -48,6 +49,15 @@ class Manifests:
         `at_least` is a version known to exist: the listing then begins behind it. Raises Damaged, NewerFormat.
         """
         look = partial(newest_manifest, self._context.store, region_id, at_least)
+        return await self._patiently(look, "manifest_read_waits", region_id, at_least)
+
+    async def newest_in_turn(self, region_id: int, at_least: int, slots: asyncio.Semaphore) -> Manifest | None:
+        """The same. Each attempt takes one of the `slots`, and the wait for the next takes none: it may never end."""
+
+        async def look() -> Manifest | None:
+            async with slots:
+                return await newest_manifest(self._context.store, region_id, at_least)
+
         return await self._patiently(look, "manifest_read_waits", region_id, at_least)
 
     async def newest_version(self, region_id: int) -> int:

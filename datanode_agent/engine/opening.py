@@ -137,8 +137,7 @@ class Opener:
         known = current is not None and all(s.end is not None or s.key in ends or s.lane in over for s in current.stays)
         for _ in range(CLAIM_ATTEMPTS_MAX):
             if not known:
-                async with self._reads:
-                    current, known = await self._manifests.newest(region.region_id, at_least), True
+                current, known = await self._manifests.newest_in_turn(region.region_id, at_least, self._reads), True
             if manifests_said(current, order):
                 current = await self._what_is_left(order)
             at_least = current.version if current else 0

@@ -34,8 +34,9 @@ from groundwork.core.errors import AlreadyExists, BadInput, Damaged, ForeignClus
 from groundwork.core.ids import numbered
 from groundwork.core.ports import Clock, ObjectStore
 from groundwork.objects import generations
-from groundwork.owned.format import Kind, Record, Snapshot, decode, encode, has_commands
-from groundwork.owned.waiting import COME, COME_MS, come, patiently
+from groundwork.owned.format import Kind, Record, Snapshot, decode, encode
+from groundwork.owned.sweeping import delete_commands, try_to_delete
+from groundwork.owned.waiting import COME, COME_MS, come, patiently, read_own
 from groundwork.runtime.retry import get_each
 from groundwork.runtime.turns import Replaced
 
@@ -312,7 +313,7 @@ class OwnedLog:
         """Whether the store still has this process's last record, or its mark where a snapshot covers that record."""
         at = self._next - 1 if self._next - 1 > self._snapshot else self.term
         try:
-            is_there = await self._mine(_key(at)) is not None
+            is_there = self._if_mine(_key(at), await read_own(self._store, self._clock, _key(at), FIRST)) is not None
         except Damaged:
             self._damaged = at  # only the memory has what it said, so this process must go on: a snapshot is due
             return True
@@ -324,14 +325,13 @@ class OwnedLog:
 
     async def _has(self, key: str, sent: bytes | None) -> bool:
         """Whether the record is there. Raises Replaced, and Damaged for one of its own that is not the one it sent."""
-        raw = await self._mine(key)
+        raw = self._if_mine(key, (await self._get([key]))[0])
         if raw not in (None, sent):
             raise Damaged(f"{key} is of this process, which does not remember it, so {SET_BACK}")
         return raw is not None
 
-    async def _mine(self, key: str) -> bytes | None:
+    def _if_mine(self, key: str, raw: bytes | None) -> bytes | None:
         """The record of this process; None where there is none. Raises Replaced where it is another's."""
-        raw = (await self._get([key]))[0]
         if raw is not None and (record := decode(key, raw, Record)).process != self._process:
             raise Replaced(record.owner)
         return raw
@@ -364,21 +364,11 @@ class OwnedLog:
         are_gone = True
         keys = await self._patiently(lambda: listed_in(self._store, LOG, _key(self._swept)))
         covered = [key for key in keys if key <= _key(end)]
-        for few in (covered[start : start + READ_AT_ONCE] for start in range(0, len(covered), READ_AT_ONCE)):
-            found = zip(few, await self._get(few), strict=True)
-            are_gone &= await self._try_to_delete([key for key, raw in found if raw and has_commands(key, raw)])
+        for start in range(0, len(covered), READ_AT_ONCE):
+            are_gone &= await delete_commands(self._store, covered[start : start + READ_AT_ONCE])
         self._swept = end if are_gone else self._swept
         snapshots = await self._patiently(lambda: listed_in(self._store, SNAPSHOTS))
-        await self._try_to_delete([key for key in snapshots if key < _snapshot_key(end)])
-
-    async def _try_to_delete(self, keys: list[str]) -> bool:
-        """Once: the next snapshot waits for this."""
-        try:
-            await self._store.delete(keys)
-        except StoreUnavailable as error:
-            log.warning("metadata_not_deleted", reason=str(error), means="it is tried after the next snapshot")
-            return False
-        return True
+        await try_to_delete(self._store, [key for key in snapshots if key < _snapshot_key(end)])
 
     async def _get(self, keys: list[str]) -> list[bytes | None]:
         return list(await get_each(self._store, keys, self._patiently))

@@ -7,7 +7,7 @@ from typing import TypeVar
 
 import structlog
 
-from groundwork.core.errors import AlreadyExists
+from groundwork.core.errors import AlreadyExists, Damaged, StoreUnavailable
 from groundwork.core.ports import Clock, ObjectStore
 from groundwork.runtime.retry import while_unavailable
 
@@ -16,6 +16,7 @@ T = TypeVar("T")
 COME, MOVING = "metadata/come/", "moving/"
 BACKOFF_MS, BACKOFF_MS_MAX = 20.0, 1_000.0
 COME_MS = 500.0
+UNREADABLE_TRIES = 5  # in a row, each followed by a read of another object that works
 
 
 async def while_moving(store: ObjectStore, clock: Clock, replica_id: str, replicas: Collection[str]) -> None:
@@ -41,6 +42,29 @@ async def come(store: ObjectStore, clock: Clock, replica_id: str, replicas: Coll
     with contextlib.suppress(AlreadyExists):
         ids = " ".join(sorted(replicas)).encode()
         await patiently(clock, lambda: store.create(f"{COME}{replica_id}", ids))
+
+
+async def read_own(store: ObjectStore, clock: Clock, key: str, other: str) -> bytes | None:
+    """An object of which the memory has a copy; None where it is gone. Waits while the store gives no `other` either.
+
+    Raises Damaged where it fails for this one alone, as on a bad sector.
+    """
+    failures = 0
+
+    async def attempt() -> bytes | None:
+        nonlocal failures
+        try:
+            return (await store.get_many([key]))[0]
+        except StoreUnavailable as error:
+            before, failures = failures, 0
+            if (await store.get_many([other]))[0] is not None:
+                failures = before + 1
+            if failures < UNREADABLE_TRIES:
+                raise
+            log.warning("metadata_record_damaged", key=key, means="a snapshot takes its place", reason=str(error))
+            raise Damaged(str(error)) from error
+
+    return await patiently(clock, attempt)
 
 
 async def patiently(clock: Clock, call: Callable[[], Awaitable[T]], patience_ms: float = math.inf) -> T:

@@ -5,7 +5,8 @@ import asyncio
 import pytest
 
 from groundwork.core.errors import Refused, StoreRefused, StoreUnavailable
-from metasrv_backup.core.documents import FILES, MOVES
+from metasrv_backup.core.documents import FILES, MOVES, STAYING
+from metasrv_backup.patience import SILENT_S_MAX
 from metasrv_backup.pruning import prune
 from tests.core.backup.world import World
 from tests.sim.clock import run_sim
@@ -50,6 +51,31 @@ def test_a_file_that_cannot_be_deleted_keeps_nothing_else() -> None:
         with pytest.raises(StoreUnavailable, match="not permitted"):
             await prune(world.shelf(gate=keep), (await world.shelf().records())[:-1], world.clock.wall_ms())
         assert not await world.shelf().keys(MOVES)
+        await world.take()
+        with pytest.raises(StoreUnavailable, match="not permitted"):
+            await prune(world.shelf(gate=keep), (await world.shelf().records())[:-1], world.clock.wall_ms())
+        assert len(await world.shelf().keys(STAYING)) == 1, "each prune left one more, and each backup reads them all"
         assert await world.check() == 1
+
+    run_sim(main())
+
+
+def test_a_prune_on_a_disk_that_hangs_fails_after_an_hour() -> None:
+    """It took an hour for each thousand objects, and one more."""
+
+    async def hang(operation: str, key: str, _: str) -> None:
+        if operation == "delete":
+            await asyncio.Future()
+
+    async def main() -> None:
+        world = World(1)
+        for region in world.regions.values():
+            await region.move()
+        await asyncio.sleep(100_000)
+        await world.take()
+        world.backups.put(f"{MOVES}1-ab", b"")
+        with pytest.raises(StoreUnavailable, match="no answer for an hour"):
+            async with asyncio.timeout(SILENT_S_MAX + 60):
+                await prune(world.shelf(gate=hang), (), world.clock.wall_ms())
 
     run_sim(main())

@@ -103,3 +103,23 @@ async def test_a_file_that_stays_lets_others_expire_in_a_full_store(bucket: Buck
     await asyncio.sleep(600)
     assert node.info(R).memtable_bytes == 0
     await node.kill()
+
+
+async def test_a_tombstone_that_cannot_be_read_keeps_no_later_drop(bucket: Bucket) -> None:
+    """No dropped table gave its room back again."""
+
+    async def gate(operation: str, key: str, when: str) -> None:
+        if operation == "get" and key.startswith(manifest_folder(R)):
+            raise StoreUnavailable(f"get {key}: Input/output error")
+
+    node, regions = await Node(bucket, "a", 1).start(), (R, R + 1)
+    for region in regions:
+        await node.open(10, region)
+        await node.put(10, [("h1", 1, 1.0)], region)
+    await node.engine.flush([])
+    node.tell(*(order(OrderKind.DROP, 11, region) for region in regions))
+    await asyncio.sleep(5)
+    node.store.gate = gate
+    await asyncio.sleep(3 * QUIET.delete_grace_ms / 1000)
+    assert [len(await node.store.list(sst_folder(region))) for region in regions] == [1, 0]
+    await node.kill()

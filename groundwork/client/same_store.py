@@ -11,6 +11,7 @@ import structlog
 from groundwork.client.replica_calls import ReplicaCalls
 from groundwork.core.errors import BadInput, StoreError, StoreUnavailable
 from groundwork.core.ports import Clock, ObjectStore
+from groundwork.objects import generations
 from groundwork.protos.metasrv.v1 import nodes_pb2, nodes_pb2_grpc
 from groundwork.runtime.rpc import raise_if_cancelled
 
@@ -56,19 +57,35 @@ async def keep_comparing(store: ObjectStore, calls: ReplicaCalls, clock: Clock, 
         if used_ms() < compared_ms:
             continue
         compared_ms = clock.now_ms()
-        if await _most_who_miss(store, calls) and (others := await _most_who_miss(store, calls)):
-            raise BadInput(
-                "object_store",
-                f"metasrv at {', '.join(others)} no longer finds what is written there, so one of the two has come to "
-                "another store: look at mounts, links and addresses. Keep both stores: the last rows may be in either",
-            )
+        if await _why_astray(store, calls) and (why := await _why_astray(store, calls)):
+            raise BadInput("object_store", f"{why}. Keep both stores: the last rows may be in either")
 
 
-async def _most_who_miss(store: ObjectStore, calls: ReplicaCalls) -> list[str]:
-    """The replicas that do not find a new object, where they are most of all; else none."""
+async def _why_astray(store: ObjectStore, calls: ReplicaCalls) -> str:
+    """What shows that this is not the store of the cluster any more; "" where nothing does."""
     said, _ = await _probe(store, calls, tells=True)
     others = sorted(address for address, found in said.items() if not found)
-    return others if 2 * len(others) > len(calls.addresses) else []
+    if 2 * len(others) > len(calls.addresses):
+        return (
+            f"metasrv at {', '.join(others)} no longer finds what is written there, so one of the two has come to "
+            "another store: look at mounts, links and addresses"
+        )
+    if await _is_empty(store):  # replicas that came to the same empty store find the probe
+        return (
+            f"it has become empty, and holds no {generations.PREFIX} any more: look at mounts, and at the data_dir "
+            "of each sitestore, and put back what was there"
+        )
+    return ""
+
+
+async def _is_empty(store: ObjectStore) -> bool:
+    """False where the store does not say. Any marker counts, as at the start; a listing costs more than a get."""
+    try:
+        async with asyncio.timeout(WHOLE_S):
+            (first,) = await store.get_many([generations.key_of(1)])
+            return first is None and not await store.list(generations.PREFIX)
+    except (StoreError, TimeoutError):
+        return False
 
 
 async def _probe(store: ObjectStore, calls: ReplicaCalls, tells: bool = False) -> tuple[dict[str, bool], str]:

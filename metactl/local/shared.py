@@ -67,6 +67,16 @@ def check_lived_in(objects: ObjectStoreConfig) -> None:
         )
 
 
+def check_none_lives_in(objects: ObjectStoreConfig) -> None:
+    """Before a standalone begins with metadata on its own disk: it would take those of the store. Raises BadInput."""
+    if _ask(objects, lambda store: store.get_many([FIRST]))[0] is not None:
+        raise BadInput(
+            "state",
+            "the metadata of this standalone are in its object store, and no other machine could take over without "
+            'them: write `state = "store"` into its metasrv.toml again',
+        )
+
+
 def check_log(objects: ObjectStoreConfig, in_kafka: bool) -> None:
     """Before a first start in a store. Raises BadInput where its regions need a log that is in the other place."""
 

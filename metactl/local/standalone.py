@@ -34,7 +34,7 @@ from metactl.context import NoHome, SavedContext, write_context
 from metactl.local.layout import Toml, how_to_talk, section_of, to_toml
 from metactl.local.moving import SETTINGS, move
 from metactl.local.ports import OF_A_STANDALONE, is_free
-from metactl.local.shared import check_here, check_lived_in, check_log, cluster_in, users_in
+from metactl.local.shared import check_here, check_lived_in, check_log, check_none_lives_in, cluster_in, users_in
 from metasrv.main import Replica
 from metasrv_frontend.config import FrontendConfig, check_config
 from metasrv_frontend.core.users import read_users
@@ -122,6 +122,8 @@ def _run(
     check_not_root_in(Path(replica.data_dir), "--data")
     if replica.state == "store":
         check_lived_in(replica.object_store)
+    elif replica.state == "replicas" and not exists(Path(replica.data_dir) / "raft" / "journal"):
+        check_none_lives_in(replica.object_store)
     if objects is not None and replica.object_store != objects:
         own = Path(replica.object_store.directory).is_relative_to(folder.resolve()) or replica.object_store.sites
         if replica.state != "store" or not own:
@@ -129,10 +131,10 @@ def _run(
         move(files, replica, objects, say, yes)
         replica = metasrv.config.load(files[0])
     datanode = datanode_agent.config.load(files[1])
-    if kafka is not None and datanode.kafka is None:
-        raise BadInput("--log", f"{folder} has its settings already, and its log beside the objects: a backup that is"
-                       " restored into a new standalone moves it")  # fmt: skip
-    frontend = check_config(with_users(load_config(files[2], FrontendConfig), folder / "users", users))
+    if kafka is not None:
+        _check_brokers(kafka, datanode.kafka, folder)
+    frontend = load_config(files[2], FrontendConfig)
+    frontend = check_config(with_users(frontend, replica.object_store, folder / "users", users))
     if datanode.kafka is not None:  # checked before the takeover, which ends the standalone that runs elsewhere
         uvloop.run(open_kafka(datanode, datanode.kafka, SystemClock()))
 
@@ -164,6 +166,16 @@ def _make_known(context: SavedContext) -> list[str]:
     return []
 
 
+def _check_brokers(named: KafkaConfig, held: KafkaConfig | None, folder: Path) -> None:
+    """The settings count, and not the options. Raises BadInput where these mean another log."""
+    if held is None:
+        raise BadInput("--log", f"{folder} has its settings already, and its log beside the objects: a backup that is"
+                       " restored into a new standalone moves it")  # fmt: skip
+    if set(named.bootstrap_servers).isdisjoint(held.bootstrap_servers):
+        said = f"{folder} has its settings already, with {','.join(held.bootstrap_servers)}"
+        raise BadInput("--log-brokers", f"{said}: leave out --log, or change its datanode.toml")
+
+
 def _check_free(port: int) -> None:
     """Before the settings are written, which would keep the port. Raises BadInput."""
     taken = [str(port + behind) for behind in OF_A_STANDALONE if not is_free(port + behind)]
@@ -178,9 +190,12 @@ def _check_port(port: int, listens: str, folder: Path) -> None:
         raise BadInput("--port", f"{folder} has its settings already, with {listens}: change its *.toml files instead")
 
 
-def with_users(frontend: FrontendConfig, kept: Path, new: Path | None) -> FrontendConfig:
-    """The users that the store holds, in the file `kept`; those of `new` are in the store first. Raises BadInput."""
-    if frontend.users_file or frontend.object_store is None:
+def with_users(frontend: FrontendConfig, objects: ObjectStoreConfig, kept: Path, new: Path | None) -> FrontendConfig:
+    """The users that the store holds, in the file `kept`; those of `new` are in the store first. Raises BadInput.
+
+    The store is that of the metadata: the one in frontend.toml is only for COPY, and may be left out.
+    """
+    if frontend.users_file:
         if new is not None:
             raise BadInput("--users", "frontend.toml names its users_file already: change that one")
         return frontend
@@ -191,7 +206,7 @@ def with_users(frontend: FrontendConfig, kept: Path, new: Path | None) -> Fronte
         except (OSError, UnicodeDecodeError) as error:
             raise BadInput("--users", f"cannot read {new}: {error}") from error
         read_users(text)
-    held = users_in(frontend.object_store, text)
+    held = users_in(objects, text)
     if not held and exists(kept) and kept.stat().st_size:
         cure = "give that file by --users, or delete it to let everybody in"
         raise BadInput("--users", f"{kept} names users, and the store has none: {cure}")

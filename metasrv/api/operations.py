@@ -57,7 +57,7 @@ class Admin(AdminServicer):
         self._book, self._feeds, self._peers, self._metrics = parts.book, parts.feeds, parts.peers, parts.metrics
         self._status, self._summary, self._given_up = status, summary, parts.given_up
         self._refusals, self._one_act = Refusals(parts), asyncio.Lock()
-        self._require_state, self._in_etcd = parts.require_state, parts.config.state == "etcd"
+        self._require_state, self._in_store = parts.require_state, parts.config.state == "store"
         self._veto = Veto(parts.config.veto, parts.clock) if parts.config.veto else None
 
     async def Status(self, request: admin_pb2.StatusRequest, context: Any) -> admin_pb2.StatusReply:
@@ -197,7 +197,7 @@ class Admin(AdminServicer):
         state, clock, replicas = self._machine.state, self._proposer.clock, (self._peers.node_id, *self._peers.others)
         sender = request.sender
         caller = Caller(
-            request.who, sender.node_id, replicas, clock.wall_ms(), levels, sender.incarnation, self._in_etcd
+            request.who, sender.node_id, replicas, clock.wall_ms(), levels, sender.incarnation, self._in_store
         )
         plan = asked.plan(state, self._book.inventory(state, clock.now_ms()), caller)
         if plan.command and (needs := self._proposer.why_too_new(plan.command)):

@@ -88,7 +88,7 @@ class Caller(Struct, frozen=True):
     wall_ms: int = 0  # when, since pauses end by themselves
     levels: Mapping[str, int] = {}  # of the replicas that answer: the highest feature level that each knows
     incarnation: int = 0  # of a datanode that asks for itself; release 0.5 does not say it
-    in_etcd: bool = False  # the state is kept there
+    in_store: bool = False  # the state is kept in the object store, as that of a standalone
 
 
 class Request(Struct, frozen=True, forbid_unknown_fields=True):

@@ -18,8 +18,8 @@ class ExportRequest(Request, frozen=True):
     for_administrators = True
 
     def plan(self, state: ClusterState, inventory: Inventory, by: Caller) -> Plan:
-        """Refused where there is only one metasrv, unless its state is in etcd."""
-        if len(by.replicas) == 1 and not by.in_etcd:
+        """Refused where they are in the object store already."""
+        if by.in_store:
             raise Refused("conflict", f"{by.replicas[0]} is the only metasrv: this is a standalone already")
         if state.closed:
             return Plan("The metadata were given up already")

@@ -6,6 +6,7 @@ import socket
 from pathlib import Path
 from typing import Any
 
+import httpx
 import msgspec
 import pytest
 from msgspec.structs import replace
@@ -19,6 +20,7 @@ from groundwork.lanes.places import LaneStore
 from groundwork.objects import generations
 from groundwork.owned.waiting import MOVING
 from groundwork.runtime.config import KafkaConfig, ObjectStoreConfig, load_config
+from metactl.drill.waiting import until
 from metactl.local.growing import grow, settings_of
 from metactl.local.layout import LocalTiming, plan_layout, ports_needed
 from metactl.local.shared import users_in
@@ -29,9 +31,19 @@ from sitestore.core.body import LOGGED_BYTES
 from tests.integration.cluster.metactl_runner import in_process, metactl
 from tests.integration.cluster.standalones import prepared
 from tests.ports import free_ports
+from tests.services.serving import listens
 from tests.stores import Stores
 
 pytestmark = pytest.mark.slow
+
+
+def test_its_metadata_do_not_leave_the_store_by_an_edit(tmp_path: Path) -> None:
+    """Without that line it became a cluster of one without a word, and no other machine could take over."""
+    prepared(tmp_path / "data")
+    file = tmp_path / "data" / "metasrv.toml"
+    file.write_text(file.read_text().replace('state = "store"', ""))
+    done = metactl(tmp_path, "standalone", "--data", "data", timeout_s=20)
+    assert (done.returncode, 'state = "store"' in done.stderr) == (2, True), done.stderr
 
 
 def test_p1_not_on_a_store_that_is_not_mounted(tmp_path: Path) -> None:
@@ -43,6 +55,14 @@ def test_p1_not_on_a_store_that_is_not_mounted(tmp_path: Path) -> None:
     done = metactl(tmp_path, "standalone", "--data", "data", timeout_s=20)
     assert (done.returncode, f"{store} has no metadata/log/" in done.stderr) == (2, True), done.stderr
     assert not (store / "metadata").exists()
+
+
+def test_other_brokers_are_not_passed_over(tmp_path: Path) -> None:
+    """Who corrected a wrong --log-brokers still had the wrong ones, and was told to accept a loss."""
+    before, now = (f"127.0.0.1:{port}" for port in free_ports(2))
+    prepared(tmp_path / "data", kafka=KafkaConfig((before,)))
+    done = metactl(tmp_path, "standalone", "--data", "data", "--log=kafka", f"--log-brokers={now}", timeout_s=60)
+    assert (done.returncode, "has its settings already" in done.stderr) == (2, True), done.stderr
 
 
 @pytest.mark.parametrize("lacks", ["its brokers", "a port"])
@@ -147,10 +167,11 @@ def test_a_store_that_has_lost_its_users_lets_nobody_in(tmp_path: Path) -> None:
     """The copy of them in the folder shows that there were some."""
     prepared(tmp_path / "data")
     frontend = load_config(tmp_path / "data" / "frontend.toml", FrontendConfig)
-    assert with_users(frontend, tmp_path / "users", None) == frontend
+    objects = settings_of(tmp_path / "data").object_store
+    assert with_users(frontend, objects, tmp_path / "users", None) == frontend
     (tmp_path / "users").write_text("ann=secret")
     with pytest.raises(BadInput, match="names users"):
-        with_users(frontend, tmp_path / "users", None)
+        with_users(frontend, objects, tmp_path / "users", None)
 
 
 @pytest.mark.long
@@ -239,3 +260,14 @@ def test_a_move_into_a_store_is_in_the_audit_of_the_host(tmp_path: Path, host_ac
     begun, ended = host_acts
     assert f"to {tmp_path / 'new'}" in begun["plan"]
     assert ended["outcome"].startswith("failed: --store: it is not empty")
+
+
+def test_its_users_count_without_a_store_for_copy(tmp_path: Path) -> None:
+    """Who took [object_store] out of frontend.toml, so that nobody uses COPY, let everybody in."""
+    address, start = prepared(tmp_path / "data")
+    users_in(settings_of(tmp_path / "data").object_store, in_process(tmp_path, "user", "ann", "--password=x").stdout)
+    file = tmp_path / "data" / "frontend.toml"
+    file.write_text(file.read_text().partition("[object_store]")[0])
+    with start():
+        until("it listens", lambda: listens("127.0.0.1", int(address.rpartition(":")[2])), deadline_s=60)
+        assert httpx.post(f"http://{address}/v1/sql", data={"sql": "SELECT 1"}, timeout=60).status_code == 401

@@ -212,6 +212,15 @@ async def test_the_only_replica_on_etcd_is_no_standalone(tmp_path: Path) -> None
     assert plan.summary.startswith("The cluster gives up")
 
 
+async def test_the_only_replica_on_its_disk_is_no_standalone(tmp_path: Path) -> None:
+    """A standalone asked for the export, and that was refused: this was said to be one already."""
+    config = configs(tmp_path, 1)[0]
+    async with replica(config):
+        with closing(Metasrv([config.listen], CLUSTER)) as asked:
+            plan = await asyncio.to_thread(asked.operate, "meta-export", {}, "test", dry_run=True)
+    assert plan.summary.startswith("The cluster gives up")
+
+
 async def test_a_cut_between_the_followers_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Any one site may be lost, said the doctor. After the loss of the leader nobody was elected."""
     monkeypatch.setattr("metasrv.api.status.LEARN_MS", 10)

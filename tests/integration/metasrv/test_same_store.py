@@ -122,3 +122,19 @@ async def test_doctor_finds_a_replica_with_another_store(tmp_path: Path, monkeyp
         await becomes([0, 0, 0])
         watch.cancel()
         await asyncio.wait({watch})
+
+
+async def test_p1_a_store_that_became_empty_for_all_ends_who_serves(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """All three sites began again in new folders. Each probe was found there, and rows were acknowledged for ever."""
+    monkeypatch.setattr(same_store, "AGAIN_MS", 1.0)
+    store, config = SimObjectStore(Bucket()), configs(tmp_path, 1)[0]
+    async with AsyncExitStack() as stack:
+        await _begun(await stack.enter_async_context(replica(config, store=store)))
+        calls = ReplicaCalls([config.listen], CLUSTER)
+        stack.push_async_callback(calls.close)
+        store.bucket = Bucket()
+        with pytest.raises(BadInput, match="has become empty"):
+            async with asyncio.timeout(10):
+                await same_store.keep_comparing(store, calls, SystemClock(), lambda: float("inf"))

@@ -296,7 +296,7 @@ class Agent:
         self._metrics.lease_left_seconds.set(self._lease.left_ms() / 1000)
         self._metrics.beats_sent.set(self._heartbeats.beats_sent)
         self._metrics.reports_waiting.set(len(incarnation.reporter) if incarnation is not None else 0)
-        self._engine.refresh_gauges()
+        self._engine.refresh_gauges(waits_for_metasrv=incarnation is None and bool(self._link.calls.trouble))
 
     async def _watch_lease(self) -> None:
         """Log when the lease is lost or back, and when metasrv is not reached."""

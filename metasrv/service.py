@@ -88,7 +88,7 @@ class Service:
         parts = Parts(config, clock, self.machine, self.consensus, self.metrics)
         self.book, self._peers, self._proposer, self._poke = parts.book, parts.peers, parts.proposer, parts.poke
         self._stores = parts.stores
-        count_outcomes(self.metrics, self.machine, clock)
+        count_outcomes(self.metrics, self.machine, self.consensus, clock)
         self._faces = Services(parts, self.waits_for, store)
         self._http = (http or served_under(config.tls))(self._faces.http_app(), config.http_listen)
         self._set_back = SetBackWatch(config, self.machine, self.consensus, store, clock)

@@ -13,7 +13,7 @@ class Metrics:
         self.requests = Counter(
             "frontend_requests",
             "Requests answered; face: write, sql, influxql, remote_read, postgres or flight; "
-            "status: that of HTTP or gRPC, or the SQLSTATE",
+            "status: that of HTTP or gRPC, or the SQLSTATE; on all faces 503 for overload, 499 if the client left",
             ["face", "status"],
             registry=self.registry,
         )

@@ -295,9 +295,11 @@ class Engine:
         lanes = self._context.lanes.values()
         return self._running and bool(lanes) and all(lane.is_left for lane in lanes)
 
-    def refresh_gauges(self) -> None:
-        """Bring the gauges up to date: somebody looks."""
+    def refresh_gauges(self, waits_for_metasrv: bool = False) -> None:
+        """Bring the gauges up to date: somebody looks. While it waits for metasrv, it does not ask the store."""
         self._upkeep.refresh_gauges()
+        if waits_for_metasrv:
+            self._context.metrics.store_probe_age.set(0)
 
     def serving(self) -> int:
         """How many regions serve here."""

@@ -1,5 +1,6 @@
 """Metrics from the applied state: counted as commands are applied, gauged when somebody looks."""
 
+from groundwork.core.consensus import Consensus
 from groundwork.core.ports import Clock
 from metasrv.api.metrics import Metrics
 from metasrv.api.parts import Parts
@@ -11,8 +12,11 @@ from metasrv.core.replicated.records import NodeStatus
 FAILOVERS_TIMED_MAX = 100
 
 
-def count_outcomes(metrics: Metrics, machine: Machine, clock: Clock) -> None:
-    """Subscribe the counters to the machine. A failover's phases: silent, then recover (from its commit to serving)."""
+def count_outcomes(metrics: Metrics, machine: Machine, consensus: Consensus, clock: Clock) -> None:
+    """Subscribe the counters to the machine. A failover's phases: silent, then recover (from its commit to serving).
+
+    Only the leader times them: a replica that starts, or catches up, applies old failovers in no time.
+    """
     began: dict[int, float] = {}  # a failover's epoch -> when it was applied here
 
     def applied(revision: int, outcome: Outcome) -> None:
@@ -26,9 +30,11 @@ def count_outcomes(metrics: Metrics, machine: Machine, clock: Clock) -> None:
                 del began[next(iter(began))]
         elif outcome.kind == "Suspect":
             metrics.suspects.inc()
-        for event in outcome.events:
+        for event in outcome.events if consensus.leadership().is_leader else ():
             if event.kind == "serving" and event.token in began:
                 metrics.failover_s.labels("recover").observe((clock.now_ms() - began[event.token]) / 1000)
+                for phase in ("seal", "claim", "replay"):  # of the slowest region
+                    metrics.failover_s.labels(phase).observe(float(event.fields[f"{phase}_ms"]) / 1000)
             elif event.kind == "suspect":
                 metrics.failover_s.labels("silent").observe(float(event.fields.get("silent_ms", "0")) / 1000)
 
@@ -46,7 +52,7 @@ def refresh_gauges(parts: Parts) -> None:
     for phase, n in state.shown_phases().items():
         metrics.regions.labels(phase).set(n)
     metrics.stuck.set(len(undecided(state)))
-    over = sum(lane.over for lane in state.lanes.values())
+    over = sum(state.is_over(lane) and not state.is_finished(lane) for lane in state.lanes)
     metrics.lanes.labels("over").set(over)
     metrics.lanes.labels("open").set(sum(len(state.open_lanes(node_id)) for node_id in state.nodes))
     metrics.procedures.labels("migration").set(len(state.migrations))

@@ -176,12 +176,6 @@ class Nodes(NodesServicer):
         items, refused = reports_from_wire(request)
         for answer in refused[:REFUSED_LOGGED_MAX]:
             log.warning("report_refused", node_id=request.sender.node_id, kind=answer.kind, why=answer.message)
-        if opened := [item for item in items if isinstance(item, Serving)]:
-            seal_s, claim_s, replay_s = map(self._metrics.failover_s.labels, ("seal", "claim", "replay"))
-            for item in opened:
-                seal_s.observe(item.seal_ms / 1000)
-                claim_s.observe(item.claim_ms / 1000)
-                replay_s.observe(item.replay_ms / 1000)
         revision = self._machine.state.revision
         prompt = [item for item in items if isinstance(item, (Stopped, Serving))]
         others = [item for item in items if not isinstance(item, (Stopped, Serving))]

@@ -45,7 +45,7 @@ from metasrv_frontend.ingest import Ingest
 from metasrv_frontend.metrics import Metrics
 from metasrv_frontend.protocols.databases import database_of_call
 from metasrv_frontend.protocols.flight_changes import run_each
-from metasrv_frontend.protocols.flight_errors import TooManyCalls, status_of, status_of_cancelled
+from metasrv_frontend.protocols.flight_errors import TooManyCalls, counted, status_of, status_of_cancelled
 from metasrv_frontend.protocols.flight_sending import send_all
 from metasrv_frontend.protocols.guard import credentials
 from metasrv_frontend.query import Queries
@@ -241,7 +241,7 @@ class FlightServer(FlightServiceServicer):
     @asynccontextmanager
     async def _asked(self, context: Context) -> AsyncIterator[Asker]:
         """Who asks, until when, and of which database; refusals become those of gRPC."""
-        start_ms, status = self._clock.now_ms(), grpc.StatusCode.OK
+        start_ms, status = self._clock.now_ms(), grpc.StatusCode.OK.name
         try:
             asker = await self._asker(context, start_ms)
             self._calls += 1  # only now: a stranger takes no user's place
@@ -252,13 +252,13 @@ class FlightServer(FlightServiceServicer):
             finally:
                 self._calls -= 1
         except asyncio.CancelledError:
-            status = status_of_cancelled(context.time_remaining())
+            status = status_of_cancelled(context.time_remaining()).name
             raise
         except MetasrvError as error:
-            status = status_of(error)
-            await context.abort(status, str(error))
+            status = counted(error)
+            await context.abort(status_of(error), str(error))
         finally:
-            self._metrics.requests.labels("flight", status.name).inc()
+            self._metrics.requests.labels("flight", status).inc()
             self._metrics.query_seconds.observe((self._clock.now_ms() - start_ms) / 1000)
 
     async def _asker(self, context: Context, start_ms: float) -> Asker:

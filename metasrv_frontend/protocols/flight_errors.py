@@ -6,7 +6,7 @@ from groundwork.core.errors import MetasrvError
 from metasrv_frontend.bodies import TooSlow
 from metasrv_frontend.core.results import Code
 from metasrv_frontend.core.users import NotAllowed, NotLetIn
-from metasrv_frontend.protocols.sql_http import code_of
+from metasrv_frontend.protocols.sql_http import code_of, counted_elsewhere
 from metasrv_frontend.users import TooManyTries
 
 EARLY_S = 1.0  # a deadline ends a little sooner for the client than here
@@ -43,6 +43,11 @@ def status_of(error: MetasrvError) -> grpc.StatusCode:
             return grpc.StatusCode.RESOURCE_EXHAUSTED
         case _:
             return STATUSES.get(code_of(error), grpc.StatusCode.INVALID_ARGUMENT)
+
+
+def counted(error: MetasrvError) -> str:
+    """Its status in the metrics."""
+    return "503" if isinstance(error, TooManyCalls) else counted_elsewhere(error, status_of(error).name)
 
 
 def status_of_cancelled(left_s: float | None) -> grpc.StatusCode:

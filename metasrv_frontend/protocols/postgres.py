@@ -22,7 +22,7 @@ from metasrv_frontend.core.postgres.messages import BadMessage, Cancel, Password
 from metasrv_frontend.core.postgres.settings import Settings, of_options
 from metasrv_frontend.core.users import ANYBODY, NotLetIn, User
 from metasrv_frontend.metrics import Metrics
-from metasrv_frontend.protocols.postgres_errors import SlowLogin, Stopping, TooManyConnections, refusal, sqlstate
+from metasrv_frontend.protocols.postgres_errors import SlowLogin, Stopping, TooManyConnections, counted, refusal
 from metasrv_frontend.protocols.postgres_session import Session
 from metasrv_frontend.protocols.postgres_stream import Left, Stream
 from metasrv_frontend.query import Queries
@@ -112,7 +112,7 @@ class PostgresServer:
         except Left:
             return
         except MetasrvError as error:
-            self._metrics.requests.labels("postgres", sqlstate(error)).inc()
+            self._metrics.requests.labels("postgres", counted(error)).inc()
             stream.write(refusal(error, "FATAL"))
 
     async def _log_in(self, stream: Stream) -> tuple[Settings, User] | None:

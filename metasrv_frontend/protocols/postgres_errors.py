@@ -6,7 +6,7 @@ from metasrv_frontend.core.postgres.safeguards import ReadOnly
 from metasrv_frontend.core.postgres.settings import InFailedBlock
 from metasrv_frontend.core.results import Code, QueryFailed
 from metasrv_frontend.core.users import NotLetIn
-from metasrv_frontend.protocols.sql_http import code_of
+from metasrv_frontend.protocols.sql_http import code_of, counted_elsewhere
 from metasrv_frontend.selects import Gone
 from metasrv_frontend.users import TooManyTries
 
@@ -93,6 +93,13 @@ def sqlstate(error: MetasrvError) -> str:
             return "57014"
         case _:
             return SQLSTATES[code_of(error)]
+
+
+def counted(error: MetasrvError) -> str:
+    """Its status in the metrics."""
+    if isinstance(error, CopyBroken):
+        return counted(error.why)
+    return "503" if isinstance(error, TooManyConnections) else counted_elsewhere(error, sqlstate(error))
 
 
 def refusal(error: MetasrvError, severity: str = "ERROR", also: str = "") -> bytes:

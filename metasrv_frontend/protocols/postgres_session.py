@@ -58,7 +58,7 @@ from metasrv_frontend.core.users import NotLetIn, User
 from metasrv_frontend.flow import Flow
 from metasrv_frontend.metrics import Metrics
 from metasrv_frontend.protocols.postgres_copy import ROWS_AT_ONCE, give_rows, take_rows
-from metasrv_frontend.protocols.postgres_errors import OtherColumns, Stopping, refusal, sqlstate, warning
+from metasrv_frontend.protocols.postgres_errors import OtherColumns, Stopping, counted, refusal, warning
 from metasrv_frontend.protocols.postgres_kept import Described, Kept, Portal
 from metasrv_frontend.protocols.postgres_outcomes import Outcome, outcome_of, tag_of
 from metasrv_frontend.protocols.postgres_stream import Left, Stream
@@ -139,7 +139,7 @@ class Session:
                 await self._stream.flush()
 
     def _fail(self, error: MetasrvError) -> None:
-        self._metrics.requests.labels("postgres", sqlstate(error)).inc()
+        self._metrics.requests.labels("postgres", counted(error)).inc()
         self._stream.write(refusal(error, also=self._block.failed()))
 
     async def _answer(self, message: Message) -> None:

@@ -26,6 +26,7 @@ from metasrv_frontend.traces import Traces, step
 
 log = structlog.get_logger()
 RETRY_AFTER_S = "1"
+PATIENCE_MS = 1_000  # after a write that took longer, it is looked whether its client still waits
 PASSING = ("busy", "closed", "no_node", "permission_denied")  # refusals of metasrv that say nothing against the rows
 
 
@@ -79,7 +80,6 @@ class Receiver:
                     body = await read_body(request, self._config.request_bytes_max, share, within_ms, self._workers)
                 database = database_of(request, writes=True)
                 rows = await write(body, Intake(len(body), until_ms, share, refusals, database))
-            self._metrics.rows.inc(rows)
             self._metrics.write_seconds.observe((self._clock.now_ms() - start_ms) / 1000)
             outcome = Outcome(*((400, "invalid") if refusals.count else (204, "")), body, rows, refusals, None)
         except ClientDisconnect:
@@ -93,7 +93,8 @@ class Receiver:
             response.headers["Retry-After"] = RETRY_AFTER_S
         if isinstance(outcome.error, TooSlow):
             response.headers["Connection"] = "close"  # the rest of the body may come, or never
-        self._metrics.requests.labels("write", str(response.status_code)).inc()
+        gave_up = self._clock.now_ms() - start_ms > PATIENCE_MS and await request.is_disconnected()
+        self._metrics.requests.labels("write", "499" if gave_up else str(response.status_code)).inc()
         return response
 
 

@@ -238,6 +238,13 @@ def counted_as(error: MetasrvError) -> str:
     return str(_status(error)[0])
 
 
+def counted_elsewhere(error: MetasrvError, status: str) -> str:
+    """The status by which another protocol counts it: its own, unless that also stands for mistakes of clients."""
+    if isinstance(error, Gone):
+        return "499"
+    return "503" if isinstance(error, Busy | Overloaded) else status
+
+
 def code_of(error: MetasrvError) -> Code:
     """What kind of refusal it is, for clients of every protocol."""
     return _status(error)[1]

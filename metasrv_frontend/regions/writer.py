@@ -59,7 +59,10 @@ class RegionWriter:
                 if number % REGIONS_A_TURN == 0:
                     await asyncio.sleep(0)
         answers = zip(pieces, (drive.result() for drive in drives), strict=True)
-        return [Undone(region_id, refusal) for region_id, refusal in answers if refusal is not None]
+        undone = [Undone(region_id, refusal) for region_id, refusal in answers if refusal is not None]
+        if not undone:
+            self._metrics.rows.inc(sum(one.rows for queue in pieces.values() for one in queue if not one.deletes))
+        return undone
 
     async def _drive(self, region_id: int, pieces: Sequence[Piece], until_ms: float) -> FailedAttempt | None:
         for piece in pieces:

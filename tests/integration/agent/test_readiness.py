@@ -37,9 +37,15 @@ async def test_it_says_what_it_waits_for(tmp_path: Path) -> None:
         async def says(words: str) -> None:
             await until(lambda: words in agent._readiness().why or life.done(), CLOCK, words)
 
+        def store_away_s() -> float:
+            agent._refresh_gauges()
+            return agent._metrics.registry.get_sample_value("datanode_store_probe_age_seconds") or 0.0
+
         await says(f"no metasrv replica took its call Register; the last was {one.address}")
+        assert store_away_s() == 0, "it has not asked the store, so ObjectStoreAway must not blame that"
         await one.start()
         await says("its lanes were not opened: list cluster/generations/: the store is unreachable from here")
+        assert store_away_s() > 0
         faults.heal()
         await until(lambda: agent._readiness().ready or life.done(), CLOCK, "it is ready")
         assert agent._readiness().why == ""

@@ -1,15 +1,19 @@
 """A request that runs out of time at a datanode is counted so that the alert `RequestsFail` sees it."""
 
+import asyncio
 import json
 import re
+from pathlib import Path
 
 import grpc.aio
+import httpx
+import psycopg
 import pytest
 
 from docs.reference import rules
 from groundwork.protos.flight.v1 import flight_pb2, flight_pb2_grpc
 from groundwork.protos.prometheus.v1 import remote_pb2 as wire
-from tests.integration.frontend.harness import World, world
+from tests.integration.frontend.harness import World, cluster, world
 from tests.integration.frontend.test_metrics import SNAPPY, packed
 from tests.integration.raft.cluster import until
 from tests.ports import free_ports
@@ -67,3 +71,46 @@ async def test_flight(cancels: bool) -> None:
             call.cancel()
         await until(lambda: _failed(w, "flight"), "it is counted")
         assert _failed(w, "flight") == [not cancels]
+
+
+async def test_postgres_and_flight_when_it_is_overloaded_or_a_client_gives_up() -> None:
+    """Over HTTP these were failures, and here they were not, even if no query at all was answered."""
+    port, flight = free_ports(2)
+    settings = {"postgres_listen": f"127.0.0.1:{port}", "flight_listen": f"127.0.0.1:{flight}"}
+    address = f"host=127.0.0.1 port={port} user=ann"
+    async with (
+        world(in_flight_queries_max=1, **settings) as w,
+        grpc.aio.insecure_channel(f"127.0.0.1:{flight}") as channel,
+        await psycopg.AsyncConnection.connect(address, autocommit=True) as first,
+        await psycopg.AsyncConnection.connect(address, autocommit=True) as second,
+    ):
+        await _has_a_table(w)
+        waiting = asyncio.create_task(first.execute("SELECT * FROM cpu"))
+        await until(lambda: w.frontend.running_queries, "the query runs")
+        with pytest.raises(psycopg.errors.InsufficientResources):
+            await second.execute("SELECT * FROM cpu")
+        ticket = json.dumps({"database": "public", "sql_query": "SELECT * FROM cpu", "query_type": "sql"})
+        call = flight_pb2_grpc.FlightServiceStub(channel).DoGet(iter([flight_pb2.Ticket(ticket=ticket.encode())]))
+        assert await call.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
+        await first.cancel_safe()
+        with pytest.raises(psycopg.errors.QueryCanceled):
+            await waiting
+        assert (_failed(w, "postgres"), _failed(w, "flight")) == ([True, True], [True])
+
+
+async def test_a_write_whose_client_has_given_up(tmp_path: Path) -> None:
+    """It is written in the end. Its client has seen a failure, and sends it again."""
+
+    async def slowly(*_: object) -> None:
+        await asyncio.sleep(1.5)
+
+    async with cluster(tmp_path) as found:
+        w = found.world
+        assert (await w.write("cpu usage=1")).status_code == 204
+        for node in found.nodes.values():
+            node.wire.before_write = slowly
+        with pytest.raises(httpx.ReadTimeout):
+            await w.write("cpu usage=2", timeout=0.5)
+        count = w.frontend.metrics.registry.get_sample_value
+        await until(lambda: count("frontend_write_seconds_count") == 2, "it is written")
+        assert _failed(w, "write") == [False, True]

@@ -110,3 +110,14 @@ def test_a_proof_that_is_expected_no_more_has_no_gauges() -> None:
     assert run_sim(shown()) == 2
     world.propose(c.StopExpecting(kind="sites"))
     assert run_sim(shown()) == 0
+
+
+def test_a_lane_that_nobody_needs_any_more_is_not_counted() -> None:
+    """Each restart of a datanode added its lanes, up to a thousand, as if their logs were never deleted."""
+    world = _cluster()
+    world.add("dn-4", "site-1/zone-a", lanes=2)
+    world.run(600)
+    world.propose(c.Release(node_id="dn-4", incarnation=world.machine.state.nodes["dn-4"].incarnation))
+    state = world.machine.state
+    assert [state.is_finished(lane) for lane in state.lanes if state.is_over(lane)] == [True, True]
+    assert run_sim(_gauge(world, 'metasrv_lanes{standing="over"}')) == 0

@@ -90,13 +90,13 @@ groups:
           runbook_url: http://localhost:8000/docs/alerts.html#nofrontend
       - alert: RequestsFail
         expr: >-
-          sum by (instance) (increase(frontend_requests_total{status=~"499|503|58030|UNAVAILABLE|DEADLINE_EXCEEDED"}[2m]))
+          sum by (instance) (increase(frontend_requests_total{status=~"499|500|503|58030|XX000|UNAVAILABLE|DEADLINE_EXCEEDED|INTERNAL"}[2m]))
           > 3 + 0.1 * sum by (instance) (increase(frontend_requests_total[2m]))
         for: 3m
         labels: {severity: critical}
         annotations:
           means: This frontend fails more than a tenth of its requests, or its clients give up waiting.
-          look: Where no other alert says why, it does not reach a datanode, or it is overloaded. Each refusal names its reason.
+          look: Where no other alert says why, it does not reach a datanode, or it is overloaded. Each refusal names its reason. For a defect of its own, its log has the traceback.
           do: |-
             metactl doctor                        # whether the cluster itself is well
             metactl nodes                         # try their addresses from the host of this frontend

@@ -12,7 +12,7 @@ class Metrics:
         self.registry = CollectorRegistry()
         self.requests = Counter(
             "frontend_requests",
-            "Requests answered; face: write, sql, influxql, remote_read, postgres or flight; "
+            "Requests answered; face: write, sql, influxql, remote_read, postgres, flight, or http for a defect there; "
             "status: that of HTTP or gRPC, or the SQLSTATE; on all faces 503 for overload, 499 if the client left",
             ["face", "status"],
             registry=self.registry,

@@ -185,7 +185,7 @@ class Frontend:
 
 
 class _Counted:
-    """Counts requests under way, so that a graceful stop can wait for them."""
+    """Counts requests under way, so that a graceful stop can wait for them, and those that meet a defect."""
 
     def __init__(self, app: ASGIApp, frontend: Frontend) -> None:
         self._app = app
@@ -195,5 +195,8 @@ class _Counted:
         self._frontend.count(1, scope["path"])
         try:
             await self._app(scope, receive, send)
+        except Exception:
+            self._frontend.metrics.requests.labels("http", "500").inc()
+            raise
         finally:
             self._frontend.count(-1, scope["path"])

@@ -257,6 +257,9 @@ class FlightServer(FlightServiceServicer):
         except MetasrvError as error:
             status = counted(error)
             await context.abort(status_of(error), str(error))
+        except Exception:
+            status = grpc.StatusCode.INTERNAL.name
+            raise
         finally:
             self._metrics.requests.labels("flight", status).inc()
             self._metrics.query_seconds.observe((self._clock.now_ms() - start_ms) / 1000)

@@ -102,6 +102,7 @@ class PostgresServer:
     def _ended(self, task: asyncio.Task[None]) -> None:
         self._connections.pop(task).close()
         if not task.cancelled() and task.exception() is not None:
+            self._metrics.requests.labels("postgres", "XX000").inc()
             log.error("postgres_connection_failed", exc_info=task.exception())
 
     async def _serve(self, stream: Stream) -> None:

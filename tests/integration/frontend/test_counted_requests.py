@@ -9,6 +9,8 @@ import grpc.aio
 import httpx
 import psycopg
 import pytest
+from starlette.requests import Request
+from starlette.responses import Response
 
 from docs.reference import rules
 from groundwork.protos.flight.v1 import flight_pb2, flight_pb2_grpc
@@ -114,3 +116,15 @@ async def test_a_write_whose_client_has_given_up(tmp_path: Path) -> None:
         count = w.frontend.metrics.registry.get_sample_value
         await until(lambda: count("frontend_write_seconds_count") == 2, "it is written")
         assert _failed(w, "write") == [False, True]
+
+
+async def test_a_request_that_meets_a_defect() -> None:
+    """Its client gets a 500. It was not counted at all, so a frontend that failed each request looked idle."""
+
+    async def broken(request: Request) -> Response:
+        return Response(request.query_params["absent"])
+
+    async with world() as w:
+        w.frontend.app.add_route("/broken", broken)
+        assert (await w.http.get("/broken")).status_code == 500
+        assert _failed(w, "http") == [True]

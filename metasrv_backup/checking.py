@@ -13,7 +13,7 @@ from groundwork.objects.copying import fetch
 from metasrv_backup.core.behind import LOG, piece_of
 from metasrv_backup.core.documents import MOVES, Contents, File, Moves, decode
 from metasrv_backup.core.returning import returns, title
-from metasrv_backup.patience import PatientStore
+from metasrv_backup.patience import Hangs, PatientStore
 from metasrv_backup.shelf import Shelf
 from metasrv_backup.traffic import Traffic, together
 
@@ -70,12 +70,14 @@ async def fault_of(shelf: Shelf, file: File, size: int, traffic: Traffic, worker
 
 
 async def is_unreadable(shelf: Shelf, file: File, size: int, other: str, traffic: Traffic, workers: Workers) -> bool:
-    """Whether the store fails for this copy, and gives the object `other`. Raises Damaged as check_copy() does."""
+    """Whether the store fails for this copy, and gives the object `other`. Raises Damaged, Hangs."""
     store, works = shelf.store.once(), False
     try:
         await store.get_many([other])
         works = True
         await check_copy(store, file, size, traffic, workers)
+    except Hangs:
+        raise
     except (Refused, StoreUnavailable):
         return works
     return False

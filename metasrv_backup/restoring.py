@@ -32,7 +32,7 @@ from metasrv_backup.core.behind import goes_on
 from metasrv_backup.core.documents import File, Record, record_key
 from metasrv_backup.core.ports import Catalog, Cluster, Logged, LogsBehind
 from metasrv_backup.core.returning import Return, first_manifest, new_key, title
-from metasrv_backup.patience import PatientStore
+from metasrv_backup.patience import Hangs, PatientStore
 from metasrv_backup.shelf import Shelf
 from metasrv_backup.traffic import Traffic, together
 from metasrv_backup.trial import TRIALS
@@ -299,16 +299,30 @@ class Restoring:
     async def _copy(self, file: File, key: str, size: int, there: Collection[str]) -> None:
         if key in there:
             return
+        if not await self._bring(file, key, size, must=False):
+            await self._bring(file, key, size, must=True)
+        self._progress = self._progress._replace(bytes=self._progress.bytes + size)
+        self._told(self._progress)
+
+    async def _bring(self, file: File, key: str, size: int, must: bool) -> bool:
+        """Only the first copy that cannot be read is waited for: minutes. False where another fault is to be."""
+        source, target, waits = self._shelf.store, self._target, True
         try:
             async with self._traffic.room_for(size):
-                await bring_back(file, self._shelf.store, self._target, key, self._workers)
+                if self._shelf.has_unreadable and not must:
+                    source, target, waits = source.once(), target.once(), False
+                await bring_back(file, source, target, key, self._workers)
+        except Hangs:
+            raise  # each of the others would take another hour
         except (Refused, StoreUnavailable) as error:
             other = record_key(self._record.number)
             if await is_unreadable(self._shelf, file, size, other, self._traffic, self._workers):
+                self._shelf.has_unreadable = True
                 raise _Unreadable(str(error)) from error
-            raise
-        self._progress = self._progress._replace(bytes=self._progress.bytes + size)
-        self._told(self._progress)
+            if waits:
+                raise
+            return False
+        return True
 
 
 def _check_views(databases: Sequence[Database], catalog: Catalog) -> None:

@@ -53,7 +53,7 @@ class Shelf:
         self.store, self.name = store, name
         self._spares = SPARES if on_a_disk else ()
         self._last = self._base = _NOTHING  # contents that were read or written last, by name
-        self.has_unreadable = False  # a proof has waited for one of its copies in vain
+        self.has_unreadable = False  # a proof or a restore has waited for one of its copies in vain
 
     def forget(self) -> None:
         """Read all contents anew: nothing must be built for ever on what is whole in memory only."""

@@ -70,7 +70,7 @@ async def _why_astray(store: ObjectStore, calls: ReplicaCalls) -> str:
             f"metasrv at {', '.join(others)} no longer finds what is written there, so one of the two has come to "
             "another store: look at mounts, links and addresses"
         )
-    if await _is_empty(store):  # replicas that came to the same empty store find the probe
+    if any(said.values()) and await _is_empty(store):  # replicas that came to the same empty store find the probe
         return (
             f"it has become empty, and holds no {generations.PREFIX} any more: look at mounts, and at the data_dir "
             "of each sitestore, and put back what was there"

@@ -124,6 +124,8 @@ def _run(
         check_lived_in(replica.object_store)
     elif replica.state == "replicas" and not exists(Path(replica.data_dir) / "raft" / "journal"):
         check_none_lives_in(replica.object_store)
+    if kafka is not None:  # checked before a move, for which the standalone is stopped
+        _check_brokers(kafka, datanode_agent.config.load(files[1]).kafka, folder)
     if objects is not None and replica.object_store != objects:
         own = Path(replica.object_store.directory).is_relative_to(folder.resolve()) or replica.object_store.sites
         if replica.state != "store" or not own:
@@ -131,8 +133,6 @@ def _run(
         move(files, replica, objects, say, yes)
         replica = metasrv.config.load(files[0])
     datanode = datanode_agent.config.load(files[1])
-    if kafka is not None:
-        _check_brokers(kafka, datanode.kafka, folder)
     frontend = load_config(files[2], FrontendConfig)
     frontend = check_config(with_users(frontend, replica.object_store, folder / "users", users))
     if datanode.kafka is not None:  # checked before the takeover, which ends the standalone that runs elsewhere

@@ -72,7 +72,8 @@ class Nodes(NodesServicer):
             self._parts.probes_missed = 0
         elif request.most_found:
             self._parts.probes_missed += 1
-        if body is None and marker is None:
+        # A standalone waits until its log is back. If its datanode ended it, the next start might begin a new database.
+        if marker is None and (body is None or self._parts.config.state == "store"):
             raise Unknown("the object store of this replica is empty: its disk may not be mounted")
         return nodes_pb2.FindProbeReply(found=body is not None)
 

@@ -271,3 +271,14 @@ def test_its_users_count_without_a_store_for_copy(tmp_path: Path) -> None:
     with start():
         until("it listens", lambda: listens("127.0.0.1", int(address.rpartition(":")[2])), deadline_s=60)
         assert httpx.post(f"http://{address}/v1/sql", data={"sql": "SELECT 1"}, timeout=60).status_code == 401
+
+
+def test_other_brokers_are_refused_before_a_move(tmp_path: Path) -> None:
+    """They were refused after it, when the standalone had been stopped: nobody served."""
+    prepared(tmp_path / "data", kafka=KafkaConfig((f"127.0.0.1:{free_ports(1)[0]}",)))
+    (tmp_path / "data" / "metasrv").mkdir()
+    before = settings_of(tmp_path / "data").object_store
+    move = ("--data", "data", "--store", str(tmp_path / "new"), "--yes")
+    done = metactl(tmp_path, "standalone", *move, "--log=kafka", "--log-brokers=other:9092", timeout_s=60)
+    assert (done.returncode, "--log-brokers" in done.stderr) == (2, True), done.stderr
+    assert settings_of(tmp_path / "data").object_store == before

@@ -5,6 +5,7 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from groundwork.client import same_store
 from groundwork.client.replica_calls import ReplicaCalls
@@ -138,3 +139,24 @@ async def test_p1_a_store_that_became_empty_for_all_ends_who_serves(
         with pytest.raises(BadInput, match="has become empty"):
             async with asyncio.timeout(10):
                 await same_store.keep_comparing(store, calls, SystemClock(), lambda: float("inf"))
+
+
+async def test_p1_a_standalone_waits_for_its_store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its datanode ended it. Started again without --data, it began a new database in the empty mount point."""
+    monkeypatch.setattr(same_store, "AGAIN_MS", 1.0)
+    store, config = SimObjectStore(Bucket()), replace(configs(tmp_path, 1)[0], state="store")
+    rounds = list[None]()
+
+    def used_ms() -> float:
+        rounds.append(None)
+        return float("inf")
+
+    async with AsyncExitStack() as stack:
+        await _begun(await stack.enter_async_context(replica(config, store=store)))
+        calls = ReplicaCalls([config.listen], CLUSTER)
+        stack.push_async_callback(calls.close)
+        store.bucket = Bucket()
+        watch = asyncio.create_task(same_store.keep_comparing(store, calls, SystemClock(), used_ms))
+        await until(lambda: len(rounds) > 3 or watch.done(), SystemClock(), "it has compared")
+        assert watch.cancel(), watch.exception()
+        await asyncio.wait({watch})

@@ -9,8 +9,8 @@ from tests.sim.traps.test_disasters import Simulated
 from tests.sim.traps.told import told
 
 
-@pytest.mark.long
-@told(seed=2, datanodes=(1, 2, 3), keys=6, regions=6, layout="sites", unwell_ms=Config().unwell_ms)
+@pytest.mark.slow
+@told(seed=1, datanodes=(1, 2, 3), keys=6, regions=6, layout="sites", unwell_ms=Config().unwell_ms)
 async def test_a_datanode_whose_store_hears_no_leader_goes_to_the_third_site(stage: Stage) -> None:
     """It gets there before its last proof of work is so old that it counts as unwell.
 

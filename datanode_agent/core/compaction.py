@@ -17,6 +17,8 @@ from itertools import groupby, pairwise
 from operator import itemgetter
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from groundwork.core.manifest import Sst, in_order, of_times
 
 Unit = list[Sst]  # merged as a whole, or not at all
@@ -27,6 +29,7 @@ LATE_SHARE = 16  # of a window that no longer gets most rows: merged for late on
 SLICE_FILES = 12  # that a scan merges at once, unless more than half of them have rows of one moment
 FAR_S = 24 * 3600  # files with no longer gap in time between them are one era
 ERAS_APART = 3  # so many of those that were last written to are merged with no other
+FOOTER_SHARE = 200  # a footer in the making takes about rows * columns**2 / FOOTER_SHARE bytes of memory
 
 
 class Group(NamedTuple):
@@ -64,6 +67,16 @@ def sliced(group: Group) -> Iterator[Group]:
         ssts.append(sst)
         heappush(ends, sst.max_ts)
     yield Group(ssts, start, group.max_ts)
+
+
+def weighed(sst: Sst, columns: int) -> Sst:
+    """The file as merges have to count it: no smaller than the memory that a new footer for its rows would take.
+
+    The footer has an entry for each column of each row group, and the more columns, the fewer rows fit into a group.
+    So a few megabytes of rows that are older than most columns of their table may take gigabytes.
+    """
+    footer_bytes = sst.rows * columns**2 // FOOTER_SHARE
+    return replace(sst, bytes=footer_bytes) if footer_bytes > sst.bytes else sst
 
 
 def tier_of(size: int) -> int:

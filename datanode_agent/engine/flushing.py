@@ -337,8 +337,10 @@ class Flusher:
     def _mergeable(self, region: Region, files_max: int | None) -> Merge | None:
         if region.manifest is None or region.state is not RegionState.SERVING:
             return None
-        config, files = self._context.config, region.manifest.ssts
+        config, real = self._context.config, {sst.key: sst for sst in region.manifest.ssts}
+        files = [compaction.weighed(sst, len(region.schema.columns)) for sst in real.values()]
         far = compaction.FAR_S * 10**9 // TIME_UNITS_NS[region.schema.time.type]
         due = compaction.choose(files, config.files_max if files_max is None else files_max, config.file_bytes_max, far)
         due = due or compaction.in_the_way(files, self._context.expires_below(region.table))
-        return Merge(due) if due else next_step(files, config.file_bytes_max, files_max == 0, self._context.level)
+        merge = Merge(due) if due else next_step(files, config.file_bytes_max, files_max == 0, self._context.level)
+        return merge and merge._replace(ssts=[real[sst.key] for sst in merge.ssts])

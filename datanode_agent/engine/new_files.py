@@ -90,14 +90,28 @@ async def carry_out(merge: Merge, target: Target, old: OldFiles, workers: Worker
     return made
 
 
+async def _opened(
+    ssts: Sequence[Sst], schema: Schema, borders: Sequence[int], old: OldFiles
+) -> tuple[Schema, list[FileSource]]:
+    """The schema without the columns that all of the files lack, and their rows. Those would only fill the footer."""
+    wanted = Wanted(schema, (), borders[0], borders[-1], {})
+    files = [RowGroups(sst, old.get_part, Footers(0), wanted) for sst in ssts]
+    footers = [await file.footer() for file in files]
+    present = {name for footer in footers for name in footer.metadata.schema.names}
+    schema = replace(schema, columns=tuple(column for column in schema.columns if column.name in present))
+    for file in files:
+        file.want(wanted._replace(schema=schema, columns=[*(column.name for column in schema.columns), *ORDER]))
+    nothing = stored_schema(schema).empty_table()
+    return schema, [FileSource(file, nothing) for file in files]
+
+
 async def _merged(ssts: Sequence[Sst], borders: Sequence[int], target: Target, old: OldFiles, workers: Workers) -> Made:
     """A file for the rows between each two of these times. Raises Damaged, NotFound, StoreUnavailable.
 
     Step by step: it holds what a scan of the old files does, and the new ones are on the disk until they are put.
     """
-    wanted = Wanted(target.schema, [*(c.name for c in target.schema.columns), *ORDER], borders[0], borders[-1], {})
-    nothing = stored_schema(target.schema).empty_table()
-    sources = [FileSource(RowGroups(sst, old.get_part, Footers(0), wanted), nothing) for sst in ssts]
+    schema, sources = await _opened(ssts, target.schema, borders, old)
+    target = target._replace(schema=schema)
 
     def step() -> None:
         while True:

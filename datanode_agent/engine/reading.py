@@ -155,8 +155,11 @@ class Fetched:
             table: Any = self._opened.read_row_groups(self._steps.popleft(), columns=columns, use_threads=False)
         except DECODE_ERRORS as error:
             raise Undecodable(self._key, error) from error
-        rows = in_range(conform(table, wanted.schema, wanted.columns), wanted.schema, wanted.start, wanted.end)
-        return with_tags(rows, wanted.tags)
+        # Absent columns come last: they share one buffer, and a filter would give each of them its own.
+        first = [name for name in wanted.columns if name in present or name in wanted.tags] or wanted.columns
+        rows = in_range(conform(table, wanted.schema, first), wanted.schema, wanted.start, wanted.end)
+        rows = with_tags(rows, wanted.tags)
+        return rows if len(first) == len(wanted.columns) else conform(rows, wanted.schema, wanted.columns)
 
 
 class RowGroups:
@@ -165,21 +168,30 @@ class RowGroups:
     def __init__(self, sst: Sst, get_part: GetPart, footers: Footers, wanted: Wanted) -> None:
         self._sst, self._get_part, self.footers, self._wanted = sst, get_part, footers, wanted
         self._footer: Footer | None = None
-        self._runs: Iterator[_Run] = iter(())
+        self._runs: Iterator[_Run] | None = None
         self._whole: _Parts | None = None
         self._ahead: asyncio.Task[Fetched] | None = None
 
     async def next(self) -> Fetched | None:
         """Some to be decoded, None behind the last. Raises Damaged, and what `get_part` raises."""
-        if self._footer is None:
-            self._footer = self.footers.find(self._sst.key) or await self._open()
-            self._runs = _runs(self._footer.metadata, self._wanted)
+        if self._runs is None:
+            self._runs = _runs((await self.footer()).metadata, self._wanted)
             self._fetch_next()
         if self._ahead is None:
             return None
         found = await self._ahead
         self._fetch_next()
         return found
+
+    async def footer(self) -> Footer:
+        """The footer of the file, which is read once. Raises as next() does."""
+        if self._footer is None:
+            self._footer = self.footers.find(self._sst.key) or await self._open()
+        return self._footer
+
+    def want(self, wanted: Wanted) -> None:
+        """Change what is wanted. Only before the first next()."""
+        self._wanted = wanted
 
     @property
     def full(self) -> set[str]:
@@ -210,6 +222,7 @@ class RowGroups:
         return footer
 
     def _fetch_next(self) -> None:
+        assert self._runs is not None
         run = next(self._runs, None)
         self._ahead = None
         if run is not None:

@@ -12,10 +12,11 @@ from datanode_agent.engine import new_files
 from datanode_agent.engine.memtable import Live, stack
 from datanode_agent.engine.merge import OP, Op, Source, coded, conform, take_final
 from datanode_agent.engine.new_files import Target
+from datanode_agent.engine.reading import Footers, RowGroups, Wanted
 from datanode_agent.engine.sst import cut
 from groundwork.core.arrow import arrow_schema
 from groundwork.core.manifest import in_order
-from groundwork.core.table import TIME_MIN, Column, ColumnRole, Schema
+from groundwork.core.table import TIME_MAX, TIME_MIN, Column, ColumnRole, Schema
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 from tests.integration.engine.cluster import QUIET, V1, Node, R
 from tests.integration.engine.test_wrong_clocks import files
@@ -64,6 +65,26 @@ async def test_a_scan_has_rows_flushed_that_new_columns_make_too_large(bucket: B
     found = await node.scan(epoch)
     assert files(node) and isinstance(found, pa.Table) and found.shape == (5_000, len(WIDE.columns))
     await node.kill()
+
+
+@pytest.mark.parametrize(("start", "tags", "count"), [(1, {}, 19_999), (TIME_MIN, {"host": ["a"]}, 10_000)])
+async def test_new_columns_take_no_memory_where_a_part_of_an_old_file_is_read(
+    start: int, tags: dict[str, list[str]], count: int
+) -> None:
+    """One `SELECT *` with a range of time took gigabytes, and was asked of one datanode after the other."""
+    batch = pa.record_batch([["a", "b"] * 10_000, range(20_000)], schema=arrow_schema(NARROW))
+    ((body, sst),) = Target(NARROW, R, "n", 1, 0, True, TIME_MIN).write(stack([Live(batch, 1, 1, 1)], NARROW))
+
+    async def get_part(_key: str, start: int, end: int) -> bytes:
+        return body[start:end]
+
+    wide = Schema(2, (*NARROW.columns, *MORE))
+    wanted = Wanted(wide, [column.name for column in wide.columns], start, TIME_MAX, tags)
+    fetched = await RowGroups(sst, get_part, Footers(0), wanted).next()
+    assert fetched is not None
+    rows = fetched.decode()
+    assert rows.shape == (count, len(wide.columns))
+    assert rows.get_total_buffer_size() < 1 << 20
 
 
 def test_columns_of_nulls_count_with_all_their_bytes() -> None:

@@ -1,0 +1,73 @@
+"""Merges of files that are older than most columns of their table: the new footer stays in bounds."""
+
+import msgspec
+import pyarrow as pa
+
+from groundwork.core.table import Column, ColumnRole, Schema
+from tests.integration.engine.cluster import QUIET, V1, V2, Node, R
+from tests.integration.engine.test_wrong_clocks import files
+from tests.sim.objects import Bucket
+
+MORE = [Column(f"f{n}", "float64", ColumnRole.FIELD, since_version=2, number=10 + n) for n in range(200)]
+WIDE = Schema(2, (*V1.columns, *MORE))
+CONFIG = msgspec.structs.replace(QUIET, file_bytes_max=1 << 20)
+ROWS = 10_000
+
+
+async def _flush(node: Node) -> None:
+    await node.engine._orders.flusher.flush(node.engine._regions[R], "demand")
+
+
+async def _merge(node: Node) -> None:
+    while await node.engine._orders.flusher.compact(node.engine._regions[R], 0):
+        pass
+
+
+async def test_one_wide_row_does_not_make_all_old_rows_wide(bucket: Bucket) -> None:
+    """The merge behind one line with hundreds of new fields took kilobytes of memory for each old row."""
+    node = await Node(bucket, "a", 1, CONFIG).start()
+    await node.open(10)
+    await node.put(10, [("h", ts, 1.0) for ts in range(5 * ROWS)])
+    await _flush(node)
+    node.tell(schema=WIDE)
+    await node.put(10, [("h", ROWS, 2.0)])
+    await _flush(node)
+    await _merge(node)
+    assert sum(sst.rows for sst in files(node)) >= 5 * ROWS
+    assert sum(sst.bytes for sst in files(node)) < 200_000
+    found = await node.scan(10, columns=["value"])
+    assert isinstance(found, pa.Table) and sorted(found["value"].to_pylist())[-2:] == [1.0, 2.0]
+    assert found.num_rows == 5 * ROWS
+    await node.kill()
+
+
+async def test_a_merge_writes_no_column_that_none_of_its_files_has(bucket: Bucket) -> None:
+    """A large old file is written anew by itself where it is cut, or has expired rows."""
+    node = await Node(bucket, "a", 1, QUIET).start()
+    await node.open(10)
+    for host in ("h1", "h2"):
+        await node.put(10, [(host, ts, 1.0) for ts in range(ROWS)])
+        await _flush(node)
+    before = sum(sst.bytes for sst in files(node))
+    node.tell(schema=WIDE)
+    await _merge(node)
+    (made,) = files(node)
+    assert made.rows == 2 * ROWS and made.bytes < 2 * before
+    await node.kill()
+
+
+async def test_p1_a_merge_keeps_a_column_that_only_one_of_its_files_has(bucket: Bucket) -> None:
+    """P1: also where a tag that none of them has is left out."""
+    node = await Node(bucket, "a", 1, QUIET).start()
+    await node.open(10)
+    await node.put(10, [("h", 1, 1.0), ("h", 3, 3.0)])
+    await _flush(node)
+    node.tell(schema=V2)
+    await node.put(10, [("h", 2, 2.0, "new", "r1")], schema=V2)
+    await _flush(node)
+    node.tell(schema=Schema(3, (*V2.columns, Column("zone", "string", ColumnRole.TAG, 3))))
+    await _merge(node)
+    assert len(files(node)) == 1
+    old = (None, None, None)
+    assert await node.rows(10) == [("h", 1, 1.0, *old), ("h", 2, 2.0, "new", "r1", None), ("h", 3, 3.0, *old)]
+    await node.kill()

@@ -15,6 +15,7 @@ from datanode_agent.engine.merge import (
     SEQUENCE,
     STEP_BYTES,
     coded,
+    conform,
     in_range,
     merged,
     stored_schema,
@@ -57,26 +58,29 @@ class Target(NamedTuple):
     def write(self, rows: pa.Table) -> list[tuple[bytes, Sst]]:
         """Merged; none where no row is left."""
         made: list[tuple[bytes, Sst]] = []
-        for some in _in_turns(rows):
-            kept = self._replace(oldest=self.oldest and not made).keeps(merged(coded(some, self.schema), self.schema))
-            for piece in by_window(kept, self.schema):
-                made.append(write_sst(piece, self.schema, self.key(len(made)), self.epoch, self.level))
+        for some, schema in _in_turns(rows, self.schema):
+            kept = self._replace(oldest=self.oldest and not made).keeps(merged(coded(some, schema), schema))
+            for piece in by_window(kept, schema):
+                made.append(write_sst(piece, schema, self.key(len(made)), self.epoch, self.level))
         return made
 
 
-def _in_turns(rows: pa.Table) -> Iterator[pa.Table]:
+def _in_turns(rows: pa.Table, schema: Schema) -> Iterator[tuple[pa.Table, Schema]]:
     """In the order of their writes, as several flushes would take them.
 
     Rows that were written before their table got many columns are small in memory, and large once they are merged.
+    So a turn has only the columns in which it has values.
     """
     count = max(1, FLUSH_VALUES // rows.num_columns)
     if rows.num_rows <= count:
-        yield rows
+        yield rows, schema
         return
     order = np.lexsort((rows.column(SEQUENCE).to_numpy(), rows.column(EPOCH).to_numpy()))
     is_sorted = bool((np.diff(order) == 1).all())
     for at in range(0, rows.num_rows, count):
-        yield rows.slice(at, count) if is_sorted else rows.take(order[at : at + count])
+        some = rows.slice(at, count) if is_sorted else rows.take(order[at : at + count])
+        used = replace(schema, columns=tuple(c for c in schema.columns if some[c.name].null_count < some.num_rows))
+        yield conform(some, used), used
 
 
 async def carry_out(merge: Merge, target: Target, old: OldFiles, workers: Workers) -> Made:

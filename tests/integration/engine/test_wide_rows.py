@@ -10,7 +10,7 @@ import pytest
 
 from datanode_agent.engine import new_files
 from datanode_agent.engine.memtable import Live, stack
-from datanode_agent.engine.merge import OP, Op, Source, coded, conform, take_final
+from datanode_agent.engine.merge import OP, ORDER, Op, Source, coded, conform, take_final
 from datanode_agent.engine.new_files import Target
 from datanode_agent.engine.reading import Footers, RowGroups, Wanted
 from datanode_agent.engine.sst import cut
@@ -45,6 +45,17 @@ def test_p1_a_flush_in_turns_keeps_the_order_of_writes(monkeypatch: pytest.Monke
     found = {row["host"]: row[OP] == Op.DELETE for row in read}
     assert len(made) == 10
     assert {host for host, gone in found.items() if not gone} == {host for host, gone in wanted.items() if not gone}
+
+
+def test_p1_a_turn_of_a_flush_writes_only_the_columns_that_it_has_values_in(monkeypatch: pytest.MonkeyPatch) -> None:
+    """P1: one value keeps its column. The nulls of all others took minutes, and other flushes waited."""
+    monkeypatch.setattr(new_files, "FLUSH_VALUES", 10 * (len(WIDE.columns) + len(ORDER)))
+    old = pa.record_batch([["h"] * 25, range(25), [1.0] * 25], schema=arrow_schema(V1))
+    new = pa.RecordBatch.from_pylist([{"host": "h", "ts": 25, "f7": 7.0}], schema=arrow_schema(WIDE))
+    rows = stack([Live(old, 1, 1, 1), Live(new, 1, 26, 2)], WIDE)
+    made = [pq.read_table(pa.BufferReader(body)) for body, _ in Target(WIDE, R, "n", 1, 0, True, TIME_MIN).write(rows)]
+    assert [file.column_names[3 : -len(ORDER)] for file in made] == [[], [], ["f7"]]
+    assert pa.concat_tables(conform(file, WIDE) for file in made).equals(rows)
 
 
 @pytest.mark.parametrize("replayed", [False, True])

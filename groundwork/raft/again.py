@@ -17,6 +17,7 @@ from typing import Protocol
 from groundwork.core.errors import BadInput
 from groundwork.raft.config import RaftConfig
 from groundwork.raft.core import COMMAND
+from groundwork.raft.history import GROWN, HISTORY
 from groundwork.raft.journal import DiskFull, Journal, Membership
 from groundwork.raft.snapshot import SnapshotWriter, slices
 from groundwork.raft.storage import ORIGIN, Storage, open_storage
@@ -200,6 +201,8 @@ def _write(storage: Storage, first: Sequence[bytes], group: str, folder: Path, c
         place = folder / node_id / "raft"
         make_folder(place)
         disk.put(place / ORIGIN, config.node_id.encode())
+        if exists(history := storage.snapshot_path.with_name(HISTORY)):
+            disk.put(place / HISTORY, history.read_bytes())
         if storage.snapshot is not None:
             index, term, state = storage.snapshot.index, storage.snapshot.term, slices(storage.snapshot_path)
             writer = SnapshotWriter(place / "snapshot", group, index, term, state, disk)
@@ -212,6 +215,7 @@ def begin_with(config: RaftConfig, index: int, state: Iterator[bytes]) -> None:
     """Write the folder of a replica of a new cluster, all of which begin with this state, as of the entry `index`."""
     disk = Disk()
     make_folder(config.data_dir)
+    disk.put(config.data_dir / HISTORY, GROWN)
     writer = SnapshotWriter(config.data_dir / "snapshot", config.cluster_id, index, _FIRST_TERM, state, disk)
     while not writer.step(_WRITE_S):
         pass

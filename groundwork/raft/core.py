@@ -4,13 +4,15 @@ Replaced here: applying commands (no pickle, nothing poisons the log), taking an
 transfer.py), and how much one turn applies. The private names used are listed and asserted in pinned.py.
 """
 
+import secrets
 from collections.abc import Callable
 from typing import Any
 
 from groundwork.core.check import require
 from groundwork.raft import pinned as guard
 from groundwork.raft.config import RaftConfig
-from groundwork.raft.journal import Journal
+from groundwork.raft.history import FIRST_ENTRY, NAME_BYTES
+from groundwork.raft.journal import NO_OP, Journal
 from groundwork.raft.library import SyncObj, SyncObjConf, Transport, named, now_s
 
 FOLLOWER, LEADER = 0, 2
@@ -92,6 +94,12 @@ class Core(SyncObj):  # type: ignore[misc]
         self._SyncObj__raftCommitIndex = committed
 
     def _SyncObj__sendAppendEntries(self) -> None:
+        """The first leader gives the log its name (history.py) before it sends anything."""
+        journal = self._journal
+        is_first = journal.last_index == self._SyncObj__noopIDx == FIRST_ENTRY > self.raftCommitIndex
+        if is_first and journal[-1].payload == NO_OP:  # nobody has it yet
+            journal.cut_behind(FIRST_ENTRY - 1)
+            journal.add(NO_OP + secrets.token_bytes(NAME_BYTES), FIRST_ENTRY, self.term)
         self.before_append()
         super()._SyncObj__sendAppendEntries()
 

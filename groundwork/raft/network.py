@@ -13,6 +13,7 @@ from groundwork.core.errors import BadInput, ForeignCluster, MetasrvError
 from groundwork.protos.raft.v1 import raft_pb2 as pb
 from groundwork.raft import codec
 from groundwork.raft.config import RaftConfig
+from groundwork.raft.history import History
 from groundwork.raft.storage import ORIGIN
 from groundwork.runtime.disk import exists
 from groundwork.runtime.rpc import MESSAGE_BYTES_MAX
@@ -42,10 +43,11 @@ class Network:
         self._said: dict[str, tuple[Sequence[pb.Message], bytes]] = {}  # by peer: the last, if it is short
         self._running = False
         self._origin = ""  # a replica that was filled by the others has none
+        self._history: History | None = None
 
-    def start(self) -> None:
+    def start(self, history: History | None = None) -> None:
         """Dial the other replicas, and go on dialling."""
-        self._running = True
+        self._running, self._history = True, history
         if exists(path := self._config.data_dir / ORIGIN):
             origin = path.read_text(errors="replace")
             self._origin = origin if origin in self._config.peers else ""  # a damaged one must keep nobody out
@@ -116,7 +118,8 @@ class Network:
         answers = asyncio.Queue[bytes | None]()
         stream = await connect(address, self._config.tls, peer, PURPOSE, answers.put_nowait)
         try:
-            stream.send(self._frame(peer, [pb.Message(hello=pb.Hello(origin=self._origin))]))
+            hello = pb.Hello(origin=self._origin, history=self._history.name if self._history else b"")
+            stream.send(self._frame(peer, [pb.Message(hello=hello)]))
             async with asyncio.timeout(_ANSWER_S):
                 answer = await answers.get()
             if answer is None:
@@ -163,7 +166,7 @@ class Network:
                 codec.check_frame(frame, self._config.cluster_id, peer, self._config.node_id)
                 if peer is None:
                     self._check_origin(frame)
-                    peer = self._admit(frame.from_id, stream)
+                    peer = self._admit(frame, stream)
                 else:
                     messages = frame.messages
                     if len(body) <= _SHORT_BYTES_MAX:
@@ -186,11 +189,14 @@ class Network:
                 "Move the other data_dir aside, and start it with the folder that the kept host made for it"
             )
 
-    def _admit(self, peer: str, stream: Stream) -> str:
+    def _admit(self, first: pb.Frame, stream: Stream) -> str:
+        peer = first.from_id
         if peer not in self._config.others:
             raise BadInput("from_id", f"{peer!r} is not one of the other replicas: {', '.join(self._config.others)}")
         if stream.names is not None and peer not in stream.names:
             raise BadInput("from_id", f"the certificate is for {', '.join(sorted(stream.names))}, not {peer}")
+        if self._history is not None and first.messages:
+            self._history.meet(peer, first.messages[0].hello.history)
         older = self._incoming.get(peer)
         if older is not None:
             older.abort()

@@ -92,7 +92,7 @@ class EmbeddedRaft:
         """Recover from disk and join. Raises Damaged or ForeignCluster with what to do, BadInput for a used folder."""
         network = self._network
         self._replica = Replica(self.config, self._machine, network.send, self._metrics, self._disk, network.backlog)
-        self._network.start()
+        self._network.start(self._replica.history)
         self._tick()
         self._wake()  # the first turn says which term is on disk
 

@@ -21,6 +21,7 @@ from groundwork.raft.confirm import Questions
 from groundwork.raft.core import Core
 from groundwork.raft.filters import Filters
 from groundwork.raft.held import HeldByAll
+from groundwork.raft.history import History
 from groundwork.raft.journal import DiskFull, Membership
 from groundwork.raft.library import now_s
 from groundwork.raft.metrics import RaftMetrics
@@ -52,18 +53,17 @@ class Replica:
         disk = disk or Disk()
         self._storage = open_storage(config, disk)
         self.journal = self._storage.journal
-        snapshot = self._storage.snapshot
+        snapshot, path = self._storage.snapshot, self._storage.snapshot_path
         if snapshot is not None:
-            machine.restore(slices(self._storage.snapshot_path))
+            machine.restore(slices(path))
         self._ballot = Ballot(config, self.journal)
         held = HeldByAll(config.data_dir, self.journal.last_index, disk)
+        self.history = History(config.data_dir, self.journal, disk)
         self._filters = Filters(config, self.journal, self._ballot, held)
         self.core = Core(config, self.journal, self._filters, self._apply, snapshot.index if snapshot else 1)
         self._filters.core, self._filters.backlog = self.core, backlog
-        self._filters.after_next_index = self._after_next_index
-        self.core.before_append = self._divert
+        self._filters.after_next_index, self.core.before_append = self._after_next_index, self._divert
         self.signs = Signs(self.core, self.journal, self._filters, self._ballot, send)
-        path = self._storage.snapshot_path
         self._compaction = Compaction(config, self.core, self.journal, machine, path, disk, snapshot)
         self._sender = SnapshotSender(config, self.core, self._filters, self._compaction, path, disk)
         self._receiver = SnapshotReceiver(config, self.core, self._filters, self._storage, machine, self._installed)
@@ -216,6 +216,7 @@ class Replica:
         try:
             self.journal.sync()
             self._filters.held.keep()
+            self.history.keep(self.core.leader_id)
         except DiskFull as error:
             self._no_space = error
         self._metrics.sync_s.observe(now_s() - began)

@@ -148,19 +148,23 @@ class Hello(_message.Message):
 
     REFUSED_FIELD_NUMBER: _builtins.int
     ORIGIN_FIELD_NUMBER: _builtins.int
+    HISTORY_FIELD_NUMBER: _builtins.int
     refused: _builtins.str
     """why the other side hangs up; in answers only"""
     origin: _builtins.str
     """the replica from whose state this generation began, where the sender knows it"""
+    history: _builtins.bytes
+    """the name of the sender's log, where it knows it: groundwork/raft/history.py"""
     def __init__(
         self,
         *,
         refused: _builtins.str = ...,
         origin: _builtins.str = ...,
+        history: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["origin", b"origin", "refused", b"refused"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["history", b"history", "origin", b"origin", "refused", b"refused"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

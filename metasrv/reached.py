@@ -17,6 +17,7 @@ from groundwork.core.ports import Clock, ObjectStore
 from metasrv.again import ASK_AGAIN_MS, generation_after
 from metasrv.config import MetasrvConfig
 from metasrv.core.machine import Machine
+from metasrv.core.origin import ORIGIN, is_of_another
 from metasrv.core.replicated.audit import Outcome
 
 log = structlog.get_logger()
@@ -65,8 +66,14 @@ class SetBackWatch:
         self._store, self._clock = store, clock
         self._changed = asyncio.Event()
         self._elected_with: Progress | None = None  # None where the cluster had not begun
+        self._is_foreign, self._checked = False, (0, False)
         machine.subscribe(self._applied)
         consensus.on_leadership(self._leadership_changed)
+
+    def store_is_foreign(self) -> None:
+        """Have this replica end: see is_of_another()."""
+        self._is_foreign = True
+        self._changed.set()
 
     def _applied(self, _: int, outcome: Outcome) -> None:
         if outcome.kind != "Reports":  # each flush brings some, and each request to a bucket is paid for
@@ -84,6 +91,7 @@ class SetBackWatch:
         while not went_back:
             await self._changed.wait()
             self._changed.clear()
+            await self._check_origin()
             state, leadership = self._machine.state, self._consensus.leadership()
             if not leadership.is_leader or state.closed:
                 continue
@@ -99,6 +107,29 @@ class SetBackWatch:
             " Stop all metasrv, and on the host with the newest copy run `metasrv begin-again --generation"
             f" {generation_after(self._config, self._machine)}`",
         )
+
+    async def _check_origin(self) -> None:
+        """Before a leader reads or writes a note: that of another cluster would keep the right one from starting."""
+        while not self._is_foreign and self._consensus.leadership().is_leader and self._checked != self._place():
+            try:
+                place, origin = self._place(), (await self._store.get_many([ORIGIN]))[0]
+                state = self._machine.state
+                if origin is None and place[1]:
+                    await self._store.create(ORIGIN, f"{state.first_token} {state.first_token}".encode())
+                self._checked, self._is_foreign = place, self._is_foreign or is_of_another(origin, state)
+            except (AlreadyExists, StoreUnavailable):
+                await self._clock.sleep(ASK_AGAIN_MS)
+        if self._is_foreign:
+            raise BadInput(
+                "data_dir",
+                "it is not of the cluster whose tables are in the object store: one of the two was begun anew, as when"
+                " no host had its disk mounted. Stop all programs, give each metasrv and each sitestore the folder that"
+                " it had before, and start them. Keep the other folders: only they have what was written meanwhile",
+            )
+
+    def _place(self) -> tuple[int, bool]:
+        """The origin is read once in a term, and when the first table is there."""
+        return self._consensus.leadership().term, bool(self._machine.state.tables)
 
     async def _went_back(self, term: int) -> bool:
         """Whether the leader of this term was elected with less than an earlier one has noted."""

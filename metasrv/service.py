@@ -92,6 +92,7 @@ class Service:
         self._faces = Services(parts, self.waits_for, store)
         self._http = (http or served_under(config.tls))(self._faces.http_app(), config.http_listen)
         self._set_back = SetBackWatch(config, self.machine, self.consensus, store, clock)
+        parts.store_is_foreign = self._set_back.store_is_foreign
         self._tasks: list[asyncio.Task[None]] = []
         self._not_begun = ""
         self._rests = False

@@ -21,6 +21,7 @@ from metasrv.api.order_writer import OrderWriter
 from metasrv.api.parts import Parts
 from metasrv.api.reports import REPORTS_MAX, reports_from_wire
 from metasrv.core import commands
+from metasrv.core.origin import ORIGIN, is_of_another
 from metasrv.core.replicated.records import LANES_MAX
 
 log = structlog.get_logger()
@@ -65,9 +66,12 @@ class Nodes(NodesServicer):
             raise Unknown("this replica has no object store")
         try:
             async with asyncio.timeout(PROBE_S):
-                body, marker = await self._store.get_many([key, generations.key_of(1)])
+                body, marker, origin = await self._store.get_many([key, generations.key_of(1), ORIGIN])
         except (TimeoutError, StoreError) as error:
             raise Unknown(f"the object store did not answer: {error}") from error
+        if is_of_another(origin, self._machine.state):
+            self._parts.store_is_foreign()
+            return nodes_pb2.FindProbeReply(found=False)
         if body is not None:
             self._parts.probes_missed = 0
         elif request.most_found:

@@ -1,6 +1,7 @@
 """What the services of one replica share, put together once."""
 
 import asyncio
+from collections.abc import Callable
 
 from groundwork.core.consensus import Consensus
 from groundwork.core.errors import Unknown
@@ -31,6 +32,7 @@ class Parts:
         self.forwarder = Forwarder(consensus, self.peers)
         self.feeds = StateFeeds(machine)
         self.frontends = Frontends()
+        self.store_is_foreign: Callable[[], None] = lambda: None  # ends this replica
         self.probes_missed = 0  # in a row, of those that most replicas found
         self.poke = asyncio.Event()  # wakes the leader's loop: there may be something to decide
         self.given_up = asyncio.Event()  # the metadata that were exported are in the object store

@@ -2,10 +2,14 @@
 
 import asyncio
 import shutil
+from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
+from groundwork.client.replica_calls import ReplicaCalls
+from groundwork.client.same_store import check_same_store
 from groundwork.core.errors import BadInput
 from groundwork.objects.directory import DirectoryStore
 from groundwork.raft.again import NextGeneration
@@ -14,8 +18,10 @@ from groundwork.raft.storage import open_storage
 from groundwork.runtime.disk import Disk
 from metasrv import reached
 from metasrv.config import MetasrvConfig
+from metasrv.core.origin import ORIGIN
 from metasrv.main import raft_config
 from tests.integration.metasrv.world import (
+    CLUSTER,
     CPU,
     client,
     configs,
@@ -115,3 +121,35 @@ def test_p1_nobody_begins_again_from_a_folder_that_got_nothing_yet(tmp_path: Pat
     open_storage(raft_config(config, rejoin=True), Disk()).close()
     with pytest.raises(BadInput, match="has got nothing yet"):
         NextGeneration(config, incomplete=True).state()
+
+
+async def test_p1_metadata_that_began_anew_leave_the_former_store_alone(tmp_path: Path) -> None:
+    """No disk was mounted, and then that of the stores. The new cluster took the regions, and stopped the right one."""
+    right, anew = configs(tmp_path / "right", 1)[0], configs(tmp_path / "anew", 1)[0]
+    await _make_tables(right, "cpu", "salaries")
+    await _make_tables(anew, "cpu")
+    mixed = replace(anew, object_store=right.object_store)
+    async with replica(mixed, embedded(mixed)) as service, asyncio.timeout(10):
+        with pytest.raises(BadInput, match="begun anew"):
+            await service.failed()
+    await _make_tables(right, "more")
+
+
+async def test_p1_a_replica_whose_store_becomes_that_of_another_beginning_ends(tmp_path: Path) -> None:
+    """The stores got their disks back while the new cluster ran. Its datanodes went on in the regions of the former."""
+    right, anew = configs(tmp_path / "right", 1)[0], configs(tmp_path / "anew", 1)[0]
+    await _make_tables(right, "cpu")
+    await _make_tables(anew, "cpu")
+    origin = Path(anew.object_store.directory, ORIGIN)
+    store = DirectoryStore(Path(anew.object_store.directory), InlineWorkers())
+    calls = ReplicaCalls([anew.listen], CLUSTER)
+    async with replica(anew, embedded(anew)) as service, AsyncExitStack() as stack, asyncio.timeout(10):
+        stack.push_async_callback(calls.close)
+        await _noted(anew, (await leader_of([service])).machine.state.revision)
+        await asyncio.to_thread(origin.write_bytes, b"1" + await store.get(ORIGIN))
+        await check_same_store(store, calls)  # damage ends nobody
+        shutil.copy(Path(right.object_store.directory, ORIGIN), origin)
+        with pytest.raises(BadInput, match="does not find what was just written"):
+            await check_same_store(store, calls)
+        with pytest.raises(BadInput, match="begun anew"):
+            await service.failed()

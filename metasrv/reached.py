@@ -114,8 +114,8 @@ class SetBackWatch:
             try:
                 place, origin = self._place(), (await self._store.get_many([ORIGIN]))[0]
                 state = self._machine.state
-                if origin is None and place[1]:
-                    await self._store.create(ORIGIN, f"{state.first_token} {state.first_token}".encode())
+                if origin is None and place[1] and not await self._name_store(state.first_token):
+                    break  # a full store still has the notes
                 self._checked, self._is_foreign = place, self._is_foreign or is_of_another(origin, state)
             except (AlreadyExists, StoreUnavailable):
                 await self._clock.sleep(ASK_AGAIN_MS)
@@ -126,6 +126,16 @@ class SetBackWatch:
                 " no host had its disk mounted. Stop all programs, give each metasrv and each sitestore the folder that"
                 " it had before, and start them. Keep the other folders: only they have what was written meanwhile",
             )
+
+    async def _name_store(self, first_token: int) -> bool:
+        """False where the store does not take the origin: it is tried again. Raises AlreadyExists."""
+        try:
+            await self._store.create(ORIGIN, f"{first_token} {first_token}".encode())
+        except StoreUnavailable:
+            await self._clock.sleep(ASK_AGAIN_MS)
+            self._changed.set()
+            return False
+        return True
 
     def _place(self) -> tuple[int, bool]:
         """The origin is read once in a term, and when the first table is there."""

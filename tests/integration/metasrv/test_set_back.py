@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from groundwork.client.replica_calls import ReplicaCalls
 from groundwork.client.same_store import check_same_store
-from groundwork.core.errors import BadInput
+from groundwork.core.errors import BadInput, StoreUnavailable
 from groundwork.objects.directory import DirectoryStore
 from groundwork.raft.again import NextGeneration
 from groundwork.raft.journal import Membership
@@ -72,6 +72,24 @@ async def test_p1_metadata_that_went_back_give_out_no_id_again(tmp_path: Path, m
             with pytest.raises(BadInput, match=r"older copies.*begin-again --generation 2"):
                 await service.failed()
         assert max(_notes(config)) == reached.WENT_BACK.revision, "else restarts add to the state, until it seems sound"
+
+
+class _FullStore(DirectoryStore):
+    async def create(self, key: str, body: bytes | memoryview) -> None:
+        raise StoreUnavailable("the disk is full")
+
+
+async def test_p1_metadata_that_went_back_end_in_a_store_that_cannot_take_its_origin(tmp_path: Path) -> None:
+    """P1: the leader tried for ever to write the origin, and read no note meanwhile."""
+    config = configs(tmp_path, 1)[0]
+    await _make_tables(config, "cpu")
+    store = DirectoryStore(Path(config.object_store.directory), InlineWorkers())
+    await reached.note(store, 1, reached.Progress(1_000_000))
+    await store.delete([ORIGIN])
+    async with replica(config, embedded(config), _FullStore(store.root, InlineWorkers())) as service:
+        with pytest.raises(BadInput, match="older copies"):
+            async with asyncio.timeout(10):
+                await service.failed()
 
 
 async def test_p1_the_next_leader_ends_too(tmp_path: Path) -> None:

@@ -31,7 +31,10 @@ class Metrics:
             registry=self.registry,
         )
         self.write_seconds = Histogram(
-            "frontend_write_seconds", "Time to answer a write", buckets=_SECONDS, registry=self.registry
+            "frontend_write_seconds",
+            "Time to answer a write; one in SQL counts in frontend_query_seconds instead",
+            buckets=_SECONDS,
+            registry=self.registry,
         )
         self.query_seconds = Histogram(
             "frontend_query_seconds", "Time to answer a statement", buckets=_SECONDS, registry=self.registry

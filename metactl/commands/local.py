@@ -260,9 +260,11 @@ def down(folder: Path, wipe: bool, yes: bool) -> None:
 def standalone(folder: Path | None, store: str, store_endpoint: str, log_store: str, log_brokers: str,
                port: int | None, users: Path | None, yes: bool) -> None:  # fmt: skip
     """Run the whole database in one process: for one machine, and to begin with. Ctrl-C ends it."""
-    from metactl.local.standalone import start
+    from metactl.local.standalone import check_same_log, start
 
     objects, kafka = objects_of(None, store, store_endpoint), kafka_of(log_store, log_brokers)
+    if click.get_current_context().get_parameter_source("log_store") is ParameterSource.COMMANDLINE and folder:
+        check_same_log(kafka, folder)
     sys.exit(start(folder, port, objects, kafka, users, console(), yes))
 
 

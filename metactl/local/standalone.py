@@ -124,8 +124,6 @@ def _run(
         check_lived_in(replica.object_store)
     elif replica.state == "replicas" and not exists(Path(replica.data_dir) / "raft" / "journal"):
         check_none_lives_in(replica.object_store)
-    if kafka is not None:  # checked before a move, for which the standalone is stopped
-        _check_brokers(kafka, datanode_agent.config.load(files[1]).kafka, folder)
     if objects is not None and replica.object_store != objects:
         own = Path(replica.object_store.directory).is_relative_to(folder.resolve()) or replica.object_store.sites
         if replica.state != "store" or not own:
@@ -166,14 +164,19 @@ def _make_known(context: SavedContext) -> list[str]:
     return []
 
 
-def _check_brokers(named: KafkaConfig, held: KafkaConfig | None, folder: Path) -> None:
-    """The settings count, and not the options. Raises BadInput where these mean another log."""
-    if held is None:
-        raise BadInput("--log", f"{folder} has its settings already, and its log beside the objects: a backup that is"
-                       " restored into a new standalone moves it")  # fmt: skip
-    if set(named.bootstrap_servers).isdisjoint(held.bootstrap_servers):
-        said = f"{folder} has its settings already, with {','.join(held.bootstrap_servers)}"
-        raise BadInput("--log-brokers", f"{said}: leave out --log, or change its datanode.toml")
+def check_same_log(named: KafkaConfig | None, folder: Path) -> None:
+    """Once it has settings, they count, and not `--log`. Raises BadInput where that means another log."""
+    if not exists(file := folder / SETTINGS[1]):
+        return
+    held, said = datanode_agent.config.load(file).kafka, f"{folder} has its settings already"
+    if (named is None) != (held is None):
+        where = "in Kafka" if held else "beside the objects"
+        raise BadInput(
+            "--log", f"{said}, and its log {where}: a backup that is restored into a new standalone moves it"
+        )
+    if named and held and set(named.bootstrap_servers).isdisjoint(held.bootstrap_servers):
+        brokers = ",".join(held.bootstrap_servers)
+        raise BadInput("--log-brokers", f"{said}, with {brokers}: leave out --log, or change its datanode.toml")
 
 
 def _check_free(port: int) -> None:

@@ -65,6 +65,13 @@ def test_other_brokers_are_not_passed_over(tmp_path: Path) -> None:
     assert (done.returncode, "has its settings already" in done.stderr) == (2, True), done.stderr
 
 
+def test_a_log_beside_the_objects_is_not_passed_over(tmp_path: Path) -> None:
+    """Who took that for a move went on in Kafka, and might have shut his brokers down."""
+    prepared(tmp_path / "data", kafka=KafkaConfig((f"127.0.0.1:{free_ports(1)[0]}",)))
+    done = metactl(tmp_path, "standalone", "--data", "data", "--log=objects", timeout_s=60)
+    assert (done.returncode, "its log in Kafka" in done.stderr) == (2, True), done.stderr
+
+
 @pytest.mark.parametrize("lacks", ["its brokers", "a port"])
 def test_who_cannot_serve_does_not_take_over(tmp_path: Path, lacks: str) -> None:
     """It ended the standalone that ran elsewhere, and then itself: nobody served."""

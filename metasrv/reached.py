@@ -14,6 +14,7 @@ import structlog
 from groundwork.core.consensus import Consensus, Leadership
 from groundwork.core.errors import AlreadyExists, BadInput, NotLeader, StoreUnavailable
 from groundwork.core.ports import Clock, ObjectStore
+from groundwork.objects import generations
 from metasrv.again import ASK_AGAIN_MS, generation_after
 from metasrv.config import MetasrvConfig
 from metasrv.core.machine import Machine
@@ -50,10 +51,19 @@ async def note(store: ObjectStore, generation: int, progress: Progress) -> None:
     """That this was committed. Only lower notes are deleted. Raises StoreUnavailable."""
     folder = _folder(generation)
     key = f"{folder}{progress.revision:020d}" + (f"-{progress.next_table_id}" if progress.next_table_id else "")
+    notes = await store.list(folder)
+    if not notes:
+        await _check_not_empty(store)
     with contextlib.suppress(AlreadyExists):  # an earlier try has landed
         await store.create(key, b"")
     # One more stays, for a list that is read while this one comes.
-    await store.delete([older for older in await store.list(folder) if older < key and _NAME.search(older)][:-1])
+    await store.delete([older for older in notes if older < key and _NAME.search(older)][:-1])
+
+
+async def _check_not_empty(store: ObjectStore) -> None:
+    """Raises StoreUnavailable where no cluster has begun. What is put there would end one that begins later."""
+    if not await store.list(generations.PREFIX):
+        raise StoreUnavailable(f"the object store is empty, and holds no {generations.PREFIX}")
 
 
 class SetBackWatch:
@@ -130,6 +140,7 @@ class SetBackWatch:
     async def _name_store(self, first_token: int) -> bool:
         """False where the store does not take the origin: it is tried again. Raises AlreadyExists."""
         try:
+            await _check_not_empty(self._store)
             await self._store.create(ORIGIN, f"{first_token} {first_token}".encode())
         except StoreUnavailable:
             await self._clock.sleep(ASK_AGAIN_MS)

@@ -109,9 +109,9 @@ async def test_a_leader_goes_on_without_the_object_store(stage: Stage) -> None:
     """The note follows when the store is back."""
     async with stage.leader() as node:
         await until(lambda: stage.note(1) in stage.store.bucket.objects, "the first note")
-        stage.store.faults.unreachable, creates = True, stage.store.bucket.creates
+        stage.store.faults.unreachable, lists = True, stage.store.bucket.lists
         await node.propose(TAKE_AN_ID)
-        await until(lambda: stage.store.bucket.creates > creates, "a note fails")
+        await until(lambda: stage.store.bucket.lists > lists, "a note fails")
         await node.propose(TAKE_AN_ID)
         stage.store.faults.heal()
         await until(lambda: stage.note(3) in stage.store.bucket.objects, "the last note")

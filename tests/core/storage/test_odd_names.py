@@ -4,6 +4,7 @@ from pathlib import Path
 
 from groundwork.core.ids import Lane
 from groundwork.lanes.objects import ObjectsLog
+from groundwork.objects import generations
 from groundwork.objects.directory import DirectoryStore
 from groundwork.runtime.clock import SystemClock
 from metasrv.reached import REACHED, Progress, note
@@ -25,6 +26,7 @@ async def test_a_lane_is_trimmed(tmp_path: Path) -> None:
 async def test_the_revision_is_noted(tmp_path: Path) -> None:
     """The leader takes BadInput for the end of its cluster."""
     store = DirectoryStore(tmp_path, InlineWorkers())
+    await generations.begin(store, "a" * 32, 1)
     await note(store, 1, Progress(1))
     (tmp_path / f"{REACHED}{1:010d}/{1:020d} (copy)").touch()
     for revision in (2, 3):

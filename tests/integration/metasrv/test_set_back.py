@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
+from structlog.testing import capture_logs
 
 from groundwork.client.replica_calls import ReplicaCalls
 from groundwork.client.same_store import check_same_store
@@ -171,3 +172,20 @@ async def test_p1_a_replica_whose_store_becomes_that_of_another_beginning_ends(t
             await check_same_store(store, calls)
         with pytest.raises(BadInput, match="begun anew"):
             await service.failed()
+
+
+async def test_a_leader_puts_nothing_into_an_empty_store(tmp_path: Path) -> None:
+    """The store was lost, or mistyped. What the leader left there ended the new cluster that a backup was meant for."""
+    former, anew = configs(tmp_path / "former", 1)[0], configs(tmp_path / "anew", 1)[0]
+    await _make_tables(former, "cpu", "salaries", "more")
+    astray = replace(former, object_store=anew.object_store)
+    with capture_logs() as logged:
+
+        async def has_tried() -> bool:
+            return bool(_notes(astray)) or any(line["event"] == "revision_not_noted" for line in logged)
+
+        async with replica(astray, embedded(astray)):
+            await eventually(has_tried)
+    assert await DirectoryStore(Path(anew.object_store.directory), InlineWorkers()).list("") == []
+    await _make_tables(anew, "cpu")
+    await _make_tables(anew, "later")

@@ -65,6 +65,11 @@ def schedule(
     They ask the cluster that this command is told of.
     """
     speed(rate)
+    for option in ("endpoint", "rate"):
+        if not place and ctx.get_parameter_source(option) is click.core.ParameterSource.COMMANDLINE:
+            raise BadInput(
+                f"--{option}", "it counts only with a PLACE: name that, too, and the options that shall stay"
+            )
     written = _written(settings(ctx), place, {"BACKUP_ENDPOINT": endpoint, "BACKUP_RATE": rate}) if place else ""
     _schedule(ctx, "backup", when, written, printed, yes)
 

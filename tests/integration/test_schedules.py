@@ -33,6 +33,14 @@ def test_the_server_of_the_backups_is_not_that_of_the_cluster(tmp_path: Path) ->
     ]
 
 
+@pytest.mark.parametrize("option", ["--endpoint=https://new.example.net", "--rate=5MB"])
+def test_an_option_without_a_place_is_refused(tmp_path: Path, option: str) -> None:
+    """It was passed over without a word, and backups went on to the former server."""
+    done = in_process(tmp_path, "backup", "schedule", "always", option, "--print")
+    assert (done.returncode, done.stdout) == (2, "")
+    assert "it counts only with a PLACE" in done.stderr
+
+
 @pytest.mark.skipif(Path(RUNNING).exists(), reason="systemd runs here")
 @pytest.mark.parametrize("command", ["backup schedule", "backup schedule nightly kept", "proof schedule nightly"])
 def test_where_systemd_does_not_run(tmp_path: Path, command: str) -> None:

@@ -200,6 +200,17 @@ groups:
             metactl doctor                        # which of these it is, and who is away
             dmesg --level=err,warn | tail         # on its host, where the disk hangs
           runbook_url: http://localhost:8000/docs/alerts.html#replicahasnovote
+      - alert: ReplicaWithoutEtcd
+        # Replicas with a log of their own have ReplicaHasNoVote.
+        expr: metasrv_leader_known == 0 unless metasrv_raft_no_vote
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          means: This replica runs, and hears of no leader from etcd. It cannot take over when the leader is lost.
+          look: The way from its host to `etcd.endpoints`, and its certificate or password for etcd.
+          do: |-
+            metactl doctor                        # what etcd answers to it
+          runbook_url: http://localhost:8000/docs/alerts.html#replicawithoutetcd
       - alert: ReplicaDiskSlow
         expr: rate(metasrv_raft_sync_seconds_sum[5m]) / rate(metasrv_raft_sync_seconds_count[5m]) > 0.1
         for: 15m

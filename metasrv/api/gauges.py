@@ -71,6 +71,7 @@ def refresh_gauges(parts: Parts) -> None:
     metrics.lease_s.set(state.config.lease_ms / 1000)
     leadership = parts.consensus.leadership()
     metrics.leader.set(1 if leadership.is_leader else 0)
+    metrics.leader_known.set(leadership.leader_id is not None)
     metrics.frontends.set(parts.frontends.connected)
     metrics.term.set(leadership.term)
     metrics.revision.set(state.revision)

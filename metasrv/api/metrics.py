@@ -68,6 +68,7 @@ class Metrics:
         self.proof_faults = gauge("metasrv_proof_faults", "What the last proof found wrong, by its kind", ["kind"])
         self.in_flight = gauge("metasrv_proposals_in_flight", "Commands proposed and not yet applied")
         self.leader = gauge("metasrv_leader", "1 on the replica that leads, else 0")
+        self.leader_known = gauge("metasrv_leader_known", "1 while this replica knows who leads, else 0")
         self.frontends = gauge("metasrv_frontends", "Frontends that hear of routes from this replica")
         self.frontends_elsewhere = gauge(
             "metasrv_frontends_elsewhere",

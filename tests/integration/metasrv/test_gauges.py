@@ -121,3 +121,17 @@ def test_a_lane_that_nobody_needs_any_more_is_not_counted() -> None:
     state = world.machine.state
     assert [state.is_finished(lane) for lane in state.lanes if state.is_over(lane)] == [True, True]
     assert run_sim(_gauge(world, 'metasrv_lanes{standing="over"}')) == 0
+
+
+@pytest.mark.parametrize("leader_id", ["metasrv-2", None])
+def test_a_follower_says_whether_it_knows_a_leader(leader_id: str | None) -> None:
+    """With the state in etcd there is no metric of Raft. Two replicas were cut off from it, and no alert came."""
+    world, metrics = World(), Metrics()
+
+    async def shown() -> bytes:
+        consensus = SoloConsensus(world.machine, "metasrv-1")
+        consensus.set_leader(False, leader_id)
+        refresh_gauges(Parts(configs(Path(), 1)[0], SimClock(), world.machine, consensus, metrics))
+        return metrics.render()
+
+    assert f"metasrv_leader_known {float(leader_id is not None)}".encode() in run_sim(shown())

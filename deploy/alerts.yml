@@ -339,10 +339,12 @@ groups:
           runbook_url: http://localhost:8000/docs/alerts.html#backuptooold
       - alert: BackupsStopped
         # The median is the usual time between two backups: the age a minute before each new one.
+        # The age of the log is gone after `metactl stop-expecting log`.
         expr: >-
           max(resets(metasrv_backup_age_seconds{kind="backup"}[2d])) > 10
           and max(metasrv_backup_age_seconds{kind="backup"} and on(instance) topk(1, metasrv_leader)) > 60
           unless (min(metasrv_backup_age_seconds{kind="log"}) < 30 and min(metasrv_backup_age_seconds{kind="backup"}) < 3600)
+          unless (count(last_over_time(metasrv_backup_age_seconds{kind="log"}[2d])) unless count(metasrv_backup_age_seconds{kind="log"}))
           unless min(metasrv_backup_age_seconds{kind="backup"}) < 60 + 1.5 * quantile_over_time(0.5,
           (min(metasrv_backup_age_seconds{kind="backup"} offset 1m) and min(metasrv_backup_age_seconds{kind="backup"}) < 60)[2d:1m])
         for: 1m
@@ -353,6 +355,7 @@ groups:
           do: |-
             systemctl status metasrv-backup-follow
             systemctl restart metasrv-backup-follow
+            metactl stop-expecting log            # only if you have ended the follower for good
           runbook_url: http://localhost:8000/docs/alerts.html#backupsstopped
       - alert: LogNotCopied
         # Backups come often, or within the last day the log was copied well behind one. With Kafka it never is.

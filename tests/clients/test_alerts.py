@@ -177,6 +177,15 @@ def test_backups_are_late_by_their_own_rhythm(tmp_path: Path, every: int, is_log
     _check_one(tmp_path, "BackupsStopped", series, {last - 1: False, last + late: True})
 
 
+def test_a_follower_that_is_expected_no_more_raises_no_alert(tmp_path: Path) -> None:
+    """After `metactl stop-expecting log` it went on for two days."""
+    series = {
+        'metasrv_backup_age_seconds{kind="backup"}': 12 * "9 0 " + "60+60x16",
+        'metasrv_backup_age_seconds{kind="log"}': "5x23 60+60x8 stale",
+    }
+    _check_one(tmp_path, "BackupsStopped", series, {31: True, 34: False, 40: False})
+
+
 def _check_one(folder: Path, name: str, series: dict[str, str], comes: dict[int, bool]) -> None:
     """`comes` says for some minutes whether the alert is raised then."""
     [rule] = [one for one in rules() if one["alert"] == name]

@@ -10,9 +10,9 @@ groups:
         labels: {severity: critical}
         annotations:
           means: Nobody decides. Datanodes serve until their leases end, and none that is lost is failed over.
-          look: Two of three replicas must run and reach each other on their `listen` ports.
+          look: Two of three replicas must run and reach each other on their `listen` ports. Where the state is in etcd, that may be away or full instead.
           do: |-
-            metactl status                        # which replicas answer
+            metactl doctor                        # which replicas do not answer, or what the others wait for
             systemctl restart metasrv             # on the hosts of those that do not
             journalctl -u metasrv -n 20           # there, where that does not help
           runbook_url: http://localhost:8000/docs/alerts.html#metasrvhasnoleader
@@ -262,7 +262,7 @@ groups:
           means: A certificate ends within two weeks. Then nobody talks to this process any more, and it talks to nobody.
           look: The label `file` says which one, on the host of this process. One for Kafka or etcd is renewed by whoever signed it.
           do: |-
-            metactl doctor                        # all that end soon
+            metactl doctor                        # all that end soon, except those for Kafka and etcd
             metactl pki renew                     # where the authority is; then copy the files to where the old ones are
           runbook_url: http://localhost:8000/docs/alerts.html#certificateendssoon
       - alert: CertificateEnds
@@ -412,7 +412,7 @@ groups:
         labels: {severity: warning}
         annotations:
           means: The last proof found damage in a backup or in the copied log, or the loss of a site would cost something.
-          look: The page of that proof, under `proofs/` in PLACE. It names each region, and up to ten damaged objects of the log. A proof that could not open its backup has no page, and its own output says why.
+          look: The page of that proof, under `proofs/` in PLACE. It names each region, and up to ten damaged objects of the log. Delete those objects after the new backup, or the next proof fails, too. A proof that could not open its backup has no page, and its own output says why.
           do: |-
             metactl doctor                        # which of the two
             metactl backup create PLACE           # a new one

@@ -10,16 +10,17 @@ No file is made to reach over a long gap in time beside which rows still come. O
 in a file that overlaps all later ones: none of them could expire, and a scan would have to hold them all at once.
 """
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from heapq import heappop, heappush
 from itertools import groupby, pairwise
-from operator import itemgetter
+from math import isqrt
+from operator import attrgetter, itemgetter
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from groundwork.core.manifest import Sst, in_order, of_times
+from groundwork.core.manifest import Sst, columns_of, in_order, of_times
 
 Unit = list[Sst]  # merged as a whole, or not at all
 
@@ -42,14 +43,34 @@ class Group(NamedTuple):
 
 def grouped(files: Iterable[Sst], gap: int = 0) -> list[Group]:
     """In the order of time. With a `gap`, files that are no further apart than that count as overlapping."""
-    groups: list[Group] = []
-    for sst in sorted(files, key=lambda s: s.min_ts):
-        if groups and sst.min_ts <= groups[-1].max_ts + gap:
-            last = groups.pop()
-            groups.append(Group([*last.ssts, sst], last.min_ts, max(last.max_ts, sst.max_ts)))
-        else:
-            groups.append(Group([sst], sst.min_ts, sst.max_ts))
-    return groups
+    groups, ssts, end = list[Group](), list[Sst](), 0
+    for sst in sorted(files, key=attrgetter("min_ts")):
+        if ssts and sst.min_ts > end + gap:
+            groups.append(Group(ssts, ssts[0].min_ts, end))
+            ssts = []
+        if not ssts or sst.max_ts > end:
+            end = sst.max_ts
+        ssts.append(sst)
+    return [*groups, Group(ssts, ssts[0].min_ts, end)] if ssts else []
+
+
+def condensed(files: Iterable[Sst], file_bytes_max: int, far: int) -> list[Sst]:
+    """The same for the choice of a merge, which then takes far less time. `far` is FAR_S in their unit.
+
+    A full file that overlaps none and has no deletions only keeps others apart. So one stands for each run of such.
+    """
+
+    def is_done(group: Group) -> bool:
+        return len(group.ssts) == 1 and group.ssts[0].bytes >= _full(file_bytes_max) and not group.ssts[0].deletions
+
+    left = list[Sst]()
+    for done, groups in groupby(grouped(files), key=is_done):
+        some = [sst for group in groups for sst in group.ssts]
+        if done:
+            eras = [(max(era.ssts, key=attrgetter("max_order")), era) for era in grouped(some, far)]
+            some = [replace(newest, min_ts=era.min_ts, max_ts=era.max_ts) for newest, era in eras]
+        left += some
+    return left
 
 
 def sliced(group: Group) -> Iterator[Group]:
@@ -79,6 +100,17 @@ def weighed(sst: Sst, columns: int) -> Sst:
     return replace(sst, bytes=footer_bytes) if footer_bytes > sst.bytes else sst
 
 
+def width(sst: Sst, columns: int, beside: Mapping[str, int]) -> int:
+    """The columns by which it is weighed: its own, or as many as a merge found in it and its neighbours together."""
+    return min(columns, beside[sst.key]) if sst.key in beside else columns_of(sst.key, columns)
+
+
+def columns_max(widths: Mapping[Sst, int], file_bytes_max: int) -> int:
+    """How many columns these files may have together, if their merge is to take no more than it was chosen for."""
+    allowed = max(file_bytes_max, size_of(weighed(sst, columns) for sst, columns in widths.items()))
+    return max(min(widths.values()), isqrt(allowed * FOOTER_SHARE // sum(sst.rows for sst in widths)))
+
+
 def tier_of(size: int) -> int:
     """The tier of a file: 0 up to 64 KiB, and one more for each factor of four."""
     tier, limit = 0, TIER_LOWEST_BYTES
@@ -102,8 +134,7 @@ def choose(files: Collection[Sst], files_max: int, file_bytes_max: int, far: int
                 if _is_worth(LATE_SHARE, chosen) and not _would_tie(chosen, group):
                     return chosen
                 run = run[run.index([chosen[-1]]) :]
-    # A merged file is never quite full. If it counted as small, each flush would be merged with the last such file.
-    for tier, run in (found for part in _parts(files, far) for found in _runs(part, file_bytes_max // 2)):
+    for tier, run in (found for part in _parts(files, far) for found in _runs(part, _full(file_bytes_max))):
         of_tier = sum(tier_of(size_of(unit)) == tier for unit in run)
         if of_tier > files_max or len(run) > TIER_FACTOR * files_max:
             # More rows come to the times of the newest: a large file there would be merged with them at each question.
@@ -112,6 +143,11 @@ def choose(files: Collection[Sst], files_max: int, file_bytes_max: int, far: int
             if chosen:
                 return in_order(chosen)
     return []
+
+
+def _full(file_bytes_max: int) -> int:
+    """A merged file is never quite full. If it counted as small, each flush would be merged with the last such file."""
+    return file_bytes_max // 2
 
 
 def _is_worth(share: int, files: Sequence[Sst]) -> bool:
@@ -184,7 +220,7 @@ def expired(files: Collection[Sst], before: int) -> list[Sst]:
 
 def in_the_way(files: Collection[Sst], before: int) -> list[Sst]:
     """A file to write anew without its expired rows, since it keeps more than its own size from going; or none."""
-    across = [file for file in in_order(files) if file.min_ts < before <= file.max_ts][:1]
+    across = in_order(file for file in files if file.min_ts < before <= file.max_ts)[:1]
     if not across or not are_oldest(across, files):
         return []
     freed = size_of(expired([file for file in files if file not in across], before)) - size_of(expired(files, before))

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from datanode_agent.core.compaction import Group, are_oldest, grouped, size_of
 from groundwork.core.manifest import Sst, in_order
-from groundwork.core.table import TIME_MAX, TIME_MIN
+from groundwork.core.table import COLUMNS_MAX, TIME_MAX, TIME_MIN
 
 FILES_MAX = 40  # of one step: a merge holds some megabytes of each
 READ_MAX = 4  # times `file_bytes_max`: what a step reads, and what it writes at most
@@ -35,6 +35,7 @@ class Merge(NamedTuple):
     ssts: list[Sst]
     until: int = TIME_MAX
     cuts: tuple[int, ...] = ()
+    columns_max: int = COLUMNS_MAX  # it is given up where the files have more together
 
     def bytes_expected(self) -> int:
         """Of the new files, if each deletion takes a row along, and no row is there twice."""

@@ -8,6 +8,7 @@ import asyncio
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from functools import partial
 from typing import Any, TypeVar
 
 import msgspec
@@ -20,7 +21,7 @@ from datanode_agent.core.region_state import RegionState
 from datanode_agent.engine.context import Context
 from datanode_agent.engine.manifests import Fenced, Manifests
 from datanode_agent.engine.memtable import Frozen, stack
-from datanode_agent.engine.new_files import Target, carry_out
+from datanode_agent.engine.new_files import SPARSE_LEVEL, Target, TooWide, carry_out
 from datanode_agent.engine.old_files import OldFiles
 from datanode_agent.engine.region import OWNS, Region
 from datanode_agent.engine.slots import Slot
@@ -175,9 +176,9 @@ class Flusher:
         return await self._create(region, target, lambda: stack(parts, table.schema))
 
     def _target(self, region_id: int, table: Table, epoch: int, level: int, oldest: bool) -> Target:
-        return Target(
-            table.schema, region_id, self._context.unique(), epoch, level, oldest, self._context.expires_below(table)
-        )
+        name, expires_below = self._context.unique(), self._context.expires_below(table)
+        sparse = self._context.level >= SPARSE_LEVEL
+        return Target(table.schema, region_id, name, epoch, level, oldest, expires_below, sparse)
 
     async def widen(self, region: Region) -> None:
         """Commit a newer schema before the first entry in it: the store alone must be able to read the lane.
@@ -250,7 +251,7 @@ class Flusher:
     # ---------------------------------------------------------------- compaction
 
     async def compact(self, region: Region, files_max: int | None = None) -> bool:
-        """Merge files of like size where there are more than that; whether anything was merged.
+        """Merge files of like size where there are more than that; whether there may be more to do.
 
         Raises Fenced, Damaged, StoreUnavailable, NotFound where a file is gone.
         """
@@ -285,6 +286,9 @@ class Flusher:
                 if region.stays_in(stay) and self._context.lease.valid():
                     raise
                 return False  # its next owner may delete them
+            except TooWide as found:
+                region.widths |= {key: max(found.columns, region.widths.get(key, 0)) for key in keys}
+                return True  # the next choice knows that
             added = await self._put_all(region, made)
             del made  # its room on the disk is free before the slot is
             with slot.waiting_for_manifest():
@@ -318,6 +322,7 @@ class Flusher:
             region.stand_on(written)
         now_ms = self._context.clock.now_ms()
         region.doomed += [(now_ms, key) for key in sorted(keys)]
+        region.widths = {key: columns for key, columns in region.widths.items() if key not in keys}
 
     async def expire(self, region: Region) -> None:
         """Let go of the files whose rows are all past the table's time to live. Raises Fenced."""
@@ -338,9 +343,14 @@ class Flusher:
         if region.manifest is None or region.state is not RegionState.SERVING:
             return None
         config, real = self._context.config, {sst.key: sst for sst in region.manifest.ssts}
-        files = [compaction.weighed(sst, len(region.schema.columns)) for sst in real.values()]
+        width = partial(compaction.width, columns=len(region.schema.columns), beside=region.widths)
+        files = [compaction.weighed(sst, width(sst)) for sst in real.values()]
         far = compaction.FAR_S * 10**9 // TIME_UNITS_NS[region.schema.time.type]
-        due = compaction.choose(files, config.files_max if files_max is None else files_max, config.file_bytes_max, far)
+        few = compaction.condensed(files, config.file_bytes_max, far)
+        due = compaction.choose(few, config.files_max if files_max is None else files_max, config.file_bytes_max, far)
         due = due or compaction.in_the_way(files, self._context.expires_below(region.table))
-        merge = Merge(due) if due else next_step(files, config.file_bytes_max, files_max == 0, self._context.level)
-        return merge and merge._replace(ssts=[real[sst.key] for sst in merge.ssts])
+        merge = Merge(due) if due else next_step(few, config.file_bytes_max, files_max == 0, self._context.level)
+        if merge is None:
+            return None
+        widths = {real[sst.key]: width(sst) for sst in merge.ssts}
+        return merge._replace(ssts=[*widths], columns_max=compaction.columns_max(widths, config.file_bytes_max))

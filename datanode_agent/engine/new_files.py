@@ -27,11 +27,20 @@ from datanode_agent.engine.reading import FileSource, Footers, RowGroups, Wanted
 from datanode_agent.engine.sst import SstWriter, by_window, own_dictionaries, write_sst
 from groundwork.core.manifest import Sst, sst_key
 from groundwork.core.ports import Workers
-from groundwork.core.table import TIME_MAX, TIME_MIN, Schema
+from groundwork.core.table import COLUMNS_MAX, TIME_MAX, TIME_MIN, Schema
 from groundwork.runtime.spool import Spool
 
 FLUSH_VALUES = 16 << 20  # that a flush merges at once, absent ones included
+SPARSE_LEVEL = 2  # the feature level from which each flush leaves out empty columns, and names count the others
 Made = list[tuple[memoryview, Sst]]
+
+
+class TooWide(Exception):
+    """The files of a merge have more columns together than it was chosen for."""
+
+    def __init__(self, columns: int) -> None:
+        super().__init__(columns)
+        self.columns = columns
 
 
 class Target(NamedTuple):
@@ -44,6 +53,7 @@ class Target(NamedTuple):
     level: int  # 0 of a flush
     oldest: bool  # no other SST has older rows
     expires_below: int
+    sparse: bool = False  # see SPARSE_LEVEL
 
     def keeps(self, rows: pa.Table) -> pa.Table:
         """Of merged rows. Deletions and expired ones stay only while older rows are elsewhere."""
@@ -53,19 +63,20 @@ class Target(NamedTuple):
 
     def key(self, number: int) -> str:
         """Of one of the files."""
-        return sst_key(self.region_id, self.epoch, f"{self.name}-{number}")
+        columns = len(self.schema.columns) if self.sparse else 0
+        return sst_key(self.region_id, self.epoch, f"{self.name}-{number}", columns)
 
     def write(self, rows: pa.Table) -> list[tuple[bytes, Sst]]:
         """Merged; none where no row is left."""
         made: list[tuple[bytes, Sst]] = []
-        for some, schema in _in_turns(rows, self.schema):
-            kept = self._replace(oldest=self.oldest and not made).keeps(merged(coded(some, schema), schema))
-            for piece in by_window(kept, schema):
-                made.append(write_sst(piece, schema, self.key(len(made)), self.epoch, self.level))
+        for some, schema in _in_turns(rows, self.schema, self.sparse):
+            turn = self._replace(schema=schema, oldest=self.oldest and not made)
+            for piece in by_window(turn.keeps(merged(coded(some, schema), schema)), schema):
+                made.append(write_sst(piece, schema, turn.key(len(made)), self.epoch, self.level))
         return made
 
 
-def _in_turns(rows: pa.Table, schema: Schema) -> Iterator[tuple[pa.Table, Schema]]:
+def _in_turns(rows: pa.Table, schema: Schema, sparse: bool) -> Iterator[tuple[pa.Table, Schema]]:
     """In the order of their writes, as several flushes would take them.
 
     Rows that were written before their table got many columns are small in memory, and large once they are merged.
@@ -73,19 +84,26 @@ def _in_turns(rows: pa.Table, schema: Schema) -> Iterator[tuple[pa.Table, Schema
     """
     count = max(1, FLUSH_VALUES // rows.num_columns)
     if rows.num_rows <= count:
-        yield rows, schema
+        yield _used(rows, schema) if sparse and rows.num_rows else (rows, schema)
         return
     order = np.lexsort((rows.column(SEQUENCE).to_numpy(), rows.column(EPOCH).to_numpy()))
     is_sorted = bool((np.diff(order) == 1).all())
     for at in range(0, rows.num_rows, count):
-        some = rows.slice(at, count) if is_sorted else rows.take(order[at : at + count])
-        used = replace(schema, columns=tuple(c for c in schema.columns if some[c.name].null_count < some.num_rows))
-        yield conform(some, used), used
+        yield _used(rows.slice(at, count) if is_sorted else rows.take(order[at : at + count]), schema)
+
+
+def _used(some: pa.Table, schema: Schema) -> tuple[pa.Table, Schema]:
+    """Without the columns in which these rows have no value."""
+    used = replace(schema, columns=tuple(c for c in schema.columns if some[c.name].null_count < some.num_rows))
+    return conform(some, used), used
 
 
 async def carry_out(merge: Merge, target: Target, old: OldFiles, workers: Workers) -> Made:
-    """The merged files, and what is left of each that reaches further. Raises Damaged, NotFound, StoreUnavailable."""
-    made = await _merged(merge.ssts, (TIME_MIN, *merge.cuts, merge.until), target, old, workers)
+    """The merged files, and what is left of each that reaches further.
+
+    Raises Damaged, NotFound, StoreUnavailable, TooWide.
+    """
+    made = await _merged(merge.ssts, (TIME_MIN, *merge.cuts, merge.until), target, old, workers, merge.columns_max)
     for number, sst in enumerate(merge.ssts):
         if sst.max_ts >= merge.until:
             rest = target._replace(name=f"{target.name}-{number}", oldest=False)
@@ -109,12 +127,17 @@ async def _opened(
     return schema, [FileSource(file, nothing) for file in files]
 
 
-async def _merged(ssts: Sequence[Sst], borders: Sequence[int], target: Target, old: OldFiles, workers: Workers) -> Made:
-    """A file for the rows between each two of these times. Raises Damaged, NotFound, StoreUnavailable.
+async def _merged(
+    ssts: Sequence[Sst], borders: Sequence[int], target: Target, old: OldFiles, workers: Workers,
+    columns_max: int = COLUMNS_MAX,
+) -> Made:  # fmt: skip
+    """A file for the rows between each two of these times. Raises as carry_out() does.
 
     Step by step: it holds what a scan of the old files does, and the new ones are on the disk until they are put.
     """
     schema, sources = await _opened(ssts, target.schema, borders, old)
+    if len(schema.columns) > columns_max:
+        raise TooWide(len(schema.columns))
     target = target._replace(schema=schema)
 
     def step() -> None:

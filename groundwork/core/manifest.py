@@ -30,6 +30,7 @@ FORMAT_VERSION = 1
 TABLES_KEPT = 32  # so many decoded tables are cached
 _MANIFEST = re.compile(r"/manifest/[0-9]{20}$")
 _SST = re.compile(r"/sst/([0-9a-f]{16})-[^/]+\.parquet$")
+_COLUMNS = re.compile(r"/sst/[0-9a-f]{16}-w([0-9]+)-")
 RowOrder = tuple[int, int]  # (epoch, sequence) of a row: the last write wins by it
 StayKey = tuple[Lane, int]  # a stay is named by its lane and the epoch of the claim that began it
 
@@ -141,9 +142,18 @@ def sst_folder(region: int) -> str:
     return f"regions/{table_of(region)}/{partition_of(region):06d}/sst/"
 
 
-def sst_key(region: int, epoch: int, uid: str) -> str:
-    """The object of one SST: it names the epoch, since an owner may only clean up below its own claim."""
-    return f"{sst_folder(region)}{epoch:016x}-{uid}.parquet"
+def sst_key(region: int, epoch: int, uid: str, columns: int = 0) -> str:
+    """The object of one SST: it names the epoch, since an owner may only clean up below its own claim.
+
+    It may also say how many columns the file has. Release 0.5 would refuse such a field in a manifest.
+    """
+    return f"{sst_folder(region)}{epoch:016x}-{f'w{columns}-' if columns else ''}{uid}.parquet"
+
+
+def columns_of(key: str, most: int) -> int:
+    """How many of its table's columns an SST has: no more than `most`, and so many where its name does not say."""
+    said = _COLUMNS.search(key)
+    return min(most, int(said[1])) if said else most
 
 
 def is_sst(key: str) -> bool:

@@ -2,7 +2,9 @@
 
 import msgspec
 import pyarrow as pa
+import pytest
 
+from groundwork.core.manifest import columns_of
 from groundwork.core.table import Column, ColumnRole, Schema
 from tests.integration.engine.cluster import QUIET, V1, V2, Node, R
 from tests.integration.engine.test_wrong_clocks import files
@@ -70,4 +72,39 @@ async def test_p1_a_merge_keeps_a_column_that_only_one_of_its_files_has(bucket: 
     assert len(files(node)) == 1
     old = (None, None, None)
     assert await node.rows(10) == [("h", 1, 1.0, *old), ("h", 2, 2.0, "new", "r1", None), ("h", 3, 3.0, *old)]
+    await node.kill()
+
+
+async def _put_wide(node: Node, times: range, used: int) -> None:
+    """Rows of the wide table, which have values in so many of its new columns."""
+    await node.put(10, [("h", ts, 1.0, *[2.0] * used, *[None] * (len(MORE) - used)) for ts in times], schema=WIDE)
+    await _flush(node)
+
+
+@pytest.mark.parametrize(("level", "count"), [(1, 4), (2, 1)])
+async def test_empty_columns_do_not_make_files_count_as_full(bucket: Bucket, level: int, count: int) -> None:
+    """A table with 1,000 columns, of which few were used, got a file for each 27,000 rows."""
+    node = await Node(bucket, "a", 1, msgspec.structs.replace(QUIET, file_bytes_max=1 << 17)).start()
+    node.engine.admit([0], level)
+    await node.open(10, schema=WIDE)
+    for start in range(0, 1_600, 400):
+        await _put_wide(node, range(start, start + 400), 2)
+    await _merge(node)
+    assert [columns_of(sst.key, len(WIDE.columns)) for sst in files(node)] == [5 if level > 1 else 203] * count
+    assert await node.rows(10, columns=["f1", "f2"]) == [(2.0, None)] * 1_600
+    assert await node.rows(10, columns=["f2"]) == [(None,)] * 1_600
+    await node.kill()
+
+
+async def test_a_merge_is_given_up_where_its_files_have_too_many_columns_together(bucket: Bucket) -> None:
+    """Each is small by its own columns. The others are merged all the same, and it is not tried again and again."""
+    node = await Node(bucket, "a", 1, CONFIG).start()
+    await node.open(10)
+    await node.put(10, [("h", ts, 1.0) for ts in range(ROWS)])
+    await _flush(node)
+    node.tell(schema=WIDE)
+    await _put_wide(node, range(ROWS, ROWS + 1), len(MORE))
+    await _put_wide(node, range(ROWS + 1, ROWS + 2), 1)
+    await _merge(node)
+    assert sorted((sst.rows, columns_of(sst.key, 1_000)) for sst in files(node)) == [(2, 203), (ROWS, 3)]
     await node.kill()

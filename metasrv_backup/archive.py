@@ -8,9 +8,13 @@ never a hole.
 Up to when all of it is copied is noted beside it. Without such a note, only what a backup has is sure to come back.
 """
 
+import asyncio
+import math
 import secrets
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import NamedTuple
+from weakref import WeakValueDictionary
 
 from groundwork.core.errors import Damaged, MetasrvError, Trimmed
 from groundwork.core.ids import Lane, table_of
@@ -28,6 +32,7 @@ from metasrv_backup.shelf import Shelf
 from metasrv_backup.traffic import Traffic, together
 
 PIECE_BYTES = 8 << 20
+LATE_MS = 2_000  # a round that takes longer is waited for by no lane
 VERSIONS_MAX = 16  # of a manifest, in which a move is looked for
 
 
@@ -70,6 +75,8 @@ class Archive:
         self._looked_at: Placement | None = None  # its moves are noted
         self._first: dict[Lane, int] = {}  # where the copy of each lane begins
         self._next: dict[Lane, int] = {}
+        self._turns = WeakValueDictionary[Lane, asyncio.Lock]()  # one copies a lane at a time
+        self._round_ms = math.inf  # when the copy() began that is under way
         self._leaving: set[Lane] = set()  # the last backup does not name them: they are copied up to the next one
         self._entered: set[Lane] = set()  # by regions since the last backup: the next one may not know of it
         self.behind: Record | None = None  # the backup that it goes on from
@@ -98,8 +105,12 @@ class Archive:
     async def copy(self) -> None:
         """What came since the last time. Raises StoreUnavailable, Refused."""
         began_ms, ended = self._clock.wall_ms(), self.ended
-        await self._note_moves()
-        await together([self._copy(lane, start, ended) for lane, start in self._next.items() if lane not in ended])
+        self._round_ms = self._clock.now_ms()
+        try:
+            await self._note_moves()
+            await together([self._in_turn(lane, ended) for lane in self._next if lane not in ended])
+        finally:
+            self._round_ms = math.inf
         if self.behind is None or ended is not self.ended:  # a backup that was finished meanwhile may name other lanes
             return
         if not ended and self._known.holds(Placement.of(self._cluster)):
@@ -108,6 +119,27 @@ class Archive:
                 self._copied = Copied(self._sure_ms(self.behind), self._known_since, tuple(self._next.items()))
         elif all(isinstance(why, NotInStore) for why in ended.values()):  # nothing failed, and only the backup is sure
             self.copied_ms = max(self.copied_ms, self.behind.began_ms)
+
+    async def copy_beside(self, every_ms: float) -> None:
+        """For ever: while copy() waits for one object, all other lanes are copied on. They would be trimmed else."""
+
+        async def read_on(lane: Lane) -> None:
+            turn = self._turns.setdefault(lane, asyncio.Lock())
+            if not turn.locked() and lane in self._next and lane not in self.ended:
+                async with turn:
+                    with suppress(MetasrvError):  # the next copy() meets the same, and knows what to do
+                        await self._read_on(lane, self._next[lane])
+
+        async with asyncio.TaskGroup() as tasks:
+            while True:
+                await self._clock.sleep(every_ms)
+                for lane in self._next if self._clock.now_ms() - self._round_ms >= LATE_MS else ():
+                    tasks.create_task(read_on(lane))
+
+    async def _in_turn(self, lane: Lane, ended: dict[Lane, MetasrvError]) -> None:
+        async with self._turns.setdefault(lane, asyncio.Lock()):
+            if lane in self._next:
+                await self._copy(lane, self._next[lane], ended)
 
     def _sure_ms(self, behind: Record) -> int:
         """No later than the routes are known for; and by the clocks of the datanodes, where all of these are behind."""
@@ -208,7 +240,8 @@ class Archive:
         )
         async with self._traffic.room_for(len(body), of_log=True):
             await self._shelf.store.put(piece.key, body)
-        if lane in self._next:  # a backup that was finished meanwhile may know that it is over
+        # A backup that was finished meanwhile may know that it is over, and a move may have set it back. 0 is no chunk.
+        if lane in self._next and piece.start <= max(1, self._next[lane]):
             self._next[lane] = max(self._next[lane], piece.end)
 
 

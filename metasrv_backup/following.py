@@ -40,7 +40,8 @@ class Following:
 
         What the first one raises ends it, and later a BadInput: somebody has to begin anew, with other settings.
         """
-        await together((self._backups(rule, every_ms), self._log(), self._notes(), self._notes_beside()))
+        log = self._log(), self._archive.copy_beside(LOG_MS)
+        await together((self._backups(rule, every_ms), *log, self._notes(), self._notes_beside()))
 
     async def run_until(self, stop: asyncio.Event, rule: Rule, every_ms: float) -> None:
         """As run(), and after `stop` until the log has nothing new: the cluster may be stopped at the same moment."""

@@ -72,12 +72,16 @@ class Followed(Target):
         await to.open(self.epoch + 1, R, ends=[(self.node.lane, self.epoch, self.node.info().lane_end)])
         self.node, self.epoch = to, self.epoch + 1
 
+    def taking(self) -> Taking:
+        """One backup."""
+        logs, kept = StoreLogs(self.lanes, self.workers), KeptLogs(KeptLog(self.shelf), self.workers)
+        return Taking(
+            self, CLUSTER, self.source, logs, kept, self.shelf, self.traffic, self.clock, self.workers, lambda _: None
+        )
+
     async def take(self) -> Record:
         """One round."""
-        logs, kept = StoreLogs(self.lanes, self.workers), KeptLogs(KeptLog(self.shelf), self.workers)
-        record = await Taking(
-            self, CLUSTER, self.source, logs, kept, self.shelf, self.traffic, self.clock, self.workers, lambda _: None
-        ).run()
+        record = await self.taking().run()
         self.archive.go_on_from(record, Placement.of(self))
         return record
 

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
-from groundwork.core.errors import AlreadyExists, Refused, StoreRefused, StoreUnavailable
+from groundwork.core.errors import AlreadyExists, Refused, StoreRefused, StoreUnavailable, Unreadable
 from groundwork.core.ports import Clock, ObjectStore, Workers
 from groundwork.objects.copying import copy_object
 from groundwork.runtime.retry import while_unavailable
@@ -50,10 +50,17 @@ class PatientStore:
     def __init__(self, store: ObjectStore, clock: Clock, note: Callable[[str], None], waits: bool = True) -> None:
         """`note` is told why something is waited for."""
         self._store, self._clock, self.note, self._waits = store, clock, note, waits
+        self._hasty = False
 
     def once(self) -> "PatientStore":
         """The same store, for a request that is not to be repeated."""
         return PatientStore(self._store, self._clock, self.note, waits=False)
+
+    def hasty(self) -> "PatientStore":
+        """The same store, for requests that wait for all but a bad sector."""
+        other = PatientStore(self._store, self._clock, self.note, self._waits)
+        other._hasty = True
+        return other
 
     async def get(self, key: str) -> bytes:
         """Raises NotFound."""
@@ -123,6 +130,8 @@ class PatientStore:
             return await ask()
         except StoreUnavailable as error:  # patience begins now: a large put may have had more time than all of it
             if not self._waits or self._clock.now_ms() - began_ms >= 1_000 * SILENT_S_MAX:
+                raise
+            if self._hasty and isinstance(error, Unreadable):
                 raise
             self.note(str(error))
         until_ms = self._clock.now_ms() + PATIENCE_MS

@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from groundwork.core.errors import BadInput, Damaged, Lost, NewerFormat, NotFound, Refused, Unknown
+from groundwork.core.errors import BadInput, Damaged, Lost, NewerFormat, NotFound, Refused, Unknown, Unreadable
 from groundwork.core.manifest import Manifest, Sst, decode_manifest, manifest_key
 from groundwork.core.ports import Clock, Workers
 from groundwork.core.table import Table
@@ -78,6 +78,7 @@ class Taking:
         self._summed_already: dict[int, KeptRegion] = {}
         self._there: dict[str, Copy] = {}
         self._bad_reads = Counter[str]()
+        self._files = source if sums else source.hasty()  # a follower soon comes again
         self._progress = Progress(0, 0, 0, 0)
 
     async def run(self) -> Record:
@@ -263,9 +264,12 @@ class Taking:
         async with self._traffic.room_for(sst.bytes):
             if body is None:
                 try:
-                    body = await fetch(self._source, sst.key, self._workers)
+                    body = await fetch(self._files, sst.key, self._workers)
                 except (NotFound, Lost) as error:
                     raise _Gone(sst.key) from error
+                except Unreadable as error:
+                    self._files = self._source.hasty()  # only the first is waited for: minutes
+                    raise Damaged(f"a file cannot be read in the store of the cluster: {error}") from error
                 if not await self._workers.run(lambda: seems_whole(body, sst.bytes)):  # no later backup reads it again
                     self._bad_reads[sst.key] += 1
                     raise Damaged(damage)

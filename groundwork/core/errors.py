@@ -6,6 +6,7 @@ MetasrvError
 │   ├── NotFound         no such object
 │   ├── AlreadyExists    put-if-absent met an object: read its body to learn whose
 │   └── StoreUnavailable slow, refused or broken; the outcome of a put is then NOT known
+│       ├── Unreadable   its disk fails for this object, as on a bad sector
 │       └── StoreRefused it does not let this process in: credentials, rights, the bucket's name, or the clock
 ├── LaneError
 │   ├── Sealed           the lane is over for good: this writer is out
@@ -52,6 +53,10 @@ class StoreUnavailable(StoreError):
 
 class StoreRefused(StoreUnavailable):
     """The store does not let this process in, and says so. That does not pass by itself: somebody must correct it."""
+
+
+class Unreadable(StoreUnavailable):
+    """The disk of the store fails to read this object, as on a bad sector. That may pass, and mostly does not."""
 
 
 class LaneError(MetasrvError):

@@ -19,7 +19,7 @@ from pathlib import Path
 
 import structlog
 
-from groundwork.core.errors import AlreadyExists, BadInput, NotFound, StoreRefused, StoreUnavailable
+from groundwork.core.errors import AlreadyExists, BadInput, NotFound, StoreRefused, StoreUnavailable, Unreadable
 from groundwork.core.ports import Workers
 from groundwork.objects.batches import Batches, BatchWorkers
 from groundwork.objects.keys import check_key, check_prefix
@@ -32,6 +32,7 @@ PIECE_BYTES = 1 << 20
 BEGIN_BYTES = 8 << 20
 _TEMPORARY = ".tmp"
 _TEMPORARY_S_MAX = 24 * 3600  # a create takes seconds; nobody is still writing a file that is this old
+_BAD_MEDIUM = (errno.EIO, errno.EBADMSG)  # the second is a failed checksum of the file system
 _NO_LINKS = frozenset({errno.EPERM, errno.ENOSYS, errno.EOPNOTSUPP})
 Keys = list[str]
 New = tuple[str, bytes | memoryview]  # a key and its body
@@ -355,6 +356,8 @@ def _write(path: str, pieces: Iterable[bytes | memoryview], sync: bool) -> None:
 def _unread(key: str, error: OSError) -> Exception:
     if isinstance(error, FileNotFoundError | NotADirectoryError | IsADirectoryError):
         return NotFound(f"{key} does not exist")
+    if error.errno in _BAD_MEDIUM:
+        return Unreadable(f"get {key}: {error.strerror}")
     return _unavailable("get", key, error)
 
 

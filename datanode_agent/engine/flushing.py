@@ -9,6 +9,7 @@ import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
+from itertools import count
 from typing import Any, TypeVar
 
 import msgspec
@@ -34,6 +35,8 @@ from groundwork.runtime.retry import while_unavailable
 log = structlog.get_logger()
 T = TypeVar("T")
 FILE_MS_MAX = 60_000.0  # a file that the store does not take, or give, for so long makes room for other regions
+REFUSALS_MAX = 5  # of a file, which takes most of a second: then a first attempt goes on without its slot
+ASIDE_SHARE = 4  # the files of such flushes take no more than this part of the memory budget
 
 
 class NotOwned(MetasrvError):
@@ -57,6 +60,7 @@ class Flusher:
         self._slots = asyncio.Semaphore(context.config.flushes_parallel_max)
         self._merges = asyncio.Semaphore(max(1, context.config.flushes_parallel_max - 1))  # they leave flushes a slot
         self._retries = asyncio.Semaphore(context.config.flushes_parallel_max)  # for regions whose last flush failed
+        self._aside_bytes = 0  # of files that are put without a slot
         self._running: set[asyncio.Task[Any]] = set()
         # Work that has not begun yet does for all who ask meanwhile. Else each retry of a caller would leave a task.
         self._next_flush: dict[Region, asyncio.Task[bool]] = {}
@@ -128,10 +132,11 @@ class Flusher:
             if not frozen.parts and not closed and frozen.covered <= region.stay.covered:
                 region.thaw()
                 return False
+            first = slot if region.flush_began_ms == math.inf else None
             region.flush_began_ms = min(region.flush_began_ms, began_ms)
             epoch, manifest, table = region.epoch, region.manifest, region.table
             try:
-                added = await self._write(region, frozen, table, epoch)
+                added = await self._write(region, frozen, table, epoch, first)
                 following = flushed(manifest, epoch, self._context.unique(), added, frozen.covered, table)
                 with slot.waiting_for_manifest():
                     written = await self._commit(region, manifest, following)
@@ -167,13 +172,15 @@ class Flusher:
                 region.stand_on(written)
                 region.report_covered()
 
-    async def _write(self, region: Region, frozen: Frozen, table: Table, epoch: int) -> tuple[Sst, ...]:
+    async def _write(
+        self, region: Region, frozen: Frozen, table: Table, epoch: int, slot: Slot | None
+    ) -> tuple[Sst, ...]:
         if not frozen.parts:
             return ()
         assert region.manifest is not None
         parts = list(frozen.parts)
         target = self._target(region.region_id, table, epoch, 0, oldest=not region.manifest.ssts)
-        return await self._create(region, target, lambda: stack(parts, table.schema))
+        return await self._create(region, target, lambda: stack(parts, table.schema), slot)
 
     def _target(self, region_id: int, table: Table, epoch: int, level: int, oldest: bool) -> Target:
         name, expires_below = self._context.unique(), self._context.expires_below(table)
@@ -205,13 +212,32 @@ class Flusher:
                 region.stand_on(written)
                 log.info("schema_widened", region_id=region.region_id, schema_version=written.schema.version)
 
-    async def _create(self, region: Region, target: Target, rows: Callable[[], pa.Table]) -> tuple[Sst, ...]:
-        """The SSTs of these rows, once they are in the store; none where no row is left."""
-        return await self._put_all(region, await self._context.workers.run(lambda: target.write(rows())))
+    async def _create(
+        self, region: Region, target: Target, rows: Callable[[], pa.Table], slot: Slot | None
+    ) -> tuple[Sst, ...]:
+        """The SSTs of these rows, once they are in the store; none where no row is left.
 
-    async def _put_all(self, region: Region, made: Sequence[tuple[bytes | memoryview, Sst]]) -> tuple[Sst, ...]:
+        It gives the `slot` back where the store refuses them. Else each such region held up all others for a minute.
+        """
+        made, aside = await self._context.workers.run(lambda: target.write(rows())), 0
+
+        def give_way() -> None:
+            nonlocal aside
+            size, room = sum(sst.bytes for _, sst in made), self._context.config.memory_budget_bytes // ASIDE_SHARE
+            if slot is not None and not aside and self._aside_bytes + size <= room:
+                aside, self._aside_bytes = size, self._aside_bytes + size
+                slot.give_back()
+
         try:
-            puts = (self._put(stats.key, body) for body, stats in made)
+            return await self._put_all(region, made, give_way)
+        finally:
+            self._aside_bytes -= aside
+
+    async def _put_all(
+        self, region: Region, made: Sequence[tuple[bytes | memoryview, Sst]], refused: Callable[[], None] = lambda: None
+    ) -> tuple[Sst, ...]:
+        try:
+            puts = (self._put(stats.key, body, refused) for body, stats in made)
             for error in filter(None, await asyncio.gather(*puts, return_exceptions=True)):  # none lands afterwards
                 raise error
         except StoreUnavailable:
@@ -227,8 +253,8 @@ class Flusher:
         await self._context.store.delete([key for _, key in in_vain])  # a region that has left cleans up no more
         region.doomed = [one for one in region.doomed if one not in in_vain]
 
-    async def _put(self, key: str, body: bytes | memoryview) -> None:
-        context = self._context
+    async def _put(self, key: str, body: bytes | memoryview, refused: Callable[[], None]) -> None:
+        context, failures = self._context, count(1)
 
         async def create() -> None:
             try:
@@ -239,6 +265,8 @@ class Flusher:
         def note(why: str) -> None:
             context.hindered(why)
             log.warning("sst_put_waits", key=key, why=why)
+            if next(failures) >= REFUSALS_MAX:
+                refused()
 
         await self._patiently(create, note)
 

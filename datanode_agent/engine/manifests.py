@@ -14,6 +14,7 @@ from typing import TypeVar
 import structlog
 
 from datanode_agent.engine.context import Context
+from datanode_agent.engine.slots import Slot
 from groundwork.core.errors import AlreadyExists, MetasrvError, NotFound, StoreUnavailable
 from groundwork.core.manifest import (
     Manifest,
@@ -75,13 +76,14 @@ class Manifests:
         look = partial(self._context.store.list, generations.PREFIX)
         return bool(await self._patiently(look, "manifest_read_waits", region_id, 0))
 
-    async def put(self, manifest: Manifest) -> Manifest | None:
+    async def put(self, manifest: Manifest, slot: Slot | None = None) -> Manifest | None:
         """Create this version; what stands there with our nonce (perhaps of an earlier attempt), or None: another's.
 
         Waits for as long as the store is unavailable.
         """
         create = partial(self._create, manifest, encode_manifest(manifest))
-        return await self._patiently(create, "manifest_put_waits", manifest.region, manifest.version)
+        attempt = partial(slot.attempt, create) if slot else create
+        return await self._patiently(attempt, "manifest_put_waits", manifest.region, manifest.version)
 
     async def _create(self, manifest: Manifest, body: bytes) -> Manifest | None:
         store, key = self._context.store, manifest_key(manifest.region, manifest.version)
@@ -95,7 +97,7 @@ class Manifests:
             return found if found.nonce == manifest.nonce else None
         return manifest
 
-    async def counts(self, manifest: Manifest) -> bool:
+    async def counts(self, manifest: Manifest, slot: Slot | None = None) -> bool:
         """Whether a version that was just created counts. Waits for as long as the store is unavailable."""
         region_id, version = manifest.region, manifest.version
 
@@ -105,7 +107,8 @@ class Manifests:
                 raise StoreUnavailable(f"the store does not list version {version} of the manifest, which it has taken")
             return version_of(keys[-1]) == version
 
-        return await self._patiently(is_newest, "manifest_check_waits", region_id, version)
+        attempt: Callable[[], Awaitable[bool]] = partial(slot.attempt, is_newest) if slot else is_newest
+        return await self._patiently(attempt, "manifest_check_waits", region_id, version)
 
     def _patiently(self, attempt: Callable[[], Awaitable[T]], event: str, region_id: int, version: int) -> Awaitable[T]:
         def note(why: str) -> None:

@@ -25,6 +25,7 @@ from datanode_agent.engine.manifests import Fenced, Manifests
 from datanode_agent.engine.memtable import readable
 from datanode_agent.engine.region import Region
 from datanode_agent.engine.replaying import Replays
+from datanode_agent.engine.slots import Slot
 from datanode_agent.engine.warm import Warm
 from groundwork.core import probes as marks
 from groundwork.core.entry import Entry, EntryKind
@@ -164,9 +165,9 @@ class Opener:
                 sealed[following.lane] = await self._replays.of(following.lane, region.region_id).seal()
                 seal_ms += self._context.clock.now_ms() - began_ms
                 continue
-            async with self._claims:
-                written = await self._manifests.put(following)
-                counts = written is not None and await self._manifests.counts(written)
+            with Slot(self._context.clock, self._claims) as slot:
+                written = await self._manifests.put(following, slot)
+                counts = written is not None and await self._manifests.counts(written, slot)
             if written is not None and counts:
                 named = {stay.key for stay in written.stays}
                 done = (stay for stay in (current.stays if current else ()) if stay.key not in named)

@@ -158,7 +158,8 @@ class Upkeep:
     def _stuck(self, now_ms: float) -> int:
         """How many regions have waited long for the store. That may last for good, so the queue ignores them."""
         self._queued_ms = {region_id: self._queued_ms[region_id] for region_id in self._busy}
-        old = (self._regions.get(one) for one, since_ms in self._queued_ms.items() if now_ms - since_ms > FILE_MS_MAX)
+        queued = ((self._regions.get(one), since_ms) for one, since_ms in self._queued_ms.items())
+        old = (r for r, at_ms in queued if now_ms - min(at_ms, r.flush_began_ms if r else at_ms) > FILE_MS_MAX)
         return sum(r is None or r.flush_began_ms < now_ms or r.committing.locked() for r in old)
 
     def _go_on(self, now_ms: float, loads: Sequence[flush_policy.RegionLoad]) -> None:

@@ -24,16 +24,18 @@ pytestmark = [
 
 async def test_p1_every_field_of_every_line_is_read_back(tmp_path: Path) -> None:
     """P1: what Telegraf sent, by any of its three outputs, is there, though its frontend and a datanode were lost."""
-    sent = tmp_path / "sent.json"
+    sent, said = tmp_path / "sent.json", tmp_path / "telegraf.log"
     async with cluster(tmp_path, ("dn-1", "dn-2")) as c:
         first, second = (f"127.0.0.1:{port}" for port in free_ports(2))
         with ExitStack() as ends:
             lost = ends.enter_context(frontend(tmp_path, first, c.world.replica.address))
             await ready(first)
-            telegraf = ends.enter_context(running(*command(tmp_path, second, 1, lost=first)))
+            # It complains of the lost frontend all the time. Once that had filled a pipe, it would send nothing more.
+            log = ends.enter_context(said.open("w")).fileno()
+            telegraf = ends.enter_context(running(*command(tmp_path, second, 1, lost=first), stderr=log))
             # That table comes last, with its second look.
             while not sent.exists() or "cpu" not in {table.table for table in sent_by(tmp_path)}:
-                assert telegraf.poll() is None, telegraf.communicate()
+                assert telegraf.poll() is None, said.read_text()
                 await asyncio.sleep(0.1)
             # An output picks its address by chance. The second frontend comes late, so each has used the first one.
             await _tables_are_made(c.world, tmp_path)
@@ -57,8 +59,8 @@ async def test_p1_every_field_of_every_line_is_read_back(tmp_path: Path) -> None
             assert {table.table for table in sent_by(tmp_path)} >= {"cpu", "mem", "system", "swap"}
             await _all_so_far_arrives(c.world, tmp_path)
             telegraf.terminate()
-            _, said = await asyncio.to_thread(telegraf.communicate)
-        assert "will be dropped" not in said, said
+            await asyncio.to_thread(telegraf.wait)
+        assert "will be dropped" not in said.read_text()
         works(
             "Telegraf",
             "its outputs influxdb, influxdb_v2 and influxdb_v3, through a failover and the loss of a frontend",

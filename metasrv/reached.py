@@ -37,6 +37,10 @@ class Progress(NamedTuple):
 WENT_BACK = Progress(10**19)  # a note that no state reaches
 
 
+class _Empty(StoreUnavailable):
+    """No cluster has begun in the store, or only another one may have."""
+
+
 def _folder(generation: int) -> str:
     return f"{REACHED}{generation:010d}/"
 
@@ -63,7 +67,7 @@ async def note(store: ObjectStore, generation: int, progress: Progress) -> None:
 async def _check_not_empty(store: ObjectStore) -> None:
     """Raises StoreUnavailable where no cluster has begun. What is put there would end one that begins later."""
     if not await store.list(generations.PREFIX):
-        raise StoreUnavailable(f"the object store is empty, and holds no {generations.PREFIX}")
+        raise _Empty(f"the object store is empty, and holds no {generations.PREFIX}")
 
 
 class SetBackWatch:
@@ -77,6 +81,7 @@ class SetBackWatch:
         self._changed = asyncio.Event()
         self._elected_with: Progress | None = None  # None where the cluster had not begun
         self._is_foreign, self._checked = False, (0, False)
+        self._met_empty = False  # then a marker may be that of a new cluster, which has no origin before its tables
         machine.subscribe(self._applied)
         consensus.on_leadership(self._leadership_changed)
 
@@ -122,11 +127,15 @@ class SetBackWatch:
         """Before a leader reads or writes a note: that of another cluster would keep the right one from starting."""
         while not self._is_foreign and self._consensus.leadership().is_leader and self._checked != self._place():
             try:
+                await self._check_filled_again()
                 place, origin = self._place(), (await self._store.get_many([ORIGIN]))[0]
                 state = self._machine.state
                 if origin is None and place[1] and not await self._name_store(state.first_token):
                     break  # a full store still has the notes
                 self._checked, self._is_foreign = place, self._is_foreign or is_of_another(origin, state)
+            except _Empty as error:  # that it has no note says nothing
+                self._not_noted(error)
+                await self._clock.sleep(NOTE_MS)
             except (AlreadyExists, StoreUnavailable):
                 await self._clock.sleep(ASK_AGAIN_MS)
         if self._is_foreign:
@@ -137,10 +146,16 @@ class SetBackWatch:
                 " it had before, and start them. Keep the other folders: only they have what was written meanwhile",
             )
 
+    async def _check_filled_again(self) -> None:
+        """Raises StoreUnavailable where the store was empty, and has no rows yet."""
+        if self._met_empty and not await self._store.list("regions/"):
+            raise _Empty("the object store was empty, and has no regions yet")
+        self._met_empty = False
+
     async def _name_store(self, first_token: int) -> bool:
-        """False where the store does not take the origin: it is tried again. Raises AlreadyExists."""
+        """False where the store does not take the origin: it is tried again. Raises AlreadyExists, StoreUnavailable."""
+        await _check_not_empty(self._store)
         try:
-            await _check_not_empty(self._store)
             await self._store.create(ORIGIN, f"{first_token} {first_token}".encode())
         except StoreUnavailable:
             await self._clock.sleep(ASK_AGAIN_MS)
@@ -176,5 +191,10 @@ class SetBackWatch:
         try:
             await note(self._store, self._config.generation, progress)
         except StoreUnavailable as error:
-            log.info("revision_not_noted", reason=str(error), means="it is tried again")
-            self._changed.set()
+            self._not_noted(error)
+
+    def _not_noted(self, error: StoreUnavailable) -> None:
+        log.info("revision_not_noted", reason=str(error), means="it is tried again")
+        if isinstance(error, _Empty):
+            self._met_empty, self._checked = True, (0, False)
+        self._changed.set()

@@ -2,6 +2,7 @@
 
 import asyncio
 import shutil
+from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack
 from pathlib import Path
 
@@ -19,6 +20,7 @@ from groundwork.raft.storage import open_storage
 from groundwork.runtime.disk import Disk
 from metasrv import reached
 from metasrv.config import MetasrvConfig
+from metasrv.core import commands
 from metasrv.core.origin import ORIGIN
 from metasrv.main import raft_config
 from tests.integration.metasrv.world import (
@@ -188,4 +190,56 @@ async def test_a_leader_puts_nothing_into_an_empty_store(tmp_path: Path) -> None
             await eventually(has_tried)
     assert await DirectoryStore(Path(anew.object_store.directory), InlineWorkers()).list("") == []
     await _make_tables(anew, "cpu")
+    await _make_tables(anew, "later")
+
+
+async def _has_met_it_empty(logged: Sequence[Mapping[str, object]]) -> None:
+    async def has_tried() -> bool:
+        return any(line["event"] == "revision_not_noted" for line in logged)
+
+    await eventually(has_tried)
+
+
+async def test_p1_metadata_that_went_back_end_where_the_store_is_mounted_late(tmp_path: Path) -> None:
+    """P1: the leader had found no note in the empty mount point, and never looked again."""
+    config = configs(tmp_path, 1)[0]
+    await _make_tables(config, "cpu")
+    store = DirectoryStore(Path(config.object_store.directory), InlineWorkers())
+    await reached.note(store, 1, reached.Progress(1_000_000))
+    await store.create("regions/1/000000/rows", b"")
+    disk = (tmp_path / "objects").rename(tmp_path / "disk")
+    with capture_logs() as logged:
+        async with replica(config, embedded(config)) as service, asyncio.timeout(10):
+            await _has_met_it_empty(logged)
+            for name in ("cluster", "regions"):
+                (disk / name).rename(Path(store.root, name))
+            with pytest.raises(BadInput, match="older copies"):
+                await service.failed()
+
+
+@pytest.mark.parametrize("while_it_leads", [False, True])
+async def test_a_leader_that_met_its_store_empty_leaves_a_new_cluster_there_alone(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, while_it_leads: bool
+) -> None:
+    """It took the marker of the new cluster for its own. What it put there then ended that cluster."""
+    monkeypatch.setattr(reached, "NOTE_MS", 10)
+    former = configs(tmp_path / "former", 1)[0]
+    anew = replace(configs(tmp_path / "anew", 1)[0], object_store=former.object_store)
+    await _make_tables(former, "cpu", "salaries", "more")
+    folder = Path(former.object_store.directory)
+    if not while_it_leads:
+        shutil.rmtree(folder)
+    with capture_logs() as logged:
+        async with replica(former, embedded(former)) as service:
+            if while_it_leads:
+                await _noted(former, (await leader_of([service])).machine.state.revision)
+                (folder / "cluster").rename(tmp_path / "lost")
+                await service._proposer.propose(commands.Note(kind="leader", sentence="something to note"))
+            await _has_met_it_empty(logged)
+            store = DirectoryStore(folder, InlineWorkers())
+            await _make_tables(anew, "cpu")
+            await store.create("regions/1/000000/rows", b"")
+            with pytest.raises(BadInput, match="begun anew"):
+                async with asyncio.timeout(10):
+                    await service.failed()
     await _make_tables(anew, "later")

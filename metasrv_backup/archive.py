@@ -124,11 +124,9 @@ class Archive:
         """For ever: while copy() waits for one object, all other lanes are copied on. They would be trimmed else."""
 
         async def read_on(lane: Lane) -> None:
-            turn = self._turns.setdefault(lane, asyncio.Lock())
-            if not turn.locked() and lane in self._next and lane not in self.ended:
-                async with turn:
-                    with suppress(MetasrvError):  # the next copy() meets the same, and knows what to do
-                        await self._read_on(lane, self._next[lane])
+            if not self._turns.setdefault(lane, asyncio.Lock()).locked() and lane not in self.ended:
+                with suppress(MetasrvError):  # the next copy() meets the same, and says so
+                    await self._in_turn(lane, self.ended)
 
         async with asyncio.TaskGroup() as tasks:
             while True:

@@ -84,3 +84,30 @@ async def test_p1_a_copy_under_way_does_not_undo_that_a_move_sets_its_lane_back(
         await one.archive.copy()
     assert await one.has(one.node.lane, start, one.node.info().lane_end)
     await asyncio.gather(one.node.kill(), one.other.kill())
+
+
+async def test_p1_another_lane_goes_on_behind_its_gap_with_the_next_backup(bucket: Bucket) -> None:
+    """P1: it stayed at its damaged object for as long as the unreadable one was waited for."""
+    one = await _started(bucket)
+    stuck = f"lanes/{one.node.lane}/{one.node.info().lane_end:020d}"
+
+    async def gate(operation: str, key: str, when: str) -> None:
+        if operation == "get" and key == stuck:
+            raise StoreUnavailable(f"get {key}: Input/output error")
+
+    following = Following(lambda _: one.taking(), one.shelf, one.archive, one, one.clock, lambda _: None)
+    work = asyncio.create_task(following.run(Rule(1), 10_000))
+    await asyncio.sleep(5)
+    one.node.store.gate = gate
+    await one.node.put(5, [("h", 1, 1.0)])
+    await asyncio.sleep(5.5)
+    await one.other.put(5, [("h", 1, 1.0)], S)
+    damaged = f"lanes/{one.other.lane}/{one.other.info(S).lane_end - 1:020d}"
+    bucket.objects[damaged] = bucket.objects[damaged][:-9] + b"\xff" * 9
+    await asyncio.sleep(20)
+    start = one.other.info(S).lane_end
+    await one.other.put(5, [("h", 2, 1.0)], S)
+    await asyncio.sleep(3)
+    assert await one.has(one.other.lane, start, one.other.info(S).lane_end)
+    work.cancel()
+    await asyncio.gather(work, one.node.kill(), one.other.kill(), return_exceptions=True)

@@ -102,7 +102,7 @@ def weighed(sst: Sst, columns: int) -> Sst:
 
 def width(sst: Sst, columns: int, beside: Mapping[str, int]) -> int:
     """The columns by which it is weighed: its own, or as many as a merge found in it and its neighbours together."""
-    return min(columns, beside[sst.key]) if sst.key in beside else columns_of(sst.key, columns)
+    return max(columns_of(sst.key, columns), min(columns, beside.get(sst.key, 0)))
 
 
 def columns_max(widths: Mapping[Sst, int], file_bytes_max: int) -> int:

@@ -350,7 +350,9 @@ class Flusher:
             region.stand_on(written)
         now_ms = self._context.clock.now_ms()
         region.doomed += [(now_ms, key) for key in sorted(keys)]
-        region.widths = {key: columns for key, columns in region.widths.items() if key not in keys}
+        # Else the parts of a file that was cut for a wide neighbour would be joined, and cut again, for ever.
+        if widest := max(region.widths.pop(key, 0) for key in keys):
+            region.widths |= {sst.key: widest for sst in added}
 
     async def expire(self, region: Region) -> None:
         """Let go of the files whose rows are all past the table's time to live. Raises Fenced."""

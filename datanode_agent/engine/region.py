@@ -75,7 +75,7 @@ class Region:
         self.flushing = asyncio.Lock()  # a second flush waits here, and not in one of the few slots
         self.flush_began_ms = math.inf  # when the first flush began since the last one that succeeded
         self.committed_ms = self.claimed_ms = now_ms = context.clock.now_ms()
-        self.widths: dict[str, int] = {}  # SSTs whose merge was given up: the columns that it would have had
+        self.widths: dict[str, int] = {}  # SSTs of a merge that was given up, or made of such: its columns
         self.readers: dict[str, int] = {}  # SSTs that scans are reading
         self.doomed: list[tuple[float, str]] = []  # own SSTs that no version names any more: (when, key)
         self.swept_epoch = 0  # the claim whose clean-up of older epochs' files is done

@@ -1,5 +1,7 @@
 """Merges of files that are older than most columns of their table: the new footer stays in bounds."""
 
+import random
+
 import msgspec
 import pyarrow as pa
 import pytest
@@ -107,4 +109,24 @@ async def test_a_merge_is_given_up_where_its_files_have_too_many_columns_togethe
     await _put_wide(node, range(ROWS + 1, ROWS + 2), 1)
     await _merge(node)
     assert sorted((sst.rows, columns_of(sst.key, 1_000)) for sst in files(node)) == [(2, 203), (ROWS, 3)]
+    await node.kill()
+
+
+@pytest.mark.parametrize(("wide_rows", "files_max"), [(5_000, None), (3_000, 0)])
+async def test_merges_end_where_narrow_files_overlap_a_wide_one(
+    bucket: Bucket, wide_rows: int, files_max: int | None
+) -> None:
+    """A narrow file was cut for the merge. Its parts counted as small, were joined, and were cut again, for ever."""
+    node = await Node(bucket, "a", 1, CONFIG).start()
+    await node.open(10, schema=WIDE)
+    await _put_wide(node, range(0, 3 * ROWS, 3 * ROWS // wide_rows), len(MORE))
+    chance = random.Random(1)
+    for host, first in (("h1", 0), ("h2", 100)):  # two of one size would be merged at once
+        await node.put(10, [(host, ts, chance.random()) for ts in range(first, 3 * ROWS)])
+        await _flush(node)
+    steps = 0
+    while await node.engine._orders.flusher.compact(node.engine._regions[R], files_max):
+        steps += 1
+        assert steps < 50
+    assert sum(sst.rows for sst in files(node)) == 6 * ROWS - 100 + wide_rows
     await node.kill()

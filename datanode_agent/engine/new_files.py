@@ -15,7 +15,6 @@ from datanode_agent.engine.merge import (
     SEQUENCE,
     STEP_BYTES,
     coded,
-    conform,
     in_range,
     merged,
     stored_schema,
@@ -93,9 +92,13 @@ def _in_turns(rows: pa.Table, schema: Schema, sparse: bool) -> Iterator[tuple[pa
 
 
 def _used(some: pa.Table, schema: Schema) -> tuple[pa.Table, Schema]:
-    """Without the columns in which these rows have no value."""
+    """Without the columns in which these rows have no value. Not by conform(), which remembers each schema."""
     used = replace(schema, columns=tuple(c for c in schema.columns if some[c.name].null_count < some.num_rows))
-    return conform(some, used), used
+    return some.select(_names(used)), used
+
+
+def _names(schema: Schema) -> list[str]:
+    return [*(column.name for column in schema.columns), *ORDER]
 
 
 async def carry_out(merge: Merge, target: Target, old: OldFiles, workers: Workers) -> Made:
@@ -122,8 +125,8 @@ async def _opened(
     present = {name for footer in footers for name in footer.metadata.schema.names}
     schema = replace(schema, columns=tuple(column for column in schema.columns if column.name in present))
     for file in files:
-        file.want(wanted._replace(schema=schema, columns=[*(column.name for column in schema.columns), *ORDER]))
-    nothing = stored_schema(schema).empty_table()
+        file.want(wanted._replace(columns=_names(schema)))
+    nothing = stored_schema(wanted.schema).empty_table().select(_names(schema))
     return schema, [FileSource(file, nothing) for file in files]
 
 

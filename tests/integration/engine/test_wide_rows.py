@@ -115,3 +115,18 @@ def test_a_step_sorts_only_the_tags_of_its_own_rows() -> None:
         hosts += column.to_pylist()
     assert hosts == [f"{n:06}" for n in range(20_000)]
     assert sorted_values < 2 * len(hosts)
+
+
+async def test_no_memory_stays_for_each_choice_of_columns(bucket: Bucket) -> None:
+    """Each flush and merge of other columns left a schema in a cache: 700 MB in the end, with 1,000 columns."""
+    fields = [Column(f"f{n}", "float64", ColumnRole.FIELD, number=10 + n) for n in range(6)]
+    schema = Schema(1, (*V1.columns, *fields))
+    node = await Node(bucket, "a", 1, QUIET).start()
+    await node.open(10, schema=schema)
+    misses = set[int]()
+    for ts, used in enumerate(fields):
+        await node.put(10, [("h", ts, 1.0, *(2.0 if field is used else None for field in fields))], schema=schema)
+        await node.engine.flush([R], merge=True)
+        misses.add(arrow_schema.cache_info().misses)
+    assert len(misses) == 1 and node.info().sst_files == 1
+    await node.kill()

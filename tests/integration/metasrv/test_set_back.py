@@ -194,8 +194,10 @@ async def test_a_leader_puts_nothing_into_an_empty_store(tmp_path: Path) -> None
 
 
 async def _has_met_it_empty(logged: Sequence[Mapping[str, object]]) -> None:
+    """Twice: after the first time, a leader that wrongly goes on may still be about to read the notes."""
+
     async def has_tried() -> bool:
-        return any(line["event"] == "revision_not_noted" for line in logged)
+        return sum(line["event"] == "revision_not_noted" for line in logged) >= 2
 
     await eventually(has_tried)
 

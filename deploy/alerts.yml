@@ -10,7 +10,7 @@ groups:
         labels: {severity: critical}
         annotations:
           means: Nobody decides. Datanodes serve until their leases end, and none that is lost is failed over.
-          look: Two of three replicas must run and reach each other on their `listen` ports. Where the state is in etcd, that may be away or full instead.
+          look: Two of three replicas must run and reach each other on their `listen` ports. Where the state is in etcd, look whether etcd is down or full.
           do: |-
             metactl doctor                        # which replicas do not answer, or what the others wait for
             systemctl restart metasrv             # on the hosts of those that do not

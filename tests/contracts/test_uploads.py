@@ -85,6 +85,7 @@ async def test_a_stream_that_is_being_given_up_takes_no_upload(monkeypatch: pyte
         await channel.close()
 
 
+@pytest.mark.slow
 async def test_who_takes_no_requests_gets_no_more() -> None:
     """A store that is slower than who sends does not hold all of a large body in memory."""
     served, sent, count = Served(), 0, 64

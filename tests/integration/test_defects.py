@@ -70,6 +70,7 @@ def test_a_log_that_cannot_be_written_ends_nothing() -> None:
     assert done.stdout == b"on\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [10, 5_000])
 def test_a_log_that_nobody_reads_holds_up_nothing(size: int) -> None:
     """A failover begins with a line in the log, and so it never began. A reader that is back is told what it missed."""

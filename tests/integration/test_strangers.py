@@ -56,6 +56,7 @@ async def test_who_does_not_go_on_is_cut_off(
         writer.close()
 
 
+@pytest.mark.slow
 async def test_who_stops_in_the_middle_of_a_handshake_is_cut_off(tmp_path: Path) -> None:
     """That client has had its turn, so the limit of the queue no longer applies to it."""
     async with served(tmp_path) as port, asyncio.timeout(30):

@@ -52,6 +52,7 @@ async def test_a_backup_does_not_believe_a_replica_that_is_cut_off() -> None:
             await routes.stop()
 
 
+@pytest.mark.slow
 async def test_a_table_that_the_routes_do_not_know_yet_was_not_dropped() -> None:
     """P1: nobody can be asked to flush it, so a backup reads its log, and does not leave it out."""
     async with replica() as grown, replica() as young:

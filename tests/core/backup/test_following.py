@@ -257,6 +257,7 @@ class Large(World):
         return await super().sum(region)
 
 
+@pytest.mark.slow
 def test_a_backup_with_checksums_is_done_beside_a_follower() -> None:
     """A region that is written to all the time is never read fast enough: it has no checksum, and the others have."""
 
@@ -365,6 +366,7 @@ def test_a_follower_deletes_only_backups_of_its_own_kind() -> None:
     run_sim(main())
 
 
+@pytest.mark.slow
 def test_a_follower_copies_anew_what_somebody_has_deleted() -> None:
     """Each backup builds on the one before it, so none of them could be restored any more."""
 

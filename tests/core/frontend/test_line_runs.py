@@ -71,6 +71,7 @@ def mixed(draw: st.DrawFn, others: list[str]) -> list[tuple[str, str]]:
     return [(shape, shape[:1] + shape[1:].replace("#", digit)) for shape, digit in lines]
 
 
+@pytest.mark.slow
 @pytest.mark.more
 @settings(max_examples=examples(300))
 @given(mixed(OTHERS), st.data())

@@ -134,6 +134,7 @@ def test_a_time_is_told_as_results_have_it() -> None:
     assert told("SELECT 1 FROM t WHERE ts > $1 OR day = $2", zone="Europe/Oslo") == "timestamptz date"
 
 
+@pytest.mark.slow
 def test_statements_made_to_take_long() -> None:
     """Each part is looked at once. One that is too deep or too wide keeps its casts."""
     places = [f"${n}" for n in range(1, 2_001)]

@@ -134,6 +134,7 @@ def test_a_row_that_no_entry_can_hold_is_the_clients_mistake(monkeypatch: pytest
         pieces_of_rows(info, lines)
 
 
+@pytest.mark.slow
 def test_nothing_of_a_big_body_is_kept_when_it_is_written() -> None:
     """The nulls of fields that its lines do not have were kept for the next such body: hundreds of MB, for good."""
     pa.default_memory_pool().release_unused()

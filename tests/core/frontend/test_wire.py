@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+import pytest
+
 # Each round is the first of a new process: the types are new.
 FIRST_ANSWERS = """
 import importlib, socket, sys, threading
@@ -29,6 +31,7 @@ for _ in range(150):
 """
 
 
+@pytest.mark.slow
 def test_first_answers_that_come_at_once() -> None:
     """They ended the frontend: msgspec is not ready for two threads that meet a new type."""
     assert subprocess.run([sys.executable, "-c", FIRST_ANSWERS], check=False).returncode == 0

@@ -86,6 +86,7 @@ sys.exit(sum(PortHolder().hold([int(port)]) for port in sys.argv[1:]))
 """
 
 
+@pytest.mark.slow
 def test_a_port_is_held_against_launchers_with_other_folders(tmp_path: Path) -> None:
     """Another process, whose temporary folder is another one, cannot hold what is held here; it can once it is free.
 

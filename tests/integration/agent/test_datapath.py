@@ -58,6 +58,7 @@ async def test_graceful_stop_and_restart_keep_every_row(tmp_path: Path) -> None:
         assert [r["host"] for r in await one.scan(table, after)] == ["a", "b", "c"]
 
 
+@pytest.mark.slow
 async def test_witnessed_death(tmp_path: Path) -> None:
     """P3: kill -9, then `release` as the service manager does: a survivor takes over long before the lease ends."""
     async with cluster(tmp_path) as one:
@@ -137,6 +138,7 @@ async def test_foreign_cluster_is_refused_in_one_line(tmp_path: Path) -> None:
         await one.start_datanode(one.configure("dn-1")).ready()
 
 
+@pytest.mark.slow
 async def test_a_store_that_is_not_the_clusters_is_refused_in_one_line(tmp_path: Path) -> None:
     """P1: a datanode with a mistyped object store acknowledges nothing that nobody else could read: it exits with 2."""
     async with cluster(tmp_path) as one:
@@ -152,6 +154,7 @@ async def test_a_store_that_is_not_the_clusters_is_refused_in_one_line(tmp_path:
         await one.start_datanode(config).ready()
 
 
+@pytest.mark.slow
 async def test_p1_a_datanode_with_another_log_store_is_refused(tmp_path: Path) -> None:
     """P1: the lanes of the others seemed deleted to it, and who accepted that loss gave up rows that were there."""
     async with cluster(tmp_path) as one:
@@ -168,6 +171,7 @@ async def test_p1_a_datanode_with_another_log_store_is_refused(tmp_path: Path) -
         await one.start_datanode(config).ready()
 
 
+@pytest.mark.slow
 async def test_a_drain_moves_the_regions_and_is_undone_by_the_next_start(tmp_path: Path) -> None:
     """P4: SIGTERM moves every region to the other node; the node takes new regions once it is back."""
     async with cluster(tmp_path) as one:

@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from datanode_agent.engine.config import EngineConfig
 from groundwork.core.ids import Lane
 from groundwork.runtime.clock import SystemClock
@@ -18,6 +20,7 @@ def _spoil(folder: Path) -> None:
             path.write_bytes(b"whoever wrote this")
 
 
+@pytest.mark.slow
 async def test_an_agent_whose_lanes_are_all_out_registers_again(tmp_path: Path) -> None:
     """It went on beating, was granted, counted as well, and no region could be opened there until it was restarted."""
     async with cluster(tmp_path, engine=EngineConfig(idle_ms=500)) as c:

@@ -68,6 +68,7 @@ async def test_the_connection_to_a_stranger_is_not_kept() -> None:
         assert [isinstance(one, ForeignCluster) for one in said] == [True, False]
 
 
+@pytest.mark.slow
 async def test_a_stranger_is_named_where_nobody_else_answers() -> None:
     """The id was wrong and two replicas were away: only their silence was told."""
     async with replica(cluster_id=OTHER) as stranger:

@@ -67,6 +67,7 @@ def test_configuration(tmp_path: Path, changes: dict[str, object], words: list[s
     assert "\n" not in str(refused.value)
 
 
+@pytest.mark.slow
 def test_no_configuration(tmp_path: Path) -> None:
     """Neither a forgotten nor a missing file gives a traceback."""
     _refused(run_agent(), "--config")

@@ -45,6 +45,7 @@ def test_nothing_changes_unasked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
         assert "--yes" in done.stderr, command
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("sent", "said"), [("s3cret\n", "ann=SCRAM-SHA-256$"), ("", "error: --password: there is no")])
 def test_a_password_without_a_terminal(tmp_path: Path, sent: str, said: str) -> None:
     """A script sends it. Where nobody does that is said in one line."""

@@ -3,10 +3,13 @@
 import json
 from pathlib import Path
 
+import pytest
+
 from tests.integration.cluster.metactl_runner import in_process
 from tests.integration.cluster.test_backup import database, write
 
 
+@pytest.mark.slow
 def test_p1_it_fails_where_the_newest_backup_lacks_a_file(tmp_path: Path) -> None:
     """P1: it said that all was well, and that nothing before the newest backup would be lost."""
     with database(tmp_path, "first") as address:

@@ -2,10 +2,13 @@
 
 from pathlib import Path
 
+import pytest
+
 from tests.integration.cluster.metactl_runner import in_process
 from tests.integration.cluster.test_backup import database, write
 
 
+@pytest.mark.slow
 def test_the_cluster_hears_of_it(tmp_path: Path) -> None:
     """Else the last good proof stands, and no alert comes for eight days."""
     with database(tmp_path, "first") as address:

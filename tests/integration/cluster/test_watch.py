@@ -136,6 +136,7 @@ def store(request: pytest.FixtureRequest) -> Iterator[Store]:
         server.shutdown()
 
 
+@pytest.mark.slow
 def test_every_loss_is_noticed(tmp_path: Path, store: Store) -> None:
     """Each row that was acknowledged and lost, each overwrite that was forgotten; nobody who is only late is blamed."""
     target = f"http://127.0.0.1:{store.server_port}/?db=x"

@@ -189,6 +189,7 @@ def test_scans_agree_with_a_dictionary(mode: MergeMode, operations: list[tuple[s
     simulate(main)
 
 
+@pytest.mark.slow
 @pytest.mark.more
 @pytest.mark.parametrize("mode", ["last_row", "last_non_null"])
 @given(seed=st.integers(0, 2**32))

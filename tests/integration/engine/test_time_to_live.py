@@ -61,6 +61,7 @@ async def test_p1_nothing_expires_without_a_lease(bucket: Bucket) -> None:
     await a.kill()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("who_is_right", ["the replicas", "its own clock a moment ago"])
 async def test_p1_a_clock_that_is_ahead_deletes_nothing(bucket: Bucket, who_is_right: str) -> None:
     """P1: one second with a clock of next year was enough. A time that all have told for hours is believed."""

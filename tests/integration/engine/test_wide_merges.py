@@ -112,6 +112,7 @@ async def test_a_merge_is_given_up_where_its_files_have_too_many_columns_togethe
     await node.kill()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("wide_rows", "files_max"), [(5_000, None), (3_000, 0)])
 async def test_merges_end_where_narrow_files_overlap_a_wide_one(
     bucket: Bucket, wide_rows: int, files_max: int | None

@@ -5,6 +5,7 @@ import random
 
 import msgspec
 import pyarrow as pa
+import pytest
 
 from datanode_agent.core.compaction import grouped
 from datanode_agent.engine.cleaning import clean
@@ -71,6 +72,7 @@ async def test_a_file_that_reaches_over_all_others_does_not_keep_them_for_ever(b
     await a.kill()
 
 
+@pytest.mark.slow
 async def test_a_long_chain_of_files_is_scanned_a_part_at_a_time(bucket: Bucket) -> None:
     """Each overlaps only the next. A scan held them all, and was refused once they were some gigabytes."""
     config = msgspec.structs.replace(QUIET, file_bytes_max=1, scan_budget_bytes=1 << 20)

@@ -22,6 +22,7 @@ async def test_p1_a_leader_that_was_replaced_does_not_say_which_table_has_a_name
             await w.frontend.routes.widen_table("t", (), deadline_ms=1_000)
 
 
+@pytest.mark.slow
 async def test_p1_an_error_says_which_statements_have_run() -> None:
     """P1: it advised to send the same request again, whose DROP then took the table that its RENAME had kept."""
     async with world() as w:

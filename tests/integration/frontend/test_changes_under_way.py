@@ -213,6 +213,7 @@ async def test_a_column_that_is_there_is_not_added_again() -> None:
         assert [(column.name, column.type) for column in added] == [("usage", "float64"), ("idle", "float64")]
 
 
+@pytest.mark.slow
 async def test_many_requests_that_each_bring_a_field(tmp_path: Path) -> None:
     """Seven of them got through, and the others were told to come again."""
     async with cluster(tmp_path) as c:

@@ -116,6 +116,7 @@ async def test_a_truncate_of_too_many_rows_says_what_it_can_do(tmp_path: Path) -
         assert refused.status_code == 400 and "one range of time after the other" in refused.text, refused.text
 
 
+@pytest.mark.slow
 async def test_a_table_that_is_larger_than_the_disk_may_hold(tmp_path: Path) -> None:
     """Its rows come region by region, also where one breaks off; a question about all of them together is refused."""
     async with cluster(tmp_path, auto_partitions=4, query_bytes_max=1 << 20, query_disk_bytes_max=5 << 20) as c:

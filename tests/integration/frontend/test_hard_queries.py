@@ -60,6 +60,7 @@ async def test_what_is_no_query_waits_for_none() -> None:
             task.cancel()
 
 
+@pytest.mark.slow
 async def test_a_query_that_ends_the_engine_ends_nothing_else() -> None:
     """The engine walks a query recursively, and aborts where memory ends: that took the frontend with it."""
     chain = "SELECT 1" + " + 1" * 20_000
@@ -88,6 +89,7 @@ async def test_engines_that_were_killed_while_they_waited() -> None:
         assert await w.rows("SELECT 3") == [[3]]
 
 
+@pytest.mark.slow
 async def test_long_conditions_are_answered() -> None:
     """What is long and not deep is no reason to refuse."""
     async with world() as w:
@@ -111,6 +113,7 @@ async def test_an_engine_that_cannot_begin_says_so(monkeypatch: pytest.MonkeyPat
         assert len(templates) == program.startswith("tests")
 
 
+@pytest.mark.slow
 async def test_an_engine_that_gets_no_thread_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
     """It had blamed the query, and told to change its ORDER BY."""
     monkeypatch.setitem(PROGRAMS, Question, "tests.integration.frontend.no_threads")

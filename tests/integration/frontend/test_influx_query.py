@@ -23,6 +23,7 @@ async def ask(w: World, q: str, **parameters: str) -> Any:
     return result.get("series", result.get("error", []))
 
 
+@pytest.mark.slow
 async def test_what_clients_send_at_start(tmp_path: Path) -> None:
     """Telegraf creates its database before it writes; dashboards list what there is."""
     async with cluster(tmp_path) as c:
@@ -227,6 +228,7 @@ async def test_tags_that_are_no_text(tmp_path: Path) -> None:
         assert listed["values"] == [["shard", "0"], ["shard", "1"], ["shard", "2"]]
 
 
+@pytest.mark.slow
 async def test_comments_and_rows_of_one_time(tmp_path: Path) -> None:
     """Two minus signs begin a comment, but not in a text or a pattern. A running sum takes one row after another."""
     async with cluster(tmp_path) as c:

@@ -35,6 +35,7 @@ async def test_a_datanode_that_knows_no_patterns_sends_rows(tmp_path: Path, monk
         assert scans[0].fragment and not scans[-1].fragment
 
 
+@pytest.mark.slow
 async def test_a_backslash_in_a_pattern_is_one(tmp_path: Path) -> None:
     """In a view, in InfluxQL, for Prometheus, and where rows are deleted."""
     async with cluster(tmp_path) as c:

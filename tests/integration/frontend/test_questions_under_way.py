@@ -42,6 +42,7 @@ async def test_a_region_moves_in_the_middle_of_a_question(tmp_path: Path) -> Non
         assert len(c.nodes[heir].wire.scans) == 1
 
 
+@pytest.mark.slow
 async def test_a_question_that_nobody_waits_for_ends_everywhere(tmp_path: Path) -> None:
     """Its client hangs up while rows are on their way: frontend and datanode have let go of all within a second.
 

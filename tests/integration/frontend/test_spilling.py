@@ -93,6 +93,7 @@ async def test_a_sort_of_several_regions_goes_to_the_disk(tmp_path: Path) -> Non
         assert await c.world.rows(sorts) == [[8 * sum(range(30_001))]]
 
 
+@pytest.mark.slow
 async def test_an_engine_that_has_set_much_memory_aside_answers_no_other_query() -> None:
     """That counts against its limit for good: every second large query was refused."""
     async with world(query_bytes_max=64 << 20) as w:
@@ -106,6 +107,7 @@ async def test_an_engine_that_has_set_much_memory_aside_answers_no_other_query()
         assert first[-1] not in idle
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", ["os.mkdir", "io.open", "os.rmdir"])
 async def test_a_disk_that_hangs_stops_only_queries_that_spill(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, call: str
@@ -151,6 +153,7 @@ async def test_a_folder_that_a_cleaner_has_deleted_is_made_again(tmp_path: Path)
             assert await w.rows(ROOTS) == [[161572.0]]
 
 
+@pytest.mark.slow
 async def test_an_engine_makes_its_deleted_folder_again() -> None:
     """Also where it has used it before."""
     async with world(query_bytes_max=16 << 20) as w:

@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from tests.integration.frontend.harness import cluster
 
 EVERY_TYPE = """
@@ -68,6 +70,7 @@ async def test_the_time_zone_of_a_session(tmp_path: Path) -> None:
         assert (wrong.status_code, "Mars" in wrong.json()["error"]) == (400, True), wrong.text
 
 
+@pytest.mark.slow
 async def test_what_is_there_can_be_asked(tmp_path: Path) -> None:
     """SHOW, USE, a table like another, information_schema joined with a table, and what EXPLAIN says is read."""
     async with cluster(tmp_path) as c:
@@ -215,6 +218,7 @@ async def test_a_renamed_table(tmp_path: Path) -> None:
         assert await w.rows("SHOW TABLES") == [["busy"], ["cpu"], ["old"]]
 
 
+@pytest.mark.slow
 async def test_words_of_other_databases(tmp_path: Path) -> None:
     """What people type first who come from TimescaleDB, PostgreSQL or MySQL."""
     async with cluster(tmp_path) as c:

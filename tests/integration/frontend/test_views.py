@@ -70,6 +70,7 @@ async def test_what_cannot_be_a_view(tmp_path: Path) -> None:
         assert (gone.status_code, gone.json()["code"]) == (400, 4001) and "cpu" in gone.json()["error"]
 
 
+@pytest.mark.slow
 async def test_tools_see_views(tmp_path: Path) -> None:
     """Over the PostgreSQL protocol: their kind, and their columns."""
     async with connected(tmp_path) as (found, client, _):

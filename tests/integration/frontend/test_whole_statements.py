@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from tests.integration.frontend.harness import cluster
 
 MADE = """CREATE TABLE {0}.r (host STRING PRIMARY KEY, ts TIMESTAMP TIME INDEX, ok BOOLEAN);
@@ -36,6 +38,7 @@ REFUSED = (
 )
 
 
+@pytest.mark.slow
 async def test_what_would_be_passed_over_is_refused(tmp_path: Path) -> None:
     """And nothing is changed."""
     async with cluster(tmp_path) as c:

@@ -55,6 +55,7 @@ async def alone(folder: Path, **settings: Any) -> AsyncIterator[tuple[MetasrvCon
         yield config, service
 
 
+@pytest.mark.slow
 async def test_each_act_is_told_with_whom_the_certificate_names(tmp_path: Path) -> None:
     """Whatever he calls himself, and also where he was refused. A plan that was only looked at is no act."""
     authority = Authority(tmp_path)
@@ -151,6 +152,7 @@ async def test_who_drops_a_database_is_told_and_pushes_out_no_act(tmp_path: Path
         await calls.close()
 
 
+@pytest.mark.slow
 async def test_who_leads_the_stores_is_told(tmp_path: Path) -> None:
     """The stores keep no record of their own. What they did not do stands there as refused, behind what was asked."""
     stores = Stores(tmp_path)
@@ -183,6 +185,7 @@ async def test_who_leads_the_stores_is_told(tmp_path: Path) -> None:
         await stores.stop()
 
 
+@pytest.mark.slow
 async def test_leadership_is_not_handed_to_a_replica_that_is_away(tmp_path: Path) -> None:
     """The leader would commit nothing while it waits. The record has one refusal, however often the request came."""
     first, second, away = configs(tmp_path, 3)

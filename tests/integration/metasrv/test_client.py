@@ -29,6 +29,7 @@ from tests.ports import free_ports
 from tests.sim.solo import SoloConsensus
 
 
+@pytest.mark.slow
 async def test_the_watch_goes_to_another_replica(tmp_path: Path) -> None:
     """P5's half: with the watched leader gone, the cache still answers, and news come from another replica."""
     settings = configs(tmp_path, 3)

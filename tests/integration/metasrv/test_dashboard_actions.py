@@ -7,6 +7,7 @@ from pathlib import Path
 
 import httpx
 import msgspec
+import pytest
 
 from groundwork.client.replica_calls import ReplicaCalls
 from groundwork.runtime.config import Role
@@ -46,6 +47,7 @@ def _malformed() -> list[bytes]:
     return [b"", b"{", b"\xff", b"[" * 100_000, *(json.dumps(change).encode() for change in changes)]
 
 
+@pytest.mark.slow
 async def test_the_page_acts_with_the_role_of_its_operator(tmp_path: Path) -> None:
     """Who has the key sees the plan, and then makes the change, once. Other pages and people get nothing."""
     authority, key = Authority(tmp_path), {"x-key": "secret"}

@@ -54,6 +54,7 @@ async def test_etcd_is_named_where_it_keeps_all_from_leading(tmp_path: Path) -> 
     assert "start the replicas" not in first.cure
 
 
+@pytest.mark.slow
 async def test_an_operator_is_led_to_why_a_replica_that_waits_for_etcd_is_silent(tmp_path: Path) -> None:
     """So it is where he asks that replica, another one that leads, or another one that does not."""
     other, config, _ = configs(tmp_path, 3)

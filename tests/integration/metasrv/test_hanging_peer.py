@@ -38,6 +38,7 @@ class Hanging(ReplicasServicer, AdminServicer):
         return replica_pb2.HeardReply()
 
 
+@pytest.mark.slow
 async def test_p3_a_new_leader_waits_for_no_replica_that_hangs(tmp_path: Path) -> None:
     """P3: it asks the others what they heard, for a moment, and then suspects a datanode that is silent."""
     mine, *others = configs(tmp_path, 3, LEASE_MS)

@@ -14,6 +14,7 @@ from tests.integration.metasrv.world import configs, eventually, replica
 from tests.sim.objects import Bucket, SimObjectStore
 
 
+@pytest.mark.slow
 async def test_p1_two_logs_do_not_begin_in_one_store(tmp_path: Path) -> None:
     """P1: each names only itself as a peer. Both would give out the same ids, over the same objects."""
     first, second = (replace(one, peers={one.node_id: one.listen}) for one in configs(tmp_path, 3)[:2])

@@ -97,6 +97,7 @@ async def _first(machine: Machine, from_revision: int) -> Orders:
         return (await _told(OrderWriter(machine, asyncio.Lock(), NODE), feed))[-1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seeds", [range(3), pytest.param(range(3, 20), marks=pytest.mark.long)])
 async def test_from_every_revision_at_every_other_the_changes_add_up_to_the_orders(seeds: range) -> None:
     """P2: a lease counts with the revision of a reply, so nothing up to that revision may be missing."""

@@ -178,6 +178,7 @@ async def test_who_comes_back_is_told_all_that_he_missed_before_it_is_whole() ->
         assert heard == names
 
 
+@pytest.mark.slow
 async def test_a_watcher_that_missed_a_failover_is_told_in_even_slices() -> None:
     """The first slice used to look up every route that had changed. Each is told once, however often it changed."""
     world = _world()

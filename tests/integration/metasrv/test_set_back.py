@@ -60,6 +60,7 @@ async def _make_tables(config: MetasrvConfig, *names: str) -> None:
         )
 
 
+@pytest.mark.slow
 async def test_p1_metadata_that_went_back_give_out_no_id_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """P1: a new table got the id of a forgotten one, and showed its rows."""
     monkeypatch.setattr(reached, "NOTE_MS", 10)
@@ -82,6 +83,7 @@ class _FullStore(DirectoryStore):
         raise StoreUnavailable("the disk is full")
 
 
+@pytest.mark.slow
 async def test_p1_metadata_that_went_back_end_in_a_store_that_cannot_take_its_origin(tmp_path: Path) -> None:
     """P1: the leader tried for ever to write the origin, and read no note meanwhile."""
     config = configs(tmp_path, 1)[0]
@@ -95,6 +97,7 @@ async def test_p1_metadata_that_went_back_end_in_a_store_that_cannot_take_its_or
                 await service.failed()
 
 
+@pytest.mark.slow
 async def test_p1_the_next_leader_ends_too(tmp_path: Path) -> None:
     """P1: it ran already when the first one found out, and went on with what that one had added to the state."""
     async with trio(tmp_path) as (services, _):
@@ -144,6 +147,7 @@ def test_p1_nobody_begins_again_from_a_folder_that_got_nothing_yet(tmp_path: Pat
         NextGeneration(config, incomplete=True).state()
 
 
+@pytest.mark.slow
 async def test_p1_metadata_that_began_anew_leave_the_former_store_alone(tmp_path: Path) -> None:
     """No disk was mounted, and then that of the stores. The new cluster took the regions, and stopped the right one."""
     right, anew = configs(tmp_path / "right", 1)[0], configs(tmp_path / "anew", 1)[0]
@@ -156,6 +160,7 @@ async def test_p1_metadata_that_began_anew_leave_the_former_store_alone(tmp_path
     await _make_tables(right, "more")
 
 
+@pytest.mark.slow
 async def test_p1_a_replica_whose_store_becomes_that_of_another_beginning_ends(tmp_path: Path) -> None:
     """The stores got their disks back while the new cluster ran. Its datanodes went on in the regions of the former."""
     right, anew = configs(tmp_path / "right", 1)[0], configs(tmp_path / "anew", 1)[0]
@@ -176,6 +181,7 @@ async def test_p1_a_replica_whose_store_becomes_that_of_another_beginning_ends(t
             await service.failed()
 
 
+@pytest.mark.slow
 async def test_a_leader_puts_nothing_into_an_empty_store(tmp_path: Path) -> None:
     """The store was lost, or mistyped. What the leader left there ended the new cluster that a backup was meant for."""
     former, anew = configs(tmp_path / "former", 1)[0], configs(tmp_path / "anew", 1)[0]
@@ -202,6 +208,7 @@ async def _has_met_it_empty(logged: Sequence[Mapping[str, object]]) -> None:
     await eventually(has_tried)
 
 
+@pytest.mark.slow
 async def test_p1_metadata_that_went_back_end_where_the_store_is_mounted_late(tmp_path: Path) -> None:
     """P1: the leader had found no note in the empty mount point, and never looked again."""
     config = configs(tmp_path, 1)[0]
@@ -219,6 +226,7 @@ async def test_p1_metadata_that_went_back_end_where_the_store_is_mounted_late(tm
                 await service.failed()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("while_it_leads", [False, True])
 async def test_a_leader_that_met_its_store_empty_leaves_a_new_cluster_there_alone(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, while_it_leads: bool

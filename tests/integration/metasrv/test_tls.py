@@ -238,6 +238,7 @@ async def test_a_session_is_not_resumed_beyond_its_certificate(tmp_path: Path, m
         assert b"has ended" in (await asyncio.to_thread(_called, asking, config.listen, session))[0]
 
 
+@pytest.mark.slow
 async def test_pages_tell_no_more_than_a_role_may_know(tmp_path: Path) -> None:
     """Whose role was taken away, or who never had one, read by HTTPS all that gRPC refused him."""
     authority, (config,) = Authority(tmp_path), configs(tmp_path, 1)

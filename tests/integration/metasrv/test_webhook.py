@@ -104,6 +104,7 @@ async def test_each_event_is_sent_until_it_is_taken(
         assert (again.exit_code, len(receiver.statuses)) == (0, told)
 
 
+@pytest.mark.slow
 async def test_who_follows_and_is_started_again_repeats_nothing(receiver: _Receiver, tmp_path: Path) -> None:
     """He is ended while he waits, when nobody can know whether the last revision has more events."""
     receiver.statuses += FIRST
@@ -128,6 +129,7 @@ async def test_who_follows_and_is_started_again_repeats_nothing(receiver: _Recei
         assert (receiver.statuses, len(receiver.taken)) == ([*FIRST, 204, 204], 2)
 
 
+@pytest.mark.slow
 async def test_who_was_away_for_too_long_hears_that_events_may_be_missing(receiver: _Receiver, tmp_path: Path) -> None:
     """metasrv keeps the last 10,000. And the unit of systemd is a command that runs."""
     settings, state = tmp_path / "tell-ops.env", tmp_path / "ops"

@@ -2,9 +2,12 @@
 
 from pathlib import Path
 
+import pytest
+
 from tests.integration.postgres.harness import connected, rows
 
 
+@pytest.mark.slow
 async def test_types_are_known_by_the_functions_that_read_them(tmp_path: Path) -> None:
     """ADBC knew no type, and gave each value as its bytes. Npgsql tells lists by the same column."""
     async with connected(tmp_path) as (_, client, _):
@@ -15,6 +18,7 @@ async def test_types_are_known_by_the_functions_that_read_them(tmp_path: Path) -
         assert await rows(client, joined) == [("array_recv",)]
 
 
+@pytest.mark.slow
 async def test_a_table_is_found_in_the_database_that_is_named(tmp_path: Path) -> None:
     """It was the one of that name in the client's own database."""
     async with connected(tmp_path) as (_, client, _):

@@ -58,6 +58,7 @@ async def test_all_rows_arrive() -> None:
         assert not w.frontend._queries.memory.held
 
 
+@pytest.mark.slow
 async def test_half_of_the_rows_are_an_error() -> None:
     """A query that fails at a row behind many others says so, and the connection goes on."""
     async with connected() as (w, client, _):

@@ -10,6 +10,7 @@ from tests.integration.postgres.harness import connected, rows
 COUNT = "SELECT count(*) FROM public.cpu"
 
 
+@pytest.mark.slow
 async def test_a_client_of_another_database_changes_nothing_in_public(tmp_path: Path) -> None:
     async with connected(tmp_path) as (_, client, address):
         await client.execute("CREATE DATABASE lab")
@@ -27,6 +28,7 @@ async def test_a_client_of_another_database_changes_nothing_in_public(tmp_path: 
         assert await rows(client, COUNT) == [(2,)]
 
 
+@pytest.mark.slow
 async def test_who_says_that_he_only_reads_changes_nothing(tmp_path: Path) -> None:
     async with connected(tmp_path) as (_, client, address):
         for begin, end in (
@@ -143,6 +145,7 @@ async def test_psql_comes_in_from_a_terminal_without_a_locale(tmp_path: Path) ->
         assert client.info.parameter_status("client_encoding") == "UTF8"
 
 
+@pytest.mark.slow
 async def test_search_path_has_names_as_statements_have_them(tmp_path: Path) -> None:
     """Lower case unless quoted; and Grafana looks there for a name in its quotes."""
     async with connected(tmp_path) as (_, client, address):

@@ -13,6 +13,7 @@ from metasrv_frontend.core.postgres.parameters import DATE, literal
 from tests.integration.postgres.harness import Connection, connected, rows
 
 
+@pytest.mark.slow
 async def test_p1_values_mean_what_they_mean_in_postgres(tmp_path: Path) -> None:
     """P1: each of these was stored as another value, or made a DELETE take other rows."""
     async with connected(tmp_path) as (_, client, _):
@@ -99,6 +100,7 @@ SAME_AS_POSTGRES = {
 }
 
 
+@pytest.mark.slow
 async def test_p1_values_of_jdbc_go_and_javascript(tmp_path: Path) -> None:
     """P1: each found other rows than in PostgreSQL, or was refused."""
     async with connected(tmp_path) as (_, client, _):

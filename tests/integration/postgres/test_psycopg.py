@@ -168,6 +168,7 @@ async def test_the_next_address_where_a_site_is_lost(tmp_path: Path) -> None:
             assert await rows(client, "SELECT host FROM cpu ORDER BY 1") == [("a",), ("b",), ("c",), ("d",)]
 
 
+@pytest.mark.slow
 async def test_blocks_settings_and_cancelling(tmp_path: Path) -> None:
     """A connection keeps its settings, says what a ROLLBACK does not undo, and a query ends when its client wants."""
     async with connected(tmp_path, postgres_connections_max=2) as (found, client, address):
@@ -305,6 +306,7 @@ async def test_a_day_as_jdbc_sends_it(tmp_path: Path) -> None:
         assert await rows(client, "SELECT lower(%s) FROM d WHERE ts > 1", day) == [(day,)]
 
 
+@pytest.mark.slow
 async def test_the_zone_is_set_as_django_sets_it(tmp_path: Path) -> None:
     """That answered as if it had worked, and changed nothing."""
     async with connected(tmp_path) as (_, client, _):

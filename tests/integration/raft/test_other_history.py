@@ -23,6 +23,7 @@ async def _write(cluster: Cluster, folder: Path, commands: list[bytes]) -> None:
     await cluster.stop_all()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("meanwhile", "grown"), [(3, False), (12, False), (12, True)])
 def test_p1_a_log_that_began_anew_is_not_joined_to_the_former(tmp_path: Path, meanwhile: int, grown: bool) -> None:
     """No disk was mounted. Each replica that had its own again lost commands, or went on with a mix of both logs."""
@@ -51,6 +52,7 @@ def test_p1_a_log_that_began_anew_is_not_joined_to_the_former(tmp_path: Path, me
     run(tmp_path, story)
 
 
+@pytest.mark.slow
 def test_a_new_disk_learns_the_name_behind_a_snapshot(tmp_path: Path) -> None:
     """The entry that has the name is gone by then. The name of a log that was deleted does not count."""
     path = tmp_path / "right" / NAMES[0] / HISTORY

@@ -25,6 +25,7 @@ from tests.stores import Stores
 MIB = 1 << 20
 
 
+@pytest.mark.slow
 async def test_no_call_leaves_or_returns_half_an_object(tmp_path: Path) -> None:
     """P1: a put without its end gets no name; a get is answered with one whole object, also while it is replaced."""
     stores = Stores(tmp_path)
@@ -67,6 +68,7 @@ async def test_no_call_leaves_or_returns_half_an_object(tmp_path: Path) -> None:
     await stores.stop()
 
 
+@pytest.mark.slow
 async def test_p1_a_mistyped_address_of_another_cluster_takes_no_write(tmp_path: Path) -> None:
     """P1: it is asked only once the own site is away, and nobody would ever read what it acknowledged."""
     ours, theirs = Stores(tmp_path / "ours"), Stores(tmp_path / "theirs")

@@ -11,6 +11,7 @@ from groundwork.core.manifest import manifest_key
 from tests.stores import Stores
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("reserve", "is_taken"), [(2, True), (8, False)])
 async def test_manifests_may_use_a_part_of_the_reserve(tmp_path: Path, reserve: int, is_taken: bool) -> None:
     """Without them nothing is dropped or expires, so the disks would stay full. The rest is for the log."""

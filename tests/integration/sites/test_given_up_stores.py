@@ -11,6 +11,7 @@ from groundwork.objects.sites import SitesStore
 from tests.stores import Stores
 
 
+@pytest.mark.slow
 async def test_p1_the_stores_of_an_earlier_generation_take_no_write(tmp_path: Path) -> None:
     """P1: they work together, so they acknowledged rows that nobody would ever read."""
     old, new = Stores(tmp_path / "old"), Stores(tmp_path / "new", generation=2)

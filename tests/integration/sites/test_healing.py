@@ -65,6 +65,7 @@ async def test_damage_is_read_from_another_site_and_healed(tmp_path: Path) -> No
         assert is_whole(stores.running["store-1"])
 
 
+@pytest.mark.slow
 async def test_damage_that_nobody_reads_is_healed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """P1: else the copies of an old file would go bad one after the other, and nobody would know."""
     monkeypatch.setattr("sitestore.copies.VERIFY_S", 0.05)
@@ -73,6 +74,7 @@ async def test_damage_that_nobody_reads_is_healed(tmp_path: Path, monkeypatch: p
         await until(lambda: is_whole(stores.running["store-1"]), "it is healed")
 
 
+@pytest.mark.slow
 async def test_what_is_lost_is_looked_for_while_all_else_is_read(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -105,6 +107,7 @@ async def _lose_the_file(stores: Stores, folder: Path) -> Callable[[str], object
     return lambda name: (folder / name / "aside").rename(folder / name / "bodies" / "large" / file)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("site", "whole"), [("store-1", False), ("store-2", False), ("store-2", True)])
 async def test_p1_no_reader_is_told_of_a_loss_that_is_over(tmp_path: Path, site: str, whole: bool) -> None:
     """P1: for an hour the store said that no site has the file, and `accept-loss` gave up its rows on that word."""
@@ -228,6 +231,7 @@ async def test_one_unreadable_file_does_not_cost_a_client_its_last_store(tmp_pat
         assert any(site.is_there and not site.is_in_doubt for site in store._sites)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("deleted", ["large", "00000000"])
 async def test_p1_bodies_that_are_deleted_under_a_store_come_back(tmp_path: Path, deleted: str) -> None:
     """P1: for an hour it said that any one site may be lost."""

@@ -13,6 +13,7 @@ from tests.integration.raft.cluster import until
 from tests.stores import Stores
 
 
+@pytest.mark.slow
 async def test_a_file_stays_where_it_is_and_the_others_copy_it(tmp_path: Path) -> None:
     """P1: no byte is copied in its own site; once both others have it, that site may burn."""
     file, body = tmp_path / "file", bytes(range(256)) * (LOGGED_BYTES // 64)

@@ -325,6 +325,7 @@ def test_a_read_sees_what_was_acknowledged_in_another_site(tmp_path: Path) -> No
     _run(tmp_path, story)
 
 
+@pytest.mark.slow
 async def test_full_disks_take_marks_and_deletes_only(tmp_path: Path) -> None:
     """While fewer than two sites have their reserve, a new object is refused; small marks and deletes go on."""
     stores = Stores(tmp_path, reserve_bytes=1 << 60)
@@ -339,6 +340,7 @@ async def test_full_disks_take_marks_and_deletes_only(tmp_path: Path) -> None:
     await stores.stop()
 
 
+@pytest.mark.slow
 async def test_certificates_say_who_may_ask_for_what(tmp_path: Path) -> None:
     """Datanodes read and write, operators look; neither commits past the checks as another store may."""
     authority = Authority(tmp_path)

@@ -13,6 +13,7 @@ from tests.authority import Authority
 from tests.stores import Stores
 
 
+@pytest.mark.slow
 async def test_the_next_store_is_asked(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """The datanodes of that site were unwell and did not start, and `metactl doctor` told nothing else."""
     authority = Authority(tmp_path)

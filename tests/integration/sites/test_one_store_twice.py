@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import OperatorsStub
 from groundwork.runtime.rpc import aio_channel
 from metasrv.core.stores import told
@@ -9,6 +11,7 @@ from sitestore.neighbours import Neighbours
 from tests.stores import Stores
 
 
+@pytest.mark.slow
 async def test_p1_a_store_at_two_addresses_counts_once(tmp_path: Path) -> None:
     """P1: the witness gave up the second copy of each file, and `metactl stores` said that any site may be lost."""
     stores = Stores(tmp_path, witness="store-3")

@@ -19,6 +19,7 @@ from sitestore.api import GET_BYTES_MAX, LISTED_MAX, SHARED_CREATES_MAX
 from tests.stores import Stores
 
 
+@pytest.mark.slow
 async def test_full_disks_take_the_marks_of_a_batch(tmp_path: Path) -> None:
     """Those behind an object that is refused, too. And each that is refused is told why."""
     stores = Stores(tmp_path, reserve_bytes=1 << 60)
@@ -33,6 +34,7 @@ async def test_full_disks_take_the_marks_of_a_batch(tmp_path: Path) -> None:
     await stores.stop()
 
 
+@pytest.mark.slow
 async def test_a_body_that_shares_no_message_is_told_of_a_full_disk(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -52,6 +54,7 @@ async def test_a_body_that_shares_no_message_is_told_of_a_full_disk(
     await stores.stop()
 
 
+@pytest.mark.slow
 async def test_listings_that_do_not_fit_into_one_answer_are_whole_all_the_same(tmp_path: Path) -> None:
     """One answer has a bounded number of keys, however many listings share it."""
     stores = Stores(tmp_path)
@@ -88,6 +91,7 @@ def _delete_files_of(size: int, folder: Path) -> None:
         path.unlink()
 
 
+@pytest.mark.slow
 async def test_p3_an_object_that_cannot_be_read_keeps_no_other_from_it(tmp_path: Path) -> None:
     """P3: one region whose manifest only a site has which is away must not hold up all that are opened with it."""
     stores, size = Stores(tmp_path), MESSAGE_BODY_MAX + 1
@@ -124,6 +128,7 @@ async def test_p3_many_batches_at_once_do_not_break_the_connection_to_the_leader
     await stores.stop()
 
 
+@pytest.mark.slow
 async def test_a_seal_does_not_fail_with_a_batch_that_full_disks_refuse(tmp_path: Path) -> None:
     """Where its first object is refused, all of a batch is."""
     stores = Stores(tmp_path, reserve_bytes=1 << 60)

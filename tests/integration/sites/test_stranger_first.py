@@ -14,6 +14,7 @@ from groundwork.runtime.workers import ThreadWorkers
 from tests.stores import Stores
 
 
+@pytest.mark.slow
 async def test_a_program_begins_with_the_stores_of_its_own_cluster(tmp_path: Path) -> None:
     """A datanode took the first that answered for its own, and ended at each start, though two sites worked."""
     ours, theirs = Stores(tmp_path / "ours"), Stores(tmp_path / "theirs")
@@ -32,6 +33,7 @@ async def test_a_program_begins_with_the_stores_of_its_own_cluster(tmp_path: Pat
     assert keys == ["k"]
 
 
+@pytest.mark.slow
 async def test_a_program_that_has_only_the_stores_of_another_cluster_is_told_so(tmp_path: Path) -> None:
     """A datanode waited for them for ever, as for stores that are away."""
     theirs = Stores(tmp_path)

@@ -4,6 +4,7 @@ import asyncio
 import shutil
 from pathlib import Path
 
+import pytest
 from structlog.testing import capture_logs
 
 from groundwork.raft.again import begin_again
@@ -15,6 +16,7 @@ from tests.integration.sites.test_losses import Ledger
 from tests.stores import Stores
 
 
+@pytest.mark.slow
 async def test_p1_replicas_that_began_with_two_states_stay_apart(tmp_path: Path) -> None:
     """Their logs may have other entries under one term. The two that agree go on, and fill the emptied third."""
     stores, ledger = Stores(tmp_path), Ledger()
@@ -43,6 +45,7 @@ async def test_p1_replicas_that_began_with_two_states_stay_apart(tmp_path: Path)
         await stores.stop()
 
 
+@pytest.mark.slow
 async def test_a_damaged_origin_keeps_nobody_out(tmp_path: Path) -> None:
     """It names no replica, so it does not tell of a second `begin-again`."""
     stores, ledger = Stores(tmp_path), Ledger()

@@ -36,6 +36,7 @@ async def test_p7_a_datanode_that_is_told_to_stop_ends_though_nobody_answers(sta
     stage.store_heals(victim)
 
 
+@pytest.mark.slow
 @told(datanodes=3)
 async def test_p7_a_datanode_does_not_hold_up_its_host_where_all_are_shut_down(stage: Stage) -> None:
     """P7: systemd stops metasrv and the stores at the same moment. Each host waited a minute for a hopeless flush."""

@@ -1,9 +1,12 @@
 """A registration that comes late, behind the one that its own process sent after it."""
 
+import pytest
+
 from tests.sim.traps.stage import Stage
 from tests.sim.traps.told import told
 
 
+@pytest.mark.slow
 @told(datanodes=3)
 async def test_t08_a_registration_delayed_in_forwarding_ends_no_successor(stage: Stage) -> None:
     """T8's neighbour: a follower forwards it late; the datanode registered elsewhere, and keeps that incarnation."""

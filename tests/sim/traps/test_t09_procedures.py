@@ -13,6 +13,7 @@ MOVED_S = 3.0  # a move of a small region: its target tails, its owner stops, th
 RESTARTED_S = RESTART_S + HAND_OFF_S
 
 
+@pytest.mark.slow
 @told(datanodes=4)
 async def test_t09_two_procedures_for_one_region(stage: Stage) -> None:
     """T9: two procedures for one region: a second move waits, a drain leaves it alone, and a failover ends it."""
@@ -72,6 +73,7 @@ async def test_a_pause_that_is_renewed_as_it_expires_stays(stage: Stage) -> None
         assert "node/dn-1" in stage.state.pauses
 
 
+@pytest.mark.slow
 @told(datanodes=3)
 async def test_datanodes_that_stop_together_do_not_wait_for_each_other(stage: Stage) -> None:
     """All but the last waited out their deadline for moves that had no target any more."""

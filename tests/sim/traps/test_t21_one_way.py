@@ -75,6 +75,7 @@ async def test_t21_a_node_that_hears_nothing(stage: Stage) -> None:
     assert stage.status(owner) is NodeStatus.LOST
 
 
+@pytest.mark.slow
 @told(keys=2)
 async def test_t21_one_way_between_replicas(stage: Stage) -> None:
     """T21: one-way partitions between replicas: a leader that is heard and hears nobody makes room for another."""

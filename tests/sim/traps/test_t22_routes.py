@@ -51,6 +51,7 @@ async def _looked_at(stage: Stage, *tables: Table) -> AsyncIterator[set[Phase]]:
             looking.result()
 
 
+@pytest.mark.slow
 @told(datanodes=2)
 async def test_t22_an_owner_that_is_away_is_still_the_owner(stage: Stage) -> None:
     """T22: a discovery filter must not mean "no owner": while a datanode is dead, its regions keep their routes.

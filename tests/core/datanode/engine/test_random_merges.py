@@ -87,6 +87,7 @@ def _living(rows: Rows) -> Rows:
     return {ts: write for ts, write in rows.items() if not write[1]}
 
 
+@pytest.mark.slow
 @pytest.mark.more
 def test_p1_no_merge_brings_a_deleted_row_back() -> None:
     """P1: of two files with a row of one time, the later in order has the later write. No overlap stays."""
@@ -106,6 +107,7 @@ def test_p1_no_merge_brings_a_deleted_row_back() -> None:
         assert all(len(group.ssts) == 1 for group in grouped(history.manifest.ssts)), seed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("again", [False, True])
 def test_few_files_overlap_after_an_import_series_by_series(again: bool) -> None:
     """Each flush has rows of all times, and they make 32 full files. These overlapped for good, and scans were refused.

@@ -7,6 +7,7 @@ processes a host of its own on a simulated network that way, and stubs, servicer
 
 import asyncio
 import ipaddress
+import resource
 import socket
 from collections.abc import Mapping, Sequence
 from contextvars import ContextVar
@@ -129,6 +130,11 @@ def sync_channel(address: str, tls: TlsConfig | None) -> grpc.Channel:
     return SyncChannel(lambda proof: grpc.secure_channel(address, proof, _OPTIONS), tls)  # type: ignore[return-value]
 
 
+def connections_max() -> int:
+    """Half of the descriptors that this process may have. The others are for its files, and for its own calls."""
+    return resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 2
+
+
 def aio_server(
     interceptors: Sequence[grpc.aio.ServerInterceptor] = (), options: Mapping[str, int] = MappingProxyType({})
 ) -> grpc.aio.Server:
@@ -136,7 +142,11 @@ def aio_server(
     transport = _transport.get()
     if transport is not None:
         return transport.server(interceptors)
-    told = {**dict(_OPTIONS), "grpc.server_handshake_timeout_ms": int(PROVEN_S * 1_000), **options}
+    for_strangers = {
+        "grpc.server_handshake_timeout_ms": int(PROVEN_S * 1_000),
+        "grpc.max_allowed_incoming_connections": connections_max(),
+    }
+    told = {**dict(_OPTIONS), **for_strangers, **options}
     return grpc.aio.server(options=[*told.items()], interceptors=list(interceptors))
 
 

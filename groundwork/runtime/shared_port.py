@@ -6,7 +6,6 @@ up several times a second.
 """
 
 import asyncio
-import resource
 import secrets
 import socket
 from collections.abc import Callable, Iterable, Sequence
@@ -51,6 +50,15 @@ async def _take_turn(handshakes: Handshakes, transport: asyncio.Transport) -> No
             await handshakes.take_turn(transport.get_extra_info("socket").fileno())
     except TimeoutError:
         transport.abort()
+
+
+def _check_room(descriptor: int) -> None:
+    """Raise OSError where this new one is in the upper half. The lowest free one is taken, so it says how many are.
+
+    The others are for the disk: a log that cannot open its next file ends the process.
+    """
+    if descriptor > rpc.connections_max():
+        raise OSError("half of the descriptors that this process may have are in use")
 
 
 class SharedServer(grpc.aio.Server):
@@ -227,17 +235,21 @@ class SharedServer(grpc.aio.Server):
         return heard
 
     async def _carry(self, transport: asyncio.Transport, first: bytes) -> None:
-        behind = socket.socket(socket.AF_UNIX)
-        behind.setblocking(False)
+        """It takes two more descriptors, perhaps long after it came: so there must still be room."""
+        behind: socket.socket | None = None
         try:
             await outcome_of(self._speaks_grpc())
+            behind = socket.socket(socket.AF_UNIX)
+            behind.setblocking(False)
+            _check_room(behind.fileno())
             behind.connect(f"\0{self._behind}")
             inner, _ = await asyncio.get_running_loop().create_unix_connection(
                 lambda: _Half(transport, self._carried), sock=behind
             )
         except (OSError, RuntimeError) as error:
             log.warning("connection_dropped", reason=str(error), means="gRPC's server takes no more, or has stopped")
-            behind.close()
+            if behind is not None:
+                behind.close()
             transport.abort()
             return
         if transport.is_closing():
@@ -261,10 +273,10 @@ class _Newcomer(asyncio.Protocol):
         self._transport = transport
         self._timer = asyncio.get_running_loop().call_later(FIRST_BYTE_S, transport.abort)
         self._server.comes(transport)
-        # The lowest free descriptor is taken, so this one says how many are. The others are for the disk: a log that
-        # cannot open its next file ends the process.
-        if transport.get_extra_info("socket").fileno() > resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 2:
-            log.warning("connection_refused", reason="half of the descriptors that this process may have are in use")
+        try:
+            _check_room(transport.get_extra_info("socket").fileno())
+        except OSError as error:
+            log.warning("connection_refused", reason=str(error))
             transport.abort()
 
     def data_received(self, data: bytes) -> None:

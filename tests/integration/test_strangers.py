@@ -2,12 +2,14 @@
 
 import asyncio
 import contextlib
+import fcntl
+import functools
 import os
 import resource
 import select
 import socket
 import ssl
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -92,6 +94,52 @@ async def test_strangers_leave_descriptors_for_the_disk(tmp_path: Path) -> None:
                 writer.close()
 
 
+@contextlib.contextmanager
+def _few_descriptors() -> Iterator[list[socket.socket]]:
+    """Lower the limit of this process. As many sockets for strangers, which have descriptors above it."""
+    before = resource.getrlimit(resource.RLIMIT_NOFILE)
+    limit = 2 * len(list(Path("/proc/self/fd").iterdir())) + 200
+    with contextlib.ExitStack() as ends:
+        strangers = []
+        for _ in range(limit):
+            with socket.socket() as low:
+                strangers.append(ends.enter_context(socket.socket(fileno=fcntl.fcntl(low, fcntl.F_DUPFD, limit))))
+        resource.setrlimit(resource.RLIMIT_NOFILE, (limit, before[1]))
+        ends.callback(resource.setrlimit, resource.RLIMIT_NOFILE, before)
+        yield strangers
+
+
+def _is_answered(stranger: socket.socket) -> bool:
+    """Or hung up on."""
+    watch = select.poll()
+    watch.register(stranger, select.POLLIN)
+    return bool(watch.poll(0))
+
+
+@pytest.mark.parametrize("shared", [True, False])
+async def test_strangers_who_speak_late_leave_descriptors_too(
+    shared: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each took two more with its first byte, and that ended a store. The port of a datanode had no limit at all."""
+    monkeypatch.setattr(shared_port, "FIRST_BYTE_S", 600)
+    monkeypatch.setattr(rpc, "PROVEN_S", 600)
+    with _few_descriptors() as strangers:
+        async with served(tmp_path, shared) as port:
+            for stranger in strangers:
+                stranger.connect(("127.0.0.1", port))
+            await until(lambda: _is_answered(strangers[-1]), SystemClock(), "the last of them is refused")
+            for stranger in strangers:
+                with contextlib.suppress(ConnectionError):
+                    stranger.send(_hello())
+            async with asyncio.timeout(30):
+                while True:  # the disk may need one at any moment
+                    for file in [os.open(tmp_path, os.O_RDONLY) for _ in range(20)]:
+                        os.close(file)
+                    if all(map(_is_answered, strangers)):
+                        break
+                    await asyncio.sleep(0)
+
+
 async def test_what_is_said_before_tls_is_not_heard(tmp_path: Path) -> None:
     """Somebody on the way to a server could else put words into its mouth: a lease, or that it is over."""
     authority = Authority(tmp_path)
@@ -128,14 +176,20 @@ async def test_a_server_that_stops_closes_a_connection_that_has_just_begun(first
     assert transport.is_closing()
 
 
-async def _answered_in_turns(clients: list[socket.socket]) -> None:
-    """All begin their handshakes at once."""
-    unsent, answered = ssl.MemoryBIO(), select.poll()
+@functools.cache
+def _hello() -> bytes:
+    """What a client begins its handshake with."""
+    unsent = ssl.MemoryBIO()
     with pytest.raises(ssl.SSLWantReadError):
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_bio(ssl.MemoryBIO(), unsent, False, "there").do_handshake()
-    hello = unsent.read()
+    return unsent.read()
+
+
+async def _answered_in_turns(clients: list[socket.socket]) -> None:
+    """All begin their handshakes at once."""
+    answered = select.poll()
     for client in clients:
-        client.send(hello)
+        client.send(_hello())
         answered.register(client, select.POLLIN)
     while (before := len(answered.poll(0))) < len(clients):
         await asyncio.sleep(0)

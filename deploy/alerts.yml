@@ -279,8 +279,8 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          means: This process runs on with the certificate of before, but would not start with what its files have now.
-          look: The label `file` says which one. Its key may be another's, or a file may be gone, cut short or unreadable.
+          means: This process runs on, but would not start with what its files have now, or nobody takes a new connection from it.
+          look: The label `file` says which one. Its key may be another's, or a file may be gone, cut short or unreadable. Or the certificate is of another authority, has ended, or is not valid yet.
           do: |-
             metactl pki renew                     # where the authority is; then copy certificate and key to where the old ones are
           runbook_url: http://localhost:8000/docs/alerts.html#certificateunusable

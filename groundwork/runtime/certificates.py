@@ -107,6 +107,8 @@ def _why_refused(tls: TlsConfig, _when: int) -> str:
                 end.do_handshake()
     except ssl.SSLCertVerificationError as error:
         return f"this program's own certificate, {tls.certificate}, is not good: {error.verify_message}"
+    except ssl.SSLError as error:  # as for a key that TLS 1.3 does not sign with
+        return f"this program's own certificate, {tls.certificate}, is not good: {error.reason}"
     return ""
 
 

@@ -11,7 +11,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from groundwork.runtime.certificates import Certified, Files, is_usable, server_context, used_end_s
+from groundwork.runtime.certificates import Certified, Files, is_usable, server_context, used_end_s, why_refused
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.http import HttpListener, HttpServer
 from groundwork.runtime.rpc import check_transport, is_loopback
@@ -28,8 +28,8 @@ class Readiness(msgspec.Struct, frozen=True):
 class ProcessMetrics:
     """When a process began, and when its certificates end. The files are read at each scrape: they are renewed."""
 
-    def __init__(self, registry: CollectorRegistry, *sections: Certified | None) -> None:
-        """`sections`: those of the configuration, where there are any."""
+    def __init__(self, registry: CollectorRegistry, own: TlsConfig | None = None, *others: Certified | None) -> None:
+        """The sections of the configuration, where there are any. Only `own` names the authority that signed it."""
         self.start = Gauge(
             "metasrv_process_start_time_seconds", "When this process began, in seconds since 1970", registry=registry
         )
@@ -42,14 +42,17 @@ class ProcessMetrics:
         )
         self.usable = Gauge(
             "metasrv_certificate_usable",
-            "1 where this process would start with the certificate, the key and the authority that its files have now",
+            "1 where this process would start with the certificate, the key and the authority that its files have now."
+            " For `[tls]` that authority must also accept the certificate",
             ["file"],
             registry=registry,
         )
-        for section in filter(None, sections):
+        for section in filter(None, (own, *others)):
             self.usable.labels(section.certificate).set_function(partial(is_usable, section))
             used_end_s(section)  # it has to know the one with which this process began
             self.end.labels(section.certificate).set_function(partial(used_end_s, section))
+        if own is not None:  # open connections hide a certificate that others refuse, also that of Prometheus
+            self.usable.labels(own.certificate).set_function(lambda: is_usable(own) and not why_refused(own))
 
 
 def pages(

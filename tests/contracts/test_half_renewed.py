@@ -58,6 +58,21 @@ def test_the_alert_stays_until_the_key_is_there(tmp_path: Path) -> None:
         assert usable == (source == new.key)
 
 
+@pytest.mark.parametrize("wrong", ["certificate", "authority"])
+def test_the_alert_comes_for_a_certificate_that_its_authority_refuses(tmp_path: Path, wrong: str) -> None:
+    """Open connections hid it until one broke. A certificate for Kafka may be of another authority than its brokers."""
+    authority, other, registry = Authority(tmp_path / "ours"), Authority(tmp_path / "other"), CollectorRegistry()
+    here, foreign, shown = authority.issue("here"), other.issue("here"), other.issue("shown")
+    brokers = shutil.copy(here.authority, str(tmp_path / "brokers.pem"))
+    ProcessMetrics(registry, here, TlsConfig(shown.certificate, shown.key, brokers))
+    if wrong == "certificate":
+        _put_in_place(foreign, here)
+    else:
+        shutil.copy(foreign.authority, here.authority)
+    assert registry.get_sample_value("metasrv_certificate_usable", {"file": here.certificate}) == 0
+    assert registry.get_sample_value("metasrv_certificate_usable", {"file": shown.certificate}) == 1
+
+
 def _put_in_place(new: TlsConfig, old: TlsConfig) -> None:
     shutil.copy(new.certificate, old.certificate)
     shutil.copy(new.key, old.key)

@@ -86,7 +86,7 @@ def test_the_ends_of_these_certificates_are_among_the_metrics(tls: TlsConfig) ->
     etcd = EtcdConfig(("localhost:1",), cacert=tls.authority, cert=tls.certificate, key=tls.key)
     for shown in (kafka.shown, etcd.shown):
         registry, file = CollectorRegistry(), {"file": tls.certificate}
-        ProcessMetrics(registry, shown)
+        ProcessMetrics(registry, None, shown)
         ends_s = registry.get_sample_value("metasrv_certificate_end_timestamp_seconds", file)
         assert ends_s == end_s(Path(tls.certificate)) > 0
         assert registry.get_sample_value("metasrv_certificate_usable", file) == 1

@@ -141,6 +141,8 @@ def _fitted(array: "pa.Array[Any]", column: Column, zone: str) -> "pa.Array[Any]
             array = array.dictionary_decode()
         if column.type in ("date", "string") and pa.types.is_timestamp(array.type):
             check_years(array)
+        if column.type == "date" and pa.types.is_integer(array.type) and array.null_count < len(array):
+            raise ValueError("a whole number is no day: give a DATE, or text such as '2024-01-01'")
         # Arrow makes 19.990000000000002 of the decimal 19.99, and does not look at what it takes for JSON.
         by_text = pa.types.is_decimal(array.type) if "float" in column.type else column.type == "json"
         if by_text or (_is_text(array.type) and column.type != "string"):

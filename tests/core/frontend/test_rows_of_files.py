@@ -190,3 +190,15 @@ def test_a_damaged_footer_does_not_end_the_process_that_measures_texts() -> None
     for bad in flips(sink.getvalue()):
         with suppress(BadValue):
             read_rows(bad, "parquet", Schema(1, (Column("ts", "timestamp_ms", ColumnRole.TIME),)), 4_000)
+
+
+def test_a_whole_number_is_not_stored_as_a_day() -> None:
+    """Arrow would take 20240101 for so many days behind 1970. DuckDB writes a plain NULL as such a number, too."""
+
+    def file_of(*days: int | None) -> bytes:
+        rows = pa.table({"ts": [*range(len(days))], "v": pa.array(days, pa.int32())})
+        return as_file(arrow_stream(rows), "parquet")
+
+    with pytest.raises(BadValue, match="a whole number is no day"):
+        _stored(file_of(None, 20_240_101), "parquet", "date")
+    assert _stored(file_of(None), "parquet", "date").to_pylist() == [None]

@@ -66,6 +66,8 @@ def with_engine_names(statement: Statement) -> str:
             changes.append((word.start, word.start, " AT TIME ZONE 'UTC' "))
         if word.token_type in (TokenType.LIMIT, TokenType.OFFSET) and _is_count(count := words[place + 1]):
             changes.append((count.start, count.end + 1, f" {count.text} "))
+        if word.token_type is TokenType.COLLATE and _is_by_bytes(words, place):
+            changes.append((word.start, words[place + 1].end + 1, " "))
         if word.token_type is TokenType.NUMBER and _FLOAT.fullmatch(word.text):
             changes += _as_text(words, place)
         if word.token_type is TokenType.STRING and "\\" in word.text:
@@ -100,6 +102,12 @@ def _check_lists(words: Sequence[Token], changes: Sequence[Change]) -> None:
 def _is_count(word: Token) -> bool:
     """Whether it is a whole number in quotes: node-postgres sends every value as text."""
     return word.token_type is TokenType.STRING and word.text.isascii() and word.text.isdecimal()
+
+
+def _is_by_bytes(words: Sequence[Token], at: int) -> bool:
+    """Whether this is the COLLATE of `'a' COLLATE "C"`, as DuckDB writes it. The engine knows no other order."""
+    kinds = [word.token_type for word in words[max(0, at - 1) : at + 2]]
+    return kinds == [TokenType.STRING, TokenType.COLLATE, TokenType.IDENTIFIER] and words[at + 1].text == "C"
 
 
 def _is_now_in_zone(words: Sequence[Token], at: int) -> bool:

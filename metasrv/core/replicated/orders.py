@@ -100,7 +100,11 @@ def trimmer_of(state: ClusterState, lane: Lane) -> str | None:
 
 
 def trim_orders_of(state: ClusterState, node_id: str) -> list[TrimOrder]:
-    """Every trim order of a node, by lane. Of all lanes, only the first node that is up may have any but its own."""
+    """Every trim order of a node, by lane. Of all lanes, only the first node that is up may have any but its own.
+
+    A lane that is over waits until no region stays in it. Its writer may have flushed into another store, and then the
+    lane has the only copy of those rows in this one.
+    """
     is_first = all(n.status is not NodeStatus.UP or n.node_id >= node_id for n in state.nodes.values())
     lowest = state.lowest_trimmed_incarnation()
     return [
@@ -109,4 +113,5 @@ def trim_orders_of(state: ClusterState, node_id: str) -> list[TrimOrder]:
         if ((record := state.lanes[lane]).trim or state.is_finished(lane))
         and trimmer_of(state, lane) == node_id
         and lane.incarnation >= lowest
+        and not (record.over and state.staying.get(lane))
     ]

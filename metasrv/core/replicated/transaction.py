@@ -14,7 +14,7 @@ from groundwork.core.orders import StayEnd
 from groundwork.core.routes import Phase
 from groundwork.core.table import Column
 from metasrv.core.replicated.audit import EVENT_REGIONS_MAX, AuditEvent, Outcome, regions_said
-from metasrv.core.replicated.orders import table_holders
+from metasrv.core.replicated.orders import table_holders, trimmer_of
 from metasrv.core.replicated.records import (
     LaneState,
     MigrationRecord,
@@ -167,6 +167,9 @@ class Transaction:
             state.losses.pop(region_id, None)
         else:
             state.regions[region_id] = new
+        for lane in (stay.lane for stay in old.stays) if old else ():
+            if not state.staying.get(lane) and state.is_over(lane) and (trimmer := trimmer_of(state, lane)):
+                self._trims.add(trimmer)  # its trim order has waited for this
         if old and new and old.phase is new.phase and old.epoch == new.epoch and old.lane == new.lane:
             return
         self._regions.add(region_id)

@@ -169,11 +169,15 @@ groups:
             journalctl -u datanode-agent -n 50    # on its host
           runbook_url: http://localhost:8000/docs/alerts.html#storerequestsfail
       - alert: MemoryNearlyFull
-        expr: datanode_memory_bytes > 0.9 * datanode_memory_budget_bytes
+        # Where a flush is slow, writes are put off from two thirds of the budget on.
+        expr: >-
+          datanode_memory_bytes > 0.9 * datanode_memory_budget_bytes
+          or (max_over_time(datanode_memory_bytes[1m]) > 0.5 * datanode_memory_budget_bytes
+          and ignoring(outcome) datanode_writes_total{outcome="OVERLOADED"} > datanode_writes_total offset 45s)
         for: 1m
         labels: {severity: warning}
         annotations:
-          means: Writes are about to be put off, since rows come faster than they reach the object store.
+          means: Writes are put off, or soon will be, since rows come faster than they reach the object store.
           look: A store that became slow, one datanode with most of the busy regions, or simply more rows than before.
           do: |-
             metactl nodes                         # whether one has much more to flush than the others
@@ -464,7 +468,8 @@ groups:
             dmesg --level=err,warn | tail         # on its host
           runbook_url: http://localhost:8000/docs/alerts.html#storediskhangs
       - alert: StoreStaysBehind
-        expr: min_over_time(sitestore_lacking_bodies[15m]) > 0 and delta(sitestore_lacking_bodies[15m]) >= 0
+        # Each merge makes them fewer for a while, although the store has copied nothing.
+        expr: min_over_time(sitestore_lacking_bodies[15m]) > 0 and max_over_time(delta(sitestore_lacking_bodies[15m])[10m:15s]) >= 0
         for: 15m
         labels: {severity: warning}
         annotations:

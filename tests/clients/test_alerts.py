@@ -186,6 +186,32 @@ def test_a_follower_that_is_expected_no_more_raises_no_alert(tmp_path: Path) -> 
     _check_one(tmp_path, "BackupsStopped", series, {31: True, 34: False, 40: False})
 
 
+@pytest.mark.parametrize(
+    ("lacking", "comes"),
+    [(" ".join(8 * ["8+1x6"]), True), ("0x4 9000-100x50", False)],
+    ids=["files come and are merged", "it fills a new disk"],
+)
+def test_a_store_stays_behind_although_merges_lower_what_it_lacks(tmp_path: Path, lacking: str, comes: bool) -> None:
+    """A store that could write no file raised no alert, since each merge began the wait anew."""
+    _check_one(tmp_path, "StoreStaysBehind", {"sitestore_lacking_bodies": lacking}, dict.fromkeys(range(18, 50), comes))
+
+
+@pytest.mark.parametrize(
+    ("memory", "refused", "comes"),
+    [("70 85 55 80 60 88", "0+200x5", True), ("70 85 55 80 60 88", "0 0 0 9 9 9", False), ("5x5", "0+200x5", False)],
+    ids=["flushes are slow", "one burst", "the store is full"],
+)
+def test_writes_are_put_off_before_the_memory_is_full(tmp_path: Path, memory: str, refused: str, comes: bool) -> None:
+    """A datanode with few busy regions never gets to nine tenths of its budget."""
+    series = {
+        "datanode_memory_bytes": memory,
+        "datanode_memory_budget_bytes": "100x5",
+        'datanode_writes_total{outcome="OVERLOADED"}': refused,
+        'datanode_writes_total{outcome="DONE"}': "0+500x5",
+    }
+    _check_one(tmp_path, "MemoryNearlyFull", series, dict.fromkeys((3, 4, 5), comes))
+
+
 def _check_one(folder: Path, name: str, series: dict[str, str], comes: dict[int, bool]) -> None:
     """`comes` says for some minutes whether the alert is raised then."""
     [rule] = [one for one in rules() if one["alert"] == name]

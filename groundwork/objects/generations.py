@@ -103,9 +103,10 @@ def check_not_over(begun: int, generation: int) -> None:
     if begun > generation:
         raise BadInput(
             "generation",
-            f"{begun} has begun, and this replica is of {generation}: the cluster goes on without its state. Write "
-            f"`generation = {begun}` into its configuration, move its data_dir aside, and start it with an empty "
-            "data_dir while the others run",
+            f"{begun} has begun, and this replica is of {generation}. Write `generation = {begun}` into its "
+            "configuration. If its data_dir is the one that `begin-again` made for it, keep that. Otherwise the "
+            "cluster goes on without its state: move its data_dir aside, and start it with an empty one while the "
+            "others run",
         )
 
 

@@ -171,7 +171,7 @@ async def test_p2_a_replica_that_was_given_up_ends(tmp_path: Path, when: str) ->
         if when == "it is elected":
             assert isinstance(service.consensus, SoloConsensus)
             service.consensus.set_leader(True)
-        with pytest.raises(BadInput, match="2 has begun"):
+        with pytest.raises(BadInput, match=r"2 has begun.*`begin-again` made for it, keep that"):
             async with asyncio.timeout(20):
                 await service.failed()
 

@@ -12,6 +12,7 @@ from itertools import groupby
 from typing import NamedTuple
 
 import numpy as np
+import numpy.ma  # else Arrow loads it at the first packing or flush, when no file descriptor may be free
 import pyarrow as pa
 
 from datanode_agent.core.replay import Damage

@@ -186,8 +186,8 @@ class Region:
         else:
             part = Replayed([entry])
         self.sequence = max(self.sequence, entry.sequence + entry.rows - 1)
+        self.context.memory.in_memtable(size)  # first, since add() keeps the rows also where packing them fails
         self.memtable.add(part, size, self.context.clock.now_ms())
-        self.context.memory.in_memtable(size)
 
     def replayed(self, rows: list[Entry], payload_bytes: int) -> None:
         """Rows that its closed stays held: they are older than anything it has written itself."""

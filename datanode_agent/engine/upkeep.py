@@ -90,6 +90,7 @@ class Upkeep:
         self._tasks.discard(task)
         if not task.cancelled() and task.exception() is not None:
             log.error("upkeep_failed", task=task.get_name(), exc_info=task.exception())
+            self._context.failed("upkeep", f"{task.get_name()} failed: {task.exception()!r}")
 
     async def close(self) -> None:
         """Stop everything."""

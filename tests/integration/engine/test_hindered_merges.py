@@ -218,3 +218,19 @@ async def test_an_expiry_beside_a_full_queue_lets_merged_files_go_first(bucket: 
     await asyncio.sleep(600)
     assert not a.engine._regions[other].unflushed_bytes
     await a.kill()
+
+
+async def test_a_merge_that_fails_in_an_unforeseen_way_is_counted_and_told(bucket: Bucket) -> None:
+    """Only the log said so: no alert came, while the files of the region became more and more."""
+    a = await _with_waste(bucket)
+
+    async def gate(operation: str, key: str, moment: str) -> None:
+        if operation == "get" and is_sst(key):
+            raise MemoryError
+
+    a.store.gate = gate
+    await asyncio.sleep(30)
+    assert not _is_tidy(a, bucket)
+    assert a.engine._context.metrics.failures.labels("upkeep")._value.get() >= 1
+    assert a.engine.heartbeat().hindrance == f"merge {R} failed: MemoryError()"
+    await a.kill()

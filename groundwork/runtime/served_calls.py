@@ -5,6 +5,7 @@ See groundwork/runtime/calls.py. Each stream is for one method.
 
 import asyncio
 import struct
+from collections import OrderedDict
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import aclosing
 from typing import Any, NamedTuple, NoReturn
@@ -13,11 +14,12 @@ import grpc
 import msgspec
 import structlog
 
+from groundwork.runtime.crowds import Crowd
 from groundwork.runtime.rpc import MESSAGE_BYTES_MAX
 from groundwork.runtime.streams import Accept, Receive, Stream
 
 log = structlog.get_logger()
-CALLS_MAX = 10_000  # under way on one stream
+CALLS_MAX = 10_000  # under way on one stream, or waiting for their turn
 UNSENT_BYTES_MAX = 64 << 20  # of answers: then the next call waits, and is looked at again so much later
 LOOK_AGAIN_S = 0.01
 # The number of a call, how many ms it may take, and the length of its metadata, which follow.
@@ -99,9 +101,12 @@ def _opened(stream: Stream, message: bytes) -> tuple[CallContext, bytes]:
     return CallContext(stream, within_ms, metadata), message[begins:]
 
 
-def answers(handler: "grpc.RpcMethodHandler[Any, Any]") -> Accept:
-    """Whom the streams of one method are for."""
-    kind = _OneEach if handler.unary_unary is not None else _Many if handler.unary_stream is not None else _Uploads
+def answers(handler: "grpc.RpcMethodHandler[Any, Any]", in_turns: bool = False) -> Accept:
+    """Whom the streams of one method are for. Only calls with one answer can be made to take turns."""
+    if handler.unary_unary is not None:
+        crowd = Crowd() if in_turns else None
+        return lambda stream: _OneEach(stream, handler, crowd).receive
+    kind = _Many if handler.unary_stream is not None else _Uploads
     return lambda stream: kind(stream, handler).receive
 
 
@@ -120,35 +125,54 @@ def not_known(stream: Stream) -> Receive:
 class _OneEach:
     """The calls that come over one stream, each with one answer."""
 
-    def __init__(self, stream: Stream, handler: Any) -> None:
-        self._stream, self._handler = stream, handler
+    def __init__(self, stream: Stream, handler: Any, crowd: Crowd | None) -> None:
+        self._stream, self._handler, self._crowd = stream, handler, crowd
         self._tasks: dict[int, asyncio.Task[None]] = {}
+        self._waiting: OrderedDict[int, tuple[CallContext, bytes]] = OrderedDict()  # for their turn, by number
+        self._has_joined = False  # the crowd
         stream.message_bytes_max = MESSAGE_BYTES_MAX
 
     def receive(self, message: bytes | None) -> None:
         """One call, or the end of one."""
         if message is None:
+            self._waiting.clear()
             for task in self._tasks.values():
                 task.cancel()
             return
         number, within_ms, _ = HEAD.unpack_from(message)
         if not within_ms:
+            self._waiting.pop(number, None)
             if number in self._tasks:
                 self._tasks[number].cancel()
-        elif number in self._tasks or len(self._tasks) >= CALLS_MAX:
+        elif number in self._tasks or len(self._tasks) + len(self._waiting) >= CALLS_MAX or number in self._waiting:
             self._stream.abort()
+        elif self._crowd is None or self._crowd.admits():
+            self._begin(number, *_opened(self._stream, message))
         else:
-            loop, (context, request) = asyncio.get_running_loop(), _opened(self._stream, message)
-            self._tasks[number] = task = loop.create_task(self._answer(number, context, request))
-            left_s = context.time_remaining()
-            timer = None if left_s is None else loop.call_later(left_s, task.cancel)  # who asked has given up by then
+            self._waiting[number] = _opened(self._stream, message)
+            if not self._has_joined:
+                self._has_joined = True
+                self._crowd.join(self._begin_next)
 
-            def done(_: Any) -> None:
-                if timer is not None:
-                    timer.cancel()
-                del self._tasks[number]
+    def _begin_next(self) -> bool:
+        if self._waiting:
+            number, (context, request) = self._waiting.popitem(last=False)
+            self._begin(number, context, request)
+        self._has_joined = bool(self._waiting)
+        return self._has_joined
 
-            task.add_done_callback(done)
+    def _begin(self, number: int, context: CallContext, request: bytes) -> None:
+        loop = asyncio.get_running_loop()
+        self._tasks[number] = task = loop.create_task(self._answer(number, context, request))
+        left_s = context.time_remaining()
+        timer = None if left_s is None else loop.call_later(left_s, task.cancel)  # who asked has given up by then
+
+        def done(_: Any) -> None:
+            if timer is not None:
+                timer.cancel()
+            del self._tasks[number]
+
+        task.add_done_callback(done)
 
     async def _answer(self, number: int, context: CallContext, request: bytes) -> None:
         while self._stream.waiting_bytes > UNSENT_BYTES_MAX:  # noqa: ASYNC110  a stream does not tell

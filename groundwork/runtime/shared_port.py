@@ -8,7 +8,7 @@ up several times a second.
 import asyncio
 import secrets
 import socket
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial
 from typing import Any
 
@@ -32,13 +32,16 @@ BACKLOG = 1024
 TURN_S_MAX = CONNECT_S - 0.5  # otherwise a long queue of handshakes would serve only clients that are about to give up
 
 
-def shared_server(interceptors: Sequence[grpc.aio.ServerInterceptor], tls: TlsConfig | None) -> Any:
+def shared_server(
+    interceptors: Sequence[grpc.aio.ServerInterceptor], tls: TlsConfig | None, in_turns: Collection[str] = ()
+) -> Any:
     """A server of gRPC, on the running event loop, that also has add_streams().
 
-    Calls are answered over plain streams, too (groundwork/runtime/calls.py and uploads.py).
+    Calls are answered over plain streams, too (groundwork/runtime/calls.py and uploads.py). `in_turns` names the
+    methods that a crowd may call (crowds.py). gRPC begins its calls one by one anyway.
     """
     transport = rpc.transport_in_use()
-    return SharedServer(interceptors, tls) if transport is None else transport.server(interceptors)
+    return SharedServer(interceptors, tls, in_turns) if transport is None else transport.server(interceptors)
 
 
 async def _take_turn(handshakes: Handshakes, transport: asyncio.Transport) -> None:
@@ -64,13 +67,15 @@ def _check_room(descriptor: int) -> None:
 class SharedServer(grpc.aio.Server):
     """Listens when it is bound, and answers from start() to stop()."""
 
-    def __init__(self, interceptors: Sequence[grpc.aio.ServerInterceptor], tls: TlsConfig | None) -> None:
+    def __init__(
+        self, interceptors: Sequence[grpc.aio.ServerInterceptor], tls: TlsConfig | None, in_turns: Collection[str] = ()
+    ) -> None:
         self._grpc: asyncio.Task[grpc.aio.Server] | None = None  # once somebody speaks it
         self._told: list[Callable[[grpc.aio.Server], object]] = []  # what that server is to know then
         self._behind = f"metasrv-{secrets.token_hex(16)}"
         self._tls = None if tls is None else server_context(Files(tls))
         self._handshakes: Handshakes | None = None  # once it listens with TLS
-        self._interceptors = interceptors
+        self._interceptors, self._in_turns = interceptors, in_turns
         self._calls: dict[str, Any] = {}
         self._accept: dict[bytes, Accept] = {}
         self._bound: socket.socket | None = None
@@ -124,7 +129,7 @@ class SharedServer(grpc.aio.Server):
 
     async def start(self) -> None:
         for method, handler in self._calls.items():
-            self.add_streams(method, answers(await self._guarded(method, handler)))
+            self.add_streams(method, answers(await self._guarded(method, handler), method in self._in_turns))
         if self._bound is not None:
             self._handshakes = None if self._tls is None else Handshakes()
             self._listening = Listener(self._bound, with_protocol(lambda: _Newcomer(self)))

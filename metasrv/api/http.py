@@ -13,9 +13,11 @@ from groundwork.core.documents import document
 from groundwork.core.errors import BadInput, MetasrvError, Refused, Unknown
 from groundwork.core.ids import RegionName, parse_region, region_ids, region_text, token_text
 from groundwork.protos.metasrv.v1 import admin_pb2, routes_pb2, types_pb2
+from groundwork.runtime.crowds import IN_A_TURN
 from groundwork.runtime.token_names import check_not_ended, has_ended
 from metasrv.api import http_docs as docs
 from metasrv.api.dashboard import FILES, HEADERS, TYPES, Summary, page
+from metasrv.api.feeds import Slices
 from metasrv.api.gauges import refresh_gauges
 from metasrv.api.operations import Admin
 from metasrv.api.parts import Parts
@@ -37,6 +39,7 @@ class HttpApi:
         self._parts, self._machine, self._consensus = parts, parts.machine, parts.consensus
         self._routes, self._admin, self._status, self._waits_for = routes, admin, status, waits_for
         self._summary = summary
+        self._turns = Slices(IN_A_TURN)  # a fleet may ask at one instant
 
     def app(self) -> Starlette:
         """The application."""
@@ -61,6 +64,7 @@ class HttpApi:
 
     def _by_role(self, handler: Handler) -> Handler:
         async def answer(request: Request) -> Response:
+            await self._turns.next()
             names, config = _names(request), self._parts.config
             if names is not None:
                 check_not_ended(names)

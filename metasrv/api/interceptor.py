@@ -22,7 +22,7 @@ WATCH = "/metasrv.v1.Routes/Watch"
 # gets no lease.
 HEARTBEATS = "/metasrv.v1.Heartbeat/Beat"
 # A tool that does not know the cluster yet may look; whoever names another cluster may not even do that.
-_READS = frozenset(
+READS = frozenset(
     f"/metasrv.v1.{method}"
     for method in (
         "Admin/Status",
@@ -83,7 +83,7 @@ class Guard(CheckedCalls):
         cluster_id, node_id = claimed(request)
         if cluster_id is None:
             return
-        anonymous = not cluster_id and not node_id and method in _READS
+        anonymous = not cluster_id and not node_id and method in READS
         if cluster_id != self._cluster_id and not anonymous and method != HEARTBEATS:
             self._refused("foreign_cluster")
             named = cluster_id or "none. A change has to name its cluster: set METASRV_CLUSTER_ID, or give --cluster-id"

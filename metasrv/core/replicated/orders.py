@@ -100,11 +100,7 @@ def trimmer_of(state: ClusterState, lane: Lane) -> str | None:
 
 
 def trim_orders_of(state: ClusterState, node_id: str) -> list[TrimOrder]:
-    """Every trim order of a node, by lane. Of all lanes, only the first node that is up may have any but its own.
-
-    A lane that is over waits until no region stays in it. Its writer may have flushed into another store, and then the
-    lane has the only copy of those rows in this one.
-    """
+    """Every trim order of a node, by lane. Of all lanes, only the first node that is up may have any but its own."""
     is_first = all(n.status is not NodeStatus.UP or n.node_id >= node_id for n in state.nodes.values())
     lowest = state.lowest_trimmed_incarnation()
     return [
@@ -113,5 +109,18 @@ def trim_orders_of(state: ClusterState, node_id: str) -> list[TrimOrder]:
         if ((record := state.lanes[lane]).trim or state.is_finished(lane))
         and trimmer_of(state, lane) == node_id
         and lane.incarnation >= lowest
-        and not (record.over and state.staying.get(lane))
+        and not (record.over and _awaits_an_opening(state, lane))
     ]
+
+
+def _awaits_an_opening(state: ClusterState, lane: Lane) -> bool:
+    """Whether a region stays in it whose flushes no new owner has found yet.
+
+    The writer may have flushed into another store, and then the lane has the only copy of those rows in this one.
+    It does not wait for the next flush: in a full store, that may need the room of this trim.
+    """
+    regions, failures = state.regions, state.failures
+    return lane in state.lost or any(
+        region_id in failures or state.phase_of(regions[region_id]) in (Phase.OPENING, Phase.LOST)
+        for region_id in state.staying.get(lane, ())
+    )

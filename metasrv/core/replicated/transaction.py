@@ -48,6 +48,7 @@ class Transaction:
         self._tables: set[int] = set()
         self._databases = False
         self._trims: set[str] = set()
+        self._awaited: set[Lane] = set()  # where one is over, its trim order may have waited for this command
         self._epoch = 0
         self.expired: set[str] = set()  # scopes whose pause ended by itself with this very command
         self._expire_pauses()
@@ -167,9 +168,9 @@ class Transaction:
             state.losses.pop(region_id, None)
         else:
             state.regions[region_id] = new
-        for lane in (stay.lane for stay in old.stays) if old else ():
-            if not state.staying.get(lane) and state.is_over(lane) and (trimmer := trimmer_of(state, lane)):
-                self._trims.add(trimmer)  # its trim order has waited for this
+        if old:
+            went_on = new is None or new.phase is not old.phase
+            self._awaited.update(stay.lane for stay in old.stays if went_on or not state.staying.get(stay.lane))
         if old and new and old.phase is new.phase and old.epoch == new.epoch and old.lane == new.lane:
             return
         self._regions.add(region_id)
@@ -313,6 +314,8 @@ class Transaction:
                 nodes[node_id] = replace(nodes[node_id], orders_revision=self.revision)
         for node_id, region_id in self._repeated:
             self._orders.setdefault(node_id, set()).add(region_id)
+        ended = (lane for lane in self._awaited if self.state.is_over(lane))
+        self._trims.update(filter(None, (trimmer_of(self.state, lane) for lane in ended)))
         orders = {n: tuple(sorted(self._orders[n])) for n in sorted(self._orders)}
         return Outcome(
             self.revision, kind, value, events=self.told(), orders=orders, trims=tuple(sorted(self._trims)),

@@ -1,6 +1,6 @@
 """Calls of one method take turns where many come at once.
 
-A leader that began thousands in one turn of the event loop would be silent until another one is elected. Streams are
+A leader that began thousands in one turn of the event loop would be silent until another was elected. Streams are
 served one after the other, so that a caller with few calls does not wait behind all those of another.
 
 A call waits only until it may begin, never until another one ends: replicas call each other while they answer.
@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Callable
 
 IN_A_TURN = 4  # the routes of a large table take many milliseconds
-# Begins the next call of one stream, and says whether more wait there.
+# It begins the next call of one stream, and returns whether that stream has more waiting calls.
 BeginNext = Callable[[], bool]
 
 
@@ -23,7 +23,7 @@ class Crowd:
         self._begun = 0  # in this turn
 
     def admits(self) -> bool:
-        """Whether a call may begin at once. It is counted then."""
+        """Whether a call may begin at once. If so, it counts towards this turn."""
         if self._begun >= IN_A_TURN:
             return False
         if not self._begun:
@@ -32,7 +32,7 @@ class Crowd:
         return True
 
     def join(self, begin_next: BeginNext) -> None:
-        """For a stream whose call was not admitted. It stays in the queue until it says that no more wait."""
+        """Queue a stream whose call was not admitted. It stays in the queue until it has no more waiting calls."""
         self._waiting.append(begin_next)
 
     def _next_turn(self) -> None:

@@ -56,7 +56,7 @@ async def _take_turn(handshakes: Handshakes, transport: asyncio.Transport) -> No
 
 
 def _check_room(descriptor: int) -> None:
-    """Raise OSError where this new one is in the upper half. The lowest free one is taken, so it says how many are.
+    """Raise OSError where half of the descriptors are in use. A new one is the lowest free one, so its number tells.
 
     The others are for the disk: a log that cannot open its next file ends the process.
     """
@@ -240,7 +240,7 @@ class SharedServer(grpc.aio.Server):
         return heard
 
     async def _carry(self, transport: asyncio.Transport, first: bytes) -> None:
-        """It takes two more descriptors, perhaps long after it came: so there must still be room."""
+        """Pass a connection on to gRPC. That takes two more descriptors, so the room is checked again."""
         behind: socket.socket | None = None
         try:
             await outcome_of(self._speaks_grpc())

@@ -114,10 +114,10 @@ def trim_orders_of(state: ClusterState, node_id: str) -> list[TrimOrder]:
 
 
 def _awaits_an_opening(state: ClusterState, lane: Lane) -> bool:
-    """Whether a region stays in it whose flushes no new owner has found yet.
+    """Whether a region that needs this lane is lost, has failed, or is still being opened.
 
     The writer may have flushed into another store, and then the lane has the only copy of those rows in this one.
-    It does not wait for the next flush: in a full store, that may need the room of this trim.
+    The trim does not wait for the next flush: in a full store, that flush may need the room that the trim frees.
     """
     regions, failures = state.regions, state.failures
     return lane in state.lost or any(

@@ -61,6 +61,11 @@ async def check_same_log(config: DatanodeConfig, store: ObjectStore) -> None:
         )
 
 
+def plan_of_note(config: DatanodeConfig) -> str:
+    """What note_log would do."""
+    return f"replace the cluster's note of its log store, so that only datanodes with {_said(config)} start"
+
+
 async def note_log(config: DatanodeConfig) -> str:
     """Replace the note with the settings of this datanode; what it says now. Raises BadInput, StoreError."""
     with contextlib.closing(ThreadWorkers("object-store", 1)) as workers:

@@ -45,13 +45,19 @@ def release_command(path: Path | None) -> None:
 
 @cli.command("note-log-store")
 @CONFIG
-def note_log_store_command(path: Path | None) -> None:
+@click.option("-y", "--yes", is_flag=True, help="Do not ask.")
+def note_log_store_command(path: Path | None, yes: bool) -> None:
     """Have the object store say that this datanode's log store is the cluster's, where a wrong one came first."""
     config = _load(path)
     with brought_by("datanode"):
-        from datanode_agent.logs import note_log
+        from datanode_agent.logs import note_log, plan_of_note
+        from groundwork.runtime.confirming import confirm
+        from groundwork.runtime.host_audit import audited
+    plan = plan_of_note(config)
     try:
-        print(asyncio.run(note_log(config)))
+        confirm(yes, plan)
+        with audited(plan):
+            print(asyncio.run(note_log(config)))
     except MetasrvError as error:
         exit_with(str(error))
 

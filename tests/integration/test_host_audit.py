@@ -1,5 +1,6 @@
 """Commands that ask no cluster leave their acts in the system log."""
 
+import asyncio
 import json
 from pathlib import Path
 from typing import Any
@@ -8,9 +9,15 @@ import click
 import pytest
 from click.testing import CliRunner
 
+from datanode_agent.logs import LOG_NOTE
+from datanode_agent.main import cli as datanode_agent
+from groundwork.objects import generations
+from groundwork.objects.directory import DirectoryStore
 from groundwork.runtime.accounts import who
 from groundwork.runtime.host_audit import audited
 from metactl.main import cli
+from tests.integration.agent.harness import CLUSTER_ID, write_config
+from tests.sim.workers import InlineWorkers
 
 
 def test_each_certificate_is_recorded(tmp_path: Path, host_acts: list[Any], monkeypatch: pytest.MonkeyPatch) -> None:
@@ -46,3 +53,17 @@ def test_a_line_is_short_and_has_no_password(host_acts: list[Any]) -> None:
     assert host_acts[-1]["arguments"] == {"endpoint": "https://store:9000/"}
     assert host_acts[-1]["outcome"] == "failed: https://store:9000/ is away"
     assert len(json.dumps(host_acts[-1])) < 2_000
+
+
+def test_the_note_of_the_log_store_is_not_replaced_unasked(tmp_path: Path, host_acts: list[Any]) -> None:
+    """With a wrong file it would keep all other datanodes from starting, and let in one that finds no lanes."""
+    typed = ["note-log-store", f"--config={write_config(tmp_path, ['127.0.0.1:1'])}"]
+    asyncio.run(generations.begin(DirectoryStore(tmp_path / "objects", InlineWorkers()), CLUSTER_ID, 1))
+    note, before = tmp_path / "objects" / LOG_NOTE, 'log_store = "kafka", topic_prefix = "metasrv-"'
+    note.write_text(before)
+    refused = CliRunner().invoke(datanode_agent, typed)
+    assert (refused.exit_code, note.read_text(), host_acts) == (2, before, [])
+    assert CliRunner().invoke(datanode_agent, [*typed, "--yes"]).exit_code == 0
+    assert [act["outcome"] for act in host_acts] == ["begun", "done"]
+    assert note.read_text() in host_acts[0]["plan"]
+    assert f"--yes: there is nobody to ask. This would {host_acts[0]['plan']}" in refused.stderr

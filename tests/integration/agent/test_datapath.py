@@ -1,8 +1,6 @@
 """One metasrv and datanodes as processes: rows in, rows out, stops, deaths, zombies and takeovers."""
 
-import asyncio
 import signal
-import sys
 from pathlib import Path
 
 import pytest
@@ -166,8 +164,7 @@ async def test_p1_a_datanode_with_another_log_store_is_refused(tmp_path: Path) -
         other = one.start_datanode(config)
         assert await other.ended() == 2, other.tail()
         assert 'the datanodes have log_store = "kafka"' in other.log.read_text().splitlines()[-1]
-        noting = [sys.executable, "-m", "datanode_agent", "note-log-store", "--config", str(config)]
-        assert await (await asyncio.create_subprocess_exec(*noting)).wait() == 0
+        assert run_agent("note-log-store", "--config", str(config), "--yes").status == 0
         await one.start_datanode(config).ready()
 
 

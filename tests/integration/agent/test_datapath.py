@@ -57,17 +57,19 @@ async def test_graceful_stop_and_restart_keep_every_row(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-async def test_witnessed_death(tmp_path: Path) -> None:
-    """P3: kill -9, then `release` as the service manager does: a survivor takes over long before the lease ends."""
+@pytest.mark.parametrize("by", ["release", "witness"])
+async def test_witnessed_death(tmp_path: Path, by: str) -> None:
+    """P3: kill -9, with or without a service manager's `release`: a survivor takes over long before the lease ends."""
     async with cluster(tmp_path) as one:
         config, node = await _one_datanode(one)
         table = await one.create_table("cpu")
         await one.write_until_done(table, ROWS)
         await one.start_datanode(one.configure("dn-2")).ready()
         node.kill()
-        done = run_agent("release", "--config", str(config))
-        assert (done.status, done.said.count("\n")) == (0, 1), done.said
-        assert done.said.startswith("released incarnation")
+        if by == "release":
+            done = run_agent("release", "--config", str(config))
+            assert (done.status, done.said.count("\n")) == (0, 1), done.said
+            assert done.said.startswith("released incarnation")
         route = await one.write_until_done(table, [("c", 3_000, 3.5)], patience_ms=40_000)
         assert route.node_id == "dn-2"
         assert [r["host"] for r in await one.scan(table, route)] == ["a", "b", "c"]

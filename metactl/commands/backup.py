@@ -92,7 +92,9 @@ def run(work: Callable[["World"], Awaitable[None]], interrupted: str = "nothing 
 @endpoint
 @config
 @rate
-@click.option("--no-sums", is_flag=True, help="Do not have datanodes read what changed, for `proof` to compare with.")
+@click.option("--no-sums", is_flag=True,
+              help="Do not have datanodes read what changed, for `proof` to compare with."
+                   " A `backup follow` in PLACE takes such a backup for its own, and may delete it.")  # fmt: skip
 @click.pass_context
 def create(ctx: click.Context, place: str, endpoint: str, config: Path | None, rate: str,
            no_sums: bool) -> None:  # fmt: skip

@@ -15,6 +15,23 @@ from typing import Any
 
 ANSWER_S = 30.0
 AS_ROOT = ["--no-sandbox"] if os.geteuid() == 0 else []  # else it does not start
+# Each text with its relative luminance and that of what is behind it, as WCAG 2 defines it. A canvas mixes the layers.
+LUMINANCES = """(() => {
+    const pen = new OffscreenCanvas(1, 1).getContext("2d", { willReadFrequently: true });
+    const behind = (one) => one ? [...behind(one.parentElement), getComputedStyle(one).backgroundColor] : ["white"];
+    const luminance = (layers) => {
+        for (const colour of layers) { pen.fillStyle = colour; pen.fillRect(0, 0, 1, 1); }
+        const [red, green, blue] = [...pen.getImageData(0, 0, 1, 1).data].map((byte) => byte / 255)
+            .map((part) => part <= 0.04045 ? part / 12.92 : ((part + 0.055) / 1.055) ** 2.4);
+        return 0.2126 * red + 0.7152 * green + 0.0722 * blue;
+    };
+    const texts = [...document.querySelectorAll("body *")]
+        .filter((one) => one.checkVisibility() && [...one.childNodes].some((child) => child.data?.trim()))
+        .map((one) => [one.innerText,
+            luminance([...behind(one), getComputedStyle(one).color]), luminance(behind(one))]);
+    return texts.length && [luminance(behind(document.body)), texts];
+})()"""
+CONTRAST_MIN = 4.5  # WCAG 2, level AA
 
 
 class Browser:
@@ -55,6 +72,14 @@ class Browser:
     def text(self) -> str:
         """What somebody reads there."""
         return str(self.run("document.body?.innerText ?? ''"))
+
+    def check_colours(self, dark: bool) -> None:
+        """The page is dark, or light, and each text stands out from what is behind it."""
+        ground, texts = self.wait(LUMINANCES)
+        assert ground < 0.1 if dark else ground > 0.5, f"the page has a luminance of {ground:.2f}"
+        contrasts = [(text, (max(both) + 0.05) / (min(both) + 0.05)) for text, *both in texts]
+        faint = {text: contrast for text, contrast in contrasts if contrast < CONTRAST_MIN}
+        assert not faint, faint
 
     def press(self, key: str) -> None:
         """Press and let go of a key: Tab, Enter, Escape."""

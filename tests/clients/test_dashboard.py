@@ -74,12 +74,14 @@ def test_somebody_watches_a_site_being_lost(cluster: Cluster, tmp_path: Path) ->
         assert "Next: bring its machines or its network back" in page.text()
         page.wait("!!document.querySelector('.facts .lost')")  # its store
         page.picture(PICTURE)
+        page.check_colours(dark=False)
         run_sql(cluster.layout.member("fe-2").http, f'CREATE TABLE "{MARKUP}" {COLUMNS} PARTITIONS 4')
         page.wait(f"document.querySelector('.tables').innerText.includes('{MARKUP}')")  # and not taken for markup
         _goes_by_keyboard(page)
         page.open(address, 390, 844, dark=True)
         page.wait(f"{HEADLINE}.startsWith('site-1 is lost')")
         assert _fits(page)
+        page.check_colours(dark=True)
         assert not page.complaints
         cluster.kill(("metasrv-3",))
         page.wait(

@@ -1,0 +1,44 @@
+"""What the dashboard says has happened, and why something has not, in a real browser."""
+
+import asyncio
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.clients.browser import browser
+from tests.integration.metasrv.world import datanode, solo
+from tests.services import ASKED_FOR
+
+pytestmark = pytest.mark.skipif("chromium" not in ASKED_FOR, reason="make test-clients runs this, with chromium")
+EVENTS = "[...document.querySelectorAll('.events li')].map((one) => [...one.children].map((part) => part.innerText))"
+WHY = "dn-1 is silent and is not failed over: ann paused cluster (new switch)"
+
+
+async def test_why_a_datanode_is_not_failed_over(tmp_path: Path) -> None:
+    """It is said beside the datanode, and comes into the time line of an open page, which has the newest first."""
+    loop = asyncio.get_running_loop()
+
+    async def falls_silent_in_a_pause() -> None:
+        pause = {"scope": "cluster", "for_ms": 600_000, "reason": "new switch"}
+        await routes.calls.operate("pause", pause, "ann", 20_000)
+        async with datanode(service.config.listen, "dn-1"):
+            pass
+
+    def look() -> None:
+        with browser(tmp_path) as page:
+            page.open(f"http://{service.config.http_listen}/", dark=True)
+            page.wait(f"{EVENTS}.some(([, kind]) => kind === 'leader')")
+            asyncio.run_coroutine_threadsafe(falls_silent_in_a_pause(), loop).result()
+            page.wait(f"document.querySelector('.node .why')?.innerText.includes('{WHY}')")
+            events = {kind: (at, said) for at, kind, said in page.run(EVENTS)}
+            expected = ["not failed over", "register", "pause", "leader"]
+            assert [kind for kind in events if kind in expected] == expected
+            at, said = events["not failed over"]
+            assert re.fullmatch(r"\d\d:\d\d:\d\d", at)
+            assert said.startswith(WHY)
+            page.check_colours(dark=True)
+            assert not page.complaints
+
+    async with solo(tmp_path, lease_ms=1_000) as (service, routes):
+        await asyncio.to_thread(look)

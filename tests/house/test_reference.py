@@ -23,7 +23,7 @@ def test_alerts_and_panels_ask_for_metrics_that_are_there() -> None:
         *(rule["expr"] for rule in rules()),
         *(target["expr"] for panel in panels for target in panel["targets"]),
     ]
-    asked = {name for query in queries for name in re.findall(r"\b(?:metasrv|datanode|sitestore)_\w+", query)}
+    asked = set(re.findall(r"\b(?:metasrv|datanode|frontend|sitestore)_\w+", " ".join(queries)))
     assert len(asked) > 20
     assert {re.sub("_(bucket|sum|count)$", "", name) for name in asked} <= known
 

@@ -135,3 +135,21 @@ def test_a_follower_says_whether_it_knows_a_leader(leader_id: str | None) -> Non
         return metrics.render()
 
     assert f"metasrv_leader_known {float(leader_id is not None)}".encode() in run_sim(shown())
+
+
+def test_a_setting_counts_until_the_operator_lets_go_of_it() -> None:
+    """SettingForgotten goes by that."""
+    world = _cluster()
+    world.propose(c.ChangeSetting(setting="moves_max", value=3))
+    assert run_sim(_gauge(world, "metasrv_settings_by_hand")) == 1
+    world.propose(c.ChangeSetting(setting="moves_max"))
+    assert run_sim(_gauge(world, "metasrv_settings_by_hand")) == 0
+
+
+def test_incomplete_regions_are_those_of_the_last_backup() -> None:
+    """BackupIncomplete ends with a backup that is whole, and not with a proof of one that is not."""
+    world = _cluster()
+    for kind, number, incomplete, shown in (("backup", 1, 2, 2), ("proof", 1, 0, 2), ("backup", 2, 0, 0)):
+        world.run(100)
+        world.propose(c.NoteBackup(kind=kind, number=number, ended_ms=world.wall, took_ms=0, incomplete=incomplete))
+        assert run_sim(_gauge(world, "metasrv_backup_regions_incomplete")) == shown

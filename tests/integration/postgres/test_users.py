@@ -179,3 +179,14 @@ async def test_passwords_that_clients_of_postgres_normalize(tmp_path: Path) -> N
             assert (await w.write("", auth=(f"u{n}", word))).status_code == 204
         assert (await w.write("", auth=("old", passwords[0]))).status_code == 204
         assert (await w.write("", auth=("u0", "ab"))).status_code == 401
+
+
+async def test_a_mistake_in_the_file_shows_in_the_metrics(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """UsersNotRead comes while the users of before still count."""
+    monkeypatch.setattr("metasrv_frontend.users.LOOK_MS", 0)
+    users, right = tmp_path / "users", f"ann={SECRET}\n"
+    users.write_text(right)
+    async with world(users_file=str(users)) as w:
+        for text, stale in (("ann\n", 1.0), (right, 0.0)):
+            users.write_text(text)
+            assert f"frontend_users_stale {stale}" in (await w.http.get("/metrics", auth=("ann", "secret"))).text

@@ -27,6 +27,12 @@ def is_whole(store: Service) -> bool:
     return all(store._bodies.read(body, number) for body in bodies for number in range(body.pieces))
 
 
+def gauges(store: Service, *names: str) -> list[float | None]:
+    """What Prometheus would get now."""
+    store._refresh()
+    return [store._metrics.registry.get_sample_value(f"sitestore_{name}") for name in names]
+
+
 @asynccontextmanager
 async def filled(folder: Path) -> AsyncIterator[Stores]:
     """Three stores, of which each has all of BODIES."""
@@ -90,8 +96,10 @@ async def test_what_is_lost_is_looked_for_while_all_else_is_read(
         with pytest.raises((StoreUnavailable, Lost)):  # from now on the stores look for it
             await stores.client().get("large")
         await until(lambda: store.status().lost, "it counts as lost")
+        assert gauges(store, "lost_objects") == [1]
         (tmp_path / "store-1" / "aside").rename(tmp_path / "store-1" / "bodies" / "large" / file)
         await until(lambda: not store.status().lost and not store.status().lacking, "it is found")
+        assert gauges(store, "lost_objects") == [0]
         assert is_whole(store)
 
 

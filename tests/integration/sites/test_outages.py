@@ -2,13 +2,14 @@
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from groundwork.core.errors import StoreUnavailable
 from tests.integration.raft.cluster import until
-from tests.integration.sites.test_healing import BODIES, is_whole
+from tests.integration.sites.test_healing import BODIES, gauges, is_whole
 from tests.stores import Stores
 
 LARGE = BODIES["large"]
@@ -33,6 +34,8 @@ async def pair(folder: Path) -> AsyncIterator[Stores]:
 async def test_a_put_that_fails_leaves_no_file(tmp_path: Path) -> None:
     """Nothing is swept without a majority, and each attempt left one: the last site filled up by 13 GiB an hour."""
     async with pair(tmp_path) as stores:
+        shown = partial(gauges, stores.running["store-1"], "sites_away", "one_copy_objects")
+        await until(lambda: shown() == [0, 0], "no alert would come")
         await stores.stop("store-2", "store-3")
         with pytest.raises(StoreUnavailable):
             await stores.client().create("second", LARGE)
@@ -41,6 +44,7 @@ async def test_a_put_that_fails_leaves_no_file(tmp_path: Path) -> None:
         with pytest.raises(StoreUnavailable) as refused:
             await stores.client().create("third", LARGE)
         assert "took a copy" not in str(refused.value), "it was written, although it could get no name"
+        await until(lambda: shown() == [2, 1], "the alerts would come")
 
 
 @pytest.mark.slow

@@ -10,7 +10,7 @@ from groundwork.core.errors import StoreUnavailable
 from groundwork.objects.sites import SitesStore
 from sitestore.service import Service
 from tests.integration.raft.cluster import until
-from tests.integration.sites.test_healing import BODIES, damage, filled, is_whole
+from tests.integration.sites.test_healing import BODIES, damage, filled, gauges, is_whole
 from tests.integration.sites.test_losses import insist
 from tests.stores import NAMES, Stores
 
@@ -27,6 +27,7 @@ async def _puts_off(store: Service, count: int) -> None:
     had = store._bodies.files()
     await until(lambda: len(store._copies._put_off) == count or store._bodies.files() != had, "it has looked for them")
     assert (store._bodies.files(), store.status().lacking) == (had, count)
+    assert gauges(store, "lacking_bodies") == [count]
 
 
 @pytest.mark.slow
@@ -48,6 +49,7 @@ async def test_files_go_to_the_two_others_until_there_is_room(tmp_path: Path) ->
         await alone.close()
         _leave(full, 1 << 30)
         await until(lambda: not full.status().lacking, "it has copied them")
+        assert gauges(full, "lacking_bodies") == [0]
         assert is_whole(full)
 
 

@@ -31,12 +31,14 @@ async def test_t10_a_full_disk_on_the_leader(stage: Stage) -> None:
     assert stage.status(victim) is NodeStatus.LOST
     assert stage.said("disk_full", by=leader)
     assert "its disk is full" in leader.service.waits_for()
+    assert leader.service.metrics.registry.get_sample_value("metasrv_raft_disk_full") == 1
     assert leader.starts == 1, "a full disk ends no process"
 
     leader.disk.full = False
     await stage.until(
         lambda: leader.service.machine.state.revision == stage.state.revision, ELECTED_S, "it has all that it missed"
     )
+    assert leader.service.metrics.registry.get_sample_value("metasrv_raft_disk_full") == 0
     assert all(len(who) == 1 for who in stage.leaders_named().values())
 
 

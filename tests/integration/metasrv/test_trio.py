@@ -105,7 +105,13 @@ async def test_silence_is_failed_over(tmp_path: Path) -> None:
 
 
 async def test_leadership_moves_and_the_client_does_not_notice(tmp_path: Path) -> None:
-    """Leadership is handed over; leases go on, and a change goes through whichever replica it is sent to."""
+    """Leadership is handed over, and each new leader is an event; leases go on, and any replica takes a change."""
+
+    async def told() -> bool:
+        leader = await leader_of(services)
+        said = f"{leader.config.node_id} leads metasrv, in term {leader.consensus.leadership().term}"
+        return [(e.kind, e.sentence) for e in leader.machine.state.audit].count(("leader", said)) == 1
+
     async with trio(tmp_path) as (services, routes):
         first = await leader_of(services)
         other = next(s for s in services if s is not first)
@@ -123,7 +129,9 @@ async def test_leadership_moves_and_the_client_does_not_notice(tmp_path: Path) -
                 return (await node.beat()).HasField("grant")
 
             await eventually(granted)
+            await eventually(told)
             assert (await AdminClient(routes.calls).transfer_leader(first.config.node_id)).committed
+            await eventually(told)
 
             async def seen() -> bool:
                 status = await AdminClient(routes.calls).status()

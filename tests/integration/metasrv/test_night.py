@@ -41,6 +41,13 @@ async def _metactl(service: Service, *typed: str) -> Result:
         return await asyncio.to_thread(CliRunner().invoke, cli, named, color=True, catch_exceptions=False)
 
 
+def _progress(waited: Result) -> str:
+    """What `--wait` said before its time ran out. The error repeats the last of that."""
+    before, error, _ = waited.stderr.partition("not done within")
+    assert error, waited.output
+    return before
+
+
 async def test_names_and_reasons_are_shown_as_they_are(tmp_path: Path) -> None:
     """Brackets are no markup, and what a terminal would obey is spelled out."""
     name, shown, reason = "a[/b]\x1b[2J", r"a[/b]\x1b[2J", "disk [/dev/sda], see [ticket] :fire:"
@@ -81,7 +88,7 @@ async def test_who_waits_for_no_time_is_not_told_that_it_is_done(tmp_path: Path)
     ):
         await routes.create_table("cpu", CPU, partitions=2)
         waited = await _metactl(service, "drain", "dn-1", "--yes", "--wait", "--timeout=0s")
-        assert (waited.exit_code, "1 region to go" in waited.output) == (1, True), waited.output
+        assert (waited.exit_code, "1 region to go" in _progress(waited)) == (1, True), waited.output
 
 
 async def test_routes_takes_the_name_that_other_commands_take(tmp_path: Path) -> None:
@@ -183,7 +190,7 @@ async def test_a_move_that_is_typed_again_is_waited_for(tmp_path: Path) -> None:
             assert (await _metactl(service, "migrate", "1.0", "--to=dn-1", "--yes", "--wait")).exit_code == 0
             assert (await _metactl(service, "migrate", "1.0", "--to=dn-2", "--yes")).exit_code == 0
             waited = await _metactl(service, "migrate", "1.0", "--to=dn-2", "--yes", "--wait", "--timeout=0s")
-        assert (waited.exit_code, "1 region to arrive" in waited.output) == (1, True), waited.output
+        assert (waited.exit_code, "1 region to arrive" in _progress(waited)) == (1, True), waited.output
 
 
 @pytest.mark.slow
@@ -223,7 +230,7 @@ async def test_who_waits_for_a_rebalance_is_told_how_far_it_is(tmp_path: Path) -
         assert (await _metactl(service, *typed)).exit_code == 0
         async with datanode(service.config.listen, "dn-2") as two, beating(two):
             waited = await _metactl(service, *typed)
-        assert (waited.exit_code, "not done within" in waited.output) == (1, True), waited.output
+        assert (waited.exit_code, " move" in _progress(waited)) == (1, True), waited.output
 
 
 @pytest.mark.slow

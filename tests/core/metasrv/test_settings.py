@@ -78,3 +78,25 @@ def test_rebalancing_is_switched_off_by_itself() -> None:
     assert on.command is not None
     world.propose(on.command)
     assert not world.machine.state.config.by_hand
+
+
+def test_rebalancing_is_stopped_half_way() -> None:
+    """The regions that are on their way arrive, and no others follow until it is switched on again."""
+    world = World(config=Config(settle_ms=1_000, rebalance_moves_max=2))
+    world.add("dn-1", "site-1/zone-a")
+    world.run(600)
+    world.create_table("cpu", 12)
+    world.run(300)
+    world.add("dn-2", "site-2/zone-a")
+    state = world.machine.state
+    while not state.migrations:
+        assert world.now_ms < 60_000
+        world.run(10)
+    off = world.plan(c.RebalanceRequest(off=True))
+    assert off.command is not None and "2 regions on the move arrive" in off.sentence
+    world.propose(off.command)
+    world.run(5_000)
+    assert (state.node_region_count("dn-2"), len(state.migrations), world.all_serve()) == (2, 0, True)
+    _set(world, "rebalance_moves_max", "2")
+    world.run(5_000)
+    assert state.node_region_count("dn-2") == 6

@@ -192,8 +192,8 @@ def _plain_values(column: "pa.ChunkedArray[Any]") -> list[Any]:
         quick: list[Any] = column.to_numpy().tolist()  # of floats, a null is NaN there, and that is null in JSON
         return quick
     values = [value for chunk in column.chunks for value in _python_values(chunk)]
-    if str(kind) in _SIMPLE and not pa.types.is_binary(kind):
-        return values if _SIMPLE[str(kind)] != "IntervalMonthDayNano" else [v and str(v) for v in values]
+    if str(kind) in _SIMPLE and not pa.types.is_binary(kind) and not pa.types.is_interval(kind):
+        return values
     return [_json_value(v) for v in values]
 
 
@@ -227,7 +227,18 @@ def _json_value(value: Any) -> Any:
         return [_json_value(v) for v in value]
     if isinstance(value, dict):
         return {str(k): _json_value(v) for k, v in value.items()}
-    return str(value)
+    return interval_text(*value) if isinstance(value, pa.MonthDayNano) else str(value)
+
+
+def interval_text(months: int, days: int, nanoseconds: int) -> str:
+    """In the style of PostgreSQL: `2 mons 1 day 00:01:30`."""
+    parts = [f"{n} {name}{'' if abs(n) == 1 else 's'}" for n, name in ((months, "mon"), (days, "day")) if n]
+    if nanoseconds or not parts:
+        seconds, rest = divmod(abs(nanoseconds), 1_000_000_000)
+        sign = "-" if nanoseconds < 0 else ""
+        time = f"{sign}{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}"
+        parts.append(time + (f".{rest:09}".rstrip("0") if rest else ""))
+    return " ".join(parts)
 
 
 def success(output: Sequence[dict[str, Any] | msgspec.Raw], took_ms: float) -> bytes:

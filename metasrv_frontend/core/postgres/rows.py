@@ -20,6 +20,7 @@ import pyarrow.compute
 
 from metasrv_frontend.core.early_times import are_beyond, cut_to, far_as_numbers, fit_for_text
 from metasrv_frontend.core.postgres.messages import Column
+from metasrv_frontend.core.results import interval_text
 from metasrv_frontend.core.sql.errors import BadValue
 
 pc: Any = pyarrow.compute  # whose types do not know all that it takes
@@ -221,9 +222,9 @@ def _text_of(value: Any) -> str:
         case decimal.Decimal():
             return format(value, "f")
         case datetime.timedelta():
-            return _interval(0, value.days, (value.seconds * 1_000_000 + value.microseconds))
+            return interval_text(0, value.days, (value.seconds * 1_000_000 + value.microseconds) * 1000)
         case pa.MonthDayNano():
-            return _interval(value.months, value.days, value.nanoseconds // 1000)
+            return interval_text(value.months, value.days, value.nanoseconds // 1000 * 1000)
         case list():
             return "{" + ",".join(_element(v) for v in value) + "}"
         case dict():
@@ -240,16 +241,6 @@ def _element(value: Any) -> str:
     if plain or isinstance(value, list):
         return text
     return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
-
-
-def _interval(months: int, days: int, microseconds: int) -> str:
-    parts = [f"{n} {name}{'' if abs(n) == 1 else 's'}" for n, name in ((months, "mon"), (days, "day")) if n]
-    if microseconds or not parts:
-        seconds, rest = divmod(abs(microseconds), 1_000_000)
-        sign = "-" if microseconds < 0 else ""
-        time = f"{sign}{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}"
-        parts.append(time + (f".{rest:06}".rstrip("0") if rest else ""))
-    return " ".join(parts)
 
 
 def _binary_as(values: Array, column: Column) -> Array:

@@ -21,3 +21,12 @@ def test_types_that_the_writers_of_files_do_not_know() -> None:
     assert as_file(stream, "csv").splitlines()[1].startswith(b'"a","[1,null]","')
     with pytest.raises(QueryFailed, match="cast it to text"):
         as_file(stream, "parquet")
+
+
+def test_an_interval_is_written_as_for_clients_of_postgres() -> None:
+    """It was `MonthDayNano(months=0, ...)`, also within a list."""
+    spans = pa.array([(2, 1, 90 * 10**9), (0, 0, -1), (0, 0, 0), None], pa.month_day_nano_interval())
+    table = pa.table({"span": spans, "list": [[span] for span in spans.to_pylist()]})
+    texts = ["2 mons 1 day 00:01:30", "-00:00:00.000000001", "00:00:00", None]
+    assert msgspec.json.decode(records(table))["records"]["rows"] == [[text, [text]] for text in texts]
+    assert as_file(arrow_stream(table), "csv").splitlines()[3] == b'"00:00:00","[""00:00:00""]"'

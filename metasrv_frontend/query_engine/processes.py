@@ -11,6 +11,7 @@ import functools
 import os
 import re
 import select
+import signal
 import socket
 import subprocess
 import sys
@@ -47,9 +48,14 @@ PLANNED_MAX, PLANNED_BYTES_MAX = 256, 32 << 10  # plans that are kept, and the l
 PLAN_BYTES_MAX = 128 << 10  # of one that is kept: it has what repeat() and others made of a short question
 # Functions that a plan has already worked out: it holds for that moment alone.
 TIME_OF_DAY = re.compile(rb"\b(now|today|current_|local)", re.IGNORECASE)
+WHY_BYTES_MAX = 1_000  # of what a template says that cannot load its engine
 AnyQuestion = Question | SystemQuestion
 Give = Callable[[bytes], Awaitable[None]]
 NOT_BEGUN = "no engine could be begun for the query: the machine lacks memory, or may have no more processes; try again"
+
+
+class _NotLoaded(OSError):
+    """A template has ended by itself, and why."""
 
 
 class _Template:
@@ -76,10 +82,13 @@ class _Template:
         ours, theirs = socket.socketpair()
         try:
             with theirs, self._lock:
-                socket.send_fds(self._socket, [bytes_max.to_bytes(SIZE_BYTES)], [theirs.fileno()])
-                answer, handles, _, _ = socket.recv_fds(self._socket, 1, 1)
-            if not answer:
-                raise ConnectionResetError("the engine's template has ended")
+                with contextlib.suppress(ConnectionError):  # it has ended, and may have said why
+                    socket.send_fds(self._socket, [bytes_max.to_bytes(SIZE_BYTES)], [theirs.fileno()])
+                try:
+                    answer, handles, _, _ = socket.recv_fds(self._socket, WHY_BYTES_MAX, 1)
+                except ConnectionError:
+                    answer, handles = b"", []
+            self._check(answer)
         except OSError:
             ours.close()
             raise
@@ -87,6 +96,16 @@ class _Template:
             ours.close()
             raise QueryFailed(Code.RESOURCES_EXHAUSTED, NOT_BEGUN)
         return ours, handles[0]
+
+    def _check(self, answer: bytes) -> None:
+        if answer == b".":
+            return
+        if answer:
+            raise _NotLoaded(answer.decode(errors="replace"))
+        status = self._process.wait()  # it closes its connection only by ending
+        if status == -signal.SIGKILL:
+            raise ConnectionResetError("the engine's template was killed")
+        raise _NotLoaded(signal.strsignal(-status) if status < 0 else f"it ended with status {status}")
 
     def close(self) -> None:
         """End it."""
@@ -135,6 +154,9 @@ class _Process:
         except OSError:  # somebody ended the template, such as the kernel for want of memory
             try:
                 connection, self._handle = _TEMPLATES.copy(program, bytes_max)
+            except _NotLoaded as error:
+                said = f"the query engine cannot be loaded ({error}): check the frontend's installation and limits"
+                raise QueryFailed(Code.INTERNAL, said) from error
             except OSError as error:
                 raise QueryFailed(Code.RESOURCES_EXHAUSTED, NOT_BEGUN) from error
         self._wire = Wire(connection)

@@ -8,6 +8,7 @@ import pytest
 
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.handles import open_handle, wait_for_end
+from metasrv_frontend.core.results import Code
 from metasrv_frontend.query_engine.processes import PROGRAMS
 from metasrv_frontend.query_engine.wire import Question
 from tests.integration.agent.replica import until
@@ -99,18 +100,25 @@ async def test_long_conditions_are_answered() -> None:
 
 
 @pytest.mark.parametrize(
-    "program", ["metasrv_frontend.query_engine.nothing", "tests.integration.frontend.full_machine"]
+    ("program", "codes", "why"),
+    [
+        ("metasrv_frontend.query_engine.nothing", (500, Code.INTERNAL), "ModuleNotFoundError: No module named"),
+        ("tests.integration.frontend.old_processor", (500, Code.INTERNAL), "Illegal instruction"),
+        ("tests.integration.frontend.full_machine", (400, Code.RESOURCES_EXHAUSTED), "lacks memory"),
+    ],
 )
-async def test_an_engine_that_cannot_begin_says_so(monkeypatch: pytest.MonkeyPatch, program: str) -> None:
+async def test_an_engine_that_cannot_begin_says_so(
+    monkeypatch: pytest.MonkeyPatch, program: str, codes: tuple[int, Code], why: str
+) -> None:
     """Whether it does not load, or the machine has no room for one more: then those that there are go on."""
     monkeypatch.setitem(PROGRAMS, Question, program)
     async with world() as w:
         for _ in range(2):
             refused = await w.sql("SELECT 1")
-            assert (refused.status_code, refused.json()["code"]) == (400, 6000), refused.text
-            assert "no engine could be begun" in refused.json()["error"]
+            assert (refused.status_code, refused.json()["code"]) == codes, refused.text
+            assert why in refused.json()["error"]
         templates = [p for p in psutil.Process().children() if program in p.cmdline()]
-        assert len(templates) == program.startswith("tests")
+        assert len(templates) == program.endswith("full_machine")
 
 
 @pytest.mark.slow

@@ -33,6 +33,7 @@ class LaneLoad(NamedTuple):
     lane_index: int
     end: int  # positions below it are in memtables
     replay_ms: Callable[[int], float]  # how long a replay from this position on would take
+    free_below: int = 0  # a full disk waits for the room of dropped rows below this position
 
 
 class FlushLimits(NamedTuple):
@@ -64,7 +65,9 @@ def choose(lanes: Sequence[LaneLoad], regions: Sequence[RegionLoad], limits: Flu
     for lane in lanes:
         mine = sorted((r for r in regions if r.lane_index == lane.lane_index and r.covered < lane.end), key=_reach)
         for region in mine:
-            if lane.replay_ms(region.covered) <= allowed_ms:
+            if region.covered < lane.free_below:
+                chosen.setdefault(region.region_id, "trim")
+            elif lane.replay_ms(region.covered) <= allowed_ms:
                 break
             chosen.setdefault(region.region_id, "objective")
     for region in regions:

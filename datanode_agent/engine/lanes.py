@@ -39,6 +39,7 @@ class OwnLane:
         self.lane = lane
         self.index = lane.index
         self.end = 0
+        self.dropped_below = 0  # rows of dropped regions may lie below this position
         self.sealed = False
         self.is_left = False  # it is sealed, and its regions have been let go
         self.receivers: dict[int, Receiver] = {}
@@ -165,12 +166,13 @@ class OwnLane:
         finally:
             self._canary_running = False
 
-    def load(self, pace: ReplayPace) -> LaneLoad:
+    def load(self, pace: ReplayPace, is_disk_full: bool) -> LaneLoad:
         """For the flush policy."""
         require(self._writer is not None, f"lane {self.lane} is used before it is open")
         assert self._writer is not None
         backlog = self._writer.backlog
-        return LaneLoad(self.index, self.end, lambda start: pace.replay_ms(backlog.since(start)))
+        free_below = self.dropped_below if is_disk_full and self._logs.in_store else 0
+        return LaneLoad(self.index, self.end, lambda start: pace.replay_ms(backlog.since(start)), free_below)
 
     def forget_below(self, position: int) -> None:
         """No region needs what lies below."""

@@ -275,6 +275,8 @@ class OrderExecutor:
         await self.dropped.note(region.region_id)
         if left:  # or its last rows would stay in the lanes
             self._context.report(Covered(*region.who, order.epoch, left))
+        for lane in self._context.lanes.values():
+            lane.dropped_below = lane.end
         region.step(Trigger.DROPPED)
         self._regions.pop(region.region_id, None)
         self._departed.remember(region.region_id, order.epoch)

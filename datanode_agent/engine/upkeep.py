@@ -123,7 +123,7 @@ class Upkeep:
         owned = [
             r for r in self._regions.values() if r.lane is not None and (r.state in TAKES_WRITES or r.frees_its_lane)
         ]
-        lanes = [lane.load(context.pace) for lane in context.lanes.values() if lane.is_open]
+        lanes = [lane.load(context.pace, context.room_bytes <= 0) for lane in context.lanes.values() if lane.is_open]
         loads = [_load(r, now_ms, bool(self._flusher.expired(r))) for r in owned]
         self.replay_ms = 0.0
         for lane in lanes:

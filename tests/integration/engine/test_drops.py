@@ -3,6 +3,7 @@
 import asyncio
 
 import msgspec
+import pytest
 
 from datanode_agent.engine.dropped import LOOK_GRACES, ORPHAN_GRACES
 from groundwork.core.ids import region_id
@@ -173,4 +174,28 @@ async def test_a_strange_file_among_the_drop_markers_ends_no_clean_up(bucket: Bu
     bucket.objects[f"{DROPS_FOLDER}notes.txt"] = b"do not touch"
     a = await dropped(bucket)
     await a.until(lambda: only_the_tombstone(bucket))
+    await a.kill()
+
+
+@pytest.mark.parametrize("has_rows", [True, False])
+async def test_on_a_full_disk_no_region_keeps_dropped_rows_in_the_lane(bucket: Bucket, has_rows: bool) -> None:
+    """One with a row did so for ten minutes, and an idle one for 1,000 appends. It is flushed once, and only then."""
+    config = msgspec.structs.replace(GRACE, tick_ms=200, canary_ms=500, idle_lag_max=1_000)
+    a = await Node(bucket, "a", 1, config).start()
+    await a.open(10)
+    await a.open(10, OTHER)
+    if has_rows:
+        await a.put(10, [("h1", 1, 1.0)], OTHER)
+    await a.put(10, [("h1", 1, 1.0)])
+    before = of(bucket, OTHER)
+    a.tell(order(OrderKind.DROP, 11))
+    await asyncio.sleep(10)
+    assert of(bucket, OTHER) == before
+    a.engine.note_room(0)
+    await asyncio.sleep(2)
+    flushed = of(bucket, OTHER)
+    assert flushed != before
+    assert a.last_covered(OTHER) >= a.last_covered(R)
+    await asyncio.sleep(300)
+    assert of(bucket, OTHER) == flushed
     await a.kill()

@@ -270,7 +270,7 @@ class Catalog:
             raise
 
     async def undo(self, made: Table, until_ms: float) -> None:
-        """Drop a table that was just made, unless somebody has renamed it. Never another one that has its name."""
+        """Drop this very table, unless somebody has renamed it. Never another one that has its name."""
         await self._routes.drop_table(
             made.name, database=made.database, table_id=made.table_id, if_exists=True,
             deadline_ms=self._left_ms(until_ms),

@@ -117,8 +117,7 @@ class Queries(Selects):
         if statement.verb in QUERIES:
             return await self.select(statement, asker)
         parsed, session, until_ms = await self.parsed(statement), asker.session, asker.until_ms
-        USER.set(asker.user.name)
-        await self._may_begin(asker, isinstance(parsed, DESTRUCTIVE))
+        await self.may_begin(asker, isinstance(parsed, DESTRUCTIVE))
         match parsed:
             case CreateTable():
                 await self._catalog.create(parsed, session, until_ms)
@@ -222,10 +221,13 @@ class Queries(Selects):
         await self._copies.save(copy.place, made, asker.until_ms)
         return found.num_rows
 
-    async def _may_begin(self, asker: Asker, is_destructive: bool) -> None:
+    async def may_begin(self, asker: Asker, is_destructive: bool) -> Catalog:
+        """The catalog, once a statement of this user may use it. Raises Unknown, Gone."""
+        USER.set(asker.user.name)
         await self._catalog.heard(asker.until_ms)
         if is_destructive:
             await check_still_wanted(self._clock, asker.gone, asker.until_ms)
+        return self._catalog
 
     async def _copy_from(self, copy: CopyFrom, asker: Asker) -> int:
         """Write the rows of a file to a table; how many."""

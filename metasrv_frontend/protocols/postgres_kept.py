@@ -7,6 +7,7 @@ import pyarrow as pa
 from groundwork.core.errors import BadInput
 from metasrv_frontend.core.postgres.messages import BadMessage, Bind, Parse
 from metasrv_frontend.core.postgres.rows import columns_of
+from metasrv_frontend.core.postgres.settings import Done
 from metasrv_frontend.protocols.postgres_errors import NoSuchStatement
 from metasrv_frontend.protocols.postgres_outcomes import Outcome
 
@@ -99,6 +100,16 @@ class Kept:
             self.described.pop(name, None)
         elif name in self.portals:
             self.portals.pop(name).close()
+
+    def clean(self, done: Done) -> None:
+        """Let go of what DEALLOCATE, DISCARD or CLOSE names. Raises NoSuchStatement."""
+        if done.forgets:
+            self.forget("S", self.statement(done.forgets).name)
+        if done.tag in ("DEALLOCATE ALL", "DISCARD ALL"):
+            for name in self.statements.keys() - {""}:
+                self.forget("S", name)
+        if done.tag == "CLOSE CURSOR ALL":
+            self.close_portals()
 
     def close_portals(self) -> None:
         """Let go of all of them."""

@@ -58,6 +58,7 @@ from metasrv_frontend.core.users import NotLetIn, User
 from metasrv_frontend.flow import Flow
 from metasrv_frontend.metrics import Metrics
 from metasrv_frontend.protocols.postgres_copy import ROWS_AT_ONCE, give_rows, take_rows
+from metasrv_frontend.protocols.postgres_drops import WaitingDrop
 from metasrv_frontend.protocols.postgres_errors import OtherColumns, Stopping, counted, refusal, warning
 from metasrv_frontend.protocols.postgres_kept import Described, Kept, Portal
 from metasrv_frontend.protocols.postgres_outcomes import Outcome, outcome_of, tag_of
@@ -85,6 +86,7 @@ class Session:
         self.secret = secret
         self.stopping = False  # then nothing new is begun
         self._block = Block()
+        self._drop = WaitingDrop(queries, self._block, self._within)
         self._kept = Kept()
         self._stop: asyncio.Future[None] | None = None  # of the statement that runs
         self._told: dict[str, str] = {}  # the settings that the client knows of
@@ -310,6 +312,7 @@ class Session:
         """Run a statement, unless it is about this connection alone. With `flows` its rows may still come."""
         verb, sql = statement.verb, checked_text(statement)
         self._block.check(verb)
+        await self._drop.before(statement)
         if verb in ("BEGIN", "START", "SET"):  # by its words, since a comment may say anything
             self._settings.take_access(verb, " ".join(word.text for word in statement.words))
         done = self._block.step(verb, sql) or about_settings(verb, sql, self._settings)
@@ -317,6 +320,8 @@ class Session:
             return self._own(done)
         if may_be_unsafe(statement, self._settings):
             check_safe(verb, await self._queries.parsed(statement), self._settings)
+        if await self._drop.takes(statement):
+            return Outcome("DROP TABLE")
         if verb == "COPY":
             copy = await self._queries.parsed(statement)
             if isinstance(copy, CopyIn):
@@ -379,13 +384,7 @@ class Session:
         return statement if plain == statement.text else (await self._queries.read(plain))[0]
 
     def _own(self, done: Done) -> Outcome:
-        if done.forgets:
-            self._kept.forget("S", self._kept.statement(done.forgets).name)
-        if done.tag in ("DEALLOCATE ALL", "DISCARD ALL"):
-            for name in self._kept.statements.keys() - {""}:
-                self._kept.forget("S", name)
-        if done.tag == "CLOSE CURSOR ALL":
-            self._kept.close_portals()
+        self._kept.clean(done)
         if done.warning:
             self._stream.write(warning(done.warning))
         if done.tag in ("COMMIT", "ROLLBACK") and self._block.status == "I":

@@ -2,6 +2,7 @@
 
 There are no transactions: each statement takes effect at once and for good. The blocks that clients open around
 statements are followed, since clients follow them, and whoever rolls a change back is told that it stays.
+Only a DROP TABLE in a block waits for the next statement (decision 0037).
 """
 
 import re

@@ -92,6 +92,10 @@ async def test_users_and_tls(tmp_path: Path) -> None:
             assert len(str((await rows(bob, "SELECT repeat('x', 1000000)"))[0][0])) == 1_000_000
             with pytest.raises(psycopg.errors.InsufficientPrivilege):
                 await bob.execute("DROP TABLE cpu")
+            await bob.rollback()
+            with pytest.raises(psycopg.errors.InsufficientPrivilege):
+                await bob.execute("BEGIN; DROP TABLE cpu")
+            await bob.rollback()
             agent = await psycopg.AsyncConnection.connect(f"{address} user=agent password=secret", autocommit=True)
             with pytest.raises(psycopg.errors.InvalidPassword, match="agent has another password now; no row"):
                 async with agent, agent.cursor().copy("COPY cpu (host) FROM STDIN") as copy:

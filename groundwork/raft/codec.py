@@ -49,16 +49,13 @@ def encode(message: Message) -> pb.Message:
 
 def _append_entries(message: Message) -> pb.Message:
     require("entries" in message and message["prevLogIdx"] is not None, "append_entries without a place in the log")
-    return pb.Message(
-        append_entries=pb.AppendEntries(
-            term=message["term"],
-            commit_index=message["commit_index"],
-            prev_log_index=message["prevLogIdx"],
-            prev_log_term=message["prevLogTerm"],
-            entries=[pb.Entry(payload=payload, index=index, term=term) for payload, index, term in message["entries"]],
-            sequence=message["sequence"],
-        )
-    )
+    encoded = pb.Message()
+    append = encoded.append_entries  # filled in place, since each constructor around it would copy the payloads again
+    append.term, append.commit_index, append.sequence = message["term"], message["commit_index"], message["sequence"]
+    append.prev_log_index, append.prev_log_term = message["prevLogIdx"], message["prevLogTerm"]
+    for payload, index, term in message["entries"]:
+        append.entries.add(payload=payload, index=index, term=term)
+    return encoded
 
 
 def decode(message: pb.Message) -> Message:

@@ -50,7 +50,7 @@ class Bodies:
         self._has_new_names = True  # who made a segment may have been killed before its name was durable
         self._syncing: Future[None] | None = None  # the last one that nobody asked for
         self._no_room: dict[int, bytes] = {}  # by place: what the disk was too full for
-        self._writer = writer
+        self._writer, self.sync_bytes = writer, SYNC_BYTES
         self.watch, self.reads = DiskWatch(), DiskWatch(hangs_ms=READ_HANGS_MS)
         self._failed: OSError | None = None
 
@@ -91,7 +91,7 @@ class Bodies:
             return False
         self._no_room.pop(at, None)
         self._unsynced_bytes += _in_blocks(len(content))
-        if self._unsynced_bytes > SYNC_BYTES and (self._syncing is None or self._syncing.done()):
+        if self._unsynced_bytes > self.sync_bytes and (self._syncing is None or self._syncing.done()):
             self._syncing = self.sync()
         return True
 

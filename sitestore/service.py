@@ -19,7 +19,7 @@ from groundwork.runtime.rpc import listen
 from groundwork.runtime.shared_port import shared_server
 from sitestore.agreement import Agreement
 from sitestore.api import Objects, Operators, Sites
-from sitestore.bodies import Bodies
+from sitestore.bodies import SYNC_BYTES, Bodies
 from sitestore.callers import Callers
 from sitestore.config import SitestoreConfig
 from sitestore.copies import Copies
@@ -55,6 +55,7 @@ class Service:
             tells_commits=False,  # whoever reads asks for confirm() first
             wants_to_lead=lambda: self._agreement.is_asked_much, try_machine=self._machine.try_disk,
         )  # fmt: skip
+        self._bodies.sync_bytes = told.staggered(SYNC_BYTES)
         self._raft = around.consensus(told, self._machine, self._metrics.registry)
         self._channels: dict[str, grpc.aio.Channel] = {
             peer: plain_calls(address, config.tls, server_name=peer)

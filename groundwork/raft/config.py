@@ -83,6 +83,14 @@ class RaftConfig(msgspec.Struct, frozen=True):
         """How many replicas, this one included, make a majority."""
         return (len(self.others) + 1) // 2 + 1
 
+    def staggered(self, step_bytes: int) -> int:
+        """A step of about this size, which is another one in each replica, and never larger.
+
+        All replicas get the same entries. With equal steps, all their disks would have extra work at the same commit.
+        """
+        rank = sum(peer < self.node_id for peer in self.others)
+        return step_bytes - step_bytes * rank // (4 * len(self.others) + 4)
+
     def check(self) -> "RaftConfig":
         """Return it, or raise BadInput naming the field."""
         check_node_id(self.node_id)

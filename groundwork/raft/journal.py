@@ -74,6 +74,7 @@ class Journal(LibraryJournal):  # type: ignore[misc]
         self._deferred: int | None = None
         self._descriptor = -1
         self._size = self._room = 0  # where the last frame ends, and the zeros behind it
+        self.room_bytes = ROOM_BYTES  # so many zeros are added at a time
         self.commit_index = 1
         self.payload_bytes = 0
 
@@ -281,7 +282,7 @@ class Journal(LibraryJournal):  # type: ignore[misc]
         body = b"".join(self._records)
         frame = frames.frame(body, self._size)
         end = self._size + len(frame)
-        zeros = bytes(ROOM_BYTES) if end > self._room and len(frame) < ROOM_BYTES // 4 else b""
+        zeros = bytes(self.room_bytes) if end > self._room and len(frame) < ROOM_BYTES // 4 else b""
         try:
             self._disk.write(self._descriptor, frame + zeros, self._size)
         except OSError as error:

@@ -7,7 +7,7 @@ import structlog
 
 from groundwork.core.errors import BadInput, Damaged, NewerFormat, StoreUnavailable
 from groundwork.raft.config import RaftConfig
-from groundwork.raft.journal import DiskFull, Journal, Membership
+from groundwork.raft.journal import ROOM_BYTES, DiskFull, Journal, Membership
 from groundwork.raft.journal_header import WHAT_TO_DO
 from groundwork.raft.snapshot import SnapshotInfo, inspect
 from groundwork.runtime.disk import Disk, exists, make_folder
@@ -74,6 +74,7 @@ def _open(config: RaftConfig, disk: Disk, lock: int) -> Storage:
         log.info("journal_created", standing=standing.name.lower(), path=str(journal_path))
     elif config.rejoin and journal.standing is Membership.JOINED:
         log.info("rejoin_not_needed", reason="the journal is whole", path=str(journal_path))
+    journal.room_bytes = config.staggered(ROOM_BYTES)
     return Storage(journal, snapshot, snapshot_path, lock, disk)
 
 

@@ -8,11 +8,13 @@ bytes), and the way to make it less is to flush the region that reaches back fur
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from msgspec import Struct
+
 # A flush takes time, and writes go on meanwhile: begin before the objective is reached.
 OBJECTIVE_SHARE = 0.7
 
 
-class RegionLoad(NamedTuple):
+class RegionLoad(Struct, frozen=True):
     """One serving region. Positions are those of its lane."""
 
     region_id: int

@@ -68,7 +68,7 @@ def deletes(region: Region, now_ms: float) -> bool:
     waited = now_ms - region.cleaned_ms >= region.context.config.retry_ms_max
     # Old manifests of a region that has just come wait for its sweep: a takeover has no requests to spare.
     piled_up = region.swept_epoch == region.stay.epoch and _has_old_manifests(region, region.manifest)
-    return waited and (piled_up or _sweeps(region, now_ms) or bool(deletable(region, now_ms)))
+    return waited and (piled_up or _sweeps(region, now_ms) or bool(region.doomed and deletable(region, now_ms)))
 
 
 def _has_old_manifests(region: Region, newest: Manifest | None) -> bool:

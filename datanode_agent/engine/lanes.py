@@ -79,7 +79,7 @@ class OwnLane:
     @property
     def next_position(self) -> int:
         """No entry appended from now on will lie below it."""
-        require(self._writer is not None, f"lane {self.lane} is used before it is open")
+        require(self._writer is not None, "a lane is used before it is open")
         assert self._writer is not None
         return self._writer.next_position
 

@@ -112,7 +112,8 @@ class Region:
     @property
     def stay(self) -> Stay:
         """Its own open stay."""
-        require(self._stay is not None, f"region {self.region_id} has no open stay")
+        if self._stay is None:  # the message would cost more than the rest
+            require(False, f"region {self.region_id} has no open stay")
         assert self._stay is not None
         return self._stay
 
@@ -154,12 +155,11 @@ class Region:
     @property
     def table(self) -> Table:
         """The newest that its manifest or orders know."""
-        require(self.manifest is not None, f"region {self.region_id} has no manifest")
+        if self.manifest is None:
+            require(False, f"region {self.region_id} has no manifest")
         assert self.manifest is not None
-        table = self.context.table(self.region_id)
-        if table is not None and table.schema.version > self.manifest.schema.version:
-            return table
-        return self.manifest.table
+        own, told = self.manifest.table, self.context.table(self.region_id)
+        return told if told is not None and told.schema.version > own.schema.version else own
 
     # ---------------------------------------------------------------- rows
 

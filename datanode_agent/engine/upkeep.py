@@ -209,8 +209,10 @@ class Upkeep:
     def _tell_failures(self, now_ms: float) -> None:
         """Again: an older report that came late may have made metasrv believe that such a region serves."""
         for region in self._regions.values():
+            if region.failure is None:
+                continue
             due = now_ms - region.failure_told_ms >= self._context.config.tell_again_ms
-            if region.state in (RegionState.FAILED, RegionState.READ_ONLY) and region.failure is not None and due:
+            if region.state in (RegionState.FAILED, RegionState.READ_ONLY) and due:
                 region.failure_told_ms = now_ms
                 self._context.report(replace(region.failure, epoch=region.epoch))  # it may have resumed since
 
@@ -377,11 +379,11 @@ def _load(region: Region, now_ms: float, expired: bool) -> flush_policy.RegionLo
     first_ms = region.memtable.first_ms
     load = flush_policy.RegionLoad(
         region.region_id, region.lane.index, region.unflushed_bytes, now_ms - first_ms if first_ms is not None else 0.0,
-        region.stay.covered, any(s.end is not None for s in region.manifest.stays),
+        region.stay.covered, len(region.manifest.stays) > 1,  # only its own stay is open
         now_ms - max(region.committed_ms, region.claimed_ms), expired, deletes(region, now_ms),
         region.table.ttl_ms != region.manifest.table.ttl_ms,
     )  # fmt: skip
     if region.state is not RegionState.READ_ONLY:
         return load
-    load = load._replace(deletes=False, new_ttl=False)
-    return load if region.can_flush else load._replace(unflushed_bytes=0, closed_stays=False)
+    load = replace(load, deletes=False, new_ttl=False)
+    return load if region.can_flush else replace(load, unflushed_bytes=0, closed_stays=False)

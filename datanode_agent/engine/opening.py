@@ -245,7 +245,9 @@ class Opener:
         self, region: Region, manifest: Manifest, warm: dict[StayKey, Warm]
     ) -> tuple[Found, list[Gap], dict[str, Damage]]:
         """What its former owners wrote, and no file has. Once that has taken long, the region takes writes."""
-        found, gaps, places, opening = Found(), list[Gap](), dict[str, Damage](), region.task
+        found, opening = Found(), region.task
+        gaps: list[Gap] = []
+        places: dict[str, Damage] = {}
         self._replaying[opening] = region, self._context.clock.now_ms() + LONG_REPLAY_MS
         if self._watch is None or self._watch.done():
             self._watch = asyncio.create_task(self._watch_replays(), name="long replays")
@@ -258,7 +260,8 @@ class Opener:
                         left, gone = await self._remains(region, stay)
                         gaps += (Gap(stay.lane, positions, str(error)) for positions in gone)
                     found += left
-                    places |= damaged_places(stay.lane, left)
+                    if left.damage:
+                        places |= damaged_places(stay.lane, left)
         finally:
             self._replaying.pop(opening, None)
         return found, gaps, places

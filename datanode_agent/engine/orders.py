@@ -59,6 +59,12 @@ class OrderExecutor:
         self._warm = WarmRegions()
         self.ahead = ReadAhead(context, regions, self._handover, self._replays, self._tails, self._warm)
         self._tasks: set[asyncio.Task[None]] = set()
+        self._work = {
+            Trigger.OPEN: self._open,
+            Trigger.PREPARE: self._prepare,
+            Trigger.STOP: self._stop,
+            Trigger.DROP: self._drop,
+        }
 
     # ---------------------------------------------------------------- orders in
 
@@ -132,13 +138,7 @@ class OrderExecutor:
         region.attempt = max(region.attempt, order.attempt)
         if event is not Trigger.PREPARE:
             region.epoch = order.epoch
-        work = {
-            Trigger.OPEN: self._open,
-            Trigger.PREPARE: self._prepare,
-            Trigger.STOP: self._stop,
-            Trigger.DROP: self._drop,
-        }[event]
-        region.task = self._keep(self._guard(work, region, order), f"{event} {region.region_id}")
+        region.task = self._keep(self._guard(self._work[event], region, order), f"{event} {region.region_id}")
 
     def _resume(self, region: Region, order: Order) -> None:
         """Go on in the stay it has, under a new epoch, without a claim."""
@@ -250,7 +250,7 @@ class OrderExecutor:
             return
         region.claimed_ms = self._context.clock.now_ms()
         region.step(Trigger.OPENED)
-        metrics.opens.labels("serving").inc()
+        metrics.opens_serving.inc()
         log.info(
             "region_serves", region_id=region.region_id, epoch=region.epoch, entries=opened.replayed_entries,
             took_ms=round(open_ms, 1),

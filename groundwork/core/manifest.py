@@ -28,6 +28,7 @@ from groundwork.core.table import TIME_MAX, Schema, Table
 
 FORMAT_VERSION = 1
 TABLES_KEPT = 32  # so many decoded tables are cached
+FOLDERS_KEPT = 4_096  # a claim names its folder four times
 _MANIFEST = re.compile(r"/manifest/[0-9]{20}$")
 _SST = re.compile(r"/sst/([0-9a-f]{16})-[^/]+\.parquet$")
 _COLUMNS = re.compile(r"/sst/[0-9a-f]{16}-w([0-9]+)-")
@@ -117,6 +118,7 @@ class Claim(msgspec.Struct, frozen=True):
     sealed: Mapping[Lane, int]  # ends of lanes that have been sealed
 
 
+@lru_cache(FOLDERS_KEPT)
 def manifest_folder(region: int) -> str:
     return f"regions/{table_of(region)}/{partition_of(region):06d}/manifest/"
 
@@ -206,7 +208,7 @@ def claim(current: Manifest | None, c: Claim, region: int, table: Table) -> Mani
         if not closed.done:
             stays.append(closed)
     # The newer of the two: a flush of the last owner may know columns that this order does not.
-    table = max(current.table, table, key=lambda t: t.schema.version)
+    table = table if table.schema.version > current.table.schema.version else current.table
     return msgspec.structs.replace(
         current, version=current.version + 1, epoch=c.epoch, owner=c.owner, nonce=c.nonce, table=table,
         stays=(*stays, own),
@@ -340,6 +342,7 @@ class _Stored(Manifest, frozen=True, kw_only=True):
     table: msgspec.Raw  # type: ignore[assignment]  # no _Stored leaves decode_manifest()
 
 
+_BEGINNING = b'{"format":%d,' % FORMAT_VERSION  # to look for it saves a pass over the whole file
 _file = msgspec.json.Decoder(_File)
 _format = msgspec.json.Decoder(_Format)
 _stored = msgspec.json.Decoder(_Stored)
@@ -355,7 +358,7 @@ def decode_manifest(body: bytes, region: int, version: int) -> Manifest:
     """The inverse. Raises Damaged for anything that is not this region's version, NewerFormat for a newer release's."""
     name = f"manifest {version} of region {region}"
     try:
-        found = _format.decode(body).format
+        found = FORMAT_VERSION if body.startswith(_BEGINNING) else _format.decode(body).format
         if found > FORMAT_VERSION:
             raise NewerFormat(
                 f"{name} has format {found}, and this release knows {FORMAT_VERSION}: run the newer release. "

@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from groundwork.core.errors import BadInput, MetasrvError, StoreUnavailable
 from groundwork.core.ports import Clock
 from metasrv_backup.archive import Archive, Placement
-from metasrv_backup.core.documents import Record
+from metasrv_backup.core.documents import PINNED, Record
 from metasrv_backup.core.keeping import Rule, staying
 from metasrv_backup.core.ports import Cluster
 from metasrv_backup.pruning import prune
@@ -36,7 +36,7 @@ class Following:
         self._last = self._others = 0  # the number of the last backup; before how many in a row others took one
 
     async def run(self, rule: Rule, every_ms: float) -> None:
-        """Begin a backup every so often, and give up old ones by the rule, but none that has checksums.
+        """Begin a backup every so often, and give up old ones by the rule, but none of `backup create`.
 
         What the first one raises ends it, and later a BadInput: somebody has to begin anew, with other settings.
         """
@@ -93,8 +93,9 @@ class Following:
         self._shelf.forget()
         try:
             records, now_ms = await self._shelf.records(), self._clock.wall_ms()
-            # Those with checksums are of `backup create`. Whoever took them may keep them by another rule.
-            numbers = staying(records, rule, now_ms) | {record.number for record in records if record.summed}
+            pins = set(await self._shelf.keys(PINNED))  # after the records, since a pin is there before its record
+            # Those with checksums or a pin are of `backup create`. Whoever took them may keep them by another rule.
+            numbers = staying(records, rule, now_ms) | {one.number for one in records if one.summed or one.pin in pins}
             if records:
                 await prune(self._shelf, [record for record in records if record.number not in numbers], now_ms)
         except MetasrvError as error:

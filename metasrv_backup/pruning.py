@@ -9,7 +9,7 @@ from itertools import groupby
 
 from groundwork.core.errors import Damaged, NewerFormat, Refused, StoreUnavailable
 from metasrv_backup.core.behind import LOG, piece_of
-from metasrv_backup.core.documents import CONTENTS, COPIED, MOVES, RECORDS, Record, number_of
+from metasrv_backup.core.documents import CONTENTS, COPIED, MOVES, PINNED, RECORDS, Record, number_of
 from metasrv_backup.core.keeping import HOUR_MS, Needs, before_last_hour, believed
 from metasrv_backup.patience import Hangs
 from metasrv_backup.shelf import Shelf
@@ -52,6 +52,7 @@ async def prune(shelf: Shelf, going: Collection[Record], now_ms: int) -> int:
     ]  # fmt: skip
     numbers = {record.number for record in remaining}
     records = [key for key in await shelf.keys(RECORDS) if number_of(key) not in numbers and number_of(key) <= newest]
+    pins = [key for key in await shelf.keys(PINNED) if number_of(key) not in numbers and number_of(key) <= newest]
     timed = believed(remaining, now_ms)
     since_ms = timed[-1].began_ms - HOUR_MS if timed else 0
     if timed and (first := before_last_hour(timed)):
@@ -60,7 +61,7 @@ async def prune(shelf: Shelf, going: Collection[Record], now_ms: int) -> int:
     moves = [key for key in await shelf.keys(MOVES) if number_of(key) < since_ms]
     notes = [key for key in await shelf.keys(COPIED) if number_of(key) < since_ms]
     marks = [file.mark for file in await shelf.marked() if needs.unneeded([file.key], newest)]
-    await _delete(shelf, files, contents, records, log, moves, notes, lists)
+    await _delete(shelf, files, contents, records, pins, log, moves, notes, lists)
     await _delete(shelf, marks)  # last: a damaged file that is still there must not pass for a whole one
     return len(files)
 

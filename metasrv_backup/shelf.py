@@ -15,6 +15,7 @@ from metasrv_backup.core.documents import (
     FILES,
     MOVES,
     ORIGIN,
+    PINNED,
     PROOFS,
     RECORDS,
     SPARE,
@@ -41,7 +42,7 @@ SPARES, SPARE_BYTES = tuple(f"{SPARE}{n}" for n in range(4)), 256 << 10
 _NOTHING = ("", Contents((), (), ()))
 _OURS = re.compile(
     rf"({FILES}|{DAMAGED}).+\.\d{{10}}\.[0-9a-f]{{64}}|{RECORDS}\d{{10}}|({CONTENTS}|{STAYING}|{MOVES})\d+-[0-9a-f]+"
-    rf"|{LOG}[^/]+/[0-9a-f]+/\d+/\d+-\d+-\d+-\d+|{COPIED}\d+-\d+|{ORIGIN}\d+"
+    rf"|{LOG}[^/]+/[0-9a-f]+/\d+/\d+-\d+-\d+-\d+|({COPIED}|{PINNED})\d+-\d+|{ORIGIN}\d+"
 )
 
 
@@ -163,8 +164,8 @@ class Shelf:
         named = {File(*pair).key for pair in (await self.contents(record)).copies()}
         return len(named - await self.good_files())
 
-    async def finish(self, record: Record, contents: Contents, before: Record | None) -> None:
-        """Make it a backup; `before` is the one that it was built on.
+    async def finish(self, record: Record, contents: Contents, before: Record | None, pinned: bool = False) -> None:
+        """Make it a backup; `before` is the one that it was built on. A follower does not delete a `pinned` one.
 
         Raises Refused where another one got the number: that one counts.
         """
@@ -175,6 +176,8 @@ class Shelf:
                 written = contents.without(await self._based_on(name, before), name)
             await self.store.put(f"{CONTENTS}{record.contents}", encode(written))
             self._remember(record.contents, replace(contents, base=written.base))
+        if pinned:
+            await self.store.put(record.pin, b"")
         key, body = record_key(record.number), encode(record)
         # Some stores let a second create write over the first, though prune may have deleted the files of the second.
         (first,) = await self.store.get_many([key])

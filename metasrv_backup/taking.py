@@ -62,12 +62,12 @@ class Taking:
     def __init__(
         self, cluster: Cluster, cluster_id: str, source: PatientStore, logs: Logs, copied: LogsBehind, shelf: Shelf,
         traffic: Traffic, clock: Clock, workers: Workers, told: Callable[[Progress], None], sums: bool = True,
-        every: bool = True,
+        every: bool = True, pinned: bool = False,
     ) -> None:  # fmt: skip
         """With `every`, marked copies are mended, and it is looked whether each one of the last backup is there."""
         self._cluster, self._cluster_id, self._source, self._logs = cluster, cluster_id, source, logs
         self._shelf, self._traffic, self._clock, self._workers, self._told = shelf, traffic, clock, workers, told
-        self._copied, self._sums, self._every = copied, sums, every
+        self._copied, self._sums, self._every, self._pinned = copied, sums, every, pinned
         self._asking = sums  # owners, for checksums that are not known yet
         self.in_its_place = False  # whether it has seen that the backups there are of no other cluster
         self._number = 1
@@ -103,7 +103,7 @@ class Taking:
         catalog = await catalog_after_drops(self._cluster, self._clock, before, regions, self._all_again)
         contents = catalog.contents(regions)
         record = self._record(contents, began_ms)
-        await self._shelf.finish(record, contents, self._newest)
+        await self._shelf.finish(record, contents, self._newest, self._pinned)
         await self._cluster.note(record)
         return record
 

@@ -92,9 +92,7 @@ def run(work: Callable[["World"], Awaitable[None]], interrupted: str = "nothing 
 @endpoint
 @config
 @rate
-@click.option("--no-sums", is_flag=True,
-              help="Do not have datanodes read what changed, for `proof` to compare with."
-                   " A `backup follow` in PLACE takes such a backup for its own, and may delete it.")  # fmt: skip
+@click.option("--no-sums", is_flag=True, help="Do not have datanodes read what changed, for `proof` to compare with.")
 @click.pass_context
 def create(ctx: click.Context, place: str, endpoint: str, config: Path | None, rate: str,
            no_sums: bool) -> None:  # fmt: skip
@@ -109,7 +107,7 @@ def create(ctx: click.Context, place: str, endpoint: str, config: Path | None, r
 
         async with world.cluster(settings(ctx), config) as there:
             shelf = await world.shelf(place, endpoint, new=True)
-            record = await _taking(world, there, shelf, bytes_a_second, told, sums=not no_sums).run()
+            record = await _taking(world, there, shelf, bytes_a_second, told, sums=not no_sums, pinned=no_sums).run()
         line.end()
         _say(ctx, record, f"backup {record.number} is done: {_described(record)}")
 
@@ -118,7 +116,7 @@ def create(ctx: click.Context, place: str, endpoint: str, config: Path | None, r
 
 def _taking(
     world: "World", there: "Surroundings", shelf: "Shelf", bytes_a_second: int, told: Callable[["Progress"], None],
-    sums: bool, every: bool = True,
+    sums: bool, every: bool = True, pinned: bool = False,
 ) -> "Taking":  # fmt: skip
     from metactl.backups import KeptLogs, StoreLogs
     from metasrv_backup.kept_log import KeptLog
@@ -139,6 +137,7 @@ def _taking(
         told,
         sums,
         every,
+        pinned,
     )
 
 
@@ -155,7 +154,7 @@ def follow(ctx: click.Context, place: str, every_ms: int, endpoint: str, config:
 
     It goes on until it is ended, and copies each second what datanodes have added to their log since the last backup.
     All of the last hour stay, one of each hour of the last day, and one of each of 14 days, 8 weeks and 12 months.
-    It deletes the others. Those of `backup create` it leaves to `backup prune`, unless they were taken with --no-sums.
+    It deletes the others. Those of `backup create` it leaves to `backup prune`.
     """
     bytes_a_second = speed(rate)
     if every_ms < EVERY_MS_MIN:

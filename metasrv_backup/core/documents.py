@@ -6,6 +6,7 @@
                                        first to need it, and the SHA-256 of what is in it
     damaged/regions/....               empty: a proof has found that the copy of this name is damaged or gone
     staying/0000000011-81d3...         which backups up to 11 were not given up
+    pinned/0000000012-17660...         empty: a follower leaves backup 12, which began then, though it has no checksums
     spare/3                            on a disk: bytes without a meaning, which make room for such a list
     log/dn-1/...                       what came behind the files of the last backups: see behind.py
     moves/1766178943000-6f1a...        regions that got another owner by that moment, and where their log goes on
@@ -34,7 +35,7 @@ from groundwork.core.table import Table
 
 FORMAT_VERSION = 1
 RECORDS, CONTENTS, FILES, STAYING, PROOFS = "backups/", "contents/", "files/", "staying/", "proofs/"
-MOVES, COPIED, SPARE, ORIGIN, DAMAGED = "moves/", "copied/", "spare/", "origin/", "damaged/"
+MOVES, COPIED, SPARE, ORIGIN, DAMAGED, PINNED = "moves/", "copied/", "spare/", "origin/", "damaged/", "pinned/"
 Digest = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$")]
 T = TypeVar("T")
 
@@ -144,6 +145,11 @@ class Record(Struct, frozen=True, forbid_unknown_fields=True):
     incomplete: Count = 0  # regions of which it has only the beginning
     log: tuple[tuple[Lane, Count], ...] = ()  # from where on these lanes have what its files lack
     clocks: Clocks | None = None  # when it began; None: no datanode said
+
+    @property
+    def pin(self) -> str:
+        """The key that pins it, and no other backup that has raced it for its number."""
+        return f"{PINNED}{self.number:010d}-{self.began_ms}"
 
     @property
     def complete_ms(self) -> int:

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from metasrv_backup.core.documents import CONTENTS, Record
+from metasrv_backup.core.documents import CONTENTS, PINNED, Record
 from metasrv_backup.core.keeping import HOUR_MS, to_prove
 from metasrv_backup.following import THIN_MS
 from metasrv_backup.pruning import prune
@@ -58,6 +58,28 @@ def test_the_backup_with_checksums_is_there_for_its_proof() -> None:
         await asyncio.sleep(1.5 * HOUR_MS / 1000)
         work.cancel()
         assert to_prove(await world.shelf().records()) == nightly
+
+    run_sim(main())
+
+
+def test_a_backup_without_checksums_is_left_to_prune() -> None:
+    """A follower took that of `backup create --no-sums` for one of its own, and deleted it after an hour."""
+
+    async def main() -> None:
+        world = World(1)
+        await _written(world)
+        await asyncio.sleep((HOUR_MS - world.clock.wall_ms() % HOUR_MS) / 1000)
+        shelf = world.shelf()
+        by_hand = await world.taking(shelf, no_sums=True).run()
+        followed = [await world.take(shelf) for _ in range(2)]
+        await asyncio.sleep(2 * HOUR_MS / 1000)
+        work = _follow(world, [])
+        await asyncio.sleep(5)
+        work.cancel()
+        assert (await shelf.records())[:2] == [by_hand, followed[1]]
+        assert await shelf.keys(PINNED) == [by_hand.pin]
+        await prune(shelf, [by_hand], world.clock.wall_ms())
+        assert not await shelf.keys(PINNED)
 
     run_sim(main())
 

@@ -30,7 +30,6 @@ class EngineMetrics:
         self.opens = counter(
             "datanode_region_opens", "Regions opened; result: serving, or damaged (read-only)", ["result"]
         )
-        self.opens_serving = self.opens.labels("serving")
         self.replayed_bytes = counter(
             "datanode_replayed_bytes", "Bytes read from the logs of others, or its own, to open regions"
         )

@@ -59,6 +59,7 @@ class OrderExecutor:
         self._warm = WarmRegions()
         self.ahead = ReadAhead(context, regions, self._handover, self._replays, self._tails, self._warm)
         self._tasks: set[asyncio.Task[None]] = set()
+        self._served = context.metrics.opens.labels("serving")
         self._work = {
             Trigger.OPEN: self._open,
             Trigger.PREPARE: self._prepare,
@@ -250,7 +251,7 @@ class OrderExecutor:
             return
         region.claimed_ms = self._context.clock.now_ms()
         region.step(Trigger.OPENED)
-        metrics.opens_serving.inc()
+        self._served.inc()
         log.info(
             "region_serves", region_id=region.region_id, epoch=region.epoch, entries=opened.replayed_entries,
             took_ms=round(open_ms, 1),

@@ -1,4 +1,4 @@
-"""A DROP TABLE within a block waits until its client could tell, or commits (decision 0037).
+"""A DROP TABLE within a block waits until the next statement runs (decision 0037).
 
 Tools replace a table by DROP and CREATE, and count on a rollback where the CREATE is refused.
 """
@@ -28,6 +28,11 @@ class WaitingDrop:
     def __init__(self, queries: Queries, block: Block, within: Within) -> None:
         self._queries, self._block, self._within = queries, block, within
         self._tables: list[Table] = []
+
+    @property
+    def waits(self) -> bool:
+        """Whether a drop was answered, and is not carried out yet."""
+        return bool(self._tables)
 
     async def takes(self, statement: Statement) -> bool:
         """Whether it is a drop that waits from now on. Raises as the drop would."""

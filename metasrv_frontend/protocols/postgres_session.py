@@ -94,7 +94,7 @@ class Session:
     @property
     def busy(self) -> bool:
         """Whether a statement runs, or a block has made some of its changes."""
-        return self._stop is not None or (self._block.status == "T" and self._block.changed)
+        return self._stop is not None or (self._block.status == "T" and (self._block.changed or self._drop.waits))
 
     def cancel(self) -> None:
         """End the statement that runs, if one does."""

@@ -28,7 +28,7 @@ async def test_a_table_stays_where_the_one_to_replace_it_is_refused(tmp_path: Pa
         assert await rows(client, "SELECT count(*) FROM cpu") == [(2,)]
 
 
-async def test_a_drop_in_a_block_is_done_before_its_client_could_tell(tmp_path: Path) -> None:
+async def test_a_drop_in_a_block_is_done_before_the_next_statement(tmp_path: Path) -> None:
     """By the commit, by a look at tables, and by a savepoint, to which a rollback must not bring the table back."""
     async with connected(tmp_path) as (_, client, address), await psycopg.AsyncConnection.connect(address) as other:
         for then in ("COMMIT", "SHOW TABLES", "SELECT 1 FROM information_schema.tables", "SAVEPOINT a"):
@@ -39,6 +39,15 @@ async def test_a_drop_in_a_block_is_done_before_its_client_could_tell(tmp_path: 
         assert await rows(client, "SELECT count(*) FROM cpu") == [(1,)]
         with pytest.raises(psycopg.errors.UndefinedTable):
             await other.execute("DROP TABLE cpu, nothing")
+
+
+async def test_a_frontend_that_stops_has_to_wait_for_the_commit_of_a_drop(tmp_path: Path) -> None:
+    """As for any other block that has made a change."""
+    async with connected(tmp_path) as (running, client, _):
+        door = running.world.frontend._postgres
+        for statement, busy in (("BEGIN", False), ("DROP TABLE cpu", True), ("COMMIT", False)):
+            await client.execute(statement)
+            assert bool(door.busy) is busy
 
 
 async def test_a_drop_that_has_waited_spares_a_newer_table_of_that_name(tmp_path: Path) -> None:

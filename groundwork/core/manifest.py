@@ -342,7 +342,7 @@ class _Stored(Manifest, frozen=True, kw_only=True):
     table: msgspec.Raw  # type: ignore[assignment]  # no _Stored leaves decode_manifest()
 
 
-_BEGINNING = b'{"format":%d,' % FORMAT_VERSION  # to look for it saves a pass over the whole file
+_BEGINNING = b'{"format":%d,' % FORMAT_VERSION  # finding it saves a pass over the whole file
 _file = msgspec.json.Decoder(_File)
 _format = msgspec.json.Decoder(_Format)
 _stored = msgspec.json.Decoder(_Stored)

@@ -84,7 +84,7 @@ class RaftConfig(msgspec.Struct, frozen=True):
         return (len(self.others) + 1) // 2 + 1
 
     def staggered(self, step_bytes: int) -> int:
-        """A step of about this size, which is another one in each replica, and never larger.
+        """Return a step of at most this size, which differs from replica to replica.
 
         All replicas get the same entries. With equal steps, all their disks would have extra work at the same commit.
         """

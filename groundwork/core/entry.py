@@ -36,7 +36,7 @@ FORMAT_VERSION = 1
 ENTRY_BYTES_MAX = 16 << 20
 _MAGIC = int.from_bytes(b"MEN", "little")
 _MARK = _MAGIC | FORMAT_VERSION << 24
-_HEADER = struct.Struct("<IB3xII8xQQQII")  # as it is read: without the lane
+_HEADER = struct.Struct("<IBBHIIQQQQII")
 _CHECKED = struct.Struct("<IBBHIIQQQQI")
 HEADER_BYTES = _HEADER.size
 require(HEADER_BYTES == 56, "the header of an entry is 56 bytes, for ever")
@@ -115,10 +115,11 @@ def iter_entries(
     total, at = len(view), 0
     unpack, header_bytes, mark = _HEADER.unpack_from, HEADER_BYTES, _MARK
     while at < total:
-        if (start := at + header_bytes) > total:
+        if at + header_bytes > total:
             yield BadEntry(at, f"{total - at} bytes are too few for an entry's header", False, None)
             return
-        found, kind, schema_version, rows, region, epoch, sequence, length, crc = unpack(view, at)
+        found, kind, _, _, schema_version, rows, _, region, epoch, sequence, length, crc = unpack(view, at)
+        start = at + header_bytes
         if found != mark or length > total - start:
             why = _why(found, length, total - start)
             if _is_newer(found) and not verify:

@@ -1,5 +1,7 @@
 """When to flush, what to merge, what memory allows, and what a replay keeps."""
 
+from msgspec.structs import replace
+
 from datanode_agent.core import compaction
 from datanode_agent.core.flush_policy import Flush, FlushLimits, LaneLoad, RegionLoad, choose
 from datanode_agent.core.memory import MUCH_BYTES, MemoryBudget
@@ -65,7 +67,7 @@ def test_each_reason_to_flush() -> None:
         Flush(1, "size"), Flush(2, "age"), Flush(3, "takeover"), Flush(4, "trim"),
     ]  # fmt: skip
     assert choose([lane], [load(1), load(2, size=90)], LIMITS._replace(memory_pressed=True)) == [Flush(2, "memory")]
-    assert choose([lane], [load(1)._replace(deletes=True)], LIMITS) == [Flush(1, "clean")]
+    assert choose([lane], [replace(load(1), deletes=True)], LIMITS) == [Flush(1, "clean")]
 
 
 def test_memory_budget() -> None:

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable
 import pyarrow as pa
 
 from groundwork.client.catalog import USER
-from groundwork.core.arrow import check_times
+from groundwork.core.arrow import check_times, layout_of
 from groundwork.core.database import VIEW_CHARS_MAX, View
 from groundwork.core.errors import MetasrvError, Unknown
 from groundwork.core.ports import Clock
@@ -394,5 +394,5 @@ def _pieces(table: Table, batch: Batch, zone: str, now_ns: int, deletes: bool = 
     rows = batch(table.schema, zone, now_ns)
     if not deletes:  # an earlier release took longer ones, and their rows can be deleted
         check_tags(table, rows)
-    check_times(rows, table.schema)  # a datanode would refuse them, but others might have taken their part by then
+    check_times(rows, layout_of(table.schema))  # a datanode would refuse them after others have taken their part
     return split(table, rows, partitions_of_batch(table, rows)), 0 if deletes else replaced_rows(rows, table.schema)

@@ -13,6 +13,7 @@ from prometheus_client import CollectorRegistry
 from datanode_agent.core.losses import way_on
 from datanode_agent.core.memory import MemoryBudget
 from datanode_agent.core.region_state import RegionState
+from datanode_agent.engine.admission import Admission
 from datanode_agent.engine.config import EngineConfig
 from datanode_agent.engine.context import Context, LeaseView
 from datanode_agent.engine.departed import Departed
@@ -75,9 +76,10 @@ class Engine:
         """The parts of one incarnation."""
         context = self._context
         self._orders = OrderExecutor(context, self._regions, self._departed)
-        self._writer = Writer(context, self._regions, self._departed, self._orders.flusher, self._orders.arrived)
+        admission = Admission(context, self._regions, self._departed, self._orders.arrived)
+        self._writer = Writer(context, admission, self._orders.flusher)
         self._upkeep = Upkeep(context, self._regions, self._orders.flusher, self._crashed, self._orders.file_lost)
-        self._scanner = Scanner(context, self._writer, self._orders.file_lost, self._upkeep.freed_much)
+        self._scanner = Scanner(context, admission, self._orders.file_lost, self._upkeep.freed_much)
 
     # ---------------------------------------------------------------- life
 

@@ -83,8 +83,8 @@ class OwnLane:
         assert self._writer is not None
         return self._writer.next_position
 
-    async def append(self, entry: Entry, at_once: bool = False) -> int:
-        """Its position, once durable. Raises Sealed, Damaged, StoreUnavailable (the outcome is not known).
+    async def append(self, *entries: Entry, at_once: bool = False) -> int:
+        """Their position, once durable. Raises Sealed, Damaged, StoreUnavailable (the outcome is not known).
 
         `at_once`: a region takes no writes until this is durable, so it is not put off for what a put costs.
         Any LaneError ends the lane for this writer: it never takes an append again.
@@ -96,7 +96,8 @@ class OwnLane:
         if at_once:
             self._writer.hurry()
         try:
-            position = await self._writer.append(*encode_parts(entry, self.lane))
+            parts = [part for entry in entries for part in encode_parts(entry, self.lane)]
+            position = await self._writer.append(*parts, entries=len(entries))
         except LaneError as error:
             self._out(error)
             raise

@@ -20,6 +20,7 @@ from datanode_agent.engine.handover import Handover
 from datanode_agent.engine.lanes import OwnLane
 from datanode_agent.engine.lost_files import LostFiles
 from datanode_agent.engine.manifests import Manifests
+from datanode_agent.engine.opened_log import OpenedLog
 from datanode_agent.engine.opening import Opener, OpenFailed
 from datanode_agent.engine.read_ahead import ReadAhead
 from datanode_agent.engine.region import OWNS, Region
@@ -60,6 +61,7 @@ class OrderExecutor:
         self.ahead = ReadAhead(context, regions, self._handover, self._replays, self._tails, self._warm)
         self._tasks: set[asyncio.Task[None]] = set()
         self._served = context.metrics.opens.labels("serving")
+        self._opened_log = OpenedLog()
         self._work = {
             Trigger.OPEN: self._open,
             Trigger.PREPARE: self._prepare,
@@ -252,10 +254,7 @@ class OrderExecutor:
         region.claimed_ms = self._context.clock.now_ms()
         region.step(Trigger.OPENED)
         self._served.inc()
-        log.info(
-            "region_serves", region_id=region.region_id, epoch=region.epoch, entries=opened.replayed_entries,
-            took_ms=round(open_ms, 1),
-        )  # fmt: skip
+        self._opened_log.add(region.region_id, region.epoch, opened.replayed_entries, open_ms)
         took_ms = (int(opened.seal_ms), int(opened.claim_ms), int(opened.replay_ms))
         self._context.report(Serving(*region.who, region.epoch, opened.replayed_entries, *took_ms))
         if (order.ends or order.over) and region.manifest is not None and len(region.manifest.stays) == 1:

@@ -12,6 +12,7 @@ import pyarrow as pa
 
 from datanode_agent.core.losses import way_on
 from datanode_agent.core.region_state import RegionState
+from datanode_agent.engine.admission import Admission, Patience
 from datanode_agent.engine.answers import Answer, NotComputed, Sent
 from datanode_agent.engine.context import Context
 from datanode_agent.engine.costs import Cost
@@ -22,7 +23,6 @@ from datanode_agent.engine.snapshots import held_bytes, in_files, pieces, plan_s
 from datanode_agent.engine.sst import Undecodable
 from datanode_agent.engine.summing import Summed
 from datanode_agent.engine.turns import NoRoom, Room, Turn
-from datanode_agent.engine.writing import Patience, Writer
 from groundwork.core.arrow import END_OF_STREAM, arrow_schema
 from groundwork.core.entry import Entry, EntryKind
 from groundwork.core.errors import BadInput, Damaged, LaneError, Lost, NotFound, StoreError, StoreUnavailable
@@ -40,13 +40,13 @@ class Scanner:
     def __init__(
         self,
         context: Context,
-        writer: Writer,
+        admission: Admission,
         file_lost: Callable[[Region, Exception], None],
         freed_much: Callable[[], None],
     ) -> None:
         """`file_lost` is told of a region that has one; `freed_much` when a long scan is over, and no other runs."""
         self._context, self._file_lost, self._freed_much = context, file_lost, freed_much
-        self._writer = writer
+        self._admission = admission
         self._gets = asyncio.Semaphore(GETS_MAX)
         self._footers = Footers()
         self._moments = Moments()
@@ -175,12 +175,13 @@ class Scanner:
     # ---------------------------------------------------------------- who may be read
 
     async def _ready(self, request: pb.ScanRequest, until_ms: float) -> Region | pb.RegionOutcome:
-        region = self._writer.region(request.region_id)
+        region = self._admission.regions.get(request.region_id)
         if region is not None and region.epoch == request.epoch and region.state in READABLE and self._leased():
             return region
         handed_ms = min(until_ms, self._context.clock.now_ms() + self._context.config.handed_wait_ms)
-        found = await self._writer.ready(request.region_id, request.epoch, Patience(until_ms, handed_ms), reads=True)
-        region = self._writer.region(request.region_id)
+        patience = Patience(until_ms, handed_ms)
+        found = await self._admission.ready(request.region_id, request.epoch, patience, reads=True)
+        region = self._admission.regions.get(request.region_id)
         if region is not None and region.epoch == request.epoch and region.state in READABLE and self._leased():
             return region
         return found

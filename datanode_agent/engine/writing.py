@@ -1,331 +1,184 @@
-"""Writes: check epoch and lease, append, memtable in lane order (the sink does that), check again, acknowledge.
+"""A request with writes: each waits for its region and its schema, and is then appended (appending.py).
 
-Whether a write was kept is never decided by a lease: an append behind a seal fails at the shared medium. The second
-check only keeps an owner that slept from acknowledging late.
+A request may have a write for each of a thousand regions. These share one timer while they wait, and the writes to one
+lane share their appends. So no task is made for a single one of them, unless its manifest has to get new columns first.
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from itertools import groupby
+from typing import Any
 
-import pyarrow as pa
+from msgspec import Struct
 
 from datanode_agent.core.memory import ENTRY_OVERHEAD_BYTES
-from datanode_agent.core.region_state import RegionState
+from datanode_agent.engine.admission import Admission, Patience
+from datanode_agent.engine.appending import Appender, Ready, Sender
 from datanode_agent.engine.context import Context
-from datanode_agent.engine.departed import Departed
 from datanode_agent.engine.flushing import Flusher, NotOwned
+from datanode_agent.engine.lanes import OwnLane
 from datanode_agent.engine.manifests import Fenced
-from datanode_agent.engine.region import TAKES_APPENDS, TAKES_WRITES, Region
-from datanode_agent.engine.waiting import Changed, within
-from groundwork.core import probes as marks
-from groundwork.core.arrow import arrow_schema, check_batch, check_times
-from groundwork.core.entry import ENTRY_BYTES_MAX, Bytes, Entry, EntryKind
-from groundwork.core.errors import LATER_ROUND, BadInput, LaneError, StoreUnavailable
+from datanode_agent.engine.region import TAKES_WRITES, Region
+from datanode_agent.engine.waiting import Waits
 from groundwork.core.ids import table_of
 from groundwork.core.large_writes import Write
-from groundwork.core.table import ColumnRole, Schema
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 from groundwork.runtime.outcomes import outcome_seen
 
-WAITS = (RegionState.OPENING, RegionState.REPLAYING, RegionState.PREPARING)
-REFUSED_MS = 3_000  # an append that found no room is tried again much sooner
-STUCK_MS = 500  # an append that has waited so long in a full store waits for room
-WAITING_PART = 4  # of the memory budget: the writes that wait for regions to open hold no more than one such part
 LATE_MS = 200  # for how long the outcome of a write is held back by other writes of its request that wait
-
-
-class Patience:
-    """Until when a request waits for a region to open or for a schema, and until when for the end of a hand-over."""
-
-    def __init__(self, until_ms: float, handed_ms: float) -> None:
-        self.until_ms = until_ms
-        self.handed_ms = handed_ms
-
-
-def check_rows(write: Write, body: Bytes, schema: Schema) -> pa.RecordBatch:
-    """The decoded batch, every value looked at. Raises BadInput: what cannot be read must never enter a lane."""
-    if not 0 < len(body) <= ENTRY_BYTES_MAX:
-        raise BadInput("batch", f"{len(body)} bytes; 1 to {ENTRY_BYTES_MAX}: split the write")
-    told = arrow_schema(schema)
-    batch = check_batch(body, told, write.rows)
-    if batch.column(told.get_field_index(schema.time.name)).null_count:
-        raise BadInput(f"column {schema.time.name}", "a time is null")
-    check_times(batch, schema)
-    if write.deletes:
-        for column in schema.columns:
-            values = batch.column(told.get_field_index(column.name))
-            if column.role is ColumnRole.FIELD and values.null_count < len(values):
-                raise BadInput(f"column {column.name}", "a deletion names keys and times, and its fields are null")
-    return batch
+SHARED_BYTES_MAX = 64 << 10  # of an append with several writes: a lane cannot cut it where its line is thin
+NO_PATIENCE = Patience(0, 0)
 
 
 class Writer:
     """The write path of one engine."""
 
-    def __init__(
-        self, context: Context, regions: Mapping[int, Region], departed: Departed, flusher: Flusher,
-        arrived: Changed,
-    ) -> None:  # fmt: skip
-        self._context = context
-        self._regions = regions
-        self._departed = departed
+    def __init__(self, context: Context, admission: Admission, flusher: Flusher) -> None:
+        self.context = context
+        self.admission = admission
+        self.appender = Appender(context, admission)
         self._flusher = flusher
-        self._arrived = arrived  # an order came
-        self.waiting = 0
-        self.waiting_bytes = 0
 
     async def write(
         self, writes: Sequence[Write], deadline_ms: float, counts: Callable[[], bool]
     ) -> list[pb.RegionOutcome]:
         """One outcome per write. `counts` is asked before each append."""
-        until_ms = self._context.clock.now_ms() + deadline_ms
-        if len(writes) == 1:
-            handed_ms = self._context.clock.now_ms() + self._context.config.handed_wait_ms
-            outcomes = [await self._write(writes[0], Patience(until_ms, min(until_ms, handed_ms)), counts)]
+        sender = Sender(self.context.clock.now_ms(), counts)
+        until_ms = sender.came_ms + deadline_ms
+        outcomes = [pb.RegionOutcome(region_id=write.region_id, epoch=write.epoch) for write in writes]
+        if len(writes) != 1:
+            await _SharedRequest(self, sender, until_ms).run(list(map(_Due, writes, outcomes)))
+        elif ready := self.ready_now(writes[0], outcomes[0]):
+            await self.appender.append([ready], sender)
         else:
-            outcomes = await self._write_several(writes, until_ms, counts)
+            handed_ms = min(until_ms, sender.came_ms + self.context.config.handed_wait_ms)
+            await self.alone(writes[0], outcomes[0], sender, Patience(until_ms, handed_ms))
         for outcome, alike in groupby(each.outcome for each in outcomes):
-            self._context.metrics.writes.labels(pb.Outcome.Name(outcome)).inc(len(list(alike)))
+            self.context.metrics.writes.labels(pb.Outcome.Name(outcome)).inc(len(list(alike)))
         return outcomes
 
-    async def _write_several(
-        self, writes: Sequence[Write], until_ms: float, counts: Callable[[], bool]
-    ) -> list[pb.RegionOutcome]:
-        """They share one answer. So none waits for a hand-over, nor long for anything once another is done."""
-        patience = Patience(until_ms, 0)
-        tasks = [asyncio.create_task(self._write(write, patience, counts)) for write in writes]
-        outcomes = asyncio.gather(*tasks)
-        outcomes.add_done_callback(outcome_seen)
-        try:
-            if any(map(self._waits_for, writes)):
-                await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-                if not await within(self._context.clock, outcomes, LATE_MS):
-                    patience.until_ms = 0
-                    for waited_for in filter(None, map(self._waits_for, writes)):
-                        waited_for.notify()
-            return await outcomes
-        finally:
-            outcomes.cancel()
+    def ready_now(self, write: Write, outcome: pb.RegionOutcome) -> Ready | None:
+        """The write, where it has nothing to wait for. The appender looks at the lease."""
+        region = self.admission.regions.get(write.region_id)
+        if region is None or region.state not in TAKES_WRITES or region.epoch != write.epoch:
+            return None
+        assert region.manifest is not None and region.lane is not None
+        is_known = 0 < write.schema_version <= region.manifest.schema.version
+        return Ready(write, write.batch, region, region.lane, outcome) if is_known else None
 
-    def _waits_for(self, write: Write) -> Changed | None:
-        region = self._regions.get(write.region_id)
-        refusal, waits_for = self._look(write.region_id, region, write.epoch, TAKES_WRITES)
-        if refusal is None and region is not None and region.schema.version < write.schema_version:
-            return self._context.tables_changed
-        return waits_for
-
-    # ---------------------------------------------------------------- who may be written to
-
-    def region(self, region_id: int) -> Region | None:
-        """What is here of a region."""
-        return self._regions.get(region_id)
-
-    async def ready(
-        self, region_id: int, epoch: int, patience: Patience, size: int = 0, *, reads: bool = False
-    ) -> Region | pb.RegionOutcome:  # fmt: skip
-        """The region when it serves under this epoch and the lease runs; else a refusal. Waits within the deadline.
-
-        A request with an epoch that this node does not know yet waits for it: routes may be faster than orders. One to
-        a region that is being handed over waits to be told who has it: that is sooner than the route.
-        `size` is what the request holds in memory meanwhile.
-        """
-        while True:
-            region = self._regions.get(region_id)
-            refusal, waits_for = self._look(region_id, region, epoch, (RegionState.SERVING,) if reads else TAKES_WRITES)
-            if refusal is None and region is not None:
-                return region
-            assert refusal is not None
-            until_ms = patience.handed_ms if refusal.outcome == pb.STOPPED else patience.until_ms
-            left_ms = until_ms - self._context.clock.now_ms()
-            if waits_for is None or left_ms <= 0:
-                return refusal
-            if self._too_many(size):
-                refusal.outcome, refusal.retry_after_ms = pb.OVERLOADED, 100
-                held = f"{self.waiting} requests of {self.waiting_bytes} bytes"
-                refusal.message = f"{held} wait for regions to open here already; try again"
-                return refusal
-            self._wait(1, size)
-            try:
-                await waits_for.within(self._context.clock, left_ms)
-            finally:
-                self._wait(-1, -size)
-
-    def _too_many(self, size: int) -> bool:
-        """Whether one more request of that size may not wait. One alone may, however big it is."""
-        config = self._context.config
-        bytes_max = config.memory_budget_bytes // WAITING_PART
-        full = self.waiting_bytes > 0 and self.waiting_bytes + size > bytes_max
-        return self.waiting >= config.waiting_requests_max or (size > 0 and full)
-
-    def _wait(self, requests: int, size: int) -> None:
-        self.waiting += requests
-        self.waiting_bytes += size
-        self._context.memory.take(size)
-
-    def _look(
-        self, region_id: int, region: Region | None, epoch: int, able: Collection[RegionState]
-    ) -> tuple[pb.RegionOutcome | None, Changed | None]:  # fmt: skip
-        """(None, None) if it may go on in one of these states; else the refusal, and what to wait for, if any."""
-        if region is None or region.state is RegionState.CLOSED:
-            known = self._departed.epoch(region_id)
-            answer = pb.RegionOutcome(region_id=region_id, outcome=pb.NOT_OWNER, epoch=known)
-            answer.message = "this node does not own the region: ask for the route again"
-            self._departed.send_on(answer, epoch)
-            return answer, self._arrived if epoch > known else None
-        if region.state in able and epoch == region.epoch and self._context.lease.valid():
-            return None, None
-        answer = pb.RegionOutcome(region_id=region_id, epoch=region.epoch)
-        if epoch > region.epoch or (region.state in WAITS and region.state not in able):
-            answer.outcome = pb.OPENING
-            answer.message = f"the region is {region.state} here under epoch {region.epoch}: it will serve"
-            return answer, region.changed
-        if epoch < region.epoch:
-            answer.outcome = pb.STALE_EPOCH
-            answer.message = f"the route names epoch {epoch}, the region has {region.epoch}: ask for the route again"
-            return answer, None
-        if region.state in able:
-            answer.outcome, answer.message = pb.NO_LEASE, "this node may not serve now: its lease is not renewed"
-            return answer, None
-        if why := region.why_stuck():
-            answer.outcome, answer.message = pb.READ_ONLY, why
-            return answer, None
-        handed = region.state in (RegionState.STOPPING, RegionState.STOPPED)
-        answer.outcome = pb.STOPPED if handed else pb.NOT_OWNER
-        answer.message = f"the region is {region.state} here: ask for the route again"
-        return answer, region.changed if handed else None
-
-    # ---------------------------------------------------------------- one write
-
-    async def _write(self, write: Write, patience: Patience, counts: Callable[[], bool]) -> pb.RegionOutcome:
-        came_ms = self._context.clock.now_ms()
-        body: Bytes = write.batch  # once: each look at that of a message is a copy
-        size = len(body) + ENTRY_OVERHEAD_BYTES
-        if self._waits_for(write) is not None:
-            body = b""  # it has to wait, and what waits is counted once
-        region = await self.ready(write.region_id, write.epoch, patience, size)
+    async def alone(self, write: Write, outcome: pb.RegionOutcome, sender: Sender, patience: Patience) -> None:
+        """Give a write its outcome that has to wait by itself."""
+        size = len(write.batch) + ENTRY_OVERHEAD_BYTES
+        region = await self.admission.ready(write.region_id, write.epoch, patience, size)
         if not isinstance(region, Region):
-            return region
-        body = body or write.batch
-        outcome = pb.RegionOutcome(region_id=write.region_id, epoch=write.epoch)
-        schema = await self._schema(region, write.schema_version, patience)
-        if schema is None:
-            outcome.outcome = pb.UNKNOWN_SCHEMA
-            outcome.message = (
-                f"schema version {write.schema_version} of table {table_of(write.region_id)} is not known here"
-            )
-            return outcome
-        try:
-            batch = check_rows(write, body, schema)
-        except BadInput as error:
-            outcome.outcome, outcome.message = pb.BAD_REQUEST, str(error)
-            return outcome
-        if write.deletes and len(schema.tags) < len(region.schema.tags):  # without the new ones it names other rows
-            outcome.outcome, outcome.message = pb.BAD_REQUEST, "the table has got a tag meanwhile: delete again"
-            return outcome
-        if lack := self._lack_of_room(region, size, came_ms):
-            outcome.outcome, (outcome.retry_after_ms, outcome.message) = pb.OVERLOADED, lack
-            return outcome
-        # Waiting for a schema gave up the loop: look again, and from here to the append there is no await.
-        refusal, _ = self._look(write.region_id, self._regions.get(write.region_id), write.epoch, TAKES_WRITES)
-        if refusal is not None or self._regions.get(write.region_id) is not region:
-            return refusal or pb.RegionOutcome(region_id=write.region_id, outcome=pb.NOT_OWNER)
-        if not counts():
-            outcome.outcome, outcome.message = pb.UNKNOWN_OUTCOME, LATER_ROUND
-            return outcome
-        if 0 < write.within_ms <= self._context.clock.now_ms() - came_ms:  # its client may have corrected it since
-            outcome.outcome, outcome.message = pb.UNKNOWN_OUTCOME, "its deadline passed while it waited on the datanode"
-            return outcome
-        return await self._append(region, write, body, batch, outcome)
+            outcome.CopyFrom(region)
+        elif await self._has_schema(region, write.schema_version, patience):
+            assert region.lane is not None
+            await self.appender.append([Ready(write, write.batch, region, region.lane, outcome)], sender)
+        else:
+            outcome.CopyFrom(_unknown_schema(write))
 
-    def _lack_of_room(self, region: Region, size: int, came_ms: float) -> tuple[int, str] | None:
-        """After how many ms a write should come again, and why; None where there is room for it."""
-        context, lane = self._context, region.lane
-        was_refused = context.logs.in_store and came_ms - context.full_ms < REFUSED_MS
-        if context.room_bytes <= 0 or (was_refused and lane and lane.hangs_since(came_ms - STUCK_MS)):
-            return STUCK_MS, "the object store is full: drop a table, lower a time to live, or enlarge the disk"
-        if not context.memory.admits(size):
-            why = "the memory budget is used up until memtables are flushed; try again"
-            return context.memory.retry_after_ms(size), why
-        flushing_ms = came_ms - region.flush_began_ms
-        if len(self._regions) > 1 and context.memory.crowds_out(region.unflushed_bytes, flushing_ms):
-            return 100, (
-                f"the region has not finished a flush for {flushing_ms / 1000:.0f} s, and the rest of the memory budget"
-                f" is kept for others; try again, and see `metactl explain {context.node_id}` if this lasts"
-            )
-        return None
-
-    async def _schema(self, region: Region, version: int, patience: Patience) -> Schema | None:
-        assert region.manifest is not None
+    async def _has_schema(self, region: Region, version: int, patience: Patience) -> bool:
+        """Wait until this version is known here, and is in the manifest. False where that does not come to be."""
         while region.manifest is not None and region.schema.version < version:
-            left_ms = patience.until_ms - self._context.clock.now_ms()
-            if not await self._context.tables_changed.within(self._context.clock, left_ms):
-                return None
+            left_ms = patience.until_ms - self.context.clock.now_ms()
+            if not await self.context.tables_changed.within(self.context.clock, left_ms):
+                return False
         if region.manifest is not None and region.manifest.schema.version < version:
             try:
                 await self._flusher.widen(region)
             except (Fenced, NotOwned):
-                return None
-        if region.manifest is None or version <= 0:
-            return None
-        newest = region.schema
-        return newest if version == newest.version else newest.at(version)
+                return False
+        return region.manifest is not None and version > 0
 
-    async def _append(
-        self, region: Region, write: Write, body: Bytes, batch: pa.RecordBatch, outcome: pb.RegionOutcome
-    ) -> pb.RegionOutcome:
-        lane = region.lane
-        assert lane is not None
-        sequence, epoch, stay = region.sequence + 1, region.epoch, region.stay.key
-        size = len(body) + ENTRY_OVERHEAD_BYTES
-        region.sequence += write.rows
-        is_first = region.written_epoch != epoch  # somebody may have waited for it since its last owner was lost
-        region.written_epoch = epoch
-        region.expect(epoch, sequence, batch)
-        region.pending += 1
-        known = False
-        self._context.memory.take(size)  # in flight; the sink counts what became durable
+
+def _unknown_schema(write: Write) -> pb.RegionOutcome:
+    why = f"schema version {write.schema_version} of table {table_of(write.region_id)} is not known here"
+    return pb.RegionOutcome(region_id=write.region_id, epoch=write.epoch, outcome=pb.UNKNOWN_SCHEMA, message=why)
+
+
+class _Due(Struct):
+    """A write that has no outcome yet."""
+
+    write: Write
+    outcome: pb.RegionOutcome
+    size: int = 0  # what it counts for while it waits
+
+
+class _SharedRequest:
+    """Writes that share one answer. So none waits for a hand-over, nor long for anything once another is done."""
+
+    def __init__(self, writer: Writer, sender: Sender, until_ms: float) -> None:
+        self._writer, self._sender, self._until_ms = writer, sender, until_ms
+        self._context, self._admission = writer.context, writer.admission
+        self._waits: Waits[_Due] = Waits()
+        self._tasks: list[asyncio.Task[None]] = []
+
+    async def run(self, writes: Sequence[_Due]) -> None:
+        """Give each write its outcome. Where this is cancelled, nothing is appended any more."""
+        clock = self._context.clock
         try:
-            entry = Entry(
-                EntryKind.DELETE if write.deletes else EntryKind.DATA,
-                region.region_id,
-                epoch,
-                sequence,
-                write.rows,
-                write.schema_version,
-                body,
-            )
-            position = await lane.append(entry, at_once=is_first)
-            known = True
-            # The decision to acknowledge: no await between it and the end of this block.
-            if not region.stays_in(stay) or region.epoch != epoch or region.state not in TAKES_APPENDS:
-                marks.mark("kept_but_moved")
-                outcome.outcome, outcome.epoch = pb.UNKNOWN_OUTCOME, region.epoch
-                outcome.message = (
-                    f"kept, but the region is {region.state} under epoch {region.epoch} now: write it again there"
-                )
-            elif not self._context.lease.valid():
-                marks.mark("kept_but_lease_ended")
-                outcome.outcome = pb.UNKNOWN_OUTCOME
-                outcome.message = "kept, but the lease ended meanwhile: write it again where the route says"
-            else:
-                outcome.outcome = pb.DONE
-                self._context.metrics.write_rows.inc(write.rows)
-                self._context.metrics.write_bytes.inc(len(body))
-                if region.state is RegionState.REPLAYING:
-                    marks.mark("written_while_replaying")
-                marks.tell("write_acknowledged", region.region_id, epoch, stay, position)
-        except LaneError as error:
-            outcome.outcome, outcome.message = pb.UNKNOWN_OUTCOME, f"{error}: write it again where the route says"
-        except StoreUnavailable as error:
-            outcome.outcome, outcome.message = pb.UNKNOWN_OUTCOME, str(error)
+            self._go_on(writes, may_wait=clock.now_ms() < self._until_ms)
+            while self._waits:
+                left_ms = self._until_ms - clock.now_ms()
+                writes = await self._waits.woken(clock, left_ms) if left_ms > 0 else self._waits.end()
+                self._count_out(writes)
+                self._go_on(writes, may_wait=left_ms > 0)
+            await asyncio.gather(*self._tasks)
         finally:
-            self._context.memory.give(size)
-            if region.stays_in(stay):
-                region.pending -= 1
-                region.uncertain = region.uncertain or not known
-                if not known:
-                    region.unexpect(epoch, sequence)
-                if region.state is RegionState.STOPPING:
-                    region.changed.notify()
-        return outcome
+            self._count_out(self._waits.end())
+            for task in self._tasks:
+                task.cancel()
+
+    def _count_out(self, waited: Sequence[_Due]) -> None:
+        for due in waited:
+            self._admission.end_wait(due.size)
+
+    def _go_on(self, writes: Sequence[_Due], may_wait: bool) -> None:
+        """Begin to append those that are ready, and let each of the others wait, or refuse it."""
+        by_lane: dict[OwnLane, list[Ready]] = {}
+        for due in writes:
+            write = due.write
+            if ready := self._writer.ready_now(write, due.outcome):
+                by_lane.setdefault(ready.lane, []).append(ready)
+                continue
+            refusal, waits_for = self._admission.look(write.region_id, write.epoch)
+            if refusal is None:
+                if write.schema_version <= self._admission.regions[write.region_id].schema.version:
+                    self._begin(self._writer.alone(write, due.outcome, self._sender, NO_PATIENCE))
+                    continue
+                refusal, waits_for = _unknown_schema(write), self._context.tables_changed
+            if may_wait and waits_for is not None and refusal.outcome != pb.STOPPED:
+                due.size = due.size or len(write.batch) + ENTRY_OVERHEAD_BYTES
+                if self._admission.begin_wait(due.size, refusal):
+                    self._waits.add(due, waits_for)
+                    continue
+            due.outcome.CopyFrom(refusal)
+            self._one_is_done()
+        for of_lane in by_lane.values():
+            for some in _in_appends(of_lane):
+                self._begin(self._writer.appender.append(some, self._sender))
+
+    def _begin(self, work: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.create_task(work)
+        task.add_done_callback(outcome_seen)
+        task.add_done_callback(self._one_is_done)
+        self._tasks.append(task)
+
+    def _one_is_done(self, _task: object = None) -> None:
+        if (late_ms := self._context.clock.now_ms() + LATE_MS) < self._until_ms:
+            self._until_ms = late_ms
+            self._waits.interrupt()
+
+
+def _in_appends(writes: Sequence[Ready]) -> list[list[Ready]]:
+    """The writes of each append, in their order."""
+    appends: list[list[Ready]] = []
+    size = 0
+    for ready in writes:
+        size += len(ready.body)
+        if not appends or size > SHARED_BYTES_MAX:
+            appends.append([])
+            size = len(ready.body)
+        appends[-1].append(ready)
+    return appends

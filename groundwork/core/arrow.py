@@ -6,11 +6,12 @@ A batch travels and is stored without its schema (784 of 1,320 bytes at 10 rows)
 import functools
 import struct
 from collections.abc import Sequence
+from typing import NamedTuple
 
 import pyarrow as pa
 
 from groundwork.core.errors import BadInput, Damaged
-from groundwork.core.table import TIME_MAX, ColumnRole, ColumnType, Schema, decimal_digits
+from groundwork.core.table import TIME_MAX, TIME_MIN, ColumnType, Schema, decimal_digits
 
 Bytes = bytes | memoryview
 
@@ -53,6 +54,26 @@ def arrow_schema(schema: Schema) -> pa.Schema:
     return pa.schema([pa.field(c.name, arrow_type(c.type)) for c in schema.columns])
 
 
+class Layout(NamedTuple):
+    """What the check of a batch needs of its schema."""
+
+    schema: pa.Schema
+    time: int  # the place of the time column
+    limited: tuple[tuple[int, int, int], ...]  # columns of times: the place, the least and the greatest that is allowed
+
+
+@functools.lru_cache(maxsize=4096)
+def layout_of(schema: Schema) -> Layout:
+    """TIME_MAX ends every range of times, and is in none. So no row may have it."""
+    time = schema.columns.index(schema.time)
+    limited = tuple(
+        (place, -SECONDS_MAX, SECONDS_MAX) if column.type == "timestamp_s" else (place, TIME_MIN, TIME_MAX - 1)
+        for place, column in enumerate(schema.columns)
+        if column.type == "timestamp_s" or place == time
+    )
+    return Layout(arrow_schema(schema), time, limited)
+
+
 def in_zone(schema: pa.Schema, zone: str) -> pa.Schema:
     """The same columns, with times that are shown, cut and compared with text as it is in that zone."""
     times = [(n, field) for n, field in enumerate(schema) if pa.types.is_timestamp(field.type)]
@@ -66,26 +87,20 @@ def encode_batch(batch: pa.RecordBatch) -> bytes:
     return batch.serialize().to_pybytes()
 
 
-def decode_batch(payload: Bytes, schema: pa.Schema) -> pa.RecordBatch:
-    """The inverse of encode_batch, without copying: the batch looks into `payload`. Raises Damaged."""
-    try:
-        batch = pa.ipc.read_record_batch(pa.py_buffer(payload), schema)
-        batch.validate()
-    except (pa.ArrowInvalid, OSError, EOFError) as error:
-        raise Damaged(f"not a record batch of the schema ({', '.join(schema.names)}): {error}") from error
-    return batch
-
-
 def check_batch(payload: Bytes, schema: pa.Schema, rows: int) -> pa.RecordBatch:
-    """Decode a batch that a client sent and look at every value. Raises BadInput: it must never reach a lane."""
+    """Decode a batch that a client sent and look at every value. Raises BadInput: it must never reach a lane.
+
+    Nothing is copied: the batch looks into `payload`.
+    """
     reader = pa.BufferReader(payload)
     try:
-        if is_compressed(pa.ipc.read_message(reader)):
+        message = pa.ipc.read_message(reader)
+        if is_compressed(message):
             raise BadInput("batch", "it is compressed, and would count as smaller than it is: send it plain")
-        batch = decode_batch(payload, schema)
+        batch = pa.ipc.read_record_batch(message, schema)
         batch.validate(full=True)
-    except (Damaged, pa.ArrowException, OSError, EOFError) as error:
-        raise BadInput("batch", str(error)) from error
+    except (pa.ArrowException, OSError, EOFError) as error:
+        raise BadInput("batch", f"not a record batch of the schema ({', '.join(schema.names)}): {error}") from error
     if bytes(payload[:4]) != END_OF_STREAM[:4]:
         raise BadInput("batch", "the message has the format of Arrow before 0.15: write it with a newer library")
     if reader.tell() != len(payload):
@@ -118,16 +133,16 @@ def is_compressed(message: pa.ipc.Message) -> bool:
     return bool(field(batch, 3)) or b"ARROW:experimental_compression" in header  # RecordBatch.compression, or of old
 
 
-def check_times(batch: pa.RecordBatch, schema: Schema) -> None:
-    """Raises BadInput for a time that no file can keep. TIME_MAX ends every range of times, and is in none."""
-    for place, column in enumerate(schema.columns):
-        of_seconds = column.type == "timestamp_s"
-        if of_seconds or column.role is ColumnRole.TIME:
-            values = batch.column(place)
-            times = (values.drop_null() if values.null_count else values).to_numpy().view("int64")
-            far = times[(times > SECONDS_MAX) | (times < -SECONDS_MAX) if of_seconds else times == TIME_MAX]
-            if len(far):
-                raise BadInput(f"column {column.name}", f"{far[0]} is too far from 1970; is it in the column's unit?")
+def check_times(batch: pa.RecordBatch, layout: Layout) -> None:
+    """Raises BadInput for a time that no file can keep."""
+    for place, least, greatest in layout.limited:
+        values = batch.column(place)
+        times = (values.drop_null() if values.null_count else values).to_numpy().view("int64")
+        # For a few rows min() and max() of numpy take five times as long as this.
+        for time in (times.item(times.argmin()), times.item(times.argmax())) if len(times) else ():
+            if not least <= time <= greatest:
+                name = layout.schema.field(place).name
+                raise BadInput(f"column {name}", f"{time} is too far from 1970; is it in the column's unit?")
 
 
 def decode_spliced(payloads: Sequence[Bytes], schema: pa.Schema) -> pa.Table:

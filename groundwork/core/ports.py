@@ -119,10 +119,11 @@ class LaneWriter(Protocol):
         """
         ...
 
-    async def append(self, *entry: bytes | memoryview) -> int:
-        """Group-commit one encoded entry with those of other callers; its position, durable, in contiguous prefix.
+    async def append(self, *parts: bytes | memoryview, entries: int = 1) -> int:
+        """Group-commit an encoded entry with those of other callers; its position, durable, in contiguous prefix.
 
-        It may come in parts, which are copied once: into what the store gets.
+        It may come in parts, which are copied once: into what the store gets. They may also hold several `entries`, one
+        behind the other. These get one position, and reach the sink as one piece.
         Waits for admit(). Raises Sealed (out for good), or StoreUnavailable when the deadline of the store ran out:
         the entry may still become durable, and then reaches the sink in its place.
         """

@@ -18,13 +18,14 @@ class Batch:
     """The entries of one group commit, and who waits for them."""
 
     parts: list[Bytes] = field(default_factory=list)  # of all entries, one behind the other
-    sizes: list[int] = field(default_factory=list)  # of each entry
+    sizes: list[int] = field(default_factory=list)  # of each append
     answers: list["asyncio.Future[int]"] = field(default_factory=list)
+    count: int = 0  # of the entries
     size: int = 0
     wall_ms: int = 0  # when it was taken, by the clock of this machine
 
     def entries(self, body: bytes) -> list[memoryview]:
-        """Each of them, in the object that ends with them."""
+        """Those of each append, in the object that ends with them."""
         view, borders = memoryview(body), accumulate(self.sizes, initial=len(body) - self.size)
         return [view[start:end] for start, end in pairwise(borders)]
 
@@ -42,7 +43,7 @@ class Appends:
         self._ready = ready
         self._bytes_max = bytes_max
         self._append_ms = append_ms
-        self._queue: deque[tuple[Sequence[Bytes], int, asyncio.Future[int]]] = deque()  # parts, their size
+        self._queue: deque[tuple[Sequence[Bytes], int, int, asyncio.Future[int]]] = deque()  # parts, entries, bytes
         self._ages: deque[tuple[float, asyncio.Future[int]]] = deque()  # oldest first
         self._bytes = 0
         self.waiting_bytes = 0  # of those: not taken yet
@@ -56,13 +57,13 @@ class Appends:
     def __bool__(self) -> bool:
         return bool(self._queue)
 
-    async def append(self, entry: Sequence[Bytes]) -> int:
-        """Queue one entry and wait for its position. Raises Sealed, Damaged, StoreUnavailable."""
+    async def append(self, parts: Sequence[Bytes], count: int) -> int:
+        """Queue the parts of so many entries, and wait for their position. Raises Sealed, Damaged, StoreUnavailable."""
         if self.failure:
             raise type(self.failure)(str(self.failure))
         if self._closing:
             raise StoreUnavailable(f"the writer of lane {self._lane} is closed; nothing was written")
-        size = sum(map(len, entry))
+        size = sum(map(len, parts))
         if self._bytes + size > self._bytes_max:
             raise StoreUnavailable(
                 f"{self._bytes} bytes wait for the store in lane {self._lane}, which is the limit; nothing was written"
@@ -70,7 +71,7 @@ class Appends:
         answer: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         self._bytes += size
         self.waiting_bytes += size
-        self._queue.append((entry, size, answer))
+        self._queue.append((parts, count, size, answer))
         self._ages.append((self._clock.now_ms(), answer))
         self._came.set()
         self.schedule()
@@ -88,10 +89,10 @@ class Appends:
             self._ready()
 
     def take(self, bytes_max: int) -> Batch:
-        """The next group: at least one entry, where any caller still waits."""
+        """The next group: at least one append, where any caller still waits."""
         batch = Batch(wall_ms=self._clock.wall_ms())
         while self._queue:
-            entry, size, answer = self._queue[0]
+            parts, count, size, answer = self._queue[0]
             if batch.sizes and batch.size + size > bytes_max:
                 break
             self._queue.popleft()
@@ -99,7 +100,8 @@ class Appends:
             if answer.done():  # its caller gave up before it was ever sent
                 self._bytes -= size
                 continue
-            batch.parts += entry
+            batch.parts += parts
+            batch.count += count
             batch.sizes.append(size)
             batch.answers.append(answer)
             batch.size += size

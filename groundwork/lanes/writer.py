@@ -71,12 +71,12 @@ class ObjectsWriter:
         self._admitted, self._level = True, level
         self._appends.schedule()
 
-    async def append(self, *entry: bytes | memoryview) -> int:
-        """Make one entry durable; its position. Raises Sealed, Damaged, StoreUnavailable.
+    async def append(self, *parts: bytes | memoryview, entries: int = 1) -> int:
+        """Make entries durable; their position. Raises Sealed, Damaged, StoreUnavailable.
 
-        Whatever it raises, the entry may be durable: an answer to a client says that the outcome is not known.
+        Whatever it raises, they may be durable: an answer to a client says that the outcome is not known.
         """
-        return await self._appends.append(entry)
+        return await self._appends.append(parts, entries)
 
     def pauses(self) -> bool:
         """See LaneWriter."""
@@ -194,7 +194,7 @@ class ObjectsWriter:
     def _acknowledge(self) -> None:
         while (landed := self._landed.pop(self._durable, None)) is not None:
             (batch, body), position = landed, self._durable
-            self.backlog.add(position, len(batch.sizes), batch.size)
+            self.backlog.add(position, batch.count, batch.size)
             self._sink(position, batch.entries(body))
             self._durable += 1
             self._appends.durable(batch, position)

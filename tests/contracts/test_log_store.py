@@ -107,6 +107,22 @@ def test_what_was_appended_is_read_back_in_order(run: Run) -> None:
     run(scenario)
 
 
+def test_several_entries_share_an_append_and_each_counts_for_a_replay(run: Run) -> None:
+    """They get one position, and the sink has them as one piece."""
+
+    async def scenario(view: Callable[[], LogStore]) -> None:
+        sink = _Sink()
+        writer = await view().open_writer(LANE, sink)
+        writer.admit()
+        position = await writer.append(b"one ", b"two ", b"three", entries=3)
+        assert writer.backlog.since(0).entries == 3
+        await writer.close()
+        read = [(chunk.position, bytes(chunk.body)) for chunk in await _all(view().read(LANE, 0, None))]
+        assert read == sink.seen == [(position, b"one two three")]
+
+    run(scenario)
+
+
 def test_an_append_says_when_it_was_written(run: Run) -> None:
     """By the clock of its writer, also where a segment is read: a restore to a moment rests on it."""
 

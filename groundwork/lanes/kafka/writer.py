@@ -59,9 +59,9 @@ class KafkaWriter:
         self._admitted = True
         self._appends.schedule()
 
-    async def append(self, *entry: bytes | memoryview) -> int:
-        """Make one entry durable; its position. Raises Sealed, StoreUnavailable."""
-        return await self._appends.append(entry)
+    async def append(self, *parts: bytes | memoryview, entries: int = 1) -> int:
+        """Make entries durable; their position. Raises Sealed, StoreUnavailable."""
+        return await self._appends.append(parts, entries)
 
     def pauses(self) -> bool:
         """It never does."""
@@ -95,7 +95,7 @@ class KafkaWriter:
         if record.offset < self._end:  # a repeated send may be told that it succeeded, and not where
             raise Sealed(f"Kafka did not say where a record of lane {self.lane} is: this incarnation is over")
         position = record.offset
-        self.backlog.add(position, len(batch.sizes), batch.size)
+        self.backlog.add(position, batch.count, batch.size)
         self._sink(position, batch.entries(body))
         self._end = position + 1
         self._sends.clear()

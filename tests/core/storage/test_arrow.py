@@ -6,7 +6,6 @@ import pytest
 from groundwork.core.arrow import (
     arrow_schema,
     check_batch,
-    decode_batch,
     decode_spliced,
     encode_batch,
 )
@@ -36,7 +35,7 @@ def _batch(n: int, first: int = 0) -> pa.RecordBatch:
 @pytest.mark.parametrize("rows", [0, 1, 10, 1000])
 def test_a_batch_comes_back_without_its_schema(rows: int) -> None:
     """The message holds the rows only; the schema comes from elsewhere."""
-    assert decode_batch(encode_batch(_batch(rows)), OLD).equals(_batch(rows))
+    assert decode_spliced([encode_batch(_batch(rows))], OLD).equals(pa.table(_batch(rows)))
 
 
 def test_many_batches_in_one_read_are_the_same_as_one_by_one() -> None:
@@ -49,10 +48,10 @@ def test_many_batches_in_one_read_are_the_same_as_one_by_one() -> None:
 
 @pytest.mark.parametrize("cut", [0, 7, 100, -8])
 def test_damage_is_typed(cut: int) -> None:
-    """A cut message raises Damaged, alone and spliced."""
+    """A cut message raises BadInput where a client sends it, and Damaged where it is read from a lane."""
     raw = encode_batch(_batch(10))[:cut]
-    with pytest.raises(Damaged):
-        decode_batch(raw, OLD)
+    with pytest.raises(BadInput):
+        check_batch(raw, OLD, 10)
     if cut > 0:
         with pytest.raises(Damaged):
             decode_spliced([raw], OLD)
@@ -61,7 +60,7 @@ def test_damage_is_typed(cut: int) -> None:
 def test_a_clients_batch_is_looked_at_before_it_reaches_a_lane() -> None:
     """Wrong rows, a wrong schema and text that is not UTF-8 are refused with BadInput."""
     raw = encode_batch(_batch(3))
-    assert check_batch(raw, OLD, 3).num_rows == 3
+    assert check_batch(raw, OLD, 3).equals(_batch(3))
     with pytest.raises(BadInput, match="rows"):
         check_batch(raw, OLD, 4)
     with pytest.raises(BadInput):

@@ -18,9 +18,9 @@ WITHOUT_DESCRIPTORS = """
 import resource, sys
 import pyarrow as pa
 from datanode_agent.engine.memtable import PACK_PARTS, Live, Memtable
-from groundwork.core.arrow import decode_batch
+from groundwork.core.arrow import check_batch
 
-batch = decode_batch(sys.stdin.buffer.read(), pa.schema([("value", pa.int64())]))
+batch = check_batch(sys.stdin.buffer.read(), pa.schema([("value", pa.int64())]), 1)
 batch.column(0).to_numpy()  # as the check of each write does
 resource.setrlimit(resource.RLIMIT_NOFILE, (0, 0))
 memtable = Memtable()

@@ -21,7 +21,7 @@ async def _a_site_is_lost(stage: Stage) -> None:
     await stage.until(lambda: bool(stage.events("failover")), 8.0, "it is decided")
     took_s = await stage.until(lambda: all(stage.serves(r, but=lost) for r in regions), 2.0, "all regions serve")
     assert took_s < 15 * ROUND_TRIP_S, took_s
-    opened_s = max(float(line.split()[0]) for line in stage.said("region_serves"))
+    opened_s = max(float(line.split()[0]) for line in stage.said("regions_serve"))
     assert stage.loop.time() - opened_s < 3 * ROUND_TRIP_S, "who opened a region tells the leader, and waits for nobody"
 
 

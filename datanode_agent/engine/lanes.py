@@ -172,7 +172,7 @@ class OwnLane:
         require(self._writer is not None, f"lane {self.lane} is used before it is open")
         assert self._writer is not None
         backlog = self._writer.backlog
-        free_below = self.dropped_below if is_disk_full and self._logs.in_store and not self.sealed else 0
+        free_below = self.dropped_below if is_disk_full and self._logs.in_store else 0
         return LaneLoad(self.index, self.end, lambda start: pace.replay_ms(backlog.since(start)), free_below)
 
     def forget_below(self, position: int) -> None:

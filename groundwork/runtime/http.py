@@ -89,12 +89,13 @@ class _Connection(H11Protocol):
         self._no_stranger = no_stranger
         self._patience: asyncio.TimerHandle
         self._unread: asyncio.TimerHandle | None = None
+        self._lost = asyncio.Event()
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # as uvicorn has it
         """Under TLS the other side is proven by now."""
         certificate = transport.get_extra_info("peercert")
         self.app_state = {"names": names_on(certificate) if certificate else None, "let_in": self._no_stranger}
-        self.app_state["break_off"] = transport.abort
+        self.app_state |= {"break_off": transport.abort, "is_lost": self._lost.is_set}
         if certificate:
             self._no_stranger()
         self._patience = self.loop.call_later(KEEP_ALIVE_S, self._close_if_idle)
@@ -132,6 +133,7 @@ class _Connection(H11Protocol):
         if self._unread is not None:
             self._unread.cancel()
         self._patience.cancel()
+        self._lost.set()
         self._no_stranger()
         super().connection_lost(error)
 
@@ -144,6 +146,14 @@ def let_in(scope: Scope) -> None:
     """Who sent this request is no stranger: his connection gives way to no other."""
     if "let_in" in scope["state"]:
         scope["state"]["let_in"]()
+
+
+def has_left(scope: Scope) -> bool:
+    """Whether the connection of this request has ended.
+
+    Starlette's is_disconnected() loads a library at its first call, which stops the loop and needs file descriptors.
+    """
+    return bool(scope["state"]["is_lost"]())
 
 
 def _hang_up(connection: socket.socket) -> None:

@@ -14,6 +14,7 @@ from starlette.responses import Response
 
 from groundwork.core.errors import BadInput, ConsensusError, ForeignCluster, MetasrvError, Refused
 from groundwork.core.ports import Clock, Workers
+from groundwork.runtime.http import has_left
 from metasrv_frontend.bodies import TooLarge, TooSlow, UnknownEncoding, read_body
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.budget import Overloaded
@@ -93,7 +94,7 @@ class Receiver:
             response.headers["Retry-After"] = RETRY_AFTER_S
         if isinstance(outcome.error, TooSlow):
             response.headers["Connection"] = "close"  # the rest of the body may come, or never
-        gave_up = self._clock.now_ms() - start_ms > PATIENCE_MS and await request.is_disconnected()
+        gave_up = self._clock.now_ms() - start_ms > PATIENCE_MS and has_left(request.scope)
         self._metrics.requests.labels("write", "499" if gave_up else str(response.status_code)).inc()
         return response
 

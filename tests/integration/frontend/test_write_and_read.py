@@ -243,6 +243,35 @@ async def test_a_slow_region_delays_no_other(tmp_path: Path) -> None:
         assert await c.world.rows("SELECT count(*) FROM slow") == [[2]]
 
 
+async def test_a_slow_write_counts_as_failed_where_its_client_has_left(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An alert goes by that count. A slow write whose client still waits is counted as it is answered."""
+    monkeypatch.setattr("metasrv_frontend.protocols.receiver.PATIENCE_MS", 0)
+    async with cluster(tmp_path) as c:
+        w, reached, hold = c.world, asyncio.Event(), asyncio.Event()
+
+        def count(status: str) -> float | None:
+            labels = {"face": "write", "status": status}
+            return w.frontend.metrics.registry.get_sample_value("frontend_requests_total", labels)
+
+        async def before(request: datanode_pb2.WriteRequest, context: Context) -> None:
+            reached.set()
+            await hold.wait()
+
+        assert (await w.write("cpu v=1 1")).status_code == 204
+        c.nodes["dn-1"].wire.before_write = before
+        reader, client = await asyncio.open_connection(w.http.base_url.host, w.http.base_url.port)
+        client.write(b"POST /v1/influxdb/write HTTP/1.1\r\nHost: h\r\nContent-Length: 9\r\n\r\ncpu v=2 2")
+        await reached.wait()
+        client.write_eof()
+        assert not await reader.read()  # the frontend has hung up
+        client.close()
+        hold.set()
+        await until(lambda: count("499") == 1, SystemClock(), "it is counted")
+        assert count("204") == 1
+
+
 async def test_a_write_and_a_query_outlast_a_failover(tmp_path: Path) -> None:
     """The owner hangs, the region is failed over: what waits goes to the new owner as soon as the route is known."""
     async with cluster(tmp_path, ("dn-1", "dn-2")) as c:

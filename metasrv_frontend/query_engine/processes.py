@@ -49,13 +49,14 @@ PLAN_BYTES_MAX = 128 << 10  # of one that is kept: it has what repeat() and othe
 # Functions that a plan has already worked out: it holds for that moment alone.
 TIME_OF_DAY = re.compile(rb"\b(now|today|current_|local)", re.IGNORECASE)
 WHY_BYTES_MAX = 1_000  # of what a template says that cannot load its engine
+TEMPLATE_S = 60  # for its answer. The first one comes when it has loaded the engine, perhaps from a slow disk
 AnyQuestion = Question | SystemQuestion
 Give = Callable[[bytes], Awaitable[None]]
 NOT_BEGUN = "no engine could be begun for the query: the machine lacks memory, or may have no more processes; try again"
 
 
 class _NotLoaded(OSError):
-    """A template has ended by itself, and why."""
+    """A template has ended by itself, or hangs, and why."""
 
 
 class _Template:
@@ -67,6 +68,7 @@ class _Template:
         self.folder = self._folder.path
         environment = {**os.environ, **ENVIRONMENT, FOLDER: str(self.folder or "")}
         self._socket, theirs = socket.socketpair()
+        self._socket.settimeout(TEMPLATE_S)
         with theirs:
             self._process = subprocess.Popen(  # noqa: S603  # our own program
                 [sys.executable, "-P", "-m", "metasrv_frontend.query_engine", program], stdin=theirs.fileno(),
@@ -88,7 +90,10 @@ class _Template:
                     answer, handles, _, _ = socket.recv_fds(self._socket, WHY_BYTES_MAX, 1)
                 except ConnectionError:
                     answer, handles = b"", []
-            self._check(answer)
+                self._check(answer)
+        except (TimeoutError, subprocess.TimeoutExpired) as error:
+            ours.close()
+            raise _NotLoaded(f"it did not answer within {TEMPLATE_S} s") from error
         except OSError:
             ours.close()
             raise
@@ -102,7 +107,7 @@ class _Template:
             return
         if answer:
             raise _NotLoaded(answer.decode(errors="replace"))
-        status = self._process.wait()  # it closes its connection only by ending
+        status = self._process.wait(TEMPLATE_S)  # it closes its connection only by ending
         if status == -signal.SIGKILL:
             raise ConnectionResetError("the engine's template was killed")
         raise _NotLoaded(signal.strsignal(-status) if status < 0 else f"it ended with status {status}")

@@ -121,6 +121,18 @@ async def test_an_engine_that_cannot_begin_says_so(
         assert len(templates) == program.endswith("full_machine")
 
 
+async def test_an_engine_that_hangs_while_it_loads_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each query that needed a new process waited for it for ever, and kept its thread."""
+    program = "tests.integration.frontend.silent_template"
+    monkeypatch.setitem(PROGRAMS, Question, program)
+    monkeypatch.setattr("metasrv_frontend.query_engine.processes.TEMPLATE_S", 0.1)
+    async with world() as w:
+        refused = await w.sql("SELECT 1")
+        assert (refused.status_code, refused.json()["code"]) == (500, Code.INTERNAL), refused.text
+        assert "did not answer within 0.1 s" in refused.json()["error"]
+        assert not [p for p in psutil.Process().children() if program in p.cmdline()]
+
+
 @pytest.mark.slow
 async def test_an_engine_that_gets_no_thread_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
     """It had blamed the query, and told to change its ORDER BY."""

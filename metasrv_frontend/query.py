@@ -394,5 +394,5 @@ def _pieces(table: Table, batch: Batch, zone: str, now_ns: int, deletes: bool = 
     rows = batch(table.schema, zone, now_ns)
     if not deletes:  # an earlier release took longer ones, and their rows can be deleted
         check_tags(table, rows)
-    check_times(rows, layout_of(table.schema))  # a datanode would refuse them after others have taken their part
+    check_times(rows, layout_of(table.schema))  # else one datanode may refuse them, and others take their part
     return split(table, rows, partitions_of_batch(table, rows)), 0 if deletes else replaced_rows(rows, table.schema)

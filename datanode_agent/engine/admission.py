@@ -1,7 +1,6 @@
 """Whether a request may use a region now, what it may wait for, and how many requests may wait."""
 
 from collections.abc import Collection, Mapping
-from typing import NamedTuple
 
 from datanode_agent.core.region_state import RegionState
 from datanode_agent.engine.context import Context
@@ -11,18 +10,11 @@ from datanode_agent.engine.waiting import Changed
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 
 WAITS = (RegionState.OPENING, RegionState.REPLAYING, RegionState.PREPARING)
-WAITING_PART = 4  # of the memory budget: the writes that wait for regions to open hold no more than one such part
-
-
-class Patience(NamedTuple):
-    """Until when a request waits for a region to open or for a schema, and until when for the end of a hand-over."""
-
-    until_ms: float
-    handed_ms: float
+WAITING_PART = 4  # of the memory budget: the writes that wait hold no more than one such part
 
 
 class Admission:
-    """Of one engine, for its writes and its reads."""
+    """The writes and the reads of one engine ask it."""
 
     def __init__(self, context: Context, regions: Mapping[int, Region], departed: Departed, arrived: Changed) -> None:
         self.regions = regions
@@ -31,27 +23,27 @@ class Admission:
         self._arrived = arrived  # an order came
         self._waiting = self._waiting_bytes = 0
 
-    async def ready(
-        self, region_id: int, epoch: int, patience: Patience, size: int = 0, *, reads: bool = False
-    ) -> Region | pb.RegionOutcome:  # fmt: skip
-        """The region when it serves under this epoch and the lease runs; else a refusal. Waits within the deadline.
+    def usable(self, region_id: int, epoch: int, able: Collection[RegionState] = TAKES_WRITES) -> Region | None:
+        """The region, if it is in one of these states under this epoch, and the lease runs."""
+        region = self.regions.get(region_id)
+        if region is not None and region.state in able and epoch == region.epoch and self._context.lease.valid():
+            return region
+        return None
 
-        A request with an epoch that this node does not know yet waits for it: routes may be faster than orders. One to
-        a region that is being handed over waits to be told who has it: that is sooner than the route.
-        `size` is what the request holds in memory meanwhile.
-        """
-        while True:
-            refusal, waits_for = self.look(region_id, epoch, (RegionState.SERVING,) if reads else TAKES_WRITES)
-            if refusal is None:
-                return self.regions[region_id]
-            until_ms = patience.handed_ms if refusal.outcome == pb.STOPPED else patience.until_ms
-            left_ms = until_ms - self._context.clock.now_ms()
-            if waits_for is None or left_ms <= 0 or not self.begin_wait(size, refusal):
+    async def for_reads(self, region_id: int, epoch: int, until_ms: float) -> Region | pb.RegionOutcome:
+        """The region once it serves, or a refusal. Waits no longer than `until_ms`."""
+        clock, able = self._context.clock, (RegionState.SERVING,)
+        handed_ms = min(until_ms, clock.now_ms() + self._context.config.handed_wait_ms)
+        while (region := self.usable(region_id, epoch, able)) is None:
+            refusal, waits_for = self.refusal(region_id, epoch, able)
+            left_ms = (handed_ms if refusal.outcome == pb.STOPPED else until_ms) - clock.now_ms()
+            if waits_for is None or left_ms <= 0 or not self.begin_wait(0, refusal):
                 return refusal
             try:
-                await waits_for.within(self._context.clock, left_ms)
+                await waits_for.within(clock, left_ms)
             finally:
-                self.end_wait(size)
+                self.end_wait(0)
+        return region
 
     def begin_wait(self, size: int, refusal: pb.RegionOutcome) -> bool:
         """Count one more request of that size as waiting. False where too many wait: `refusal` then says so.
@@ -64,7 +56,7 @@ class Admission:
         if self._waiting >= config.waiting_requests_max or (size > 0 and full):
             refusal.outcome, refusal.retry_after_ms = pb.OVERLOADED, 100
             held = f"{self._waiting} requests of {self._waiting_bytes} bytes"
-            refusal.message = f"{held} wait for regions to open here already; try again"
+            refusal.message = f"{held} wait here already, for regions to open or for schemas; try again"
             return False
         self._waiting += 1
         self._waiting_bytes += size
@@ -77,10 +69,14 @@ class Admission:
         self._waiting_bytes -= size
         self._context.memory.give(size)
 
-    def look(
+    def refusal(
         self, region_id: int, epoch: int, able: Collection[RegionState] = TAKES_WRITES
-    ) -> tuple[pb.RegionOutcome | None, Changed | None]:
-        """(None, None) if it may go on in one of these states; else the refusal, and what to wait for, if any."""
+    ) -> tuple[pb.RegionOutcome, Changed | None]:
+        """Why the region is not usable, and what a request may wait for.
+
+        One with an epoch that this node does not know yet may wait for it: routes may be faster than orders. One to a
+        region that is being handed over may wait to be told who has it: that is sooner than the route.
+        """
         region = self.regions.get(region_id)
         if region is None or region.state is RegionState.CLOSED:
             known = self._departed.epoch(region_id)
@@ -88,8 +84,6 @@ class Admission:
             answer.message = "this node does not own the region: ask for the route again"
             self._departed.send_on(answer, epoch)
             return answer, self._arrived if epoch > known else None
-        if region.state in able and epoch == region.epoch and self._context.lease.valid():
-            return None, None
         answer = pb.RegionOutcome(region_id=region_id, epoch=region.epoch)
         if epoch > region.epoch or (region.state in WAITS and region.state not in able):
             answer.outcome = pb.OPENING

@@ -28,18 +28,18 @@ REFUSED_MS = 3_000  # an append that found no room is tried again much sooner
 STUCK_MS = 500  # an append that has waited so long in a full store waits for room
 
 
-class Sender(Struct, frozen=True):
-    """Of one request: when it came, and whether it still counts."""
+class Arrival(Struct, frozen=True):
+    """When a request came, and how to ask whether it still counts."""
 
-    came_ms: float
+    at_ms: float
     counts: Callable[[], bool]
 
 
 class Ready(Struct):
-    """A write whose region takes writes, and has its schema in the manifest. `outcome` is filled in."""
+    """A write whose region takes writes, and has its schema in the manifest. The appender fills in `outcome`."""
 
     write: Write
-    body: Bytes  # of the write: each look at that of a message is a copy
+    body: Bytes  # `write.batch`, read once, since protobuf copies it each time
     region: Region
     lane: OwnLane
     outcome: pb.RegionOutcome
@@ -52,6 +52,7 @@ class _InFlight(Struct):
     region: Region
     stay: StayKey
     outcome: pb.RegionOutcome
+    size: int  # what it counts for in the memory budget
 
 
 def check_rows(write: Write, body: Bytes, schema: Schema) -> pa.RecordBatch:
@@ -77,19 +78,20 @@ class Appender:
         self._context = context
         self._admission = admission
 
-    async def append(self, writes: Sequence[Ready], sender: Sender) -> None:
+    async def append(self, writes: Sequence[Ready], arrival: Arrival) -> None:
         """Give each write its outcome. All are of one lane. Nothing is awaited between the checks and their append."""
-        batches = list(map(self._rows_of, writes))
+        batches = list(map(self._decode_or_refuse, writes))
         flights: list[_InFlight] = []
-        is_first = known = False  # somebody may have waited for a first write since the last owner was lost
+        is_first = False  # somebody may have waited for a region's first write since its last owner was lost
+        is_durable = False
         try:
             for ready, batch in zip(writes, batches, strict=True):
-                if batch is not None and self._may_go(ready, sender):
+                if batch is not None and self._pass_or_refuse(ready, arrival):
                     is_first |= ready.region.written_epoch != ready.region.epoch
                     flights.append(self._begin(ready, batch))
             if flights:
                 position = await writes[0].lane.append(*[flight.entry for flight in flights], at_once=is_first)
-                known = True
+                is_durable = True
                 self._acknowledge(flights, position)
         except (LaneError, StoreUnavailable) as error:
             why = f"{error}: write it again where the route says" if isinstance(error, LaneError) else str(error)
@@ -97,14 +99,13 @@ class Appender:
                 flight.outcome.outcome, flight.outcome.message = pb.UNKNOWN_OUTCOME, why
         finally:
             for flight in flights:
-                self._end(flight, known)
+                self._end(flight, is_durable)
 
-    def _rows_of(self, ready: Ready) -> pa.RecordBatch | None:
-        """None where the write is refused: its outcome then says why."""
+    def _decode_or_refuse(self, ready: Ready) -> pa.RecordBatch | None:
+        """The rows of the write. None where it is refused: its outcome then says why."""
         write, region, outcome = ready.write, ready.region, ready.outcome
-        if region.lane is not ready.lane:  # the loop may have turned since it was found ready
-            refusal, _ = self._admission.look(region.region_id, write.epoch)
-            outcome.CopyFrom(refusal or pb.RegionOutcome(region_id=region.region_id, outcome=pb.NOT_OWNER))
+        if region.lane is not ready.lane:  # it was closed since the write was found ready
+            outcome.outcome, outcome.message = pb.NOT_OWNER, "the region was closed just now: ask for the route again"
             return None
         newest, version = region.schema, write.schema_version
         schema = newest if version == newest.version else newest.at(version)
@@ -118,17 +119,16 @@ class Appender:
             return None
         return batch
 
-    def _may_go(self, ready: Ready, sender: Sender) -> bool:
+    def _pass_or_refuse(self, ready: Ready, arrival: Arrival) -> bool:
         """Whether the write may be appended now. If not, its outcome says why."""
         write, region, outcome = ready.write, ready.region, ready.outcome
-        refusal, _ = self._admission.look(region.region_id, write.epoch)
-        if refusal is not None:
-            outcome.CopyFrom(refusal)
-        elif lack := self._lack_of_room(region, len(ready.body) + ENTRY_OVERHEAD_BYTES, sender.came_ms):
+        if self._admission.usable(region.region_id, write.epoch) is None:
+            outcome.CopyFrom(self._admission.refusal(region.region_id, write.epoch)[0])
+        elif lack := self._lack_of_room(region, len(ready.body) + ENTRY_OVERHEAD_BYTES, arrival.at_ms):
             outcome.outcome, (outcome.retry_after_ms, outcome.message) = pb.OVERLOADED, lack
-        elif not sender.counts():
+        elif not arrival.counts():
             outcome.outcome, outcome.message = pb.UNKNOWN_OUTCOME, LATER_ROUND
-        elif 0 < write.within_ms <= self._context.clock.now_ms() - sender.came_ms:  # its client may have corrected it
+        elif 0 < write.within_ms <= self._context.clock.now_ms() - arrival.at_ms:  # its client may have corrected it
             outcome.outcome, outcome.message = pb.UNKNOWN_OUTCOME, "its deadline passed while it waited on the datanode"
         else:
             return True
@@ -155,12 +155,12 @@ class Appender:
         write, region, rows = ready.write, ready.region, batch.num_rows
         kind = EntryKind.DELETE if write.deletes else EntryKind.DATA
         entry = Entry(kind, region.region_id, region.epoch, region.sequence + 1, rows, write.schema_version, ready.body)
-        flight = _InFlight(entry, region, region.stay.key, ready.outcome)
+        flight = _InFlight(entry, region, region.stay.key, ready.outcome, len(ready.body) + ENTRY_OVERHEAD_BYTES)
         region.sequence += rows
         region.written_epoch = entry.epoch
         region.expect(entry.epoch, entry.sequence, batch)
         region.pending += 1
-        self._context.memory.take(len(ready.body) + ENTRY_OVERHEAD_BYTES)  # the sink counts what became durable
+        self._context.memory.take(flight.size)  # the sink counts what became durable
         return flight
 
     def _acknowledge(self, flights: Sequence[_InFlight], position: int) -> None:
@@ -187,13 +187,13 @@ class Appender:
         self._context.metrics.write_rows.inc(rows)
         self._context.metrics.write_bytes.inc(size)
 
-    def _end(self, flight: _InFlight, known: bool) -> None:
+    def _end(self, flight: _InFlight, is_durable: bool) -> None:
         region, entry = flight.region, flight.entry
-        self._context.memory.give(len(entry.payload) + ENTRY_OVERHEAD_BYTES)
+        self._context.memory.give(flight.size)
         if region.stays_in(flight.stay):
             region.pending -= 1
-            region.uncertain = region.uncertain or not known
-            if not known:
+            region.uncertain = region.uncertain or not is_durable
+            if not is_durable:
                 region.unexpect(entry.epoch, entry.sequence)
             if region.state is RegionState.STOPPING:
                 region.changed.notify()

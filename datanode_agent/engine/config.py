@@ -41,7 +41,7 @@ class EngineConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     manifest_wait_ms: float = 200  # a replay begins when no region has read its manifest for this long
     retry_ms: float = 50  # first wait after the object store did not answer; it doubles
     retry_ms_max: float = 2_000  # the longest such wait
-    waiting_requests_max: int = 10_000  # requests that may wait for a region that is opening or moving
+    waiting_requests_max: int = 10_000  # requests that may wait for a region that opens or moves, or for a schema
     handed_wait_ms: float = 300  # how long a request waits for the new owner's name when its region has just moved away
     tell_again_ms: float = 10_000  # how often a datanode repeats to metasrv that a region failed, or serves reads only
 

@@ -29,11 +29,11 @@ class OpenedLog:
         self._by_epoch[epoch].append(_Opened(region_id, entries, took_ms))
 
     def _write(self) -> None:
-        for epoch, opened in self._by_epoch.items():
+        by_epoch, self._by_epoch = self._by_epoch, defaultdict(list)
+        for epoch, opened in by_epoch.items():
             for at in range(0, len(opened), REGIONS_MAX):
                 region_ids, entries, took_ms = zip(*opened[at : at + REGIONS_MAX], strict=True)
                 log.info(
                     "regions_serve", region_ids=list(region_ids), epoch=epoch, entries=sum(entries),
                     took_ms=round(max(took_ms), 1),
                 )  # fmt: skip
-        self._by_epoch.clear()

@@ -12,7 +12,7 @@ import pyarrow as pa
 
 from datanode_agent.core.losses import way_on
 from datanode_agent.core.region_state import RegionState
-from datanode_agent.engine.admission import Admission, Patience
+from datanode_agent.engine.admission import Admission
 from datanode_agent.engine.answers import Answer, NotComputed, Sent
 from datanode_agent.engine.context import Context
 from datanode_agent.engine.costs import Cost
@@ -178,9 +178,7 @@ class Scanner:
         region = self._admission.regions.get(request.region_id)
         if region is not None and region.epoch == request.epoch and region.state in READABLE and self._leased():
             return region
-        handed_ms = min(until_ms, self._context.clock.now_ms() + self._context.config.handed_wait_ms)
-        patience = Patience(until_ms, handed_ms)
-        found = await self._admission.ready(request.region_id, request.epoch, patience, reads=True)
+        found = await self._admission.for_reads(request.region_id, request.epoch, until_ms)
         region = self._admission.regions.get(request.region_id)
         if region is not None and region.epoch == request.epoch and region.state in READABLE and self._leased():
             return region

@@ -59,19 +59,19 @@ class Layout(NamedTuple):
 
     schema: pa.Schema
     time: int  # the place of the time column
-    limited: tuple[tuple[int, int, int], ...]  # columns of times: the place, the least and the greatest that is allowed
+    time_limits: tuple[tuple[int, int, int], ...]  # the place of a column, and its least and greatest value
 
 
 @functools.lru_cache(maxsize=4096)
 def layout_of(schema: Schema) -> Layout:
-    """TIME_MAX ends every range of times, and is in none. So no row may have it."""
+    """The layout of one schema version. No row may have the time TIME_MAX, which ends every range and is in none."""
     time = schema.columns.index(schema.time)
-    limited = tuple(
+    time_limits = tuple(
         (place, -SECONDS_MAX, SECONDS_MAX) if column.type == "timestamp_s" else (place, TIME_MIN, TIME_MAX - 1)
         for place, column in enumerate(schema.columns)
         if column.type == "timestamp_s" or place == time
     )
-    return Layout(arrow_schema(schema), time, limited)
+    return Layout(arrow_schema(schema), time, time_limits)
 
 
 def in_zone(schema: pa.Schema, zone: str) -> pa.Schema:
@@ -135,11 +135,13 @@ def is_compressed(message: pa.ipc.Message) -> bool:
 
 def check_times(batch: pa.RecordBatch, layout: Layout) -> None:
     """Raises BadInput for a time that no file can keep."""
-    for place, least, greatest in layout.limited:
+    for place, least, greatest in layout.time_limits:
         values = batch.column(place)
         times = (values.drop_null() if values.null_count else values).to_numpy().view("int64")
-        # For a few rows min() and max() of numpy take five times as long as this.
-        for time in (times.item(times.argmin()), times.item(times.argmax())) if len(times) else ():
+        if not len(times):
+            continue
+        # For a few rows, min() and max() of numpy take longer than this.
+        for time in (times.item(times.argmin()), times.item(times.argmax())):
             if not least <= time <= greatest:
                 name = layout.schema.field(place).name
                 raise BadInput(f"column {name}", f"{time} is too far from 1970; is it in the column's unit?")

@@ -25,7 +25,7 @@ class Batch:
     wall_ms: int = 0  # when it was taken, by the clock of this machine
 
     def entries(self, body: bytes) -> list[memoryview]:
-        """Those of each append, in the object that ends with them."""
+        """The entries of each append as one view into `body`, the object that ends with them."""
         view, borders = memoryview(body), accumulate(self.sizes, initial=len(body) - self.size)
         return [view[start:end] for start, end in pairwise(borders)]
 

@@ -83,6 +83,19 @@ async def test_p1_a_write_whose_own_deadline_has_passed_is_not_written(bucket: B
     await node.kill()
 
 
+async def test_writes_that_wait_for_one_region_keep_their_order(bucket: Bucket) -> None:
+    """The later one came by itself, and would else be quicker than one that shares its request."""
+    hold = Hold("/manifest/")
+    node, request = await writing(bucket, hold)
+    await asyncio.sleep(1)
+    later = asyncio.create_task(node.put(10, [("h", 1, 2.0)]))
+    await asyncio.sleep(1)
+    hold.open.set()
+    await asyncio.gather(request, later)
+    assert await node.rows(10) == [("h", 1, 2.0)]
+    await node.kill()
+
+
 async def test_a_schema_that_has_not_come_holds_the_others_back_for_a_moment_only(bucket: Bucket) -> None:
     node = await Node(bucket, "a", 1).start()
     await node.open(10)

@@ -14,7 +14,7 @@ WAITING_PART = 4  # of the memory budget: the writes that wait hold no more than
 
 
 class Admission:
-    """The writes and the reads of one engine ask it."""
+    """Decides for the writes and reads of one engine, and counts those that wait."""
 
     def __init__(self, context: Context, regions: Mapping[int, Region], departed: Departed, arrived: Changed) -> None:
         self.regions = regions
@@ -74,8 +74,8 @@ class Admission:
     ) -> tuple[pb.RegionOutcome, Changed | None]:
         """Why the region is not usable, and what a request may wait for.
 
-        One with an epoch that this node does not know yet may wait for it: routes may be faster than orders. One to a
-        region that is being handed over may wait to be told who has it: that is sooner than the route.
+        A request may wait for an epoch that this node does not know yet, since routes may be faster than orders.
+        During a hand-over it may wait for the name of the new owner, which comes here sooner than the route does.
         """
         region = self.regions.get(region_id)
         if region is None or region.state is RegionState.CLOSED:

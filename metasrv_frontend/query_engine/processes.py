@@ -49,7 +49,7 @@ PLAN_BYTES_MAX = 128 << 10  # of one that is kept: it has what repeat() and othe
 # Functions that a plan has already worked out: it holds for that moment alone.
 TIME_OF_DAY = re.compile(rb"\b(now|today|current_|local)", re.IGNORECASE)
 WHY_BYTES_MAX = 1_000  # of what a template says that cannot load its engine
-TEMPLATE_S = 60  # for its answer. The first one comes when it has loaded the engine, perhaps from a slow disk
+TEMPLATE_S = 60  # how long a template may take to answer: it loads the engine first, perhaps from a slow disk
 AnyQuestion = Question | SystemQuestion
 Give = Callable[[bytes], Awaitable[None]]
 NOT_BEGUN = "no engine could be begun for the query: the machine lacks memory, or may have no more processes; try again"

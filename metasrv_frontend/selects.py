@@ -23,22 +23,18 @@ from metasrv_frontend.core.postgres.catalog_sql import with_session
 from metasrv_frontend.core.postgres.settings import session_words
 from metasrv_frontend.core.pushdown import Planned, Read, Split, reads_of, regions_apart
 from metasrv_frontend.core.results import Code, NoSuchTable, QueryFailed, arrow_stream
-from metasrv_frontend.core.session import UTC, Session, TableName
+from metasrv_frontend.core.session import Session, TableName
 from metasrv_frontend.core.sql.aligned import Aligned
-from metasrv_frontend.core.sql.decimal_bounds import with_exact_numbers
 from metasrv_frontend.core.sql.errors import Unchecked
-from metasrv_frontend.core.sql.finer_bounds import with_exact_bounds
-from metasrv_frontend.core.sql.meanings import with_unique_names, with_usual_meanings
-from metasrv_frontend.core.sql.scopes import Readable
+from metasrv_frontend.core.sql.meanings import with_unique_names
 from metasrv_frontend.core.sql.spellings import with_engine_names
 from metasrv_frontend.core.sql.text import Statement, statements
-from metasrv_frontend.core.sql.typed_texts import with_typed_texts
 from metasrv_frontend.core.sql.whole_times import times_of, with_days, with_whole_times
-from metasrv_frontend.core.sql.zones import kinds_of_columns, with_days_as_written, with_times_of_the_zone
 from metasrv_frontend.core.users import ANYBODY, User
 from metasrv_frontend.flow import Flow
 from metasrv_frontend.ingest import Ingest
 from metasrv_frontend.query_engine.processes import Engines
+from metasrv_frontend.query_engine.rewriting import for_the_engine
 from metasrv_frontend.query_engine.wire import Query, SystemQuestion, ViewText
 from metasrv_frontend.regions.owners import RegionUnreachable
 from metasrv_frontend.regions.scanner import NotComputed, RegionReader
@@ -317,8 +313,10 @@ class Selects:
     async def _exact(self, query: Query) -> Query:
         """As the engine gets it. A view keeps the text that was written."""
         size = len(query.sql) + sum(len(view.sql) for view in query.views)
+        names = {name for view in query.views for name in (view.database, view.name)}
+        views = self._catalog.named_views(names, query.session) if names else []
         try:
-            return await self.beside(size, functools.partial(_with_exact_bounds, query))
+            return await self.beside(size, functools.partial(for_the_engine, query, views))
         except Unchecked:
             await self._engines.plan(query)  # it may raise a better reason: a view not yet known, ALIGN, or bad syntax
             raise
@@ -374,20 +372,6 @@ def _check_same(table: Table, query: Query) -> None:
     now = next(one.schema for one in query.tables if one.table_id == table.table_id)
     if any(tag.name != later.name for tag, later in zip(table.schema.tags, now.tags, strict=False)):
         raise QueryFailed(Code.PLAN_QUERY, f"a tag of {table.name!r} was renamed meanwhile, so nothing was deleted")
-
-
-def _with_exact_bounds(query: Query) -> Query:
-    kinds = [] if query.session.zone == UTC else kinds_of_columns(query.tables, (view.sql for view in query.views))
-    readable = Readable(query.tables, query.session.database, query.views, query.system)
-
-    def exact(sql: str) -> str:
-        sql = with_typed_texts(sql, query.tables, bool(query.views))
-        sql = with_usual_meanings(sql, query.tables, readable)  # first: it makes a time of a day with hours added
-        sql = with_days_as_written(sql, query.tables, (view.sql for view in query.views))
-        sql = with_exact_numbers(with_exact_bounds(sql, query.tables), query.tables)
-        return sql if query.session.zone == UTC else with_times_of_the_zone(sql, kinds)
-
-    return replace(query, sql=exact(query.sql), views=tuple(view._replace(sql=exact(view.sql)) for view in query.views))
 
 
 async def _give(flow: Flow, data: dict[int, list[Sent]], budget: Share, piece: bytes) -> None:

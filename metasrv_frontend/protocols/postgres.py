@@ -148,6 +148,9 @@ class PostgresServer:
         for _ in range(ENCRYPTIONS_ASKED_MAX + 1):
             first = read_first(await stream.first(STARTUP_BYTES_MAX))
             if isinstance(first, Startup):
+                options = [name for name in first.parameters if name.startswith("_pq_.")]
+                if first.minor or options:
+                    stream.write(messages.negotiation(options))
                 return first
             if isinstance(first, Cancel):
                 session = self._sessions.get(first.process)

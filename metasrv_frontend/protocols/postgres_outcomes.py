@@ -6,8 +6,10 @@ from contextlib import ExitStack
 import pyarrow as pa
 
 from metasrv_frontend.core.budget import ByteBudget
+from metasrv_frontend.core.postgres.rows import with_cast_titles
 from metasrv_frontend.core.results import Code, QueryFailed
 from metasrv_frontend.core.sql.statements import CopyIn, CopyOut
+from metasrv_frontend.core.sql.text import Statement
 from metasrv_frontend.flow import Flow
 from metasrv_frontend.selects import Output, Result, as_arrow
 
@@ -38,6 +40,12 @@ class Outcome:
         self._sent = 0
         self._timer: asyncio.TimerHandle | None = None
         self._expired_after_ms = 0
+
+    def titled(self, query: Statement) -> "Outcome":
+        """Give its columns the names that a client expects of this query."""
+        columns = with_cast_titles(self._columns, query)
+        self.names, self.schema = columns.names, None if self.schema is None else columns
+        return self
 
     def rest(self, ms_max: int) -> None:
         """Let go of the rows unless more are asked for within this time. After that, next() raises QueryFailed."""
@@ -82,17 +90,19 @@ class Outcome:
         return f"{self._tag} {self._sent}" if self._tag in ("SELECT", "COPY") else self._tag
 
 
-async def outcome_of(tag: str, output: Output | Flow, memory: ByteBudget, copy: CopyOut | None = None) -> Outcome:
+async def outcome_of(
+    tag: str, query: Statement, output: Output | Flow, memory: ByteBudget, copy: CopyOut | None = None
+) -> Outcome:
     """The rows of a query, which count as held until it is closed. Raises Overloaded."""
     hold = ExitStack()
     if isinstance(output, Flow):
         hold.callback(output.close)
         columns = pa.ipc.read_schema(pa.py_buffer(await anext(output)))
-        return Outcome(tag, columns.empty_table(), hold, copy, output)
+        return Outcome(tag, columns.empty_table(), hold, copy, output).titled(query)
     if not isinstance(output, Result):
-        return Outcome(tag, as_arrow(output), copy=copy)
+        return Outcome(tag, as_arrow(output), copy=copy).titled(query)
     hold.enter_context(memory.share()).take(len(output.body))
-    return Outcome(tag, output.body, hold, copy)
+    return Outcome(tag, output.body, hold, copy).titled(query)
 
 
 def tag_of(verb: str, sql: str, rows: int) -> str:

@@ -37,7 +37,7 @@ from metasrv_frontend.core.postgres.parameters import (
     with_stand_ins,
     with_values,
 )
-from metasrv_frontend.core.postgres.rows import columns_of, data_rows
+from metasrv_frontend.core.postgres.rows import columns_of, data_rows, with_cast_titles
 from metasrv_frontend.core.postgres.safeguards import check_safe, may_be_unsafe
 from metasrv_frontend.core.postgres.settings import (
     REPORTED,
@@ -270,7 +270,7 @@ class Session:
             return pa.schema([(name, pa.string())])
         if can_flow(statement):
             statement = await self._plain(statement)
-            return await self._within(lambda asker: self._queries.columns(statement, asker))
+            return with_cast_titles(await self._within(functools.partial(self._queries.columns, statement)), statement)
         if statement.verb not in SHOWS:
             return columns_of_order(await self._queries.parsed(statement)) if statement.verb == "ADMIN" else None
         outcome = await self._run(statement)
@@ -332,7 +332,7 @@ class Session:
         output = await self._within(functools.partial(self._ask, statement, flows))
         if isinstance(output, Affected):
             return Outcome(tag_of(verb, sql, output.rows))
-        return await outcome_of("SELECT", output, self._queries.memory)
+        return await outcome_of("SELECT", statement, output, self._queries.memory)
 
     async def _copied(self, copy: CopyOut) -> Outcome:
         """What the query of a COPY finds."""
@@ -340,7 +340,7 @@ class Session:
         if query.verb not in QUERIES:
             raise Unsupported(f"COPY ({query.verb} ...) is not supported: it takes a query")
         output = await self._within(functools.partial(self._ask, query, True))
-        return await outcome_of("COPY", output, self._queries.memory, copy)
+        return await outcome_of("COPY", query, output, self._queries.memory, copy)
 
     async def _within(self, ask: Callable[[Asker], Coroutine[Any, Any, T]]) -> T:
         """Ask for this client: until its deadline, until it cancels, and until it has gone."""

@@ -52,7 +52,9 @@ pg_get_statisticsobjdef_columns(a) AS NULL::TEXT
 pg_get_function_result(a) AS NULL::TEXT
 pg_get_function_arguments(a) AS NULL::TEXT
 pg_get_function_identity_arguments(a) AS NULL::TEXT
-pg_get_viewdef(a) AS NULL::TEXT, (a, b) AS NULL::TEXT
+view_text(a) AS (SELECT any_value(definition) FROM pg_views JOIN pg_namespace vn ON vn.nspname = schemaname \
+    JOIN pg_class vc ON vc.relnamespace = vn.oid AND vc.relname = viewname WHERE vc.oid = a)
+pg_get_viewdef(a) AS view_text(a), (a, b) AS view_text(a)
 pg_get_triggerdef(a) AS NULL::TEXT, (a, b) AS NULL::TEXT
 pg_get_partkeydef(a) AS NULL::TEXT
 pg_partition_ancestors(a) AS unnest([]::BIGINT[])
@@ -69,6 +71,8 @@ pg_database_size(a) AS NULL::BIGINT
 pg_size_pretty(a) AS format_bytes(a)
 pg_stat_get_numscans(a) AS NULL::BIGINT
 pg_get_keywords() AS TABLE SELECT keyword_name AS word, keyword_category AS catdesc FROM duckdb_keywords()
+pg_available_extensions() AS TABLE SELECT name, default_version, comment FROM pg_available_extensions
+setting_named(a) AS (SELECT any_value(known.setting) FROM pg_settings known WHERE lower(known.name) = lower(a))
 _pg_expandarray(a) AS unnest(list_transform(a, lambda v, i: {'x': v, 'n': i}))
 pg_tablespace_location(a) AS NULL::TEXT
 quote_ident(a) AS if(regexp_full_match(a, '[a-z_][a-z0-9_$]*'), a, '"' || replace(a, '"', '""') || '"')
@@ -78,7 +82,8 @@ array_lower(a, b) AS if(len(a) > 0, 1, NULL)
 array_upper(a, b) AS if(len(a) > 0, len(a), NULL)
 """
 # Of the functions that stand for a table, those that only give rows: others keep things, or turn a log on.
-TABLE_FUNCTIONS = ("generate_series", "range", "unnest", "json_each", "pg_get_keywords", "pg_timezone_names")
+TABLE_FUNCTIONS = ("generate_series", "range", "unnest", "json_each", "pg_get_keywords", "pg_timezone_names",
+                   "pg_available_extensions")  # fmt: skip
 _NO_TABLE = re.compile(r"Table with name (\S+) does not exist")
 _CODES: dict[type[duckdb.Error], Code] = {
     duckdb.ParserException: Code.INVALID_SYNTAX,

@@ -27,6 +27,7 @@ from metasrv_frontend.core.postgres.expression_types import Relations
 from metasrv_frontend.core.postgres.messages import Bind, Parse, read_first, read_message
 from metasrv_frontend.core.postgres.parameter_types import parameter_types
 from metasrv_frontend.core.postgres.parameters import bound, is_empty, literal, parameters
+from metasrv_frontend.core.postgres.quoted_numbers import with_plain_numbers
 from metasrv_frontend.core.prometheus import metrics_of, sql_of
 from metasrv_frontend.core.refusals import Refusals
 from metasrv_frontend.core.session import Session
@@ -187,6 +188,7 @@ def _statements(body: bytes) -> None:
         if statement.verb in sql.QUERIES:
             with_whole_times(statement, {"ts": "timestamp_ms"})
             with_engine_names(statement)
+            with_plain_numbers(statement.text, Relations([CPU], (), Session()))
             with_unique_names(with_usual_meanings(statement.text, [CPU]))
             if statement.names() >= {"range", "align"}:
                 Aligned(statement).sql(CPU.schema, "UTC")

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from sqlglot import exp, parse_one
 from sqlglot.errors import SqlglotError
 
+from metasrv_frontend.core.postgres.expression_types import function_of
 from metasrv_frontend.core.postgres.system_tables import LAYOUT
 from metasrv_frontend.core.results import Code, QueryFailed
 from metasrv_frontend.core.sql.errors import in_one_line
@@ -25,7 +26,7 @@ _PREFIX = re.compile(
 NAMES = frozenset({"pg_catalog", INFORMATION, *(name for name in LAYOUT if "." not in name)})
 _FUNCTIONS = ("current_setting", "set_config", "current_database", "current_schema", "current_user", "session_user",
               "current_catalog", "current_role", "version", "pg_backend_pid", "pg_is_in_recovery", "to_regtype",
-              "to_regclass", "quote_ident")  # fmt: skip
+              "to_regclass", "quote_ident", "current_schemas")  # fmt: skip
 _ASKED = re.compile(
     rf"{HIDDEN}|(?<![\w.])(?P<word>{'|'.join([*NAMES, *_FUNCTIONS, 'from'])})\b", re.DOTALL | re.IGNORECASE | re.VERBOSE
 )
@@ -37,6 +38,7 @@ _TYPES_FOR_ASYNCPG = (
     "name_of_type(typelem) AS elemtype_name, NULL AS basetype, NULL AS range_subtype, NULL AS attrtypoids "
     "FROM pg_type WHERE oid = any({}::int8[])"
 )
+_TYPE_LISTS = re.compile(rf"{HIDDEN}|::regtype\[\]", re.DOTALL | re.IGNORECASE | re.VERBOSE)  # sqlglot cannot read it
 _ARRAY = re.compile(r"\{[\d,]*\}")
 _TEXTS = frozenset({"name", "char", "bpchar", "regproc", "aclitem", "xid", "inet", "unknown"})
 # Types of things that have a number and a name: the function from a number to a name, and back.
@@ -71,7 +73,7 @@ _SELECT, _ENDS = re.compile(r"\bselect\s+\Z", re.IGNORECASE), re.compile(r"\s*(?
 def is_of_system(sql: str) -> bool:
     """Whether a query asks PostgreSQL's system tables, or for nothing but what they and the session know."""
     found = {match["word"].lower() for match in _ASKED.finditer(sql) if match["word"]}
-    return bool(found - {"from"} if "from" not in found else found & NAMES)
+    return bool(found - {"from"} if "from" not in found else found & {*NAMES, "current_schemas"})
 
 
 def can_flow(statement: Statement) -> bool:
@@ -96,6 +98,7 @@ def with_session(sql: str, session: Mapping[str, str]) -> str:
 def rewritten(sql: str, session: Mapping[str, str], settings: Mapping[str, str]) -> str:
     """The query for the engine. Raises QueryFailed for what cannot be read, and for a setting that is not known."""
     plain = _PREFIX.sub(lambda found: found["hidden"] or "", sql)
+    plain = _TYPE_LISTS.sub(lambda found: found["hidden"] or "::int8[]", plain)
     if plain.startswith("WITH RECURSIVE typeinfo_tree") and (asked := _ASKED_TYPES.search(plain)):
         plain = _TYPES_FOR_ASYNCPG.format(asked[1])
     try:
@@ -134,6 +137,13 @@ def _changed(node: exp.Expr, session: Mapping[str, str], settings: Mapping[str, 
             node.set("db", None)
         case exp.Operator() if node.text("operator") == "~":
             return exp.RegexpLike(this=node.this, expression=node.expression)
+        case exp.Like() | exp.ILike() if not isinstance(node.parent, exp.Escape) and _has_backslash(node.expression):
+            return exp.Escape(this=node.copy(), expression=exp.Literal.string("\\"))  # the engine has no default
+        case exp.CurrentSchemas():
+            implicit = ["pg_catalog"] if node.this == exp.true() else []
+            return exp.array(*map(exp.Literal.string, [*implicit, session["schema"]]))
+        case exp.EQ() | exp.NEQ() if (function_of(node.this), function_of(node.expression)) in _THINGS.values():
+            node.set("this", node.this.expressions[0])  # in `oid::regtype = 'text'::regtype` numbers are compared
         case exp.Collate():
             inner: exp.Expr = node.this
             return inner
@@ -148,6 +158,10 @@ def _changed(node: exp.Expr, session: Mapping[str, str], settings: Mapping[str, 
         case exp.Anonymous():
             return _function(node, session, settings)
     return node
+
+
+def _has_backslash(pattern: exp.Expr) -> bool:
+    return not isinstance(pattern, exp.Any | exp.All) and any("\\" in one.name for one in pattern.find_all(exp.Literal))
 
 
 def _among(comparison: exp.Expr, listed: str) -> exp.Expr:
@@ -192,6 +206,8 @@ def _function(call: exp.Anonymous, session: Mapping[str, str], settings: Mapping
         return call
     if call.expressions[0].find(exp.Null) is not None:  # the statement has no values yet
         return exp.cast(exp.null(), "text")
+    if name == "current_setting" and isinstance(call.expressions[0], exp.Column):
+        return exp.func("setting_named", call.expressions[0])
     asked = call.expressions[0].name
     if name == "set_config":
         value: exp.Expr = call.expressions[1]

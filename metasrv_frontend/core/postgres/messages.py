@@ -22,6 +22,7 @@ class Startup(NamedTuple):
     """Who comes, and to which database."""
 
     parameters: dict[str, str]
+    minor: int = 0  # of the protocol
 
 
 class Cancel(NamedTuple):
@@ -161,7 +162,7 @@ def read_first(body: bytes) -> Startup | Cancel | int:
     while fields.left > 1:
         name = fields.text()
         parameters[name] = fields.text()
-    return Startup(parameters)
+    return Startup(parameters, code & 0xFFFF)
 
 
 def read_message(kind: bytes, body: bytes) -> Message:
@@ -239,6 +240,11 @@ def authentication(step: int, body: bytes = b"") -> bytes:
 def parameter_status(name: str, value: str) -> bytes:
     """A setting that clients follow."""
     return _message(b"S", _text(name) + _text(value))
+
+
+def negotiation(options: Sequence[str]) -> bytes:
+    """Which version is spoken here, and the options of the protocol that are not known."""
+    return _message(b"v", struct.pack(">II", PROTOCOL, len(options)) + b"".join(map(_text, options)))
 
 
 def backend_key(process: int, secret: int) -> bytes:

@@ -22,6 +22,7 @@ from metasrv_frontend.core.early_times import are_beyond, cut_to, far_as_numbers
 from metasrv_frontend.core.postgres.messages import Column
 from metasrv_frontend.core.results import interval_text
 from metasrv_frontend.core.sql.errors import BadValue
+from metasrv_frontend.core.sql.text import Statement
 
 pc: Any = pyarrow.compute  # whose types do not know all that it takes
 _BINARY_SECONDS_MAX = 9 * 10**12  # more would not fit 64 bits as microseconds from 2000
@@ -29,8 +30,9 @@ UNIX_TO_2000_DAYS = 10_957  # the protocol counts days and microseconds from 200
 UNIX_TO_2000_US = UNIX_TO_2000_DAYS * 86_400 * 1_000_000
 TEXT, NUMERIC, INTERVAL, TIMESTAMP, TIMESTAMPTZ, INT8 = 25, 1700, 1186, 1114, 1184, 20
 Array = Any  # of Arrow, of any type
-_LITERAL = re.compile(r"\b(?:Utf8|Boolean|U?Int(?:8|16|32|64)|Float(?:32|64)|Decimal128)\(")
+_LITERAL = re.compile(r"\b(?:Utf8|Boolean|U?Int(?:8|16|32|64)|Float(?:32|64)|Decimal128|IntervalMonthDayNano)\(")
 _CALL = re.compile(r"([a-z_]\w*)\((?:\)|\*\)|.*(?:\w\.\w|[A-Z]\w*\()).*", re.DOTALL)
+_STAR = re.compile(r"\*\s*+(?:,|from\b|exclude\b|except\b|replace\b)", re.IGNORECASE)
 
 
 class Kind(NamedTuple):
@@ -93,6 +95,16 @@ def title(name: str) -> str:
     """What PostgreSQL calls a column that the engine names by its expression: count(*) is count."""
     call = _CALL.fullmatch(name)
     return call[1] if call else "?column?" if _LITERAL.search(name) else name
+
+
+def with_cast_titles(schema: pa.Schema, statement: Statement) -> pa.Schema:
+    """The engine calls `ts::date` by its table, as `cpu.ts`, and PostgreSQL `ts`. A stored name may have a dot, too."""
+    dotted = [name for name in schema.names if "." in name and title(name) == name]
+    if not dotted or _STAR.search(statement.text):
+        return schema
+    names = statement.names() | {"?table?"}  # of a subquery without a name
+    short = {name: name.rpartition(".")[2] for name in dotted if name not in names and names >= {*name.split(".")}}
+    return pa.schema([field.with_name(short.get(field.name, field.name)) for field in schema])
 
 
 def data_rows(batch: pa.RecordBatch, columns: Sequence[Column], letter: bytes = b"D") -> bytes | memoryview:

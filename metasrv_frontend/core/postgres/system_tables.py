@@ -171,6 +171,10 @@ def _modifier(kind: str) -> int:
     return (digits[0] << 16 | digits[1]) + 4 if digits else -1
 
 
+def _is_not_null(column: Column) -> bool:
+    return column.role is not ColumnRole.FIELD or not column.nullable
+
+
 def _key(info: Table) -> list[int]:
     """The places of the columns that tell rows apart, from 1."""
     return [n for n, column in enumerate(info.schema.columns, 1) if column.role is not ColumnRole.FIELD]
@@ -184,7 +188,7 @@ def _relations(
     names = [info.name for info in tables]
     databases = [info.database for info in tables]
     keys = [_key(info) for info in tables]
-    columns = _columns([*tables, *shown])
+    columns = _columns([*tables, *shown])  # without their defaults: SQLAlchemy would ask for these by RETURNING
     words = [(info, 0, info.comment) for info in tables if info.comment]
     words += [(info, n, column.comment) for info, n, column, _ in columns if column.comment]
     return {
@@ -206,7 +210,7 @@ def _relations(
             "attnum": [n for _, n, _, _ in columns],
             "atttypid": [kind.oid for _, _, _, kind in columns],
             "attlen": [kind.size for _, _, _, kind in columns],
-            "attnotnull": [column.role is not ColumnRole.FIELD for _, _, column, _ in columns],
+            "attnotnull": [_is_not_null(column) for _, _, column, _ in columns],
             "atttypmod": [_modifier(column.type) for _, _, column, _ in columns],
             "attstattarget": -1, "attstorage": "p", "attislocal": True,
         },
@@ -262,7 +266,8 @@ def _information(tables: Sequence[Table], views: Sequence[ListedView], database:
             "table_name": [info.name for info, _, _, _ in columns],
             "column_name": [column.name for _, _, column, _ in columns],
             "ordinal_position": [n for _, n, _, _ in columns],
-            "is_nullable": ["YES" if column.role is ColumnRole.FIELD else "NO" for _, _, column, _ in columns],
+            "is_nullable": ["NO" if _is_not_null(column) else "YES" for _, _, column, _ in columns],
+            "column_default": [column.default or None for _, _, column, _ in columns],
             "data_type": [kind.title for _, _, _, kind in columns],
             "udt_catalog": database, "udt_schema": "pg_catalog", "udt_name": [kind.name for _, _, _, kind in columns],
             "is_identity": "NO", "is_generated": "NEVER", "is_updatable": "YES",

@@ -3,8 +3,9 @@
 import re
 import string
 from bisect import bisect
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from decimal import Decimal
+from itertools import pairwise
 
 from sqlglot import Token, TokenType
 
@@ -13,7 +14,7 @@ from metasrv_frontend.core.sql.errors import Unsupported
 from metasrv_frontend.core.sql.finer_bounds import Change
 from metasrv_frontend.core.sql.meanings import check_words
 from metasrv_frontend.core.sql.quoting import literal, quoted
-from metasrv_frontend.core.sql.text import Statement
+from metasrv_frontend.core.sql.text import Statement, as_name
 from metasrv_frontend.core.sql.values import TIME_WITH_ZONE
 
 # From where spans are counted, as in TimescaleDB: a Monday, so that weeks begin with one.
@@ -22,8 +23,14 @@ _DIGITS_BEHIND = 10  # the point, of a NUMERIC that does not say
 _DIGITS_WITH_ROOM = 18  # behind the point: so any BIGINT has room before it
 _WIDTH_WORDS = 6  # INTERVAL '1 month' has two
 _MONTHS = re.compile(r"[1-9]0*+(?:\.0*+)?\s*+(?:mon|y|decade|centur|millenni)")  # not '0 months 7 days'
+_CLOCK = re.compile(r"((?:[+-]?\d++ [a-z]++ )*+)([+-]?)(\d++):([0-5]\d)(?::([0-5]\d(?:\.\d{1,9})?))?", re.ASCII)
+_BARE_NUMBER = re.compile(r"[+-]?\d++")
+_SERIES_WORDS_MAX = 100
+_ALIASES = (TokenType.VAR, TokenType.IDENTIFIER)
+_TAKE_SPANS = (["time_bucket", "("], ["date_bin", "("])
 _NAMES = frozenset({TokenType.STRING, TokenType.IDENTIFIER})
 _FLOAT = re.compile(r"(?:\d*+\.\d*+|\d{19,}+|\d++(?=[eE]))(?:[eE][+-]?\d\d?)?")
+_DAY = re.compile(r"\d{4}-\d\d-\d\d")
 _HEX = re.compile(r"\\x(?:[0-9a-fA-F]{2})*+")
 _TIME = re.compile(rf"{TIME_WITH_ZONE}\Z")
 _LONG = re.compile(r"-?\d{0,38}+(?:\.\d{11,38}+|(?:\.\d{0,38}+)?(?<=\d)[eE][+-]?\d\d?)")
@@ -80,6 +87,7 @@ def with_engine_names(statement: Statement) -> str:
         change = _CHANGES.get(word.text.lower()) if word.token_type not in _NAMES else None
         if change is not None and inside is not None and inside.end > 0:
             changes += change(words, place, inside)
+    changes += [*_clock_spans(words), *_named_series(words, brackets)]
     changes.sort()
     _check_lists(words, changes)
     sql, at, parts = statement.sql, words[0].start, []
@@ -87,6 +95,23 @@ def with_engine_names(statement: Statement) -> str:
         parts += [sql[at:start], put]
         at = stop
     return "".join([*parts, sql[at : words[-1].end + 1]])
+
+
+def _clock_spans(words: Sequence[Token]) -> Iterator[Change]:
+    for at, word in enumerate(words):
+        if word.token_type is TokenType.STRING and _CLOCK.fullmatch(word.text):
+            before = [one.text.lower() for one in words[max(0, at - 2) : at]]
+            if before[-1:] == ["interval"] or _cast_of(words, at) == "interval" or before in _TAKE_SPANS:
+                yield word.start, word.end + 1, literal(_with_units(word.text))
+
+
+def _with_units(span: str) -> str:
+    """PostgreSQL writes an interval as `1 day 01:30:00`, and so do some clients. The engine wants each unit named."""
+    if (found := _CLOCK.fullmatch(span)) is None:
+        return span
+    days, sign, *parts = found.groups(default="0")
+    units = zip(parts, ("hours", "minutes", "seconds"), strict=True)
+    return days + " ".join(f"{sign.strip('+')}{count} {unit}" for count, unit in units)
 
 
 def _check_lists(words: Sequence[Token], changes: Sequence[Change]) -> None:
@@ -230,6 +255,48 @@ def _from_unixtime(words: Sequence[Token], place: int, inside: _Bracket) -> list
     return [] if inside.commas else [(words[place].start, words[place].end + 1, "to_timestamp_seconds")]
 
 
+def _series(words: Sequence[Token], place: int, inside: _Bracket) -> list[Change]:
+    """The engine wants a type for each end of a series of times, and for its step."""
+    borders = [place + 1, *inside.commas, inside.end]
+    if len(inside.commas) != 2 or inside.end - place > _SERIES_WORDS_MAX:
+        return []
+    first, last, step = (words[before + 1 : behind] for before, behind in pairwise(borders))
+    found: list[Change] = []
+    for end, other in ((first, last), (last, first)):
+        if _is_text(end) and _DAY.match(end[0].text):
+            said = {word.text.lower() for word in other}
+            has_zone = "timestamp" not in said or "zone" in said  # both ends need one type, or one is read in UTC
+            found.append((end[0].start, end[0].start, " TIMESTAMPTZ " if has_zone else " TIMESTAMP "))
+    if _is_text(step) and not _BARE_NUMBER.fullmatch(step[0].text):
+        found.append((step[0].start, step[0].end + 1, f" INTERVAL {literal(_with_units(step[0].text))}"))
+    return found
+
+
+def _is_text(words: Sequence[Token]) -> bool:
+    return len(words) == 1 and words[0].token_type is TokenType.STRING
+
+
+def _named_series(words: Sequence[Token], brackets: dict[int, _Bracket]) -> Iterator[Change]:
+    """The column of `generate_series(1, 3) AS g` is `g` in PostgreSQL. A query that names `value` keeps that name."""
+    texts = [*(word.text.lower() for word in words), "", "", ""]
+    if "generate_series" not in texts or "value" in texts:
+        return
+    in_from = [False]  # for each open bracket
+    for at, word in enumerate(words):
+        if word.token_type is TokenType.L_PAREN:
+            in_from.append(False)
+        elif word.token_type is TokenType.R_PAREN and len(in_from) > 1:
+            in_from.pop()
+        elif word.token_type in (TokenType.SELECT, TokenType.FROM):
+            in_from[-1] = word.token_type is TokenType.FROM
+        elif texts[at] == "generate_series" and in_from[-1] and at + 1 in brackets and brackets[at + 1].end > 0:
+            has_as = texts[brackets[at + 1].end + 1] == "as"
+            named = brackets[at + 1].end + 1 + has_as
+            is_name = named < len(words) and (has_as or words[named].token_type in _ALIASES)
+            if is_name and texts[named + 1] != "(":
+                yield words[named].end + 1, words[named].end + 1, f" ({quoted(as_name(words[named]))})"
+
+
 def _to_char(words: Sequence[Token], place: int, inside: _Bracket) -> list[Change]:
     """`to_char(ts, 'YYYY-MM')` is `to_char(ts, '%Y-%m')`."""
     last = inside.end - (3 if words[inside.end - 2].token_type is TokenType.DCOLON else 1)  # before ::text
@@ -281,5 +348,5 @@ def _value(quoted: str, plain: str) -> str:
 
 _CHANGES: dict[str, Callable[[Sequence[Token], int, _Bracket], list[Change]]] = {
     "time_bucket": _bucket, "exists": _exists, "first": _by_time, "last": _by_time, "to_char": _to_char,
-    "any": _listed, "all": _listed, "from_unixtime": _from_unixtime,
+    "any": _listed, "all": _listed, "from_unixtime": _from_unixtime, "generate_series": _series,
 }  # fmt: skip

@@ -15,8 +15,8 @@ from metasrv_frontend.core.sql.inserts import found_to_batch
 from metasrv_frontend.core.sql.statements import InsertQuery
 from metasrv_frontend.core.sql.values import column_array
 from metasrv_frontend.query_engine.engine import QueryEngine
+from metasrv_frontend.query_engine.rewriting import for_the_engine
 from metasrv_frontend.query_engine.wire import Query
-from metasrv_frontend.selects import _with_exact_bounds
 
 TIME = Column("ts", "timestamp_ns", ColumnRole.TIME)
 
@@ -50,7 +50,7 @@ def test_a_decimal_is_compared_with_the_number_that_is_written() -> None:
         "CAST(d AS DOUBLE) / 3 > 0.1": [1, 2], "CAST(d AS DOUBLE) = 8.2": [1],
     }  # fmt: skip
     columns = ", ".join(f"{condition} AS c{n}" for n, condition in enumerate(right))
-    query = _with_exact_bounds(Query(f"SELECT {columns} FROM t", (table,), Session()))
+    query = for_the_engine(Query(f"SELECT {columns} FROM t", (table,), Session()))
     found = QueryEngine(1 << 26).run(query, {1: [[rows]]})
     for (condition, places), column in zip(right.items(), found.columns, strict=True):
         assert [n for n, holds in enumerate(column.to_pylist()) if holds] == places, condition

@@ -7,6 +7,7 @@ import pytest
 from groundwork.core.table import Column, ColumnRole, Schema, Table
 from metasrv_frontend.core.postgres.parameters import bound, literal
 from metasrv_frontend.core.postgres.rows import TEXT
+from metasrv_frontend.core.session import Session
 from metasrv_frontend.core.sql.errors import Unsupported
 from metasrv_frontend.core.sql.meanings import with_unique_names, with_usual_meanings
 from metasrv_frontend.core.sql.spellings import with_engine_names
@@ -53,6 +54,13 @@ def first_row(sql: str) -> list[Any]:
         (f"SELECT * FROM {Z} LEFT JOIN {A} USING (k)", [1, 2, None]),
         (f"SELECT coalesce(z.k, a.k) AS k FROM {Z} FULL JOIN {A} USING (k) ORDER BY k DESC", [3]),
         (f"SELECT n FROM {SORTED} LIMIT 1", [3]),
+        ("SELECT extract(epoch FROM INTERVAL '01:30'), extract(epoch FROM '-00:00:01.25'::interval)", [5_400, -1.25]),
+        ("SELECT extract(epoch FROM CAST('-1 days +02:00:01' AS interval)), '12:30'", [-79_199, "12:30"]),
+        ("SELECT extract(minute FROM time_bucket('00:15:00', TIMESTAMP '2024-07-03 00:20:00'))", [15]),
+        ("SELECT sum(g), max(day) FROM generate_series(1, 3) g, generate_series(4, 4) AS day", [6, 4]),
+        ("SELECT max(g.value) FROM generate_series(1, 3) g", [3]),
+        ("SELECT 1, generate_series(1, 2) g FROM generate_series(1, 1)", [1, [1, 2]]),
+        ("SELECT count(t) FROM generate_series(now() - INTERVAL '1 hour', now(), '00:30:00') t", [3]),
         (
             "WITH totals AS (SELECT 1 AS prewhere, 'with (' AS sample) SELECT t.prewhere, sample FROM totals t",
             [1, "with ("],
@@ -69,6 +77,21 @@ def first_row(sql: str) -> list[Any]:
 def test_the_answer_is_that_of_postgresql(sql: str, expected: list[Any]) -> None:
     """Lengths of time, days with hours, the present in a zone, outer joins by names, and the order of a subquery."""
     assert first_row(sql) == expected
+
+
+@pytest.mark.parametrize(
+    ("ends", "count"),
+    [
+        ("'2024-03-31', '2024-03-31 04:00:00'", 4),  # the clocks skip an hour
+        ("'2024-03-31'::timestamptz, '2024-03-31 04:00:00'", 4),
+        ("'2024-03-31'::timestamp, '2024-03-31 04:00:00'", 5),
+        ("'2024-03-31', TIMESTAMP WITH TIME ZONE '2024-03-31 04:00:00'", 4),
+        ("'2024-01-01T00:00:00+02', '2024-01-01T00:00:00Z'", 3),
+    ],
+)
+def test_both_ends_of_a_series_are_in_one_zone(ends: str, count: int) -> None:
+    text = with_engine_names(statements(f"SELECT t FROM generate_series({ends}, '1 hour') t")[0])
+    assert ask(text, Session(zone="Europe/Berlin")).num_rows == count
 
 
 def test_the_epoch_of_a_stored_time_costs_no_more() -> None:

@@ -17,8 +17,8 @@ from metasrv_frontend.core.sql.errors import Unsupported
 from metasrv_frontend.core.sql.scopes import Readable
 from metasrv_frontend.core.sql.text import statements
 from metasrv_frontend.query_engine.engine import QueryEngine
+from metasrv_frontend.query_engine.rewriting import for_the_engine
 from metasrv_frontend.query_engine.wire import Query, ViewText
-from metasrv_frontend.selects import _with_exact_bounds
 
 SCHEMA = Schema(1, (
     Column("h", "string", ColumnRole.TAG), Column("ts", "timestamp_ns", ColumnRole.TIME),
@@ -98,7 +98,7 @@ def rows(table: pa.Table) -> Counter[tuple[Any, ...]]:
 def outcome(sql: str) -> str:
     """Right, wrong or refused."""
     try:
-        query = _with_exact_bounds(Query(sql, TABLES, Session(), views=VIEWS))
+        query = for_the_engine(Query(sql, TABLES, Session(), views=VIEWS))
         ours = QueryEngine(1 << 26).run(query, {table.table_id: [[BATCHES[table.name]]] for table in TABLES})
     except (Unsupported, QueryFailed):
         return "refused"
@@ -179,7 +179,7 @@ def test_what_people_often_write_is_answered(condition: str) -> None:
 def test_a_refusal_says_what_is_in_the_way(condition: str, why: str) -> None:
     """P1: as the condition of a DELETE, such a subquery removed rows that it did not name."""
     with pytest.raises(Unsupported, match=f"{why}.* is not supported: write"):
-        _with_exact_bounds(Query(f"SELECT h, ts FROM t WHERE {condition}", TABLES, Session()))
+        for_the_engine(Query(f"SELECT h, ts FROM t WHERE {condition}", TABLES, Session()))
 
 
 @pytest.mark.parametrize(
@@ -230,6 +230,6 @@ def test_what_is_looked_at_has_a_limit(condition: str) -> None:
 def test_the_options_of_explain_are_no_part_of_its_query(options: str, runs: bool) -> None:
     """It explains the query that would run without it, also where both are in brackets."""
     sql = "(SELECT h FROM t WHERE v >= ALL (SELECT v FROM t))"
-    alone, explained = (_with_exact_bounds(Query(one, TABLES, Session())) for one in (sql, f"EXPLAIN {options} {sql}"))
+    alone, explained = (for_the_engine(Query(one, TABLES, Session())) for one in (sql, f"EXPLAIN {options} {sql}"))
     assert explained.sql == f"EXPLAIN {options} {alone.sql}"
     assert statements(explained.sql)[0].analyzes == runs

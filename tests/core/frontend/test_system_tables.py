@@ -39,6 +39,13 @@ def test_what_tools_ask() -> None:
     assert ask("SELECT col_description('cpu'::regclass, 3), current_schemas(false) IS NOT NULL") == [
         ("of one core", True)
     ]
+    like = r"SELECT nspname FROM pg_namespace WHERE nspname LIKE 'pg\_c%' OR nspname ILIKE ('o\_her')"
+    assert ask(like) == [("pg_catalog",)]  # JDBC escapes each underscore of a name
+    assert ask("SELECT * FROM unnest(current_schemas(true))") == [("pg_catalog",), ("public",)]  # as pgcli asks
+    assert ask("SELECT typname FROM pg_type WHERE oid::regtype = 'text'::regtype") == [("text",)]
+    assert ask("SELECT coalesce(proallargtypes::regtype[], proargtypes::regtype[]) FROM pg_proc WHERE false") == []
+    assert ask("SELECT * FROM pg_catalog.pg_available_extensions() ae(name, default_version, comment)") == []
+    assert ask("SELECT current_setting(s.name) FROM pg_settings s WHERE s.name = 'TimeZone'") == [("UTC",)]
     assert len(ask("SELECT c.oid, c.* FROM pg_class c WHERE c.relkind = 'r'")[0]) > 30
     for wrong in ("SELECT * FROM read_csv('/etc/passwd')", "DROP TABLE pg_class", "SELECT * FROM weather", "SELECT ("):
         with pytest.raises(QueryFailed):

@@ -1,0 +1,34 @@
+"""All that is written anew in a query before the engine gets it, in the order in which it is done."""
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from groundwork.core.table import Table
+from metasrv_frontend.core.postgres.expression_types import Relations
+from metasrv_frontend.core.postgres.quoted_numbers import with_plain_numbers
+from metasrv_frontend.core.session import UTC
+from metasrv_frontend.core.sql.decimal_bounds import with_exact_numbers
+from metasrv_frontend.core.sql.finer_bounds import with_exact_bounds
+from metasrv_frontend.core.sql.meanings import with_usual_meanings
+from metasrv_frontend.core.sql.scopes import Readable
+from metasrv_frontend.core.sql.typed_texts import with_typed_texts
+from metasrv_frontend.core.sql.zones import kinds_of_columns, with_days_as_written, with_times_of_the_zone
+from metasrv_frontend.query_engine.wire import Query
+
+
+def for_the_engine(query: Query, views: Sequence[Table] = ()) -> Query:
+    """The same query, as the engine gets it right. `views` has the columns of its views. Raises Unsupported."""
+    kinds = [] if query.session.zone == UTC else kinds_of_columns(query.tables, (view.sql for view in query.views))
+    readable = Readable(query.tables, query.session.database, query.views, query.system)
+    relations = Relations(query.tables, views, query.session)
+
+    def exact(sql: str) -> str:
+        sql = with_plain_numbers(sql, relations)
+        sql = with_typed_texts(sql, query.tables, bool(query.views))
+        sql = with_usual_meanings(sql, query.tables, readable)  # first: it makes a time of a day with hours added
+        sql = with_days_as_written(sql, query.tables, (view.sql for view in query.views))
+        sql = with_exact_numbers(with_exact_bounds(sql, query.tables), query.tables)
+        return sql if query.session.zone == UTC else with_times_of_the_zone(sql, kinds)
+
+    return replace(query, sql=exact(query.sql), views=tuple(view._replace(sql=exact(view.sql)) for view in query.views))

@@ -22,6 +22,13 @@ class Admission:
         self._departed = departed
         self._arrived = arrived  # an order came
         self._waiting = self._waiting_bytes = 0
+        self._is_over = False
+
+    def close(self) -> None:
+        """The incarnation is over: whoever waits is refused now."""
+        self._is_over = True
+        self._arrived.notify()
+        self._context.tables_changed.notify()
 
     def usable(self, region_id: int, epoch: int, able: Collection[RegionState] = TAKES_WRITES) -> Region | None:
         """The region, if it is in one of these states under this epoch, and the lease runs."""
@@ -50,6 +57,8 @@ class Admission:
 
         One alone may wait, however big it is.
         """
+        if self._is_over:
+            return False
         config = self._context.config
         bytes_max = config.memory_budget_bytes // WAITING_PART
         full = self._waiting_bytes > 0 and self._waiting_bytes + size > bytes_max

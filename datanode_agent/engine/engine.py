@@ -76,7 +76,7 @@ class Engine:
         """The parts of one incarnation."""
         context = self._context
         self._orders = OrderExecutor(context, self._regions, self._departed)
-        admission = Admission(context, self._regions, self._departed, self._orders.arrived)
+        admission = self._admission = Admission(context, self._regions, self._departed, self._orders.arrived)
         self._writer = Writer(context, admission, self._orders.flusher)
         self._upkeep = Upkeep(context, self._regions, self._orders.flusher, self._crashed, self._orders.file_lost)
         self._scanner = Scanner(context, admission, self._orders.file_lost, self._upkeep.freed_much)
@@ -139,7 +139,7 @@ class Engine:
         await self._orders.close()
         await self._upkeep.close()
         await self._orders.flusher.close()
-        self._orders.arrived.notify()
+        self._admission.close()
 
     # ---------------------------------------------------------------- orders
 

@@ -187,14 +187,21 @@ class Flusher:
         sparse = self._context.level >= SPARSE_LEVEL
         return Target(table.schema, region_id, name, epoch, level, oldest, expires_below, sparse)
 
-    async def widen(self, region: Region) -> None:
+    def widening(self, region: Region) -> "asyncio.Task[None]":
         """Commit a newer schema before the first entry in it: the store alone must be able to read the lane.
 
-        Raises Fenced (the region is closed already), NotOwned.
+        `region.changed` tells when it is there. The task raises Fenced (the region is closed already), NotOwned.
         """
         if region not in self._next_widening:
             self._next_widening[region] = self._start(self._widen(region))
-        await outcome_of(self._next_widening[region])
+            self._next_widening[region].add_done_callback(partial(self._tell_failure, region))
+        return self._next_widening[region]
+
+    def _tell_failure(self, region: Region, task: "asyncio.Task[None]") -> None:
+        """Writes do not wait for the task itself, so none of them would tell."""
+        if not task.cancelled() and (error := task.exception()) and not isinstance(error, Fenced | NotOwned):
+            log.error("schema_not_widened", region_id=region.region_id, exc_info=error)
+            self._context.failed("upkeep", f"region {region.region_id} did not get its new columns: {error!r}")
 
     async def _widen(self, region: Region) -> None:
         async with region.committing:

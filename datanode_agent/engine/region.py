@@ -144,6 +144,8 @@ class Region:
         require(len(mine) == 1, f"region {self.region_id} has {len(mine)} open stays, and an owner has exactly one")
         if self.manifest is None or self.manifest.ssts != manifest.ssts:
             self.files_version = manifest.version
+        if self.manifest is not None and self.manifest.schema.version < manifest.schema.version:
+            self.changed.notify()
         self.manifest, self._stay = manifest, mine[0]
         self.committed_ms = self.context.clock.now_ms()
 

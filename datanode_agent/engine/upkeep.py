@@ -23,9 +23,11 @@ from datanode_agent.engine.waiting import Changed
 from groundwork.core.errors import Damaged, Lost, NotFound, StoreError, StoreUnavailable
 from groundwork.runtime.clock import rest
 from groundwork.runtime.free_memory import give_back_memory
+from groundwork.runtime.outcomes import outcome_of
 
 log = structlog.get_logger()
 CONSIDER_REST = 20
+REGIONS_A_MS = 20  # of the least pause between two looks; a look takes a quarter of that pause, or less
 REST_TICKS = 2.5  # between two looks at what is due, while nobody uses this datanode
 LOOKS = 2  # within the time between two probes, whether somebody needs the next one
 PAUSE_MS_MAX = 1_000  # heartbeats count at most this much of a pause between two probes as waiting
@@ -58,7 +60,7 @@ class Upkeep:
         self._merges_put_off: dict[Region, float] = {}  # until when, since the store did not let them
         self._clearing: set[int] = set()  # apart: their flush may wait for the room that this makes
         self.trims = Trims(context, self.spawn)
-        self._nudged = Changed()
+        self._nudged, self._looked_ms = Changed(), -math.inf
         self.rests = False  # nobody has used it lately: it looks less often what is due
         self.probe_ok_ms = context.clock.now_ms()
         self.replay_ms = 0.0  # what a replay of this node's lanes would take, were it lost now
@@ -110,12 +112,14 @@ class Upkeep:
             await self._nudged.within(self._context.clock, wait_ms)
             began_ms = self._context.clock.now_ms()
             self.consider()
+            self._looked_ms = self._context.clock.now_ms()
             # With very many regions, looking at all of them must not become the main work.
-            wait_ms = max(self._context.config.tick_ms, CONSIDER_REST * (self._context.clock.now_ms() - began_ms))
+            wait_ms = max(self._context.config.tick_ms, CONSIDER_REST * (self._looked_ms - began_ms))
 
     def nudge(self) -> None:
-        """Do not wait for the next tick."""
-        self._nudged.notify()
+        """Do not wait for the next tick, unless the last look was a moment ago and there are many regions."""
+        if self._context.clock.now_ms() - self._looked_ms >= len(self._regions) // REGIONS_A_MS:
+            self._nudged.notify()
 
     def consider(self) -> None:
         """Start what is due now."""
@@ -180,7 +184,7 @@ class Upkeep:
     async def _clear(self, region: Region) -> None:
         with self._keeping(region, self._clearing):
             if await self._cleaned(region) and not region.committing.locked():
-                await self._flusher.widen(region)
+                await outcome_of(self._flusher.widening(region))
                 await self._flusher.expire(region)
 
     async def _cleaned(self, region: Region) -> bool:
@@ -221,7 +225,7 @@ class Upkeep:
             if reason == "expired":
                 await self._flusher.expire(region)
             elif reason == "ttl":
-                await self._flusher.widen(region)
+                await outcome_of(self._flusher.widening(region))
             elif reason == "clean":
                 await clean(region)
                 self._merge_soon(region)  # also soon after a takeover: the last owner may have been in the middle of it

@@ -1,7 +1,7 @@
 """A request with writes: each waits for its region and its schema, and is then appended (appending.py).
 
 A request may have a write for each of a thousand regions. These share one timer while they wait, and the writes to one
-lane share their appends. A write gets a task of its own only where its manifest has to get new columns first.
+lane share their appends.
 """
 
 import asyncio
@@ -16,10 +16,8 @@ from datanode_agent.core.memory import ENTRY_OVERHEAD_BYTES
 from datanode_agent.engine.admission import Admission
 from datanode_agent.engine.appending import Appender, Arrival, Ready
 from datanode_agent.engine.context import Context
-from datanode_agent.engine.flushing import Flusher, NotOwned
+from datanode_agent.engine.flushing import Flusher
 from datanode_agent.engine.lanes import OwnLane
-from datanode_agent.engine.manifests import Fenced
-from datanode_agent.engine.region import Region
 from datanode_agent.engine.waiting import Changed, Waits
 from groundwork.core.ids import table_of
 from groundwork.core.large_writes import Write
@@ -73,26 +71,17 @@ class Writer:
         is_known = 0 < write.schema_version <= region.manifest.schema.version
         return Ready(write, write.batch, region, region.lane, outcome) if is_known else None
 
-    async def widen_and_append(self, region: Region, pending: _Pending, arrival: Arrival) -> None:
-        """Give the manifest the columns of this write, and then append it."""
-        try:
-            await self._flusher.widen(region)
-        except (Fenced, NotOwned):
-            ready = None
-        else:
-            ready = self.ready(pending.write, pending.outcome)
-        if ready is None:
-            pending.outcome.CopyFrom(self.refusal(pending.write)[0])
-        else:
-            await self.appender.append([ready], arrival)
-
     def refusal(self, write: Write) -> tuple[pb.RegionOutcome, Changed | None]:
-        """Why a write is not ready, and what it may wait for."""
+        """Why a write is not ready, and what it may wait for. Where that is a new manifest, this begins it."""
         region = self.admission.usable(write.region_id, write.epoch)
         if region is None:
             return self.admission.refusal(write.region_id, write.epoch)
         refusal = pb.RegionOutcome(region_id=write.region_id, epoch=write.epoch, outcome=pb.UNKNOWN_SCHEMA)
         table_id = table_of(write.region_id)
+        if 0 < write.schema_version <= region.schema.version:
+            self._flusher.widening(region)
+            refusal.message = f"schema version {write.schema_version} of table {table_id} is not in the store yet"
+            return refusal, region.changed
         refusal.message = f"schema version {write.schema_version} of table {table_id} is not known here"
         return refusal, self.context.tables_changed if write.schema_version > region.schema.version else None
 
@@ -130,10 +119,6 @@ class _Request:
             write = pending.write
             if ready := self._writer.ready(write, pending.outcome):
                 by_lane.setdefault(ready.lane, []).append(ready)
-                continue
-            region = self._admission.usable(write.region_id, write.epoch)
-            if region is not None and 0 < write.schema_version <= region.schema.version:
-                self._begin(self._writer.widen_and_append(region, pending, self._arrival))
             else:
                 self._wait_or_refuse(pending)
         for of_lane in by_lane.values():

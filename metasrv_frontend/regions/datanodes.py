@@ -1,9 +1,9 @@
 """Channels to datanodes, and the writes to each: what waits for a node at the same moment travels in one request.
 
-A write that may have to wait there (its region is opening, or it was refused before) travels apart from the others, so
-that it does not hold their answers back. Many such writes share requests among themselves. A large batch travels alone,
-so that its datanode can read it in place. Everything is bounded: requests under way for each node, bytes and regions of
-one request.
+A write that may have to wait there (its region is opening or gets a new column, or it was refused before) travels apart
+from the others, so that it does not hold their answers back. Many such writes share requests among themselves. A large
+batch travels alone, so that its datanode can read it in place. Everything is bounded: requests under way for each node,
+bytes and regions of one request.
 """
 
 import asyncio
@@ -36,6 +36,7 @@ WAITING_MAX = 1_000  # writes under way to one node, for each of the queues `apa
 APART_FEW = 8  # up to so many writes that travel apart get a request each; more share requests
 APART_REGIONS_MAX = 100  # of such a request: it is answered while the regions of later ones are still opening
 ALIKE = 0.1  # writes share such a request only if their time limits differ by at most this fraction
+SCHEMAS_MAX = 100_000  # regions of one node of which it is remembered in which schema they were written
 DIAL_AGAIN_MS = 1_000  # at most so often while another datanode answers at an address
 Who = tuple[str, str, int]  # address, node id, incarnation
 
@@ -144,6 +145,8 @@ class _Link:
         self._tasks: set[asyncio.Task[None]] = set()
         self._pump_due = False
         self._sender, self._round = secrets.randbits(64), 0
+        self._timed_out = False  # a request of this round did, and may still arrive
+        self._schemas: dict[int, int] = {}  # by region: the newest version in which it has taken a write
         self.calls = 0  # under way, beside writes
         self.route = route  # the last that led here
 
@@ -169,6 +172,16 @@ class _Link:
         """Whether nothing waits here or is under way."""
         return not (self.is_calling or self.together.items or self.apart.items or self.alone.items)
 
+    def has_new_schema(self, piece: Piece) -> bool:
+        """Whether its region took older ones only. It then needs a new manifest, which may wait behind a flush."""
+        return self._schemas.get(piece.region_id, piece.schema_version) < piece.schema_version
+
+    def _note_schema(self, piece: Piece) -> None:
+        if self._schemas.get(piece.region_id, 0) < piece.schema_version:
+            if len(self._schemas) >= SCHEMAS_MAX:
+                self._schemas.clear()
+            self._schemas[piece.region_id] = piece.schema_version
+
     def submit(self, item: _Item, queue: _Queue) -> None:
         """Queue an item. It leaves after the callers that are ready now have queued theirs too."""
         queue.items.append(item)
@@ -184,7 +197,11 @@ class _Link:
 
     def _pump(self) -> None:
         self._pump_due = False
-        for queue in (self.alone, self.apart, self.together):
+        queues = self.alone, self.apart, self.together
+        if self._timed_out and not any(queue.requests for queue in queues):
+            # The connection may have broken since, and no call was there to notice.
+            self._round, self._timed_out = self._round + 1, False
+        for queue in queues:
             for items in queue.leaving():
                 task = asyncio.create_task(self._send(items, queue))
                 self._tasks.add(task)
@@ -198,6 +215,8 @@ class _Link:
             if queue.items:
                 self._pump()
         for item, answer in zip(items, answers, strict=True):
+            if answer is None:
+                self._note_schema(item.piece)
             if not item.answer.done():
                 item.answer.set_result(answer)
 
@@ -207,7 +226,9 @@ class _Link:
         try:
             reply = await self._write(_encoded(request, items), timeout=within_ms / 1000)
         except grpc.aio.AioRpcError as error:
-            if error.code() is not grpc.StatusCode.DEADLINE_EXCEEDED:
+            if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
+                self._timed_out = True  # a new round now would refuse the other requests on a slow line
+            else:
                 # Its connection broke, and it may still arrive, behind what is sent on the next one.
                 self._round = max(self._round, request.round + 1)
             refusal = unreachable(self.target.node_id, error)
@@ -249,8 +270,10 @@ class Datanodes:
             return item.answer
         if moves or route.phase is Phase.STOPPING or len(piece.batch) >= LARGE_BYTES:
             link.submit(item, link.alone)
+        elif retried or route.phase is not Phase.SERVING or link.has_new_schema(piece):
+            link.submit(item, link.apart)
         else:
-            link.submit(item, link.apart if retried or route.phase is not Phase.SERVING else link.together)
+            link.submit(item, link.together)
         return item.answer
 
     @contextmanager

@@ -160,7 +160,7 @@ async def test_no_slot_is_kept_for_the_manifest_of_other_work(bucket: Bucket, wo
     flusher, region = node.engine._orders.flusher, node.engine._regions[STUCK]
     node.tell(schema=V2)
     gate.operation = "create"
-    first = asyncio.create_task(flusher.compact(region) if work == "merge" else flusher.widen(region))
+    first = asyncio.create_task(flusher.compact(region)) if work == "merge" else flusher.widening(region)
     await node.until(region.committing.locked)
     waiting = asyncio.gather(first, _flush(node, STUCK))
     await node.until(region.flushing.locked)

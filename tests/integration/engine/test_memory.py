@@ -1,10 +1,13 @@
 """Back-pressure that ends: what was refused for want of memory makes room for itself."""
 
 import asyncio
+import cProfile
+import pstats
 
 import msgspec
 
 from datanode_agent.core.memory import MUCH_BYTES
+from datanode_agent.engine.upkeep import REGIONS_A_MS
 from groundwork.core.orders import OrderKind
 from groundwork.core.reports import Prepared, RegionFailed, Stopped
 from groundwork.core.table import Column, ColumnRole, Schema
@@ -239,4 +242,24 @@ async def test_free_memory_goes_back_when_nothing_is_flushed_any_more(bucket: Bu
     assert memory.emptied(), "it has been given back already"
     held.open.set()
     await flushing
+    await a.kill()
+
+
+async def test_writes_under_pressure_do_not_each_look_at_all_regions(bucket: Bucket) -> None:
+    """While flushes were slow, each request began a look at what is due."""
+    count, hold = 20 * REGIONS_A_MS, Hold(".parquet")
+    config = msgspec.structs.replace(QUIET, memory_budget_bytes=1 << 20)
+    a = await Node(bucket, "a", 1, config, gate=hold).start()
+    a.tell(*(order(OrderKind.OPEN, 1, R + number) for number in range(count)), regions=count)
+    await a.until(lambda: a.engine.serving() == count)
+    await a.put(1, [("h" * 800_000, 1, 1.0)])
+    await hold.reached.wait()
+    began_ms = a.clock.now_ms()
+    with cProfile.Profile() as profile:
+        for number in range(100):
+            await a.put(1, [("h", number, 1.0)], R + 1)
+            await asyncio.sleep(0.001)
+    looks = pstats.Stats(profile).get_stats_profile().func_profiles["consider"].ncalls
+    assert int(looks) <= 1 + (a.clock.now_ms() - began_ms) / 20 < 50
+    hold.open.set()
     await a.kill()

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 
 import grpc
@@ -24,7 +25,7 @@ from metasrv_frontend.core.outcomes import Then
 from metasrv_frontend.core.pushdown import Read, everything_of
 from metasrv_frontend.core.rows import Piece
 from metasrv_frontend.metrics import Metrics
-from metasrv_frontend.regions.datanodes import Datanodes
+from metasrv_frontend.regions.datanodes import TOGETHER_MAX, Datanodes
 from metasrv_frontend.regions.owners import Owners
 from metasrv_frontend.regions.route_waits import RouteWaits
 from metasrv_frontend.regions.scanner import RegionReader
@@ -151,3 +152,55 @@ async def test_p5_a_frontend_that_has_forgotten_its_rounds_writes_again() -> Non
     await nodes.stop()
     await server.stop(0)
     assert [answer and answer.code for answer in answers] == ["UNKNOWN_OUTCOME", None]
+
+
+class HoldsSome(datanode_pb2_grpc.DatanodeServicer):
+    """A datanode that never answers a request with a write of the second schema."""
+
+    def __init__(self) -> None:
+        self.heard: list[datanode_pb2.WriteRequest] = []
+        self.holds = asyncio.Semaphore(0)
+
+    async def Write(self, request: datanode_pb2.WriteRequest, context: Context) -> datanode_pb2.WriteReply:
+        """Done, or no answer."""
+        self.heard.append(request)
+        if any(write.schema_version == 2 for write in request.writes):
+            self.holds.release()
+            await asyncio.Event().wait()
+        done = [datanode_pb2.RegionOutcome(region_id=w.region_id, outcome=datanode_pb2.DONE) for w in request.writes]
+        return datanode_pb2.WriteReply(outcomes=done)
+
+
+@asynccontextmanager
+async def holding_some() -> AsyncIterator[tuple[HoldsSome, Datanodes, Route]]:
+    """Such a datanode, which has taken a write of the first schema."""
+    node, server = HoldsSome(), aio_server()
+    datanode_pb2_grpc.add_DatanodeServicer_to_server(node, server)
+    address = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
+    await server.start()
+    nodes, route = Datanodes(CLUSTER_ID, None), Route(R, "dn-1", 1, address, 1, Phase.SERVING, "")
+    assert await nodes.write(route, Piece(R, 1, 1, b"rows"), 20_000, retried=False) is None
+    yield node, nodes, route
+    await nodes.stop()
+    await server.stop(0)
+
+
+async def test_p1_a_request_that_timed_out_is_late_once_no_other_is_under_way() -> None:
+    """P1: its connection may break while no call is there to notice, and the network may still bring it."""
+    async with holding_some() as (node, nodes, route):
+        late = await nodes.write(route, Piece(R, 1, 2, b"rows"), 200, retried=False)
+        assert late is not None
+        assert late.code == "NO_ANSWER"
+        assert await nodes.write(route, Piece(R, 1, 1, b"rows"), 20_000, retried=True) is None
+        assert [request.round for request in node.heard if request.writes[0].schema_version == 1] == [0, 1]
+
+
+async def test_writes_that_wait_for_a_new_column_leave_room_for_others() -> None:
+    """Their manifest may wait for a slow flush. They took all requests of their datanode, until their time was over."""
+    async with holding_some() as (node, nodes, route):
+        held = []
+        for _ in range(TOGETHER_MAX):
+            held.append(nodes.write(route, Piece(R, 1, 2, b"rows"), 20_000, retried=False))
+            await node.holds.acquire()
+        assert await nodes.write(route, Piece(R + 1, 1, 1, b"rows"), 20_000, retried=False) is None
+        assert not any(write.done() for write in held)

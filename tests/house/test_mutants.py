@@ -8,6 +8,7 @@ from functools import cache
 from tests.mutants.mutant import ROOT, Mutant, load
 
 MUTANTS = load()
+_NEEDS = re.compile(r'^pytestmark = (?:.*\n +)*?.*skipif\("(\w+)" not in ASKED_FOR', re.MULTILINE)
 
 
 def test_there_are_enough() -> None:
@@ -19,6 +20,19 @@ def test_there_are_enough() -> None:
 def test_every_planted_defect_can_be_planted() -> None:
     """Each fragment is in its file exactly once, changes something, and leaves Python that compiles; catchers exist."""
     assert [f"{mutant.name}: {why}" for mutant in MUTANTS for why in _rotten(mutant)] == []
+
+
+def test_a_defect_names_the_service_that_its_tests_need() -> None:
+    """Else they are skipped, and it survives each run that has no such service."""
+    needed = ((mutant, {_service_of(test.partition("::")[0]) for test in mutant.by}) for mutant in MUTANTS)
+    assert [mutant.name for mutant, services in needed if not services & {"", mutant.service}] == []
+
+
+@cache
+def _service_of(path: str) -> str:
+    """Without which all tests of this file are skipped; "" where there is none."""
+    found = _NEEDS.search((ROOT / path).read_text()) if path.endswith(".py") else None
+    return found[1] if found else ""
 
 
 def _rotten(mutant: Mutant) -> Iterator[str]:

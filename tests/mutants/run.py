@@ -15,8 +15,10 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
+from queue import SimpleQueue
 from typing import NamedTuple
 
 from tests.effort import TIMED_OUT
@@ -27,6 +29,7 @@ TEST_S, RUN_S, SEEDS = 30, 120, 500
 SLOWER = 3  # a test hangs where it takes so many times as long as without the defect
 _CAUGHT, _PASSED, _WRONG = "caught", "survived", "wrong"
 _FAILED = re.compile(r"^(?:FAILED|ERROR) (tests/.+?)(?: - .*)?$", re.MULTILINE)
+_SKIPPED = re.compile(r"^SKIPPED ", re.MULTILINE)
 
 
 class Verdict(NamedTuple):
@@ -113,7 +116,7 @@ def ask_tests(root: Path, mutant: Mutant, test_s: int = TEST_S, run_s: float = R
         code, output = ask(root, pytest_of(mutant.by, test_s), run_s)
     failed = _FAILED.search(output)
     if code == 0:
-        return _PASSED, ""
+        return _PASSED, "some of its tests were skipped here" if _SKIPPED.search(output) else ""
     if code is not None and not (code == 1 and failed):
         return _WRONG, output[-2000:]
     if failed and code is not None and TIMED_OUT not in output:
@@ -149,6 +152,23 @@ def check_unchanged(root: Path, mutants: list[Mutant]) -> str:
     return "" if code == 0 else "\n".join(_FAILED.findall(output)) or output[-4000:]
 
 
+def judged(mutants: list[Mutant], roots: list[Path], seeds: int, only_seeds: bool) -> Iterator[Verdict]:
+    """In their order. Each copy of the tree has one defect at a time."""
+    free = SimpleQueue[Path]()
+    for root in roots:
+        free.put(root)
+
+    def in_a_free_copy(mutant: Mutant) -> Verdict:
+        root = free.get()
+        try:
+            return judge(root, mutant, seeds, only_seeds)
+        finally:
+            free.put(root)
+
+    with ThreadPoolExecutor(len(roots)) as threads:
+        yield from threads.map(in_a_free_copy, mutants)
+
+
 def main() -> None:
     """The command."""
     parser = argparse.ArgumentParser(prog="python -m tests.mutants.run")
@@ -158,6 +178,7 @@ def main() -> None:
     parser.add_argument("--seeds", type=int, default=SEEDS, help="of the simulator, where no test fails")
     parser.add_argument("--only-seeds", action="store_true", help="ask the simulator instead of the tests")
     parser.add_argument("--no-baseline", action="store_true", help="trust that the tests pass on the unchanged tree")
+    parser.add_argument("--jobs", type=int, default=max(1, len(os.sched_getaffinity(0)) - 1), help="defects at once")
     options = parser.parse_args()
     mutants = [m for m in load() if not options.names or any(n == m.area or n in m.name for n in options.names)]
     for service in sorted({m.service for m in mutants if m.service} - set(ASKED_FOR)):
@@ -169,16 +190,16 @@ def main() -> None:
         parser.error(f"no planted defect and no area is called {' or '.join(options.names)}: see tests/mutants/planted")
     began = time.monotonic()
     with tempfile.TemporaryDirectory(prefix="mutants-") as folder:
-        root = Path(folder)
-        copy_tree(root)
-        wrong = "" if options.no_baseline else check_unchanged(root, mutants)
+        roots = [Path(folder, str(number)) for number in range(min(max(1, options.jobs), len(mutants)))]
+        for root in roots:
+            copy_tree(root)
+        wrong = "" if options.no_baseline else check_unchanged(roots[0], mutants)
         if wrong:
             sys.exit(f"the tests do not pass on the unchanged tree, so nothing can be proved:\n{wrong}")
         verdicts = []
-        for mutant in mutants:
-            verdicts.append(judge(root, mutant, options.seeds, options.only_seeds))
-            last = verdicts[-1]
-            print(f"{last.how:8} {last.took_s:5.1f} s  {mutant.name}: {last.by}", flush=True)
+        for one in judged(mutants, roots, options.seeds, options.only_seeds):
+            verdicts.append(one)
+            print(f"{one.how:8} {one.took_s:5.1f} s  {one.mutant.name}: {one.by}", flush=True)
     caught = sum(v.how == _CAUGHT for v in verdicts)
     print(f"\n{caught} of {len(verdicts)} caught in {time.monotonic() - began:.0f} s")
     sys.exit(0 if caught == len(verdicts) else 1)

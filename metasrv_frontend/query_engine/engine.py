@@ -42,6 +42,12 @@ from metasrv_frontend.query_engine.wire import Answer, Query, Question, Wire
 _NO_TABLE = re.compile(r"table '(?:greptime\.|stored\.)?(.+?)\.(.+)' not found")
 _IN_STORED = re.compile(rf"(?<=[ ']){STORED}\.(?=[^ ]+\.[^ ]+\.)")  # before a column's name: people do not write it
 _NO_COLUMN = re.compile(r"No field named")
+# For what PostgreSQL answers and the engine refuses in words of its own: what to write instead.
+_ADVICE = {
+    r"Interval\(MonthDayNano\) [*/] ": "an interval cannot be multiplied or divided: write (n || ' minutes')::interval",
+    r"OuterReferenceColumn": "write a join, or DISTINCT ON (host) ... ORDER BY host, ts DESC for the newest rows",
+    r"Timestamp\([^()]*\)(?: [+-]|,) Utf8": "give the text its type, as in INTERVAL '1 hour' or TIMESTAMP '2024-01-01'",
+}  # fmt: skip
 # A sort goes to the disk by batches, and needs memory for several: a batch has a row for so many bytes of the pool.
 BYTES_A_ROW, BATCH_ROWS_MIN, BATCH_ROWS_MAX = 128 << 10, 1_024, 8_192
 Bytes = bytes | pa.Buffer
@@ -255,7 +261,8 @@ def _typed(error: BaseException, session: Session) -> QueryFailed:
         text = "the query needs more than query_bytes_max in memory and query_disk_bytes_max on the disk: narrow it"
     elif "not supported" in text or "during planning" in text or "type_coercion" in text:
         code = Code.PLAN_QUERY
-    return QueryFailed(code, text)
+    advice = [said for words, said in _ADVICE.items() if re.search(words, text)]
+    return QueryFailed(code, "; ".join([text, *advice]))
 
 
 def main() -> None:

@@ -55,6 +55,7 @@ _BY_OID = {kind.oid: kind for kind in TYPES}
 # ADBC knows a type by the name of this function, and Npgsql a list.
 _PARTED = ("date", "time", "timestamp", "timestamptz", "interval", "numeric", "json")
 _RECEIVERS = [*(f"{kind.name}{'_' * (kind.name in _PARTED)}recv" for kind in TYPES), "array_recv"]
+_DIGITS_OF_SECONDS = {"timestamp_s": 0, "timestamp_ms": 3, "timestamp_us": 6, "timestamp_ns": 6}  # as clients get them
 
 
 def _layout() -> dict[str, list[tuple[str, str]]]:
@@ -248,6 +249,7 @@ def _columns(tables: Iterable[Table]) -> list[tuple[Table, int, Column, Type]]:
 def _information(tables: Sequence[Table], views: Sequence[ListedView], database: str) -> dict[str, Columns]:
     shown = [view.table for view in views]
     columns = _columns([*tables, *shown])
+    decimals = [decimal_digits(column.type) for _, _, column, _ in columns]
     keys = [(info, place, info.schema.columns[n - 1].name) for info in tables for place, n in enumerate(_key(info), 1)]
     return {
         "information_schema.tables": {
@@ -268,6 +270,10 @@ def _information(tables: Sequence[Table], views: Sequence[ListedView], database:
             "ordinal_position": [n for _, n, _, _ in columns],
             "is_nullable": ["NO" if _is_not_null(column) else "YES" for _, _, column, _ in columns],
             "column_default": [column.default or None for _, _, column, _ in columns],
+            "numeric_precision": [digits[0] if digits else None for digits in decimals],
+            "numeric_scale": [digits[1] if digits else None for digits in decimals],
+            "datetime_precision": [_DIGITS_OF_SECONDS.get(column.type) for _, _, column, _ in columns],
+            "character_maximum_length": None, "character_octet_length": None, "numeric_precision_radix": None,
             "data_type": [kind.title for _, _, _, kind in columns],
             "udt_catalog": database, "udt_schema": "pg_catalog", "udt_name": [kind.name for _, _, _, kind in columns],
             "is_identity": "NO", "is_generated": "NEVER", "is_updatable": "YES",

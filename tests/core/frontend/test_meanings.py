@@ -7,6 +7,7 @@ import pytest
 from groundwork.core.table import Column, ColumnRole, Schema, Table
 from metasrv_frontend.core.postgres.parameters import bound, literal
 from metasrv_frontend.core.postgres.rows import TEXT
+from metasrv_frontend.core.results import QueryFailed
 from metasrv_frontend.core.session import Session
 from metasrv_frontend.core.sql.errors import Unsupported
 from metasrv_frontend.core.sql.meanings import with_unique_names, with_usual_meanings
@@ -132,6 +133,20 @@ def test_the_epoch_of_a_stored_time_costs_no_more() -> None:
 def test_what_would_be_answered_wrongly_is_refused(sql: str) -> None:
     """With what to write instead."""
     with pytest.raises(Unsupported, match=r"is not supported.*: (write|leave|say)"):
+        first_row(sql)
+
+
+@pytest.mark.parametrize(
+    ("sql", "advice"),
+    [
+        ("SELECT 2 * INTERVAL '1 hour'", "::interval"),
+        ("SELECT now() + '1 hour'", "INTERVAL '1 hour'"),
+        ("SELECT coalesce(now(), '2024-01-01')", "TIMESTAMP '2024-01-01'"),
+        (f"SELECT * FROM {Z}, LATERAL (SELECT y FROM {A} WHERE a.k = z.k ORDER BY y LIMIT 1) AS l", "DISTINCT ON"),
+    ],
+)
+def test_what_the_engine_refuses_says_what_to_write(sql: str, advice: str) -> None:
+    with pytest.raises(QueryFailed, match=advice):
         first_row(sql)
 
 

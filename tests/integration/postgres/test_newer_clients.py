@@ -29,10 +29,13 @@ async def test_values_without_types_and_the_names_of_casts(tmp_path: Path) -> No
 @pytest.mark.slow
 async def test_tools_see_what_is_not_null_and_the_query_of_a_view(tmp_path: Path) -> None:
     async with connected(tmp_path) as (_, client, _):
-        await client.execute("CREATE TABLE t (ts TIMESTAMP TIME INDEX, n INT NOT NULL DEFAULT 0, v INT)")
+        await client.execute("CREATE TABLE t (ts TIMESTAMP TIME INDEX, n INT NOT NULL DEFAULT 0, v DECIMAL(9, 2))")
         await client.execute("CREATE VIEW busy AS SELECT n FROM t")
         columns = "SELECT attnotnull FROM pg_attribute WHERE attrelid = 't'::regclass ORDER BY attnum"
         assert await rows(client, columns) == [(True,), (True,), (False,)]
+        told = "SELECT column_default, numeric_precision, numeric_scale, datetime_precision"
+        told += " FROM information_schema.columns WHERE table_name = 't' ORDER BY ordinal_position"
+        assert await rows(client, told) == [(None, None, None, 3), ("0", None, None, None), (None, 9, 2, None)]
         [(text,)] = await rows(client, "SELECT pg_catalog.pg_get_viewdef('busy'::regclass, true)")
         assert str(text).startswith("SELECT n FROM")
 

@@ -1,4 +1,4 @@
-"""Large bodies are in two sites before they get a name. Whatever a site lacks it copies, and what has no name goes.
+"""Large bodies are in two sites before they get a name. Whatever a site lacks it copies.
 
 A site without room beyond its reserve takes no large body, and puts off copying those that it lacks. It still heals.
 """
@@ -26,7 +26,6 @@ from sitestore.agreement import Agreement
 from sitestore.arriving import Arriving
 from sitestore.bodies import Bodies
 from sitestore.core.body import PIECE_BYTES, Body, check_file, file_name
-from sitestore.core.commands import RaiseFloor
 from sitestore.machine import Machine
 from sitestore.pace import Pace
 from sitestore.second_look import SecondLook
@@ -34,7 +33,6 @@ from sitestore.sources import Sources
 
 log = structlog.get_logger()
 COPIES_MIN = 2
-SWEEP_S = 600.0  # a put that takes longer than this may be refused: 256 MiB may take as long as that
 RETRY_S, WARN_S = 1.0, 60.0
 STALLED_S = 0.5  # the witness stands in for a site that has taken no piece for so long
 PATIENCE_S = 0.25  # a reader waits so long for one site, before the other one is asked, too
@@ -79,7 +77,7 @@ class Copies:
         self._sending: set[asyncio.Task[None]] = set()
         self._puts = asyncio.Semaphore(PUTS_AT_ONCE)
         self._stalled = False  # the other site of a pair was, and has taken no body since
-        self._last_round, self._warn_at_s = 0, 0.0
+        self._warn_at_s = 0.0
         self._damaged: set[Body] = set()
         self._put_off: set[Body] = set()  # those that this site lacks, and had no room for
         self._sources, self._links = Sources(sites), {site: Link(between_sites=True) for site in sites}
@@ -107,26 +105,33 @@ class Copies:
         sending = self._begin_to_send(self._sites.keys() - witness, file, arriving)
         try:
             arriving.body = body = await self.keep(file, arriving.passed_on(pieces))
+            arriving.news.set()
+            await self._second_copy(file, arriving, sending)
         except BaseException:
             for task in sending:
                 task.cancel()
+            if arriving.body is not None:
+                self._bodies.drop_file(file)  # nobody will name it, and without a majority nothing is swept
             raise
-        arriving.news.set()
+        return body
+
+    async def _second_copy(self, file: str, arriving: Arriving, sending: "set[asyncio.Task[None]]") -> None:
+        """Return when another site has it. What is sent to the witness is added to `sending`."""
         failed: list[str] = []
-        spare = self._sites.keys() & witness
+        spare = self._sites.keys() & {self._witness}
         while spare and not self._stalled and not all(task.done() for task in sending):
             taken = arriving.taken  # a host without power refuses nothing
             done, _ = await asyncio.wait(sending, timeout=STALLED_S)
             self._stalled |= not done and taken == arriving.taken
         is_taken = any(task.done() and task.exception() is None for task in sending)
         standing_in = self._begin_to_send(set() if is_taken else spare, file, arriving)
-        if is_taken or await _any_done(sending | standing_in, failed):
+        sending |= standing_in
+        if is_taken or await _any_done(sending, failed):
             for task in standing_in:
                 task.cancel()  # what comes after the witness has given this body up would stay there
             for task in sending if len(self._sending) > SENDS_MAX else ():
                 task.cancel()
-            return body
-        self._bodies.drop_file(file)  # nobody will name it, and without a majority nothing is swept
+            return
         raise StoreUnavailable(f"no other site took a copy of the body, and two must have it: {'; '.join(failed)}")
 
     def _begin_to_send(self, sites: Set[str], file: str, arriving: Arriving) -> "set[asyncio.Task[None]]":
@@ -376,22 +381,3 @@ class Copies:
                 if self._machine.names.find(key) == body and key not in self._machine.unseen:
                     with contextlib.suppress(StoreUnavailable):  # it is looked for from now on
                         await self.piece(key, body, number)
-
-    async def sweep(self) -> None:
-        """Delete large bodies that have no name. For ever."""
-        while True:
-            await asyncio.sleep(SWEEP_S)
-            await self.sweep_once()
-
-    async def sweep_once(self) -> None:
-        """One round. First it is agreed that what was begun before the last round will never get a name."""
-        if self._consensus.leadership().is_leader:
-            if self._last_round:
-                try:
-                    await self._agreement.commit(RaiseFloor(self._last_round))
-                except StoreUnavailable as error:
-                    log.info("floor_not_raised", reason=str(error))
-            self._last_round = self._machine.names.revision
-        for file in await self._workers.run(self._bodies.files):
-            if self._machine.names.may_be_swept(file):
-                self._bodies.drop_file(file)

@@ -13,6 +13,7 @@ from sitestore.core.body import INLINE_BYTES, SEGMENT_BYTES, Body
 from sitestore.core.commands import Command, Create, Outcome
 from sitestore.core.names import Names
 
+GIVEN_UP_MAX = 20_000  # bodies at one look: after each start, a witness goes through all names
 NEW_FILES_MAX = 1_000  # some of them never get a name
 BODIES_FULL = "the disk of its folder bodies is full; enlarge that disk, or replace this store"
 
@@ -170,7 +171,9 @@ class Machine(StateMachine):
         `but_for_lost` says that they count some as lost. Any body here may be one of those, so each is asked about.
         """
         gone = []
-        while self.for_a_time and next(iter(self.for_a_time.values()))[0] <= revision:
+        for _ in range(min(len(self.for_a_time), GIVEN_UP_MAX)):
+            if next(iter(self.for_a_time.values()))[0] > revision:
+                break
             key, (_, body) = self.for_a_time.popitem(last=False)
             if body.file or but_for_lost:
                 self.unchecked[key] = body

@@ -30,6 +30,7 @@ from sitestore.neighbours import Neighbours
 from sitestore.own_name import OwnName
 from sitestore.slow_leader import SlowLeader
 from sitestore.spot_check import SpotCheck
+from sitestore.sweeping import Sweeper
 from sitestore.witness import Witness
 
 log = structlog.get_logger()
@@ -82,6 +83,7 @@ class Service:
         )
         complete = self._neighbours.complete
         self._witness = Witness(self._machine, self._bodies, self._workers, sites, complete, self._group_id)
+        self._sweeper = Sweeper(self._machine, self._bodies, self._workers, agreement, self._raft)
         self._spot_check = SpotCheck(self._machine, self._bodies, self._workers)
         self._own_name = OwnName(config, self._process, operators.values())
         self._slow_leader = SlowLeader(config.node_id, self._raft, self._machine, agreement, operators)
@@ -106,7 +108,7 @@ class Service:
         await self._server.start()
         await self._http.start()
         endless = (
-            self._copies.fill(), self._copies.sweep(), self._copies.verify(), self._neighbours.watch(),
+            self._copies.fill(), self._sweeper.run(), self._copies.verify(), self._neighbours.watch(),
             self._own_name.watch(), self._copies.look_for_lost(), self._witness.run(), self._spot_check.run(),
             self._slow_leader.watch(),
         )  # fmt: skip

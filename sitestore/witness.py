@@ -51,8 +51,10 @@ class Witness:
         self._put_off = {key: when for key, when in self._put_off.items() if key in unchecked}
         for key, body in list(unchecked.items()) if self._complete() else ():
             until_s, waited_s = self._put_off.get(key, (0.0, 0.0))
-            if now_s() < until_s or unchecked.get(key) != body or not self._complete():
+            if now_s() < until_s or unchecked.get(key) != body:
                 continue
+            if not self._complete():
+                return  # for now no file may go, and to look at each would stop the loop
             if not await self._may_go(key, body):
                 self._put_off[key] = now_s() + waited_s, min(2 * waited_s + RETRY_S, RETRY_S_MAX)
             elif self._complete() and unchecked.get(key) == body:  # a site may have been lost meanwhile

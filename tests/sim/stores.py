@@ -136,7 +136,7 @@ class StoreHost(ReplicaHost):
         """As it does by itself, and far more often."""
         while True:
             await asyncio.sleep(self.chance.uniform(0.5, 1.5) * self.world.sizes.sweep_s)
-            await service._copies.sweep_once()
+            await service._sweeper.sweep_once()
 
     def status(self) -> pb.StatusReply | None:
         """What it says of itself, as `metactl stores` asks for it; None where it does not answer."""

@@ -19,10 +19,11 @@ from groundwork.runtime.rpc import aio_channel
 from groundwork.runtime.workers import ThreadWorkers
 from sitestore.api import Sites
 from sitestore.bodies import SYNC_BYTES, Bodies
-from sitestore.copies import DEADLINE_S, SWEEP_S, Copies
+from sitestore.copies import DEADLINE_S, Copies
 from sitestore.core.body import BLOCK_BYTES, PIECE_BYTES, SEGMENT_BYTES, Body, checksum, file_name
 from sitestore.core.commands import Create, Delete, Name, encode
 from sitestore.machine import Machine
+from sitestore.sweeping import SWEEP_S
 from tests.ports import free_ports
 from tests.sim.raft.crashing_disk import CrashingDisk
 

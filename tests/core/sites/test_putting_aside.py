@@ -142,3 +142,15 @@ def test_files_that_are_on_their_way_count_as_written(tmp_path: Path) -> None:
         pass
     assert bodies.has_room(1_000) and not bodies.has_room(1_001)
     bodies.close()
+
+
+async def test_a_put_that_is_given_up_leaves_no_sends_and_no_file(tmp_path: Path) -> None:
+    """They went on outside all limits, beside the next attempt, on a line that was too slow for one."""
+    async with Three(tmp_path).running() as three:
+        await three.servers["store-3"].stop(None)
+        putting = asyncio.create_task(three.put(PIECES))
+        await until(lambda: bool(three.bodies["store-1"].files()) and not three.copies._arriving, "it is written here")
+        putting.cancel()
+        await asyncio.wait([putting])
+        assert all(task.cancelling() for task in three.copies._sending)
+        await until(lambda: not three.bodies["store-1"].files(), "the file has gone")

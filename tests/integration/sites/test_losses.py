@@ -138,7 +138,7 @@ def test_a_site_that_was_away_beyond_the_log_catches_up(tmp_path: Path) -> None:
             """The space that is taken after one more sweep."""
             for store in stores.running.values():
                 await insist(store._copies._agreement.caught_up)  # else it may not have heard of the last floor
-                await store._copies.sweep_once()
+                await store._sweeper.sweep_once()
             returned._bodies.sync().result()  # it has done all that it was told before
             bodies = tmp_path / "store-3" / "bodies"
             return sum(path.stat().st_blocks * 512 for path in bodies.rglob("*") if path.is_file())

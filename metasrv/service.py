@@ -160,7 +160,7 @@ class Service:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        self._faces.close_streams()
+        await self._faces.stop()
         await self.consensus.stop()
         await self._server.stop(0.1)
         await self._http.stop()

@@ -58,7 +58,7 @@ class Access(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """
 
     readers: tuple[str, ...] = (role_name("reader"),)  # may look, and change nothing
-    operators: tuple[str, ...] = (role_name("operator"),)  # may also move regions, pause, and take backups
+    operators: tuple[str, ...] = (role_name("operator"),)  # may also move regions, pause, use `set`, and take backups
     # Names that may ask for everything that `metactl` can, also for what cannot be undone.
     administrators: tuple[str, ...] = (role_name("administrator"),)
     frontends: tuple[str, ...] = (role_name("frontend"),)  # may do what SQL can: with tables, rows and regions

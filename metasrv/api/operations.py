@@ -32,6 +32,7 @@ from metasrv.core.commands import (
     Plan,
     Request,
     ResumeRequest,
+    Undrain,
     cut,
     read_request,
 )
@@ -74,6 +75,10 @@ class Admin(AdminServicer):
     def denied(self, request: admin_pb2.OperateRequest, context: Any, error: MetasrvError) -> None:
         """Somebody asked for a change, and his certificate does not allow it."""
         self._refusals.note(request, who_asks(request.who, context, self._peers.addresses), error)
+
+    async def stop(self) -> None:
+        """End what goes on in the background."""
+        await self._refusals.stop()
 
     async def Procedures(self, request: admin_pb2.ProceduresRequest, context: Any) -> admin_pb2.ProceduresReply:
         """Those in flight, and on request those that ended."""
@@ -160,7 +165,8 @@ class Admin(AdminServicer):
                 shown = plan_to_wire(plan, committed=False)
                 if not (plan.command or plan.transfer_to):
                     return shown  # the next plan may have something to do, about which nobody was asked
-                await self._veto.ask(request, shown.summary)
+                if not (isinstance(plan.command, Undrain) and self._machine.state.lost):  # a failover may wait for it
+                    await self._veto.ask(request, shown.summary)
         acts = asked.is_act and not request.dry_run
         async with self._one_act if acts else nullcontext():  # so that each plan knows of the act before it
             if done := self._repeated(request, asked):

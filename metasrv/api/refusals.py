@@ -7,11 +7,12 @@ kept; the log of the replica that was asked has them all.
 import asyncio
 import hashlib
 from collections import deque
+from itertools import count
 
 import msgspec
 import structlog
 
-from groundwork.core.errors import MetasrvError
+from groundwork.core.errors import MetasrvError, NotLeader, Unknown
 from groundwork.protos.metasrv.v1 import admin_pb2, types_pb2
 from groundwork.protos.metasrv.v1.admin_pb2_grpc import AdminStub
 from metasrv.api.parts import Parts
@@ -21,6 +22,7 @@ from metasrv.core.commands import NoteRefusalRequest, cut
 log = structlog.get_logger()
 A_MINUTE_MAX = 20
 NAME_CHARS_MAX = 100
+TRIES, AGAIN_MS = 15, 1_000  # so long a refusal waits for a leader
 
 
 class Refusals:
@@ -59,7 +61,19 @@ class Refusals:
         request = admin_pb2.OperateRequest(
             sender=self._sender, name="note-refusal", body=body, who=who, request_id=mark
         )
-        try:
-            await self._forwarder.run(request, None, here, lambda c: AdminStub(c).Operate)
-        except MetasrvError as error:
-            log.warning("refusal_not_noted", name=refused.name, who=who, reason=str(error), means="only logs have it")
+        for tried in count(1):
+            try:
+                await self._forwarder.run(request, None, here, lambda c: AdminStub(c).Operate)
+            except MetasrvError as error:
+                if tried < TRIES and isinstance(error, NotLeader | Unknown):
+                    await self._clock.sleep(AGAIN_MS)
+                    continue
+                why = str(error)
+                log.warning("refusal_not_noted", name=refused.name, who=who, reason=why, means="only logs have it")
+            return
+
+    async def stop(self) -> None:
+        """Give up those that are not noted yet. The log has them."""
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)

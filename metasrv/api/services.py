@@ -51,9 +51,10 @@ class Services:
         add_CatalogServicer_to_server(self._catalog, server)
         add_AdminServicer_to_server(self._admin, server)
 
-    def close_streams(self) -> None:
-        """Let watchers go to another replica by themselves."""
+    async def stop(self) -> None:
+        """Let watchers go to another replica by themselves, and end what goes on in the background."""
         self._feeds.close()
+        await self._admin.stop()
 
     def http_app(self) -> Starlette:
         """The HTTP application."""

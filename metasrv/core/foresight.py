@@ -56,7 +56,8 @@ class Foresight:
     def _look_at_next(self, state: ClusterState, inventory: Inventory, wall_ms: int) -> bool:
         """Plan the loss of one datanode, each in its turn; whether that changed anything."""
         if not self._turns:
-            now = (state.revision, inventory.changes)
+            # A region that comes or goes changes the record of its datanode. Most commits are of flushes, and do not.
+            now = (inventory.changes, tuple(state.pauses))
             if now == self._planned_at:
                 return False
             self._planned_at = now

@@ -150,7 +150,8 @@ class Procedures:
         pool: Capacity | None = None
         tried, paused = without.regions | self._told_lately(now_ms), paused_tables(state, wall_ms)
         avoided = tuple(without.nodes)
-        for node_id, drain in sorted(state.drains.items()):
+        # A datanode that stops cannot wait for an operator's drain.
+        for node_id, drain in sorted(state.drains.items(), key=lambda one: (not one[1].by_node, one[0])):
             if room <= 0 or not state.node_region_count(node_id) or pause_of(state, wall_ms, node_id):
                 continue
             moves: list[Placement] = []

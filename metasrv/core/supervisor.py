@@ -45,7 +45,9 @@ class Supervisor:
         self._config_since_ms = float("inf")  # when this leader first saw it
         self._standbys = standbys
         self._foresight = Foresight(standbys)
-        self._shared_until_ms = float("-inf")  # what the unwell share was down, and its users may still show it
+        self._shared_down_ms = float(
+            "-inf"
+        )  # when something that datanodes share was last down; they may still show it
 
     def step(self, now_ms: float, wall_ms: int, state: ClusterState, book: LeaseBook) -> list[Decision]:
         """What to do now. Call every config.tick_ms while leading, and again at once after any proposal was applied."""
@@ -59,7 +61,7 @@ class Supervisor:
         if not self._asked:
             self._asked = True
             if book.has_predecessor:  # what the datanodes share may have come back with the majority that elected it
-                self._shared_until_ms = now_ms + state.config.unwell_ms / 2
+                self._shared_down_ms = now_ms
             out.append(Decision("ask", "a new leader asks the other replicas what they heard", ask_replicas=True))
             return out
         out += self._run_out(now_ms, state.config)
@@ -281,7 +283,7 @@ class Supervisor:
         all_sick = sum(view.doubtful or (up > 1 and bool(view.hung_lanes)) for view in views)
         limit = state.config.breaker_fraction * up
         if all_sick > limit:
-            self._shared_until_ms = now_ms + state.config.unwell_ms / 2
+            self._shared_down_ms = now_ms
         if (sick or hung) and all_sick > limit:
             first = f"{sick[0].node_id} ({inventory[sick[0].node_id].why_unwell})" if sick else f"lane {hung[0]}"
             said = (
@@ -290,7 +292,7 @@ class Supervisor:
             )
             key = ",".join([n.node_id for n in sick] or ["lanes"])
             return [], [], [self._not("unwell", "", said)] if self._new("unwell", key) else []
-        if now_ms < self._shared_until_ms:
+        if now_ms < self._shared_down_ms + state.config.unwell_ms / 2:
             return [], [], []
         return [Ended(n.node_id, n.incarnation, "unwell") for n in sick], hung, []
 

@@ -20,7 +20,8 @@ SETTINGS = {
     "rebalance_moves_max": "regions may be on the move at once to even out the load",
     "settle_ms": "ms a datanode must be well before regions are moved back to it",
     "unwell_ms": "ms may the log or the object store of a datanode hang before it loses its regions",
-    "breaker_fraction": "of all datanodes, where more are silent at once, make the leader doubt itself first",
+    "breaker_fraction": "of all datanodes is the limit: where more are silent at once, the leader doubts itself first; "
+    "where more are unwell, none of them is failed over",
 }
 UNWELL_MS_LOW = 2_000  # twice the usual time between two probes of the object store
 OF_FILE = "default"

@@ -67,9 +67,8 @@ def _switched(state: ClusterState, on: bool, off: bool) -> Plan:
         usual = Config().rebalance_moves_max
         raise Refused("conflict", f"metasrv.toml turns it off: `metactl set {setting} {usual}` counts more")
     if on:
-        return Plan(
-            "Regions are evened out by themselves again, as metasrv.toml has it.", ChangeSetting(setting=setting)
-        )
+        said = f"Regions are evened out by themselves again, unless metasrv.toml has {setting} = 0."
+        return Plan(said, ChangeSetting(setting=setting))
     moving = f"; {regions_said(len(state.migrations))} on the move arrive" if state.migrations else ""
     said = f"Regions are not evened out until `metactl rebalance --on`; failovers and drains go on{moving}."
     return Plan(said, ChangeSetting(setting=setting, value=0))

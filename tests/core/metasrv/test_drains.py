@@ -326,3 +326,22 @@ def test_a_move_that_ends_with_a_datanode_stays_among_the_procedures(lost: str, 
     said = f"the move of 2 regions from dn-1 to dn-2 was cancelled: a lane of {lost} has ended"
     found = [(one.state, one.why) for one in ended(state) if one.procedure_id == attempt]
     assert found == ([("cancelled", said)] if level == 2 else [])
+
+
+def test_a_datanode_that_stops_is_drained_before_one_that_an_operator_drains() -> None:
+    """It cannot wait for long. The drain of the name that sorted first took all moves, and it was failed over."""
+    world = World(config=Config(settle_ms=10_000_000, moves_max=2))
+    for n in range(3):
+        world.add(f"dn-{n + 1}", f"site-{n + 1}/zone-a")
+    world.run(600)
+    world.create_table("cpu", 60)
+    world.run(300)
+    _drain(world, "dn-1")
+    stops = world.plan(c.DrainRequest("dn-2"), who="dn-2", node_id="dn-2").command
+    assert stops is not None
+    world.propose(stops)
+    for _ in range(1_000):
+        if _left(world, "dn-2"):
+            world.run(50)
+    assert _left(world, "dn-2") == 0
+    assert _left(world, "dn-1") > 10

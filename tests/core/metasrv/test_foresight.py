@@ -1,10 +1,14 @@
 """What a datanode is told with its lease that it may get soon, so that it can read ahead."""
 
+import cProfile
+import pstats
+
 import pytest
 
 from groundwork.core.heartbeat import Grant
 from groundwork.core.ids import Lane
-from groundwork.core.reports import RegionFailed
+from groundwork.core.manifest import Stay
+from groundwork.core.reports import Covered, RegionFailed
 from metasrv.core import foresight
 from metasrv.core.commands import Reports
 from metasrv.core.replicated.records import Config
@@ -194,3 +198,21 @@ def test_a_large_cluster_plans_fewer_standbys_at_a_look(
     state = world.machine.state
     told = foresight.Foresight(standbys=True).look(state, world.book.inventory(state, world.now_ms), 0)
     assert len({each.lane for lanes in told.values() for each in lanes}) == plans
+
+
+def test_standbys_are_planned_anew_for_new_regions_and_not_for_each_commit() -> None:
+    """A busy cluster commits reports of flushes all the time, and a plan may look at each region of its datanode."""
+    world = _sites(3, 3)
+    state = world.machine.state
+    with cProfile.Profile() as profile:
+        for region_id, region in list(state.regions.items())[:10]:
+            lane, revision = region.lane, state.revision
+            stays = (Stay(lane, region.epoch, 0, None, 1),)
+            world.propose(Reports(items=(Covered(lane.node_id, lane.incarnation, region_id, region.epoch, stays),)))
+            assert state.revision > revision
+            world.run(100)
+    assert "plan_failover" not in pstats.Stats(profile).get_stats_profile().func_profiles
+    world.create_table("mem", 6)
+    world.run(1_000)
+    followed = (ids for node_id in world.agents for ids in _expected(world, node_id).values())
+    assert set[int]().union(*followed) == {region_id for region_id, _ in state.regions.items()}

@@ -1,6 +1,7 @@
 """A datanode lives and does no work, while something else goes on: a pause, or a lack of room."""
 
 import pytest
+from msgspec.structs import replace
 
 from groundwork.core.ids import table_of
 from groundwork.core.reports import RegionFailed
@@ -201,3 +202,18 @@ def test_a_new_leader_lets_datanodes_recover_from_what_they_shared(recovers: boo
     world.agents["dn-1"].append_age_ms = 0 if recovers else 10_000
     world.run(world.machine.state.config.unwell_ms / 2)
     assert world.machine.state.node_region_count("dn-1") == (4 if recovers else 0)
+
+
+def test_a_long_unwell_ms_holds_nothing_back_once_it_is_short_again() -> None:
+    """A new leader waits for half of it. It went on waiting by the value that it was elected under."""
+    world = _cluster()
+    config = world.machine.state.config
+    world.propose(c.SetConfig(config=replace(config, unwell_ms=3_600_000)))
+    world.elect("metasrv-2")
+    world.run(5_000)
+    world.propose(c.SetConfig(config=config))
+    world.run(5_000)
+    world.agents["dn-1"].append_age_ms = 60_000
+    lane = lane_of(world, "dn-1")
+    world.run(2_000)
+    assert world.machine.state.is_over(lane)

@@ -360,3 +360,18 @@ async def test_a_datanode_that_was_replaced_cannot_drain_the_one_in_its_place(tm
         assert not service.machine.state.drains
         assert (await calls.operate("drain", {"node_id": "dn-1"}, "dn-1", 20_000, sender=one.sender)).committed
         await calls.close()
+
+
+@pytest.mark.slow
+async def test_who_is_refused_while_nobody_leads_is_recorded_once_somebody_does(tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    first, *others = [msgspec.structs.replace(one, tls=authority.issue(one.node_id)) for one in configs(tmp_path, 3)]
+    async with AsyncExitStack() as stack:
+        service = await stack.enter_async_context(replica(first, embedded(first)))
+        calls = ReplicaCalls([first.listen], CLUSTER, authority.issue("eve", "reader"))
+        stack.push_async_callback(calls.close)
+        with pytest.raises(PermissionDenied):
+            await calls.operate("forget", {"node_id": "dn-1"}, "", 20_000)
+        for other in others:
+            await stack.enter_async_context(replica(other, embedded(other)))
+        await until(lambda: [act.kind for act in service.machine.state.acts] == ["forget"], "it is recorded")

@@ -124,6 +124,6 @@ async def test_who_names_a_revision_hears_that_events_are_gone(tmp_path: Path, m
 async def test_a_replica_that_stops_does_not_say_that_nothing_happened(tmp_path: Path) -> None:
     """It still answers while it hands the lead over."""
     async with solo(tmp_path) as (service, routes):
-        service._faces.close_streams()
+        await service._faces.stop()
         with pytest.raises(Unknown, match="stopping"):
             await anext(routes.calls.events())

@@ -20,13 +20,26 @@ from click.testing import CliRunner
 from docs.reference import HERE
 from groundwork.client.replica_calls import ReplicaCalls
 from groundwork.core.errors import BadInput, Refused
+from groundwork.protos.metasrv.v1 import nodes_pb2
 from groundwork.runtime.webhooks import Receiver
 from metactl.commands import webhook
 from metactl.main import cli
 from metasrv.config import VetoConfig
-from metasrv.core.commands import Bootstrap, Note, encode
+from metasrv.core.commands import Bootstrap, Drain, Note, encode
 from tests.integration.agent.harness import hung_server
-from tests.integration.metasrv.world import CLUSTER, client, configs, datanode, embedded, eventually, replica, solo
+from tests.integration.metasrv.world import (
+    CLUSTER,
+    CPU,
+    beating,
+    client,
+    configs,
+    datanode,
+    embedded,
+    eventually,
+    replica,
+    solo,
+)
+from tests.integration.raft.cluster import until
 from tests.sim.admin import AdminClient
 
 DEPLOY = HERE.parent / "deploy"
@@ -312,3 +325,21 @@ async def test_a_change_that_has_nothing_to_do_at_first_passes_no_veto(receiver:
                 await change(3, "eve")
             await changing
         assert len(receiver.taken) >= len(service.machine.state.acts) > 5
+
+
+async def test_a_failover_does_not_wait_for_a_veto_that_is_gone(tmp_path: Path) -> None:
+    """Only a drained datanode is left, and the receiver was lost with the other one. The drain could not be ended."""
+    veto = VetoConfig("http://127.0.0.1:1/", str(_secret(tmp_path)))
+    config = msgspec.structs.replace(configs(tmp_path, 1)[0], veto=veto)
+    async with replica(config) as service, client([config.listen]) as routes:
+        await routes.ready(20_000)
+        state, undo = service.machine.state, {"node_id": "dn-2", "undo": True}
+        async with datanode(config.listen, "dn-1") as lost, datanode(config.listen, "dn-2") as left, beating(left):
+            await service.consensus.propose(encode(Drain(node_id="dn-2")), 20_000)
+            await routes.create_table("cpu", CPU)
+            with pytest.raises(Refused, match="veto"):
+                await routes.calls.operate("drain", undo, "on-call", 20_000)
+            await lost.nodes.Release(nodes_pb2.ReleaseRequest(sender=lost.sender, witness="its host"))
+            await until(lambda: bool(state.lost), "a region has no owner")
+            await routes.calls.operate("drain", undo, "on-call", 20_000)
+            await until(lambda: not state.lost, "it has one")

@@ -12,8 +12,8 @@ from groundwork.protos.sitestore.v1 import sitestore_pb2_grpc as pb_grpc
 from sitestore.core.body import PIECE_BYTES, Body
 
 log = structlog.get_logger()
-ANSWER_S = 10.0
-ASKED_LAST_S = 60.0  # for so long a site that did not answer, or lacked a piece, is asked last
+ANSWER_S, SLOW_S = 10.0, 1.0
+ASKED_LAST_S = 60.0  # for so long a site that did not answer, was slow, or lacked a piece, is asked last
 
 
 class Sources:
@@ -22,12 +22,19 @@ class Sources:
     def __init__(self, sites: "Mapping[str, pb_grpc.SitesAsyncStub]") -> None:
         self._sites, self._asked_first = sites, list(sites)
         self._last_until_s = dict.fromkeys(sites, 0.0)
+        self._slow_until_s = dict.fromkeys(sites, 0.0)
         self._link = Link()
+        self._leader_id: str | None = None
 
     def spare(self, leader_id: str | None) -> None:
-        """Every writer waits for the leader: ask it last, but before a site that was of no help lately."""
-        now_s = asyncio.get_running_loop().time()
-        self._asked_first.sort(key=lambda name: (now_s < self._last_until_s[name], name == leader_id))
+        """Every writer waits for the leader: ask it last, but before a site that was of no help lately.
+
+        It is also asked before a slow site, unless it was slow, too. Then the line of this site may be the reason.
+        """
+        now_s, self._leader_id = asyncio.get_running_loop().time(), leader_id
+        self._asked_first.sort(
+            key=lambda name: (now_s < self._last_until_s[name], now_s < self._slow_until_s[name], name == leader_id)
+        )
 
     def _ask_last(self, name: str) -> None:
         self._last_until_s[name] = asyncio.get_running_loop().time() + ASKED_LAST_S
@@ -60,6 +67,8 @@ class Sources:
         return pb.Piece(lacks=True) if all_lack else None
 
     async def _ask(self, name: str, request: pb.CopyRequest, size: int) -> pb.Piece | None:
+        now_s = asyncio.get_running_loop().time
+        began_s = now_s()
         try:
             with self._link.time_for(size, ANSWER_S) as time_s:
                 reply = await self._sites[name].Copy(request, timeout=time_s)
@@ -69,4 +78,7 @@ class Sources:
             return None
         if reply.lacks:  # as a witness does, which lacks the next one, too
             self._ask_last(name)
+        elif now_s() - began_s > SLOW_S:
+            self._slow_until_s[name] = now_s() + ASKED_LAST_S
+            self.spare(self._leader_id)
         return reply

@@ -1,5 +1,6 @@
 """The moves of a migration on either side, and a drop: prepare, stop, and the tombstone."""
 
+import asyncio
 import functools
 from collections.abc import Callable
 
@@ -7,6 +8,7 @@ import structlog
 from msgspec.structs import replace
 
 from datanode_agent.core.region_state import RegionState
+from datanode_agent.engine.config import OPENS_IN_BATCHES
 from datanode_agent.engine.context import Context
 from datanode_agent.engine.manifests import Manifests
 from datanode_agent.engine.opening import CLAIM_ATTEMPTS_MAX, OpenFailed
@@ -34,6 +36,7 @@ class Handover:
         self._manifests = manifests
         self._replays = replays
         self._tails = tails
+        self._reads = asyncio.Semaphore(context.config.opens_parallel_max or OPENS_IN_BATCHES)
 
     # ---------------------------------------------------------------- the target
 
@@ -47,13 +50,17 @@ class Handover:
         self, region: Region, lane: Lane, warm: dict[StayKey, Warm], caught_up: Callable[[Warm], None],
         lag_ms: float = 0.0,
     ) -> None:  # fmt: skip
-        """Read what opening the region would read, then along in its owner's lane until cancelled. Claims nothing."""
+        """Read what opening the region would read, then along in its owner's lane until cancelled. Claims nothing.
+
+        Who allows a lag only reads ahead, and leaves out the lanes of former owners. These are flushed within seconds,
+        and each region would read the whole lane as soon as it has found its claim.
+        """
         config, reported, at_least = self._context.config, False, 0
         wait_ms, trimmed_at = config.retry_ms, 0
         while True:
             if not self._tails.of(lane).reads(region.region_id):
                 self._tails.of(lane).expect(region.region_id)
-            manifest = await self._manifests.newest(region.region_id, at_least)
+            manifest = await self._manifests.newest_in_turn(region.region_id, at_least, self._reads)
             stay = next((s for s in manifest.stays if s.lane == lane and s.end is None), None) if manifest else None
             if manifest is None or stay is None:
                 self._tails.leave(region.region_id)
@@ -65,9 +72,11 @@ class Handover:
                 await self._context.clock.sleep(wait_ms)
                 wait_ms = min(2 * wait_ms, config.retry_ms_max)
             at_least = manifest.version
-            region.known_version, region.prepared = manifest.version, manifest
+            region.known_version = manifest.version
+            region.prepared = None if lag_ms and len(manifest.stays) > 1 else manifest  # a flush is about to replace it
             try:
-                await self._closed_stays(region, manifest, warm, moves=not lag_ms)
+                if not lag_ms:
+                    await self._closed_stays(region, manifest, warm)
             except Trimmed:
                 trimmed_at = manifest.version
                 continue  # flushed and trimmed meanwhile: there is a newer manifest
@@ -92,13 +101,13 @@ class Handover:
                     caught_up(warm[stay.key])
                 if await tail.broke.within(self._context.clock, due_ms - self._context.clock.now_ms()):
                     continue
-                if any(held.rows for held in warm.values()):  # also those of former owners
+                if region.prepared is None or any(held.rows for held in warm.values()):  # also those of former owners
                     break
                 due_ms = self._context.clock.now_ms() + look_ms
             else:
                 trimmed_at = manifest.version
 
-    async def _closed_stays(self, region: Region, manifest: Manifest, warm: dict[StayKey, Warm], moves: bool) -> None:
+    async def _closed_stays(self, region: Region, manifest: Manifest, warm: dict[StayKey, Warm]) -> None:
         """Read what former owners left, each lane once; then it is warm, and the hand-over reads none of it again."""
         region_id = region.region_id
         missing = [
@@ -112,8 +121,7 @@ class Handover:
         for stay, end, replay in missing:
             found = await replay.collect(region_id, stay.covered, end)
             self._begin(warm, stay.key, stay.covered, end).take(found)
-            if moves:
-                self._tails.give_way()
+            self._tails.give_way()
             if self._context.memory.crowded:
                 raise no_room(self._context.memory)
         self._replays.forget(region_id)

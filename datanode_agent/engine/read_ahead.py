@@ -141,6 +141,7 @@ class ReadAhead:
             except (OpenFailed, MetasrvError) as error:
                 log.info("read_ahead_ended", region_id=region.region_id, lane=str(lane), reason=str(error))
                 self._let_go(region.region_id)
+                region.prepared = None  # nobody sees any more whether its owner flushes
             await self._context.clock.sleep(AGAIN_MS)
 
     def _let_go(self, region_id: int) -> None:

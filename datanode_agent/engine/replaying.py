@@ -20,6 +20,7 @@ from groundwork.runtime.outcomes import outcome_of, outcome_seen
 from groundwork.runtime.retry import while_unavailable
 
 log = structlog.get_logger()
+SHARED_PASSES = 2  # that may meet a trimmed part, before each region reads for itself
 YIELD_CHUNKS = 64  # other work runs after so many chunks
 
 
@@ -87,13 +88,22 @@ class LaneReplay:
         if start >= end:
             self.skip(region_id)
             return Found()
-        self.need(region_id, start, end)
-        try:
-            demux = await outcome_of(self._passes[region_id])
-        except Trimmed:
-            # One region's old manifest must not stop the others of the pass: each reads for itself now.
-            demux = await self._pass(Demux({region_id: start}), end)
-        return demux.take(region_id, start, end)
+        for _ in range(SHARED_PASSES):
+            self.need(region_id, start, end)
+            shared = self._passes[region_id]
+            try:
+                return (await outcome_of(shared)).take(region_id, start, end)
+            except Trimmed:
+                if self._passes.get(region_id) is shared:
+                    self._gather_again(shared)
+        # One region's loss must not stop the others of the pass. As copies: else each would keep the whole lane.
+        return (await self._pass(Demux({region_id: start}, copies=True), end)).take(region_id, start, end)
+
+    def _gather_again(self, failed: "asyncio.Task[Demux]") -> None:
+        """It may have begun where an old manifest said. Its regions say anew where they begin, after their claims."""
+        for region_id in [region_id for region_id, task in self._passes.items() if task is failed]:
+            del self._passes[region_id], self._begins[region_id]
+            self._expected.add(region_id)
 
     async def remains(self, region_id: int, start: int, end: int) -> tuple[Found, list[range]]:
         """What is left of the region's entries in [start, end), and the positions that are gone.
@@ -158,7 +168,9 @@ class LaneReplay:
         wanted, self._wanted, self._gathering = self._wanted, {}, None
         ends = [end for _, end in wanted.values()]
         end = None if None in ends else max(e for e in ends if e is not None)
-        return await self._pass(Demux({region: start for region, (start, _) in wanted.items()}), end)
+        # A failover takes most of a lane. Regions that move take little of it, and each may have a pass of its own.
+        copies = self._seal is None
+        return await self._pass(Demux({region: start for region, (start, _) in wanted.items()}, copies), end)
 
     async def _pass(self, first: Demux, end: int | None) -> Demux:
         """Read what `first` collects, up to `end` or to the seal. What is there already is read while that is put."""

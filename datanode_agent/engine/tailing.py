@@ -198,11 +198,12 @@ class LaneTail:
         memory = self._context.memory
         if memory.crowded and not all(self._lags_ms.values()):  # who allows no lag is a planned move
             self._give_way()
-        while memory.crowded:
-            # One that left is being opened with what it has, up to where it has read.
-            mine = [r for r, warm in into.items() if warm in (self._members.get(r), self._joining.get(r))]
-            region_id = max(mine, key=lambda r: into[r].size_bytes + demux.held_by(r), default=None)
-            if region_id is None:
+        if not memory.crowded:
+            return
+        # One that left is being opened with what it has, up to where it has read.
+        mine = [r for r, warm in into.items() if warm in (self._members.get(r), self._joining.get(r))]
+        for region_id in sorted(mine, key=lambda r: into[r].size_bytes + demux.held_by(r), reverse=True):
+            if not memory.crowded:
                 return
             self._no_room[region_id] = no_room(memory)
             self.leave(region_id)

@@ -33,6 +33,7 @@ from groundwork.runtime.uploads import WithPiece, upload
 MESSAGE_BODY_MAX = 256 << 10  # what is larger goes in pieces, and does not pass through the log of the stores
 PIECE_BYTES = 1 << 20
 KEYS_MAX = 1_000  # in one message
+LARGE_AT_ONCE = 8  # bodies of one get_many() that are read side by side
 LOOK_AGAIN_S = 0.1
 SILENT_S, PING_S = 0.75, 0.5  # calls wait and none is answered: then it is pinged, and has so long to answer that
 NO_ROOM = "no_room"  # the kind of refusal by which a store that works sends a large body on to the next one
@@ -117,7 +118,13 @@ class SitesStore:
             except Lost:
                 return b""
 
-        return [await body(key, found) for key, found in zip(keys, await self._look(keys), strict=True)]
+        looked = dict(zip(keys, await self._look(keys), strict=True))
+        bodies = {key: await body(key, found) for key, found in looked.items() if not found.left_out_bytes}
+        large = [key for key in looked if key not in bodies]
+        for at in range(0, len(large), LARGE_AT_ONCE):
+            some = large[at : at + LARGE_AT_ONCE]
+            bodies.update(zip(some, await asyncio.gather(*(body(key, looked[key]) for key in some)), strict=True))
+        return [bodies[key] for key in keys]
 
     async def _look_at(self, key: str) -> pb.Found:
         return (await self._look([key]))[0]

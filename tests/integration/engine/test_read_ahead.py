@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 from msgspec.structs import replace
+from structlog.testing import capture_logs
 
 from datanode_agent.engine import handover, read_ahead
 from groundwork.core.heartbeat import Expected
@@ -224,3 +225,46 @@ async def test_p1_rows_that_a_standby_gave_up_are_read_again(bucket: Bucket, mon
     await b.until(lambda: b.state() == "serving")
     assert len(await b.rows(20)) == 29
     await b.kill()
+
+
+async def test_p3_regions_share_a_second_pass_where_the_first_began_in_a_trimmed_part(bucket: Bucket) -> None:
+    """Their manifests were old. Each region then read the whole lane for itself, and kept it in memory."""
+    a, go_on, asked = await loaded(bucket), asyncio.Event(), Asked()
+    holds = False
+
+    async def gate(operation: str, key: str, when: str) -> None:
+        if holds and (operation == "create" or key.startswith("lanes/")):
+            await go_on.wait()
+        await asked.note(operation, key, when)
+
+    b = await Node(bucket, "b", 2, gate=gate).start()
+    holds = True
+    b.tell(*(order(OrderKind.OPEN, 20, r, over=[a.lane]) for r in REGIONS))
+    await asyncio.sleep(1)
+    await a.engine.flush([])
+    await a.logs.trim(a.lane, min(map(a.last_covered, REGIONS)))
+    await write(a, 40)
+    await a.kill()
+    with capture_logs() as logs:
+        go_on.set()
+        await b.until(lambda: b.engine.serving() == COUNT)
+    assert 1 <= sum(line["event"] == "lane_read" for line in logs) <= 2
+    assert [len(await b.rows(20, r)) for r in REGIONS] == [41] * COUNT
+    await b.kill()
+
+
+async def test_no_more_manifests_are_read_ahead_at_once_than_are_opened(bucket: Bucket) -> None:
+    """In a bucket each takes a connection."""
+    a, at_once = await loaded(bucket), [0]
+
+    async def gate(_operation: str, key: str, when: str) -> None:
+        if "/manifest/" in key:
+            at_once.append(at_once[-1] + (1 if when == "before" else -1))
+            await asyncio.sleep(0.001)
+
+    b = await Node(bucket, "b", 2, replace(QUIET, opens_parallel_max=4), gate).start()
+    b.engine.read_ahead([Expected(a.lane, tuple(REGIONS))])
+    await asyncio.sleep(1)
+    assert max(at_once) == 4
+    await b.kill()
+    await a.kill()

@@ -1,6 +1,8 @@
 """A warm standby lives long: its regions move, their owners flush, and for hours nobody writes at all."""
 
 import asyncio
+import cProfile
+import pstats
 
 import pytest
 from msgspec.structs import replace
@@ -40,7 +42,7 @@ async def test_a_standby_follows_its_region_to_another_lane(bucket: Bucket) -> N
     await again.open(20, over=[a.lane])
     await again.put(20, [("h1", 2, 2.0)])
     await told(b, 1_000, again.lane)
-    assert b.memory_bytes == again.memory_bytes
+    assert 2 * b.memory_bytes == again.memory_bytes, "it has the row of the new lane, and no other"
     asked.keys.clear()
     await told(b, 5_000, a.lane, again.lane)  # the leader plans for one datanode after the other
     assert not asked.about(f"lanes/{a.lane}/") and not asked.about("/manifest/")
@@ -51,22 +53,28 @@ async def test_a_standby_follows_its_region_to_another_lane(bucket: Bucket) -> N
     await b.kill()
 
 
-async def test_a_standby_lets_go_of_what_a_former_owner_wrote(bucket: Bucket) -> None:
-    """The new owner has flushed those rows. Where nobody wrote to the region again, the standby kept them for ever."""
+@pytest.mark.parametrize("flushed", [False, True])
+async def test_a_standby_leaves_the_lane_of_a_former_owner_to_the_failover(bucket: Bucket, flushed: bool) -> None:
+    """After each failover it read that lane once for each region, and kept every copy outside its budget."""
     a = await Node(bucket, "a", 1).start()
-    b = await Node(bucket, "b", 2).start()
+    asked = Asked()
+    b = await Node(bucket, "b", 2, gate=asked.note).start()
     c = await Node(bucket, "c", 3).start()
     await a.open(10)
     await a.put(10, [("h1", 1, 1.0)])
     await a.kill()
     await c.open(20, over=[a.lane])
     await told(b, 1_000, c.lane)
-    assert b.memory_bytes > 0
-    await c.engine.flush([])
-    await told(b, LOOK_AGAIN_MS, c.lane)
-    assert b.memory_bytes == 0
-    await b.kill()
+    assert not asked.about(f"lanes/{a.lane}/")
+    if flushed:
+        await c.engine.flush([])
+        await told(b, LOOK_AGAIN_MS, c.lane)
     await c.kill()
+    asked.keys.clear()
+    await b.open(30, over=[c.lane])
+    assert ("get" in asked.about("/manifest/")) is not flushed, "it knows the manifest behind the flush"
+    assert await b.rows(30) == [("h1", 1, 1.0)]
+    await b.kill()
 
 
 async def test_a_standby_holds_what_it_counts_and_shows(bucket: Bucket) -> None:
@@ -82,6 +90,20 @@ async def test_a_standby_holds_what_it_counts_and_shows(bucket: Bucket) -> None:
     [shown] = b.engine._context.metrics.read_ahead.collect()
     assert shown.samples[0].value == b.memory_bytes > 0
     await a.kill()
+    await b.kill()
+
+
+async def test_a_region_that_moves_keeps_no_whole_objects_of_a_former_lane(bucket: Bucket) -> None:
+    """As in a rolling restart, where it moves again before its flush."""
+    a, b, c = [await Node(bucket, name, number).start() for number, name in enumerate("abc", 1)]
+    await a.open(10)
+    await a.put(10, MANY_ROWS)
+    await a.kill()
+    await c.open(20, over=[a.lane])
+    b.tell(order(OrderKind.PREPARE, 20, attempt=21, from_lane=c.lane))
+    await b.until(lambda: bool(b.reports))
+    assert [type(row.payload) for warm in b.engine._orders._warm.of(R).values() for row in warm.rows] == [bytes]
+    await c.kill()
     await b.kill()
 
 
@@ -170,4 +192,26 @@ async def test_a_standby_that_was_full_once_has_room_again(bucket: Bucket) -> No
     assert max(held[:120]) > 0.9
     assert max(held[-100:]) < 0.75
     await a.kill()
+    await b.kill()
+
+
+async def test_a_standby_that_had_no_room_forgets_its_manifests_and_gives_up_in_one_go(bucket: Bucket) -> None:
+    """A replay took its memory. Then it looked for the largest region anew for each one that it gave up."""
+    a, c, asked = await loaded(bucket), await Node(bucket, "c", 3).start(), Asked()
+    c.tell(order(OrderKind.OPEN, 10, OTHER))
+    await c.until(lambda: c.engine.serving() == 1)
+    await c.put(10, MANY_ROWS, OTHER)
+    await c.kill()
+    b = await Node(bucket, "b", 2, replace(QUIET, memory_budget_bytes=10_000), asked.note).start()
+    b.tell(order(OrderKind.OPEN, 20, OTHER, over=[c.lane]))
+    await b.until(lambda: b.engine.serving() == 1)
+    with cProfile.Profile() as profile:
+        b.engine.read_ahead([Expected(a.lane, tuple(REGIONS))])
+        await asyncio.sleep(1)
+    assert int(pstats.Stats(profile).get_stats_profile().func_profiles["held_by"].ncalls) <= 3 * COUNT
+    await a.kill()
+    asked.keys.clear()
+    b.tell(*(order(OrderKind.OPEN, 20, r, over=[a.lane]) for r in REGIONS))
+    await b.until(lambda: b.engine.serving() == 1 + COUNT)
+    assert asked.about("/manifest/").count("get") == COUNT, "nobody saw whether their owner flushed"
     await b.kill()

@@ -123,9 +123,9 @@ async def test_who_asks_again_and_again_gets_a_merge_that_outlasts_his_deadline(
 async def test_files_expire_while_more_flushes_wait_for_room_than_may_be_queued(bucket: Bucket) -> None:
     """Those came first each time, so a lower time to live never made room for them."""
     a = await Node(bucket, "a", 1, msgspec.structs.replace(TICKING, flushes_queued_max=2)).start()
-    others = [region_id(table_of(R), partition) for partition in range(1, 6)]
-    a.tell(*(order(OrderKind.OPEN, 10, region) for region in (R, *others)), regions=6)
-    await a.until(lambda: a.engine.serving() == 6)
+    others = [region_id(table_of(R), partition) for partition in range(1, 60)]
+    a.tell(*(order(OrderKind.OPEN, 10, region) for region in (R, *others)), regions=60)
+    await a.until(lambda: a.engine.serving() == 60)
     await flushed(a, rows("h", 0))
     [old] = files(a)
 

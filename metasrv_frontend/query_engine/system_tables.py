@@ -17,8 +17,20 @@ from metasrv_frontend.core.results import Code, QueryFailed, arrow_stream
 from metasrv_frontend.query_engine.answering import begin
 from metasrv_frontend.query_engine.wire import Answer, SystemQuestion
 
+_VIEWS = (
+    "pg_views JOIN pg_namespace ON nspname = schemaname "
+    "JOIN pg_class ON relnamespace = pg_namespace.oid AND relname = viewname"
+)
+
+
+def _at(value: str, rows: str, key: str, asked: str = "a") -> str:
+    """A look-up, as SQL. Its columns get other names: else an argument such as `oid` would mean one of them."""
+    pairs = f"SELECT {value} AS its_value, {key} AS its_key FROM {rows}"  # noqa: S608  # all are constants
+    return f"(SELECT any_value(its_value) FROM ({pairs}) WHERE its_key = {asked})"  # noqa: S608
+
+
 # What PostgreSQL has as functions, and the engine does not, or with other arguments. NULL: there is nothing to tell.
-FUNCTIONS = """
+FUNCTIONS = f"""
 pg_table_is_visible(a) AS a IN (SELECT oid FROM visible)
 pg_type_is_visible(a) AS true
 pg_function_is_visible(a) AS true
@@ -28,21 +40,21 @@ has_table_privilege(a, b) AS true, (a, b, c) AS true
 has_schema_privilege(a, b) AS true, (a, b, c) AS true
 has_database_privilege(a, b) AS true, (a, b, c) AS true
 pg_is_in_recovery() AS false
-name_of_class(a) AS (SELECT any_value(relname) FROM pg_class WHERE oid = a)
-name_of_namespace(a) AS (SELECT any_value(nspname) FROM pg_namespace WHERE oid = a)
-pg_get_userbyid(a) AS (SELECT any_value(rolname) FROM pg_roles WHERE oid = a)
+name_of_class(a) AS {_at("relname", "pg_class", "oid")}
+name_of_namespace(a) AS {_at("nspname", "pg_namespace", "oid")}
+pg_get_userbyid(a) AS {_at("rolname", "pg_roles", "oid")}
 last_names(a) AS array_to_string(list_transform(split(a, '.')[-2:], lambda x: replace(trim(x), '"', '')), '.')
-thing_named(a) AS (SELECT any_value(oid) FROM things WHERE name = a)
+thing_named(a) AS {_at("oid", "things", "name")}
 to_regclass(a) AS coalesce(thing_named(last_names(a)), thing_named(last_names(if(contains(a, '"'), a, lower(a)))))
-to_regnamespace(a) AS (SELECT any_value(oid) FROM pg_namespace WHERE nspname = a)
-to_regproc(a) AS (SELECT any_value(oid) FROM pg_proc WHERE proname = a)
-to_regrole(a) AS (SELECT any_value(oid) FROM pg_roles WHERE rolname = a)
-to_regtype(a) AS (SELECT any_value(oid) FROM type_titles WHERE a IN (name, title))
+to_regnamespace(a) AS {_at("oid", "pg_namespace", "nspname")}
+to_regproc(a) AS {_at("oid", "pg_proc", "proname")}
+to_regrole(a) AS {_at("oid", "pg_roles", "rolname")}
+to_regtype(a) AS coalesce({_at("oid", "type_titles", "name")}, {_at("oid", "type_titles", "title")})
 digits_of(a, b) AS if(a = 1700 AND b >= 0, '(' || (b >> 16) || ',' || (b & 65535) || ')', '')
-format_type(a, b) AS (SELECT any_value(title) FROM type_titles WHERE oid = a) || digits_of(a, b::INT - 4)
+format_type(a, b) AS {_at("title", "type_titles", "oid")} || digits_of(a, b::INT - 4)
 name_of_type(a) AS format_type(a, NULL)
 pg_get_expr(a, b) AS a, (a, b, c) AS a
-key_columns(a) AS (SELECT any_value(columns) FROM key_texts WHERE oid = a)
+key_columns(a) AS {_at("columns", "key_texts", "oid")}
 pg_get_constraintdef(a) AS 'PRIMARY KEY (' || key_columns(a) || ')', (a, b) AS 'PRIMARY KEY (' || key_columns(a) || ')'
 pg_get_indexdef(a) AS 'CREATE UNIQUE INDEX ' || name_of_class(a) || ' USING btree (' || key_columns(a) || ')', \
     (a, b, c) AS if(b = 0, 'CREATE UNIQUE INDEX ' || name_of_class(a) || ' USING btree (' || key_columns(a) || ')', \
@@ -52,15 +64,13 @@ pg_get_statisticsobjdef_columns(a) AS NULL::TEXT
 pg_get_function_result(a) AS NULL::TEXT
 pg_get_function_arguments(a) AS NULL::TEXT
 pg_get_function_identity_arguments(a) AS NULL::TEXT
-view_text(a) AS (SELECT any_value(definition) FROM pg_views JOIN pg_namespace vn ON vn.nspname = schemaname \
-    JOIN pg_class vc ON vc.relnamespace = vn.oid AND vc.relname = viewname WHERE vc.oid = a)
+view_text(a) AS {_at("definition", _VIEWS, "pg_class.oid")}
 pg_get_viewdef(a) AS view_text(a), (a, b) AS view_text(a)
 pg_get_triggerdef(a) AS NULL::TEXT, (a, b) AS NULL::TEXT
 pg_get_partkeydef(a) AS NULL::TEXT
 pg_partition_ancestors(a) AS unnest([]::BIGINT[])
-obj_description(a) AS (SELECT any_value(description) FROM pg_description WHERE objoid = a AND objsubid = 0), \
-    (a, b) AS (SELECT any_value(description) FROM pg_description WHERE objoid = a AND objsubid = 0)
-col_description(a, b) AS (SELECT any_value(description) FROM pg_description WHERE objoid = a AND objsubid = b)
+col_description(a, b) AS {_at("description", "pg_description", "[objoid, objsubid]", "[a::BIGINT, b::BIGINT]")}
+obj_description(a) AS col_description(a, 0), (a, b) AS col_description(a, 0)
 shobj_description(a, b) AS NULL::TEXT
 pg_encoding_to_char(a) AS 'UTF8'
 pg_table_size(a) AS NULL::BIGINT
@@ -72,15 +82,15 @@ pg_size_pretty(a) AS format_bytes(a)
 pg_stat_get_numscans(a) AS NULL::BIGINT
 pg_get_keywords() AS TABLE SELECT keyword_name AS word, keyword_category AS catdesc FROM duckdb_keywords()
 pg_available_extensions() AS TABLE SELECT name, default_version, comment FROM pg_available_extensions
-setting_named(a) AS (SELECT any_value(known.setting) FROM pg_settings known WHERE lower(known.name) = lower(a))
-_pg_expandarray(a) AS unnest(list_transform(a, lambda v, i: {'x': v, 'n': i}))
+setting_named(a) AS {_at("setting", "pg_settings", "lower(name)", "lower(a)")}
+_pg_expandarray(a) AS unnest(list_transform(a, lambda v, i: {{'x': v, 'n': i}}))
 pg_tablespace_location(a) AS NULL::TEXT
 quote_ident(a) AS if(regexp_full_match(a, '[a-z_][a-z0-9_$]*'), a, '"' || replace(a, '"', '""') || '"')
 parse_ident(a) AS list_transform(regexp_extract_all(a, '"(?:[^"]|"")*"|[^.]+'), lambda x: \
     if(starts_with(x, '"'), replace(trim(x, '"'), '""', '"'), lower(x)))
 array_lower(a, b) AS if(len(a) > 0, 1, NULL)
 array_upper(a, b) AS if(len(a) > 0, len(a), NULL)
-"""
+"""  # noqa: S608
 # Of the functions that stand for a table, those that only give rows: others keep things, or turn a log on.
 TABLE_FUNCTIONS = ("generate_series", "range", "unnest", "json_each", "pg_get_keywords", "pg_timezone_names",
                    "pg_available_extensions")  # fmt: skip

@@ -1,7 +1,8 @@
 """A number in quotes is a number where it stands beside numbers, as in PostgreSQL. node-postgres sends each one so.
 
 The engine knows that for comparisons and for `coalesce`. Of a CASE, a UNION or `ifnull` it would make text, and then
-'10' is less than '2'. Arithmetic with such a number it would refuse.
+'10' is less than '2'. Arithmetic with such a number it would refuse. Its `ifnull` also makes floats of decimals and of
+unsigned numbers, and text of times, so these get `coalesce` in its place.
 """
 
 import re
@@ -14,30 +15,43 @@ from groundwork.core.table import DECIMAL_DIGITS_MAX
 from metasrv_frontend.core.postgres.expression_types import (
     ARITHMETIC,
     GUESS,
+    NONE,
     NUMBERS,
     OF_NUMBERS,
+    TIMES,
     Expressions,
     Relations,
     Types,
     function_of,
+    types,
     union,
 )
 from metasrv_frontend.core.postgres.parameters import FLOAT4, FLOAT8, UNKNOWN, literal
-from metasrv_frontend.core.postgres.rows import NUMERIC
+from metasrv_frontend.core.postgres.rows import NUMERIC, TEXT
 from metasrv_frontend.core.sql.finer_bounds import Change, changed, tree_of
 
-_CHOOSING = frozenset({"ifnull", "nvl"})
 _DIGITS = r"[+-]?(?:\d{1,40}+(?:\.\d{0,40}+)?|\.\d{1,40}+)(?:[eE][+-]?\d{1,3})?"
 _NUMBER = re.compile(rf"'(?:{_DIGITS}|NaN|-?Infinity)'", re.ASCII)
-_WORDS = re.compile(rf"\b(?:case|union)\b|\b(?:{'|'.join(sorted(_CHOOSING | OF_NUMBERS))})\s*+\(", re.IGNORECASE)
+_WORDS = re.compile(rf"\b(?:case|union)\b|\b(?:{'|'.join(sorted(OF_NUMBERS))})\s*+\(", re.IGNORECASE)
 _SIGN = re.compile(rf"[-+*/%][\s(]{{0,20}}+{_NUMBER.pattern}|{_NUMBER.pattern}[\s)]{{0,20}}+[-+*/%]")
+_IFNULL = re.compile(r"\b(?:ifnull|nvl)\b", re.IGNORECASE)
+
+
+class _Parts(Expressions):
+    """Here a text in quotes that is no number counts as text: beside 'none', '007' is meant as text, too."""
+
+    def _of(self, node: exp.Expr) -> Types:
+        if isinstance(node, exp.Literal) and node.is_string:
+            return NONE if _NUMBER.fullmatch(f"'{node.name}'") else types(TEXT)
+        return super()._of(node)
 
 
 def with_plain_numbers(sql: str, relations: Relations) -> str:
     """The same query. It stays as it is where it cannot be read here, or is too much work."""
-    if not (_NUMBER.search(sql) and (_WORDS.search(sql) or _SIGN.search(sql)) and (tree := tree_of(sql))):
+    may_have_some = _IFNULL.search(sql) or (_NUMBER.search(sql) and (_WORDS.search(sql) or _SIGN.search(sql)))
+    if not (may_have_some and (tree := tree_of(sql))):
         return sql
-    parts = Expressions(tree, relations)
+    parts = _Parts(tree, relations)
     try:
         return changed(sql, [change for node in tree.walk() for change in _within(node, parts, sql)])
     except (RecursionError, OverflowError):
@@ -46,25 +60,28 @@ def with_plain_numbers(sql: str, relations: Relations) -> str:
 
 def _within(node: exp.Expr, parts: Expressions, sql: str) -> Iterator[Change]:
     """For the values that this part computes with, or chooses from."""
-    if isinstance(node, ARITHMETIC) or function_of(node) in OF_NUMBERS:
+    if isinstance(node, ARITHMETIC) or function_of(node) in OF_NUMBERS:  # the engine would refuse any text here
         operands = list(node.iter_expressions())
-        if any(map(_is_quoted, operands)) and _may_be_numbers(beside := union(map(parts.of, operands))):
+        if any(map(_is_quoted, operands)) and _are(beside := union(map(parts.of, operands)) - {UNKNOWN}, NUMBERS):
             yield from _plain(operands, beside, sql)
-    for values in _choices(node):
-        if any(map(_is_quoted, values)):
-            beside = union(map(parts.of, values)) | _of_stars(node, parts, values[0].index or 0)
-            if beside & NUMBERS and _may_be_numbers(beside):
-                yield from _plain(values, beside, sql)
+    elif isinstance(node, exp.Case):
+        results = [*(one.args["true"] for one in node.args["ifs"]), *filter(None, [node.args.get("default")])]
+        yield from _chosen(results, parts.of(node), sql)
+    elif _IFNULL.fullmatch(function_of(node)) and "end" in node.meta and len(node.expressions) == 2:
+        beside = parts.of(node)
+        is_of_times = beside & TIMES and _are(beside, TIMES) and not any(map(_is_quoted, node.expressions))
+        if is_of_times or (beside & NUMBERS and _are(beside, NUMBERS)):
+            yield node.meta["start"], node.meta["end"] + 1, "coalesce"
+            yield from _chosen(node.expressions, beside, sql)
+    elif isinstance(node, exp.Union) and not isinstance(_around(node), exp.Union):
+        columns = zip(*(select.expressions for select in _selects(node) if not select.is_star), strict=False)
+        for values, (_, beside) in zip(columns, parts.columns(node), strict=False):
+            yield from _chosen(values, beside, sql)
 
 
-def _choices(node: exp.Expr) -> Iterator[Sequence[exp.Expr]]:
-    """Values that get one type: the results of a CASE, the arguments of `ifnull`, or each column of a UNION."""
-    if isinstance(node, exp.Case):
-        yield [*(one.args["true"] for one in node.args["ifs"]), *filter(None, [node.args.get("default")])]
-    elif function_of(node) in _CHOOSING:
-        yield node.expressions
-    elif isinstance(node, exp.Union) and not isinstance(node.parent, exp.Union) and not node.args.get("by_name"):
-        yield from zip(*(select.expressions for select in _selects(node) if not select.is_star), strict=False)
+def _around(query: exp.Expr) -> exp.Expr | None:
+    """What it is a part of, brackets aside."""
+    return _around(query.parent) if isinstance(query.parent, exp.Subquery) else query.parent
 
 
 def _selects(query: exp.Expr) -> Iterator[exp.Select]:
@@ -73,32 +90,30 @@ def _selects(query: exp.Expr) -> Iterator[exp.Select]:
             yield one
 
 
-def _of_stars(node: exp.Expr, parts: Expressions, place: int) -> Types:
-    """What the parts of a UNION that have a `*` bring to one of its columns."""
-    with_stars = (select for select in _selects(node) if select.is_star) if isinstance(node, exp.Union) else ()
-    return union(its for select in with_stars for _, its in parts.columns(select)[place : place + 1])
-
-
-def _may_be_numbers(beside: Types) -> bool:
-    return beside <= NUMBERS | {GUESS, UNKNOWN}
+def _are(beside: Types, kinds: Types) -> bool:
+    return beside - {GUESS} <= kinds
 
 
 def _is_quoted(value: exp.Expr) -> bool:
     return value.unalias().unnest().is_string
 
 
+def _chosen(values: Sequence[exp.Expr], beside: Types, sql: str) -> Iterator[Change]:
+    """Of values that get one type."""
+    if beside & NUMBERS and _are(beside, NUMBERS):
+        yield from _plain(values, beside, sql)
+
+
 def _plain(values: Sequence[exp.Expr], beside: Types, sql: str) -> Iterator[Change]:
-    """Nothing unless all that are in quotes are numbers: beside 'none', '007' is meant as text."""
-    texts = [value.unalias().unnest() for value in values if _is_quoted(value)]
-    found = [_NUMBER.fullmatch(sql, text.meta.get("start", 0), text.meta.get("end", 0) + 1) for text in texts]
-    for one in filter(None, found) if all(found) else ():
-        yield one.start(), one.end(), f" {_number(one[0][1:-1], beside)} "
+    for text in (value.unalias().unnest() for value in values if _is_quoted(value)):
+        if found := _NUMBER.fullmatch(sql, text.meta.get("start", 0), text.meta.get("end", 0) + 1):
+            yield found.start(), found.end(), f" {_number(found[0][1:-1], beside)} "
 
 
 def _number(text: str, beside: Types) -> str:
-    """One with a point would be a float, and would make one of a decimal beside it."""
+    """One with a point or an exponent would be a float, and would make one of a decimal beside it."""
     if NUMERIC in beside and not beside & {FLOAT4, FLOAT8} and (number := Decimal(text)).is_finite():
         whole, _, part = f"{number:f}".lstrip("-0").partition(".")
-        if part and len(whole + part) <= DECIMAL_DIGITS_MAX:
+        if not text.lstrip("+-").isdecimal() and 0 < len(whole + part) <= DECIMAL_DIGITS_MAX:
             return f"CAST('{number:f}' AS DECIMAL({len(whole + part)}, {len(part)}))"
     return literal(text.encode(), NUMERIC, binary=False)

@@ -123,11 +123,11 @@ def with_unique_names(sql: str) -> str:
 
 
 def _engine_name(column: exp.Expr) -> str:
-    """Casts and brackets are no part of it."""
+    """Casts and brackets are no part of it. Nor are the quotes of a number, or which word it has for `coalesce`."""
     whole = exp.Tuple(expressions=[column.copy()])
     for part in list(whole.find_all(exp.Cast, exp.Paren, exp.AtTimeZone)):
         part.replace(part.this)
-    return whole.sql()[1:-1].replace('"', "").lower()
+    return re.sub(r"\b(?:ifnull|nvl)\(", "coalesce(", re.sub("[\"']", "", whole.sql()[1:-1]).lower())
 
 
 def _plain_spans(words: Sequence[Token]) -> Iterator[Change]:

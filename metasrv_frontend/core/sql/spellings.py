@@ -3,6 +3,7 @@
 import re
 import string
 from bisect import bisect
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from decimal import Decimal
 from itertools import pairwise
@@ -87,7 +88,7 @@ def with_engine_names(statement: Statement) -> str:
         change = _CHANGES.get(word.text.lower()) if word.token_type not in _NAMES else None
         if change is not None and inside is not None and inside.end > 0:
             changes += change(words, place, inside)
-    changes += [*_clock_spans(words), *_named_series(words, brackets)]
+    changes += [*_clock_spans(words), *_series(words, brackets)]
     changes.sort()
     _check_lists(words, changes)
     sql, at, parts = statement.sql, words[0].start, []
@@ -255,46 +256,63 @@ def _from_unixtime(words: Sequence[Token], place: int, inside: _Bracket) -> list
     return [] if inside.commas else [(words[place].start, words[place].end + 1, "to_timestamp_seconds")]
 
 
-def _series(words: Sequence[Token], place: int, inside: _Bracket) -> list[Change]:
+def _series(words: Sequence[Token], brackets: dict[int, _Bracket]) -> Iterator[Change]:
+    """Of each `generate_series` that stands for a table."""
+    texts = [*(word.text.lower() for word in words), "", "", ""]
+    if "generate_series" not in texts:
+        return
+    alone = Counter(text for text, behind in pairwise(texts) if behind != ".")
+    values = (at for at, text in enumerate(texts) if text == "value" and texts[at - 1] != "as")
+    with_value = {texts[at - 2] if texts[at - 1] == "." else "" for at in values}  # the tables that it is asked of
+    for at in _behind_from(words):
+        if texts[at] == "generate_series" and at + 1 in brackets and (end := brackets[at + 1].end) > 0:
+            yield from _typed_series(words, at, brackets[at + 1])
+            named = end + 1 + (texts[end + 1] == "as")
+            is_name = named < len(words) and (named > end + 1 or words[named].token_type in _ALIASES)
+            # PostgreSQL calls its column as its table. That is done where the query uses it so, and not as `value`.
+            if is_name and texts[named + 1] != "(" and alone[texts[named]] > 1 and not with_value & {"", texts[named]}:
+                yield words[named].end + 1, words[named].end + 1, f" ({quoted(as_name(words[named]))})"
+
+
+def _behind_from(words: Sequence[Token]) -> Iterator[int]:
+    """The places of the words that follow the FROM of a SELECT, outside of further brackets."""
+    is_behind = [False]  # for each open bracket
+    for at, word in enumerate(words):
+        if word.token_type is TokenType.L_PAREN:
+            is_behind.append(False)
+        elif word.token_type is TokenType.R_PAREN and len(is_behind) > 1:
+            is_behind.pop()
+        elif word.token_type is TokenType.SELECT:
+            is_behind[-1] = False
+        elif word.token_type is TokenType.FROM:
+            is_behind[-1] |= words[at - 1].token_type is not TokenType.DISTINCT
+        elif is_behind[-1]:
+            yield at
+
+
+def _typed_series(words: Sequence[Token], place: int, inside: _Bracket) -> Iterator[Change]:
     """The engine wants a type for each end of a series of times, and for its step."""
-    borders = [place + 1, *inside.commas, inside.end]
     if len(inside.commas) != 2 or inside.end - place > _SERIES_WORDS_MAX:
-        return []
+        return
+    borders = [place + 1, *inside.commas, inside.end]
     first, last, step = (words[before + 1 : behind] for before, behind in pairwise(borders))
-    found: list[Change] = []
     for end, other in ((first, last), (last, first)):
         if _is_text(end) and _DAY.match(end[0].text):
-            said = {word.text.lower() for word in other}
-            has_zone = "timestamp" not in said or "zone" in said  # both ends need one type, or one is read in UTC
-            found.append((end[0].start, end[0].start, " TIMESTAMPTZ " if has_zone else " TIMESTAMP "))
+            yield end[0].start, end[0].start, f" {_type_beside(other, end[0].text)} "
     if _is_text(step) and not _BARE_NUMBER.fullmatch(step[0].text):
-        found.append((step[0].start, step[0].end + 1, f" INTERVAL {literal(_with_units(step[0].text))}"))
-    return found
+        yield step[0].start, step[0].end + 1, f" INTERVAL {literal(_with_units(step[0].text))}"
+
+
+def _type_beside(other: Sequence[Token], time: str) -> str:
+    """Both ends need one type, or one of them is read in UTC."""
+    said = {word.text.lower() for word in other}
+    if "timestamp" in said and "zone" not in said:
+        return "TIMESTAMP"
+    return "DATE" if said & {"date", "current_date"} and _DAY.fullmatch(time) else "TIMESTAMPTZ"
 
 
 def _is_text(words: Sequence[Token]) -> bool:
     return len(words) == 1 and words[0].token_type is TokenType.STRING
-
-
-def _named_series(words: Sequence[Token], brackets: dict[int, _Bracket]) -> Iterator[Change]:
-    """The column of `generate_series(1, 3) AS g` is `g` in PostgreSQL. A query that names `value` keeps that name."""
-    texts = [*(word.text.lower() for word in words), "", "", ""]
-    if "generate_series" not in texts or "value" in texts:
-        return
-    in_from = [False]  # for each open bracket
-    for at, word in enumerate(words):
-        if word.token_type is TokenType.L_PAREN:
-            in_from.append(False)
-        elif word.token_type is TokenType.R_PAREN and len(in_from) > 1:
-            in_from.pop()
-        elif word.token_type in (TokenType.SELECT, TokenType.FROM):
-            in_from[-1] = word.token_type is TokenType.FROM
-        elif texts[at] == "generate_series" and in_from[-1] and at + 1 in brackets and brackets[at + 1].end > 0:
-            has_as = texts[brackets[at + 1].end + 1] == "as"
-            named = brackets[at + 1].end + 1 + has_as
-            is_name = named < len(words) and (has_as or words[named].token_type in _ALIASES)
-            if is_name and texts[named + 1] != "(":
-                yield words[named].end + 1, words[named].end + 1, f" ({quoted(as_name(words[named]))})"
 
 
 def _to_char(words: Sequence[Token], place: int, inside: _Bracket) -> list[Change]:
@@ -348,5 +366,5 @@ def _value(quoted: str, plain: str) -> str:
 
 _CHANGES: dict[str, Callable[[Sequence[Token], int, _Bracket], list[Change]]] = {
     "time_bucket": _bucket, "exists": _exists, "first": _by_time, "last": _by_time, "to_char": _to_char,
-    "any": _listed, "all": _listed, "from_unixtime": _from_unixtime, "generate_series": _series,
+    "any": _listed, "all": _listed, "from_unixtime": _from_unixtime,
 }  # fmt: skip

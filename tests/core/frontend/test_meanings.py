@@ -60,7 +60,11 @@ def first_row(sql: str) -> list[Any]:
         ("SELECT extract(minute FROM time_bucket('00:15:00', TIMESTAMP '2024-07-03 00:20:00'))", [15]),
         ("SELECT sum(g), max(day) FROM generate_series(1, 3) g, generate_series(4, 4) AS day", [6, 4]),
         ("SELECT max(g.value) FROM generate_series(1, 3) g", [3]),
-        ("SELECT 1, generate_series(1, 2) g FROM generate_series(1, 1)", [1, [1, 2]]),
+        ("SELECT 1 IS DISTINCT FROM 2 AS b, generate_series(1, 2) g ORDER BY g", [True, [1, 2]]),
+        ("SELECT g, m.value FROM generate_series(1, 1) g, (SELECT 2 AS value) m", [1, 2]),
+        ("SELECT max(value) FROM (SELECT * FROM generate_series(1, 3) g) AS t", [3]),
+        ("SELECT count(d) FROM generate_series(DATE '2024-01-01', '2024-01-03', '1 day') d", [3]),
+        ("SELECT cardinality(generate_series(DATE '2024-01-01', '2024-01-03', INTERVAL '1 day'))", [3]),
         ("SELECT count(t) FROM generate_series(now() - INTERVAL '1 hour', now(), '00:30:00') t", [3]),
         (
             "WITH totals AS (SELECT 1 AS prewhere, 'with (' AS sample) SELECT t.prewhere, sample FROM totals t",

@@ -1,10 +1,12 @@
 """Numbers in quotes, as node-postgres sends all of them. What is expected here, PostgreSQL answers."""
 
+import datetime
 from decimal import Decimal
 from typing import Any
 
 import pytest
 
+from metasrv_frontend.core.sql.meanings import with_unique_names
 from metasrv_frontend.query_engine.rewriting import for_the_engine
 from tests.core.frontend.test_query_engine import ask, query
 
@@ -26,7 +28,14 @@ PRICE = "CAST('0.1' AS DECIMAL(10, 2))"
         ("SELECT max(ifnull(n, '3')) FROM m", [10]),
         ("SELECT v*'-2' + round(v, '1') - '1' FROM m WHERE n / '3' = 0", [-3.5]),
         (f"SELECT {PRICE} * '0.3' + CASE WHEN n > 2 THEN {PRICE} ELSE '0.7' END FROM m WHERE n = 2", [Decimal("0.73")]),
+        ("SELECT ifnull(CAST(123456789 AS BIGINT UNSIGNED), 0)", [123_456_789]),
+        ("SELECT nvl(CAST('12345678901234567.89' AS DECIMAL(20, 2)), '0')", [Decimal("12345678901234567.89")]),
+        ("SELECT ifnull(DATE '2024-01-02', DATE '2024-01-03')", [datetime.date(2024, 1, 2)]),
         # These are text.
+        ("SELECT ifnull(n, 'none') FROM m WHERE s = 'c' UNION ALL SELECT '007' ORDER BY 1", ["007", "none"]),
+        ("SELECT ifnull(upper(s), 0) FROM m WHERE n = 2", ["A"]),
+        ("SELECT 1 UNION ALL (SELECT '007' UNION ALL SELECT 1) UNION SELECT 'a' ORDER BY 1", ["007", "1", "a"]),
+        ("SELECT 1 UNION ALL SELECT '007' UNION ALL (SELECT 'a' EXCEPT SELECT 'b') ORDER BY 1", ["007", "1", "a"]),
         ("SELECT CASE WHEN n = 2 THEN '007' ELSE '1' END FROM m WHERE n = 2", ["007"]),
         ("SELECT CASE WHEN n = 2 THEN '007' ELSE s END FROM m WHERE n = 2", ["007"]),
         ("SELECT CASE WHEN n = 2 THEN '007' ELSE upper(s) END FROM m WHERE n = 2", ["007"]),
@@ -42,3 +51,8 @@ def test_a_choice_that_has_words_stays_text() -> None:
     """PostgreSQL refuses such a mix, and the engine makes text of it."""
     sql = f"{ROWS} SELECT CASE WHEN n = 2 THEN '007' WHEN n = 10 THEN n ELSE 'none' END FROM m"
     assert for_the_engine(query(sql)).sql == sql
+
+
+def test_columns_that_become_alike_get_names_of_their_own() -> None:
+    sql = f"{ROWS} SELECT '0', 0, nvl(n, '0'), coalesce(n, 0) FROM m UNION ALL SELECT n, 0, 1, 2 FROM m"
+    assert ask(for_the_engine(query(with_unique_names(sql))).sql).num_rows == 6

@@ -46,6 +46,12 @@ def test_what_tools_ask() -> None:
     assert ask("SELECT coalesce(proallargtypes::regtype[], proargtypes::regtype[]) FROM pg_proc WHERE false") == []
     assert ask("SELECT * FROM pg_catalog.pg_available_extensions() ae(name, default_version, comment)") == []
     assert ask("SELECT current_setting(s.name) FROM pg_settings s WHERE s.name = 'TimeZone'") == [("UTC",)]
+    bare = "SELECT oid::regclass, pg_get_indexdef(oid), col_description(oid, 3) FROM pg_class WHERE relnamespace = 2200"
+    assert [(name, bool(key), said) for name, key, said in ask(f"{bare} ORDER BY oid")] == [
+        ("cpu", False, "of one core"),
+        ("cpu_pkey", True, None),
+    ]  # each row had the answer of the first, since `oid` meant a column within the function
+    assert ask("SELECT format_type(oid, NULL) FROM pg_type WHERE typname = 'int8'") == [("bigint",)]
     assert len(ask("SELECT c.oid, c.* FROM pg_class c WHERE c.relkind = 'r'")[0]) > 30
     for wrong in ("SELECT * FROM read_csv('/etc/passwd')", "DROP TABLE pg_class", "SELECT * FROM weather", "SELECT ("):
         with pytest.raises(QueryFailed):

@@ -128,9 +128,10 @@ def test_a_follower_that_is_stopped_with_it_copies_the_last_rows(tmp_path: Path)
 
 @pytest.mark.long
 def test_a_backup_of_a_folder_that_was_set_back_has_its_new_rows(tmp_path: Path) -> None:
-    """P1: twice it starts from the same copy, and does the same. Its files must not get the same names."""
+    """P1: twice it starts from the same copy, and does the same. Its files and lanes must not get the same names."""
     data, copy, kept = tmp_path / "data", tmp_path / "copy", str(tmp_path / "kept")
     address, start = prepared(data)
+    newest_lanes = set[str]()
     for host in ("base", "old", "new"):
         (tmp_path / "context.json").unlink(missing_ok=True)
         with start() as process:
@@ -143,10 +144,12 @@ def test_a_backup_of_a_folder_that_was_set_back_has_its_new_rows(tmp_path: Path)
                 assert hosts(address) == ["base", "new"]
             process.send_signal(signal.SIGTERM)
             assert process.wait(30) == 0
+        newest_lanes.add(max(incarnation.name for incarnation in data.rglob("lanes/dn-*/*")))
         if host == "base":
             shutil.copytree(data, copy)
         shutil.rmtree(data)
         shutil.copytree(copy, data)
+    assert len(newest_lanes) == 3
 
 
 class Writer(threading.Thread):

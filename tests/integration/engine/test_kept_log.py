@@ -269,6 +269,23 @@ async def test_a_backup_is_finished_while_the_log_is_copied(bucket: Bucket) -> N
     await kept.node.kill()
 
 
+async def test_damage_in_a_lane_that_was_left_during_its_copy_holds_nothing_up(bucket: Bucket) -> None:
+    """Two backups that do not name the lane are finished while it is being read."""
+    kept = await _kept(bucket)
+    await kept.node.put(5, [("h", 3, 3.0)], S)
+    _damage_newest(bucket, kept.node.lane)
+
+    async def gate(_operation: str, _key: str, _when: str) -> None:
+        kept.node.store.gate = None
+        for _ in range(2):
+            kept.go_on_from(replace(kept.record, log=()))
+
+    kept.node.store.gate = gate
+    await kept.archive.copy()
+    assert kept.archive.ended == {}
+    await kept.node.kill()
+
+
 async def test_what_is_damaged_waits_for_the_next_backup(bucket: Bucket) -> None:
     """Everything before it is there, the reason is known, and the next backup goes on behind it."""
     kept = await _kept(bucket)

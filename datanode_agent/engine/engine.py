@@ -131,6 +131,7 @@ class Engine:
         # What is still in flight belongs to lanes that are over: nobody waits for it.
         for lane in lanes:
             self._upkeep.spawn(lane.close(), f"close {lane.lane}")
+        await asyncio.sleep(0)  # these tasks begin: one that is cancelled before that would leave its writer running
 
     async def _end(self) -> None:
         self._running = False

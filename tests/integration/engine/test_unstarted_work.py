@@ -19,3 +19,13 @@ async def test_work_that_is_withdrawn_at_once_leaves_nothing(bucket: Bucket, rec
     await a.kill()
     gc.collect()
     assert not [warning for warning in recwarn if "never awaited" in str(warning.message)]
+
+
+async def test_an_engine_that_stops_right_after_it_was_given_up_leaves_no_task(bucket: Bucket) -> None:
+    """The closing of its lanes was cancelled before it began."""
+    before = asyncio.all_tasks()
+    node = await Node(bucket, "a", 1).start()
+    await node.engine.abandon()
+    await node.engine.stop(flush=False)
+    await asyncio.sleep(1)
+    assert asyncio.all_tasks() == before

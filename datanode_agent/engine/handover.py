@@ -52,8 +52,8 @@ class Handover:
     ) -> None:  # fmt: skip
         """Read what opening the region would read, then along in its owner's lane until cancelled. Claims nothing.
 
-        Who allows a lag only reads ahead, and leaves out the lanes of former owners. These are flushed within seconds,
-        and each region would read the whole lane as soon as it has found its claim.
+        With a lag it only reads ahead, and leaves out the lanes of former owners. Their rows are flushed within
+        seconds, and each region would read such a lane by itself.
         """
         config, reported, at_least = self._context.config, False, 0
         wait_ms, trimmed_at = config.retry_ms, 0

@@ -45,9 +45,7 @@ class Supervisor:
         self._config_since_ms = float("inf")  # when this leader first saw it
         self._standbys = standbys
         self._foresight = Foresight(standbys)
-        self._shared_down_ms = float(
-            "-inf"
-        )  # when something that datanodes share was last down; they may still show it
+        self._shared_down_ms = float("-inf")  # when something that datanodes share was last down
 
     def step(self, now_ms: float, wall_ms: int, state: ClusterState, book: LeaseBook) -> list[Decision]:
         """What to do now. Call every config.tick_ms while leading, and again at once after any proposal was applied."""

@@ -4,7 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from tests.integration.engine.cluster import Node, R
-from tests.integration.engine.test_kept_log import _damage_newest, _kept
+from tests.integration.engine.test_kept_damage import _damage_newest
+from tests.integration.engine.test_kept_log import _kept
 from tests.sim.objects import Bucket
 
 

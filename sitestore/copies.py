@@ -79,7 +79,6 @@ class Copies:
         self._stalled = False  # the other site of a pair was, and has taken no body since
         self._warn_at_s = 0.0
         self._damaged: set[Body] = set()
-        self._put_off: set[Body] = set()  # those that this site lacks, and had no room for
         self._sources, self._links = Sources(sites), {site: Link(between_sites=True) for site in sites}
         self.second_look = SecondLook(machine, bodies, workers, self._sources, cluster_id)
         self._copying, self._verifying = Pace(COPIED_BYTES_A_SECOND), Pace(VERIFIED_BYTES_A_SECOND)
@@ -177,7 +176,7 @@ class Copies:
             for number in range(arriving.pieces):
                 piece = await arriving.piece(number)
                 if piece is None and (body := arriving.body) is not None:
-                    piece = await self._workers.run(lambda: self._bodies.read(body, number))  # noqa: B023  # awaited here
+                    piece = await self._read_back(body, number)
                 if piece is None:
                     raise StoreUnavailable("it could not be read back")
                 told = "" if number else file
@@ -189,6 +188,14 @@ class Copies:
         except grpc.aio.AioRpcError as error:
             raise StoreUnavailable(f"{site}: {error.details()}") from error
         self._stalled &= site == self._witness
+
+    async def _read_back(self, body: Body, number: int) -> bytes | None:
+        """None also where this disk hangs: a site that waits for a piece does not copy the body from another site."""
+        try:
+            async with asyncio.timeout(DEADLINE_S):
+                return await self._workers.run(lambda: self._bodies.read(body, number))
+        except TimeoutError:
+            return None
 
     # ---------------------------------------------------------------- reading
 
@@ -215,7 +222,7 @@ class Copies:
             return reply.body
         if without and reply is not None and await self._lacks(key, body, number):
             raise NotFound(f"{key} is nowhere but at {without}")
-        self._put_off.discard(body)  # it may be lost: that is found out without room, too
+        self._machine.take_up(key, body)  # it may be lost: that is found out without room, too
         raise StoreUnavailable(NO_BODY)
 
     async def own_piece(self, key: str, raw: bytes, number: int) -> pb.Piece:
@@ -277,16 +284,14 @@ class Copies:
                 continue
             self._machine.has_unseen.clear()
             self._sources.spare(self._consensus.leadership().leader_id)
-            self._put_off.intersection_update(self._machine.unseen.values())
-            left_out = () if self._bodies.has_room() else self._put_off
-            before = list(self._machine.unseen.items())
-            unseen = [one for one in before if one[1] not in left_out]
+            wanted = list((self._machine.unseen if self._bodies.has_room() else self._machine.due).items())
             # Manifests and logs first: should the other sites be lost now, no region could be opened without its own.
-            unseen.sort(key=lambda one: bool(one[1].file))
-            for at in range(0, len(unseen), SYNCED_AT_ONCE):
-                await self._find_all(unseen[at : at + SYNCED_AT_ONCE])
+            wanted.sort(key=lambda one: bool(one[1].file))
+            for at in range(0, len(wanted), SYNCED_AT_ONCE):
+                await self._find_all(wanted[at : at + SYNCED_AT_ONCE])
+            waits_for_room = len(self._machine.due) < len(self._machine.unseen)
             # What came meanwhile does not wait: a witness keeps everything for as long as this site lacks anything.
-            if any(self._machine.unseen.get(key) == body for key, body in before):
+            if waits_for_room or any(self._machine.unseen.get(key) == body for key, body in wanted):
                 await asyncio.sleep(RETRY_S)
                 self._machine.has_unseen.set()
 
@@ -322,10 +327,10 @@ class Copies:
         except StoreUnavailable as error:
             log.debug("body_not_copied", key=key, reason=str(error))
         except Refused:
-            if body not in self._put_off:
+            if key in self._machine.due:
                 await self._copying.spend(min(PIECE_BYTES, body.size))  # who has it answers with a piece
                 await self._give_up_if_lost(key, body, 0)
-                self._put_off.add(body)
+                self._machine.put_off(key, body)
         return False
 
     async def _give_up_if_lost(self, key: str, body: Body, number: int) -> None:

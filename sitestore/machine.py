@@ -31,6 +31,7 @@ class Machine(StateMachine):
         self.names = Names()
         self.unseen: dict[str, Body] = {}
         self.unseen_bytes = 0
+        self.due: dict[str, Body] = {}  # all of the `unseen`, but for those that are put off until there is room
         self.new_files: dict[str, None] = {}  # the oldest first
         self.lost: dict[str, tuple[Body, int]] = {}  # each with a piece that no site has
         self.lost_bytes = 0
@@ -96,6 +97,7 @@ class Machine(StateMachine):
         self._bodies.sync().result()  # the log that has them, too, is about to go
         living: dict[int, list[tuple[int, int]]] = defaultdict(list)
         self.unseen.clear()
+        self.due.clear()
         self.lost.clear()
         self.unchecked.clear()
         self.unseen_bytes = self.lost_bytes = 0
@@ -124,6 +126,7 @@ class Machine(StateMachine):
         for key in bodies.keys() & self.lost.keys():
             self._not_lost(key)
         self.unseen.update(bodies)
+        self.due.update(bodies)
         self.unseen_bytes += sum(body.size for body in bodies.values())
         self.has_unseen.set()
 
@@ -136,7 +139,18 @@ class Machine(StateMachine):
     def _seen(self, key: str) -> None:
         if (body := self.unseen.pop(key, None)) is not None:
             self.unseen_bytes -= body.size
+            self.due.pop(key, None)
             self.new_files.pop(body.file, None)
+
+    def put_off(self, key: str, body: Body) -> None:
+        """There is no room for it. It stays among the `unseen`."""
+        if self.unseen.get(key) == body:
+            self.due.pop(key, None)
+
+    def take_up(self, key: str, body: Body) -> None:
+        """If it was put off, it is looked for once more."""
+        if self.unseen.get(key) == body:
+            self.due[key] = body
 
     def note_new(self, file: str) -> None:
         """This file is sent here. It counts as new until it was looked for, which only operators are told."""

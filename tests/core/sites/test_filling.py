@@ -1,18 +1,25 @@
 """A site looks for each large body that gets a name. Until it has found it, it counts as lacking it."""
 
 import asyncio
+import tracemalloc
 from collections.abc import AsyncIterator, Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TypeVar
 
 import pytest
+from grpc import aio
 
+from groundwork.core.errors import StoreUnavailable
+from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import SitesStub, add_SitesServicer_to_server
 from groundwork.runtime.disk import Disk
+from groundwork.runtime.rpc import aio_channel
 from sitestore.agreement import Agreement
+from sitestore.api import Sites
+from sitestore.arriving import Arriving
 from sitestore.bodies import Bodies
 from sitestore.copies import RETRY_S, Copies
-from sitestore.core.body import checksum, file_name
+from sitestore.core.body import PIECE_BYTES, Body, checksum, file_name
 from sitestore.core.commands import Name, encode
 from sitestore.machine import Machine
 from tests.sim.clock import run_sim
@@ -87,3 +94,68 @@ def test_a_file_is_new_only_while_this_site_cannot_have_lost_it(
         bodies.close()
 
     run_sim(story())
+
+
+def test_a_full_site_does_not_go_through_the_files_that_it_has_put_off(tmp_path: Path) -> None:
+    """It did so each second, on its event loop. Memory stands for the time here, since it does not vary."""
+
+    async def story() -> None:
+        machine = Machine(bodies := Bodies(tmp_path, disk := Disk(), ThreadPoolExecutor(1), reserve_bytes=1 << 60))
+        await (consensus := SoloConsensus(machine, "store-1")).start()
+        copies = Copies(machine, bodies, SlowWorkers(), {}, Agreement(consensus, machine, {}, ""), consensus, "")
+        files = {f"k/{n}": Body(1, checksum(b"x"), file=file_name(2, f"{n:016x}")) for n in range(20_000)}
+        machine.look_for(files)
+        for key, body in files.items():
+            machine.put_off(key, body)
+        tracemalloc.start()
+        filling = asyncio.create_task(copies.fill())
+        await asyncio.sleep(3 * RETRY_S)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+        tracemalloc.stop()
+        assert peak_bytes < 8 * len(files)
+
+        first, body = next(iter(files.items()))
+        (tmp_path / "large" / body.file).write_bytes(b"x")
+        disk.free_bytes = lambda folder: 1 << 61  # type: ignore[method-assign]
+        await asyncio.sleep(2 * RETRY_S)
+        assert first not in machine.unseen, "with room it looks for them again"
+        filling.cancel()
+        bodies.close()
+
+    run_sim(story())
+
+
+class HangingWorkers:
+    """The disk answers once, and then hangs."""
+
+    calls = 0
+
+    async def run(self, work: Callable[[], T]) -> T:
+        """As the port has it."""
+        self.calls += 1
+        if self.calls > 1:
+            await asyncio.Event().wait()
+        return work()
+
+
+async def test_a_copy_from_a_disk_that_hangs_is_broken_off(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A site does not copy a file that is being sent to it. It waited for up to ten minutes, beside a healthy site."""
+    monkeypatch.setattr("sitestore.copies.DEADLINE_S", 0.1)
+    here, there = (Bodies(tmp_path / name, Disk(), ThreadPoolExecutor(1)) for name in "ab")
+    machine, server = Machine(there), aio.server()
+    agreement = Agreement(consensus := SoloConsensus(machine, "store-2"), machine, {}, "")
+    other = Copies(machine, there, SlowWorkers(), {}, agreement, consensus, "")
+    add_SitesServicer_to_server(Sites(agreement, other), server)
+    channel = aio_channel(f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}", None)
+    await server.start()
+    copies = Copies(Machine(here), here, HangingWorkers(), {"store-2": SitesStub(channel)}, None, None, "")  # type: ignore[arg-type]
+    file, arriving = file_name(2, 16 * "0"), Arriving(2 * PIECE_BYTES)
+    (tmp_path / "a" / "large" / file).write_bytes(bytes(arriving.size))
+    arriving.body = Body(arriving.size, 2 * checksum(bytes(PIECE_BYTES)), file=file)
+
+    with pytest.raises(StoreUnavailable, match="could not be read back"):
+        await copies._send("store-2", file, arriving)
+    await channel.close()
+    await server.stop(None)
+    here.close()
+    there.close()

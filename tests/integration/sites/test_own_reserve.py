@@ -24,8 +24,8 @@ def _leave(store: Service, room_bytes: int) -> None:
 
 async def _puts_off(store: Service, count: int) -> None:
     """Wait until it has looked for so many files, and has left them where they are."""
-    had = store._bodies.files()
-    await until(lambda: len(store._copies._put_off) == count or store._bodies.files() != had, "it has looked for them")
+    had, unseen, due = store._bodies.files(), store._machine.unseen, store._machine.due
+    await until(lambda: len(unseen) - len(due) == count or store._bodies.files() != had, "it has looked for them")
     assert (store._bodies.files(), store.status().lacking) == (had, count)
     assert gauges(store, "lacking_bodies") == [count]
 

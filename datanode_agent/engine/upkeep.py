@@ -27,7 +27,7 @@ from groundwork.runtime.outcomes import outcome_of
 
 log = structlog.get_logger()
 CONSIDER_REST = 20
-REGIONS_A_MS = 20  # a write begins no look until this datanode has rested 1 ms for so many regions
+REGIONS_A_MS = 20  # between two looks at what is due, there is at least 1 ms for so many regions
 REST_TICKS = 2.5  # between two looks at what is due, while nobody uses this datanode
 LOOKS = 2  # within the time between two probes, whether somebody needs the next one
 PAUSE_MS_MAX = 1_000  # heartbeats count at most this much of a pause between two probes as waiting

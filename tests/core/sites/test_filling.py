@@ -96,11 +96,21 @@ def test_a_file_is_new_only_while_this_site_cannot_have_lost_it(
     run_sim(story())
 
 
+class FullDisk(Disk):
+    """It has no room until the test gives it some."""
+
+    room_bytes = 0
+
+    def free_bytes(self, folder: Path) -> int:
+        """As the port has it."""
+        return self.room_bytes
+
+
 def test_a_full_site_does_not_go_through_the_files_that_it_has_put_off(tmp_path: Path) -> None:
-    """It did so each second, on its event loop. Memory stands for the time here, since it does not vary."""
+    """That would hold up its event loop each second. The test measures memory, which varies less than time."""
 
     async def story() -> None:
-        machine = Machine(bodies := Bodies(tmp_path, disk := Disk(), ThreadPoolExecutor(1), reserve_bytes=1 << 60))
+        machine = Machine(bodies := Bodies(tmp_path, disk := FullDisk(), ThreadPoolExecutor(1), reserve_bytes=1 << 20))
         await (consensus := SoloConsensus(machine, "store-1")).start()
         copies = Copies(machine, bodies, SlowWorkers(), {}, Agreement(consensus, machine, {}, ""), consensus, "")
         files = {f"k/{n}": Body(1, checksum(b"x"), file=file_name(2, f"{n:016x}")) for n in range(20_000)}
@@ -116,7 +126,7 @@ def test_a_full_site_does_not_go_through_the_files_that_it_has_put_off(tmp_path:
 
         first, body = next(iter(files.items()))
         (tmp_path / "large" / body.file).write_bytes(b"x")
-        disk.free_bytes = lambda folder: 1 << 61  # type: ignore[method-assign]
+        disk.room_bytes = 1 << 40
         await asyncio.sleep(2 * RETRY_S)
         assert first not in machine.unseen, "with room it looks for them again"
         filling.cancel()
@@ -148,7 +158,9 @@ async def test_a_copy_from_a_disk_that_hangs_is_broken_off(tmp_path: Path, monke
     add_SitesServicer_to_server(Sites(agreement, other), server)
     channel = aio_channel(f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}", None)
     await server.start()
-    copies = Copies(Machine(here), here, HangingWorkers(), {"store-2": SitesStub(channel)}, None, None, "")  # type: ignore[arg-type]
+    sender, sites = Machine(here), {"store-2": SitesStub(channel)}
+    alone = SoloConsensus(sender, "store-1")
+    copies = Copies(sender, here, HangingWorkers(), sites, Agreement(alone, sender, {}, ""), alone, "")
     file, arriving = file_name(2, 16 * "0"), Arriving(2 * PIECE_BYTES)
     (tmp_path / "a" / "large" / file).write_bytes(bytes(arriving.size))
     arriving.body = Body(arriving.size, 2 * checksum(bytes(PIECE_BYTES)), file=file)

@@ -45,9 +45,9 @@ class Environment:
     http: Callable[[Starlette, str], HttpListener]
 
 
-def of_this_machine(limits: RaftLimits = LIMITS, tls: TlsConfig | None = None) -> Environment:
+def of_this_machine(limits: RaftLimits = LIMITS, tls: TlsConfig | None = None, disk: Disk | None = None) -> Environment:
     """The real ones."""
-    disk = Disk()
+    disk = disk or Disk()
 
     def consensus(config: RaftConfig, machine: StateMachine, registry: CollectorRegistry) -> EmbeddedRaft:
         return EmbeddedRaft(msgspec.structs.replace(config, limits=limits), machine, registry=registry, disk=disk)

@@ -12,6 +12,7 @@ import msgspec
 from groundwork.objects.sites import SitesStore
 from groundwork.raft import RaftLimits
 from groundwork.runtime.config import TlsConfig
+from groundwork.runtime.disk import Disk
 from sitestore.config import SitestoreConfig
 from sitestore.environment import LIMITS, of_this_machine
 from sitestore.service import Service
@@ -19,6 +20,22 @@ from tests.integration.raft.cluster import until
 from tests.ports import free_ports
 
 NAMES = ("store-1", "store-2", "store-3")
+
+
+class FaultyDisk(Disk):
+    """A real disk, until a test makes it slow or says how much room it has."""
+
+    def __init__(self, room_bytes: int | None = None) -> None:
+        self.room_bytes = room_bytes
+        self.sync_s = 0.0  # each sync takes so much longer
+
+    def free_bytes(self, folder: Path) -> int:
+        return super().free_bytes(folder) if self.room_bytes is None else self.room_bytes
+
+    def sync(self, descriptor: int) -> None:
+        if self.sync_s:
+            time.sleep(self.sync_s)
+        super().sync(descriptor)
 
 
 class Stores:
@@ -44,12 +61,14 @@ class Stores:
             for name in NAMES
         }
         self.running: dict[str, Service] = {}
+        self._disks: dict[str, FaultyDisk] = {}
         self._clients: list[SitesStore] = []
 
     async def start(self, *names: str) -> None:
         """Start these, or all, and wait until every one that runs is ready."""
         for name in names or NAMES:
-            self.running[name] = Service(self.configs[name], False, of_this_machine(self._limits))
+            disk = self._disks[name] = FaultyDisk()
+            self.running[name] = Service(self.configs[name], False, of_this_machine(self._limits, disk=disk))
             await self.running[name].start()
         await until(lambda: not any(service.waits_for() for service in self.running.values()), "all stores are ready")
 
@@ -76,14 +95,11 @@ class Stores:
 
     def slow_down(self, name: str, sync_s: float) -> None:
         """From now on each sync of this store takes so much longer, as on a failing disk."""
-        disk = self.running[name]._disk
-        sync = disk.sync
+        self._disks[name].sync_s += sync_s
 
-        def slowly(descriptor: int) -> None:
-            time.sleep(sync_s)
-            sync(descriptor)
-
-        disk.sync = slowly  # type: ignore[method-assign]
+    def leave_room(self, name: str, room_bytes: int) -> None:
+        """From now on the disk of this store has so much more room than its reserve."""
+        self._disks[name].room_bytes = self.configs[name].reserve_bytes + room_bytes
 
     async def hang_up(self) -> None:
         """Close the connections of all clients so far. Each has some dozens, and the stores may serve many tests."""

@@ -24,6 +24,7 @@ from sitestore.core.commands import Name, encode
 from sitestore.machine import Machine
 from tests.sim.clock import run_sim
 from tests.sim.solo import SoloConsensus
+from tests.stores import FaultyDisk
 
 T = TypeVar("T")
 LOOK_S = 0.01
@@ -96,21 +97,12 @@ def test_a_file_is_new_only_while_this_site_cannot_have_lost_it(
     run_sim(story())
 
 
-class FullDisk(Disk):
-    """It has no room until the test gives it some."""
-
-    room_bytes = 0
-
-    def free_bytes(self, folder: Path) -> int:
-        """As the port has it."""
-        return self.room_bytes
-
-
 def test_a_full_site_does_not_go_through_the_files_that_it_has_put_off(tmp_path: Path) -> None:
     """That would hold up its event loop each second. The test measures memory, which varies less than time."""
 
     async def story() -> None:
-        machine = Machine(bodies := Bodies(tmp_path, disk := FullDisk(), ThreadPoolExecutor(1), reserve_bytes=1 << 20))
+        disk = FaultyDisk(room_bytes=0)
+        machine = Machine(bodies := Bodies(tmp_path, disk, ThreadPoolExecutor(1), reserve_bytes=1 << 20))
         await (consensus := SoloConsensus(machine, "store-1")).start()
         copies = Copies(machine, bodies, SlowWorkers(), {}, Agreement(consensus, machine, {}, ""), consensus, "")
         files = {f"k/{n}": Body(1, checksum(b"x"), file=file_name(2, f"{n:016x}")) for n in range(20_000)}

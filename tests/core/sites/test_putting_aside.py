@@ -28,6 +28,7 @@ from sitestore.core.body import PIECE_BYTES, Body, checksum
 from sitestore.machine import Machine
 from tests.integration.raft.cluster import until
 from tests.sim.solo import SoloConsensus
+from tests.stores import FaultyDisk
 
 PIECES = [bytes([number]) * PIECE_BYTES for number in range(3 * PIECES_HELD)]
 
@@ -135,9 +136,7 @@ async def test_no_other_file_is_read_for_another_site(tmp_path: Path) -> None:
 
 def test_files_that_are_on_their_way_count_as_written(tmp_path: Path) -> None:
     """Dozens come at once: if each saw the same room, they would take the whole reserve. So would a huge one."""
-    disk = Disk()
-    disk.free_bytes = lambda folder: 1_500  # type: ignore[method-assign]
-    bodies = Bodies(tmp_path, disk, ThreadPoolExecutor(1), reserve_bytes=1_000)
+    bodies = Bodies(tmp_path, FaultyDisk(room_bytes=1_500), ThreadPoolExecutor(1), reserve_bytes=1_000)
     with bodies.room_for(500), bodies.room_for(1), pytest.raises(Refused), bodies.room_for(1):
         pass
     assert bodies.has_room(1_000) and not bodies.has_room(1_001)

@@ -17,11 +17,6 @@ from tests.stores import NAMES, Stores
 LARGE = BODIES["large"]
 
 
-def _leave(store: Service, room_bytes: int) -> None:
-    """From now on its disk has so much more than the reserve."""
-    store._disk.free_bytes = lambda folder: store.config.reserve_bytes + room_bytes  # type: ignore[method-assign]
-
-
 async def _puts_off(store: Service, count: int) -> None:
     """Wait until it has looked for so many files, and has left them where they are."""
     had, unseen, due = store._bodies.files(), store._machine.unseen, store._machine.due
@@ -35,7 +30,7 @@ async def test_files_go_to_the_two_others_until_there_is_room(tmp_path: Path) ->
     """Full to the last byte it would leave the majority, and no delete could free it. Its clients notice nothing."""
     async with filled(tmp_path) as stores:
         full, alone = stores.running["store-1"], SitesStore([stores.configs["store-1"].listen], None)
-        _leave(full, -1)
+        stores.leave_room("store-1", -1)
         had, near = full._bodies.files(), stores.client("store-1")
         await near.create("near", LARGE)
         await stores.client("store-2").create("far", LARGE)
@@ -47,7 +42,7 @@ async def test_files_go_to_the_two_others_until_there_is_room(tmp_path: Path) ->
         with pytest.raises(StoreUnavailable, match="no room for it beyond its reserve_bytes"):
             await alone.create("nowhere", LARGE)
         await alone.close()
-        _leave(full, 1 << 30)
+        stores.leave_room("store-1", 1 << 30)
         await until(lambda: not full.status().lacking, "it has copied them")
         assert gauges(full, "lacking_bodies") == [0]
         assert is_whole(full)
@@ -57,12 +52,12 @@ async def test_files_go_to_the_two_others_until_there_is_room(tmp_path: Path) ->
 async def test_full_sites_heal_and_say_what_is_lost(tmp_path: Path) -> None:
     """P1: disks of one size are full together. Damage must not wait for room, nor a reader for what nobody has."""
     async with filled(tmp_path) as stores:
-        first, second, _ = sites = list(stores.running.values())
-        _leave(second, -1)
+        first, second, _ = stores.running.values()
+        stores.leave_room("store-2", -1)
         await stores.client().create("gone", LARGE)
         await _puts_off(second, 1)
-        for site in sites:
-            _leave(site, -1)
+        for name in NAMES:
+            stores.leave_room(name, -1)
         (body,) = second._machine.unseen.values()
         for name in ("store-1", "store-3"):
             (tmp_path / name / "bodies" / "large" / body.file).unlink()
@@ -83,14 +78,14 @@ async def test_the_witness_keeps_what_a_full_site_of_a_pair_lacks(tmp_path: Path
     stores = Stores(tmp_path, witness="store-3")
     await stores.start()
     full, other, witness = (stores.running[name] for name in NAMES)
-    _leave(full, -1)
+    stores.leave_room("store-1", -1)
     await stores.client("store-1").create("k", LARGE)
     await _puts_off(full, 1)
     await witness._neighbours.look()
     await witness._witness.give_up_files()
     witness._bodies.sync().result()  # it has done all that it was told before
     assert [len(store._bodies.files()) for store in (full, other, witness)] == [0, 1, 1]
-    _leave(full, 1 << 30)
+    stores.leave_room("store-1", 1 << 30)
     await until(lambda: not witness._bodies.files(), "the witness has given it up")
     assert is_whole(full)
     await asyncio.gather(stores.hang_up(), stores.stop())

@@ -1,5 +1,6 @@
 """The frontend: stateless, any number of them. Wires routes, datanodes, the write path and SQL to HTTP."""
 
+import asyncio
 from functools import partial
 
 import structlog
@@ -16,6 +17,7 @@ from groundwork.objects import open_object_store
 from groundwork.runtime.certificates import Files, first_end_s, server_context, server_credentials
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import TlsConfig
+from groundwork.runtime.free_memory import rest_collector
 from groundwork.runtime.http import HttpServer
 from groundwork.runtime.pages import ProcessMetrics
 from groundwork.runtime.workers import ThreadWorkers
@@ -52,6 +54,7 @@ STOP_MS_MAX = 5_000
 STOP_LOOK_MS = 10
 BALANCER_MS = 3_000  # a balancer asks /ready at least so often
 QUIET_MS = 1_000  # no request for so long: the balancer sends no more
+MANY_REQUESTS, COLLECTOR_REST_MS = 200, 2_000
 
 
 class Frontend:
@@ -62,6 +65,7 @@ class Frontend:
         self._clock = clock = SystemClock()
         self._stopping = False
         self._under_way = 0
+        self._collector_rest: asyncio.Task[None] | None = None
         self._balanced_until_ms = self._quiet_at_ms = 0.0
         self.metrics = Metrics()
         ProcessMetrics(self.metrics.registry, config.tls, config.client_tls)
@@ -140,6 +144,8 @@ class Frontend:
             await self._clock.sleep(STOP_LOOK_MS)
         log.info("frontend_stopping", requests_cut=self._under_way)
         await self._http.stop()
+        if self._collector_rest is not None:
+            self._collector_rest.cancel()
         await self._postgres.stop()
         await self._flight.stop()
         await self._queries.stop()
@@ -169,6 +175,11 @@ class Frontend:
     def count(self, step: int, path: str) -> None:
         """One request more, or less, is under way."""
         self._under_way += step
+        # Requests pile up in a failover. Each collection of garbage would look at all of them, and find none.
+        piles_up = step > 0 and self._under_way == MANY_REQUESTS
+        if piles_up and (self._collector_rest is None or self._collector_rest.done()):
+            self._collector_rest = asyncio.create_task(self._clock.sleep(COLLECTOR_REST_MS), name="collector rests")
+            rest_collector(until=self._collector_rest)
         if path == "/ready":
             self._balanced_until_ms = self._clock.now_ms() + BALANCER_MS
         else:

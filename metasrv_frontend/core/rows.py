@@ -140,6 +140,9 @@ def pieces_of_rows(table: Table, rows: TableRows) -> dict[int, list[Piece]]:
     if any(tag.type != "string" for tag in table.schema.tags):
         return split(table, batch, partitions_of_batch(table, batch))  # 1 and 01 are one value, and two texts
     of_series = _partitions(table, [_tag_values(rows, name) for name in table.partitioned_by], rows.series)
+    if rows.series == 1 and batch.num_rows:  # as in most tables of a small body
+        region_id = table.region_ids[of_series[0]]
+        return {region_id: _pieces(table, region_id, batch)}
     return split(table, batch, of_series[np.frombuffer(rows.row_series, np.int32)])
 
 

@@ -45,7 +45,7 @@ class WriteApi:
     async def write(self, request: Request) -> Response:
         """Write a body of lines: 204 when every region has its rows."""
         asked = request.query_params
-        precision = asked.get("precision", "auto" if request.url.path == V3_WRITE else "")
+        precision = asked.get("precision", "auto" if request.scope["path"].startswith(V3_WRITE) else "")
         refusals = Refusals(partial=asked.get("accept_partial", "true").lower() != "false")
         write = functools.partial(self._ingest.write_lines, precision)
         return await self._receiver.receive(request, refusals, write, _answer)

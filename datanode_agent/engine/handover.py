@@ -14,7 +14,7 @@ from datanode_agent.engine.manifests import Manifests
 from datanode_agent.engine.opening import CLAIM_ATTEMPTS_MAX, OpenFailed
 from datanode_agent.engine.region import Region
 from datanode_agent.engine.replaying import Replays
-from datanode_agent.engine.tailing import Tails, no_room
+from datanode_agent.engine.tailing import LaneTail, Tails, no_room
 from datanode_agent.engine.warm import Warm
 from groundwork.core.entry import Entry, EntryKind
 from groundwork.core.errors import Damaged, NewerFormat, StoreUnavailable, Trimmed
@@ -68,18 +68,13 @@ class Handover:
                 wait_ms = min(2 * wait_ms, config.retry_ms_max)
                 continue
             if manifest.version == trimmed_at:  # no flush explains it: that part of the log may be gone for good
-                self._tails.leave(region.region_id)
+                if not self._tails.of(lane).reads(region.region_id):  # else only a former lane is in its way
+                    self._tails.leave(region.region_id)
                 await self._context.clock.sleep(wait_ms)
                 wait_ms = min(2 * wait_ms, config.retry_ms_max)
             at_least = manifest.version
             region.known_version = manifest.version
             region.prepared = None if lag_ms and len(manifest.stays) > 1 else manifest  # a flush is about to replace it
-            try:
-                if not lag_ms:
-                    await self._closed_stays(region, manifest, warm)
-            except Trimmed:
-                trimmed_at = manifest.version
-                continue  # flushed and trimmed meanwhile: there is a newer manifest
             for covered in warm.keys() - {s.key for s in manifest.stays}:
                 warm.pop(covered).drop()
             tail = self._tails.of(lane)
@@ -87,6 +82,12 @@ class Handover:
                 warm[stay.key].forget(stay.covered)
             else:
                 tail.join(region.region_id, self._begin(warm, stay.key, stay.covered, stay.covered), lag_ms)
+            try:
+                if not lag_ms:
+                    await self._closed_stays(region, manifest, warm, tail)
+            except Trimmed:
+                trimmed_at = manifest.version
+                continue  # flushed and trimmed meanwhile: there is a newer manifest
             own = warm[stay.key]
             own.end_at_manifest, look_ms = None, min(LOOK_AGAIN_MS, config.flush_age_ms)
             due_ms = self._context.clock.now_ms() + look_ms  # it stands, however often other regions lose the tail
@@ -107,9 +108,17 @@ class Handover:
             else:
                 trimmed_at = manifest.version
 
-    async def _closed_stays(self, region: Region, manifest: Manifest, warm: dict[StayKey, Warm]) -> None:
-        """Read what former owners left, each lane once; then it is warm, and the hand-over reads none of it again."""
+    async def _closed_stays(
+        self, region: Region, manifest: Manifest, warm: dict[StayKey, Warm], tail: LaneTail
+    ) -> None:
+        """Read what former owners left; then it is warm, and the hand-over reads none of it again.
+
+        Regions that move together read their manifests one after another, but catch up with the `tail` in the same
+        turn. So they wait for that, and then share one pass of each former lane.
+        """
         region_id = region.region_id
+        while not tail.lost(region_id) and not tail.caught_up(region_id):
+            await tail.progress.wait()
         missing = [
             (stay, stay.end, self._replays.of(stay.lane, region_id))
             for stay in manifest.stays

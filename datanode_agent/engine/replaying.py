@@ -168,7 +168,7 @@ class LaneReplay:
         wanted, self._wanted, self._gathering = self._wanted, {}, None
         ends = [end for _, end in wanted.values()]
         end = None if None in ends else max(e for e in ends if e is not None)
-        # A failover takes most of a lane. Regions that move take little of it, and each may have a pass of its own.
+        # A failover takes most of a lane. Regions that move take little of it, since they move a few at a time.
         copies = self._seal is None
         return await self._pass(Demux({region: start for region, (start, _) in wanted.items()}, copies), end)
 

@@ -15,7 +15,16 @@ from google.protobuf.message import Message
 from groundwork.core.arrow import END_OF_STREAM, is_compressed
 from groundwork.core.errors import BadInput
 from groundwork.protos.flight.v1 import sql_pb2 as wire
-from metasrv_frontend.core.postgres.parameters import Use, bound, has_typed_year, literal, numbered, parameters, uses_of
+from metasrv_frontend.core.postgres.parameters import (
+    COMPUTING,
+    Use,
+    bound,
+    has_typed_year,
+    literal,
+    numbered,
+    parameters,
+    uses_of,
+)
 from metasrv_frontend.core.postgres.rows import kind_of
 from metasrv_frontend.core.spelled_out import viewed_bytes
 from metasrv_frontend.core.sql.plain_inserts import head_of
@@ -135,10 +144,10 @@ def _literals(column: "pa.Array[Any]", use: Use) -> Iterator[str]:
         column = column.dictionary_decode()
     if pa.types.is_timestamp(column.type):  # to the nanosecond, which Python's own times do not have
         texts = column.cast(pa.timestamp(column.type.unit)).cast(pa.string()).to_pylist()
-        name = "TIMESTAMPTZ" if column.type.tz or use is Use.COMPUTED else "TIMESTAMP"
+        name = "TIMESTAMPTZ" if column.type.tz or use in COMPUTING else "TIMESTAMP"
         before, behind = "'" if use is Use.STORED else f"{name} '", "Z'" if column.type.tz else "'"
         for text in texts:
-            is_text = text is not None and use is Use.COMPUTED and not has_typed_year(text)
+            is_text = text is not None and use in COMPUTING and not has_typed_year(text)
             yield "NULL" if text is None else ("'" if is_text else before) + text + behind
         return
     kind = kind_of(column.type).oid

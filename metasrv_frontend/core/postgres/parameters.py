@@ -51,6 +51,10 @@ class Use(enum.Enum):
     ASKED = enum.auto()  # it is no INSERT: the time has its type
     STORED = enum.auto()  # it is stored as it is, or cast: as text it takes the quick way, and may be of any year
     COMPUTED = enum.auto()  # it is a TIMESTAMPTZ: text or a TIMESTAMP would come out without a zone, and be misread
+    SELECTED = enum.auto()  # the same with a query, but a day stays text: a DATE might begin at midnight in UTC there
+
+
+COMPUTING = (Use.COMPUTED, Use.SELECTED)
 
 
 def is_empty(sql: str) -> bool:
@@ -155,7 +159,8 @@ def uses_of(sql: str) -> Callable[[int], Use]:
     if start is None or sql[start.end() :][:6].upper() != "INSERT":
         return lambda _: Use.ASKED
     computed = set() if _ONLY_PLACES.fullmatch(sql, head_of(sql)) else set(_in_expressions(sql))
-    return lambda place: Use.COMPUTED if place in computed else Use.STORED
+    use = Use.SELECTED if computed and "SELECT" in _words(sql) else Use.COMPUTED
+    return lambda place: use if place in computed else Use.STORED
 
 
 def _in_expressions(sql: str) -> Iterator[int]:
@@ -183,11 +188,12 @@ def literal(value: bytes | None, kind: int, binary: bool, use: Use = Use.ASKED) 
     if use is Use.ASKED or kind in _TEXTS:
         return found
     if kind == DATE:
-        return _plain(found).replace(" 00:00:00", "")  # a column of dates takes no time of day
-    if use is Use.COMPUTED and kind not in (TIMESTAMP, TIMESTAMPTZ):
+        day = _plain(found).replace(" 00:00:00", "")  # a column of dates takes no time of day
+        return f"DATE {day}" if use is Use.COMPUTED else day
+    if use in COMPUTING and kind not in (TIMESTAMP, TIMESTAMPTZ):
         return found
     plain = _plain(found)
-    return f"TIMESTAMPTZ {plain}" if use is Use.COMPUTED and has_typed_year(plain[1:]) else plain
+    return f"TIMESTAMPTZ {plain}" if use in COMPUTING and has_typed_year(plain[1:]) else plain
 
 
 def has_typed_year(time: str) -> bool:

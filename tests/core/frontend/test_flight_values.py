@@ -1,5 +1,6 @@
 """Values that a client of Flight SQL sends for a statement."""
 
+import datetime
 import itertools
 from typing import Any
 
@@ -63,6 +64,21 @@ def test_a_time_keeps_its_type_where_an_insert_computes_with_it(rest: str, typed
     times = pa.array([1], pa.timestamp("ns", "UTC"))
     (row,) = with_values(prepared(f"INSERT INTO t {rest}"), pa.table({"a": times, "b": times.dictionary_encode()})).rows
     assert row == [f"{'TIMESTAMPTZ ' * one}'1970-01-01 00:00:00.000000001Z'" for one in typed]
+
+
+@pytest.mark.parametrize(
+    ("rest", "expected"),
+    [
+        ("VALUES (?)", "'2024-03-05'"),
+        ("VALUES (? + 1)", "DATE '2024-03-05'"),
+        ("VALUES (coalesce(?, current_date))", "DATE '2024-03-05'"),
+        ("SELECT ts FROM u WHERE ts > ?", "'2024-03-05'"),
+    ],
+)
+def test_a_day_keeps_its_type_where_the_values_of_an_insert_compute_with_it(rest: str, expected: str) -> None:
+    """The engine refuses to compute with text. In a query only text is sure to begin in the session's zone."""
+    days = pa.table({"day": [datetime.date(2024, 3, 5)]})
+    assert with_values(prepared(f"INSERT INTO t {rest}"), days).rows == [[expected]]
 
 
 @pytest.mark.parametrize("end", ["", ";", " -- of today", "; -- of today", "; SELECT 1"])

@@ -39,9 +39,16 @@ OF_NUMBERS = frozenset({"round", "trunc", "abs", "sum", "avg", "power", "pow", "
 _AS_FIRST = frozenset({
     "min", "max", "first", "last", "first_value", "last_value", "nth_value", "lag", "lead", "abs", "all", "some",
 })  # fmt: skip
+_FLOATS = (
+    "sin", "cos", "tan", "cot", "asin", "acos", "atan", "atan2", "sinh", "cosh", "tanh", "asinh", "acosh", "atanh",
+    "degrees", "radians", "pi", "cbrt", "log2", "sign", "signum", "nanvl", "var", "covar_pop", "covar_samp",
+    "regr_slope", "regr_intercept", "regr_r2", "percent_rank", "cume_dist", "approx_median",
+)  # fmt: skip
 _RESULTS = {
+    **dict.fromkeys(_FLOATS, FLOAT8),
+    **dict.fromkeys(("to_unixtime", "cardinality", "array_length", "gcd", "lcm"), INT8),
     **dict.fromkeys(("count", "row_number", "rank", "dense_rank", "ntile", "approx_distinct"), INT8),
-    **dict.fromkeys(("length", "char_length"), INT4),
+    **dict.fromkeys(("length", "char_length", "character_length", "octet_length", "strpos", "ascii"), INT4),
     **dict.fromkeys(("avg", "stddev", "stddev_pop", "stddev_samp", "var_pop", "var_samp", "corr", "random"), FLOAT8),
     **dict.fromkeys(("power", "pow", "sqrt", "exp", "ln", "log", "log10", "date_part"), FLOAT8),
     **dict.fromkeys(("median", "percentile_cont", "approx_percentile_cont"), FLOAT8),

@@ -25,6 +25,8 @@ PRICE = "CAST('0.1' AS DECIMAL(10, 2))"
         ("SELECT n FROM m WHERE n > 0 UNION ALL SELECT '3' ORDER BY 1", [2, 3, 10]),
         ("(SELECT '3' AS n, 'x' AS s) UNION SELECT 10, s FROM m ORDER BY 1 DESC LIMIT 1", [10]),
         ("SELECT * FROM m WHERE v > 0 UNION ALL SELECT '3', '3', '3' ORDER BY 1", [2.5, 3, 10]),
+        ("SELECT max(CASE WHEN v > 2.5 THEN 10 * cos(v - 10) ELSE '2' END) FROM m", [10]),
+        ("SELECT 10 * strpos(s, 'b') FROM m WHERE n = 10 UNION ALL SELECT '3' ORDER BY 1", [3, 10]),
         ("SELECT max(ifnull(n, '3')) FROM m", [10]),
         ("SELECT v*'-2' + round(v, '1') - '1' FROM m WHERE n / '3' = 0", [-3.5]),
         (f"SELECT {PRICE} * '0.3' + CASE WHEN n > 2 THEN {PRICE} ELSE '0.7' END FROM m WHERE n = 2", [Decimal("0.73")]),

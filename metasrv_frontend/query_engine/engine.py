@@ -44,7 +44,7 @@ _IN_STORED = re.compile(rf"(?<=[ ']){STORED}\.(?=[^ ]+\.[^ ]+\.)")  # before a c
 _NO_COLUMN = re.compile(r"No field named")
 # For what PostgreSQL answers and the engine refuses in words of its own: what to write instead.
 _ADVICE = {
-    r"Interval\(MonthDayNano\) [*/] ": "an interval cannot be multiplied or divided: write (n || ' minutes')::interval",
+    r"Interval\(MonthDayNano\) [*/] ": "write one number times an interval of one unit, as in n * INTERVAL '2 days'",
     r"OuterReferenceColumn": "write a join, or DISTINCT ON (host) ... ORDER BY host, ts DESC for the newest rows",
     r"Timestamp\([^()]*\)(?: [+-]|,) Utf8": "give the text its type, as in INTERVAL '1 hour' or TIMESTAMP '2024-01-01'",
 }  # fmt: skip

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from groundwork.core.table import Table
+from metasrv_frontend.core.postgres.computing import with_usual_arithmetic
 from metasrv_frontend.core.postgres.expression_types import Relations
 from metasrv_frontend.core.postgres.quoted_numbers import with_plain_numbers
 from metasrv_frontend.core.session import UTC
@@ -22,8 +23,10 @@ def for_the_engine(query: Query, views: Sequence[Table] = ()) -> Query:
     kinds = [] if query.session.zone == UTC else kinds_of_columns(query.tables, (view.sql for view in query.views))
     readable = Readable(query.tables, query.session.database, query.views, query.system)
     relations = Relations(query.tables, views, query.session)
+    has_days = any(column.type == "date" for table in (*query.tables, *views) for column in table.schema.columns)
 
     def exact(sql: str) -> str:
+        sql = with_usual_arithmetic(sql, relations, has_days)
         sql = with_plain_numbers(sql, relations)
         sql = with_typed_texts(sql, query.tables, bool(query.views))
         sql = with_usual_meanings(sql, query.tables, readable)  # first: it makes a time of a day with hours added

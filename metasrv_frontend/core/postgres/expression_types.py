@@ -52,6 +52,7 @@ _RESULTS = {
     **dict.fromkeys(("avg", "stddev", "stddev_pop", "stddev_samp", "var_pop", "var_samp", "corr", "random"), FLOAT8),
     **dict.fromkeys(("power", "pow", "sqrt", "exp", "ln", "log", "log10", "date_part"), FLOAT8),
     **dict.fromkeys(("median", "percentile_cont", "approx_percentile_cont"), FLOAT8),
+    **dict.fromkeys(("make_date", "to_date", "today"), DATE),
     **dict.fromkeys(("bool_and", "bool_or"), BOOL),
 }
 _CASTS = {
@@ -172,7 +173,7 @@ class Expressions:
         if both & TIMES:  # a day with some hours added is a time
             return both & TIMES if both <= {DATE, WHOLE} and left and right else both & TIMES | {TIMESTAMP}
         if INTERVAL in both:
-            return types(INTERVAL if INTERVAL in left & right else TIMESTAMP)
+            return types(INTERVAL if INTERVAL in left & right or isinstance(node, exp.Mul) else TIMESTAMP)
         return both if left and right else both | {GUESS}
 
     def _of_call(self, name: str, arguments: Sequence[exp.Expr]) -> Types:

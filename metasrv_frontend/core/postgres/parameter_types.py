@@ -237,6 +237,8 @@ class _Places:
                 return above & (TIMES | {INTERVAL}) - {DATE} or types(self._parts.time)
             if not other and above & TIMES:
                 return above if is_first else types(INTERVAL)
+        if INTERVAL in other:
+            return types(FLOAT8)
         if other & NUMBERS - {WHOLE}:
             return other
         return above & NUMBERS | {WHOLE, GUESS} if WHOLE in other or above & NUMBERS else NONE

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, ClassVar
 
-from sqlglot import TokenType, exp
+from sqlglot import Token, TokenType, exp
 from sqlglot.errors import SqlglotError
 from sqlglot.parser import IsPredicatePrecedence
 
@@ -46,7 +46,7 @@ Change = tuple[int, int, str]  # from a place of the text up to another: what st
 
 
 class _Placing(BoundedParser):
-    """Notes where each side of a comparison and each subquery is, and where each column of a result ends."""
+    """Notes where each side of an operator, each call and each subquery is, and where each column of a result ends."""
 
     FUNCTIONS: ClassVar = {}  # the engine knows what they take
     LAMBDA_ARG_TERMINATORS: ClassVar = frozenset()  # an argument of one word is read as any other, and gets its place
@@ -55,10 +55,18 @@ class _Placing(BoundedParser):
     IS_PREDICATE_PRECEDENCE = IsPredicatePrecedence.LOW  # `a < b IS TRUE` is `(a < b) IS TRUE`
 
     def _parse_bitwise(self) -> Any:
-        start = self._curr.start if self._curr else 0
-        found = super()._parse_bitwise()
+        return self._placed("place", self._curr, super()._parse_bitwise())
+
+    def _parse_unary(self) -> Any:
+        return self._placed("operand", self._curr, super()._parse_unary())
+
+    def _parse_function(self, *given: Any, **named: Any) -> Any:
+        return self._placed("call", self._curr, super()._parse_function(*given, **named))
+
+    def _placed(self, key: str, first: Token, found: exp.Expr | None) -> exp.Expr | None:
+        """Of what was just read, from this word on."""
         if found is not None:
-            found.meta["place"] = (start, self._prev.end + 1)
+            found.meta[key] = (first.start, self._prev.end + 1)
         return found
 
     def _parse_paren(self) -> Any:
@@ -195,6 +203,8 @@ def _is_finer(bound: exp.Expr, unit_ns: int) -> bool:
 def _makes_finer(part: exp.Expr, unit_ns: int) -> bool:
     if isinstance(part, exp.Interval):
         return bool(_SHORT_SPAN.search(f"{part.name} {part.text('unit')}"))
+    if isinstance(part, exp.Cast) and part.to.is_type("interval") and not part.this.is_string:
+        return True  # it is computed, as a product is
     if part.is_string:
         fraction = _FRACTION.match(part.name)
         return fraction is not None and int(fraction[1].ljust(9, "0")) % unit_ns > 0

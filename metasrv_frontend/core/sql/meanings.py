@@ -35,17 +35,20 @@ _MISREAD: dict[tuple[TokenType, ...], str] = {
 }
 _OUTER_JOIN = re.compile(r"\b(?:left|right|full)\s+(?:outer\s+)?join\b", re.IGNORECASE)
 _BY_NAMES = re.compile(r"\b(?:using|natural)\b", re.IGNORECASE)
-_SPAN = r"(?:interval\b(?:\s*+'[^']*+')?\s*+\w*+|'[^']*+'\s*+(?:::|as)\s*+interval)"
-_COMPARED_SPAN = re.compile(rf"(?:[<>=]|between|\bin)[\s(-]*+(?:cast\s*+\()?{_SPAN}|{_SPAN}[\s)]*+[<>=]", re.IGNORECASE)
+_SPAN = r"interval\b(?:\s*+'[^']*+')?\s*+\w*+"
+_COMPARED_SPAN = re.compile(
+    rf"(?:(?:[<>=]|between|\bin)[\s(-]*+|::\s*+|\bas\s++){_SPAN}|{_SPAN}[\s)]*+[<>=]", re.IGNORECASE
+)
 _DISTINCT_FROM = re.compile(r"\bdistinct\s*+(?:from\b|--|/\*)", re.IGNORECASE)
 _TO_TIMESTAMP = re.compile(r"\bto_timestamp\s*+\(", re.IGNORECASE)
 _EPOCH = re.compile(r"epoch", re.IGNORECASE)
+_EXTRACT = re.compile(r"\b(?:extract|date_part)\s*+\([\s']*+(?:epoch|hour|mi|second)", re.IGNORECASE)
 _SHORT_STEP = re.compile(  # as Grafana writes $__timeGroup
     rf'{HIDDEN}|\bfloor\((?P<epoch>extract\(epoch\sfrom\s(?:[\w.]|"[^"]*+")++\))/0\.(?P<digits>\d{{1,6}})\)',
     re.DOTALL | re.IGNORECASE | re.VERBOSE,
 )
 _DIFFERENCE = re.compile(r"-(?!\s*+(?:\d|interval\b))", re.IGNORECASE)
-_PART_OF_DAY = re.compile(r"hour|min|sec|\d\s*+(?:h|hrs?|m|[mun]?s)\b|\.", re.IGNORECASE)
+PART_OF_DAY = re.compile(r"hour|min|sec|\d\s*+(?:h|hrs?|m|[mun]?s)\b|\.", re.IGNORECASE)
 _BACKSLASH = re.compile(r"\\[\\xuU]")  # in a regular expression: itself, or perhaps its number
 _ODD_SPAN = re.compile(r"(?:::|\bas|(?:[-+*(,<>=]|\b(?:select|between|and|then|else))\s*+-)\s*+interval", re.IGNORECASE)
 _BARE_NUMBER = re.compile(r"\s*+[+-]?[\d.]++\s*+")
@@ -93,10 +96,10 @@ def with_usual_meanings(sql: str, tables: Collection[Table], readable: Readable 
         sql = changed(sql, [change for select in tree.find_all(exp.Select) for change in _joined(select)])
     if _EPOCH.search(sql):
         sql = _SHORT_STEP.sub(_in_microseconds, sql)
-    if _EPOCH.search(sql) and _DIFFERENCE.search(sql) and (tree := tree_of(sql)):
+    if _EXTRACT.search(sql) and _DIFFERENCE.search(sql) and (tree := tree_of(sql)):
         stored = {one.name for one in columns} - {one.alias for one in tree.find_all(exp.Alias) if one.find(exp.Sub)}
         calls = tree.find_all(exp.Extract, exp.Anonymous)
-        sql = changed(sql, [change for call in calls for change in _epoch(call, stored)])
+        sql = changed(sql, [change for call in calls for change in _extracted(sql, call, stored)])
     if _TO_TIMESTAMP.search(sql) and (tree := tree_of(sql)):
         floats = {one.name for one in columns if "float" in one.type}
         sql = changed(sql, [change for call in tree.find_all(exp.Anonymous) for change in _rounded(call, floats)])
@@ -218,8 +221,10 @@ def _in_microseconds(found: re.Match[str]) -> str:
     return f"floor(round({found['epoch']} * 1e6) / {int(found['digits'].ljust(6, '0'))})"
 
 
-def _epoch(call: exp.Expr, stored: set[str]) -> Iterator[Change]:
-    """The engine cuts the difference of two times to whole seconds, but not an interval.
+def _extracted(sql: str, call: exp.Expr, stored: set[str]) -> Iterator[Change]:
+    """Of the difference of two times the engine gives all in the unit that is asked for: 90 minutes, and not 30.
+
+    It also cuts its epoch to whole seconds. Of an interval it does neither, but there all days count among the hours.
 
     A `stored` column is no difference, and stays as it is: dashboards ask for its epoch in millions of rows.
     """
@@ -227,9 +232,15 @@ def _epoch(call: exp.Expr, stored: set[str]) -> Iterator[Change]:
         return
     part, *given = [call.this, call.expression] if isinstance(call, exp.Extract) else call.expressions or [call]
     named = isinstance(call, exp.Extract) or call.name.lower() == "date_part"
-    if named and part.name.lower() == "epoch" and given and "place" in given[0].meta and not given[0].is_string:
-        start, stop = given[0].meta["place"]
+    if not (named and given and "place" in given[0].meta) or given[0].is_string:
+        return
+    unit, (start, stop) = part.name.lower().removesuffix("s"), given[0].meta["place"]
+    if unit in ("epoch", "minute", "second", "millisecond", "microsecond"):
         yield from ((start, start, " ("), (stop, stop, ") + INTERVAL '0 seconds'"))
+    elif unit == "hour" and "call" in call.meta:
+        is_difference = f"starts_with(arrow_typeof(cast_to_type(NULL, {sql[start:stop]})), 'Duration')"
+        start, stop = call.meta["call"]
+        yield start, stop, f" CASE WHEN {is_difference} THEN {sql[start:stop]} % 24 ELSE {sql[start:stop]} END "
 
 
 def _rounded(call: exp.Anonymous, floats: set[str]) -> Iterator[Change]:
@@ -327,4 +338,4 @@ def _adds_hours(words: Sequence[Token]) -> bool:
         return False
     kinds = (TokenType.PLUS, TokenType.DASH, TokenType.INTERVAL, TokenType.STRING, TokenType.DCOLON, TokenType.VAR)
     spans = " ".join(word.text for word in takewhile(lambda word: word.token_type in kinds, words))
-    return "interval" in spans.lower() and _PART_OF_DAY.search(spans) is not None
+    return "interval" in spans.lower() and PART_OF_DAY.search(spans) is not None

@@ -143,7 +143,7 @@ def test_what_would_be_answered_wrongly_is_refused(sql: str) -> None:
 @pytest.mark.parametrize(
     ("sql", "advice"),
     [
-        ("SELECT 2 * INTERVAL '1 hour'", "::interval"),
+        ("SELECT INTERVAL '1 hour' / 2", "one number times"),
         ("SELECT now() + '1 hour'", "INTERVAL '1 hour'"),
         ("SELECT coalesce(now(), '2024-01-01')", "TIMESTAMP '2024-01-01'"),
         (f"SELECT * FROM {Z}, LATERAL (SELECT y FROM {A} WHERE a.k = z.k ORDER BY y LIMIT 1) AS l", "DISTINCT ON"),

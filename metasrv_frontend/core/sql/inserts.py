@@ -8,9 +8,10 @@ import pyarrow as pa
 import pyarrow.compute
 
 from groundwork.core.arrow import arrow_schema, arrow_type
-from groundwork.core.table import Column, Schema
+from groundwork.core.table import TIME_UNITS_NS, Column, Schema
 from metasrv_frontend.core.decimals import checked_cast
 from metasrv_frontend.core.early_times import check_years, cut_to
+from metasrv_frontend.core.session import UTC
 from metasrv_frontend.core.sql.errors import BadValue, NoColumn, SqlSyntax
 from metasrv_frontend.core.sql.statements import Insert, InsertQuery
 from metasrv_frontend.core.sql.values import (
@@ -145,6 +146,7 @@ def _fitted(array: "pa.Array[Any]", column: Column, zone: str) -> "pa.Array[Any]
             raise ValueError("a whole number is no day: give a DATE, or text such as '2024-01-01'")
         # Arrow makes 19.990000000000002 of the decimal 19.99, and does not look at what it takes for JSON.
         by_text = pa.types.is_decimal(array.type) if "float" in column.type else column.type == "json"
+        by_text |= zone != UTC and pa.types.is_date(array.type) and column.type in TIME_UNITS_NS  # its midnight there
         if by_text or (_is_text(array.type) and column.type != "string"):
             return of_text(array.cast(pa.string()), column.type, zone)
         if column.type.startswith("decimal"):

@@ -74,3 +74,11 @@ def test_such_a_time_is_not_stored_as_a_day_or_as_text(kind: Any) -> None:
     found = pa.table({"day": pa.array([1_855_427_600_000_000_000], pa.timestamp("ms"))})
     with pytest.raises(BadValue, match="outside the years"):
         found_to_batch(InsertQuery(TableName("", "t"), ("day",), ""), found, schema, "UTC", 0)
+
+
+def test_a_day_that_a_query_found_begins_in_the_zone_of_the_session() -> None:
+    """As in VALUES. At midnight in UTC, the sum of a day in New York would be read as that of the day before."""
+    schema = Schema(1, (Column("ts", "timestamp_s", ColumnRole.TIME),))
+    days = pa.table({"day": pa.array([0, 181], pa.date32())})
+    batch = found_to_batch(InsertQuery(TableName("", "t"), (), ""), days, schema, "America/New_York", 0)
+    assert batch[0].cast(pa.int64()).to_pylist() == [5 * 3_600, 181 * 86_400 + 4 * 3_600]

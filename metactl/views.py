@@ -11,8 +11,8 @@ from groundwork.protos.metasrv.v1 import admin_pb2, catalog_pb2, routes_pb2, typ
 from metactl import regions
 from metactl.render import bytes_text, grid, show_region, styled
 from metasrv.core.cures import NO_STATE
-from metasrv.core.findings import CLUSTER_GIVEN_UP, of_losses
-from metasrv.core.stores import Found, told
+from metasrv.core.findings import CLUSTER_GIVEN_UP, of_losses, of_silence
+from metasrv.core.stores import Found, knows_its_objects, told
 
 
 def status(reply: admin_pb2.StatusReply, now_s: float) -> list[Group | str]:
@@ -41,7 +41,7 @@ def status(reply: admin_pb2.StatusReply, now_s: float) -> list[Group | str]:
         found.append("no replica of metasrv leads: `metactl doctor`")
     elif not all(r.reachable for r in reply.replicas):
         found.append("not every replica of metasrv answers: `metactl doctor`")
-    found += [f"{one.what}: `metactl doctor`" for one in of_losses(reply)]
+    found += [f"{one.what}: `metactl doctor`" for one in (*of_silence(reply), *of_losses(reply)) if one.level == "down"]
     columns = ["replica", "locality", "address", "role", "answers", "revision", "level"]
     found.append(grid(title, columns, replicas, ["revision"]))
     if reply.revision:
@@ -128,8 +128,7 @@ def of_stores(found: Found, replicas: Sequence[admin_pb2.Replica] = ()) -> Group
         (r.node_id, address, "leader" if r.leader_id == r.node_id else "", r.objects, bytes_text(r.bytes),
          "(witness)" if r.witness else f"{r.lacking} ({bytes_text(r.lacking_bytes)})" if r.lacking else "nothing",
          bytes_text(max(0, r.free_bytes - r.reserve_bytes)))
-        if r is not None and (r.leader_id or not r.waits_for)
-        # Without a leader it may not have applied its log yet. Nobody must take the last copy for an empty one.
+        if r is not None and knows_its_objects(r)
         else (r.node_id, address, "waits", "?", "?", "?", bytes_text(max(0, r.free_bytes - r.reserve_bytes)))
         if r is not None else (names.get(address, "?"), address, "away", "", "", "", "") for address, r in found.items()
     ]  # fmt: skip

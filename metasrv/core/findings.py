@@ -49,7 +49,7 @@ def findings(
         *_leader(status, are_down),
         *(_stores(status, stores) if are_down else []),  # before the datanodes and regions that wait for them
         *(one for one in of_certificates if one.level == "down"),  # before all that they keep from working
-        *_silent(status),
+        *of_silence(status),
         *_regions(status),
         *of_losses(status),
         *_opening(status),
@@ -105,7 +105,7 @@ def _stores(status: admin_pb2.StatusReply, risk: Risk | None) -> Iterator[Findin
         )
 
 
-def _silent(status: admin_pb2.StatusReply) -> Iterator[Finding]:
+def of_silence(status: admin_pb2.StatusReply) -> Iterator[Finding]:
     """Datanodes that nobody has heard for half a lease, and suspects that keep regions. Only a leader knows that."""
     silent = [n for n in status.nodes if n.status not in AWAY and n.silent_ms > status.lease_ms / 2]
     silent += [n for n in status.nodes if n.status == "suspect" and n.regions]

@@ -135,9 +135,15 @@ def explained(name: str, found: Found) -> list[str]:
     ]
 
 
+def knows_its_objects(reply: pb.StatusReply) -> bool:
+    """Without a leader it may not have applied its log yet. Nobody must take the last copy for an empty one."""
+    return bool(reply.leader_id or not reply.waits_for)
+
+
 def _present(reply: pb.StatusReply) -> list[str]:
     leads = "leads the stores" if reply.leader_id == reply.node_id else f"follows {reply.leader_id or 'nobody'}"
-    said = [f"{reply.node_id} {leads}. It knows {reply.objects:,} objects ({_size(reply.bytes)})."]
+    has = f"It knows {reply.objects:,} objects ({_size(reply.bytes)})"
+    said = [f"{reply.node_id} {leads}. {has if knows_its_objects(reply) else 'What its disk has is not known yet'}."]
     if reply.witness:
         said.append("It is the witness: it keeps objects only while one of the two other sites lacks them.")
     if reply.waits_for:

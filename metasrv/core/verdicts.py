@@ -38,8 +38,9 @@ def of_node(state: ClusterState, node: NodeRecord, inventory: Inventory | None) 
         some, first = regions_said(len(failed)), region_text(min(failed))
         return f"{name} takes no writes for {some}: `metactl explain {first}` says why."
     if name in state.drains:
-        left = state.node_region_count(name)
-        return f"{name} is drained: {f'{regions_said(left)} to go' if left else 'it has no regions, and gets none'}."
+        if state.node_region_count(name):
+            return f"{name} is being drained, and still has {regions}."
+        return f"{name} is drained: it has no regions, and gets none."
     return f"{name} is well, and has {regions}."
 
 

@@ -341,3 +341,9 @@ def test_a_new_file_counts_once_another_store_may_have_lost_it() -> None:
     assert told(found).startswith("any one site may be lost")
     found["s1"].lacks_only_new = False
     assert told(found).startswith("no other site may be lost")
+
+
+def test_the_last_store_is_not_explained_as_an_empty_one() -> None:
+    """After a power cut it applies its log only once there is a leader. Until then it counts no objects."""
+    found = {"s1": None, "s2": None, "s3": StatusReply(node_id="store-3", waits_for="it hears no leader")}
+    assert explained("store-3", found)[0] == "store-3 follows nobody. What its disk has is not known yet."

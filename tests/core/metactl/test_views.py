@@ -52,7 +52,7 @@ COSTS = cost.costs({"put": 12_345_678, "get": 123_456_789, "list": 1_234, "delet
 
 @pytest.mark.parametrize(
     "shown",
-    [*views.status(STATUS, NOW_MS / 1000), views.nodes(STATUS), views.routes(ROUTES), views.procedures(MOVES),
+    [*views.status(STATUS, NOW_MS / 1000)[-4:], views.nodes(STATUS), views.routes(ROUTES), views.procedures(MOVES),
      views.of_stores(STORES), views.tables(catalog_pb2.ListTablesReply(tables=[table_to_wire(TABLE)])),
      backup_views.listing([BACKUP]), backup_views.tables_in([Return(TABLE, ())]), cost.shown(COSTS, 9)],
     ids=["replicas", "datanodes", "backups", "pauses", "nodes", "routes", "procedures", "stores", "tables",
@@ -68,6 +68,17 @@ def test_a_table_fits(shown: Group) -> None:
     lines = [[line.rstrip() for line in found.get().splitlines()] for found in (here, there)]
     assert lines[0] == lines[1]
     assert len(lines[0]) > 1
+
+
+def test_status_begins_with_regions_whose_owner_is_silent_under_a_pause() -> None:
+    """Nobody suspects it there, so the tables call it up, and its regions serving."""
+    dead = admin_pb2.Node(node_id="dn-1", status="up", silent_ms=60_000, regions=3)
+    reply = admin_pb2.StatusReply(revision=9, leader_id="metasrv-1", lease_ms=3_000, nodes=[dead])
+    assert (
+        views.status(reply, 0)[0] == "dn-1 has been silent for 60.0 s: 3 regions may take no writes: `metactl doctor`"
+    )
+    reply.nodes[0].regions = 0
+    assert isinstance(views.status(reply, 0)[0], Group)
 
 
 def test_many_columns_wrap_between_words() -> None:

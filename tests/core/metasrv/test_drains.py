@@ -5,6 +5,7 @@ import pytest
 from groundwork.core.errors import Refused
 from groundwork.core.reports import RegionFailed
 from metasrv.core import commands as c
+from metasrv.core.explain import explain_node
 from metasrv.core.failed_targets import BACKOFF_MS_MAX
 from metasrv.core.procedures import MOVE_AGAIN_MS, ended, running
 from metasrv.core.replicated.records import Config
@@ -91,6 +92,15 @@ def test_a_drained_datanode_that_starts_again_gets_back_what_a_pause_holds(scope
     world.propose(c.Resume(scope=scope, wall_ms=world.wall))
     world.run(1_000)
     assert world.all_serve() and _left(world, "dn-1") == 0
+
+
+def test_a_datanode_is_not_called_drained_while_it_has_regions() -> None:
+    """Who reads that word switches the host off, and under a pause nobody takes its regions over."""
+    world = _three_nodes("cpu")
+    _pause(world, "site/site-1")
+    _drain(world, "dn-1")
+    world.run(1_000)
+    assert explain_node(world.machine.state, "dn-1")[0] == "dn-1 is being drained, and still has 2 regions."
 
 
 def test_a_drained_datanode_gets_back_only_what_the_others_have_no_room_for() -> None:

@@ -70,7 +70,8 @@ def _to_arrive(client: Metasrv, region_ids: set[int], to: str) -> str:
     moving = {procedure.region_id for procedure in procedures if procedure.to_node == to}
     routes = client.routes(region_ids=[*region_ids]).routes
     if astray := sum(route.node_id != to and route.region_id not in moving for route in routes):
-        raise NotDone(f"{regions_said(astray)} did not arrive: `{called()} procedures --all` says how that move ended")
+        why = f"`{called()} events` says whether a move has failed, or rebalancing has undone it"
+        raise NotDone(f"{to} lacks {regions_said(astray)} of those: {why}")
     left = sum(route.node_id != to or route.phase != types_pb2.SERVING for route in routes)
     return f"{regions_said(left)} to arrive" if left else ""
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+from contextlib import closing
 from pathlib import Path
 
 import grpc
@@ -11,10 +12,12 @@ from msgspec.structs import force_setattr
 from structlog.testing import capture_logs
 
 from groundwork.core.errors import StoreUnavailable
-from groundwork.protos.metasrv.v1.admin_pb2 import OperateRequest
+from groundwork.protos.metasrv.v1.admin_pb2 import OperateRequest, PlanReply
 from groundwork.protos.metasrv.v1.admin_pb2_grpc import AdminStub
 from groundwork.protos.metasrv.v1.nodes_pb2 import RegionReport, ReportRequest
 from groundwork.runtime.rpc import aio_channel
+from metactl.asking import Metasrv
+from metactl.following import NotDone, follow
 from metactl.main import cli
 from metasrv.service import Service
 from tests.integration.metasrv.world import (
@@ -191,6 +194,17 @@ async def test_a_move_that_is_typed_again_is_waited_for(tmp_path: Path) -> None:
             assert (await _metactl(service, "migrate", "1.0", "--to=dn-2", "--yes")).exit_code == 0
             waited = await _metactl(service, "migrate", "1.0", "--to=dn-2", "--yes", "--wait", "--timeout=0s")
         assert (waited.exit_code, "1 region to arrive" in _progress(waited)) == (1, True), waited.output
+
+
+async def test_a_region_that_was_there_and_has_left_is_not_said_to_have_failed_to_arrive(tmp_path: Path) -> None:
+    """It was on dn-2 when the move of its table began, and rebalancing took it away. No move of it has failed."""
+    async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1"):
+        asked = {"region_ids": (await routes.create_table("cpu", CPU, partitions=1)).region_ids, "to": "dn-2"}
+        with (
+            closing(Metasrv([service.config.listen], CLUSTER, None)) as metasrv,
+            pytest.raises(NotDone, match=r"dn-2 lacks 1 region .* rebalancing has undone it"),
+        ):
+            await asyncio.to_thread(follow, metasrv, "migrate", asked, PlanReply(), 20_000)
 
 
 @pytest.mark.slow

@@ -17,7 +17,7 @@ import msgspec
 import psutil
 from rich.console import Console
 
-from groundwork.core.errors import BadInput, ForeignCluster
+from groundwork.core.errors import BadInput, ForeignCluster, Refused
 from groundwork.runtime.config import EtcdConfig, KafkaConfig, ObjectStoreConfig, load_config
 from groundwork.runtime.confirming import confirm
 from groundwork.runtime.disk import exists
@@ -38,6 +38,7 @@ UP_DEADLINE_S = 90.0
 DOWN_DEADLINE_S = 20.0
 POLL_S = 0.1
 FORMAT_VERSION = 1
+EXIT_BAD_INPUT = 2  # of metactl
 
 
 class LocalCluster(msgspec.Struct, frozen=True):
@@ -142,7 +143,7 @@ def _layout(
         cluster_id = settings_of(standalone).cluster_id
     layout = plan_layout(
         folder, taken, timing, cluster_id=cluster_id, objects=objects, stores=stores, kafka=kafka, etcd=etcd,
-        generation=1 if before is None else _generation(folder),
+        generation=_generation(folder, "metasrv"), store_generation=_generation(folder, "store"),
     )  # fmt: skip
     return layout, LocalCluster(
         FORMAT_VERSION, layout.cluster_id, taken, timing, objects=objects, stores=stores, kafka=kafka, etcd=etcd,
@@ -170,9 +171,9 @@ class _Replica(msgspec.Struct):
     generation: int = 1
 
 
-def _generation(folder: Path) -> int:
-    """That which somebody wrote into the settings of a replica, as `metasrv begin-again` asks. Raises BadInput."""
-    return max((load_config(path, _Replica).generation for path in folder.glob("metasrv-?.toml")), default=1)
+def _generation(folder: Path, kind: str) -> int:
+    """That which somebody wrote into the settings of one of that kind, as `begin-again` asks. Raises BadInput."""
+    return max((load_config(path, _Replica).generation for path in folder.glob(f"{kind}-?.toml")), default=1)
 
 
 def _check_from(standalone: Path, folder: Path, before: LocalCluster | None, kafka: KafkaConfig | None) -> None:
@@ -296,7 +297,9 @@ def detach(folder: Path, options: Sequence[str], console: Console) -> None:
         if state is not None and state.ready and state.supervisor_pid == process.pid:
             console.print(log_path.read_text(), markup=False, highlight=False, soft_wrap=True)
             return
-        if process.poll() is not None:
+        if process.poll() == EXIT_BAD_INPUT:
+            raise Refused("conflict", log_path.read_text().rpartition("error: ")[2].strip())
+        if process.returncode is not None:
             break
         time.sleep(POLL_S)
     process.terminate()

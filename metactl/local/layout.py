@@ -108,7 +108,7 @@ def plan_layout(folder: Path, ports: Sequence[int], timing: LocalTiming, cluster
                 datanode_sites: Sequence[int] = DATANODE_SITES, tls: Callable[[str], TlsConfig] | None = None,
                 objects: ObjectStoreConfig | None = None, stores: StoreKind = "shared",
                 kafka: KafkaConfig | None = None, etcd: EtcdConfig | None = None,
-                generation: int = 1) -> Layout:  # fmt: skip
+                generation: int = 1, store_generation: int = 1) -> Layout:  # fmt: skip
     """Three metasrv in sites 1 to 3, datanodes of two lanes each where told, a frontend in sites 1 and 2.
 
     `tls` gives the PEM files of each member, by its name; without it all of them speak plain text on loopback.
@@ -121,7 +121,7 @@ def plan_layout(folder: Path, ports: Sequence[int], timing: LocalTiming, cluster
     free = iter(f"127.0.0.1:{port}" for port in ports)
     members: list[Member] = []
     if stores != "shared":
-        members += plan_stores(folder, free, cluster_id, tls, witness="store-3" if stores == "pair" else "")
+        members += plan_stores(folder, free, cluster_id, tls, "store-3" if stores == "pair" else "", store_generation)
     homes = tuple(member.listen for member in members)
     replicas = {f"metasrv-{site}": (site, next(free), next(free)) for site in REPLICA_SITES}
     addresses = [listen for _, listen, _ in replicas.values()]
@@ -165,8 +165,9 @@ def plan_layout(folder: Path, ports: Sequence[int], timing: LocalTiming, cluster
 
 
 def plan_stores(
-    folder: Path, free: Iterator[str], cluster_id: str, tls: Callable[[str], TlsConfig] | None, witness: str
-) -> list[Member]:
+    folder: Path, free: Iterator[str], cluster_id: str, tls: Callable[[str], TlsConfig] | None, witness: str,
+    generation: int = 1,
+) -> list[Member]:  # fmt: skip
     """A store in each of the three sites; two addresses for each."""
     stores = {f"store-{site}": (site, next(free), next(free)) for site in REPLICA_SITES}
     peers: Toml = {name: listen for name, (_, listen, _) in stores.items()}
@@ -178,6 +179,8 @@ def plan_stores(
         }  # fmt: skip
         if witness:
             own = {**own, "witness": witness}
+        if generation > 1:
+            own = {**own, "generation": generation}
         if tls is not None:
             own = {**own, "tls": msgspec.structs.asdict(tls(name))}
         members.append(Member(name, "store", site, listen, http, own))

@@ -21,10 +21,11 @@ from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import ObjectStoreConfig
 from groundwork.runtime.workers import ThreadWorkers
 from metactl.context import SavedContext
-from metactl.local.dev import LocalCluster, _since_boot_s, down, may_wipe
+from metactl.local.dev import LocalCluster, _layout, _since_boot_s, down, may_wipe
 from metactl.local.growing import settings_of
 from metactl.local.layout import LocalTiming
 from metactl.local.moving import SETTINGS, name_store
+from metactl.local.ports import PortHolder
 from metactl.local.standalone import write_settings
 from metasrv.core.machine import Machine
 from tests.integration.cluster.metactl_runner import in_process
@@ -143,6 +144,27 @@ def test_no_cluster_begins_among_the_files_of_something_else(tmp_path: Path, how
     assert (refused.returncode, "has files of something else" in refused.stderr) == (2, True)
     assert "there is no cluster in" in in_process(tmp_path, "dev", "down", "--wipe", "--yes", "--dir", "here").stdout
     assert [path.name for path in (tmp_path / "here").iterdir()] == ["notes.txt"]
+
+
+def test_another_layout_is_refused_in_the_background_as_well(tmp_path: Path) -> None:
+    """With one line, and the status that says that nothing was changed."""
+    (tmp_path / "here").mkdir()
+    state = LocalCluster(1, "c" * 32, [], LocalTiming(), stores="pair")
+    (tmp_path / "here" / "cluster.json").write_bytes(msgspec.json.encode(state))
+    refused = in_process(tmp_path, "dev", "up", "--detach", "--layout=sites", "--dir", "here")
+    assert (refused.returncode, refused.stderr.count("\n")) == (2, 1)
+    assert refused.stderr.startswith("error: --layout: the data in here is of --layout=pair")
+
+
+def test_the_stores_keep_the_generation_that_begin_again_asked_for(tmp_path: Path) -> None:
+    """`dev up` writes all settings anew. The stores lost theirs, and did not start any more."""
+    state = LocalCluster(1, "c" * 32, [], LocalTiming(), stores="sites")
+    (tmp_path / "cluster.json").write_bytes(msgspec.json.encode(state))
+    (tmp_path / "store-3.toml").write_text("generation = 2")
+    (tmp_path / "metasrv-3.toml").write_text("generation = 3")
+    with closing(PortHolder()) as ports:
+        layout, _ = _layout(tmp_path, state.timing, ports, None, None, None, None, None)
+    assert [one.settings.get("generation") for one in (*layout.of("store"), *layout.of("metasrv"))] == [2] * 3 + [3] * 3
 
 
 def test_a_cluster_still_runs_when_the_clock_is_set(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -20,6 +20,8 @@ from metasrv.core.replicated.records import MigrationRecord
 from metasrv.core.replicated.state import ClusterState
 from metasrv.core.replicated.transaction import CommandRefused, Transaction
 
+_BY_HAND = "asked for by"
+
 
 @operation("migrate")
 class MigrateRequest(Request, frozen=True):
@@ -37,7 +39,7 @@ class MigrateRequest(Request, frozen=True):
             raise BadInput("to", f"{self.to} is not registered")
         if self.to in state.drains:
             raise BadInput("to", f"{self.to} is being drained")
-        why = f"asked for by {by.who or 'an operator'}"
+        why = f"{_BY_HAND} {by.who or 'an operator'}"
         pool = Capacity(state, inventory)
         moves, steps, there = [], [], []
         for region_id in sorted(set(self.region_ids)):
@@ -96,6 +98,12 @@ class StartMigration(Command, frozen=True, kw_only=True):
         said = f"{regions_said(len(chosen))} on the way to {', '.join(targets)}: {why}"
         tx.event("migration", said, nodes, chosen, attempt=attempt)
         return attempt
+
+
+def epochs_by_hand(state: ClusterState) -> set[int]:
+    """Those under which regions arrived where an operator sent them, as far as the audit trail remembers."""
+    attempts = {e.fields.get("attempt") for e in state.audit if e.kind == "migration" and _BY_HAND in e.sentence}
+    return {e.token for e in state.audit if e.kind == "handover" and e.fields.get("attempt") in attempts}
 
 
 def plan_moves(state: ClusterState, moves: Iterable[Placement], why: str, who: str = "") -> StartMigration:

@@ -7,6 +7,7 @@ is the share of a datanode that has not settled yet stays where it is until then
 
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
+from functools import cache
 from itertools import islice
 from typing import Annotated
 
@@ -17,7 +18,7 @@ from groundwork.core.ids import Text
 from groundwork.core.routes import Phase
 from metasrv.core.commands.change_setting import ChangeSetting
 from metasrv.core.commands.command import Caller, Command, Plan, PlanStep, Request, operation, targets_said
-from metasrv.core.commands.migrate import Placement, plan_moves
+from metasrv.core.commands.migrate import Placement, epochs_by_hand, plan_moves
 from metasrv.core.inventory import Inventory
 from metasrv.core.placement import UNLIMITED, Capacity
 from metasrv.core.replicated.audit import regions_said
@@ -47,7 +48,8 @@ class RebalanceRequest(Request, frozen=True):
         given = Counter[str]()
         for source, _, count in wanted:
             given[source] += count
-        regions = {source: iter(_movable(state, source, count)) for source, count in given.items()}
+        by_hand = epochs_by_hand(state)
+        regions = {source: iter(_movable(state, source, count, by_hand)) for source, count in given.items()}
         steps = [PlanStep(r, source, to, "rebalance") for source, to, n in wanted for r in islice(regions[source], n)]
         if not steps:
             return Plan("the datanodes have their shares: there is nothing to move")
@@ -96,8 +98,9 @@ def plan_rebalance(
     if not settled or why_not(state):
         return None
     pool = Capacity(state, inventory)
+    by_hand = cache(lambda: epochs_by_hand(state))  # mostly nothing is to be moved
     for source, target, count in _wanted(state, pool, settled.intersection(pool.nodes())):
-        regions = _movable(state, source, min(count, state.config.rebalance_moves_max), tried)
+        regions = _movable(state, source, min(count, state.config.rebalance_moves_max), by_hand(), tried)
         placements = [Placement(r, lane) for r in regions if (lane := pool.take(1, only=[target]))]
         if placements:
             owned = state.node_region_count(source)
@@ -160,11 +163,20 @@ def shifts(
                 givers.pop(0)
 
 
-def _movable(state: ClusterState, node_id: str, limit: int, tried: Collection[int] = ()) -> list[int]:
-    """Up to `limit` of its regions that can be moved now, those of its fullest lanes first."""
-    found: list[int] = []
+def _movable(
+    state: ClusterState, node_id: str, limit: int, by_hand: set[int], tried: Collection[int] = ()
+) -> list[int]:
+    """Up to `limit` of its regions that can be moved now, those of its fullest lanes first.
+
+    Those that an operator has sent there, under one of the epochs `by_hand`, come after all others.
+    """
+    first: list[int] = []
+    last: list[int] = []
     for lane in sorted(state.open_lanes(node_id), key=lambda x: (-state.owned(x), x)):
-        if len(found) < limit:
-            serving = (r for r in state.regions_of(lane) if state.regions[r].phase is Phase.SERVING)
-            found += [r for r in serving if r not in tried and not state.reads_only(r)]
-    return found[:limit]
+        if len(first) >= limit:
+            break
+        for region_id in state.regions_of(lane):
+            region = state.regions[region_id]
+            if region.phase is Phase.SERVING and region_id not in tried and not state.reads_only(region_id):
+                (last if region.stay_epoch in by_hand else first).append(region_id)
+    return [*first, *last][:limit]

@@ -142,4 +142,4 @@ def _told(event: AuditEvent) -> str:
     if event.wall_ms:
         at = datetime.datetime.fromtimestamp(event.wall_ms / 1000, datetime.UTC)
         when = f"{at:%Y-%m-%d %H:%M:%S}.{event.wall_ms % 1000:03d}Z, "
-    return f"{when}revision {event.revision}: {event.sentence}."
+    return f"{when}revision {event.revision}: {event.sentence.removesuffix('.')}."

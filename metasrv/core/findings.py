@@ -187,12 +187,12 @@ def _sites(status: admin_pb2.StatusReply) -> Iterator[Finding]:
             fate = "not all of its regions have a new owner"
         elif to_go := opening - status.stuck_opening:
             fate = f"other sites open its regions, {regions_said(to_go)} to go"
-        elif opening:
+        elif opening or not status.leader_id:
             fate = "other sites own its regions"
         else:
             fate = "other sites serve its regions"
         failed_over = all(node.status == "lost" for node in status.nodes if node.node_id in nodes)
-        silent = f", so after {status.lease_ms / 1000:,.1f} s without a heartbeat it was failed over"
+        silent = f", so after at least {status.lease_ms / 1000:,.1f} s without a heartbeat it was failed over"
         why = silent if failed_over else ""
         back = f"here by {dev_start([site])}" if is_here(status) else "and its processes return by themselves"
         yield Finding(

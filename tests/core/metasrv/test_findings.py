@@ -163,8 +163,8 @@ def test_a_cluster_in_which_all_is_well() -> None:
                 "lease_ms": 3_000,
             },
             [
-                "site-1 is lost: nothing there answers (dn-1), so after 3.0 s without a heartbeat it was failed over; "
-                "other sites serve its regions",
+                "site-1 is lost: nothing there answers (dn-1), so after at least 3.0 s without a heartbeat it was "
+                "failed over; other sites serve its regions",
                 "m-1 of 3 replicas",
             ],
         ),
@@ -179,8 +179,8 @@ def test_a_cluster_in_which_all_is_well() -> None:
             },
             [
                 "nothing can be written to region 1.0 until an operator decides",
-                "site-1 is lost: nothing there answers (dn-1), so after 3.0 s without a heartbeat it was failed over; "
-                "other sites own its regions",
+                "site-1 is lost: nothing there answers (dn-1), so after at least 3.0 s without a heartbeat it was "
+                "failed over; other sites own its regions",
                 "m-1 of 3 replicas",
             ],
         ),
@@ -387,3 +387,11 @@ def test_an_empty_datanode_that_is_off_is_not_blamed_for_the_regions_of_another(
     status = _status(lease_ms=3_000, nodes=[off, other], pauses=[Pause(scope="node/dn-1")])
     first = findings(status, None, {}, NOW_S)[0]
     assert first.what.startswith("dn-2 has been silent for 9.0 s") and "explain dn-2" in first.cure, first
+
+
+def test_without_a_leader_nobody_is_said_to_serve_the_regions_of_a_lost_site() -> None:
+    """Only a leader hears datanodes."""
+    replicas = [Replica(node_id="metasrv-1", locality="site-1/a"), Replica(node_id="metasrv-2"), _replica(3)]
+    status = _status(leader_id="", replicas=replicas, nodes=[_node(1, "lost", 0), _node(2), _node(3)])
+    [lost] = (one.what for one in findings(status, None, {}, NOW_S) if one.what.startswith("site-1 is lost"))
+    assert lost.endswith("other sites own its regions")

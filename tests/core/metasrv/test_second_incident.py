@@ -102,3 +102,11 @@ def test_the_history_of_a_region_has_each_of_its_failovers() -> None:
     for _ in range(2):
         _runs(world, world.machine.state.regions[region_id].lane.node_id, False)
     assert sum("silent for" in sentence for sentence in explain_region(world.machine.state, region_id)) == 2
+
+
+def test_a_sentence_that_has_its_full_stop_gets_no_second_one() -> None:
+    """Those of operators' plans have one."""
+    world = World()
+    world.add("dn-1", "site-1/zone-a")
+    world.propose(c.Note(kind="transfer", sentence="Leadership goes from metasrv-1 to metasrv-2."))
+    assert explain_node(world.machine.state, "dn-1")[-1].endswith("to metasrv-2.")

@@ -10,21 +10,22 @@ from decimal import Decimal
 
 from sqlglot import exp
 
-from metasrv_frontend.core.postgres.expression_types import GUESS, Expressions, Relations, function_of
-from metasrv_frontend.core.postgres.parameters import DATE
-from metasrv_frontend.core.postgres.rows import INTERVAL, TIMESTAMP
+from metasrv_frontend.core.postgres.expression_types import GUESS, WHOLE, Expressions, Relations, function_of
+from metasrv_frontend.core.postgres.parameters import DATE, INT2, INT4
+from metasrv_frontend.core.postgres.rows import INT8, INTERVAL, TIMESTAMP
 from metasrv_frontend.core.sql.finer_bounds import Change, changed, tree_of
-from metasrv_frontend.core.sql.meanings import PART_OF_DAY, is_span
+from metasrv_frontend.core.sql.meanings import PART_OF_DAY, is_span, may_subtract_times
 
 _PART = re.compile(r"\s*+([+-]?\d{1,18}+(?:\.\d{1,9}+)?)\s*+([a-z]++)\s*+", re.ASCII)
 _UNITS_US = {"hour": 3_600 * 10**6, "minute": 60 * 10**6, "second": 10**6, "millisecond": 1_000, "microsecond": 1}
 _UNITS_US |= {"min": _UNITS_US["minute"], "sec": _UNITS_US["second"]}
-_VARIANCES = {"stddev": "var_samp", "stddev_samp": "var_samp", "stddev_pop": "var_pop"}
+_VARIANCES = {"stddev": "var", "stddev_samp": "var", "stddev_pop": "var_pop"}  # `var_samp` drops the window from names
 _APRIL = "TIMESTAMP '1970-04-01'"  # PostgreSQL compares a month as 30 days
 _TIMES_SPAN = re.compile(r"\*[\s(]*+(?:interval\b|cast\b|')|(?:'|interval)\s*+(?:\w++)?[\s)]*+\*", re.IGNORECASE)
 _NAMES = re.compile(r"\b(?:mod|sign)\s*+\(", re.IGNORECASE)
 _SPREAD = re.compile(r"\bstddev", re.IGNORECASE)
 _CHOICE = re.compile(r"\b(?:least|greatest)\s*+\(", re.IGNORECASE)
+_WHOLE_DAYS = re.compile(r"'\s*+(?:day|week|month|year)s?'", re.IGNORECASE)
 _DAY = re.compile(r"date\b|today", re.IGNORECASE)
 
 
@@ -36,7 +37,7 @@ def with_usual_arithmetic(sql: str, relations: Relations, may_read_days: bool) -
         (_NAMES.search(sql), _renamed),
         ("over" in lower and _SPREAD.search(sql), _spreads),
         (has_spans and _TIMES_SPAN.search(sql), _products),
-        (has_spans and _CHOICE.search(sql), _choices),
+        (has_spans and _CHOICE.search(sql), lambda tree: _choices(Expressions(tree, relations), tree)),
         (has_spans and (may_read_days or _DAY.search(sql)), lambda tree: _days(Expressions(tree, relations), tree)),
     ]
     for may_apply, rule in rules:
@@ -74,7 +75,10 @@ def _spreads(tree: exp.Expr) -> Iterator[Change]:
         call = window.this.this if isinstance(window.this, exp.Filter) else window.this
         if function_of(call) in _VARIANCES and "call" in window.meta and "end" in call.meta:
             yield call.meta["start"], call.meta["end"] + 1, _VARIANCES[function_of(call)]
-            yield from _around(window.meta["call"], "sqrt(abs(", "))")
+            name = ""
+            if isinstance(window.parent, exp.Select) and window.index is not None:  # its title would be `sqrt`
+                name = f' AS "{function_of(call)}():{window.index + 1}"'
+            yield from _around(window.meta["call"], "sqrt(abs(", f")){name}")
 
 
 def _products(tree: exp.Expr) -> Iterator[Change]:
@@ -108,10 +112,17 @@ def _product_with(span: exp.Expr) -> tuple[str, str] | None:
     return " CAST(CAST(CAST(", f" AS DOUBLE) * {count:f} AS DECIMAL(30, 12)) || ' {unit}' AS INTERVAL) "
 
 
-def _choices(tree: exp.Expr) -> Iterator[Change]:
-    """To `least` and `greatest`, too, an interval of one day is longer than any difference of times."""
-    for call in tree.find_all(exp.Anonymous):
+def _choices(parts: Expressions, tree: exp.Expr) -> Iterator[Change]:
+    """To `least` and `greatest`, too, an interval of one day is longer than any difference of times.
+
+    A month becomes 30 days here. So a call stays as it is where neither the query nor a view may make a difference.
+    """
+    subtracts = may_subtract_times(tree)
+    for call in (call for call in tree.find_all(exp.Anonymous) if "call" in call.meta):
         if function_of(call) in ("least", "greatest") and {*map(is_span, call.expressions)} == {True, False}:
+            if not subtracts and GUESS not in parts.of(call):
+                continue
+            yield from _around(call.meta["call"], "CAST(", " AS INTERVAL)")
             for value in call.expressions:
                 if "place" in value.meta and not isinstance(value, exp.Null | exp.Literal):
                     yield from _around(value.meta["place"], f"({_APRIL} + (", f") - {_APRIL})")
@@ -122,9 +133,24 @@ def _days(parts: Expressions, tree: exp.Expr) -> Iterator[Change]:
     for total in tree.find_all(exp.Add, exp.Sub):
         for day, span in ((total.this, total.expression), (total.expression, total.this)):
             is_day = parts.of(day) - {GUESS, TIMESTAMP} == {DATE}  # with whole days added, it is still a day
-            if is_day and INTERVAL in parts.of(span) and _may_have_hours(span):
+            if is_day and _may_have_hours(parts, span) and not _has_hours_added(parts, day):
                 yield from _around(_place(day), "CAST(", " AS TIMESTAMP(6))")
 
 
-def _may_have_hours(span: exp.Expr) -> bool:
+def _has_hours_added(parts: Expressions, day: exp.Expr) -> bool:
+    """Then it is made a time further within. The engine takes very long over many casts within each other."""
+    day = day.unnest()
+    return isinstance(day, exp.Add | exp.Sub) and any(
+        _may_have_hours(parts, side) or _has_hours_added(parts, side) for side in day.iter_expressions()
+    )
+
+
+def _may_have_hours(parts: Expressions, span: exp.Expr) -> bool:
+    """Whether it is an interval, and not plainly whole days, as `(n || ' days')::interval` is."""
+    if INTERVAL not in parts.of(span):
+        return False
+    text = span.unnest().this.unnest() if isinstance(span.unnest(), exp.Cast) else None
+    if isinstance(text, exp.DPipe) and _WHOLE_DAYS.fullmatch(text.expression.sql()):
+        count = parts.of(text.this)
+        return not (count <= {WHOLE, INT2, INT4, INT8} if count else text.this.name.isdecimal())
     return bool(span.find(exp.Column, exp.Anonymous, exp.DPipe) or PART_OF_DAY.search(span.sql()))

@@ -53,6 +53,7 @@ _BACKSLASH = re.compile(r"\\[\\xuU]")  # in a regular expression: itself, or per
 _ODD_SPAN = re.compile(r"(?:::|\bas|(?:[-+*(,<>=]|\b(?:select|between|and|then|else))\s*+-)\s*+interval", re.IGNORECASE)
 _BARE_NUMBER = re.compile(r"\s*+[+-]?[\d.]++\s*+")
 _BEFORE_SIGN = frozenset({*"+-*(,<>=", "<=", ">=", "<>", "!=", "select", "between", "and", "then", "else"})
+_WITHIN_MAX = 8  # calls of `extract` within one for the hour: each of those may copy its text
 _SPAN_WORDS = 8  # behind a day: two intervals, as in `- INTERVAL '1' DAY + INTERVAL '8' HOUR`
 
 
@@ -98,8 +99,8 @@ def with_usual_meanings(sql: str, tables: Collection[Table], readable: Readable 
         sql = _SHORT_STEP.sub(_in_microseconds, sql)
     if _EXTRACT.search(sql) and _DIFFERENCE.search(sql) and (tree := tree_of(sql)):
         stored = {one.name for one in columns} - {one.alias for one in tree.find_all(exp.Alias) if one.find(exp.Sub)}
-        calls = tree.find_all(exp.Extract, exp.Anonymous)
-        sql = changed(sql, [change for call in calls for change in _extracted(sql, call, stored)])
+        calls, subtracts = tree.find_all(exp.Extract, exp.Anonymous), may_subtract_times(tree)
+        sql = changed(sql, [change for call in calls for change in _extracted(sql, call, stored, subtracts)])
     if _TO_TIMESTAMP.search(sql) and (tree := tree_of(sql)):
         floats = {one.name for one in columns if "float" in one.type}
         sql = changed(sql, [change for call in tree.find_all(exp.Anonymous) for change in _rounded(call, floats)])
@@ -221,7 +222,12 @@ def _in_microseconds(found: re.Match[str]) -> str:
     return f"floor(round({found['epoch']} * 1e6) / {int(found['digits'].ljust(6, '0'))})"
 
 
-def _extracted(sql: str, call: exp.Expr, stored: set[str]) -> Iterator[Change]:
+def may_subtract_times(tree: exp.Expr) -> bool:
+    """Whether it takes away anything but numbers and intervals."""
+    return not all(one.expression.is_number or is_span(one.expression) for one in tree.find_all(exp.Sub))
+
+
+def _extracted(sql: str, call: exp.Expr, stored: set[str], subtracts: bool) -> Iterator[Change]:
     """Of the difference of two times the engine gives all in the unit that is asked for: 90 minutes, and not 30.
 
     It also cuts its epoch to whole seconds. Of an interval it does neither, but there all days count among the hours.
@@ -235,12 +241,13 @@ def _extracted(sql: str, call: exp.Expr, stored: set[str]) -> Iterator[Change]:
     if not (named and given and "place" in given[0].meta) or given[0].is_string:
         return
     unit, (start, stop) = part.name.lower().removesuffix("s"), given[0].meta["place"]
-    if unit in ("epoch", "minute", "second", "millisecond", "microsecond"):
+    if unit == "epoch" or (subtracts and unit in ("minute", "second", "millisecond", "microsecond")):
         yield from ((start, start, " ("), (stop, stop, ") + INTERVAL '0 seconds'"))
-    elif unit == "hour" and "call" in call.meta:
+    elif subtracts and unit == "hour" and "call" in call.meta and len(_EXTRACT.findall(sql, start, stop)) < _WITHIN_MAX:
         is_difference = f"starts_with(arrow_typeof(cast_to_type(NULL, {sql[start:stop]})), 'Duration')"
         start, stop = call.meta["call"]
-        yield start, stop, f" CASE WHEN {is_difference} THEN {sql[start:stop]} % 24 ELSE {sql[start:stop]} END "
+        yield start, start, " CAST("  # the call stays first, since its column is named after it
+        yield stop, stop, f" % CASE WHEN {is_difference} THEN 24 ELSE {1 << 31} END AS INT) "
 
 
 def _rounded(call: exp.Anonymous, floats: set[str]) -> Iterator[Change]:

@@ -3,6 +3,7 @@
 from datetime import date, datetime
 from typing import Any
 
+import pyarrow as pa
 import pytest
 from msgspec.structs import replace
 
@@ -10,6 +11,7 @@ from groundwork.core.table import Column, ColumnRole, Schema, Table
 from metasrv_frontend.core.postgres.expression_types import Relations
 from metasrv_frontend.core.postgres.parameter_types import parameter_types
 from metasrv_frontend.core.postgres.parameters import FLOAT8
+from metasrv_frontend.core.postgres.rows import title
 from metasrv_frontend.core.results import QueryFailed
 from metasrv_frontend.core.session import Session
 from metasrv_frontend.core.sql.text import statements
@@ -24,10 +26,14 @@ ROW = (
 )
 
 
+def result(sql: str) -> pa.Table:
+    """All columns."""
+    return QueryEngine(1 << 26).run(for_the_engine(replace(query(sql), tables=(SECONDS,))), {})
+
+
 def answer(sql: str) -> list[Any]:
     """The first column."""
-    asked = for_the_engine(replace(query(sql), tables=(SECONDS,)))
-    return QueryEngine(1 << 26).run(asked, {}).column(0).to_pylist()
+    return result(sql).column(0).to_pylist()
 
 
 @pytest.mark.parametrize(
@@ -44,6 +50,8 @@ def answer(sql: str) -> list[Any]:
         ("d + INTERVAL '1 day' + (n || 'h')::interval", "2024-02-01 03:00"),
         ("INTERVAL '1 hour' + max(d)", "2024-01-31 01:00"),
         ("make_date(2024, 1, n) - INTERVAL '1 hour'", "2024-01-02 23:00"),
+        ("d + (n / 2.0 || ' days')::interval", "2024-02-01 12:00"),
+        ("d + ('1.5' || ' days')::interval", "2024-02-01 12:00"),
     ],
 )
 def test_an_interval_is_multiplied_and_added(value: str, expected: str) -> None:
@@ -58,6 +66,9 @@ def test_an_interval_is_multiplied_and_added(value: str, expected: str) -> None:
         ("10 * MOD(n + 4, mod(9, 5))", 30),
         ("ts + NULL * INTERVAL '1 day'", None),
         ("d + INTERVAL '1 day'", date(2024, 2, 1)),  # a column of days takes it
+        ("d + (n || ' days')::interval", date(2024, 2, 3)),  # and so does a series of days
+        ("least(greatest(gap, INTERVAL '1 hour'), INTERVAL '1 day')", pa.MonthDayNano([0, 0, 86_400 * 10**9])),
+        ("extract(hour FROM ts + extract(minute FROM gap) * INTERVAL '1 minute')", 0),
         ("gap > ((n - 2) || ' days')::interval", True),
         ("gap > 2 * INTERVAL '1 day'", True),
         ("ts >= TIMESTAMP '2024-01-31' + 0.5 * INTERVAL '1 second'", False),
@@ -82,6 +93,31 @@ def test_a_moving_deviation_of_equal_values_is_near_zero(name: str) -> None:
     found = answer(f"SELECT {name}(v) OVER (ORDER BY n ROWS 2 PRECEDING)::float8 FROM {rows} ORDER BY n")
     assert found[5::7] == pytest.approx([0] * 14, abs=1e-5)
     assert found[6] == pytest.approx({"stddev": 2.771281, "stddev_pop": 2.262742}[name])
+
+
+def test_columns_keep_the_titles_of_their_functions() -> None:
+    """Clients find them by these. Two that differ only in their windows are two columns."""
+    spreads = "stddev(n) OVER (), stddev(n) OVER (ORDER BY n), abs(stddev(n) OVER ()), abs(stddev(n) OVER (ORDER BY n))"
+    found = result(f"SELECT {spreads}, extract(hour FROM gap) FROM {ROW}")
+    assert [*map(title, found.column_names)] == ["stddev", "stddev", "abs", "abs", "date_part"]
+    assert found.schema.types[-1] == pa.int32()
+
+
+def test_a_hyphen_in_a_text_is_no_difference_of_times() -> None:
+    """No interval can be added to a text, of which the engine gives the minute."""
+    assert answer("SELECT extract(minute FROM s) FROM (SELECT '2024-01-01 10:20:00' AS s) WHERE s <> 'eu-west'") == [20]
+
+
+def test_the_least_of_two_intervals_may_be_a_month() -> None:
+    """Not 30 days, which would end in March."""
+    sql = "SELECT TIMESTAMP '2024-01-31' + least(i, INTERVAL '1 month') FROM (SELECT INTERVAL '1 year' AS i)"
+    assert answer(sql) == [datetime.fromisoformat("2024-02-29")]
+
+
+def test_a_day_is_made_a_time_once() -> None:
+    """With a cast around each sum the engine would plan a long one for minutes."""
+    asked = for_the_engine(query("SELECT current_date" + " + INTERVAL '1 hour'" * 3))
+    assert asked.sql.count("TIMESTAMP") == 1
 
 
 def test_a_product_that_means_nothing_is_left_to_the_engine() -> None:

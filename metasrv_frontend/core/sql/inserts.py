@@ -144,9 +144,11 @@ def _fitted(array: "pa.Array[Any]", column: Column, zone: str) -> "pa.Array[Any]
             check_years(array)
         if column.type == "date" and pa.types.is_integer(array.type) and array.null_count < len(array):
             raise ValueError("a whole number is no day: give a DATE, or text such as '2024-01-01'")
+        if zone != UTC and pa.types.is_date(array.type) and column.type in TIME_UNITS_NS:  # its first moment there
+            begins = pc.assume_timezone(array.cast(pa.timestamp("s")), zone, ambiguous="earliest", nonexistent="latest")
+            array = begins.cast(pa.timestamp("s"))
         # Arrow makes 19.990000000000002 of the decimal 19.99, and does not look at what it takes for JSON.
         by_text = pa.types.is_decimal(array.type) if "float" in column.type else column.type == "json"
-        by_text |= zone != UTC and pa.types.is_date(array.type) and column.type in TIME_UNITS_NS  # its midnight there
         if by_text or (_is_text(array.type) and column.type != "string"):
             return of_text(array.cast(pa.string()), column.type, zone)
         if column.type.startswith("decimal"):

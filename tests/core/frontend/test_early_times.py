@@ -82,3 +82,11 @@ def test_a_day_that_a_query_found_begins_in_the_zone_of_the_session() -> None:
     days = pa.table({"day": pa.array([0, 181], pa.date32())})
     batch = found_to_batch(InsertQuery(TableName("", "t"), (), ""), days, schema, "America/New_York", 0)
     assert batch[0].cast(pa.int64()).to_pylist() == [5 * 3_600, 181 * 86_400 + 4 * 3_600]
+
+
+def test_a_day_without_a_midnight_begins_when_the_clocks_have_changed() -> None:
+    """In Santiago that is one day each year. A daily roll-up must not be refused for it."""
+    schema = Schema(1, (Column("ts", "timestamp_ms", ColumnRole.TIME),))
+    days = pa.table({"day": pa.array(["2024-09-08"]).cast(pa.date32())})
+    batch = found_to_batch(InsertQuery(TableName("", "t"), (), ""), days, schema, "America/Santiago", 0)
+    assert batch[0].cast(pa.string()).to_pylist() == ["2024-09-08 04:00:00.000"]

@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 
 import grpc.aio
 
-from groundwork.client.replica_calls import ReplicaCalls
+from groundwork.client.replica_calls import KNOWS_NO_LEADER, ReplicaCalls
 from groundwork.core.errors import MetasrvError, Unknown
 from groundwork.protos.metasrv.v1 import (
     admin_pb2,
@@ -144,10 +144,12 @@ class Metasrv:
 
     def _hint(self, said: str) -> str:
         """What may be wrong here: a server does not tell those whom it does not let in."""
+        if KNOWS_NO_LEADER in said:
+            return ". A replica answers, and knows no leader: `metactl doctor` says what to do"
         if any(words in said for words in ("Connection refused", "No route to host")):
             return ". Does it run there? Start it, or name another cluster by --metasrv"
         if self._tls is None:
-            closed = any(word in said for word in ("Socket closed", "handshake", "SSL"))
+            closed = any(word in said for word in ("the connection broke", "Socket closed", "handshake", "SSL"))
             named = "--tls-certificate, --tls-key and --tls-authority"
             return f". Is it under TLS? Name {named} of its cluster, or set {VARIABLE}" if closed else ""
         from metactl.pki import ended_on  # its library takes a while to load

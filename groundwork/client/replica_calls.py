@@ -16,7 +16,7 @@ import grpc
 import grpc.aio
 import msgspec
 
-from groundwork.core.errors import BadInput, ForeignCluster, MetasrvError, PermissionDenied, Unknown
+from groundwork.core.errors import BadInput, ForeignCluster, MetasrvError, NotLeader, PermissionDenied, Unknown
 from groundwork.core.ports import Clock
 from groundwork.protos.metasrv.v1 import admin_pb2, admin_pb2_grpc, catalog_pb2, catalog_pb2_grpc, types_pb2
 from groundwork.runtime.calls import plain_calls
@@ -37,6 +37,7 @@ EVENTS_MS_MAX = 10_000
 FOLLOW_MS = 5_000
 PARTS_MAX = 1_000  # of a list of tables, each of some megabytes
 MAY_BE_DONE = "Whether it was done is not known"
+KNOWS_NO_LEADER = str(NotLeader(None))
 
 # Which method of which stub, given a channel: lambda channel: CatalogStub(channel).CreateTable
 DEADLINE_MS = 10_000
@@ -116,7 +117,7 @@ class ReplicaCalls:
         turns = [(self._preferred + n) % count for n in range(count)]
         asked: dict[asyncio.Task[R], int] = {}
         timer: asyncio.Task[None] | None = None
-        leader = last = ""
+        leader = last = leaderless = ""
         strangers: dict[int, str] = {}
         try:
             while turns or asked:
@@ -146,13 +147,14 @@ class ReplicaCalls:
                     if not (isinstance(reason, Unknown) or index in strangers) or are_enough(strangers, self.addresses):
                         raise reason from error
                     last = f"{self.addresses[index]}: {reason}"
+                    leaderless = last if str(reason) == KNOWS_NO_LEADER else leaderless
                     leader = leader_hint(error) or leader
                     turns.sort(key=lambda turn: self.addresses[turn] != leader)
         finally:
             await _cancelled([*asked, *([timer] if timer is not None else [])])
         self.prefer_next()
         self.prefer(leader)
-        raise _NoneAnswered("; and ".join(dict.fromkeys([last, *strangers.values()])))
+        raise _NoneAnswered("; and ".join(dict.fromkeys([last, leaderless or last, *strangers.values()])))
 
     async def _ask(self, method: Method[R], request: Any, index: int, until: float, hedged: bool) -> R:
         timeout_ms = max(1.0, min(until - self.clock.now_ms(), ATTEMPT_MS_MAX if hedged else ALONE_MS))

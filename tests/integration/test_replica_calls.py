@@ -9,7 +9,7 @@ import grpc
 import pytest
 
 from groundwork.client.replica_calls import ReplicaCalls
-from groundwork.core.errors import MetasrvError, Refused, Unknown
+from groundwork.core.errors import MetasrvError, NotLeader, Refused, Unknown
 from groundwork.protos.metasrv.v1 import admin_pb2
 from groundwork.protos.metasrv.v1.admin_pb2_grpc import AdminServicer, AdminStub, add_AdminServicer_to_server
 from groundwork.runtime.clock import SystemClock
@@ -144,6 +144,18 @@ def test_nobody_there_is_said_with_the_last_reason() -> None:
     with pytest.raises(Unreachable):  # and not waited for in silence
         next(client.events(follow=True))
     client.close()
+
+
+@pytest.mark.parametrize("place", [0, 1, 2])
+async def test_a_lost_majority_is_not_told_as_a_wrong_address(place: int) -> None:
+    """The one replica that is left says that it knows no leader, in whatever turn it is asked."""
+    async with served(Replica("left", NotLeader(None))) as left:
+        addresses = ["127.0.0.1:1", "127.0.0.1:2"]
+        client = Metasrv([*addresses[:place], left, *addresses[place:]])
+        with pytest.raises(Unreachable, match=f"{left}: not the leader.*`metactl doctor`") as asked:
+            await asyncio.to_thread(client.status, 1.0)
+        assert "another cluster" not in str(asked.value)
+        await asyncio.to_thread(client.close)
 
 
 async def test_events_go_on_elsewhere_until_the_client_is_closed() -> None:

@@ -58,6 +58,15 @@ async def test_a_token_has_its_role_and_its_name(tmp_path: Path) -> None:
         assert "the certificate of metasrv-1 ends" in advice and "the certificate of metactl" not in advice
 
 
+async def test_whoever_forgot_his_token_is_reminded(tmp_path: Path) -> None:
+    """The replica only hangs up, which looks like a fault of the network."""
+    config = msgspec.structs.replace(configs(tmp_path, 1)[0], tls=Authority(tmp_path).issue("metasrv-1"))
+    async with replica(config):
+        typed = [f"--metasrv={config.listen}", "--deadline=2", "status"]
+        told = await asyncio.to_thread(CliRunner().invoke, cli, typed)
+    assert (told.exit_code, "Is it under TLS?" in told.stderr) == (3, True), told.stderr
+
+
 def _with_a_token(tmp_path: Path, role: str, ends_s: str) -> tuple[MetasrvConfig, str, TlsConfig, ssl.SSLContext]:
     """A replica under TLS and its HTTP port; a certificate that names such an end, for gRPC and for HTTP."""
     authority, (config,) = Authority(tmp_path), configs(tmp_path, 1)

@@ -235,7 +235,7 @@ class StatusFace:
     def _node(self, node: NodeRecord, view: NodeView | None, silent_ms: float) -> admin_pb2.Node:
         state = self._machine.state
         beat = self._book.last_beat(node) or Heartbeat(node.node_id, node.incarnation)
-        drain = state.drains.get(node.node_id)
+        drain, regions = state.drains.get(node.node_id), state.node_region_count(node.node_id)
         return admin_pb2.Node(
             node_id=node.node_id,
             incarnation=node.incarnation,
@@ -243,9 +243,9 @@ class StatusFace:
             locality=node.locality,
             status=self._status_word(node, view),
             silent_ms=max(0, int(min(silent_ms, 2**62))),
-            regions=state.node_region_count(node.node_id),
+            regions=regions,
             capacity_regions=node.capacity_regions,
-            unflushed_bytes=beat.unflushed_bytes,
+            unflushed_bytes=beat.unflushed_bytes if regions else 0,  # the last beat of a lost one is out of date
             lanes=[str(lane) for lane in state.node_lanes(node.node_id)],
             why=node.why or (view.trouble if view is not None else ""),
             answer_ms=beat.answer_ms,

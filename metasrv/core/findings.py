@@ -374,12 +374,12 @@ def _room(status: admin_pb2.StatusReply) -> Iterator[Finding]:
     """Whether the regions of each site would fit into the others."""
     able = takers(status)
     sites = {site_of(node.locality) for node in able}
+    cure = "bring one back or end its drain, or start a new one"
     if len(able) == 1 and len(status.replicas) > 1:
-        yield Finding(f"{able[0].node_id} is the only datanode that can have regions", "start another one")
+        yield Finding(f"{able[0].node_id} is the only datanode that can have regions", f"beside it, {cure}")
     elif len(sites) == 1 and len(status.replicas) > 1:
-        yield Finding(
-            f"all datanodes are in {sites.pop()}: without that site nobody serves the data", "start one in another site"
-        )
+        what = f"only datanodes in {sites.pop()} can have regions: without that site nobody serves the data"
+        yield Finding(what, f"in another site, {cure}")
     for site in sorted({site_of(node.locality) for node in status.nodes}) if len(sites) > 1 else ():
         if homeless := without_room(status, site):
             yield Finding(

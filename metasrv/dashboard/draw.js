@@ -113,10 +113,11 @@ function cancel(seen, procedureId) {
 function failover(one, seen) {
   const served = one.serving >= one.regions || !(seen.phases.opening || seen.phases.lost); // some may have moved on since
   const which = seen.phases.lost ? counted(one.regions, "region") : "all"; // those that wait for an owner are not among its own
+  const overMs = Math.min(one.suspected_wall_ms, one.heard_wall_ms + seen.lease_ms); // a pause puts off the suspicion, not the end of the lease
   const phases = [
     ["last heard", one.heard_wall_ms, 0],
-    ["its lease was over", one.suspected_wall_ms, one.heard_wall_ms],
-    ["given to others", one.decided_wall_ms, one.suspected_wall_ms],
+    ["its lease was over", overMs, one.heard_wall_ms],
+    ["given to others", one.decided_wall_ms, overMs],
     [served ? `${which} served again` : `${number(one.serving)} of ${counted(one.regions, "region")} served`, one.served_wall_ms, one.decided_wall_ms],
   ].filter(([, at], index) => at || index > 1);
   return h("article", { class: "failover" }, h("h3", null, "Failover"),

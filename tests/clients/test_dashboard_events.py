@@ -42,3 +42,23 @@ async def test_why_a_datanode_is_not_failed_over(tmp_path: Path) -> None:
 
     async with solo(tmp_path, lease_ms=1_000) as (service, routes):
         await asyncio.to_thread(look)
+
+
+async def test_the_time_of_a_pause_is_not_told_as_that_of_a_lease(tmp_path: Path) -> None:
+    """A datanode with a lease of 3 s is failed over after a minute, when its pause ends."""
+    script = """(async () => {
+        const seen = await (await fetch("/v1/overview")).json(), { overview } = await import("/dashboard/draw.js");
+        const times = { heard_wall_ms: 1000, suspected_wall_ms: 61000, decided_wall_ms: 61010, served_wall_ms: 61110 };
+        const failovers = [{ sentence: "", regions: 1, serving: 1, ...times }];
+        const phases = overview({ ...seen, failovers, lease_ms: 3000 })[1].querySelectorAll(".phases small");
+        return [...phases].map((one) => one.textContent);
+    })()"""
+
+    def look(address: str) -> None:
+        with browser(tmp_path) as page:
+            page.open(f"http://{address}/")
+            page.wait("!!document.querySelector('#sites')")
+            assert page.run(script) == ["00:00:01", "+3.00 s", "+57.01 s", "+0.10 s"]
+
+    async with solo(tmp_path) as (service, _):
+        await asyncio.to_thread(look, service.config.http_listen)

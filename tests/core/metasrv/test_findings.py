@@ -185,7 +185,8 @@ def test_a_cluster_in_which_all_is_well() -> None:
             ],
         ),
         ({"nodes": [_node(1), _node(2, "drained", 0)]}, ["dn-2 is drained", "dn-1 is the only datanode"]),
-        ({"nodes": [_node(1), _node(1)]}, ["all datanodes are in site-1"]),
+        ({"nodes": [_node(1), _node(1)]}, ["only datanodes in site-1 can have regions"]),
+        ({"nodes": [_node(1), _node(1), _node(2, "drained", 0)]}, ["dn-2 is drained", "only datanodes in site-1 can"]),
         (
             {"lease_ms": 3_000, "nodes": [_node(1), Node(node_id="dn-2", status="up", silent_ms=60_000)]},
             ["dn-2 has been silent", "dn-1 is the only datanode"],

@@ -96,6 +96,7 @@ async def test_it_says_why_a_datanode_was_failed_over(tmp_path: Path) -> None:
         datanode(service.config.listen, "dn-1") as one,
         datanode(service.config.listen, "dn-2", site="site-2") as two,
     ):
+        one.unflushed_bytes = two.unflushed_bytes = 100
         async with beating(one, two):
             table = await routes.create_table("cpu", CPU, partitions=4)
         async with beating(two):
@@ -109,6 +110,7 @@ async def test_it_says_why_a_datanode_was_failed_over(tmp_path: Path) -> None:
             failover, lost = found["failovers"][0], found["sites"][0]["nodes"][0]
             assert failover["heard_wall_ms"] < failover["suspected_wall_ms"] <= failover["decided_wall_ms"]
             assert (lost["node_id"], lost["status"], lost["why"]) == ("dn-1", "lost", failover["sentence"])
+            assert [site["nodes"][0]["unflushed_bytes"] for site in found["sites"]] == [0, 100]
             told = (await http.get("/v1/explain", params={"node_id": "dn-1"})).json()["sentences"]
             assert any(failover["sentence"] in sentence for sentence in told)
             assert [one["what"].partition(" (")[0] for one in found["findings"][:2]] == [

@@ -153,7 +153,7 @@ class Datanode:
         self._beats: Stream | None = None
         self._answers = asyncio.Queue[bytes | None]()
         self._count = 0
-        self.probe_age_ms = self.first_lane_age_ms = 0
+        self.probe_age_ms = self.first_lane_age_ms = self.unflushed_bytes = 0
         self.hindrance = ""
 
     async def register(
@@ -187,7 +187,7 @@ class Datanode:
             sender=self.sender, beat=self._count, lanes=[heartbeat_pb2.LaneHealth(index=i, open=True) for i in range(2)]
         )
         beat.store_probe_age_ms, beat.lanes[0].append_age_ms = self.probe_age_ms, self.first_lane_age_ms
-        beat.hindrance = self.hindrance
+        beat.hindrance, beat.unflushed_bytes = self.hindrance, self.unflushed_bytes
         self._beats.send(beat.SerializeToString())
         async with asyncio.timeout(20):
             answer = await self._answers.get()

@@ -65,5 +65,5 @@ def why_kept(state: ClusterState, node: NodeRecord) -> str:
     if node.status is NodeStatus.SUSPECT:
         return f"{name} is silent, and not failed over yet: metactl explain {name} says what that waits for"
     if owned:
-        return f"{regions_said(owned)} of {name} without a new owner yet: start a datanode that has room for them"
+        return f"{regions_said(owned)} of {name} without a new owner yet: metactl explain {name} says why"
     return ""

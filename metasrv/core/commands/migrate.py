@@ -51,6 +51,9 @@ class MigrateRequest(Request, frozen=True):
             if stays:
                 raise BadInput("region_ids", f"region {region_text(region_id)} {stays}")
             source = state.regions[region_id].lane.node_id
+            if inventory[source].silent:
+                silent = f"which is silent and can hand nothing over: see metactl explain {source}"
+                raise BadInput("region_ids", f"region {region_text(region_id)} is on {source}, {silent}")
             lane = pool.take(1, only=[self.to] if self.to else [n for n in pool.nodes() if n != source])
             if lane is None:
                 where = self.to if self.to else f"no datanode but {source}"

@@ -68,6 +68,9 @@ class RestoreTableRequest(Request, frozen=True):
             raise BadInput("table", f"no datanode could be told of it ({error}): restore another backup") from error
         if state.table_named(table.name, table.database) is not None:
             raise Refused("exists", f"there is a table {table.name!r} in {table.database} already")
+        if (table.database, table.name) in state.names:
+            then = "type the same again once it is gone. If that lasts, `metactl doctor` says which datanode is away"
+            raise Refused("conflict", f"a table {table.name!r} in {table.database} is still being dropped: {then}")
         lanes, placement = plan_table(state, inventory, table.partitions)
         return Plan(
             f"table {table.name} of {table.database} comes back",

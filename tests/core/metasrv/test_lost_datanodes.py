@@ -2,7 +2,7 @@
 
 import pytest
 
-from groundwork.core.errors import Refused
+from groundwork.core.errors import BadInput, Refused
 from groundwork.core.ids import Lane
 from metasrv.core import commands as c
 from metasrv.core.explain import explain_node, explain_region
@@ -138,3 +138,20 @@ def test_whoever_meets_a_pause_is_told_of_it() -> None:
     assert "cluster is paused by bob until 1970-01-01 00:00:16Z: switch." in told
     with pytest.raises(Refused, match="metactl resume cluster"):
         world.plan(c.ForgetRequest("dn-1"))
+
+
+def test_no_move_is_begun_from_a_datanode_that_is_off_under_a_pause() -> None:
+    """It can hand nothing over, so the move was told as begun, and then cancelled by its deadline."""
+    world = World()
+    owner = world.add("dn-1", "site-1/zone-a")
+    world.run(600)
+    world.create_table("cpu", 1)
+    world.add("dn-2", "site-2/zone-a")
+    world.propose(c.Pause(scope="node/dn-1", for_ms=60_000, wall_ms=world.wall))
+    world.run(600)
+    move = c.MigrateRequest((1 << 32,), "dn-2")
+    assert world.plan(move).command
+    owner.running = False
+    world.run(10_000)
+    with pytest.raises(BadInput, match=r"is on dn-1, which is silent .* metactl explain dn-1"):
+        world.plan(move)

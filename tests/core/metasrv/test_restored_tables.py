@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from groundwork.core.errors import BadInput
+from groundwork.core.errors import BadInput, Refused
 from groundwork.core.ids import region_id
 from groundwork.core.routes import Phase
 from groundwork.core.table import Column, ColumnRole, Schema, Table
@@ -60,3 +60,11 @@ def test_a_table_that_no_message_can_carry_is_refused(wrong: dict[str, object]) 
     assert world.plan(RestoreTableRequest(TABLE)).command is not None
     with pytest.raises(BadInput, match="no datanode could be told"):
         world.plan(RestoreTableRequest(replace(TABLE, **wrong)))
+
+
+def test_a_name_that_is_still_being_dropped_is_refused_with_what_to_do() -> None:
+    """No listing shows that table any more, and its drop waits for as long as its owner is away."""
+    world = three_nodes()
+    world.propose(c.DropTable(name="cpu"))
+    with pytest.raises(Refused, match=r"still being dropped.*type the same again"):
+        world.plan(RestoreTableRequest(replace(TABLE, name="cpu")))

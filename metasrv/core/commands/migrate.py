@@ -14,7 +14,7 @@ from groundwork.core.ids import Lane, Name, Text, region_text, token_text
 from groundwork.core.routes import Phase
 from metasrv.core.commands.command import Caller, Command, Plan, PlanStep, RegionId, Request, operation
 from metasrv.core.inventory import Inventory
-from metasrv.core.placement import Capacity, overfull, unfit
+from metasrv.core.placement import Capacity, overfull, pause_of, unfit
 from metasrv.core.replicated.audit import listed, regions_said
 from metasrv.core.replicated.records import MigrationRecord
 from metasrv.core.replicated.state import ClusterState
@@ -51,7 +51,7 @@ class MigrateRequest(Request, frozen=True):
             if stays:
                 raise BadInput("region_ids", f"region {region_text(region_id)} {stays}")
             source = state.regions[region_id].lane.node_id
-            if inventory[source].silent:
+            if inventory[source].silent and pause_of(state, 0, source):  # without a pause it is failed over soon
                 silent = f"which is silent and can hand nothing over: see metactl explain {source}"
                 raise BadInput("region_ids", f"region {region_text(region_id)} is on {source}, {silent}")
             lane = pool.take(1, only=[self.to] if self.to else [n for n in pool.nodes() if n != source])

@@ -92,18 +92,20 @@ class ReplicaCalls:
         `hedged`, for what should not run twice at once: then the next is asked when that one has failed.
         """
         until = math.inf if deadline_ms is None else self.clock.now_ms() + deadline_ms
-        pause_ms = float(RETRY_MS_MIN)
+        pause_ms, why = float(RETRY_MS_MIN), ""
         while True:
             try:
                 reply = await self._ask_all(method, request, until, hedged)
             except _NoneAnswered as error:
                 raise_if_cancelled()
                 name = request.DESCRIPTOR.name.removesuffix("Request")
-                self.trouble = f"no metasrv replica took its call {name}; the last was {error}"
+                if KNOWS_NO_LEADER not in why or self.clock.now_ms() < until - RETRY_MS_MIN:
+                    why = str(error)  # a round that the deadline cuts short knows less than the one before it
+                self.trouble = f"no metasrv replica took its call {name}; the last was {why}"
                 if until - self.clock.now_ms() <= pause_ms:
                     raise Unknown(
                         f"no metasrv replica of {', '.join(self.addresses)} completed {name} within "
-                        f"{deadline_ms:,.0f} ms; the last was {error}{_what_became(request)}"
+                        f"{deadline_ms:,.0f} ms; the last was {why}{_what_became(request)}"
                     ) from error
                 await self.clock.sleep(pause_ms)
                 pause_ms = min(2 * pause_ms, RETRY_MS_MAX)

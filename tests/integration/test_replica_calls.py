@@ -158,6 +158,21 @@ async def test_a_lost_majority_is_not_told_as_a_wrong_address(place: int) -> Non
         await asyncio.to_thread(client.close)
 
 
+async def test_a_lost_majority_is_told_where_the_last_answer_comes_too_late() -> None:
+    """The deadline may leave the last round only a moment."""
+
+    class Late(Replica):
+        async def Status(self, request: admin_pb2.StatusRequest, context: Any) -> admin_pb2.StatusReply:
+            self.hangs = self.asked > 0
+            return await super().Status(request, context)
+
+    async with served(Late("left", NotLeader(None))) as left:
+        calls = ReplicaCalls([left], "c")
+        with pytest.raises(Unknown, match=f"{left}: not the leader"):
+            await ask(calls, 1_500)
+        await calls.close()
+
+
 async def test_events_go_on_elsewhere_until_the_client_is_closed() -> None:
     """The replica that is followed goes away: the next one continues after the last event, and close() ends it."""
     heard: list[int] = []

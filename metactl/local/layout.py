@@ -20,6 +20,7 @@ StoreKind = Literal["sites", "pair", "shared"]
 REPLICA_SITES = (1, 2, 3)
 DATANODE_SITES = (1, 1, 2, 2)
 FRONTEND_SITES = (1, 2)
+WRITTEN_ANEW = "# Each `metactl dev up` writes this file anew. Of changes by hand it keeps only `generation`.\n"
 Toml = Mapping[str, "str | int | float | bool | Sequence[str] | Toml"]
 
 
@@ -95,7 +96,7 @@ class Layout:
         (self.folder / "objects").mkdir(parents=True, exist_ok=True)
         for member in self.members:
             (self.folder / member.name).mkdir(exist_ok=True)
-            self.config_path(member.name).write_text(to_toml(member.settings))
+            self.config_path(member.name).write_text(WRITTEN_ANEW + to_toml(member.settings))
 
 
 def ports_needed(datanode_sites: Sequence[int] = DATANODE_SITES, stores: StoreKind = "shared") -> int:

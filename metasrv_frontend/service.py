@@ -175,7 +175,7 @@ class Frontend:
     def count(self, step: int, path: str) -> None:
         """One request more, or less, is under way."""
         self._under_way += step
-        # Requests pile up in a failover. Each collection of garbage would look at all of them, and find none.
+        # Requests pile up in a failover. Each collection of garbage would look at all of them in vain.
         piles_up = step > 0 and self._under_way == MANY_REQUESTS
         if piles_up and (self._collector_rest is None or self._collector_rest.done()):
             self._collector_rest = asyncio.create_task(self._clock.sleep(COLLECTOR_REST_MS), name="collector rests")

@@ -104,7 +104,7 @@ class StartMigration(Command, frozen=True, kw_only=True):
 
 
 def epochs_by_hand(state: ClusterState) -> set[int]:
-    """Those under which regions arrived where an operator sent them, as far as the audit trail remembers."""
+    """The epochs of the hand-overs that operators asked for, as far as the audit trail remembers."""
     attempts = {e.fields.get("attempt") for e in state.audit if e.kind == "migration" and _BY_HAND in e.sentence}
     return {e.token for e in state.audit if e.kind == "handover" and e.fields.get("attempt") in attempts}
 

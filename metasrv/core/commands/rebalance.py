@@ -98,7 +98,7 @@ def plan_rebalance(
     if not settled or why_not(state):
         return None
     pool = Capacity(state, inventory)
-    by_hand = cache(lambda: epochs_by_hand(state))  # mostly nothing is to be moved
+    by_hand = cache(lambda: epochs_by_hand(state))  # the audit trail is read only if something is to move
     for source, target, count in _wanted(state, pool, settled.intersection(pool.nodes())):
         regions = _movable(state, source, min(count, state.config.rebalance_moves_max), by_hand(), tried)
         placements = [Placement(r, lane) for r in regions if (lane := pool.take(1, only=[target]))]

@@ -11,7 +11,8 @@ from groundwork.protos.metasrv.v1 import admin_pb2, catalog_pb2, routes_pb2, typ
 from metactl import regions
 from metactl.render import bytes_text, grid, show_region, styled
 from metasrv.core.cures import NO_STATE
-from metasrv.core.findings import CLUSTER_GIVEN_UP, of_losses, of_silence
+from metasrv.core.findings import CLUSTER_GIVEN_UP, of_losses
+from metasrv.core.silence import of_silence
 from metasrv.core.stores import Found, knows_its_objects, told
 
 

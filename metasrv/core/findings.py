@@ -16,6 +16,7 @@ from groundwork.protos.metasrv.v1 import admin_pb2
 from metasrv.core import chores
 from metasrv.core.cures import Finding, Level, dev_start, for_a_leader, is_here, pasted
 from metasrv.core.replicated.audit import listed, regions_said
+from metasrv.core.silence import of_silence
 from metasrv.core.sites import AWAY, GONE, lost_sites, regions_in, replicas_needed, site_of, takers, without_room
 from metasrv.core.stores import Risk
 
@@ -103,30 +104,6 @@ def _stores(status: admin_pb2.StatusReply, risk: Risk | None) -> Iterator[Findin
             f"the store {address} is not reached by {names}, and may be needed once another store is lost",
             "see that `object_store.sites` has the right address there, and that no firewall is in between",
         )
-
-
-def of_silence(status: admin_pb2.StatusReply) -> Iterator[Finding]:
-    """Datanodes that nobody has heard for half a lease, and suspects that keep regions. Only a leader knows that."""
-    silent = [n for n in status.nodes if n.status not in AWAY and n.silent_ms > status.lease_ms / 2]
-    silent += [n for n in status.nodes if n.status == "suspect" and n.regions]
-    if not silent or not status.leader_id:
-        return
-    silent = [node for node in silent if node.regions] or silent  # an empty one may be off for another reason
-    names, for_ms = listed([node.node_id for node in silent]), max(node.silent_ms for node in silent)
-    scopes = {"cluster", *(f"node/{n.node_id}" for n in silent), *(f"site/{site_of(n.locality)}" for n in silent)}
-    paused = next((pause.scope for pause in status.pauses if pause.scope in scopes), "")
-    if paused:
-        cure = f"`metactl resume {pasted(paused)}`, and others get what it has"
-    elif for_ms < 2 * status.lease_ms:
-        cure = f"wait: after {status.lease_ms / 1000:,.1f} s of silence others get what it has"
-    else:
-        cure = f"`metactl explain {silent[0].node_id}` says why others do not get what it has"
-    regions, have = regions_said(sum(node.regions for node in silent)), "has" if len(silent) == 1 else "have"
-    said = f"{names} {have} been silent for {for_ms / 1000:,.1f} s"
-    if any(node.regions for node in silent):
-        yield Finding(f"{said}: {regions} may take no writes", cure, "down")
-    else:
-        yield Finding(f"{said}, and no region is there", "unless that is maintenance, look at the host and its network")
 
 
 def _regions(status: admin_pb2.StatusReply) -> Iterator[Finding]:

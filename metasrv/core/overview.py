@@ -19,6 +19,7 @@ from metasrv.core.cures import Finding
 from metasrv.core.findings import findings, well
 from metasrv.core.replicated.audit import AuditEvent, regions_said
 from metasrv.core.replicated.state import ClusterState
+from metasrv.core.silence import silent_nodes
 from metasrv.core.sites import AWAY, lost_sites, site_of
 from metasrv.core.spread import Spread
 from metasrv.core.stores import FOR_OPERATORS, at_risk, told
@@ -159,6 +160,7 @@ class Overview(Struct, frozen=True):
     stores: Sequence[SeenStore]
     backups: Sequence[SeenBackup]
     phases: Mapping[str, int]
+    silent_regions: int  # on datanodes that are silent: their phases are those of before
     tables_all: int
     tables: Sequence[SeenTable]
     work: Sequence[Work]
@@ -196,6 +198,7 @@ def overview(
         stores=[_store(address, reply) for address, reply in stores.items()],
         backups=[SeenBackup(b.kind, b.number, b.ended_wall_ms, b.took_ms, b.incomplete) for b in status.backups],
         phases=dict(status.regions_by_phase),
+        silent_regions=sum(node.regions for node in silent_nodes(status)),
         tables_all=len(spread.tables),
         tables=[SeenTable(t.title, t.regions, t.opening, t.lost, t.sites, region_text(t.first)) for t in spread.worst],
         work=_work(state),

@@ -13,11 +13,14 @@ function button(label, act) {
   return made;
 }
 
-/** One page of the dialog. To leave comes first, so that Enter alone changes nothing. */
+/** To leave comes first, so that Enter alone changes nothing. */
+const focus = () => (dialog.querySelector("input") ?? dialog.querySelector(".choices button")).focus();
+
+/** One page of the dialog. */
 function show(title, content, leave, next) {
   dialog.replaceChildren(h("h2", { id: "act" }, title), ...content, h("p", { class: "choices" }, button(leave, () => dialog.close()), next));
   if (!dialog.open) dialog.showModal();
-  (dialog.querySelector("input") ?? dialog.querySelector(".choices button")).focus();
+  focus();
 }
 
 /** `change` is what a button of the page holds; `ask` sends it to whoever serves the page. */
@@ -39,6 +42,7 @@ export function carryOut({ label, name, given, asks }, ask) {
         if (error.final) [id, sent] = [crypto.randomUUID(), false]; // a refusal stands for its id
         made.disabled = false;
         made.parentNode.before(h("p", { role: "alert" }, error.message));
+        if (stays()) focus(); // the button lost it when it was disabled
       }
     });
     return made;

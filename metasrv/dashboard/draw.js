@@ -172,7 +172,8 @@ function tables(seen) {
   const at = Object.fromEntries(seen.sites.map((site, index) => [site.name, index % 6]));
   const most = Math.max(1, ...seen.tables.map((table) => table.regions));
   return h("section", { "aria-labelledby": "tables" }, h("h2", { id: "tables" }, "Regions by table"),
-    h("p", { class: "quiet" }, Object.entries(seen.phases).map(([phase, count]) => `${number(count)} ${phase}`).join(", ") || "There is no table yet."),
+    h("p", { class: "quiet" }, Object.entries(seen.phases).map(([phase, count]) => `${number(count)} ${phase}`).join(", ") || "There is no table yet.",
+      seen.silent_regions > 0 && h("strong", null, `. Silent datanodes have ${counted(seen.silent_regions, "region")}, which may take no writes.`)),
     h("ul", { class: "tables" }, seen.tables.map((table) =>
       h("li", null, h("a", { href: `#${table.first}`, title: `its region ${table.first}` }, table.name), stack(Object.entries(table.sites).map(([site, count]) => [count, `site-${at[site] ?? 5}`]), most),
         h("span", null, counted(table.regions, "region"),

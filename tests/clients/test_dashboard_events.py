@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.clients.browser import browser
-from tests.integration.metasrv.world import datanode, solo
+from tests.integration.metasrv.world import CPU, beating, datanode, solo
 from tests.services import ASKED_FOR
 
 pytestmark = pytest.mark.skipif("chromium" not in ASKED_FOR, reason="make test-clients runs this, with chromium")
@@ -22,8 +22,9 @@ async def test_why_a_datanode_is_not_failed_over(tmp_path: Path) -> None:
     async def falls_silent_in_a_pause() -> None:
         pause = {"scope": "cluster", "for_ms": 600_000, "reason": "new switch"}
         await routes.calls.operate("pause", pause, "ann", 20_000)
-        async with datanode(service.config.listen, "dn-1"):
-            pass
+        async with datanode(service.config.listen, "dn-1") as one, beating(one):
+            [region_id] = (await routes.create_table("cpu", CPU)).region_ids
+            await one.serve(region_id, epoch=service.machine.state.regions[region_id].epoch)
 
     def look() -> None:
         with browser(tmp_path) as page:
@@ -37,6 +38,7 @@ async def test_why_a_datanode_is_not_failed_over(tmp_path: Path) -> None:
             at, said = events["not failed over"]
             assert re.fullmatch(r"\d\d:\d\d:\d\d", at)
             assert said.startswith(WHY)
+            assert "1 serving. Silent datanodes have 1 region, which may take no writes." in page.text()
             page.check_colours(dark=True)
             assert not page.complaints
 

@@ -33,6 +33,7 @@ ENGINE_RANGES = {
     "canary_ms": (1, 60_000), "probe_ms": (1, 60_000), "idle_ms": (1, DAY_MS), "tail_poll_ms": (1, 60_000),
     "manifest_wait_ms": (1, 60_000), "retry_ms": (1, 60_000), "retry_ms_max": (1, 600_000),
     "waiting_requests_max": (0, 1_000_000), "handed_wait_ms": (0, 60_000), "tell_again_ms": (1, DAY_MS),
+    "handovers_parallel_max": (1, 10_000),
 }  # fmt: skip
 
 

@@ -108,15 +108,20 @@ def routes(reply: routes_pb2.RoutesReply) -> Group:
 
 
 def procedures(reply: admin_pb2.ProceduresReply) -> Group:
-    """Two lines for each: which regions of whom, and why."""
+    """Two lines for each: which regions of whom, and why. Regions that move together share them."""
+    alike: dict[tuple[int | str, ...], list[admin_pb2.Procedure]] = {}
+    for at, p in enumerate(reply.procedures):
+        moves = p.kind == "migration" and not p.ended_wall_ms
+        alike.setdefault((p.procedure_id, p.state, p.from_node, p.to_node) if moves else (at,), []).append(p)
     rows = [
-        (f"{p.procedure_id:#x}", _what(p), styled(p.state), when(p.started_wall_ms)[5:19]) for p in reply.procedures
+        (f"{p.procedure_id:#x}", _what(p, 1 + len(others)), styled(p.state), when(p.started_wall_ms)[5:19])
+        for p, *others in alike.values()
     ]
     return grid("procedures", ["id", "what", "state", "began"], rows)
 
 
-def _what(p: admin_pb2.Procedure) -> str:
-    region = show_region(p.region_id) if p.region_id else ""
+def _what(p: admin_pb2.Procedure, regions: int) -> str:
+    region = counted(regions, "region") if regions > 1 else show_region(p.region_id) if p.region_id else ""
     way = f"{p.from_node} -> {p.to_node}" if p.to_node else p.from_node
     ended = f"ended {when(p.ended_wall_ms)[5:19]}" if p.ended_wall_ms else ""
     return f"{' '.join(filter(None, (p.kind, region, way, ended)))}\n{p.why}".rstrip()

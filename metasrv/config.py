@@ -45,7 +45,7 @@ class PolicyConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     breaker_fraction: float | None = None
     # A datanode whose log appends, or reads of the object store, have hung for this long loses its regions.
     unwell_ms: int | None = None
-    moves_max: int | None = None  # drains start no new move while this many regions are moving
+    moves_max: int | None = None  # regions on the move at once for drains; the next begin when half of them are left
     rebalance_moves_max: int | None = None  # regions on the move at once to even out the load; 0 turns that off
     settle_ms: int | None = None  # how long a datanode must be well before regions are moved back to it
     trim_every_ms: int | None = None  # how often the leader works out which part of the log can be deleted

@@ -24,6 +24,8 @@ class EngineConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     # Regions whose manifests are read, and claimed, at once in a failover. 0 means 128 in a bucket, where each needs a
     # connection, and 1,024 in the other stores, which take them in batches.
     opens_parallel_max: int = 0
+    # Regions that this datanode takes over at once in planned moves. More make a drain quicker, and its pauses longer.
+    handovers_parallel_max: int = 16
     flushes_parallel_max: int = 2  # flushes and merges at once, and as many retries; merges leave one of several free
     files_max: int = 8  # files of like size that a region may have before they are merged
     file_bytes_max: int = 128 << 20  # merges make files of up to about this size

@@ -1,7 +1,6 @@
 """The moves of a migration on either side, and a drop: prepare, stop, and the tombstone."""
 
 import asyncio
-import functools
 from collections.abc import Callable
 
 import structlog
@@ -21,7 +20,7 @@ from groundwork.core.errors import Damaged, NewerFormat, StoreUnavailable, Trimm
 from groundwork.core.ids import Lane, table_of
 from groundwork.core.manifest import Manifest, Stay, StayKey, Stop, drop
 from groundwork.core.orders import Order
-from groundwork.core.reports import Prepared, Stopped
+from groundwork.core.reports import Stopped
 from groundwork.core.table import Schema, Table
 
 log = structlog.get_logger()
@@ -39,12 +38,6 @@ class Handover:
         self._reads = asyncio.Semaphore(context.config.opens_parallel_max or OPENS_IN_BATCHES)
 
     # ---------------------------------------------------------------- the target
-
-    async def prepare(self, region: Region, order: Order, warm: dict[StayKey, Warm]) -> None:
-        """Follow the owner's lane until cancelled, and report once it has caught up."""
-        caught_up = functools.partial(self._report_prepared, region, order)
-        assert order.from_lane is not None
-        await self.follow(region, order.from_lane, warm, caught_up)
 
     async def follow(
         self, region: Region, lane: Lane, warm: dict[StayKey, Warm], caught_up: Callable[[Warm], None],
@@ -141,10 +134,6 @@ class Handover:
             warm[key].drop()
         warm[key] = Warm(start, until, self._context.memory)
         return warm[key]
-
-    def _report_prepared(self, region: Region, order: Order, warm: Warm) -> None:
-        log.info("region_prepared", region_id=region.region_id, attempt=order.attempt, position=warm.until)
-        self._context.report(Prepared(*region.who, order.epoch, order.attempt))
 
     # ---------------------------------------------------------------- the owner
 

@@ -6,6 +6,7 @@ task of the region. When that ends, the standing order is looked at again.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
+from functools import partial
 from typing import Any
 
 import structlog
@@ -25,6 +26,7 @@ from datanode_agent.engine.opening import Opener, OpenFailed
 from datanode_agent.engine.read_ahead import ReadAhead
 from datanode_agent.engine.region import OWNS, Region
 from datanode_agent.engine.replaying import Replays
+from datanode_agent.engine.rounds import Rounds
 from datanode_agent.engine.tailing import Tails
 from datanode_agent.engine.waiting import Changed, within
 from datanode_agent.engine.warm import WarmRegions
@@ -57,6 +59,7 @@ class OrderExecutor:
         self._lost_files = LostFiles(context, self.manifests, self.damaged)
         self._opener = Opener(context, self.manifests, self._replays, self._lost_files)
         self._handover = Handover(context, self.manifests, self._replays, self._tails)
+        self._rounds = Rounds(context)
         self._warm = WarmRegions()
         self.ahead = ReadAhead(context, regions, self._handover, self._replays, self._tails, self._warm)
         self._tasks: set[asyncio.Task[None]] = set()
@@ -261,7 +264,9 @@ class OrderExecutor:
             region.report_covered()  # it brought no rows, so no flush may come that lets its former lanes be trimmed
 
     async def _prepare(self, region: Region, order: Order) -> None:
-        await self._handover.prepare(region, order, self._warm.of(region.region_id))
+        assert order.from_lane is not None
+        caught_up = partial(self._rounds.join, region, order)
+        await self._handover.follow(region, order.from_lane, self._warm.of(region.region_id), caught_up)
 
     async def _stop(self, region: Region, order: Order) -> None:
         region.epoch = max(region.epoch, order.epoch)
@@ -381,4 +386,5 @@ class OrderExecutor:
         self._opener.close()
         self._replays.close()
         self._tails.close()
+        self._rounds.close()
         await asyncio.gather(*tasks, return_exceptions=True)

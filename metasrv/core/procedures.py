@@ -98,9 +98,12 @@ class Procedures:
         self, now_ms: float, state: ClusterState, inventory: Inventory, seen: dict[Hashable, float]
     ) -> list[Decision]:
         overdue: dict[tuple[int, str], list[int]] = {}
+        left = Counter(migration.attempt for migration in state.migrations.values())
         for region_id, migration in state.migrations.items():
             deadline_ms = state.config.stop_deadline_ms if migration.stopping else state.config.prepare_deadline_ms
-            age_ms = self._since(seen, (region_id, migration.attempt, migration.stopping), now_ms)
+            # A target takes regions in rounds, so those that wait count their time anew whenever one has arrived.
+            step = "stopping" if migration.stopping else left[migration.attempt]
+            age_ms = self._since(seen, (region_id, migration.attempt, step), now_ms)
             target = state.nodes.get(migration.target.node_id)
             what = "stop and hand over" if migration.stopping else "let the target catch up"
             if target is None or target.status is not NodeStatus.UP:
@@ -145,7 +148,7 @@ class Procedures:
     ) -> list[Decision]:
         room = state.config.moves_max - len(state.migrations)
         out: list[Decision] = []
-        if room <= 0 or not state.drains:
+        if 2 * room < state.config.moves_max or not state.drains:  # each batch reads the owner's lanes anew
             return out
         pool: Capacity | None = None
         tried, paused = without.regions | self._told_lately(now_ms), paused_tables(state, wall_ms)

@@ -10,6 +10,7 @@ import pytest
 from tests.programs import running
 
 SMALL = {
+    "drain": "--regions 40 --megabytes 1 --by rebalance",
     "endurance": "--minutes 0.3",
     "handshakes": "20",
     "leader": "10000",

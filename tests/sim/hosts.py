@@ -57,7 +57,7 @@ class Sizes:
             memory_budget_bytes=1 << 20, flush_bytes=chance.choice((2_000, 6_000, 6_000)),
             flush_age_ms=chance.choice((1_000, 5_000, 5_000)), settle_ms=1_000, files_max=3, delete_grace_ms=2_000,
             manifests_kept=2, tick_ms=500, canary_ms=1_000, probe_ms=1_000, replay_objective_ms=2_000, idle_lag_max=0,
-            idle_ms=chance.choice((1_000, 60_000)),
+            idle_ms=chance.choice((1_000, 60_000)), handovers_parallel_max=1 if small else 16,
         )  # fmt: skip
         self.stop_deadline_ms = chance.choice((1_000, 1_000, 10_000))
         # The store may be down when everything is started for the first time, for longer than opens are tried.

@@ -1,7 +1,7 @@
-"""Voluntary moves: a returned or new datanode gets its share, slowly; small differences are left alone (T16).
+"""Voluntary moves: a returned or new datanode gets its share; small differences are left alone (T16).
 
 Only when nothing more important is going on, only onto datanodes that have been well for settle_ms without a break, and
-only a few regions at a time: so a node that flaps never gets any, and one that stays well always does in the end. What
+only one batch at a time: so a node that flaps never gets any, and one that stays well always does in the end. What
 is the share of a datanode that has not settled yet stays where it is until then: nothing is moved twice.
 """
 

@@ -148,8 +148,10 @@ class Config(Struct, frozen=True, gc=False):
     unwell_ms: Annotated[int, Meta(ge=100)] = 6_000  # since the last durable append, or store probe
     breaker_fraction: Annotated[float, Meta(ge=0, le=1)] = 0.5
     failover_regions_max: Annotated[int, Meta(ge=1)] = 10_000  # in one command: an apply stalls all else (0030)
-    moves_max: Annotated[int, Meta(ge=1, le=10_000)] = 16  # drains wait while this many regions are moving
-    rebalance_moves_max: Annotated[int, Meta(ge=0, le=10_000)] = 4
+    moves_max: Annotated[int, Meta(ge=1, le=10_000)] = (
+        256  # for drains. Regions that move together share one pass of a lane
+    )
+    rebalance_moves_max: Annotated[int, Meta(ge=0, le=10_000)] = 64
     rebalance_spread: Annotated[float, Meta(ge=0, le=1)] = 0.1  # of the mean load: hysteresis
     settle_ms: Annotated[int, Meta(ge=0)] = 60_000  # a node must be well for so long before work is moved back to it
     prepare_deadline_ms: Annotated[int, Meta(ge=1)] = 120_000

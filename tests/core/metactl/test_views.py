@@ -34,8 +34,9 @@ ROUTES = RoutesReply(routes=[
                     phase=types_pb2.SERVING, epoch=TOKEN)
 ])  # fmt: skip
 MOVES = admin_pb2.ProceduresReply(procedures=[
-    admin_pb2.Procedure(procedure_id=TOKEN, kind="migration", state="preparing", region_id=1 << 32, from_node="dn-1",
-                        to_node="dn-2", why="drain of dn-1, 12 regions to go", started_wall_ms=NOW_MS)
+    admin_pb2.Procedure(procedure_id=TOKEN, kind="migration", state="preparing", region_id=(1 << 32) + n,
+                        from_node="dn-1", to_node="dn-2", why="drain of dn-1, 12 regions to go", started_wall_ms=NOW_MS)
+    for n in range(256)
 ])  # fmt: skip
 STORES = {
     f"s{n}.example.net:4003": sitestore_pb2.StatusReply(node_id=f"store-{n}", leader_id="store-1", objects=21_400,
@@ -68,6 +69,16 @@ def test_a_table_fits(shown: Group) -> None:
     lines = [[line.rstrip() for line in found.get().splitlines()] for found in (here, there)]
     assert lines[0] == lines[1]
     assert len(lines[0]) > 1
+
+
+def test_regions_that_move_together_are_one_procedure() -> None:
+    """Those that are stopped already are told apart. A drain filled ten screens."""
+    reply, console = admin_pb2.ProceduresReply(procedures=MOVES.procedures), Console(width=80)
+    reply.procedures[0].state = "stopping"
+    with console.capture() as shown:
+        console.print(views.procedures(reply))
+    stopping, preparing = (line for line in shown.get().splitlines() if "migration" in line)
+    assert "migration 1.0 dn-1 -> dn-2" in stopping and "migration 255 regions dn-1 -> dn-2" in preparing
 
 
 def test_status_begins_with_regions_whose_owner_is_silent_under_a_pause() -> None:

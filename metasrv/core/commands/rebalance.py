@@ -44,7 +44,8 @@ class RebalanceRequest(Request, frozen=True):
         if why:
             raise Refused("conflict", f"regions are not evened out now: {why}")
         pool = Capacity(state, inventory)
-        wanted = list(_wanted(state, pool, [n for n in pool.nodes() if not inventory[n].doubtful]))
+        takers = {n for n in pool.nodes() if not inventory[n].doubtful}
+        wanted = list(_wanted(state, pool, takers))
         given = Counter[str]()
         for source, _, count in wanted:
             given[source] += count
@@ -52,10 +53,21 @@ class RebalanceRequest(Request, frozen=True):
         regions = {source: iter(_movable(state, source, count, by_hand)) for source, count in given.items()}
         steps = [PlanStep(r, source, to, "rebalance") for source, to, n in wanted for r in islice(regions[source], n)]
         if not steps:
+            if why := _passed_over(state, inventory, takers):
+                raise Refused("conflict", f"regions are not evened out now: {why}")
             return Plan("the datanodes have their shares: there is nothing to move")
         at_a_time = f"at most {state.config.rebalance_moves_max} at a time"
         said = f"up to {regions_said(len(steps))} to move to {targets_said(steps)}, {at_a_time}"
         return Plan(said, Rebalance(sentence=said), tuple(steps))
+
+
+def _passed_over(state: ClusterState, inventory: Inventory, takers: Collection[str]) -> str:
+    """Who may lack its share, and is left out only for some seconds: then it takes regions, or is unwell or lost."""
+    for node_id, node in state.nodes.items():
+        left_out = node.status is NodeStatus.UP and node_id not in takers and node_id not in state.drains
+        if left_out and inventory[node_id].well:
+            return f"{node_id} can be given no regions just now (metactl explain {node_id})"
+    return ""
 
 
 def _switched(state: ClusterState, on: bool, off: bool) -> Plan:

@@ -355,3 +355,21 @@ def test_a_datanode_that_stops_is_drained_before_one_that_an_operator_drains() -
             world.run(50)
     assert _left(world, "dn-2") == 0
     assert _left(world, "dn-1") > 10
+
+
+def test_a_datanode_that_stalls_is_not_said_to_have_its_share() -> None:
+    """It was drained, and has nothing. `rebalance --wait` ended with "done" before any region had moved."""
+    world = _three_nodes("cpu")
+    _drain(world, "dn-3")
+    world.run(1_000)
+    world.propose(c.Undrain(node_id="dn-3"))
+    world.agents["dn-3"].running = False
+    world.run(world.machine.state.config.dubious_ms + 100)
+    with pytest.raises(Refused, match="dn-3 can be given no regions just now"):
+        world.plan(c.RebalanceRequest())
+    world.agents["dn-3"].running = True
+    world.run(600)
+    assert [step.to_node for step in world.plan(c.RebalanceRequest()).steps] == ["dn-3", "dn-3"]
+    world.agents["dn-3"].probe_age_ms = 60_000
+    world.run(600)
+    assert not world.plan(c.RebalanceRequest()).steps, "nobody waits for one that is unwell, which may take days"

@@ -4,7 +4,7 @@ from groundwork.core.errors import Refused
 from groundwork.core.ids import RegionId, Text, Token, token_text
 from groundwork.core.probes import mark
 from metasrv.core.commands.command import Caller, Command, Plan, ProcedureId, Request, operation
-from metasrv.core.commands.drain import Undrain
+from metasrv.core.commands.drain import plan_undrain
 from metasrv.core.inventory import Inventory
 from metasrv.core.replicated.audit import regions_said
 from metasrv.core.replicated.state import ClusterState
@@ -25,7 +25,7 @@ class CancelRequest(Request, frozen=True):
             return Plan(f"The move of {regions_said(moving)} is given up.", command)
         for node_id, drain in state.drains.items():
             if drain.procedure_id == self.procedure:
-                return Plan(f"The drain of {node_id} ends.", Undrain(node_id=node_id))
+                return plan_undrain(state, node_id, f"The drain of {node_id} ends.")
         number = token_text(self.procedure)
         raise Refused("not_found", f"no procedure {number} is in flight that could be cancelled")
 

@@ -35,7 +35,7 @@ class DrainRequest(Request, frozen=True):
         if self.undo:
             if node_id not in state.drains:
                 raise Refused("conflict", f"{node_id} is not being drained")
-            return Plan(f"{node_id} may be given regions again.", Undrain(node_id=node_id))
+            return plan_undrain(state, node_id, f"{node_id} may be given regions again.")
         if node_id in state.drains and state.drains[node_id].by_node and by.node_id != node_id:
             raise Refused("conflict", f"{node_id} drains itself because it is stopping, and that drain does not last: "
                           "to keep it empty, drain it once it has stopped")  # fmt: skip
@@ -62,6 +62,13 @@ class DrainRequest(Request, frozen=True):
         to = f", to {targets_said(steps)}" if steps else ""
         sentence = f"{node_id} is drained of {regions_said(len(leaving))}{to}"
         return Plan(sentence, Drain(node_id=node_id, by_node=by.node_id == node_id), tuple(steps), unplaced, why)
+
+
+def plan_undrain(state: ClusterState, node_id: str, sentence: str) -> Plan:
+    """The end of a drain, and what it does not hold back: its moves are procedures of their own."""
+    if leaving := sum(move.source.node_id == node_id for move in state.migrations.values()):
+        sentence += f" What is on the way still leaves it: {regions_said(leaving)}."
+    return Plan(sentence, Undrain(node_id=node_id))
 
 
 def stuck_said(region_ids: list[int]) -> str:

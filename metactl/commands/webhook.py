@@ -23,6 +23,7 @@ from groundwork.runtime.webhooks import Endpoint, Receiver
 from metactl.asking import Metasrv, tell_missed
 from metactl.commands.look import tell_unseen
 from metactl.context import connected
+from metactl.render import harmless
 from metactl.traces import Failovers
 
 ATTEMPT_S = 10.0
@@ -45,6 +46,7 @@ def convince(host: str, what: str, tell: Callable[[], tuple[int, str]]) -> bool:
         status, said = tell()
         if 200 <= status < 300:
             return True
+        said = harmless(said)
         if status in REFUSED:
             click.echo(f"{what} is left out: {host} refuses it: {status} {said}", err=True)
             return False

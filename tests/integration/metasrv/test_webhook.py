@@ -245,6 +245,16 @@ def test_a_url_that_cannot_work_is_refused_at_once(url: str, tmp_path: Path) -> 
     assert "secret" not in str(refused.value)
 
 
+def test_a_receiver_cannot_command_the_terminal(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """What a terminal would obey in an answer is spelled out, whether the event is sent again or left out."""
+    monkeypatch.setattr(webhook, "PAUSE_S_MIN", 0.0)
+    answers = iter([(503, "\x1b]0;title\x07"), (410, "\x1b]0;title\x07")])
+    assert not webhook.convince("ops", "an event", lambda: next(answers))
+    assert capsys.readouterr().err.count(r"\x1b]0;title\x07") == 2
+
+
 def test_an_answer_that_is_no_http_is_none(tmp_path: Path) -> None:
     """For a piece of a negative size, Python raises ValueError."""
 

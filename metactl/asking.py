@@ -8,6 +8,7 @@ import concurrent.futures
 import functools
 import sys
 import threading
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
@@ -25,6 +26,7 @@ from groundwork.protos.metasrv.v1 import (
     routes_pb2_grpc,
     types_pb2,
 )
+from groundwork.runtime.certificates import end_s
 from groundwork.runtime.config import TlsConfig
 from metactl.access_token import VARIABLE, is_of_a_token
 from metasrv.core.cures import WHY_SILENT
@@ -32,6 +34,7 @@ from metasrv.core.cures import WHY_SILENT
 R = TypeVar("R")
 DEADLINE_S = 10.0
 QUIET_S = 1.5  # so long nothing is said of an answer that does not come
+HAS_ENDED = "The access token has ended meanwhile: make another by `metactl pki token`"
 
 
 class Unreachable(MetasrvError):
@@ -126,6 +129,8 @@ class Metasrv:
             yield event
 
     def _warn(self, why: str) -> None:
+        if self._tls and is_of_a_token(self._tls) and end_s(Path(self._tls.certificate)) < time.time():
+            raise Unreachable(HAS_ENDED)  # a certificate can be renewed meanwhile, and a token cannot
         print(f"no replica answers, so nothing is told until one does: {why}{self._hint(why)}", file=sys.stderr)
 
     def _run(self, work: Coroutine[Any, Any, R]) -> R:
@@ -156,7 +161,7 @@ class Metasrv:
 
         day = ended_on(Path(self._tls.certificate))
         if day and is_of_a_token(self._tls):
-            return ". The access token has ended meanwhile: make another by `metactl pki token`"
+            return f". {HAS_ENDED}"
         if day:
             return f". The certificate {self._tls.certificate} ended on {day}: `metactl pki renew`"
         renew = "`metactl pki renew`, and copy it to where the old one is"

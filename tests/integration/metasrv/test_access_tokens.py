@@ -5,6 +5,7 @@ import base64
 import json
 import ssl
 import time
+from contextlib import closing
 from pathlib import Path
 
 import httpx
@@ -19,6 +20,7 @@ from groundwork.core.errors import PermissionDenied
 from groundwork.runtime.certificates import end_s
 from groundwork.runtime.config import TlsConfig
 from metactl.access_token import PREFIX, VARIABLE, opened
+from metactl.asking import Metasrv, Unreachable
 from metactl.main import cli
 from metasrv.config import MetasrvConfig
 from metasrv.core.commands import Note, encode
@@ -113,6 +115,25 @@ async def test_a_stream_tells_nothing_after_its_end(tmp_path: Path, monkeypatch:
                 await anext(event async for event in events if event.sentence == "secret")
             assert await anext((line async for line in lines if "secret" in line), None) is None
         await calls.close()
+
+
+async def test_who_follows_with_a_token_that_has_ended_gives_up(tmp_path: Path) -> None:
+    """It cannot be renewed, so `audit --follow` and `webhook --follow` ran on for ever and told nothing."""
+    authority = Authority(tmp_path)
+    config = msgspec.structs.replace(configs(tmp_path, 1)[0], tls=authority.issue("metasrv-1"))
+    with (
+        opened(authority.token("job", "reader")) as tls,
+        closing(Metasrv([config.listen], CLUSTER, tls)) as metasrv,
+    ):
+        events = metasrv.events(follow=True)
+        async with replica(config) as service:
+            await until(lambda: bool(service.machine.state.cluster_id), "the cluster has begun")
+            await asyncio.to_thread(next, events)
+            ended = base64.b64decode(authority.token("job", "reader", for_s=-1).removeprefix(PREFIX))
+            await asyncio.to_thread(Path(tls.certificate).write_bytes, ended)  # as if its time had passed
+        with pytest.raises(Unreachable, match="access token has ended"):
+            async with asyncio.timeout(20):
+                await asyncio.to_thread(list, events)
 
 
 def test_a_token_says_its_end_and_only_calls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

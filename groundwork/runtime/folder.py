@@ -7,10 +7,11 @@ import msgspec
 
 from groundwork.core.errors import BadInput
 from groundwork.runtime.accounts import check_not_root_in
-from groundwork.runtime.disk import Disk, make_folder
+from groundwork.runtime.disk import Disk, exists, make_folder
 
 VERSION = 1
 WRITE_ANEW = "if the configuration is that of the last start in this folder, delete this file, and it is written anew"
+OWNER_FILES = ("identity.json", "folder.json")  # that of metasrv and of a store, and that of a datanode
 T = TypeVar("T")
 
 
@@ -92,13 +93,20 @@ class LockedFolder:
     def check_format(self, path: Path, held: str, version: int) -> None:
         """Raises BadInput for a record of another program or of a newer release."""
         if held != self.held.format:
-            raise BadInput("data_dir", f"{path} is no file of this program: it says {held!r}")
+            raise self._of_another_program(f"{path.name} says {held!r}")
         if version > VERSION:
             raise BadInput("data_dir", f"{path} is of version {version}, newer than {VERSION}: upgrade this program")
+
+    def _of_another_program(self, sign: str) -> BadInput:
+        cure = "correct data_dir, or mount the right disk there"
+        return BadInput("data_dir", f"{self.path} is the folder of another program: {cure} ({sign})")
 
     def _check_identity(self) -> None:
         mine, held = self.held, self.read(self._file, FolderOwner)
         if held is None:
+            for name in OWNER_FILES:
+                if exists(self.path / name):
+                    raise self._of_another_program(f"it has {name}")
             self.write(self._file, mine)
             self.made_now = True
             return

@@ -7,6 +7,7 @@ process of the unit is gone.
 
 import mmap
 import secrets
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
@@ -51,7 +52,8 @@ class DataFolder(LockedFolder):
 
     def released(self) -> None:
         """Forget it: metasrv knows that it is over."""
-        self._registration.unlink(missing_ok=True)
+        with suppress(OSError):  # one that stays, as on a read-only disk, does no harm: a release ends no successor
+            self._registration.unlink()
         self._in_force[:] = bytes(8)
 
     @property

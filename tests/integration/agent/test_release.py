@@ -5,6 +5,7 @@ import os
 import signal
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -97,3 +98,15 @@ async def test_p3_a_release_loads_no_datanode_and_ends_no_successor(tmp_path: Pa
         assert nodes["dn-1"].status is NodeStatus.RELEASED
         assert "groundwork.protos.metasrv.v1.nodes_pb2" in loaded
         assert len(loaded) < MODULES_MAX, sorted(loaded)
+
+
+def test_a_folder_that_cannot_be_changed_does_not_spoil_a_stop(tmp_path: Path) -> None:
+    """On a disk that had turned read-only, the datanode ended with a traceback, and its witness said that it died."""
+    with closing(DataFolder(tmp_path, CLUSTER_ID, "dn-1")) as folder:
+        folder.open()
+        folder.registered(7)
+        record = tmp_path / "incarnation.json"
+        record.unlink()
+        record.mkdir()  # so that not even root can unlink it
+        folder.released()
+        assert folder.in_force == 0

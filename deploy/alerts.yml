@@ -501,6 +501,7 @@ groups:
           look: The file system of `data_dir`. Rows go by a time to live, or by dropping what nobody needs.
           do: |-
             df -h /var/lib/sitestore
+            df -i /var/lib/sitestore
             metactl tables                        # what there is
           runbook_url: http://localhost:8000/docs/alerts.html#storedisknearlyfull
       - alert: DirectoryNearlyFull

@@ -56,8 +56,10 @@ class Disk:
             raise
 
     def free_bytes(self, folder: Path) -> int:
-        """How much room is left where `folder` is."""
+        """How much room is left where `folder` is; none where no file can be made, for lack of inodes."""
         found = os.statvfs(folder)
+        if found.f_files and not found.f_favail:  # btrfs counts none
+            return 0
         return found.f_bavail * found.f_frsize
 
     def replace(self, source: Path, target: Path) -> None:

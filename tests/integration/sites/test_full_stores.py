@@ -8,6 +8,9 @@ import pytest
 
 from groundwork.core.errors import StoreUnavailable
 from groundwork.core.manifest import manifest_key
+from metasrv.core.stores import ANY_ONE, told
+from tests.integration.raft.cluster import until
+from tests.integration.small_disk import small_disk
 from tests.stores import Stores
 
 
@@ -26,3 +29,29 @@ async def test_manifests_may_use_a_part_of_the_reserve(tmp_path: Path, reserve: 
         assert await store.list("") == ([key] if is_taken else [])
     finally:
         await stores.stop()
+
+
+@pytest.mark.slow
+async def test_a_disk_without_inodes_has_no_room(tmp_path: Path) -> None:
+    """Its store could keep no file, and the operator heard that any one site may be lost."""
+    stores, disk = Stores(tmp_path, reserve_bytes=1 << 20), tmp_path / "store-1"
+
+    def said() -> str:
+        return told({name: store.status() for name, store in stores.running.items()})
+
+    def is_seen_full() -> bool:
+        """Filled anew each time: a store that replaces a file gives an inode back."""
+        for number in range(100):
+            with suppress(OSError):
+                (disk / f"others-{number}").touch()
+        return said().startswith("no other site may be lost now: store-1 has no room for new objects")
+
+    with small_disk(disk, "size=64m,nr_inodes=100"):
+        await stores.start()
+        try:
+            await until(is_seen_full, "store-1 is seen to have no room")
+            for path in disk.glob("others-*"):
+                path.unlink()
+            await until(lambda: said().startswith(ANY_ONE), "it has room again")
+        finally:
+            await stores.stop()

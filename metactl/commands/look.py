@@ -25,6 +25,7 @@ from metasrv.core.commands import cut
 from metasrv.core.cures import NO_STATE
 from metasrv.core.replicated.audit import regions_said
 from metasrv.core.replicated.state import ACTS_MAX, AUDIT_MAX
+from metasrv.core.sites import AWAY
 from metasrv.core.stores import FOR_OPERATORS, explained, hindrance, summary, told
 
 WATCH_S = 1.0
@@ -164,7 +165,9 @@ def _explained(client: Metasrv, subject: str, tls: TlsConfig | None) -> admin_pb
         raise Unreachable(NO_STATE)
     if "." not in subject and not subject.isdecimal():
         try:
-            return client.explain(node_id=subject)
+            reply = client.explain(node_id=subject)
+            is_away = any(node.node_id == subject and node.status in AWAY for node in now.nodes)
+            return reply if is_away else _stores_first(reply, now, tls)
         except Refused as error:
             if error.kind != "not_found":
                 raise
@@ -172,7 +175,13 @@ def _explained(client: Metasrv, subject: str, tls: TlsConfig | None) -> admin_pb
                 if not (sentences := _of_store(subject, now, tls)):
                     raise
                 return admin_pb2.ExplainReply(sentences=sentences)
-    reply = _of_regions(client, subject, now)
+    return _stores_first(_of_regions(client, subject, now), now, tls)
+
+
+def _stores_first(
+    reply: admin_pb2.ExplainReply, now: admin_pb2.StatusReply, tls: TlsConfig | None
+) -> admin_pb2.ExplainReply:
+    """Where the stores are in the way, that comes before all that metasrv says."""
     with suppress(BadInput):  # a reader's certificate may not ask the stores
         if now.stores and (said := hindrance(stores.statuses(now.stores, tls))):
             reply.sentences.insert(0, said)

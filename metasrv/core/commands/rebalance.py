@@ -83,7 +83,7 @@ def _switched(state: ClusterState, on: bool, off: bool) -> Plan:
     if on:
         said = f"Regions are evened out by themselves again, unless metasrv.toml has {setting} = 0."
         return Plan(said, ChangeSetting(setting=setting))
-    moving = f"; {regions_said(len(state.migrations))} on the move arrive" if state.migrations else ""
+    moving = f". What is on the move still arrives: {regions_said(len(state.migrations))}" if state.migrations else ""
     said = f"Regions are not evened out until `metactl rebalance --on`; failovers and drains go on{moving}."
     return Plan(said, ChangeSetting(setting=setting, value=0))
 

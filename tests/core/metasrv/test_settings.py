@@ -93,7 +93,7 @@ def test_rebalancing_is_stopped_half_way() -> None:
         assert world.now_ms < 60_000
         world.run(10)
     off = world.plan(c.RebalanceRequest(off=True))
-    assert off.command is not None and "2 regions on the move arrive" in off.sentence
+    assert off.command is not None and "still arrives: 2 regions" in off.sentence
     world.propose(off.command)
     world.run(5_000)
     assert (state.node_region_count("dn-2"), len(state.migrations), world.all_serve()) == (2, 0, True)

@@ -266,4 +266,5 @@ async def test_explain_tells_of_files_that_only_an_absent_site_has(tmp_path: Pat
             for subject in ("cpu", "cpu.0"):
                 assert (await _metactl(service, "explain", subject)).output.startswith("Some reads may fail")
             await stores.stop(leader)
-            assert (await _metactl(service, "explain", "cpu")).output.startswith("Of the stores, nothing can be")
+            for subject in ("cpu", "dn-1"):
+                assert (await _metactl(service, "explain", subject)).output.startswith("Of the stores, nothing can be")

@@ -77,7 +77,8 @@ class Capacity:
         self._alike: dict[tuple[int, ...], list[tuple[int, str]]] = {}  # see _emptiest()
         inbound: dict[str, int] = {}
         for migration in state.migrations.values():
-            inbound[migration.target.node_id] = inbound.get(migration.target.node_id, 0) + 1
+            if migration.source not in without:  # else it ends with that lane, and its region needs the room
+                inbound[migration.target.node_id] = inbound.get(migration.target.node_id, 0) + 1
         for node in sorted(state.nodes.values(), key=lambda n: n.node_id):
             view = inventory.get(node.node_id)
             if node.status is not NodeStatus.UP or node.node_id in without_nodes:

@@ -6,13 +6,13 @@ from metasrv.core.replicated.records import Config
 from tests.core.metasrv.world import World
 
 
-def _drained(config: Config, regions: int) -> World:
+def _drained(config: Config, regions: int, capacity: int = 1_000) -> World:
     """The drain of dn-1 has begun. Its target reports only what the test tells it to."""
     world = World(config=config)
     world.add("dn-1", "site-1/zone-a")
     world.run(600)
     world.create_table("cpu", regions)
-    world.add("dn-2", "site-2/zone-a").obeys = False
+    world.add("dn-2", "site-2/zone-a", capacity=capacity).obeys = False
     world.run(600)
     world.propose(c.Drain(node_id="dn-1"))
     world.run(200)
@@ -45,3 +45,12 @@ def test_regions_that_wait_for_their_turn_are_given_up_only_when_none_arrives() 
     assert not [event for event in world.log if event.kind == "cancel"]
     world.run(1_200)
     assert [len(event.region_ids) for event in world.log if event.kind == "cancel"] == [2]
+
+
+def test_p3_the_room_for_moves_that_end_with_their_owner_is_free_for_its_failover() -> None:
+    """Its regions counted twice, as moving and as lost. So there was no room for them, and it was not failed over."""
+    world = _drained(Config(), 100, capacity=100)
+    assert len(world.machine.state.migrations) == 100
+    world.agents["dn-1"].running = False
+    world.run(Config().lease_ms + Config().tick_ms)
+    assert world.machine.state.node_region_count("dn-2") == 100

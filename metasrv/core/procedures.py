@@ -43,6 +43,7 @@ RETRY_MS = 1_000
 RETRY_MS_MAX = 60_000
 DOUBLINGS_MAX = 16  # a float overflows at 1,024 of them, and a region may fail more often
 MOVE_AGAIN_MS = 5_000
+MOVES_AGAIN_MAX = 16  # of regions that failed to move: a target that is short of memory would refuse most of more
 TRIM_LANES_MAX = 64  # in trim_every_ms
 TRIM_REGIONS_MAX = 500  # a step begins no further lane after so many regions, so that it stays short
 TRIM_GRACE_MS = 5_000  # where backups copy the log, which they do each second
@@ -76,8 +77,9 @@ class Procedures:
         out = self._deadlines(now_ms, state, inventory, seen)
         out += self._failed(now_ms, wall_ms, state, inventory, seen)
         choices = self._targets.choices(now_ms, state)
-        for without in choices:
-            out = out or self._drains(now_ms, wall_ms, state, inventory, without)
+        limits = state.config.moves_max, min(state.config.moves_max, MOVES_AGAIN_MAX)
+        for without, moves_max in zip(choices, limits, strict=False):
+            out = out or self._drains(now_ms, wall_ms, state, inventory, without, moves_max)
         if not out and not self._is_even(now_ms, state, inventory):
             tried = self._told_lately(now_ms)
             plans = (plan_rebalance(state, inventory, {*tried, *regions}, nodes) for regions, nodes in choices)
@@ -144,11 +146,11 @@ class Procedures:
                     self._told[move.region_id] = now_ms, state.regions[move.region_id].lane
 
     def _drains(
-        self, now_ms: float, wall_ms: int, state: ClusterState, inventory: Inventory, without: Without
+        self, now_ms: float, wall_ms: int, state: ClusterState, inventory: Inventory, without: Without, moves_max: int
     ) -> list[Decision]:
-        room = state.config.moves_max - len(state.migrations)
+        room = moves_max - len(state.migrations)
         out: list[Decision] = []
-        if 2 * room < state.config.moves_max or not state.drains:  # each batch reads the owner's lanes anew
+        if 2 * room < moves_max or not state.drains:  # each batch reads the owner's lanes anew
             return out
         pool: Capacity | None = None
         tried, paused = without.regions | self._told_lately(now_ms), paused_tables(state, wall_ms)

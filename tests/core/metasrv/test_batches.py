@@ -54,3 +54,18 @@ def test_p3_the_room_for_moves_that_end_with_their_owner_is_free_for_its_failove
     world.agents["dn-1"].running = False
     world.run(Config().lease_ms + Config().tick_ms)
     assert world.machine.state.node_region_count("dn-2") == 100
+
+
+def test_a_drain_keeps_up_with_a_target_that_is_short_of_memory() -> None:
+    """It has room for ten more regions each half second. All others failed together, and waited five seconds."""
+    world = _drained(Config(), 200)
+    state, target, began_ms = world.machine.state, world.agents["dn-2"], world.now_ms
+
+    def refuse_what_does_not_fit() -> None:
+        room = 10 * (1 + int(world.now_ms - began_ms) // 500) - state.node_region_count("dn-2")
+        target.refused_regions = set(sorted(state.migrations)[min(10, room) :])
+
+    world.each_step, target.obeys = refuse_what_does_not_fit, True
+    world.run(30_000)
+    assert state.node_region_count("dn-1") == 0
+    assert sum(event.kind == "cancel" for event in world.log) < 500, "nor is the audit trail filled with them"

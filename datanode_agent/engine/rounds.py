@@ -17,7 +17,7 @@ from groundwork.core.orders import Order
 from groundwork.core.reports import Prepared
 
 log = structlog.get_logger()
-ROUND_MS_MAX = 2_000.0  # a hand-over that hangs keeps the next ones waiting for so long
+ROUND_MS_MAX = 2_000.0  # then the next round begins, and moves from an owner that hangs go behind all others
 
 
 class Rounds:
@@ -46,6 +46,8 @@ class Rounds:
             for region, order in moves:
                 while (_prepares(region, order) or region.state is RegionState.OPENING) and clock.now_ms() < until_ms:
                     await region.changed.within(clock, until_ms - clock.now_ms())
+            if hanging := {_owner(order) for region, order in moves if _prepares(region, order)}:
+                self._waiting = deque(sorted(self._waiting, key=lambda move: _owner(move[1]) in hanging))
 
     def _report_next(self) -> list[tuple[Region, Order]]:
         """Begin the next round, and return its moves."""
@@ -62,3 +64,8 @@ class Rounds:
 def _prepares(region: Region, order: Order) -> bool:
     """Whether that move still stands: it may have been cancelled, or begun anew."""
     return region.state is RegionState.PREPARING and region.working_on is order
+
+
+def _owner(order: Order) -> str:
+    assert order.from_lane is not None
+    return order.from_lane.node_id

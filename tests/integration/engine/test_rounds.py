@@ -56,11 +56,15 @@ async def test_p4_the_next_regions_are_stopped_only_when_those_before_them_serve
     await b.kill()
 
 
-async def test_hand_overs_that_hang_do_not_keep_the_others_waiting_for_good(bucket: Bucket) -> None:
-    """Their owner may be another one than that of the others."""
+async def test_an_owner_that_hangs_keeps_those_of_another_waiting_for_one_round(bucket: Bucket) -> None:
+    """The other may be stopping, and has no time for all rounds of the first."""
     a, b = await _moving(bucket)
+    c, other = await Node(bucket, "c", 3).start(), max(REGIONS) + 1
+    await c.open(10, other)
+    b.tell(order(OrderKind.PREPARE, 10, other, attempt=12, from_lane=c.lane))
     await asyncio.sleep(1.5 * ROUND_MS_MAX / 1000)
-    assert len(_prepared(b)) == 2 * AT_ONCE
+    assert (len(_prepared(b)), _prepared(b)[AT_ONCE]) == (2 * AT_ONCE, other)
+    await c.kill()
     await a.kill()
     await b.kill()
 

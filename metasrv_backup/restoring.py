@@ -8,7 +8,7 @@ have more by then, so a second mark says how far it came back.
 """
 
 import hashlib
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -76,6 +76,7 @@ class Restoring:
         as_of = "" if log is None else f"-{to_ms or 'newest'}"  # who asks for another moment begins another restore
         self._folder = f"{MARKS}{record.contents}{as_of}/"
         self._progress = Restored(0, 0, 0, 0)
+        self._found: Mapping[int, Table] = {}  # the tables that the cluster had when the work began
 
     async def check(self, wanted: Sequence[Return], databases: Sequence[Database], whole: bool) -> bool:
         """Whether it goes on with one that was interrupted. These databases are made where they are not there.
@@ -134,6 +135,7 @@ class Restoring:
         """
         self._progress = Restored(0, len(wanted), 0, sum(one.bytes for one in wanted))
         catalog = await self._cluster.catalog()
+        self._found = catalog.tables
         filled = {table.database for table in catalog.tables.values()}
         ttls = {name: database.ttl_ms for name, database in catalog.databases.items()}
         for database in databases:
@@ -198,12 +200,11 @@ class Restoring:
         return f"{self._folder}{one.table.table_id}-{hashlib.sha256(name.encode()).hexdigest()[:16]}"
 
     async def _table(self, one: Return, mark: str) -> None:
-        catalog = await self._cluster.catalog()
-        table_id = await self._begun(one, mark, catalog)
+        table_id = await self._begun(one, mark)
         behind = await self._behind(one)
         there = set[str]()
-        if table_id in catalog.tables:
-            self.earlier.append(title(catalog.tables[table_id]))
+        if table_id and (made := await self._made(table_id)):
+            self.earlier.append(title(made))
             await self._came_back(one, behind, mark, table_id)
             return
         # Also where it goes on: regions of a cluster that lives may have moved since, and these tokens are newer.
@@ -228,7 +229,7 @@ class Restoring:
             if not await self._target.list(manifest_folder(table.region_ids[0])):  # else another process finished it
                 await self._target.delete(keys)
             raise
-        if await self._begun(one, mark, await self._cluster.catalog()) != table_id:  # it may have been dropped since
+        if await self._begun(one, mark) != table_id:  # it may have been dropped since
             raise Refused("conflict", f"another restore has brought table {title(table)} back meanwhile: this one ends")
         for partition, kept in enumerate(regions):
             manifest = first_manifest(kept, table, partition, f"restore-{self._record.contents}")
@@ -284,17 +285,21 @@ class Restoring:
         if logged.lacks and said not in self.lacking:
             self.lacking.append(said)
 
-    async def _begun(self, one: Return, mark: str, catalog: Catalog) -> int:
+    async def _begun(self, one: Return, mark: str) -> int:
         """The id that an interrupted attempt had set aside, unless its table was made and dropped since; or 0."""
         (found,) = await self._target.get_many([mark])
         if found is None:
             return 0
         ids = region_ids(int(found), one.table.partitions)
         manifests = await together(newest_manifest(self._target, region) for region in ids)
-        if int(found) in catalog.tables or all(m is None or m.version == 1 for m in manifests):
+        if all(m is None or m.version == 1 for m in manifests) or await self._made(int(found)):
             return int(found)
         await self._target.delete([mark])
         return 0
+
+    async def _made(self, table_id: int) -> Table | None:
+        """The table that has this id. The cluster lists all that it has, so it is asked only where there is doubt."""
+        return self._found.get(table_id) or (await self._cluster.catalog()).tables.get(table_id)
 
     async def _copy(self, file: File, key: str, size: int, there: Collection[str]) -> None:
         if key in there:

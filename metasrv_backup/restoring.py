@@ -34,12 +34,13 @@ from metasrv_backup.core.ports import Catalog, Cluster, Logged, LogsBehind
 from metasrv_backup.core.returning import Return, first_manifest, new_key, title
 from metasrv_backup.patience import Hangs, PatientStore
 from metasrv_backup.shelf import Shelf
-from metasrv_backup.traffic import Traffic, together
+from metasrv_backup.traffic import BODIES_MAX, Traffic, together
 from metasrv_backup.trial import TRIALS
 
 MARKS = "restores/"
 LEFT = "-left/"  # in the mark of an id whose files were copied in vain
 TABLES_AT_ONCE = 8
+WAITING_BYTES_MAX = 4 << 20  # of one table: files that were made of the log, and are not on their way yet
 NAMES_MAX = 20
 MAKE_WAY = "stop whoever writes there, rename or drop what he has made, and type the same again: it goes on"
 CAME_EARLIER = (
@@ -231,15 +232,19 @@ class Restoring:
             raise
         if await self._begun(one, mark) != table_id:  # it may have been dropped since
             raise Refused("conflict", f"another restore has brought table {title(table)} back meanwhile: this one ends")
-        for partition, kept in enumerate(regions):
-            manifest = first_manifest(kept, table, partition, f"restore-{self._record.contents}")
-            body = await self._target.settle(manifest_key(manifest.region, 1), encode_manifest(manifest))
-            if decode_manifest(body, manifest.region, 1).ssts != manifest.ssts:
+        for partitions in _in_rounds(len(regions)):
+            if any(await together(self._has_other_files(regions[n], table, n) for n in partitions)):
                 await self._begin_anew(one, mark, table_id)
                 return
         if self._log is not None:
             await self._target.put(_mark_of_reach(mark, table_id, regions), b"")
         await self._cluster.restore_table(table)
+
+    async def _has_other_files(self, kept: Manifest, table: Table, partition: int) -> bool:
+        """Give a region its first manifest; whether another attempt was first, with one that names other files."""
+        manifest = first_manifest(kept, table, partition, f"restore-{self._record.contents}")
+        body = await self._target.settle(manifest_key(manifest.region, 1), encode_manifest(manifest))
+        return decode_manifest(body, manifest.region, 1).ssts != manifest.ssts
 
     async def _begin_anew(self, one: Return, mark: str, table_id: int) -> None:
         """An earlier attempt read another log. Its files stay: it may still run somewhere, and make its table."""
@@ -270,15 +275,22 @@ class Restoring:
     async def _with_log(self, one: Return, behind: Sequence[Manifest], table: Table) -> list[Manifest]:
         """The manifest of each region, with files for what the log has behind it: these are in the store then."""
         found = {kept.manifest.region: kept.manifest for kept in one.regions}
+        made = dict[str, bytes]()  # small files wait for each other
         if self._log is not None:
             async for logged in self._log.flushed(behind):
-                partition = partition_of(logged.manifest.region)
-                for key, body in logged.bodies.items():
-                    async with self._traffic.room_for(len(body)):
-                        await self._target.put(new_key(key, table.region_ids[partition]), body)
+                region = table.region_ids[partition_of(logged.manifest.region)]
+                made |= {new_key(key, region): body for key, body in logged.bodies.items()}
+                if len(made) >= BODIES_MAX or sum(map(len, made.values())) >= WAITING_BYTES_MAX:
+                    await together(map(self._put, made, made.values()))
+                    made.clear()
                 found[logged.manifest.region] = logged.manifest
                 self._note_lack(table, logged)
+        await together(map(self._put, made, made.values()))
         return list(found.values())
+
+    async def _put(self, key: str, body: bytes) -> None:
+        async with self._traffic.room_for(len(body)):
+            await self._target.put(key, body)
 
     def _note_lack(self, table: Table, logged: Logged) -> None:
         said = f"{title(table)}, partition {partition_of(logged.manifest.region)}: {logged.lacks}"
@@ -328,6 +340,11 @@ class Restoring:
                 raise
             return False
         return True
+
+
+def _in_rounds(partitions: int) -> list[range]:
+    """Those that get their manifests at once. The first goes alone: while it has none, no other region has one."""
+    return [range(1), *(range(n, min(n + BODIES_MAX, partitions)) for n in range(1, partitions, BODIES_MAX))]
 
 
 def _check_views(databases: Sequence[Database], catalog: Catalog) -> None:

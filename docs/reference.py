@@ -161,6 +161,7 @@ def _sections(kind: type[msgspec.Struct]) -> dict[str, type[msgspec.Struct]]:
 def _settings(kind: type[msgspec.Struct]) -> str:
     meanings, hints, sections = _meanings(kind), typing.get_type_hints(kind), _sections(kind)
     defaults = {f.name: f.default for f in msgspec.structs.fields(DEFAULTS.get(kind, kind))}
+    defaults |= {f.name: f.default for f in msgspec.structs.fields(kind) if f.default is not None}
     rows = [
         [f"`{name}`", _type(hint), _default(name, defaults[name]), _unit(name), meanings[name]]
         for name, hint in hints.items()

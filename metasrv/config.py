@@ -21,7 +21,7 @@ from groundwork.runtime.config import (
     load_config,
 )
 from groundwork.runtime.rpc import check_transport, is_loopback
-from metasrv.core.replicated.records import Config
+from metasrv.core.replicated.records import MOVES_MAX, REBALANCE_MOVES_MAX, Config
 
 
 class Timing(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -45,8 +45,9 @@ class PolicyConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     breaker_fraction: float | None = None
     # A datanode whose log appends, or reads of the object store, have hung for this long loses its regions.
     unwell_ms: int | None = None
-    moves_max: int | None = None  # regions on the move at once for drains; the next begin when half of them are left
-    rebalance_moves_max: int | None = None  # regions on the move at once to even out the load; 0 turns that off
+    moves_max: int = MOVES_MAX  # regions on the move at once for drains; the next begin when at most half are left
+    # Regions on the move at once to even out the load; 0 turns that off.
+    rebalance_moves_max: int = REBALANCE_MOVES_MAX
     settle_ms: int | None = None  # how long a datanode must be well before regions are moved back to it
     trim_every_ms: int | None = None  # how often the leader works out which part of the log can be deleted
 

@@ -22,7 +22,7 @@ from metasrv.core.commands.migrate import Placement, epochs_by_hand, plan_moves
 from metasrv.core.inventory import Inventory
 from metasrv.core.placement import UNLIMITED, Capacity
 from metasrv.core.replicated.audit import regions_said
-from metasrv.core.replicated.records import Config, NodeStatus
+from metasrv.core.replicated.records import REBALANCE_MOVES_MAX, NodeStatus
 from metasrv.core.replicated.state import ClusterState
 from metasrv.core.replicated.transaction import Transaction
 
@@ -78,7 +78,7 @@ def _switched(state: ClusterState, on: bool, off: bool) -> Plan:
     if bool(config.rebalance_moves_max) is on:
         return Plan(f"rebalancing is {'on' if on else 'off'} already: there is nothing to do")
     if on and setting not in config.by_hand:
-        usual = Config().rebalance_moves_max
+        usual = REBALANCE_MOVES_MAX
         raise Refused("conflict", f"metasrv.toml turns it off: `metactl set {setting} {usual}` counts more")
     if on:
         said = f"Regions are evened out by themselves again, unless metasrv.toml has {setting} = 0."

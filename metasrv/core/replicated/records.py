@@ -17,6 +17,7 @@ from groundwork.core.routes import Phase
 from groundwork.core.table import Table, title_of
 
 LANES_MAX = 64
+MOVES_MAX, REBALANCE_MOVES_MAX = 256, 64  # unless metasrv.toml says otherwise: each batch reads its lanes anew
 
 
 class NodeStatus(enum.IntEnum):
@@ -140,7 +141,10 @@ class LastBackup(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Config(Struct, frozen=True, gc=False):
-    """What every leader must agree on. Times in milliseconds."""
+    """What every leader must agree on. Times in milliseconds.
+
+    These defaults never change, since a logged command leaves them out. A new default goes into metasrv/config.py.
+    """
 
     lease_ms: Annotated[int, Meta(ge=50, le=600_000)] = 3_000
     beat_ms: Annotated[int, Meta(ge=10, le=60_000)] = 500
@@ -148,10 +152,8 @@ class Config(Struct, frozen=True, gc=False):
     unwell_ms: Annotated[int, Meta(ge=100)] = 6_000  # since the last durable append, or store probe
     breaker_fraction: Annotated[float, Meta(ge=0, le=1)] = 0.5
     failover_regions_max: Annotated[int, Meta(ge=1)] = 10_000  # in one command: an apply stalls all else (0030)
-    moves_max: Annotated[int, Meta(ge=1, le=10_000)] = (
-        256  # for drains. Regions that move together share one pass of a lane
-    )
-    rebalance_moves_max: Annotated[int, Meta(ge=0, le=10_000)] = 64
+    moves_max: Annotated[int, Meta(ge=1, le=10_000)] = 16  # regions on the move at once for drains
+    rebalance_moves_max: Annotated[int, Meta(ge=0, le=10_000)] = 4
     rebalance_spread: Annotated[float, Meta(ge=0, le=1)] = 0.1  # of the mean load: hysteresis
     settle_ms: Annotated[int, Meta(ge=0)] = 60_000  # a node must be well for so long before work is moved back to it
     prepare_deadline_ms: Annotated[int, Meta(ge=1)] = 120_000

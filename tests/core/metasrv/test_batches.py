@@ -2,7 +2,7 @@
 
 from groundwork.core.reports import Prepared
 from metasrv.core import commands as c
-from metasrv.core.replicated.records import Config
+from metasrv.core.replicated.records import MOVES_MAX, Config
 from tests.core.metasrv.world import World
 
 
@@ -49,7 +49,7 @@ def test_regions_that_wait_for_their_turn_are_given_up_only_when_none_arrives() 
 
 def test_p3_the_room_for_moves_that_end_with_their_owner_is_free_for_its_failover() -> None:
     """Its regions counted twice, as moving and as lost. So there was no room for them, and it was not failed over."""
-    world = _drained(Config(), 100, capacity=100)
+    world = _drained(Config(moves_max=MOVES_MAX), 100, capacity=100)
     assert len(world.machine.state.migrations) == 100
     world.agents["dn-1"].running = False
     world.run(Config().lease_ms + Config().tick_ms)
@@ -58,7 +58,7 @@ def test_p3_the_room_for_moves_that_end_with_their_owner_is_free_for_its_failove
 
 def test_a_drain_keeps_up_with_a_target_that_is_short_of_memory() -> None:
     """It has room for ten more regions each half second. All others failed together, and waited five seconds."""
-    world = _drained(Config(), 200)
+    world = _drained(Config(moves_max=MOVES_MAX), 200)
     state, target, began_ms = world.machine.state, world.agents["dn-2"], world.now_ms
 
     def refuse_what_does_not_fit() -> None:

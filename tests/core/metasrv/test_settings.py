@@ -22,7 +22,7 @@ def test_it_counts_whatever_a_leader_is_configured_with() -> None:
     """Also against one that read the state before, and for replicas that begin with a snapshot. Then it is let go."""
     world, of_file = World(), Config(moves_max=8)
     seen_before = world.machine.state.config
-    assert _set(world, "moves_max", "64").startswith("moves_max from 256 to 64: 64 regions may be on the move")
+    assert _set(world, "moves_max", "64").startswith("moves_max from 16 to 64: 64 regions may be on the move")
     world.propose(c.SetConfig(config=seen_before.then(of_file), who="metasrv-2"))
     state = world.machine.state
     assert (state.config.moves_max, state.config.by_hand) == (64, ("moves_max",))
@@ -34,7 +34,7 @@ def test_it_counts_whatever_a_leader_is_configured_with() -> None:
     world.propose(c.SetConfig(config=state.config.then(of_file), who="metasrv-2"))
     assert state.config == of_file
     told = [event.sentence for event in world.log if event.kind == "config"]
-    assert told[0] == "ops changed moves_max from 256 to 64"
+    assert told[0] == "ops changed moves_max from 16 to 64"
     assert told[-1] == "metasrv-2 changed moves_max from 64 to 8"
 
 
@@ -42,7 +42,7 @@ def test_what_cannot_be_is_refused_before_it_is_committed() -> None:
     """And by every replica, should it be committed all the same."""
     world = World()
     for setting, value, said in (
-        ("lease_ms", "1", "there is moves_max .256."), ("moves_max", "0", ">= 1"), ("moves_max", "many", "int"),
+        ("lease_ms", "1", "there is moves_max .16."), ("moves_max", "0", ">= 1"), ("moves_max", "many", "int"),
         ("breaker_fraction", "1.5", "<= 1"), ("breaker_fraction", "nan", "nan"), ("settle_ms", f"{2**64}", "too large"),
     ):  # fmt: skip
         with pytest.raises(BadInput, match=said):

@@ -52,7 +52,8 @@ class DataFolder(LockedFolder):
 
     def released(self) -> None:
         """Forget it: metasrv knows that it is over."""
-        with suppress(OSError):  # one that stays, as on a read-only disk, does no harm: a release ends no successor
+        # On a read-only disk the record stays. That does no harm, since a release names the incarnation that it ends.
+        with suppress(OSError):
             self._registration.unlink()
         self._in_force[:] = bytes(8)
 

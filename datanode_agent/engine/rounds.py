@@ -17,11 +17,12 @@ from groundwork.core.orders import Order
 from groundwork.core.reports import Prepared
 
 log = structlog.get_logger()
-ROUND_MS_MAX = 2_000.0  # then the next round begins, and moves from an owner that hangs go behind all others
+# After so long the next round begins anyway. Moves from an owner that has not handed over go behind all others then.
+ROUND_MS_MAX = 2_000.0
 
 
 class Rounds:
-    """Of one incarnation, as the target of planned moves."""
+    """The regions that wait to be handed over to this datanode."""
 
     def __init__(self, context: Context) -> None:
         self._context = context

@@ -1,8 +1,8 @@
 """What an operator does on the page of `metactl dashboard`, in a real browser."""
 
 import asyncio
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 
 import pytest
@@ -18,6 +18,16 @@ from tests.ports import free_ports
 from tests.services import ASKED_FOR
 
 pytestmark = pytest.mark.skipif("chromium" not in ASKED_FOR, reason="make test-clients runs this, with chromium")
+
+
+@contextmanager
+def _showing(folder: Path, address: str, subject: str) -> Iterator[Browser]:
+    """A browser that has gone from the first page to that of a datanode or a region."""
+    with browser(folder) as page:
+        page.open(address)
+        page.wait("!!document.querySelector('#sites')")
+        page.run(f"location.hash = '{subject}'")
+        yield page
 
 
 def _choose(page: Browser, label: str) -> None:
@@ -93,10 +103,7 @@ async def test_what_was_sent_cannot_be_left_any_more(tmp_path: Path) -> None:
     """While the answer is on its way, the button that ends the dialog does not promise that nothing is done."""
 
     def look(address: str) -> None:
-        with browser(tmp_path) as page:
-            page.open(address)
-            page.wait("!!document.querySelector('#sites')")
-            page.run("location.hash = 'dn-1'")
+        with _showing(tmp_path, address, "dn-1") as page:
             _choose(page, "Drain it")
             _reads(page, "dn-1 is drained")
             page.run("var [leave, act] = document.querySelectorAll('dialog .choices button')")
@@ -113,10 +120,7 @@ async def test_a_plan_that_has_changed_is_shown_again(tmp_path: Path) -> None:
     loop = asyncio.get_running_loop()
 
     def look(address: str) -> None:
-        with browser(tmp_path) as page:
-            page.open(f"http://{address}/#key=secret")
-            page.wait("!!document.querySelector('#sites')")
-            page.run("location.hash = '1.0'")
+        with _showing(tmp_path, f"http://{address}/#key=secret", "1.0") as page:
             _choose(page, "Move it")
             _reads(page, "dn-1 → dn-2")
             drain = routes.calls.operate("drain", {"node_id": "dn-2"}, "somebody else", 20_000)
@@ -142,10 +146,7 @@ async def test_after_a_refusal_the_keyboard_is_where_it_can_be_mended(tmp_path: 
     """A button that is disabled loses the focus, and no key led anywhere then."""
 
     def look(address: str) -> None:
-        with browser(tmp_path) as page:
-            page.open(address)
-            page.wait("!!document.querySelector('#sites')")
-            page.run("location.hash = 'dn-1'")
+        with _showing(tmp_path, address, "dn-1") as page:
             _choose(page, "Move regions to it")
             page.run("document.querySelector('dialog input').value = '7.7'")
             page.press("Tab")
@@ -201,10 +202,7 @@ async def test_a_plan_names_its_region_exactly_in_a_third_generation(tmp_path: P
     """Its id is above 2**53 then. The page rounded it, and named the region beside it."""
 
     def look(address: str) -> None:
-        with browser(tmp_path) as page:
-            page.open(f"http://{address}/#key=secret")
-            page.wait("!!document.querySelector('#sites')")
-            page.run("location.hash = '2097153.1'")
+        with _showing(tmp_path, f"http://{address}/#key=secret", "2097153.1") as page:
             _choose(page, "Move it")
             _reads(page, "region 2097153.1: dn-1 → dn-2")
 

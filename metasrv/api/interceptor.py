@@ -129,9 +129,9 @@ def was_forwarded(context: Any) -> bool:
 
 
 def who_asks(said: str, context: Any, replicas: Container[str]) -> str:
-    """Whom the certificate names, before what he calls himself. Another replica has looked at that already."""
+    """Whom the certificate names, before what he calls himself. A replica that passes it on has done that."""
     names = None if context is None else certificate_names(context.auth_context())
-    if names is None or any(name in replicas for name in names):
+    if names is None or (was_forwarded(context) and any(name in replicas for name in names)):
         return said[:NAME_CHARS_MAX]
     holder = holder_of(context.auth_context())
     return (holder if said in ("", holder) else f"{holder} ({said[:100]})")[:NAME_CHARS_MAX]

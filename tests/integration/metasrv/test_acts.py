@@ -90,6 +90,16 @@ async def test_each_act_is_told_with_whom_the_certificate_names(tmp_path: Path) 
         assert why["looks (root)"].startswith("refused: the certificate of")
 
 
+async def test_who_acts_with_the_certificate_of_a_replica_is_named_by_it(tmp_path: Path) -> None:
+    """He was taken for a replica that passes a request on, so the act had only what he called himself."""
+    tls = Authority(tmp_path).issue("metasrv-1")
+    async with alone(tmp_path, tls=tls) as (config, service):
+        calls = ReplicaCalls([config.listen], CLUSTER, tls)
+        await AdminClient(calls, who="on-call").pause("cluster", 60_000, "")
+        await calls.close()
+        assert [act.fields["who"] for act in service.machine.state.acts] == ["metasrv-1 (on-call)"]
+
+
 def _answered(folder: Path, answer: bytes, *typed: str) -> "subprocess.CompletedProcess[str]":
     """metactl at a terminal, on which somebody types that."""
     keyboard, terminal = os.openpty()

@@ -35,6 +35,7 @@ R = TypeVar("R")
 DEADLINE_S = 10.0
 QUIET_S = 1.5  # so long nothing is said of an answer that does not come
 HAS_ENDED = "The access token has ended meanwhile: make another by `metactl pki token`"
+HANGS_UP = "If the cluster has a new authority, it hangs up on a certificate of the old one: have yours signed anew"
 
 
 class Unreachable(MetasrvError):
@@ -164,6 +165,8 @@ class Metasrv:
             return f". {HAS_ENDED}"
         if day:
             return f". The certificate {self._tls.certificate} ended on {day}: `metactl pki renew`"
+        if said.endswith("the connection broke"):
+            return f". {HANGS_UP}"
         renew = "`metactl pki renew`, and copy it to where the old one is"
         return f". The certificate of that replica has ended: {renew}" if "certificate has expired" in said else ""
 

@@ -15,6 +15,7 @@ from groundwork.raft import codec
 from groundwork.raft.config import RaftConfig
 from groundwork.raft.history import History
 from groundwork.raft.storage import ORIGIN
+from groundwork.runtime.certificates import why_refused
 from groundwork.runtime.disk import exists
 from groundwork.runtime.rpc import MESSAGE_BYTES_MAX
 from groundwork.runtime.streams import Receive, Stream, connect
@@ -101,16 +102,22 @@ class Network:
         return codec.frame(self._config.cluster_id, self._config.node_id, peer, messages).SerializeToString()
 
     async def _dial(self, peer: str) -> None:
-        address, reported = self._config.peers[peer], ""
+        address, tls, reported = self._config.peers[peer], self._config.tls, ""
         while self._running:
+            refused = ""
             try:
                 await self._stream(peer, address)
             except OSError as error:
                 log.debug("raft_peer_away", peer=peer, address=address, reason=str(error) or "no answer")
+                if tls is not None and isinstance(error, ConnectionResetError):  # who refuses a certificate hangs up
+                    refused = why_refused(tls)
             except MetasrvError as error:
-                if str(error) != reported:
-                    reported = str(error)
-                    log.warning("raft_peer_refused", peer=peer, address=address, reason=reported)
+                refused = str(error)
+            else:
+                reported = ""  # the next certificate ends with the same words
+            if refused and refused != reported:
+                reported = refused
+                log.warning("raft_peer_refused", peer=peer, address=address, reason=refused)
             await asyncio.sleep(self._config.append_period_ms / 1000)
 
     async def _stream(self, peer: str, address: str) -> None:

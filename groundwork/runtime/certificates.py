@@ -88,11 +88,15 @@ def _client_context(tls: TlsConfig, _pems: tuple[bytes, ...]) -> ssl.SSLContext:
 
 def why_refused(tls: TlsConfig) -> str:
     """Why whoever has the same authority refuses this program's own certificate; else empty. He only hangs up."""
-    return _why_refused(tls, int(boottime_ms() // REFUSED_MS))
+    return _why_refused_at(tls, int(boottime_ms() // REFUSED_MS))
 
 
 @lru_cache(maxsize=8)
-def _why_refused(tls: TlsConfig, _when: int) -> str:
+def _why_refused_at(tls: TlsConfig, _when: int) -> str:
+    return _why_refused(tls)
+
+
+def _why_refused(tls: TlsConfig) -> str:
     """It shows its certificate to itself."""
     there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
     try:
@@ -258,7 +262,9 @@ class Files:
         except BadInput as error:
             log.error("certificate_not_renewed", why=str(error), means="the one of before is used")  # noqa: TRY400
             return False
-        if changed:
+        if changed and (why := _why_refused(self.tls)):
+            log.error("certificate_refused", why=why, means="no new connection works: put a good one there")
+        elif changed:
             log.info("certificate_renewed", file=self.tls.certificate)
         return changed
 

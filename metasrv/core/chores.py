@@ -82,6 +82,8 @@ def of_certificates(shown: Mapping[str, float | str], now_s: float) -> Iterator[
                 cure = f"if there is a new authority, see that your authority.pem or access token has it. Else {cure}"
             elif "mismatch" in why:
                 cure = f"if its address leads to another host now, correct the name server or /etc/hosts. Else {cure}"
+            elif "not yet valid" in why:
+                cure = "look at the clock here, and where it was signed. If that one was ahead, set it and sign anew"
             yield Finding(f"the certificate of {whose} is not good: {why}", cure, "down")
     for end_s, whose in sorted((end_s, whose) for whose, end_s in shown.items() if not isinstance(end_s, str)):
         if end_s < now_s + RENEW_S:

@@ -11,10 +11,11 @@ import grpc
 import grpc.aio
 import pytest
 from prometheus_client import CollectorRegistry
+from structlog.testing import capture_logs
 
 from groundwork.runtime import certificates
 from groundwork.runtime.calls import plain_calls
-from groundwork.runtime.certificates import end_s, first_end_s, shown_ends_s, why_refused
+from groundwork.runtime.certificates import Files, end_s, first_end_s, shown_ends_s, why_refused
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.pages import ProcessMetrics
 from groundwork.runtime.rpc import aio_channel
@@ -163,3 +164,25 @@ async def test_doctor_names_a_certificate_that_callers_refuse(tmp_path: Path, wr
     [found] = of_certificates(shown, 0)
     assert found.what.startswith("the certificate of dn-1 is not good: ") and found.level == "down"
     assert ("leads to another host" in found.cure) == (wrong == "host"), "two hosts may have swapped their addresses"
+
+
+def test_doctor_names_the_clocks_for_a_certificate_that_is_not_valid_yet() -> None:
+    """It advised to sign anew, which gives the same on a machine whose clock is ahead."""
+    [found] = of_certificates({"dn-1": "certificate is not yet valid"}, 0)
+    assert "clock" in found.cure
+
+
+def test_the_log_tells_of_a_renewal_that_its_authority_refuses(tmp_path: Path) -> None:
+    """It said only that the certificate was renewed, and the alert takes ten minutes."""
+    authority = Authority(tmp_path / "ours")
+    here = authority.issue("here")
+    files = Files(here)
+    with capture_logs() as said:
+        for new in (authority.issue("new"), Authority(tmp_path / "other").issue("here")):
+            before_ns = Path(here.key).stat().st_ctime_ns
+            while Path(here.key).stat().st_ctime_ns == before_ns:  # the clock of files goes in steps
+                _put_in_place(new, here)
+            assert files.renewed()
+    good, refused = said
+    assert (good["event"], refused["event"]) == ("certificate_renewed", "certificate_refused")
+    assert refused["log_level"] == "error" and "issuer" in refused["why"]

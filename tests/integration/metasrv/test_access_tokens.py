@@ -69,6 +69,19 @@ async def test_whoever_forgot_his_token_is_reminded(tmp_path: Path) -> None:
     assert (told.exit_code, "Is it under TLS?" in told.stderr) == (3, True), told.stderr
 
 
+async def test_whoever_has_a_certificate_of_a_dropped_authority_is_told_so(tmp_path: Path) -> None:
+    """His own authority.pem still has both, so he finds nothing wrong. All that he read was that a connection broke."""
+    theirs, mine = Authority(tmp_path).issue("metasrv-1"), Authority(tmp_path / "old").issue("on-call", "operator")
+    both = tmp_path / "both.pem"
+    both.write_bytes(b"".join((folder / "authority.pem").read_bytes() for folder in (tmp_path / "old", tmp_path)))
+    config = msgspec.structs.replace(configs(tmp_path, 1)[0], tls=theirs)
+    async with replica(config):
+        files = [f"--tls-certificate={mine.certificate}", f"--tls-key={mine.key}", f"--tls-authority={both}"]
+        typed = [f"--metasrv={config.listen}", *files, "--deadline=2", "status"]
+        told = await asyncio.to_thread(CliRunner().invoke, cli, typed)
+    assert (told.exit_code, "a new authority" in told.stderr) == (3, True), told.stderr
+
+
 def _with_a_token(tmp_path: Path, role: str, ends_s: str) -> tuple[MetasrvConfig, str, TlsConfig, ssl.SSLContext]:
     """A replica under TLS and its HTTP port; a certificate that names such an end, for gRPC and for HTTP."""
     authority, (config,) = Authority(tmp_path), configs(tmp_path, 1)

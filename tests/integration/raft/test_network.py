@@ -4,6 +4,9 @@ import asyncio
 from collections.abc import Sequence
 from pathlib import Path
 
+import msgspec
+from structlog.testing import capture_logs
+
 from groundwork.protos.raft.v1 import raft_pb2 as pb
 from groundwork.raft import RaftConfig, codec
 from groundwork.raft.network import _FRAME_BYTES_MAX, PURPOSE, Network
@@ -80,3 +83,24 @@ async def test_only_a_certificate_of_a_replica_makes_one(tmp_path: Path) -> None
     finally:
         await b.stop()
         await server.stop(None)
+
+
+async def test_a_replica_whose_own_certificate_is_refused_says_so(tmp_path: Path) -> None:
+    """The others only hang up. A store that started with one that had ended logged nothing, and never got ready."""
+    authority, heard = Authority(tmp_path / "ours"), list[str]()
+    theirs = authority.issue("b")
+    mine = msgspec.structs.replace(Authority(tmp_path / "other").issue("a"), authority=theirs.authority)
+    server = shared_server((), theirs)
+    peers = {"a": "127.0.0.1:1", "b": f"127.0.0.1:{listen(server, '127.0.0.1:0', theirs)}"}
+    config = RaftConfig(cluster_id=CLUSTER, node_id="a", peers=peers, data_dir=tmp_path, tls=mine)
+    a = Network(config, heard.append, heard.append, lambda peer, _: heard.append(peer), heard.append)
+    await server.start()
+    with capture_logs() as said:
+        a.start()
+        try:
+            await until(lambda: any(line["event"] == "raft_peer_refused" for line in said), "it says why")
+        finally:
+            await a.stop()
+            await server.stop(None)
+    [warned] = [line for line in said if line["log_level"] == "warning"]
+    assert f"own certificate, {mine.certificate}, is not good" in warned["reason"]

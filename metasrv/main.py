@@ -28,6 +28,7 @@ with quick_imports():
     from groundwork.owned import OwnedLog, StoreConsensus
     from groundwork.raft import RaftConfig
     from groundwork.raft.again import begin_again, check_not_interrupted, group_id
+    from groundwork.raft.unused import clear_unused
     from groundwork.runtime.accounts import as_owner_of
     from groundwork.runtime.clock import SystemClock
     from groundwork.runtime.folder import denied
@@ -70,9 +71,11 @@ class Replica(Serving):
     def __init__(self, config: MetasrvConfig, rejoin: bool = False) -> None:
         check_not_interrupted(config)
         self._folder = DataFolder(Path(config.data_dir), config.cluster_id, config.node_id)
-        self._folder.open()
         if config.state == "replicas":
+            self._folder.open(clear_unused)
             self._folder.check_peers(config.generation, config.peers)
+        else:  # the state is elsewhere, so the folder does not show whether it was used
+            self._folder.open()
         check_free(config.listen)
         self._workers, clock = ThreadWorkers("object-store", STORE_THREADS), SystemClock()
         objects = open_object_store(config.object_store, self._workers, config.tls, cluster_id=config.cluster_id)

@@ -10,8 +10,9 @@ from pathlib import Path
 import click
 import uvloop
 
-from groundwork.core.errors import BadInput, MetasrvError
+from groundwork.core.errors import BadInput, ForeignCluster, MetasrvError
 from groundwork.raft.again import begin_again
+from groundwork.raft.unused import clear_unused
 from groundwork.runtime.accounts import as_owner_of
 from groundwork.runtime.config import exit_with
 from groundwork.runtime.confirming import confirm
@@ -63,18 +64,18 @@ def begin_again_command(path: Path | None, generation: int, incomplete: bool, ye
 def _opened(path: Path | None, as_owner: bool = False) -> Iterator[SitestoreConfig]:
     """The configuration; its data folder is locked until this process ends. Raises BadInput.
 
-    A new folder stays nobody's where the configuration is refused before there is a log: the right one may have it.
+    A new folder stays nobody's where the configuration is refused before it is used: the right one may have it.
     """
     if path is None:
         raise BadInput("--config", "name the sitestore.toml of this site")
     config = load(path)
     folder = data_folder(config)
     with as_owner_of(folder.path) if as_owner else nullcontext():
-        folder.open()
+        folder.open(clear_unused)
         try:
             yield config
-        except BadInput:
-            if not exists(folder.path / "raft" / "journal"):
+        except (BadInput, ForeignCluster):
+            if folder.made_now and (clear_unused(folder.path) or not exists(folder.path / "raft" / "journal")):
                 folder.forget()
             raise
 

@@ -29,6 +29,7 @@ class Neighbours:
 
     A witness is told by `both_have` up to where both others have everything. `catch_up` returns when this site has
     applied what it missed. `restarted` is called when another site has a new process, and so perhaps another disk.
+    `looked` gets the status of this site and the answers of each look, also those of strangers.
     """
 
     def __init__(
@@ -39,7 +40,9 @@ class Neighbours:
         both_have: Callable[[int], None],
         catch_up: Callable[[], Awaitable[None]],
         restarted: Callable[[], None] = lambda: None,
+        looked: Callable[[pb.StatusReply, Mapping[str, pb.StatusReply]], None] = lambda *_: None,
     ) -> None:
+        self._looked = looked
         self._restarted, self._processes = restarted, dict[str, str]()
         self._status, self._others, self._reserve_bytes = status, others, reserve_bytes
         self._both_have, self._catch_up = both_have, catch_up
@@ -112,8 +115,9 @@ class Neighbours:
 
     async def look(self) -> None:
         """Ask them once."""
-        await asyncio.gather(*(self._ask(name, site) for name, site in self._others.items()))
+        answers = await asyncio.gather(*(self._ask(name, site) for name, site in self._others.items()))
         mine = self._status()
+        self._looked(mine, {name: one for name, one in zip(self._others, answers, strict=True) if one is not None})
         sites = {**self.heard, mine.node_id: mine}
         for name, reply in sites.items():
             if reply is not None:
@@ -147,15 +151,16 @@ class Neighbours:
             return 0
         return min(0 if site is None or site.lacking or site.witness else site.revision for site in self.heard.values())
 
-    async def _ask(self, name: str, site: "pb_grpc.OperatorsAsyncStub") -> None:
+    async def _ask(self, name: str, site: "pb_grpc.OperatorsAsyncStub") -> pb.StatusReply | None:
         try:
             reply = await site.Status(pb.StatusRequest(), timeout=LOOK_S)
         except grpc.aio.AioRpcError:
             self.heard[name] = None
-            return
+            return None
         if self._processes.setdefault(name, reply.process) != reply.process:
             self._processes[name] = reply.process
             self._restarted()
         # What another cluster's store has is no reason for a witness to give up anything.
         # Nor is what one store says under two names.
         self.heard[name] = reply if (reply.cluster_id, reply.node_id) == (self._status().cluster_id, name) else None
+        return reply

@@ -23,6 +23,7 @@ from sitestore.bodies import SYNC_BYTES, Bodies
 from sitestore.callers import Callers
 from sitestore.config import SitestoreConfig
 from sitestore.copies import Copies
+from sitestore.differences import Differences
 from sitestore.environment import Environment
 from sitestore.machine import Machine
 from sitestore.metrics import Metrics
@@ -80,6 +81,7 @@ class Service:
             self._both_have,
             agreement.caught_up,
             self._machine.look_for_lost,
+            Differences(config).look,
         )
         complete = self._neighbours.complete
         self._witness = Witness(self._machine, self._bodies, self._workers, sites, complete, self._group_id)

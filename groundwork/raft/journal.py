@@ -339,7 +339,7 @@ class Journal(LibraryJournal):  # type: ignore[misc]
         """Write what is in memory to a new file and put it in place of the old one. Raises DiskFull."""
         temporary = self._path.with_name(self._path.name + ".new")
         data = bytearray(journal_header.encode(self._cluster_id, self._node_id))
-        for body in self._rewritten():
+        for body in self.rewritten():
             data += frames.frame(body, len(data))
         descriptor = -1
         try:
@@ -366,7 +366,7 @@ class Journal(LibraryJournal):  # type: ignore[misc]
         other.rewrite()
         other.close()
 
-    def _rewritten(self) -> Iterator[bytes]:
+    def rewritten(self) -> Iterator[bytes]:
         """The frames of a new file. The last one is a receipt: no crash tears this file."""
         records, size = [self._meta(), _BASE.pack(b"B", self.first_index, self._entries[0].term)], 0
         for entry in self._entries[1:]:

@@ -28,6 +28,11 @@ def encode(cluster_id: str, node_id: str) -> bytes:
     return _HEAD.pack(MAGIC, VERSION, len(owner), crc32(owner)) + owner
 
 
+def of(data: bytes) -> bytes:
+    """The header with which these bytes begin, whosever it is. It is not checked."""
+    return data[: _HEAD.size + _HEAD.unpack_from(data)[2]] if len(data) >= _HEAD.size else b""
+
+
 def check(data: bytes, path: Path, cluster_id: str, node_id: str) -> int:
     """Where the first frame begins. Raises Damaged, NewerFormat, or ForeignCluster if it is not that replica's."""
     if len(data) < _HEAD.size or not data.startswith(MAGIC):

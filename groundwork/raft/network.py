@@ -25,6 +25,10 @@ PURPOSE = "raft"
 _FRAME_BYTES_MAX = 512 << 10  # of more than one message: none of them is heard until the last has arrived
 _SHORT_BYTES_MAX, _KNOWN_MAX = 200, 32  # what is said again and again is neither written nor read anew
 _ANSWER_S = 2.0
+_REFUSED = (
+    "the two stay apart. Unless the reason names a cure, compare `peers`, `cluster_id` and `generation` in their "
+    "files, correct the wrong one, and restart its process"
+)
 Event = Callable[[str], None]
 Heard = Callable[[str, Sequence[pb.Message]], None]
 
@@ -117,7 +121,7 @@ class Network:
                 reported = ""  # the next certificate ends with the same words
             if refused and refused != reported:
                 reported = refused
-                log.warning("raft_peer_refused", peer=peer, address=address, reason=refused)
+                log.warning("raft_peer_refused", peer=peer, address=address, reason=refused, means=_REFUSED)
             await asyncio.sleep(self._config.append_period_ms / 1000)
 
     async def _stream(self, peer: str, address: str) -> None:

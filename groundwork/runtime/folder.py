@@ -1,5 +1,6 @@
-"""A process's data folder: writable, locked by one process, and of one cluster and node for ever."""
+"""A process's data folder: writable, locked by one process, and of one cluster and node once it is used."""
 
+from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 
@@ -46,8 +47,11 @@ class LockedFolder:
         self._disk = Disk()
         self._descriptor = -1
 
-    def open(self) -> None:
-        """Make, lock and check the folder. Raises BadInput that says what to do."""
+    def open(self, clear: Callable[[Path], bool] = lambda _: False) -> None:
+        """Make, lock and check the folder. Raises BadInput that says what to do.
+
+        A folder of another cluster is taken as a new one where `clear` finds that it was never used, and empties it.
+        """
         try:
             check_not_root_in(self._file, "data_dir")
             make_folder(self.path)
@@ -57,7 +61,7 @@ class LockedFolder:
         except OSError as error:
             raise BadInput("data_dir", f"cannot write in {self.path}: {error.strerror}") from error
         try:
-            self._check_identity()
+            self._check_identity(clear)
         except BadInput:
             self.close()
             raise
@@ -101,16 +105,18 @@ class LockedFolder:
         cure = "correct data_dir, or mount the right disk there"
         return BadInput("data_dir", f"{self.path} is the folder of another program: {cure} ({sign})")
 
-    def _check_identity(self) -> None:
+    def _check_identity(self, clear: Callable[[Path], bool]) -> None:
         mine, held = self.held, self.read(self._file, FolderOwner)
         if held is None:
             for name in OWNER_FILES:
                 if exists(self.path / name):
                     raise self._of_another_program(f"it has {name}")
+        else:
+            self.check_format(self._file, held.format, held.version)
+        if held is None or (held.cluster_id != mine.cluster_id and clear(self.path)):
             self.write(self._file, mine)
             self.made_now = True
             return
-        self.check_format(self._file, held.format, held.version)
         for field in ("cluster_id", "node_id"):
             configured, found = getattr(mine, field), getattr(held, field)
             if configured != found:

@@ -6,6 +6,7 @@ from pathlib import Path
 import msgspec
 
 from groundwork.core.errors import BadInput
+from groundwork.raft.unused import clear_unused
 from groundwork.runtime.disk import exists
 from groundwork.runtime.folder import VERSION, WRITE_ANEW, FolderOwner, LockedFolder
 
@@ -47,6 +48,6 @@ class DataFolder(LockedFolder):
             self.write(path, now)
 
     def forget(self) -> None:
-        """As in general, unless there is a journal in it."""
-        if not exists(self.path / "raft"):
+        """As in general, unless it has a log that was used."""
+        if not exists(self.path / "raft") or (self.made_now and clear_unused(self.path)):
             super().forget()

@@ -14,7 +14,7 @@ import grpc.aio
 import msgspec
 from zlib_ng.zlib_ng import crc32
 
-from groundwork.core.errors import BadInput, NotLeader, Unknown
+from groundwork.core.errors import BadInput, ForeignCluster, NotLeader, Unknown
 from groundwork.core.heartbeat import Heartbeat
 from groundwork.core.levels import FEATURE_LEVEL
 from groundwork.core.routes import Phase
@@ -22,8 +22,10 @@ from groundwork.protos.metasrv.v1 import admin_pb2, types_pb2
 from groundwork.protos.metasrv.v1.admin_pb2_grpc import AdminStub
 from groundwork.protos.sitestore.v1 import sitestore_pb2
 from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import OperatorsStub
+from groundwork.raft.unused import is_unused, odd_one_out
 from groundwork.runtime.certificates import first_end_s
 from groundwork.runtime.release import release
+from groundwork.runtime.rpc_errors import typed
 from metasrv.api.forward import Peers
 from metasrv.api.interceptor import FORWARDED
 from metasrv.api.parts import Parts
@@ -52,6 +54,7 @@ class StatusFace:
         self._by_dev_up = os.access(Path(parts.config.data_dir).parent / DEV_STATE_FILE, os.F_OK)
         self._configured, self._started_ms = _configured(parts.config), parts.clock.now_ms()
         self._localities: dict[str, str] = {}  # of the other replicas, as they last said
+        self._refusals: dict[str, str] = {}  # the last answers of those that are of another cluster
         self._unreached: list[str] = []  # they have missed the last two looks
         self._unheard: list[str] = []  # the same, of datanodes
         self._metrics, self._parts = parts.metrics, parts
@@ -68,7 +71,7 @@ class StatusFace:
             await peers.close()
 
     async def watch_peers(self) -> None:
-        """Ask the others now and then, for ever. Raises BadInput where this is the clone of a replica.
+        """Ask the others now and then, for ever. Raises BadInput for a clone, ForeignCluster for a mistyped id.
 
         The links of a follower are needed only once the leader is lost. A lost replica cannot say where it was.
         """
@@ -77,6 +80,7 @@ class StatusFace:
             await self._clock.sleep(WATCH_MS if len(self._localities) == len(others) and not missed else LEARN_MS)
             answers = await asyncio.gather(*(self._ask(node_id, PLAN_TIMEOUT_S) for node_id in others))
             if self._consensus.leadership().leader_id is None:  # nobody dials a clone, so it hears no leader
+                self._check_cluster()
                 reached = (self._peers.channel(one.node_id) for one in answers if one.reachable)
                 await asyncio.gather(*(self._check_own_name(other, LEADER_S) for other in reached))
             before, missed = missed, {one.node_id for one in answers if not one.reachable}
@@ -88,6 +92,12 @@ class StatusFace:
             before, silent = silent, set(filter(self._is_unheard, self._machine.state.nodes))
             self._unheard = sorted(before & silent)[:UNHEARD_MAX]
         await asyncio.Future()  # the service ends when one of its tasks does
+
+    def _check_cluster(self) -> None:
+        """Raises ForeignCluster where this replica has never taken part, and all others are of one other cluster."""
+        said, *more = (self._refusals.get(node_id) for node_id in self._peers.others)
+        if said and set(more) == {said} and self._config.state == "replicas" and is_unused(Path(self._config.data_dir)):
+            raise odd_one_out(f'answer "{said}"')
 
     async def _check_own_name(self, other: grpc.aio.Channel, timeout_s: float) -> None:
         """Raises BadInput where that replica, or its leader, reaches another process under the name of this one."""
@@ -286,11 +296,14 @@ class StatusFace:
             sender=types_pb2.Sender(cluster_id=self._config.cluster_id, node_id=self._peers.node_id)
         )
         asked_ms = self._clock.now_ms()
+        self._refusals.pop(node_id, None)
         try:
             reply = await AdminStub(self._peers.channel(node_id)).Status(
                 request, timeout=timeout_s, metadata=((FORWARDED, self._peers.node_id),)
             )
-        except grpc.aio.AioRpcError:
+        except grpc.aio.AioRpcError as error:
+            if isinstance(refusal := typed(error), ForeignCluster):
+                self._refusals[node_id] = str(refusal)
             # Not reached is an answer here: the reply says so.
             address, locality = self._peers.addresses[node_id], self._localities.get(node_id, "")
             return admin_pb2.Replica(node_id=node_id, address=address, locality=locality, reachable=False)

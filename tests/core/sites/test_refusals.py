@@ -42,6 +42,7 @@ def test_a_wrong_configuration(tmp_path: Path, changes: dict[str, object], comma
         )
         folder.open()
         folder.close()
+        (folder.path / "a-body").touch()
     before = sorted(tmp_path.rglob("*/*"))
     settings = {
         "cluster_id": CLUSTER, "node_id": "store-2", "listen": "127.0.0.1:2", "http_listen": "127.0.0.1:4",

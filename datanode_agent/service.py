@@ -20,6 +20,7 @@ from datanode_agent.engine.engine import Engine
 from datanode_agent.environment import Environment, of_this_machine
 from datanode_agent.logs import check_same_log, open_logs
 from datanode_agent.metrics import Metrics
+from datanode_agent.own_address import check_no_clone
 from datanode_agent.server import DatanodeServicer, ExpectedTarget
 from datanode_agent.stores import check_access, try_store, watch_store
 from groundwork.client.same_store import check_same_store
@@ -110,10 +111,8 @@ class Agent:
             self._objects = open_object_store(own.object_store, syncs, own.tls, True, cluster_id=own.cluster_id)
             store, self._is_store_new = CountedStore(self._objects), True
             store.metrics.register(self._metrics.registry)
-            kafka = self._config.kafka
-            ProcessMetrics(self._metrics.registry, self._config.tls, kafka.shown if kafka else None)
-            logs = await self._let_in(store, lanes)
-            if logs is None:
+            ProcessMetrics(self._metrics.registry, own.tls, own.kafka.shown if own.kafka else None)
+            if (logs := await self._let_in(store, lanes)) is None:
                 return EXIT_OK
             return await self.serve(store, logs, workers)
         finally:
@@ -126,6 +125,7 @@ class Agent:
         """The log store, once both stores give it all rights; None if it was stopped before. Raises BadInput."""
 
         async def ask() -> LogStore:
+            await check_no_clone(self._config, self._folder, self._takeover)
             logs = await open_logs(self._config, store, self._clock, workers)
             self._is_store_untried = not await check_access(store, self._config.node_id)
             return logs

@@ -34,6 +34,8 @@ class MetasrvLink:
     ) -> None:
         self.chooser = ReplicaChooser(replicas)
         self.calls = ReplicaCalls(replicas, cluster_id, tls, clock, node_id)
+        self._registered = 0  # the last incarnation of this process
+        self._told_of_another = False
 
     def sender(self, incarnation: int) -> types_pb2.Sender:
         """Who speaks, under an incarnation."""
@@ -53,7 +55,18 @@ class MetasrvLink:
         Raises Refused when another live process holds the node id, ForeignCluster, BadInput.
         """
         request.sender.CopyFrom(self.calls.sender)
-        return await self.calls.call(lambda c: nodes_pb2_grpc.NodesStub(c).Register, request, None, hedged=False)
+        reply: nodes_pb2.RegisterReply = await self.calls.call(
+            lambda c: nodes_pb2_grpc.NodesStub(c).Register, request, None, hedged=False
+        )
+        if 0 < self._registered < reply.replaced < reply.incarnation and not self._told_of_another:
+            self._told_of_another = True  # neither of the two can know that it is the copy, so neither ends
+            log.warning(
+                "node_id_used_twice", node_id=request.sender.node_id,
+                means="another process has registered under this name meanwhile. If its machine is a clone, the two "
+                "replace each other for ever: stop the clone, and give it an empty data_dir and a node_id of its own",
+            )  # fmt: skip
+        self._registered = reply.incarnation
+        return reply
 
     async def release(self, incarnation: int, witness: str, deadline_ms: float) -> None:
         """Give the incarnation's lease back. Raises Refused, ForeignCluster, BadInput; Unknown at the deadline."""

@@ -129,8 +129,9 @@ class Nodes(NodesServicer):
         config = self._machine.state.config
         log.info("registered", node_id=node_id, incarnation=outcome.value, address=request.address)
         return nodes_pb2.RegisterReply(
-            incarnation=outcome.value, lease_ms=config.lease_ms, beat_ms=config.beat_ms, revision=outcome.revision
-        )
+            incarnation=outcome.value, lease_ms=config.lease_ms, beat_ms=config.beat_ms, revision=outcome.revision,
+            replaced=command.replaces,
+        )  # fmt: skip
 
     async def _skip_tokens(self) -> None:
         """Its folder may be an older copy. Lanes and files must not get names that backups have from the time since."""

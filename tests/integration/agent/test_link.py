@@ -91,6 +91,20 @@ async def test_the_same_folder_supersedes_and_another_is_refused_while_the_old_o
         assert third > second
 
 
+async def test_two_that_replace_each_other_say_so_once() -> None:
+    """A clone that was started first cannot know that it is one. Restarts and repeated tries are no such sign."""
+    async with replica() as one, _link(one.address) as link, _link(one.address) as clone:
+        repeated = _request()
+        repeated.request_id = "one registration"
+        with capture_logs() as said:
+            for who, request in ((link, _request()), (link, repeated), (link, repeated), (clone, _request())):
+                await who.register(request)
+            assert "node_id_used_twice" not in str(said)
+            for who in (link, clone, link, clone):
+                await who.register(_request())
+        assert [line["event"] for line in said].count("node_id_used_twice") == 2
+
+
 async def test_the_tries_of_one_registration_are_applied_once() -> None:
     """One that comes late, behind the answer to another try, supersedes nothing; a new registration does."""
     async with replica() as one, _link(one.address) as link:

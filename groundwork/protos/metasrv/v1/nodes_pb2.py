@@ -25,15 +25,15 @@ _sym_db = _symbol_database.Default()
 from groundwork.protos.metasrv.v1 import types_pb2 as metasrv_dot_v1_dot_types__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x16metasrv/v1/nodes.proto\x12\nmetasrv.v1\x1a\x16metasrv/v1/types.proto\"X\n\x10\x46indProbeRequest\x12\"\n\x06sender\x18\x01 \x01(\x0b\x32\x12.metasrv.v1.Sender\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x12\n\nmost_found\x18\x03 \x01(\x08\"\x1f\n\x0e\x46indProbeReply\x12\r\n\x05\x66ound\x18\x01 \x01(\x08\"\xd1\x01\n\x0fRegisterRequest\x12\"\n\x06sender\x18\x01 \x01(\x0b\x32\x12.metasrv.v1.Sender\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\x12\x10\n\x08locality\x18\x03 \x01(\t\x12\r\n\x05lanes\x18\x04 \x01(\r\x12\x18\n\x10\x63\x61pacity_regions\x18\x05 \x01(\r\x12\x11\n\tfolder_id\x18\x06 \x01(\t\x12\x10\n\x08takeover\x18\x07 \x01(\x08\x12\x12\n\nrequest_id\x18\x08 \x01(\t\x12\x15\n\rfeature_level\x18\t \x01(\r\"Y\n\rRegisterReply\x12\x13\n\x0bincarnation\x18\x01 \x01(\x04\x12\x10\n\x08lease_ms\x18\x02 \x01(\r\x12\x0f\n\x07\x62\x65\x61t_ms\x18\x03 \x01(\r\x12\x10\n\x08revision\x18\x04 \x01(\x04\"E\n\x0eReleaseRequest\x12\"\n\x06sender\x18\x01 \x01(\x0b\x32\x12.metasrv.v1.Sender\x12\x0f\n\x07witness\x18\x02 \x01(\t\"\x0e\n\x0cReleaseReply\"J\n\rOrdersRequest\x12\"\n\x06sender\x18\x01 \x01(\x0b\x32\x12.metasrv.v1.Sender\x12\x15\n\rfrom_revision\x18\x02 \x01(\x04\"\x8b\x03\n\x05Order\x12\x11\n\tregion_id\x18\x01 \x01(\x04\x12\x10\n\x08table_id\x18\x02 \x01(\x04\x12#\n\x04kind\x18\x03 \x01(\x0e\x32\x15.metasrv.v1.OrderKind\x12\r\n\x05\x65poch\x18\x04 \x01(\x04\x12\x0f\n\x07\x61ttempt\x18\x05 \x01(\x04\x12\x12\n\nlane_index\x18\x06 \x01(\r\x12!\n\x04\x65nds\x18\x07 \x03(\x0b\x32\x13.metasrv.v1.StayEnd\x12\x1e\n\x04over\x18\x08 \x03(\x0b\x32\x10.metasrv.v1.Lane\x12#\n\tfrom_lane\x18\t \x01(\x0b\x32\x10.metasrv.v1.Lane\x12\x10\n\x08revision\x18\n \x01(\x04\x12\x13\n\x0b\x61\x63\x63\x65pt_loss\x18\x0b \x01(\x08\x12#\n\x08moved_to\x18\x0c \x01(\x0b\x32\x11.metasrv.v1.Route\x12\x10\n\x08\x61\x63\x63\x65pted\x18\r \x03(\t\x12\x10\n\x08had_loss\x18\x0e \x01(\x08\x12\x15\n\rflushed_epoch\x18\x0f \x01(\x04\x12\x15\n\rflushed_below\x18\x10 \x01(\x04\"L\n\tTrimOrder\x12\x1e\n\x04lane\x18\x01 \x01(\x0b\x32\x10.metasrv.v1.Lane\x12\r\n\x05\x62\x65low\x18\x02 \x01(\x04\x12\x10\n\x08\x66inished\x18\x03 \x01(\x08\"\x9d\x01\n\x0bOrdersReply\x12\x10\n\x08snapshot\x18\x01 \x01(\x08\x12\x10\n\x08revision\x18\x02 \x01(\x04\x12!\n\x06orders\x18\x03 \x03(\x0b\x32\x11.metasrv.v1.Order\x12$\n\x05trims\x18\x04 \x03(\x0b\x32\x15.metasrv.v1.TrimOrder\x12!\n\x06tables\x18\x05 \x03(\x0b\x32\x11.metasrv.v1.Table\"o\n\x04Stay\x12\x1e\n\x04lane\x18\x01 \x01(\x0b\x32\x10.metasrv.v1.Lane\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\r\n\x05start\x18\x03 \x01(\x04\x12\x10\n\x03\x65nd\x18\x04 \x01(\x04H\x00\x88\x01\x01\x12\x0f\n\x07\x63overed\x18\x05 \x01(\x04\x42\x06\n\x04_end\"\xa7\x06\n\x0cRegionReport\x12\x11\n\tregion_id\x18\x01 \x01(\x04\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\x33\n\x07serving\x18\x03 \x01(\x0b\x32 .metasrv.v1.RegionReport.ServingH\x00\x12\x33\n\x07stopped\x18\x04 \x01(\x0b\x32 .metasrv.v1.RegionReport.StoppedH\x00\x12\x35\n\x08prepared\x18\x05 \x01(\x0b\x32!.metasrv.v1.RegionReport.PreparedH\x00\x12\x33\n\x07\x63overed\x18\x06 \x01(\x0b\x32 .metasrv.v1.RegionReport.CoveredH\x00\x12\x31\n\x06\x66\x61iled\x18\x07 \x01(\x0b\x32\x1f.metasrv.v1.RegionReport.FailedH\x00\x12\x31\n\x06\x63losed\x18\x08 \x01(\x0b\x32\x1f.metasrv.v1.RegionReport.ClosedH\x00\x1aY\n\x07Serving\x12\x18\n\x10replayed_entries\x18\x01 \x01(\x04\x12\x0f\n\x07seal_ms\x18\x02 \x01(\x04\x12\x10\n\x08\x63laim_ms\x18\x03 \x01(\x04\x12\x11\n\treplay_ms\x18\x04 \x01(\x04\x1a`\n\x07Stopped\x12\x0f\n\x07\x61ttempt\x18\x01 \x01(\x04\x12\x1e\n\x04lane\x18\x02 \x01(\x0b\x32\x10.metasrv.v1.Lane\x12\x12\n\nstay_epoch\x18\x03 \x01(\x04\x12\x10\n\x08position\x18\x04 \x01(\x04\x1a\x1b\n\x08Prepared\x12\x0f\n\x07\x61ttempt\x18\x01 \x01(\x04\x1a*\n\x07\x43overed\x12\x1f\n\x05stays\x18\x01 \x03(\x0b\x32\x10.metasrv.v1.Stay\x1a\xa0\x01\n\x06\x46\x61iled\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x0f\n\x07message\x18\x02 \x01(\t\x12\x11\n\tread_only\x18\x03 \x01(\x08\x12\x1e\n\x04lane\x18\x04 \x01(\x0b\x32\x10.metasrv.v1.Lane\x12\x12\n\nstay_epoch\x18\x05 \x01(\x04\x12\x1c\n\x0f\x63losed_position\x18\x06 \x01(\x04H\x00\x88\x01\x01\x42\x12\n\x10_closed_position\x1a\x08\n\x06\x43losedB\x06\n\x04what\"^\n\rReportRequest\x12\"\n\x06sender\x18\x01 \x01(\x0b\x32\x12.metasrv.v1.Sender\x12)\n\x07regions\x18\x02 \x03(\x0b\x32\x18.metasrv.v1.RegionReport\"=\n\rReportRefused\x12\r\n\x05index\x18\x01 \x01(\r\x12\x0c\n\x04kind\x18\x02 \x01(\t\x12\x0f\n\x07message\x18\x03 \x01(\t\"K\n\x0bReportReply\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12*\n\x07refused\x18\x02 \x03(\x0b\x32\x19.metasrv.v1.ReportRefused*i\n\tOrderKind\x12\x1a\n\x16ORDER_KIND_UNSPECIFIED\x10\x00\x12\x08\n\x04OPEN\x10\x01\x12\x08\n\x04STOP\x10\x02\x12\n\n\x06RESUME\x10\x03\x12\x0b\n\x07PREPARE\x10\x04\x12\t\n\x05\x43LOSE\x10\x05\x12\x08\n\x04\x44ROP\x10\x06\x32\xd1\x02\n\x05Nodes\x12\x42\n\x08Register\x12\x1b.metasrv.v1.RegisterRequest\x1a\x19.metasrv.v1.RegisterReply\x12?\n\x07Release\x12\x1a.metasrv.v1.ReleaseRequest\x1a\x18.metasrv.v1.ReleaseReply\x12>\n\x06Orders\x12\x19.metasrv.v1.OrdersRequest\x1a\x17.metasrv.v1.OrdersReply0\x01\x12<\n\x06Report\x12\x19.metasrv.v1.ReportRequest\x1a\x17.metasrv.v1.ReportReply\x12\x45\n\tFindProbe\x12\x1c.metasrv.v1.FindProbeRequest\x1a\x1a.metasrv.v1.FindProbeReplyb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x16metasrv/v1/nodes.proto\x12\nmetasrv.v1\x1a\x16metasrv/v1/types.proto\"X\n\x10\x46indProbeRequest\x12\"\n\x06sender\x18\x01 \x01(\x0b\x32\x12.metasrv.v1.Sender\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x12\n\nmost_found\x18\x03 \x01(\x08\"\x1f\n\x0e\x46indProbeReply\x12\r\n\x05\x66ound\x18\x01 \x01(\x08\"\xd1\x01\n\x0fRegisterRequest\x12\"\n\x06sender\x18\x01 \x01(\x0b\x32\x12.metasrv.v1.Sender\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\x12\x10\n\x08locality\x18\x03 \x01(\t\x12\r\n\x05lanes\x18\x04 \x01(\r\x12\x18\n\x10\x63\x61pacity_regions\x18\x05 \x01(\r\x12\x11\n\tfolder_id\x18\x06 \x01(\t\x12\x10\n\x08takeover\x18\x07 \x01(\x08\x12\x12\n\nrequest_id\x18\x08 \x01(\t\x12\x15\n\rfeature_level\x18\t \x01(\r\"k\n\rRegisterReply\x12\x13\n\x0bincarnation\x18\x01 \x01(\x04\x12\x10\n\x08lease_ms\x18\x02 \x01(\r\x12\x0f\n\x07\x62\x65\x61t_ms\x18\x03 \x01(\r\x12\x10\n\x08revision\x18\x04 \x01(\x04\x12\x10\n\x08replaced\x18\x05 \x01(\x04\"E\n\x0eReleaseRequest\x12\"\n\x06sender\x18\x01 \x01(\x0b\x32\x12.metasrv.v1.Sender\x12\x0f\n\x07witness\x18\x02 \x01(\t\"\x0e\n\x0cReleaseReply\"J\n\rOrdersRequest\x12\"\n\x06sender\x18\x01 \x01(\x0b\x32\x12.metasrv.v1.Sender\x12\x15\n\rfrom_revision\x18\x02 \x01(\x04\"\x8b\x03\n\x05Order\x12\x11\n\tregion_id\x18\x01 \x01(\x04\x12\x10\n\x08table_id\x18\x02 \x01(\x04\x12#\n\x04kind\x18\x03 \x01(\x0e\x32\x15.metasrv.v1.OrderKind\x12\r\n\x05\x65poch\x18\x04 \x01(\x04\x12\x0f\n\x07\x61ttempt\x18\x05 \x01(\x04\x12\x12\n\nlane_index\x18\x06 \x01(\r\x12!\n\x04\x65nds\x18\x07 \x03(\x0b\x32\x13.metasrv.v1.StayEnd\x12\x1e\n\x04over\x18\x08 \x03(\x0b\x32\x10.metasrv.v1.Lane\x12#\n\tfrom_lane\x18\t \x01(\x0b\x32\x10.metasrv.v1.Lane\x12\x10\n\x08revision\x18\n \x01(\x04\x12\x13\n\x0b\x61\x63\x63\x65pt_loss\x18\x0b \x01(\x08\x12#\n\x08moved_to\x18\x0c \x01(\x0b\x32\x11.metasrv.v1.Route\x12\x10\n\x08\x61\x63\x63\x65pted\x18\r \x03(\t\x12\x10\n\x08had_loss\x18\x0e \x01(\x08\x12\x15\n\rflushed_epoch\x18\x0f \x01(\x04\x12\x15\n\rflushed_below\x18\x10 \x01(\x04\"L\n\tTrimOrder\x12\x1e\n\x04lane\x18\x01 \x01(\x0b\x32\x10.metasrv.v1.Lane\x12\r\n\x05\x62\x65low\x18\x02 \x01(\x04\x12\x10\n\x08\x66inished\x18\x03 \x01(\x08\"\x9d\x01\n\x0bOrdersReply\x12\x10\n\x08snapshot\x18\x01 \x01(\x08\x12\x10\n\x08revision\x18\x02 \x01(\x04\x12!\n\x06orders\x18\x03 \x03(\x0b\x32\x11.metasrv.v1.Order\x12$\n\x05trims\x18\x04 \x03(\x0b\x32\x15.metasrv.v1.TrimOrder\x12!\n\x06tables\x18\x05 \x03(\x0b\x32\x11.metasrv.v1.Table\"o\n\x04Stay\x12\x1e\n\x04lane\x18\x01 \x01(\x0b\x32\x10.metasrv.v1.Lane\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\r\n\x05start\x18\x03 \x01(\x04\x12\x10\n\x03\x65nd\x18\x04 \x01(\x04H\x00\x88\x01\x01\x12\x0f\n\x07\x63overed\x18\x05 \x01(\x04\x42\x06\n\x04_end\"\xa7\x06\n\x0cRegionReport\x12\x11\n\tregion_id\x18\x01 \x01(\x04\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\x33\n\x07serving\x18\x03 \x01(\x0b\x32 .metasrv.v1.RegionReport.ServingH\x00\x12\x33\n\x07stopped\x18\x04 \x01(\x0b\x32 .metasrv.v1.RegionReport.StoppedH\x00\x12\x35\n\x08prepared\x18\x05 \x01(\x0b\x32!.metasrv.v1.RegionReport.PreparedH\x00\x12\x33\n\x07\x63overed\x18\x06 \x01(\x0b\x32 .metasrv.v1.RegionReport.CoveredH\x00\x12\x31\n\x06\x66\x61iled\x18\x07 \x01(\x0b\x32\x1f.metasrv.v1.RegionReport.FailedH\x00\x12\x31\n\x06\x63losed\x18\x08 \x01(\x0b\x32\x1f.metasrv.v1.RegionReport.ClosedH\x00\x1aY\n\x07Serving\x12\x18\n\x10replayed_entries\x18\x01 \x01(\x04\x12\x0f\n\x07seal_ms\x18\x02 \x01(\x04\x12\x10\n\x08\x63laim_ms\x18\x03 \x01(\x04\x12\x11\n\treplay_ms\x18\x04 \x01(\x04\x1a`\n\x07Stopped\x12\x0f\n\x07\x61ttempt\x18\x01 \x01(\x04\x12\x1e\n\x04lane\x18\x02 \x01(\x0b\x32\x10.metasrv.v1.Lane\x12\x12\n\nstay_epoch\x18\x03 \x01(\x04\x12\x10\n\x08position\x18\x04 \x01(\x04\x1a\x1b\n\x08Prepared\x12\x0f\n\x07\x61ttempt\x18\x01 \x01(\x04\x1a*\n\x07\x43overed\x12\x1f\n\x05stays\x18\x01 \x03(\x0b\x32\x10.metasrv.v1.Stay\x1a\xa0\x01\n\x06\x46\x61iled\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x0f\n\x07message\x18\x02 \x01(\t\x12\x11\n\tread_only\x18\x03 \x01(\x08\x12\x1e\n\x04lane\x18\x04 \x01(\x0b\x32\x10.metasrv.v1.Lane\x12\x12\n\nstay_epoch\x18\x05 \x01(\x04\x12\x1c\n\x0f\x63losed_position\x18\x06 \x01(\x04H\x00\x88\x01\x01\x42\x12\n\x10_closed_position\x1a\x08\n\x06\x43losedB\x06\n\x04what\"^\n\rReportRequest\x12\"\n\x06sender\x18\x01 \x01(\x0b\x32\x12.metasrv.v1.Sender\x12)\n\x07regions\x18\x02 \x03(\x0b\x32\x18.metasrv.v1.RegionReport\"=\n\rReportRefused\x12\r\n\x05index\x18\x01 \x01(\r\x12\x0c\n\x04kind\x18\x02 \x01(\t\x12\x0f\n\x07message\x18\x03 \x01(\t\"K\n\x0bReportReply\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12*\n\x07refused\x18\x02 \x03(\x0b\x32\x19.metasrv.v1.ReportRefused*i\n\tOrderKind\x12\x1a\n\x16ORDER_KIND_UNSPECIFIED\x10\x00\x12\x08\n\x04OPEN\x10\x01\x12\x08\n\x04STOP\x10\x02\x12\n\n\x06RESUME\x10\x03\x12\x0b\n\x07PREPARE\x10\x04\x12\t\n\x05\x43LOSE\x10\x05\x12\x08\n\x04\x44ROP\x10\x06\x32\xd1\x02\n\x05Nodes\x12\x42\n\x08Register\x12\x1b.metasrv.v1.RegisterRequest\x1a\x19.metasrv.v1.RegisterReply\x12?\n\x07Release\x12\x1a.metasrv.v1.ReleaseRequest\x1a\x18.metasrv.v1.ReleaseReply\x12>\n\x06Orders\x12\x19.metasrv.v1.OrdersRequest\x1a\x17.metasrv.v1.OrdersReply0\x01\x12<\n\x06Report\x12\x19.metasrv.v1.ReportRequest\x1a\x17.metasrv.v1.ReportReply\x12\x45\n\tFindProbe\x12\x1c.metasrv.v1.FindProbeRequest\x1a\x1a.metasrv.v1.FindProbeReplyb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'groundwork.protos.metasrv.v1.nodes_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_ORDERKIND']._serialized_start=2446
-  _globals['_ORDERKIND']._serialized_end=2551
+  _globals['_ORDERKIND']._serialized_start=2464
+  _globals['_ORDERKIND']._serialized_end=2569
   _globals['_FINDPROBEREQUEST']._serialized_start=62
   _globals['_FINDPROBEREQUEST']._serialized_end=150
   _globals['_FINDPROBEREPLY']._serialized_start=152
@@ -41,41 +41,41 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_REGISTERREQUEST']._serialized_start=186
   _globals['_REGISTERREQUEST']._serialized_end=395
   _globals['_REGISTERREPLY']._serialized_start=397
-  _globals['_REGISTERREPLY']._serialized_end=486
-  _globals['_RELEASEREQUEST']._serialized_start=488
-  _globals['_RELEASEREQUEST']._serialized_end=557
-  _globals['_RELEASEREPLY']._serialized_start=559
-  _globals['_RELEASEREPLY']._serialized_end=573
-  _globals['_ORDERSREQUEST']._serialized_start=575
-  _globals['_ORDERSREQUEST']._serialized_end=649
-  _globals['_ORDER']._serialized_start=652
-  _globals['_ORDER']._serialized_end=1047
-  _globals['_TRIMORDER']._serialized_start=1049
-  _globals['_TRIMORDER']._serialized_end=1125
-  _globals['_ORDERSREPLY']._serialized_start=1128
-  _globals['_ORDERSREPLY']._serialized_end=1285
-  _globals['_STAY']._serialized_start=1287
-  _globals['_STAY']._serialized_end=1398
-  _globals['_REGIONREPORT']._serialized_start=1401
-  _globals['_REGIONREPORT']._serialized_end=2208
-  _globals['_REGIONREPORT_SERVING']._serialized_start=1767
-  _globals['_REGIONREPORT_SERVING']._serialized_end=1856
-  _globals['_REGIONREPORT_STOPPED']._serialized_start=1858
-  _globals['_REGIONREPORT_STOPPED']._serialized_end=1954
-  _globals['_REGIONREPORT_PREPARED']._serialized_start=1956
-  _globals['_REGIONREPORT_PREPARED']._serialized_end=1983
-  _globals['_REGIONREPORT_COVERED']._serialized_start=1985
-  _globals['_REGIONREPORT_COVERED']._serialized_end=2027
-  _globals['_REGIONREPORT_FAILED']._serialized_start=2030
-  _globals['_REGIONREPORT_FAILED']._serialized_end=2190
-  _globals['_REGIONREPORT_CLOSED']._serialized_start=2192
-  _globals['_REGIONREPORT_CLOSED']._serialized_end=2200
-  _globals['_REPORTREQUEST']._serialized_start=2210
-  _globals['_REPORTREQUEST']._serialized_end=2304
-  _globals['_REPORTREFUSED']._serialized_start=2306
-  _globals['_REPORTREFUSED']._serialized_end=2367
-  _globals['_REPORTREPLY']._serialized_start=2369
-  _globals['_REPORTREPLY']._serialized_end=2444
-  _globals['_NODES']._serialized_start=2554
-  _globals['_NODES']._serialized_end=2891
+  _globals['_REGISTERREPLY']._serialized_end=504
+  _globals['_RELEASEREQUEST']._serialized_start=506
+  _globals['_RELEASEREQUEST']._serialized_end=575
+  _globals['_RELEASEREPLY']._serialized_start=577
+  _globals['_RELEASEREPLY']._serialized_end=591
+  _globals['_ORDERSREQUEST']._serialized_start=593
+  _globals['_ORDERSREQUEST']._serialized_end=667
+  _globals['_ORDER']._serialized_start=670
+  _globals['_ORDER']._serialized_end=1065
+  _globals['_TRIMORDER']._serialized_start=1067
+  _globals['_TRIMORDER']._serialized_end=1143
+  _globals['_ORDERSREPLY']._serialized_start=1146
+  _globals['_ORDERSREPLY']._serialized_end=1303
+  _globals['_STAY']._serialized_start=1305
+  _globals['_STAY']._serialized_end=1416
+  _globals['_REGIONREPORT']._serialized_start=1419
+  _globals['_REGIONREPORT']._serialized_end=2226
+  _globals['_REGIONREPORT_SERVING']._serialized_start=1785
+  _globals['_REGIONREPORT_SERVING']._serialized_end=1874
+  _globals['_REGIONREPORT_STOPPED']._serialized_start=1876
+  _globals['_REGIONREPORT_STOPPED']._serialized_end=1972
+  _globals['_REGIONREPORT_PREPARED']._serialized_start=1974
+  _globals['_REGIONREPORT_PREPARED']._serialized_end=2001
+  _globals['_REGIONREPORT_COVERED']._serialized_start=2003
+  _globals['_REGIONREPORT_COVERED']._serialized_end=2045
+  _globals['_REGIONREPORT_FAILED']._serialized_start=2048
+  _globals['_REGIONREPORT_FAILED']._serialized_end=2208
+  _globals['_REGIONREPORT_CLOSED']._serialized_start=2210
+  _globals['_REGIONREPORT_CLOSED']._serialized_end=2218
+  _globals['_REPORTREQUEST']._serialized_start=2228
+  _globals['_REPORTREQUEST']._serialized_end=2322
+  _globals['_REPORTREFUSED']._serialized_start=2324
+  _globals['_REPORTREFUSED']._serialized_end=2385
+  _globals['_REPORTREPLY']._serialized_start=2387
+  _globals['_REPORTREPLY']._serialized_end=2462
+  _globals['_NODES']._serialized_start=2572
+  _globals['_NODES']._serialized_end=2909
 # @@protoc_insertion_point(module_scope)

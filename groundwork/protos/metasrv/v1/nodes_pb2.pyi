@@ -160,10 +160,13 @@ class RegisterReply(_message.Message):
     LEASE_MS_FIELD_NUMBER: _builtins.int
     BEAT_MS_FIELD_NUMBER: _builtins.int
     REVISION_FIELD_NUMBER: _builtins.int
+    REPLACED_FIELD_NUMBER: _builtins.int
     incarnation: _builtins.int
     lease_ms: _builtins.int
     beat_ms: _builtins.int
     revision: _builtins.int
+    replaced: _builtins.int
+    """the incarnation that had this node id before; 0: none, or an older release"""
     def __init__(
         self,
         *,
@@ -171,10 +174,11 @@ class RegisterReply(_message.Message):
         lease_ms: _builtins.int = ...,
         beat_ms: _builtins.int = ...,
         revision: _builtins.int = ...,
+        replaced: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["beat_ms", b"beat_ms", "incarnation", b"incarnation", "lease_ms", b"lease_ms", "revision", b"revision"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["beat_ms", b"beat_ms", "incarnation", b"incarnation", "lease_ms", b"lease_ms", "replaced", b"replaced", "revision", b"revision"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -64,7 +64,7 @@ class Admin(AdminServicer):
     async def Status(self, request: admin_pb2.StatusRequest, context: Any) -> admin_pb2.StatusReply:
         """The leader's view; a replica that is asked by another one answers for itself."""
         if was_forwarded(context) and request.sender.node_id in self._peers.others:
-            return self._status.local()
+            return await self._status.of_peer(request.of) if request.of else self._status.local()
         return await self._status.of_cluster(request, context)
 
     async def Operate(self, request: admin_pb2.OperateRequest, context: Any) -> admin_pb2.PlanReply:

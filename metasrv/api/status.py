@@ -6,6 +6,7 @@ import os
 import secrets
 import shutil
 from collections.abc import Callable
+from itertools import permutations
 from pathlib import Path
 from typing import Any
 
@@ -285,22 +286,50 @@ class StatusFace:
         reply = self.local()
         all_follow = self._consensus.leadership().is_leader and not self._consensus.misses_a_follower()
         del reply.replicas[:]
-        reply.replicas.extend(await self.replicas(PLAN_TIMEOUT_S if all_follow else PEER_TIMEOUT_S))
+        if all_follow or not reply.leader_id:
+            reply.replicas.extend(await self.replicas(PLAN_TIMEOUT_S if all_follow else PEER_TIMEOUT_S))
+            return reply
+        replicas, up_s = await asyncio.gather(self.replicas(PEER_TIMEOUT_S), self._reached_by_others())
+        for one in replicas:
+            if not one.reachable and one.node_id in up_s:
+                one.cut_from, one.up_s = self._peers.node_id, up_s[one.node_id]
+        reply.replicas.extend(replicas)
         return reply
+
+    async def of_peer(self, node_id: str) -> admin_pb2.StatusReply:
+        """What that replica answers this one now, for a third one that may not reach it."""
+        known = node_id in self._peers.others
+        return admin_pb2.StatusReply(replicas=[await self._ask(node_id, PEER_TIMEOUT_S)] if known else [])
+
+    async def _reached_by_others(self) -> dict[str, int]:
+        """The other replicas that answer a third one, and for how many seconds each has run."""
+
+        async def ask(via: str, of: str) -> dict[str, int]:
+            try:
+                reply = await self._status_of(via, PEER_TIMEOUT_S, of)
+            except grpc.aio.AioRpcError:
+                return {}  # it is a witness of nothing
+            return {one.node_id: one.up_s for one in reply.replicas if one.node_id == of and one.reachable}
+
+        told = await asyncio.gather(*(ask(*pair) for pair in permutations(self._peers.others, 2)))
+        return {node_id: up_s for one in told for node_id, up_s in one.items()}
 
     async def _with_peers(self, request: admin_pb2.StatusRequest) -> admin_pb2.StatusReply:
         return await self.of_replica()
 
-    async def _ask(self, node_id: str, timeout_s: float) -> admin_pb2.Replica:
+    async def _status_of(self, node_id: str, timeout_s: float, of: str = "") -> admin_pb2.StatusReply:
+        me = self._peers.node_id
         request = admin_pb2.StatusRequest(
-            sender=types_pb2.Sender(cluster_id=self._config.cluster_id, node_id=self._peers.node_id)
+            sender=types_pb2.Sender(cluster_id=self._config.cluster_id, node_id=me), of=of
         )
+        stub = AdminStub(self._peers.channel(node_id))
+        return await stub.Status(request, timeout=timeout_s, metadata=((FORWARDED, me),))
+
+    async def _ask(self, node_id: str, timeout_s: float) -> admin_pb2.Replica:
         asked_ms = self._clock.now_ms()
         self._refusals.pop(node_id, None)
         try:
-            reply = await AdminStub(self._peers.channel(node_id)).Status(
-                request, timeout=timeout_s, metadata=((FORWARDED, self._peers.node_id),)
-            )
+            reply = await self._status_of(node_id, timeout_s)
         except grpc.aio.AioRpcError as error:
             if isinstance(refusal := typed(error), ForeignCluster):
                 self._refusals[node_id] = str(refusal)

@@ -56,6 +56,7 @@ def findings(
         *_opening(status),
         *_sites(status),
         *_replicas(status),
+        *_links_of_leader(status),
         *_links(status),
         *_addresses(status),
         *_clocks(status),
@@ -179,9 +180,10 @@ def _sites(status: admin_pb2.StatusReply) -> Iterator[Finding]:
 
 
 def _replicas(status: admin_pb2.StatusReply) -> Iterator[Finding]:
-    away = [r.node_id for r in status.replicas if not r.reachable]
+    silent = [r for r in status.replicas if not r.reachable and not _is_cut_off(r)]
+    away = [r.node_id for r in silent]
     answer = "does not answer" if len(away) == 1 else "do not answer"
-    named = (f"{r.node_id} ({site_of(r.locality)})".removesuffix(" ()") for r in status.replicas if not r.reachable)
+    named = (f"{r.node_id} ({site_of(r.locality)})".removesuffix(" ()") for r in silent)
     spare = len(status.replicas) - replicas_needed(status)
     if away and status.leader_id:
         more = "another one" if len(away) >= spare else f"{spare - len(away) + 1} more"
@@ -205,6 +207,24 @@ def _replicas(status: admin_pb2.StatusReply) -> Iterator[Finding]:
         )
 
 
+def _is_cut_off(replica: admin_pb2.Replica) -> bool:
+    """One that has just started may not have been dialled again yet."""
+    return bool(replica.cut_from) and replica.up_s > STARTED_S
+
+
+def _links_of_leader(status: admin_pb2.StatusReply) -> Iterator[Finding]:
+    """Links between the leader and a follower that are cut, although both ends run."""
+    cuts = [(one.cut_from, one) for one in status.replicas if _is_cut_off(one)]
+    for leader in (r for r in status.replicas if r.leader and r.up_s > STARTED_S):
+        cuts += [(one.node_id, leader) for one in status.replicas if leader.node_id in one.unreached]
+    means = "" if status.in_etcd else ": no third replica may be lost meanwhile"
+    for name, other in cuts:
+        yield Finding(
+            f"{name} does not reach {other.node_id}, although both run{means}",
+            f"see that its [peers] has the right address of {other.node_id}, and look at the network between the two",
+        )
+
+
 def _links(status: admin_pb2.StatusReply) -> Iterator[Finding]:
     """Links that are cut, although both ends answer. Nobody feels that before the next loss."""
     heard = {node.node_id for node in status.nodes if node.silent_ms < status.lease_ms}
@@ -214,7 +234,8 @@ def _links(status: admin_pb2.StatusReply) -> Iterator[Finding]:
                 f"{replica.node_id} gets no heartbeats from {listed(unheard)}, and needs them once another one is lost",
                 f"see that `metasrv` in datanode.toml names {replica.address}, and that no firewall is in between",
             )
-    for one, other in permutations([r for r in status.replicas if not r.leader and not status.in_etcd], 2):
+    followers = [r for r in status.replicas if not (r.leader or r.cut_from or status.in_etcd)]
+    for one, other in permutations(followers, 2):
         if other.node_id not in one.unreached:
             continue
         if one.node_id in other.unreached and one.node_id < other.node_id:

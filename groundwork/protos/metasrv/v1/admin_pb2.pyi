@@ -24,16 +24,20 @@ class StatusRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     SENDER_FIELD_NUMBER: _builtins.int
+    OF_FIELD_NUMBER: _builtins.int
+    of: _builtins.str
+    """a replica asks another one what this third one answers it now"""
     @_builtins.property
     def sender(self) -> _types_pb2.Sender: ...
     def __init__(
         self,
         *,
         sender: _types_pb2.Sender | None = ...,
+        of: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["sender", b"sender"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["sender", b"sender"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["of", b"of", "sender", b"sender"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -88,6 +92,7 @@ class Replica(_message.Message):
     UP_S_FIELD_NUMBER: _builtins.int
     HAS_ANOTHER_STORE_FIELD_NUMBER: _builtins.int
     PROCESS_FIELD_NUMBER: _builtins.int
+    CUT_FROM_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     address: _builtins.str
     locality: _builtins.str
@@ -124,6 +129,8 @@ class Replica(_message.Message):
     """it has missed the last probes that most replicas found"""
     process: _builtins.str
     """no other process says the same, not even one of the same name"""
+    cut_from: _builtins.str
+    """the replica that tells of it, where that does not reach it and another one does; `up_s` is set, too"""
     @_builtins.property
     def configured(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
         """what its metasrv.toml says of settings that must be the same in all"""
@@ -168,10 +175,11 @@ class Replica(_message.Message):
         up_s: _builtins.int = ...,
         has_another_store: _builtins.bool = ...,
         process: _builtins.str = ...,
+        cut_from: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_frontends_connected", b"_frontends_connected", "frontends_connected", b"frontends_connected"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_frontends_connected", b"_frontends_connected", "address", b"address", "answer_ms", b"answer_ms", "applied_revision", b"applied_revision", "by_dev_up", b"by_dev_up", "certificate_end_s", b"certificate_end_s", "configured", b"configured", "feature_level", b"feature_level", "free_bytes", b"free_bytes", "frontends", b"frontends", "frontends_connected", b"frontends_connected", "had_frontend", b"had_frontend", "has_another_store", b"has_another_store", "leader", b"leader", "locality", b"locality", "node_id", b"node_id", "process", b"process", "reachable", b"reachable", "release", b"release", "store", b"store", "unheard", b"unheard", "unreached", b"unreached", "up_s", b"up_s", "waits_for", b"waits_for", "wall_ms", b"wall_ms", "why_no_leader", b"why_no_leader"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_frontends_connected", b"_frontends_connected", "address", b"address", "answer_ms", b"answer_ms", "applied_revision", b"applied_revision", "by_dev_up", b"by_dev_up", "certificate_end_s", b"certificate_end_s", "configured", b"configured", "cut_from", b"cut_from", "feature_level", b"feature_level", "free_bytes", b"free_bytes", "frontends", b"frontends", "frontends_connected", b"frontends_connected", "had_frontend", b"had_frontend", "has_another_store", b"has_another_store", "leader", b"leader", "locality", b"locality", "node_id", b"node_id", "process", b"process", "reachable", b"reachable", "release", b"release", "store", b"store", "unheard", b"unheard", "unreached", b"unreached", "up_s", b"up_s", "waits_for", b"waits_for", "wall_ms", b"wall_ms", "why_no_leader", b"why_no_leader"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__frontends_connected: _TypeAlias = _typing.Literal["frontends_connected"]  # noqa: Y015
     _WhichOneofArgType__frontends_connected: _TypeAlias = _typing.Literal["_frontends_connected", b"_frontends_connected"]  # noqa: Y015

@@ -12,6 +12,7 @@ from groundwork.core.ids import region_text
 from groundwork.protos.metasrv.v1 import admin_pb2, types_pb2
 from metactl.asking import Metasrv
 from metactl.context import called
+from metasrv.core.commands.rebalance import TURNED_OFF
 from metasrv.core.replicated.audit import regions_said
 
 POLL_S = 0.3
@@ -87,6 +88,8 @@ def _to_even_out(client: Metasrv, _: admin_pb2.PlanReply) -> str:
     try:
         steps = client.operate("rebalance", {}, "", dry_run=True).steps
     except Refused as why:
+        if TURNED_OFF in str(why):
+            raise NotDone(str(why)) from why
         return str(why)
     return f"{regions_said(len(steps))} to move" if steps else ""
 

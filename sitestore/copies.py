@@ -7,6 +7,7 @@ import asyncio
 import contextlib
 import itertools
 import secrets
+from collections import Counter
 from collections.abc import AsyncIterator, Mapping, Sequence, Set
 
 import grpc.aio
@@ -79,6 +80,7 @@ class Copies:
         self._stalled = False  # the other site of a pair was, and has taken no body since
         self._warn_at_s = 0.0
         self._damaged: set[Body] = set()
+        self._copied = Counter[str]()  # in this round of fill()
         self._sources, self._links = Sources(sites), {site: Link(between_sites=True) for site in sites}
         self.second_look = SecondLook(machine, bodies, workers, self._sources, cluster_id)
         self._copying, self._verifying = Pace(COPIED_BYTES_A_SECOND), Pace(VERIFIED_BYTES_A_SECOND)
@@ -289,6 +291,9 @@ class Copies:
             wanted.sort(key=lambda one: bool(one[1].file))
             for at in range(0, len(wanted), SYNCED_AT_ONCE):
                 await self._find_all(wanted[at : at + SYNCED_AT_ONCE])
+            if self._copied:
+                log.info("bodies_copied", **self._copied, lacking=len(self._machine.unseen))
+                self._copied.clear()
             waits_for_room = len(self._machine.due) < len(self._machine.unseen)
             # What came meanwhile does not wait: a witness keeps everything for as long as this site lacks anything.
             if waits_for_room or any(self._machine.unseen.get(key) == body for key, body in wanted):
@@ -360,7 +365,8 @@ class Copies:
             # Nobody can delete it between this look and the write.
             if self._machine.names.find(key) == body and not self._bodies.write(body, content):
                 return False
-        log.info("body_copied", key=key, size=body.size)
+        log.debug("body_copied", key=key, size=body.size)
+        self._copied.update(bodies=1, size=body.size)
         return True
 
     async def look_for_lost(self) -> None:

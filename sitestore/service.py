@@ -8,6 +8,7 @@ import grpc.aio
 import structlog
 
 from groundwork.core.consensus import DISK_HANGS
+from groundwork.core.words import counted
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1 import sitestore_pb2_grpc as pb_grpc
 from groundwork.raft import RaftConfig
@@ -131,7 +132,7 @@ class Service:
         missed = self._neighbours.missed(self._machine.names.revision)
         if missed is None:
             return "it asks the other sites what it missed"
-        return f"it missed {missed:,} changes, which it gets from the others" if missed else ""
+        return f"it missed {counted(missed, 'change')}, which it gets from the others" if missed else ""
 
     def status(self) -> pb.StatusReply:
         """This site as it is now."""

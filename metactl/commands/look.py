@@ -151,7 +151,7 @@ def procedures(ctx: click.Context, everything: bool, watch: bool) -> None:
 @click.argument("subject")
 @click.pass_context
 def explain(ctx: click.Context, subject: str) -> None:
-    """Why SUBJECT is where and how it is: a datanode, a region such as 1.0 or cpu.0, a table, or a store of a site."""
+    """Why SUBJECT is where and how it is: a datanode, a region such as 1.0 or cpu.0, a table, a replica or a store."""
     with connected(ctx) as client:
         reply = _explained(client, subject, settings(ctx).tls)
         render.emit(console(), settings(ctx).output, reply, *reply.sentences)
@@ -160,7 +160,7 @@ def explain(ctx: click.Context, subject: str) -> None:
 def _explained(client: Metasrv, subject: str, tls: TlsConfig | None) -> admin_pb2.ExplainReply:
     now = client.status()
     if not now.revision:  # as after a power cut, when the stores may be what it waits for
-        if sentences := _of_store(subject, now, tls):
+        if sentences := _of_replica(subject, now) or _of_store(subject, now, tls):
             return admin_pb2.ExplainReply(sentences=sentences)
         raise Unreachable(NO_STATE)
     if "." not in subject and not subject.isdecimal():
@@ -172,7 +172,7 @@ def _explained(client: Metasrv, subject: str, tls: TlsConfig | None) -> admin_pb
             if error.kind != "not_found":
                 raise
             if subject not in by_name(client.tables()):
-                if not (sentences := _of_store(subject, now, tls)):
+                if not (sentences := _of_replica(subject, now) or _of_store(subject, now, tls)):
                     raise
                 return admin_pb2.ExplainReply(sentences=sentences)
     return _stores_first(_of_regions(client, subject, now), now, tls)
@@ -205,6 +205,20 @@ def _of_regions(client: Metasrv, subject: str, now: admin_pb2.StatusReply) -> ad
         return admin_pb2.ExplainReply(sentences=[told])
     reply = client.explain(region_id=(away or regions)[0])
     return admin_pb2.ExplainReply(sentences=[*([told] if away else []), *reply.sentences])
+
+
+def _of_replica(subject: str, now: admin_pb2.StatusReply) -> list[str]:
+    """Nothing where no replica of metasrv has that name."""
+    one = next((replica for replica in now.replicas if replica.node_id == subject), None)
+    if one is None:
+        return []
+    what, cure = f"{subject} ({one.address}) is a replica of metasrv", "`metactl doctor` says what to do."
+    if one.cut_from:
+        return [f"{what}. It runs, but {one.cut_from} does not reach it.", cure]
+    if not one.reachable:
+        return [f"{what}, and does not answer.", cure]
+    said = f"{what}, and {'leads' if one.leader else 'does not lead'}. It is at revision {one.applied_revision:,}."
+    return [said, f"It is not ready: {one.waits_for}.", cure] if one.waits_for else [said]
 
 
 def _of_store(subject: str, now: admin_pb2.StatusReply, tls: TlsConfig | None) -> list[str]:

@@ -112,7 +112,10 @@ def _regions(status: admin_pb2.StatusReply) -> Iterator[Finding]:
     if lost:
         gone = next((n.node_id for n in status.nodes if n.status in GONE and n.regions), "")
         look = f"explain {gone}" if gone else "events --kind not_failed_over"
-        yield Finding(f"{lost:,} regions have no owner, and take no writes", f"`metactl {look}` says why", "down")
+        have, take = ("has", "takes") if lost == 1 else ("have", "take")
+        yield Finding(
+            f"{regions_said(lost)} {have} no owner, and {take} no writes", f"`metactl {look}` says why", "down"
+        )
 
 
 def of_losses(status: admin_pb2.StatusReply) -> Iterator[Finding]:

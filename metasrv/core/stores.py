@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import Literal, NamedTuple
 
+from groundwork.core.words import counted
 from groundwork.protos.metasrv.v1.admin_pb2 import Replica
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 
@@ -32,7 +33,9 @@ def _judged(found: Found, replicas: Sequence[Replica] = ()) -> tuple[Literal["do
     answered = [reply for reply in found.values() if reply is not None]
     away = _away(found, answered)
     copying = [
-        f"{r.node_id} {'lacks' if _is_full(r) else 'copies'} {r.lacking:,} bodies" for r in answered if r.lacking
+        f"{r.node_id} {'lacks' if _is_full(r) else 'copies'} {counted(r.lacking, 'body', 'bodies')}"
+        for r in answered
+        if r.lacking
     ]
     waiting = [f"{reply.node_id}: {reply.waits_for}" for reply in answered if reply.waits_for]
     witnesses = [reply.node_id for reply in answered if reply.witness]
@@ -142,7 +145,7 @@ def knows_its_objects(reply: pb.StatusReply) -> bool:
 
 def _present(reply: pb.StatusReply) -> list[str]:
     leads = "leads the stores" if reply.leader_id == reply.node_id else f"follows {reply.leader_id or 'nobody'}"
-    has = f"It knows {reply.objects:,} objects ({_size(reply.bytes)})"
+    has = f"It knows {counted(reply.objects, 'object')} ({_size(reply.bytes)})"
     said = [f"{reply.node_id} {leads}. {has if knows_its_objects(reply) else 'What its disk has is not known yet'}."]
     if reply.witness:
         said.append("It is the witness: it keeps objects only while one of the two other sites lacks them.")
@@ -160,7 +163,8 @@ def lasting(ms: float) -> str:
     for unit, size in (("days", 86_400_000), ("h", 3_600_000), ("min", 60_000)):
         if ms >= 2 * size:
             return f"{ms / size:,.0f} {unit}"
-    return f"{ms / 1000:,.0f} s"
+    seconds = round(ms / 1000)
+    return f"{seconds:,} s" if seconds else "less than a second"
 
 
 def _size(count: int) -> str:
@@ -168,7 +172,7 @@ def _size(count: int) -> str:
 
 
 def _objects(count: int, size: int) -> str:
-    return f"{count:,} object{'s' if count > 1 else ''} ({_size(size)})"
+    return f"{counted(count, 'object')} ({_size(size)})"
 
 
 def _silent(answered: Sequence[pb.StatusReply]) -> list[pb.Away]:
@@ -225,7 +229,9 @@ def _one_copy(answered: Sequence[pb.StatusReply]) -> list[str]:
     having = [reply.node_id for reply in answered if not reply.lacking and not reply.witness]
     where = f"in {having[0]}" if len(having) == 1 else "in one site"
     many = _objects(least.one_copy, least.one_copy_bytes)
-    return [f"up to {many} have been {where} only for {lasting(least.one_copy_ms)}"]
+    return [
+        f"up to {many} {'has' if least.one_copy == 1 else 'have'} been {where} only for {lasting(least.one_copy_ms)}"
+    ]
 
 
 def _lost(answered: Sequence[pb.StatusReply]) -> list[str]:

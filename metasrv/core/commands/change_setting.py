@@ -76,7 +76,8 @@ def plan_setting(state: ClusterState, setting: str, value: float | None) -> Plan
         return Plan(f"{setting} from {before:.10g} to what metasrv.toml says", ChangeSetting(setting=setting))
     if by_hand and value == before:
         return Plan(f"{setting} is {before:.10g} already: there is nothing to do")
-    said = f"{setting} from {before:.10g} to {value:.10g}: {value:.10g} {SETTINGS[setting]}"
+    means = SETTINGS[setting].replace("regions may", "region may") if value == 1 else SETTINGS[setting]
+    said = f"{setting} from {before:.10g} to {value:.10g}: {value:.10g} {means}"
     if setting == "unwell_ms" and value < UNWELL_MS_LOW:
         said += ". That is so short that a healthy datanode may lose them, unless its engine.probe_ms is lowered, too"
     return Plan(said, ChangeSetting(setting=setting, value=value))

@@ -1,6 +1,7 @@
 """The cluster's metadata leave their home: it gives up all datanodes, and nothing changes until they have another."""
 
 from groundwork.core.errors import Refused
+from groundwork.core.words import counted
 from metasrv.core.commands.command import Caller, Command, Plan, Request, operation
 from metasrv.core.inventory import Inventory
 from metasrv.core.replicated.audit import regions_said
@@ -23,9 +24,9 @@ class ExportRequest(Request, frozen=True):
             raise Refused("conflict", f"{by.replicas[0]} is the only metasrv: this is a standalone already")
         if state.closed:
             return Plan("The metadata were given up already")
-        regions = regions_said(sum(state.phases().values()))
+        nodes, regions = counted(len(state.nodes), "datanode"), regions_said(sum(state.phases().values()))
         return Plan(
-            f"The cluster gives up its {len(state.nodes)} datanodes, and puts its metadata into the object store. "
+            f"The cluster gives up its {nodes}, and puts its metadata into the object store. "
             f"Writes to {regions} wait until somebody goes on with them: stop all metasrv, and start a standalone, "
             f"or write `generation = {state.generation + 1}` and the new `state` into each metasrv.toml, and run "
             "`metactl meta import`",

@@ -27,6 +27,7 @@ from metasrv.core.replicated.state import ClusterState
 from metasrv.core.replicated.transaction import Transaction
 
 Shift = tuple[str, str, int]  # from, to, how many regions
+TURNED_OFF = "that is turned off"  # by these words `metactl rebalance --wait` knows that it waits in vain
 
 
 @operation("rebalance")
@@ -43,6 +44,8 @@ class RebalanceRequest(Request, frozen=True):
         why = why_not(state)
         if why:
             raise Refused("conflict", f"regions are not evened out now: {why}")
+        if state.migrations:
+            return _behind_moves(state)
         pool = Capacity(state, inventory)
         takers = {n for n in pool.nodes() if not inventory[n].doubtful}
         wanted = list(_wanted(state, pool, takers))
@@ -59,6 +62,13 @@ class RebalanceRequest(Request, frozen=True):
         at_a_time = f"at most {state.config.rebalance_moves_max} at a time"
         said = f"up to {regions_said(len(steps))} to move to {targets_said(steps)}, {at_a_time}"
         return Plan(said, Rebalance(sentence=said), tuple(steps))
+
+
+def _behind_moves(state: ClusterState) -> Plan:
+    """The shares are known only once these have arrived."""
+    steps = [PlanStep(r, m.source.node_id, m.target.node_id, m.why) for r, m in sorted(state.migrations.items())]
+    said = f"{regions_said(len(steps))} on the move already; what is uneven after that is moved next"
+    return Plan(said, Rebalance(sentence=said), tuple(steps))
 
 
 def _passed_over(state: ClusterState, inventory: Inventory, takers: Collection[str]) -> str:
@@ -107,7 +117,7 @@ def plan_rebalance(
 ) -> Plan | None:
     """At most one batch of moves to a datanode that has settled. It leaves out `tried` regions and `avoided` nodes."""
     settled = {n for n, view in inventory.items() if view.settled and not view.doubtful and n not in avoided}
-    if not settled or why_not(state):
+    if not settled or state.migrations or why_not(state):
         return None
     pool = Capacity(state, inventory)
     by_hand = cache(lambda: epochs_by_hand(state))  # the audit trail is read only if something is to move
@@ -127,9 +137,7 @@ def why_not(state: ClusterState) -> str:
     if not state.config.rebalance_moves_max:
         by_hand = "rebalance_moves_max" in state.config.by_hand
         how = "by an operator (metactl rebalance --on)" if by_hand else "by policy.rebalance_moves_max in metasrv.toml"
-        return f"that is turned off, {how}"
-    if state.migrations:
-        return f"{regions_said(len(state.migrations))} on the move already (metactl procedures --watch)"
+        return f"{TURNED_OFF}, {how}"
     if state.pauses:
         pause = next(iter(state.pauses.values()))
         return f"{pause.scope} is paused by {pause.who or 'somebody'} (metactl resume {pause.scope})"

@@ -347,3 +347,14 @@ def test_the_last_store_is_not_explained_as_an_empty_one() -> None:
     """After a power cut it applies its log only once there is a leader. Until then it counts no objects."""
     found = {"s1": None, "s2": None, "s3": StatusReply(node_id="store-3", waits_for="it hears no leader")}
     assert explained("store-3", found)[0] == "store-3 follows nobody. What its disk has is not known yet."
+
+
+def test_the_stores_speak_well_of_one_object_and_of_a_moment() -> None:
+    """They said "1 bodies", "1 objects" and "for 0 s"."""
+    one = StatusReply(
+        node_id="store-2", leader_id="store-2", objects=1, lacking=1, one_copy=1, free_bytes=5 << 30,
+        away=[Away(node_id="store-1", address="s1", ms=200)],
+    )  # fmt: skip
+    said = " ".join(explained("store-2", {"s1": None, "s2": one}))
+    for words in ("knows 1 object (", "copies 1 body;", "away for less than a second;", "MiB) has been in one site"):
+        assert words in said

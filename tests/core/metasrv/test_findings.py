@@ -58,6 +58,7 @@ def test_a_cluster_in_which_all_is_well() -> None:
     ("other", "said"),
     [
         ({"regions_by_phase": {"lost": 3}}, ["3 regions have no owner"]),
+        ({"regions_by_phase": {"lost": 1}}, ["1 region has no owner, and takes no writes"]),
         (
             {"replicas": [_host(1, leader=True), _host(2, up_s=60), _host(3, unreached=["metasrv-2"])]},
             ["metasrv-3 does not reach metasrv-2"],

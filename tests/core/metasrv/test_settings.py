@@ -22,6 +22,7 @@ def test_it_counts_whatever_a_leader_is_configured_with() -> None:
     """Also against one that read the state before, and for replicas that begin with a snapshot. Then it is let go."""
     world, of_file = World(), Config(moves_max=8)
     seen_before = world.machine.state.config
+    assert ": 1 region may be on the move" in _set(World(), "moves_max", "1")
     assert _set(world, "moves_max", "64").startswith("moves_max from 16 to 64: 64 regions may be on the move")
     world.propose(c.SetConfig(config=seen_before.then(of_file), who="metasrv-2"))
     state = world.machine.state

@@ -45,7 +45,7 @@ def test_a_file_of_another_site_is_only_in_the_lost_store(pair: Path) -> None:
     until("the witness has given it up", lambda: not any((pair / "here/store-3/bodies/large").iterdir()))
     before = (pair / "here" / "store-2.toml").read_text()
     _start_with(pair, "store-2", f"reserve_bytes = {2 * shutil.disk_usage(pair).total}\n{before}", new_disk=True)
-    until("it is known", lambda: "store-2 lacks 1 bodies" in in_process(pair, "stores").stdout)
+    until("it is known", lambda: "store-2 lacks 1 body" in in_process(pair, "stores").stdout)
     done = metactl(pair, "proof", "kept", "--sites")
     assert (done.returncode, "without site-1, region 1.0" in done.stderr) == (1, True), done.stderr
     _start_with(pair, "store-2", before)

@@ -319,8 +319,8 @@ async def test_regions_are_evened_out_at_once_where_an_operator_asks(tmp_path: P
                 return [m.target.node_id for m in state.migrations.values()]
 
             assert await eventually(moving) == ["dn-2"]
-            with pytest.raises(Refused, match="1 region on the move already"):
-                await admin.rebalance()
+            again = await admin.rebalance()
+            assert again.committed and again.summary.startswith("1 region on the move already")
 
 
 async def test_a_pause_outlives_silence(tmp_path: Path) -> None:

@@ -244,7 +244,32 @@ async def test_who_waits_for_a_rebalance_is_told_how_far_it_is(tmp_path: Path) -
         assert (await _metactl(service, *typed)).exit_code == 0
         async with datanode(service.config.listen, "dn-2") as two, beating(two):
             waited = await _metactl(service, *typed)
-        assert (waited.exit_code, " move" in _progress(waited)) == (1, True), waited.output
+            assert (waited.exit_code, " move" in _progress(waited)) == (1, True), waited.output
+            await until(lambda: bool(service.machine.state.migrations), "regions are on the move")
+            waited = await _metactl(service, *typed)
+            assert (waited.exit_code, "to move" in _progress(waited)) == (1, True), waited.output
+
+
+async def test_who_waits_for_a_rebalance_hears_that_it_was_turned_off(tmp_path: Path) -> None:
+    """He waited for ten minutes, and was then told that it goes on."""
+    async with solo(tmp_path) as (service, _):
+        assert (await _metactl(service, "rebalance", "--off", "--yes", "--wait")).exit_code == 0
+        with (
+            closing(Metasrv([service.config.listen], CLUSTER, None)) as metasrv,
+            pytest.raises(NotDone, match=r"^regions are not evened out now: that is turned off.*--on\)$"),
+        ):
+            await asyncio.to_thread(follow, metasrv, "rebalance", {}, PlanReply(procedure_id=1), 1)
+
+
+async def test_explain_knows_the_replicas(tmp_path: Path) -> None:
+    """It said that there is no such datanode."""
+    config = configs(tmp_path, 3)[0]
+    async with replica(config) as service:
+        await until(lambda: not service.waits_for(), "it is ready")
+        here, away = [await _metactl(service, "explain", f"metasrv-{n}") for n in (1, 2)]
+    assert here.exit_code == away.exit_code == 0
+    assert f"metasrv-1 ({config.listen}) is a replica of metasrv, and leads." in here.output
+    assert "is a replica of metasrv, and does not answer." in away.output
 
 
 @pytest.mark.slow

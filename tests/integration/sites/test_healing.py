@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
+from structlog.testing import capture_logs
 
 from groundwork.core.errors import Lost, StoreUnavailable
 from groundwork.objects.sites import SitesStore
@@ -57,6 +58,19 @@ def damage(stores: Stores, name: str) -> None:
             file.seek(max(map(len, BODIES.values())) - 9 if path.parent.name == "large" else 10_000)
             file.write(b"damage")
     assert not is_whole(stores.running[name])
+
+
+@pytest.mark.slow
+async def test_a_store_that_catches_up_logs_no_line_for_each_body(tmp_path: Path) -> None:
+    """A new disk filled the journal of its host."""
+    async with filled(tmp_path) as stores:
+        for number in range(5):
+            await stores.client().create(f"file-{number}", BODIES["large"])
+        await stores.lose("store-3")
+        with capture_logs() as said:
+            await stores.start("store-3")
+            await until(lambda: sum(line.get("bodies", 0) for line in said) > 5, "it tells of all its files")
+        assert len([line for line in said if "copied" in line["event"] and line["log_level"] != "debug"]) < 6
 
 
 async def test_damage_is_read_from_another_site_and_healed(tmp_path: Path) -> None:

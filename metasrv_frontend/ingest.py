@@ -2,7 +2,8 @@
 
 import asyncio
 import functools
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+from contextlib import asynccontextmanager
 from typing import Any, NamedTuple, TypeVar
 from weakref import WeakValueDictionary
 
@@ -10,7 +11,7 @@ import structlog
 from zlib_ng.zlib_ng import crc32
 
 from groundwork.client.routes import RouteClient
-from groundwork.core.errors import BadInput, MetasrvError, Refused
+from groundwork.core.errors import BadInput, MetasrvError, Refused, Unknown
 from groundwork.core.ids import region_text
 from groundwork.core.ports import Clock, Workers
 from groundwork.core.table import DATABASE, Column, Table
@@ -33,7 +34,8 @@ LONG_BYTES = 1 << 20  # what is bigger takes a second or more,
 LONG_AT_ONCE = 2  # and leaves the other workers to the rest
 TABLE_BYTES = 2_000  # that a table of a body takes beside its rows
 SCHEMA_ROUNDS_MAX = 8
-CHANGES_AT_ONCE = 32  # tables of one request that metasrv makes or widens side by side
+CHANGES_AT_ONCE = 64  # tables of one request that metasrv makes or widens side by side
+ALL_CHANGES_AT_ONCE = 128  # of all requests: thousands at once keep the leader from its heartbeats, and it is replaced
 NS_A_MS = 1_000_000
 REPLACED_QUIET_MS = 60_000
 SET_BACK_NS = 10_007  # more than requests come in a millisecond, and no divisor of one
@@ -85,6 +87,7 @@ class Ingest:
         self._clock = clock
         self._workers = workers
         self._long = asyncio.Semaphore(LONG_AT_ONCE)
+        self._changes = asyncio.Semaphore(ALL_CHANGES_AT_ONCE)
         self._after_work = AfterWork()
         self._last_ms = self._last_ns = 0
         self._quiet_until_ms = 0.0
@@ -208,17 +211,32 @@ class Ingest:
                     return None
                 table = now  # else only one of many requests that each bring a field would get through in a round
             added = () if table is None else new_columns(rows, table.schema.columns)
-            not_widened = await self._widen(name, added, intake) if added else ""
-            if not_widened is None:
-                return None
-            # It may have been changed or dropped meanwhile. The leader answers with the table as it is, or makes it.
-            if not_made := await self._create(rows, intake):
-                return _NoPlace(name, not_made)
+            async with self._turn(intake):
+                not_widened = await self._widen(name, added, intake) if added else ""
+                if not_widened is None:
+                    return None
+                # It may have been changed or dropped meanwhile. The leader answers with it as it is, or makes it.
+                if not_made := await self._create(rows, intake):
+                    return _NoPlace(name, not_made)
             found = self._routes.table(name, database)
             if found is not None and (table is None or found.table_id != table.table_id):
                 log.info("table_created", table=name, columns=len(found.schema.columns))
             is_the_same = found == table
             return _NoPlace(name, not_widened, added) if not_widened and is_the_same else None
+
+    @asynccontextmanager
+    async def _turn(self, intake: Intake) -> AsyncIterator[None]:
+        """Wait until metasrv may be asked for one more change. Raises Unknown at the deadline."""
+        try:
+            async with asyncio.timeout(self._left_ms(intake) / 1000):
+                await self._changes.acquire()
+        except TimeoutError as error:
+            said = "metasrv was asked to make or widen many other tables until the deadline"
+            raise Unknown(f"{said}, so no row was written; {AGAIN}") from error
+        try:
+            yield
+        finally:
+            self._changes.release()
 
     async def _widen(self, name: str, added: Sequence[Column], intake: Intake) -> str | None:
         """None where it is done. Else why metasrv refuses it; "" where the table is gone."""

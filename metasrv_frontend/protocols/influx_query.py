@@ -15,7 +15,7 @@ from groundwork.client.routes import RouteClient
 from groundwork.core.database import Database
 from groundwork.core.errors import BadInput, MetasrvError
 from groundwork.core.ports import Clock
-from groundwork.core.table import ColumnRole, Table
+from groundwork.core.table import Column, ColumnRole, Table
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.forms import fields_of
 from metasrv_frontend.core.influx_conditions import condition_of
@@ -37,6 +37,7 @@ from metasrv_frontend.selects import Asker, Gone, Result
 from metasrv_frontend.still_wanted import check_still_wanted
 
 QUERY_BYTES_MAX = 1 << 20
+TAGS_IN_QUERY_MAX = 32  # whose values one query reads side by side: there may be thousands of tables
 TYPES = {"float64": "float", "float32": "float", "string": "string", "bool": "boolean"}
 QUOTE_IT = 'nothing was changed; a name with other signs than letters, digits and _ has quotes, as in "prod-test"'
 NOT_RUN = "not executed, since a statement before it has failed"
@@ -226,18 +227,20 @@ class QueryApi:
             keys.append(words.name())
         if many:
             words.expect(")")
-        found = []
         where, shown = _where(words), words.last_words()
-        for table in tables:
-            condition = f"WHERE {_sql_of(where, table)}" if where else ""
-            rows: list[list[str]] = []
-            for tag in (tag for tag in table.schema.tags if tag.name in keys):
-                source = f"{quoted(table.database)}.{quoted(table.name)}"
-                sql = f"SELECT DISTINCT {as_text(tag)} FROM {source} {condition} ORDER BY 1"  # noqa: S608 - all in it is quoted
-                rows += [[tag.name, v] for v in (await self._rows(sql, asker)).column(0).to_pylist() if v]
-            if rows[shown]:
-                found.append(_listing(table.name, ["key", "value"], rows[shown]))
-        return found
+        tags = [(table, tag) for table in tables for tag in table.schema.tags if tag.name in keys]
+        # Datanodes do not compute a query of many conditions: they would send all rows.
+        step = 1 if where else TAGS_IN_QUERY_MAX
+        rows: dict[str, list[list[str]]] = {}
+        for start in range(0, len(tags), step):
+            some = tags[start : start + step]
+            parts = (_values_sql(place, table, tag, where) for place, (table, tag) in enumerate(some))
+            found = await self._rows(f"{' UNION ALL '.join(parts)} ORDER BY 1, 2", asker)
+            for row in found.to_pylist():
+                table, tag = some[row["place"]]
+                if row["found"]:
+                    rows.setdefault(table.name, []).append([tag.name, row["found"]])
+        return [_listing(name, ["key", "value"], values[shown]) for name, values in rows.items() if values[shown]]
 
     async def _rows(self, sql: str, asker: Asker) -> pa.Table:
         (statement,) = await self._queries.read(sql)
@@ -276,6 +279,13 @@ def _where(words: Words) -> Words | None:
 def _sql_of(where: Words | None, table: Table) -> str:
     """The same words are read anew for each table."""
     return "TRUE" if where is None else condition_of(copy.copy(where), table).sql
+
+
+def _values_sql(place: int, table: Table, tag: Column, where: Words | None) -> str:
+    """Each value of the tag once, behind the place that this part has in its query."""
+    source = f"{quoted(table.database)}.{quoted(table.name)}"
+    condition = f"WHERE {_sql_of(where, table)}" if where else ""
+    return f"SELECT {place} AS place, found FROM (SELECT DISTINCT {as_text(tag)} AS found FROM {source} {condition})"  # noqa: S608 - all in it is quoted
 
 
 def _field_keys(table: Table, shown: slice) -> dict[str, Any]:

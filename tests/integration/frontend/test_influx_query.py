@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from metasrv_frontend.protocols.influx_query import TAGS_IN_QUERY_MAX
 from tests.integration.frontend.harness import World, cluster
 
 LINES = """cpu,host=a,dc=x v=1,n=1i 1000000000
@@ -291,3 +292,24 @@ async def test_a_bucket_as_the_client_for_go_makes_it(tmp_path: Path) -> None:
     async with cluster(tmp_path) as c:
         made = await c.world.http.post("/api/v2/buckets", json={"name": "go", "orgID": "1", "retentionRules": None})
         assert (made.status_code, made.json()["retentionRules"][0]["everySeconds"]) == (201, 0)
+
+
+@pytest.mark.slow
+async def test_tag_values_of_many_tables(tmp_path: Path) -> None:
+    """One query reads many tables, and datanodes still send each value once: also under a long condition."""
+    names = [f"m{number:02}" for number in range(TAGS_IN_QUERY_MAX + 1)]
+    async with cluster(tmp_path) as c:
+        w, scans = c.world, c.nodes["dn-1"].wire.scans
+        lines = (f"{name},host={host} v=1 {at}" for name in names for at, host in enumerate((name, "a", "a")))
+        assert (await w.write("\n".join(lines), "/write")).status_code == 204
+        made = """CREATE TABLE n (ts TIMESTAMP TIME INDEX, host INT, dc STRING, v DOUBLE, PRIMARY KEY (host, dc));
+            INSERT INTO n VALUES (1, 7, 'x', 1), (1, 0, NULL, 1)"""
+        assert (await w.sql(made)).status_code == 200
+        expected = [(name, [["host", "a"], ["host", name]]) for name in names]
+        expected.append(("n", [["host", "0"], ["host", "7"], ["dc", "x"]]))
+        for where, queries in (("", 2), ("WHERE v > 0 AND v < 2 AND v != 3 AND v != 4", len(names) + 2)):
+            scans.clear()
+            found = await ask(w, f"SHOW TAG VALUES WITH KEY IN (host, dc) {where}")
+            assert [(one["name"], one["values"]) for one in found] == expected
+            assert len({scan.question for scan in scans}) == queries
+            assert all(scan.fragment for scan in scans)

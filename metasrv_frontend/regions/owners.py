@@ -18,6 +18,7 @@ from metasrv_frontend.regions.route_waits import RouteWaits
 log = structlog.get_logger()
 REGIONS_AT_ONCE_MAX = 32
 LATE_SHARE = 0.25  # a region that gets no more of the time than this is not to blame for a missed deadline
+MORE_TIME = "allow more time (x-deadline-ms, statement_timeout)"
 T = TypeVar("T")
 Attempt = Callable[[Route, float], Awaitable[T | FailedAttempt]]  # asks one owner, with what is left of the time
 
@@ -59,7 +60,7 @@ class Owners:
                 raise
             raise RegionUnreachable(
                 f"{answered:,} of {len(tasks):,} regions had answered at the deadline, and the turn of the others came"
-                " too late: allow more time (x-deadline-ms, statement_timeout), or ask for fewer regions"
+                f" too late: {MORE_TIME}, or ask for fewer regions"
             ) from error
         finally:
             for task in tasks:
@@ -67,6 +68,10 @@ class Owners:
             await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _ask(self, region_id: int, until_ms: float, attempt: Attempt[T]) -> T:
+        if self.clock.now_ms() >= until_ms:
+            raise RegionUnreachable(
+                f"the deadline came before region {region_text(region_id)} was asked: {MORE_TIME}, or read fewer tables"
+            )
         tries = 0
         refusal = FailedAttempt("NO_ROUTE", Then.NEWER_ROUTE, "the region has no owner now")
         while (left_ms := until_ms - self.clock.now_ms()) > 0:

@@ -18,7 +18,7 @@ REGIONS = [(7 << 32) + number for number in range(20 * REGIONS_AT_ONCE_MAX)]
 ANSWER_MS, DEADLINE_MS = 100, 1_050
 
 
-async def refusal(silent: int | None, said: FailedAttempt | None = None) -> str:
+async def refusal(silent: int | None, said: FailedAttempt | None = None, deadline_ms: float = DEADLINE_MS) -> str:
     """Each region takes its time for an answer, and one may never give any."""
     clock = SimClock()
     routes = RouteClient(["127.0.0.1:1"], CLUSTER_ID, None, clock, "fe-1")
@@ -36,7 +36,7 @@ async def refusal(silent: int | None, said: FailedAttempt | None = None) -> str:
 
     owners = Owners(routes, RouteWaits(routes, clock), clock, Metrics())
     with pytest.raises(RegionUnreachable) as refused:
-        await owners.ask(REGIONS, clock.now_ms() + DEADLINE_MS, attempt)
+        await owners.ask(REGIONS, clock.now_ms() + deadline_ms, attempt)
     return str(refused.value)
 
 
@@ -51,3 +51,8 @@ def test_a_region_that_was_silent_all_the_time_is_named() -> None:
 def test_nobody_is_told_to_ask_again_where_that_cannot_help() -> None:
     assert run_sim(refusal(None, FailedAttempt("READ_ONLY", Then.GIVE_UP, "a loss"))).endswith("READ_ONLY: a loss")
     assert run_sim(refusal(REGIONS[5])).endswith("; ask again")
+
+
+def test_a_region_that_was_never_asked_is_not_said_to_lack_an_owner() -> None:
+    """A statement that reads one table after another may have used up its time."""
+    assert run_sim(refusal(None, deadline_ms=0)).startswith("the deadline came before region 7.0 was asked: allow more")

@@ -10,6 +10,7 @@ from typing import Any
 
 import duckdb
 import pyarrow as pa
+from msgspec.structs import replace
 
 from metasrv_frontend.core.postgres.catalog_sql import rewritten
 from metasrv_frontend.core.postgres.system_tables import LAYOUT, filled, helper_tables, system_tables
@@ -108,6 +109,7 @@ class SystemTables:
 
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max
+        self._filled: SystemQuestion | None = None  # what the tables tell of now
         self._engine = duckdb.connect(
             config={
                 "threads": 1, "memory_limit": f"{bytes_max}B", "enable_external_access": "false", "temp_directory": "",
@@ -138,9 +140,7 @@ class SystemTables:
     def run(self, question: SystemQuestion) -> pa.Table:
         """Raises QueryFailed."""
         query = rewritten(question.sql, question.session, question.settings)
-        tables, views = question.tables, question.views
-        self._show(system_tables(tables, views, question.databases, question.session, question.settings))
-        self._show(helper_tables([*tables, *(view.table for view in views)], question.session["schema"]))
+        self._fill(replace(question, sql=""))
         try:
             # Whatever a statement left in this engine, later ones of all users would find.
             if [one.type for one in self._engine.extract_statements(query)] != [duckdb.StatementType.SELECT]:
@@ -150,6 +150,16 @@ class SystemTables:
         except duckdb.Error as error:
             raise _refusal(error) from error
         return found
+
+    def _fill(self, known: SystemQuestion) -> None:
+        """Only where something has changed: tools ask several times for each of thousands of tables."""
+        if known == self._filled:
+            return
+        self._filled = None  # a failure may leave some of each
+        tables, views = known.tables, known.views
+        self._show(system_tables(tables, views, known.databases, known.session, known.settings))
+        self._show(helper_tables([*tables, *(view.table for view in views)], known.session["schema"]))
+        self._filled = known
 
     def _check_functions(self, query: str) -> None:
         """By the tree that the engine itself makes of a query. Raises QueryFailed."""

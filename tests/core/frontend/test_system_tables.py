@@ -1,6 +1,10 @@
 """PostgreSQL's system tables answer in the ways in which DBeaver and the driver of Java look around."""
 
+import cProfile
+import pstats
+
 import pytest
+from msgspec.structs import replace
 
 from groundwork.core.table import Column, ColumnRole, Schema, Table
 from metasrv_frontend.core.postgres.settings import Settings
@@ -65,3 +69,17 @@ def test_what_tools_ask() -> None:
     ):
         with pytest.raises(QueryFailed, match="can only be read"):
             ask(f"SELECT * FROM {keeps}")
+
+
+def test_they_are_filled_only_after_a_change() -> None:
+    """A tool asks about each table, and each question made the rows of all tables anew."""
+    tables = SystemTables(64 << 20)
+    renamed = replace(CPU, name="load")
+    with cProfile.Profile() as profile:
+        for table, user in ((CPU, "ann"), (renamed, "ann"), (renamed, "bob")):
+            settings = Settings(user, "public", {})
+            for column, value in (("tablename", table.name), ("tableowner", user)):
+                sql = f"SELECT {column} FROM pg_tables"
+                found = tables.run(SystemQuestion(sql, [table], [], ["public"], settings.session, settings.all()))
+                assert found.column(0).to_pylist() == [value]
+    assert pstats.Stats(profile).get_stats_profile().func_profiles["system_tables"].ncalls == "3"

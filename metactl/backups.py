@@ -116,7 +116,7 @@ class StoreLogs:
     def __init__(self, lanes: LogReader, workers: Workers) -> None:
         self._lanes, self._workers = lanes, workers
 
-    async def flushed(self, manifests: Sequence[Manifest]) -> AsyncIterator[Logged]:
+    async def flushed(self, manifests: Sequence[Manifest]) -> AsyncGenerator[Logged, None]:
         """As the port has it."""
         if not manifests:
             return
@@ -124,8 +124,9 @@ class StoreLogs:
             # On a busy host this takes many seconds, in which the loop has to go on copying the log.
             await self._workers.run(partial(import_module, "datanode_agent.engine.offline"))
             from datanode_agent.engine.offline import as_flushed, read_offline
-        async for found in read_offline(self._lanes, manifests):
-            yield Logged(*await self._workers.run(partial(as_flushed, self._counting(found))))
+        async with aclosing(read_offline(self._lanes, manifests)) as regions:
+            async for found in regions:
+                yield Logged(*await self._workers.run(partial(as_flushed, self._counting(found))))
 
     def _counting(self, found: "Offline") -> "Offline":
         return found

@@ -14,7 +14,7 @@ from typing import NamedTuple
 import msgspec
 
 from groundwork.core.database import Database
-from groundwork.core.errors import Damaged, Refused, StoreUnavailable
+from groundwork.core.errors import Damaged, NotFound, Refused, StoreUnavailable
 from groundwork.core.ids import partition_of, region_ids
 from groundwork.core.manifest import (
     Manifest,
@@ -28,12 +28,12 @@ from groundwork.core.ports import Workers
 from groundwork.core.table import Table, title_of
 from groundwork.objects.manifests import newest_manifest
 from metasrv_backup.checking import bring_back, is_unreadable
-from metasrv_backup.core.behind import goes_on
 from metasrv_backup.core.documents import File, Record, record_key
 from metasrv_backup.core.ports import Catalog, Cluster, Logged, LogsBehind
 from metasrv_backup.core.returning import Return, first_manifest, new_key, title
 from metasrv_backup.patience import Hangs, PatientStore
 from metasrv_backup.shelf import Shelf
+from metasrv_backup.table_logs import TableLogs
 from metasrv_backup.traffic import BODIES_MAX, Traffic, together
 from metasrv_backup.trial import TRIALS
 
@@ -70,7 +70,8 @@ class Restoring:
         traffic: Traffic, workers: Workers, told: Callable[[Restored], None], to_ms: int | None = None,
     ) -> None:  # fmt: skip
         """`log` has what came behind the files of the backup, up to `to_ms` or all; None: it comes back as it is."""
-        self._cluster, self._target, self._shelf, self._record, self._log = cluster, target, shelf, record, log
+        self._cluster, self._target, self._shelf, self._record = cluster, target, shelf, record
+        self._log = None if log is None else TableLogs(log, record)
         self._traffic, self._workers, self._told = traffic, workers, told
         self.lacking = list[str]()  # a sentence for each region whose log could be read only in part
         self.earlier = list[str]()  # the tables that an earlier attempt brought back, as they are called now
@@ -143,8 +144,10 @@ class Restoring:
             if database.name not in filled and not ttls.get(database.name):
                 await self._cluster.add_database(database)
                 ttls[database.name] = database.ttl_ms
-        waiting, damaged = (one.under(ttls.get(one.table.database, 0)) for one in wanted), list[str]()
-        taken, unread = list[str](), list[str]()
+        wanted = [one.under(ttls.get(one.table.database, 0)) for one in wanted]
+        waiting, damaged, taken, unread = iter(wanted), list[str](), list[str](), list[str]()
+        if self._log is not None:
+            self._log.expect(wanted)
 
         async def work() -> None:
             for one in waiting:
@@ -158,6 +161,8 @@ class Restoring:
                     if error.kind != "exists":
                         raise
                     taken.append(title(one.table))
+                if self._log is not None:
+                    self._log.forget(one)
                 self._progress = self._progress._replace(tables=self._progress.tables + 1)
                 self._told(self._progress)
 
@@ -202,11 +207,11 @@ class Restoring:
 
     async def _table(self, one: Return, mark: str) -> None:
         table_id = await self._begun(one, mark)
-        behind = await self._behind(one)
+        behind = await self._log.behind(one) if self._log else ()
         there = set[str]()
         if table_id and (made := await self._made(table_id)):
             self.earlier.append(title(made))
-            await self._came_back(one, behind, mark, table_id)
+            await self._came_back(one, mark, table_id)
             return
         # Also where it goes on: regions of a cluster that lives may have moved since, and these tokens are newer.
         newest_token = max([one.newest_token, *(manifest.epoch for manifest in behind)])
@@ -215,7 +220,10 @@ class Restoring:
             ids = region_ids(table_id, one.table.partitions)
             there.update(*await together(self._target.list(sst_folder(region)) for region in ids))
         else:
-            table_id = int(await self._target.settle(mark, b"%d" % taken))
+            try:
+                table_id = int(await self._target.settle(mark, b"%d" % taken))
+            except NotFound as error:  # who is done deletes the marks
+                raise _outrun(one.table) from error
         table = msgspec.structs.replace(one.table, table_id=table_id)
         copies = [
             self._copy(File(*file), new_key(file[0], region), sst.bytes, there)
@@ -224,14 +232,14 @@ class Restoring:
         ]
         try:
             await together(copies)
-            regions = await self._with_log(one, behind, table)
+            regions = await self._with_log(one, table)
         except Damaged:
             keys = [key for region in table.region_ids for key in await self._target.list(sst_folder(region))]
             if not await self._target.list(manifest_folder(table.region_ids[0])):  # else another process finished it
                 await self._target.delete(keys)
             raise
         if await self._begun(one, mark) != table_id:  # it may have been dropped since
-            raise Refused("conflict", f"another restore has brought table {title(table)} back meanwhile: this one ends")
+            raise _outrun(table)
         for partitions in _in_rounds(len(regions)):
             if any(await together(self._has_other_files(regions[n], table, n) for n in partitions)):
                 await self._begin_anew(one, mark, table_id)
@@ -253,38 +261,31 @@ class Restoring:
         self._progress = self._progress._replace(of_bytes=self._progress.of_bytes + one.bytes)
         await self._table(one, mark)
 
-    async def _came_back(self, one: Return, behind: Sequence[Manifest], mark: str, table_id: int) -> None:
+    async def _came_back(self, one: Return, mark: str, table_id: int) -> None:
         """Whoever brought it back did not get to say what it lacks, and may have had less of the log than this plan."""
         if self._log is None:
             return
-        found = {kept.manifest.region: kept.manifest for kept in one.regions}
-        async for logged in self._log.flushed(behind):
-            found[logged.manifest.region] = logged.manifest
-            self._note_lack(one.table, logged)
-        if (await self._target.get_many([_mark_of_reach(mark, table_id, found.values())]))[0] is None:
+        found = await self._with_log(one, None)
+        if (await self._target.get_many([_mark_of_reach(mark, table_id, found)]))[0] is None:
             self.lacking.append(f"{title(one.table)}: {CAME_EARLIER}")
 
-    async def _behind(self, one: Return) -> Sequence[Manifest]:
-        """Of its regions, those of which the log has more: it may have columns that only the table knew by then."""
-        if self._log is None:
-            return ()
-        table = one.table.as_stored()
-        manifests = (msgspec.structs.replace(kept.manifest, table=table) for kept in one.regions if goes_on(kept))
-        return await self._log.behind(self._record, manifests)
-
-    async def _with_log(self, one: Return, behind: Sequence[Manifest], table: Table) -> list[Manifest]:
-        """The manifest of each region, with files for what the log has behind it: these are in the store then."""
+    async def _with_log(self, one: Return, table: Table | None) -> list[Manifest]:
+        """The manifest of each region, with files for what the log has behind it. These are put into that table."""
         found = {kept.manifest.region: kept.manifest for kept in one.regions}
         made = dict[str, bytes]()  # small files wait for each other
-        if self._log is not None:
-            async for logged in self._log.flushed(behind):
+
+        async def take(logged: Logged) -> None:
+            if table is not None:
                 region = table.region_ids[partition_of(logged.manifest.region)]
-                made |= {new_key(key, region): body for key, body in logged.bodies.items()}
-                if len(made) >= BODIES_MAX or sum(map(len, made.values())) >= WAITING_BYTES_MAX:
-                    await together(map(self._put, made, made.values()))
-                    made.clear()
-                found[logged.manifest.region] = logged.manifest
-                self._note_lack(table, logged)
+                made.update({new_key(key, region): body for key, body in logged.bodies.items()})
+            if len(made) >= BODIES_MAX or sum(map(len, made.values())) >= WAITING_BYTES_MAX:
+                await together(map(self._put, made, made.values()))
+                made.clear()
+            found[logged.manifest.region] = logged.manifest
+            self._note_lack(one.table, logged)
+
+        if self._log is not None:
+            await self._log.read(one, take)
         await together(map(self._put, made, made.values()))
         return list(found.values())
 
@@ -340,6 +341,10 @@ class Restoring:
                 raise
             return False
         return True
+
+
+def _outrun(table: Table) -> Refused:
+    return Refused("conflict", f"another restore has brought table {title(table)} back meanwhile: this one ends")
 
 
 def _in_rounds(partitions: int) -> list[range]:

@@ -6,7 +6,7 @@ what is read of a region, so that there is never a hole in it.
 """
 
 import hashlib
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -41,25 +41,27 @@ class Offline(NamedTuple):
 
 async def read_offline(
     logs: LogReader, manifests: Sequence[Manifest], ends: Mapping[int, int] | None = None
-) -> AsyncIterator[Offline]:
-    """Each of these regions, with one pass over each lane for as many of them as memory allows.
+) -> AsyncGenerator[Offline, None]:
+    """Each of these regions in their order, with one pass over each lane for as many of them as memory allows.
 
     `ends` are positions, by region: its open stay is read up to there, else up to what is there now. Raises
     StoreUnavailable.
     """
-    left = list(manifests)
-    while left:
-        group = _Group(logs, left, ends or {})
+    while manifests:
+        group = _Group(logs, manifests, ends or {})
         await group.read()
-        if group.trimmed and len(left) > 1:  # one old manifest must not stop the others: each is read by itself
-            for manifest in left:
-                async for found in read_offline(logs, [manifest], ends):
-                    yield found
-            return
-        for manifest in left:
-            if manifest.region not in group.postponed:
-                yield group.region(manifest)
-        left = [manifest for manifest in left if manifest.region in group.postponed]
+        for manifest in group.kept:
+            yield group.region(manifest)
+        manifests = manifests[len(group.kept) :]
+
+
+class _Pass:
+    """What was read of one lane, for some regions."""
+
+    def __init__(self, starts: Mapping[int, int]) -> None:
+        self.demux = Demux(starts, copies=True)
+        self.reached = self.demux.start
+        self.trimmed = ""  # why it could not be read to its end
 
 
 class _Group:
@@ -67,13 +69,11 @@ class _Group:
 
     def __init__(self, logs: LogReader, manifests: Sequence[Manifest], ends: Mapping[int, int]) -> None:
         self._logs, self._ends = logs, ends
+        self.kept = list(manifests)  # the first ones: there is no room for the others
         self._starts: dict[Lane, dict[int, int]] = {}
         self._until: dict[Lane, int | None] = {}
-        self._demuxes: dict[Lane, Demux] = {}
-        self._reached: dict[Lane, int] = {}
-        self._wanted = {manifest.region for manifest in manifests}
-        self.postponed: set[int] = set()  # there was no room for them
-        self.trimmed: dict[Lane, str] = {}  # those that could not be read to their end, and why
+        self._passes: dict[tuple[Lane, int], _Pass] = {}  # for each region in each lane
+        self._held_bytes = 0
         for manifest in manifests:
             for stay in _unread(manifest):
                 starts = self._starts.setdefault(stay.lane, {})
@@ -85,47 +85,53 @@ class _Group:
         return stay.end if stay.end is not None else self._ends.get(region)
 
     async def read(self) -> None:
-        """All lanes, one after the other."""
+        """All lanes, one after the other. One old manifest must not stop the regions that begin behind a trim."""
         for lane, starts in self._starts.items():
-            here = {region: start for region, start in starts.items() if region in self._wanted}
-            if not here:
-                continue
-            demux = self._demuxes[lane] = Demux(here, copies=True)
-            self._reached[lane] = demux.start
-            try:
-                async for chunk in self._logs.read(lane, demux.start, self._until[lane]):
-                    demux.feed(chunk)
-                    self._reached[lane] = chunk.position + 1
-                    self._make_room()
-            except Trimmed as error:
-                self.trimmed[lane] = str(error)
+            left = starts
+            while left:
+                one = await self._read(lane, left)
+                left = {region: start for region, start in starts.items() if one.trimmed and start > one.reached}
+
+    async def _read(self, lane: Lane, starts: Mapping[int, int]) -> _Pass:
+        one = _Pass(starts)
+        self._passes |= {(lane, region): one for region in starts}
+        try:
+            async for chunk in self._logs.read(lane, one.reached, self._until[lane]):
+                held_bytes = one.demux.held_bytes
+                one.demux.feed(chunk)
+                one.reached = chunk.position + 1
+                self._held_bytes += one.demux.held_bytes - held_bytes
+                self._make_room()
+        except Trimmed as error:
+            one.trimmed = str(error)
+        return one
 
     def _make_room(self) -> None:
-        """Those that hold the most come later, by themselves perhaps."""
-        while len(self._wanted) > 1 and sum(d.held_bytes for d in self._demuxes.values()) > HELD_BYTES_MAX:
-            most = max(self._wanted, key=lambda region: sum(d.held_by(region) for d in self._demuxes.values()))
-            for lane, demux in self._demuxes.items():
-                if most in self._starts[lane]:
-                    demux.give_up(most)
-            self._wanted.remove(most)
-            self.postponed.add(most)
+        """The last regions come later."""
+        while len(self.kept) > 1 and self._held_bytes > HELD_BYTES_MAX:
+            last = self.kept.pop()
+            for lane in {stay.lane for stay in _unread(last)}:
+                del self._starts[lane][last.region]
+                if one := self._passes.pop((lane, last.region), None):
+                    self._held_bytes -= one.demux.give_up(last.region)
 
     def region(self, manifest: Manifest) -> Offline:
         """What was found of it: the beginning, without a hole."""
         rows: list[Entry] = []
         until = 0
         for stay in _unread(manifest):
-            reached = max(self._reached[stay.lane], stay.covered)
+            one = self._passes[stay.lane, manifest.region]
+            reached = max(one.reached, stay.covered)
             end = self._end(manifest.region, stay)
             until = reached if end is None else end
-            found = self._demuxes[stay.lane].take(manifest.region, stay.covered, until)
+            found = one.demux.take(manifest.region, stay.covered, until)
             damage = min(found.damage, default=None)
             rows += [row for row in found.rows if damage is None or row.position < damage.position]
             if damage is not None:
                 why = f"position {damage.position} of lane {stay.lane} is damaged: {damage.reason}"
                 return Offline(manifest, rows, damage.position, why)
-            if reached < until or (end is None and stay.lane in self.trimmed):
-                why = self.trimmed.get(stay.lane, f"lane {stay.lane} ends at {reached}, and not at {until}")
+            if reached < until or (end is None and one.trimmed):
+                why = one.trimmed or f"lane {stay.lane} ends at {reached}, and not at {until}"
                 return Offline(manifest, rows, reached, why)
         return Offline(manifest, rows, until)
 

@@ -1,6 +1,6 @@
 """What backups ask of a running cluster, beside its object store."""
 
-from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
 from groundwork.core.database import Database, View
@@ -50,8 +50,8 @@ class Logged(NamedTuple):
 class Logs(Protocol):
     """What regions wrote, read without their owners. It changes nothing."""
 
-    def flushed(self, manifests: Sequence[Manifest]) -> AsyncIterator[Logged]:
-        """Each of these regions, in any order. Raises StoreUnavailable."""
+    def flushed(self, manifests: Sequence[Manifest]) -> AsyncGenerator[Logged, None]:
+        """Each of these regions, in their order. Raises StoreUnavailable."""
         ...
 
 

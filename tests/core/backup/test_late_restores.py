@@ -79,3 +79,19 @@ def test_a_restore_that_another_one_has_finished_makes_no_table() -> None:
         assert not target.tables
 
     run_sim(main())
+
+
+def test_a_mark_that_another_restore_deletes_at_once() -> None:
+    """That one is done, and cleans up. This one ended with the bare name of the mark."""
+
+    async def main() -> None:
+        async def gate(operation: str, key: str, when: str) -> None:
+            if (operation, when) == ("create", "after") and key.startswith(MARKS):
+                del target.bucket.objects[key]
+
+        world, record = await _backed_up()
+        target = Target(world, gate=gate)
+        with pytest.raises(Refused, match="another restore has brought table"):
+            await target.restore(record, await world.shelf().contents(record))
+
+    run_sim(main())

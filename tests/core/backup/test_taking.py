@@ -2,7 +2,7 @@
 
 import asyncio
 import json
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, Sequence
 
 import pytest
 from msgspec.structs import replace
@@ -214,7 +214,7 @@ class Returning(World):
         super().__init__(1)
         self.left = 0
 
-    async def flushed(self, manifests: Sequence[Manifest]) -> AsyncIterator[Logged]:
+    async def flushed(self, manifests: Sequence[Manifest]) -> AsyncGenerator[Logged, None]:
         """The Logs port."""
         async for logged in super().flushed(manifests):
             if self.left:

@@ -6,7 +6,7 @@ other by the rules of groundwork/core/manifest.py, as on a datanode.
 
 import asyncio
 import random
-from collections.abc import AsyncIterator, Collection, Iterable, Sequence
+from collections.abc import AsyncGenerator, Collection, Iterable, Sequence
 
 from msgspec.structs import replace
 
@@ -228,7 +228,7 @@ class World:
             return 1, Sum(0, 0)  # a former owner, who knows only the first manifest
         return manifest.version, Sum(len(rows), sum(rows))
 
-    async def flushed(self, manifests: Sequence[Manifest]) -> AsyncIterator[Logged]:
+    async def flushed(self, manifests: Sequence[Manifest]) -> AsyncGenerator[Logged, None]:
         """The Logs port: each region's writes behind its files, up to where another owner came."""
         for manifest in manifests:
             region = self.regions[manifest.region]

@@ -141,6 +141,31 @@ async def test_an_old_manifest_says_so(bucket: Bucket) -> None:
     await a.kill()
 
 
+async def test_an_old_manifest_costs_no_pass_for_each_other_region(bucket: Bucket) -> None:
+    """Each of them was read by itself."""
+    gets = list[str]()
+
+    async def gate(operation: str, key: str, when: str) -> None:
+        if (operation, when) == ("get", "before") and key.startswith("lanes/"):
+            gets.append(key)
+
+    a, others = await Node(bucket, "a", 1, gate=gate).start(), [region_id(TABLE, n) for n in range(1, 11)]
+    for region in (R, *others):
+        await a.open(5, region)
+    await a.put(5, _rows(0, 3))
+    manifests = [await newest_manifest(a.store, R)]
+    await a.engine.flush([])
+    for region in others:
+        await a.put(5, _rows(0, 4), region)
+        manifests.append(await newest_manifest(a.store, region))
+    await a.logs.trim(a.lane, a.last_covered(R))
+    gets.clear()
+    found = [region async for region in read_offline(a.logs, [*filter(None, manifests)])]
+    assert [(one.manifest.region, len(one.rows)) for one in found] == [(R, 0), *((region, 1) for region in others)]
+    assert 0 < max(map(gets.count, gets)) < len(others) / 2
+    await a.kill()
+
+
 async def test_memory_is_bounded(bucket: Bucket, monkeypatch: pytest.MonkeyPatch) -> None:
     """Where not all regions fit, they are read one after the other."""
     monkeypatch.setattr(offline, "HELD_BYTES_MAX", 5_000)
@@ -149,7 +174,10 @@ async def test_memory_is_bounded(bucket: Bucket, monkeypatch: pytest.MonkeyPatch
         await a.open(5, region)
         for n in range(5):
             await a.put(5, _rows(n * 100, 100), region)
-    for manifest, lacks in (await _read(a, bucket, R, S)).values():
+    await a.put(5, _rows(0, 100), R)
+    found = await _read(a, bucket, R, S)
+    assert list(found) == [R, S], "in their order, though the first one holds more"
+    for manifest, lacks in found.values():
         assert not lacks and (await _sum(a, manifest))[0] == 500
     await a.kill()
 

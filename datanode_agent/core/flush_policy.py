@@ -10,6 +10,8 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
+from groundwork.core.manifest import Sst
+
 # A flush takes time, and writes go on meanwhile: begin before the objective is reached.
 OBJECTIVE_SHARE = 0.7
 
@@ -91,6 +93,11 @@ def choose(lanes: Sequence[LaneLoad], regions: Sequence[RegionLoad], limits: Flu
         if region.deletes:
             chosen.setdefault(region.region_id, "clean")
     return [Flush(region_id, reason) for region_id, reason in chosen.items()]
+
+
+def may_hurry(reason: str, ssts: Sequence[Sst], files_max: int) -> bool:
+    """Whether a flush may go on beside more others than usual: somebody waits for it, and the merges keep up."""
+    return reason in ("demand", "lane_over") and sum(not sst.level for sst in ssts) <= 2 * files_max
 
 
 def _reach(region: RegionLoad) -> tuple[int, int]:

@@ -1,5 +1,7 @@
 """How long a replay would take, by what this datanode has measured of the store."""
 
+from collections import deque
+
 from groundwork.core.backlog import Work
 
 # The newest part of a lane is always in objects of its own, and no flush makes fewer of them.
@@ -9,6 +11,7 @@ READ_MS = 0.3  # of processor time
 ENTRY_MS = 0.003  # benchmarks/replay.py prints it
 LEARNS = 0.3  # how much the newest measurement counts
 MEASURABLE_MS = 5.0  # a faster read says more of this moment than of the store
+REQUESTS_KEPT = 60
 
 
 class ReplayPace:
@@ -17,9 +20,16 @@ class ReplayPace:
     def __init__(self) -> None:
         self.request_ms = 20.0  # until measured
         self.bytes_per_ms = 200_000.0
+        self._requests_ms = deque[float](maxlen=REQUESTS_KEPT)
+
+    @property
+    def distance_ms(self) -> float:
+        """The quickest of the last requests. A busy processor makes the others slow."""
+        return min(self._requests_ms, default=0.0)
 
     def asked(self, took_ms: float) -> None:
         """A request for next to nothing took so long."""
+        self._requests_ms.append(took_ms)
         self.request_ms += LEARNS * (took_ms - self.request_ms)
 
     def fetched(self, size: int, took_ms: float) -> None:

@@ -26,7 +26,9 @@ class EngineConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     opens_parallel_max: int = 0
     # Regions that this datanode takes over at once in planned moves. More make a drain quicker, and its pauses longer.
     handovers_parallel_max: int = 16
-    flushes_parallel_max: int = 2  # flushes and merges at once, and as many retries; merges leave one of several free
+    # Flushes and merges at once, and as many retries; merges leave one of several free. Where the store is far away,
+    # up to 16 small flushes that somebody waits for go on beside them.
+    flushes_parallel_max: int = 2
     files_max: int = 8  # files of like size that a region may have before they are merged
     file_bytes_max: int = 128 << 20  # merges make files of up to about this size
     delete_grace_ms: float = 60_000  # how long a merged file is kept: a scan elsewhere may still read it

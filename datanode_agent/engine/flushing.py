@@ -13,10 +13,10 @@ from itertools import count
 from typing import Any, TypeVar
 
 import msgspec
-import pyarrow as pa
 import structlog
 
 from datanode_agent.core import compaction
+from datanode_agent.core.flush_policy import may_hurry
 from datanode_agent.core.reclaiming import Merge, next_step
 from datanode_agent.core.region_state import RegionState
 from datanode_agent.engine.context import Context
@@ -25,7 +25,7 @@ from datanode_agent.engine.memtable import Frozen, stack
 from datanode_agent.engine.new_files import SPARSE_LEVEL, Target, TooWide, carry_out
 from datanode_agent.engine.old_files import OldFiles
 from datanode_agent.engine.region import OWNS, Region
-from datanode_agent.engine.slots import Slot
+from datanode_agent.engine.slots import Slot, SmallFlushes
 from groundwork.core.errors import AlreadyExists, Damaged, MetasrvError, NotFound, StoreUnavailable
 from groundwork.core.manifest import Manifest, Sst, StayKey, compacted, flushed
 from groundwork.core.table import TIME_MAX, TIME_UNITS_NS, Table
@@ -34,6 +34,7 @@ from groundwork.runtime.retry import while_unavailable
 
 log = structlog.get_logger()
 T = TypeVar("T")
+Files = Sequence[tuple[bytes | memoryview, Sst]]
 FILE_MS_MAX = 60_000.0  # a file that the store does not take, or give, for so long makes room for other regions
 REFUSALS_MAX = 5  # of a file, which takes most of a second: then a first attempt goes on without its slot
 ASIDE_SHARE = 4  # the files of such flushes take no more than this part of the memory budget
@@ -61,6 +62,7 @@ class Flusher:
         self._merges = asyncio.Semaphore(max(1, context.config.flushes_parallel_max - 1))  # they leave flushes a slot
         self._retries = asyncio.Semaphore(context.config.flushes_parallel_max)  # for regions whose last flush failed
         self._aside_bytes = 0  # of files that are put without a slot
+        self._small = SmallFlushes(context.pace)
         self._running: set[asyncio.Task[Any]] = set()
         # Work that has not begun yet does for all who ask meanwhile. Else each retry of a caller would leave a task.
         self._next_flush: dict[Region, asyncio.Task[bool]] = {}
@@ -136,7 +138,11 @@ class Flusher:
             region.flush_began_ms = min(region.flush_began_ms, began_ms)
             epoch, manifest, table = region.epoch, region.manifest, region.table
             try:
-                added = await self._write(region, frozen, table, epoch, first)
+                made = await self._write(region, frozen, table, epoch)
+                if first is not None and may_hurry(reason, manifest.ssts, self._context.config.files_max):
+                    first.trade(self._small, sum(sst.bytes for _, sst in made))
+                added = await self._create(region, made, first)
+                del made
                 following = flushed(manifest, epoch, self._context.unique(), added, frozen.covered, table)
                 with slot.waiting_for_manifest():
                     written = await self._commit(region, manifest, following)
@@ -172,15 +178,14 @@ class Flusher:
                 region.stand_on(written)
                 region.report_covered()
 
-    async def _write(
-        self, region: Region, frozen: Frozen, table: Table, epoch: int, slot: Slot | None
-    ) -> tuple[Sst, ...]:
+    async def _write(self, region: Region, frozen: Frozen, table: Table, epoch: int) -> Files:
+        """The files of these rows, in memory. There are none where no row is left."""
         if not frozen.parts:
-            return ()
+            return []
         assert region.manifest is not None
         parts = list(frozen.parts)
         target = self._target(region.region_id, table, epoch, 0, oldest=not region.manifest.ssts)
-        return await self._create(region, target, lambda: stack(parts, table.schema), slot)
+        return await self._context.workers.run(lambda: target.write(stack(parts, table.schema)))
 
     def _target(self, region_id: int, table: Table, epoch: int, level: int, oldest: bool) -> Target:
         name, expires_below = self._context.unique(), self._context.expires_below(table)
@@ -219,18 +224,16 @@ class Flusher:
                 region.stand_on(written)
                 log.info("schema_widened", region_id=region.region_id, schema_version=written.schema.version)
 
-    async def _create(
-        self, region: Region, target: Target, rows: Callable[[], pa.Table], slot: Slot | None
-    ) -> tuple[Sst, ...]:
-        """The SSTs of these rows, once they are in the store; none where no row is left.
+    async def _create(self, region: Region, made: Files, slot: Slot | None) -> tuple[Sst, ...]:
+        """The SSTs of a flush, once they are in the store.
 
         It gives the `slot` back where the store refuses them. Else each such region held up all others for a minute.
         """
-        made, aside = await self._context.workers.run(lambda: target.write(rows())), 0
+        size, aside = sum(sst.bytes for _, sst in made), 0
 
         def give_way() -> None:
             nonlocal aside
-            size, room = sum(sst.bytes for _, sst in made), self._context.config.memory_budget_bytes // ASIDE_SHARE
+            room = self._context.config.memory_budget_bytes // ASIDE_SHARE
             if slot is not None and not aside and self._aside_bytes + size <= room:
                 aside, self._aside_bytes = size, self._aside_bytes + size
                 slot.give_back()
@@ -241,7 +244,7 @@ class Flusher:
             self._aside_bytes -= aside
 
     async def _put_all(
-        self, region: Region, made: Sequence[tuple[bytes | memoryview, Sst]], refused: Callable[[], None] = lambda: None
+        self, region: Region, made: Files, refused: Callable[[], None] = lambda: None
     ) -> tuple[Sst, ...]:
         try:
             puts = (self._put(stats.key, body, refused) for body, stats in made)

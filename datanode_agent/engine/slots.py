@@ -5,11 +5,29 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from typing import Self, TypeVar
 
+from datanode_agent.core.replay_pace import ReplayPace
 from groundwork.core.errors import StoreUnavailable
 from groundwork.core.ports import Clock
 
 T = TypeVar("T")
 MANIFEST_MS_MAX = 5_000.0
+# Small files may travel in the log of the stores, where writes of rows wait behind them.
+SMALL_BYTES_MAX, SMALL_FLUSHES_MAX = 512 << 10, 16
+# For each so much distance to the store, the processor has time for one more flush. Further ones only hold up writes.
+DISTANCE_MS = 2.0
+
+
+class SmallFlushes:
+    """The flushes that go on without a slot. Their files are made, and they only wait for the store."""
+
+    def __init__(self, pace: ReplayPace) -> None:
+        self._pace = pace
+        self.sizes: list[int] = []
+
+    def have_room(self, size: int) -> bool:
+        """For one more, whose files have so many bytes."""
+        places = min(SMALL_FLUSHES_MAX, self._pace.distance_ms // DISTANCE_MS)
+        return len(self.sizes) < places and sum(self.sizes) + size <= SMALL_BYTES_MAX
 
 
 class Slot:
@@ -18,6 +36,7 @@ class Slot:
     def __init__(self, clock: Clock, *limits: asyncio.Semaphore) -> None:
         self._clock, self._limits = clock, limits
         self._held: list[asyncio.Semaphore] = []
+        self._small: tuple[SmallFlushes, int] | None = None
 
     def __enter__(self) -> Self:
         return self
@@ -54,7 +73,17 @@ class Slot:
         finally:
             timer.cancel()
 
+    def trade(self, small: SmallFlushes, size: int) -> None:
+        """Give it back for a place among these, if they have room."""
+        if small.have_room(size):
+            self.give_back()
+            small.sizes.append(size)
+            self._small = small, size
+
     def give_back(self) -> None:
-        """Unless it is not held."""
+        """Whatever it holds."""
+        if self._small is not None:
+            (small, size), self._small = self._small, None
+            small.sizes.remove(size)
         while self._held:
             self._held.pop().release()

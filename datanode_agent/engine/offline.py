@@ -7,6 +7,7 @@ what is read of a region, so that there is never a hole in it.
 
 import hashlib
 from collections.abc import AsyncGenerator, Mapping, Sequence
+from operator import itemgetter
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -58,9 +59,9 @@ async def read_offline(
 class _Pass:
     """What was read of one lane, for some regions."""
 
-    def __init__(self, starts: Mapping[int, int]) -> None:
-        self.demux = Demux(starts, copies=True)
-        self.reached = self.demux.start
+    def __init__(self, start: int) -> None:
+        self.demux = Demux({})
+        self.reached = start
         self.trimmed = ""  # why it could not be read to its end
 
 
@@ -87,16 +88,22 @@ class _Group:
     async def read(self) -> None:
         """All lanes, one after the other. One old manifest must not stop the regions that begin behind a trim."""
         for lane, starts in self._starts.items():
-            left = starts
-            while left:
-                one = await self._read(lane, left)
-                left = {region: start for region, start in starts.items() if one.trimmed and start > one.reached}
+            one = None
+            for region, start in sorted(starts.items(), key=itemgetter(1)):
+                if region in starts:  # else it has made room
+                    if one is None or (one.trimmed and start > one.reached):
+                        one = await self._read(lane, start)
+                    self._passes[lane, region] = one
 
-    async def _read(self, lane: Lane, starts: Mapping[int, int]) -> _Pass:
-        one = _Pass(starts)
-        self._passes |= {(lane, region): one for region in starts}
+    async def _read(self, lane: Lane, start: int) -> _Pass:
+        """For the regions that begin there or later."""
+        one = _Pass(start)
         try:
-            async for chunk in self._logs.read(lane, one.reached, self._until[lane]):
+            async for chunk in self._logs.read(lane, start, self._until[lane]):
+                if not one.demux.chunks:  # not before: where a lane is gone, each region has a pass that finds nothing
+                    starts = {region: at for region, at in self._starts[lane].items() if at >= start}
+                    one.demux = Demux(starts, copies=True)
+                    self._passes |= {(lane, region): one for region in starts}
                 held_bytes = one.demux.held_bytes
                 one.demux.feed(chunk)
                 one.reached = chunk.position + 1

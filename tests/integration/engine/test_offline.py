@@ -3,11 +3,13 @@
 import asyncio
 import sys
 import threading
+import tracemalloc
 from collections.abc import Sequence
 from contextlib import closing
 from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
 from datanode_agent.engine import offline
 from datanode_agent.engine.memtable import Replayed
@@ -15,7 +17,7 @@ from datanode_agent.engine.offline import as_flushed, read_offline, sum_up
 from datanode_agent.engine.snapshots import in_files
 from groundwork.core.entry import Entry, EntryKind
 from groundwork.core.errors import StoreUnavailable
-from groundwork.core.ids import region_id
+from groundwork.core.ids import Lane, region_id
 from groundwork.core.manifest import Manifest
 from groundwork.objects.manifests import newest_manifest
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
@@ -163,6 +165,25 @@ async def test_an_old_manifest_costs_no_pass_for_each_other_region(bucket: Bucke
     found = [region async for region in read_offline(a.logs, [*filter(None, manifests)])]
     assert [(one.manifest.region, len(one.rows)) for one in found] == [(R, 0), *((region, 1) for region in others)]
     assert 0 < max(map(gets.count, gets)) < len(others) / 2
+    await a.kill()
+
+
+async def test_a_lane_that_is_gone_costs_little_for_each_region(bucket: Bucket) -> None:
+    """As where the log is in Kafka. Each pass found nothing, and kept a record of every region that begins later."""
+    a, regions = await Node(bucket, "a", 1).start(), 200
+    await a.open(5, R)
+    manifest = await newest_manifest(a.store, R)
+    assert manifest is not None
+    stays = [replace(manifest.stays[0], lane=Lane("b", 1, 0), covered=1_000 + n) for n in range(regions)]
+    manifests = [replace(manifest, region=region_id(TABLE, n), stays=(stay,)) for n, stay in enumerate(stays)]
+    tracemalloc.start()
+    try:
+        found = [one async for one in read_offline(LanesHere(a.store, a.clock, InlineWorkers()), manifests)]
+        _, most_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert ["is not in the object store" in one.lacks for one in found] == [True] * regions
+    assert most_bytes < 8_000 * regions
     await a.kill()
 
 

@@ -211,13 +211,12 @@ class Ingest:
                     return None
                 table = now  # else only one of many requests that each bring a field would get through in a round
             added = () if table is None else new_columns(rows, table.schema.columns)
-            async with self._turn(intake):
-                not_widened = await self._widen(name, added, intake) if added else ""
-                if not_widened is None:
-                    return None
-                # It may have been changed or dropped meanwhile. The leader answers with it as it is, or makes it.
-                if not_made := await self._create(rows, intake):
-                    return _NoPlace(name, not_made)
+            not_widened = await self._widen(name, added, intake) if added else ""
+            if not_widened is None:
+                return None
+            # It may have been changed or dropped meanwhile. The leader answers with the table as it is, or makes it.
+            if not_made := await self._create(rows, intake):
+                return _NoPlace(name, not_made)
             found = self._routes.table(name, database)
             if found is not None and (table is None or found.table_id != table.table_id):
                 log.info("table_created", table=name, columns=len(found.schema.columns))
@@ -241,7 +240,10 @@ class Ingest:
     async def _widen(self, name: str, added: Sequence[Column], intake: Intake) -> str | None:
         """None where it is done. Else why metasrv refuses it; "" where the table is gone."""
         try:
-            await self._routes.widen_table(name, added, database=intake.database, deadline_ms=self._left_ms(intake))
+            await self._routes.widen_table(
+                name, added, database=intake.database, deadline_ms=self._left_ms(intake),
+                turn=lambda: self._turn(intake),
+            )  # fmt: skip
         except (BadInput, Refused) as error:
             return _refusal(error)
         log.info("table_widened", table=name, columns=[c.name for c in added])
@@ -258,12 +260,14 @@ class Ingest:
                 database=intake.database,
                 merge_mode="last_non_null",
                 deadline_ms=self._left_ms(intake),
+                turn=lambda: self._turn(intake),
             )
         except (BadInput, Refused) as error:
             if not (isinstance(error, Refused) and error.kind == "no_database"):
                 return _refusal(error)
             name = new_database(intake.database)
-            await self._routes.create_database(name, if_not_exists=True, deadline_ms=self._left_ms(intake))
+            async with self._turn(intake):
+                await self._routes.create_database(name, if_not_exists=True, deadline_ms=self._left_ms(intake))
         return ""
 
     def _left_ms(self, intake: Intake) -> float:

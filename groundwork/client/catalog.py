@@ -6,9 +6,10 @@ call returns, however far behind the watched replica is.
 
 import uuid
 from collections.abc import Sequence
+from contextlib import nullcontext
 from contextvars import ContextVar
 
-from groundwork.client.replica_calls import DEADLINE_MS, ReplicaCalls
+from groundwork.client.replica_calls import DEADLINE_MS, ReplicaCalls, Turn
 from groundwork.core.database import View
 from groundwork.core.ranges import Ranges
 from groundwork.core.route_cache import RouteCache
@@ -48,6 +49,7 @@ class CatalogClient:
         comment: str = "",
         deadline_ms: float = DEADLINE_MS,
         request_id: str = "",
+        turn: Turn = nullcontext,
     ) -> Table:
         """Create a table. Its regions may still be opening; requests to them wait at their owners.
 
@@ -72,6 +74,7 @@ class CatalogClient:
             lambda channel: catalog_pb2_grpc.CatalogStub(channel).CreateTable,
             request,
             deadline_ms,
+            turn=turn,
         )
         return self._take(reply)
 
@@ -83,6 +86,7 @@ class CatalogClient:
         database: str = DATABASE,
         deadline_ms: float = DEADLINE_MS,
         request_id: str = "",
+        turn: Turn = nullcontext,
     ) -> Table:
         """Append fields and tags; those there already with the same type are fine. Raises as create_table does."""
         request = catalog_pb2.WidenTableRequest(
@@ -96,6 +100,7 @@ class CatalogClient:
             lambda channel: catalog_pb2_grpc.CatalogStub(channel).WidenTable,
             request,
             deadline_ms,
+            turn=turn,
         )
         return self._take(reply)
 

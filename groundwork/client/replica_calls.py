@@ -10,6 +10,7 @@ import asyncio
 import math
 import uuid
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence, Sized
+from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any, TypeVar
 
 import grpc
@@ -42,6 +43,7 @@ KNOWS_NO_LEADER = str(NotLeader(None))
 # Which method of which stub, given a channel: lambda channel: CatalogStub(channel).CreateTable
 DEADLINE_MS = 10_000
 Method = Callable[[grpc.aio.Channel], Callable[..., Awaitable[R]]]
+Turn = Callable[[], AbstractAsyncContextManager[None]]  # of a caller who limits how many of his calls are under way
 
 
 def are_enough(strangers: Sized, addresses: Sized) -> bool:
@@ -83,19 +85,24 @@ class ReplicaCalls:
             self._channels[address] = plain_calls(address, self._tls)
         return self._channels[address]
 
-    async def call(self, method: Method[R], request: Any, deadline_ms: float | None, *, hedged: bool = True) -> R:
+    async def call(
+        self, method: Method[R], request: Any, deadline_ms: float | None, *, hedged: bool = True,
+        turn: Turn = nullcontext,
+    ) -> R:  # fmt: skip
         """Call until a replica answers; without a deadline for ever.
 
         Raises BadInput, Refused and ForeignCluster as metasrv does, Unknown at the deadline.
 
         A replica that is silent for HEDGE_MS, stopped or overloaded, holds no call: the next is asked beside it. Not
         `hedged`, for what should not run twice at once: then the next is asked when that one has failed.
+        Each try waits for a `turn`. A pause holds none, since what metasrv puts off may stay so for long.
         """
         until = math.inf if deadline_ms is None else self.clock.now_ms() + deadline_ms
         pause_ms, why = float(RETRY_MS_MIN), ""
         while True:
             try:
-                reply = await self._ask_all(method, request, until, hedged)
+                async with turn():
+                    reply = await self._ask_all(method, request, until, hedged)
             except _NoneAnswered as error:
                 raise_if_cancelled()
                 name = request.DESCRIPTOR.name.removesuffix("Request")

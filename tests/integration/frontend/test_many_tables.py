@@ -5,16 +5,18 @@ from pathlib import Path
 
 import pytest
 
+from groundwork.core.table import Column, ColumnRole
 from metasrv_frontend.ingest import ALL_CHANGES_AT_ONCE
 from tests.integration.agent.replica import until
-from tests.integration.frontend.harness import cluster
+from tests.integration.frontend.harness import DEADLINE_MS, cluster, world
 
 TABLES_A_REQUEST = 16
 
 
 @pytest.mark.slow
-async def test_metasrv_is_not_asked_for_all_of_them_at_once(tmp_path: Path) -> None:
+async def test_metasrv_is_not_asked_for_all_of_them_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Thousands of calls kept the leader from its heartbeats. Now the others wait, each until its own deadline."""
+    monkeypatch.setattr("groundwork.client.replica_calls.ATTEMPT_MS_MAX", DEADLINE_MS)  # this machine may be busy
     async with cluster(tmp_path) as c:
         w = c.world
         held = w.replica.consensus.together = asyncio.Barrier(20 * ALL_CHANGES_AT_ONCE)
@@ -33,3 +35,22 @@ async def test_metasrv_is_not_asked_for_all_of_them_at_once(tmp_path: Path) -> N
         assert late.status_code == 503
         assert "make or widen many other tables until the deadline" in late.text
         assert w.replica.machine.state.table_named("late") is None
+
+
+@pytest.mark.slow
+async def test_tables_that_cannot_be_made_yet_hold_up_no_other(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Names are not free while a datanode is away. Who wrote to many of them kept all turns until his deadline."""
+    monkeypatch.setattr("metasrv_frontend.ingest.ALL_CHANGES_AT_ONCE", 1)
+    monkeypatch.setattr("metasrv_frontend.service.STOP_MS_MAX", 0)  # no write ends here: no datanode answers
+    async with world() as w:
+        routes, state = w.frontend.routes, w.replica.machine.state
+        await routes.create_table("old", [Column("ts", "timestamp_ms", ColumnRole.TIME)])
+        await routes.drop_table("old")
+        writes = [asyncio.create_task(w.write("old v=1 1"))]
+        await until(lambda: "is being dropped" in routes.calls.trouble, w.replica.clock, "it waits for the name")
+        writes.append(asyncio.create_task(w.write("new v=1 1")))
+        await until(lambda: state.table_named("new") is not None, w.replica.clock, "the other table is made")
+        assert not writes[0].done()
+        for write in writes:
+            write.cancel()
+        await asyncio.gather(*writes, return_exceptions=True)

@@ -236,10 +236,11 @@ class QueryApi:
             some = tags[start : start + step]
             parts = (_values_sql(place, table, tag, where) for place, (table, tag) in enumerate(some))
             found = await self._rows(f"{' UNION ALL '.join(parts)} ORDER BY 1, 2", asker)
-            for row in found.to_pylist():
-                table, tag = some[row["place"]]
-                if row["found"]:
-                    rows.setdefault(table.name, []).append([tag.name, row["found"]])
+            for place, value in zip(*found.to_pydict().values(), strict=True):
+                table, tag = some[place]
+                kept = rows.setdefault(table.name, [])
+                if value and len(kept) != shown.stop:  # the values of all tables may not fit into memory
+                    kept.append([tag.name, value])
         return [_listing(name, ["key", "value"], values[shown]) for name, values in rows.items() if values[shown]]
 
     async def _rows(self, sql: str, asker: Asker) -> pa.Table:

@@ -313,3 +313,5 @@ async def test_tag_values_of_many_tables(tmp_path: Path) -> None:
             assert [(one["name"], one["values"]) for one in found] == expected
             assert len({scan.question for scan in scans}) == queries
             assert all(scan.fragment for scan in scans)
+        found = await ask(w, "SHOW TAG VALUES WITH KEY IN (host, dc) LIMIT 1 OFFSET 2")
+        assert [(one["name"], one["values"]) for one in found] == [("n", [["dc", "x"]])]

@@ -220,7 +220,7 @@ def _links_of_leader(status: admin_pb2.StatusReply) -> Iterator[Finding]:
     cuts = [(one.cut_from, one) for one in status.replicas if _is_cut_off(one)]
     for leader in (r for r in status.replicas if r.leader and r.up_s > STARTED_S):
         cuts += [(one.node_id, leader) for one in status.replicas if leader.node_id in one.unreached]
-    means = "" if status.in_etcd else ": no third replica may be lost meanwhile"
+    means = "" if status.in_etcd else ": the two need each other once other replicas are lost"
     for name, other in cuts:
         yield Finding(
             f"{name} does not reach {other.node_id}, although both run{means}",

@@ -6,7 +6,6 @@ Metasrv being away ends nothing: the lease runs out, requests are refused, memta
 """
 
 import asyncio
-import contextlib
 import math
 
 import structlog
@@ -16,6 +15,7 @@ from datanode_agent.agent.incarnation import CurrentLease, Incarnation
 from datanode_agent.agent.metasrv_link import MetasrvLink
 from datanode_agent.callers import Callers
 from datanode_agent.config import DatanodeConfig
+from datanode_agent.core.region_state import RegionState
 from datanode_agent.engine.engine import Engine
 from datanode_agent.environment import Environment, of_this_machine
 from datanode_agent.logs import check_same_log, open_logs
@@ -379,22 +379,21 @@ class Agent:
     async def _drain(self, incarnation: int) -> None:
         """Have all regions moved away, within the deadline; what is left is flushed."""
         until_ms = self._clock.now_ms() + self._config.stop_deadline_ms
-        before = len(self._engine.regions())
+        before = self._engine.regions()
         try:
             plan = await self._link.drain(incarnation, self._around.random_id(), RELEASE_MS)
         except MetasrvError as error:
             log.warning("not_drained", why=str(error))
             return
-        log.info("draining", regions=before, moves=len(plan.steps), plan=plan.summary)
-        moving = {step.region_id for step in plan.steps}
+        log.info("draining", regions=len(before), moves=len(plan.steps), plan=plan.summary)
+        owned = {region.region_id for region in before if region.state != RegionState.PREPARING}
+        staying = owned - {step.region_id for step in plan.steps}  # what is on its way here has to leave again, too
         ask_ms, alone = self._clock.now_ms() + DRAIN_ASK_MS, 0
         while not self._hurry.is_set() and self._clock.now_ms() < until_ms and alone < ALONE_ANSWERS:
-            if self._is_long_without_lease() or not moving & {region.region_id for region in self._engine.regions()}:
+            if self._is_long_without_lease() or staying >= {region.region_id for region in self._engine.regions()}:
                 break
             if self._clock.now_ms() > ask_ms:  # the others may be stopping, too
-                alone = alone + 1 if await self._link.is_the_last(DRAIN_ASK_MS) else 0
+                alone = alone + 1 if await self._link.none_can_leave(DRAIN_ASK_MS) else 0
                 ask_ms = self._clock.now_ms() + DRAIN_ASK_MS
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(DRAIN_LOOK_MS / 1000):
-                    await self._hurry.wait()
+            await self._clock.sleep(DRAIN_LOOK_MS)
         log.info("drained", regions_left=len(self._engine.regions()))

@@ -80,14 +80,14 @@ class MetasrvLink:
         done = await ask(request_id=request_id)
         return done if done.steps else await ask(dry_run=True)  # the answer to a repeat has none
 
-    async def is_the_last(self, deadline_ms: float) -> bool:
-        """Whether metasrv says that no other datanode can have the regions of this one."""
+    async def none_can_leave(self, deadline_ms: float) -> bool:
+        """Whether metasrv says that no region of this datanode can leave: nobody has room, or a pause holds them."""
         me = self.calls.sender.node_id
         try:
-            await self.calls.operate("drain", {"node_id": me}, me, deadline_ms, dry_run=True)
+            plan = await self.calls.operate("drain", {"node_id": me}, me, deadline_ms, dry_run=True)
         except MetasrvError as error:
             return isinstance(error, BadInput)
-        return False
+        return not plan.steps
 
     async def report(self, incarnation: int, reports: list[Report]) -> nodes_pb2.ReportReply:
         """Deliver one batch, however long no replica answers. Raises Refused, ForeignCluster, BadInput."""

@@ -84,3 +84,34 @@ async def test_datanodes_that_stop_together_do_not_wait_for_each_other(stage: St
         assert host.process is not None
         host.process.call(host.agent.stop)
     await stage.until(lambda: not any(host.up for host in stage.datanodes), 10.0, "all have ended")
+
+
+async def _stops_while_regions_arrive(stage: Stage, *, paused: bool) -> None:
+    """dn-2 is told to stop when it is about to take over all regions of dn-1."""
+    host, admin = stage.node("dn-2"), stage.operators.admin
+    host.agent._config = replace(host.agent._config, stop_deadline_ms=60_000)
+    host.faults.latency_ms = (20.0, 40.0)  # so that it tails for a while
+    await stage.asks(admin.migrate([*stage.regions_on(stage.node("dn-1"))], host.name, request_id="to-it"))
+    if paused:
+        await stage.asks(admin.pause("node/dn-2", 10_000, "maintenance", request_id="pause"))
+    await stage.hears("region_prepared", MOVED_S)
+    stage.befalls("stop", host, silent_s=70)
+    assert host.process is not None
+    host.process.call(host.agent.stop)
+    await stage.until(lambda: not host.up, 2 * MOVED_S, "it has ended")
+
+
+@pytest.mark.slow
+@told(datanodes=3, regions=12)
+async def test_a_datanode_that_stops_hands_on_the_regions_that_were_on_their_way_to_it(stage: Stage) -> None:
+    """It waited only for those that it had when it was told to stop. The others were failed over."""
+    await _stops_while_regions_arrive(stage, paused=False)
+    assert [event.sentence for event in stage.events("failover") if int(event.fields["moved"])] == []
+
+
+@pytest.mark.slow
+@told(datanodes=3, regions=12)
+async def test_a_datanode_that_stops_does_not_wait_long_for_regions_that_a_pause_holds(stage: Stage) -> None:
+    """A pause lets them arrive, and lets none leave."""
+    await _stops_while_regions_arrive(stage, paused=True)
+    assert stage.regions_on(stage.node("dn-2"))

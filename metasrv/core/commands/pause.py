@@ -9,7 +9,7 @@ from groundwork.core.errors import BadInput, Refused
 from groundwork.core.ids import Locality, Name, Text
 from metasrv.core.commands.command import Caller, Command, Plan, Request, operation
 from metasrv.core.inventory import Inventory
-from metasrv.core.replicated.audit import listed
+from metasrv.core.replicated.audit import listed, regions_said
 from metasrv.core.replicated.records import PauseRecord
 from metasrv.core.replicated.state import ClusterState
 from metasrv.core.replicated.transaction import CommandRefused, Transaction
@@ -44,6 +44,8 @@ class PauseRequest(Request, frozen=True):
         if not 0 < self.for_ms <= PAUSE_MS_MAX:
             raise BadInput("for", f"{self.for_ms:,} ms is not from 1 ms to a week: a pause must end")
         sentence = f"No rebalancing, and no failover or drain within {scope}, for {self.for_ms / 1000:.0f} s."
+        if state.migrations:
+            sentence += f" What is on the move still arrives: {regions_said(len(state.migrations))}."
         old = state.pauses.get(scope)
         if old and old.expires_wall_ms > by.wall_ms:
             whose = f"{old.who or 'somebody'} ({old.reason or 'no reason given'})"

@@ -375,15 +375,17 @@ def test_a_datanode_that_stalls_is_not_said_to_have_its_share() -> None:
     assert not world.plan(c.RebalanceRequest()).steps, "nobody waits for one that is unwell, which may take days"
 
 
-def test_who_ends_a_drain_is_told_of_the_regions_that_leave_all_the_same() -> None:
+def test_who_ends_or_pauses_a_drain_is_told_of_the_regions_that_leave_all_the_same() -> None:
     """He read that the drain ends, and a moment later the datanode was empty."""
     world = _three_nodes("cpu")
     _drain(world, "dn-1")
     ends = c.CancelRequest(world.machine.state.drains["dn-1"].procedure_id), c.DrainRequest("dn-1", undo=True)
-    assert not any("on the way" in world.plan(end).sentence for end in ends)
+    pause = c.PauseRequest("node/dn-1", 60_000)
+    assert not any("What is on the" in world.plan(end).sentence for end in (*ends, pause))
     while not world.machine.state.migrations:
         world.run(10)
     assert all("What is on the way still leaves it: 2 regions." in world.plan(end).sentence for end in ends)
+    assert "What is on the move still arrives: 2 regions." in world.plan(pause).sentence
     world.propose(c.Undrain(node_id="dn-1"))
     world.run(1_000)
     assert _left(world, "dn-1") == 0

@@ -155,6 +155,7 @@ class Checks:
             service.consensus.leadership().is_leader
             and service.book.may_judge(now_ms, state.config, replicas)
             and not (state.drains or state.migrations)
+            and "transfer" not in world.operators.asking  # it may wait for a leader, and then brings an election
             and not any(h.disk.hangs for h in world.metasrvs)  # a sync that has begun to hang outlasts the healing
             and all(h.up and h.name in state.nodes for h in world.datanodes)
             and all(state.nodes[h.name].status is NodeStatus.UP for h in world.datanodes)

@@ -30,6 +30,7 @@ class Operators:
         self._world = world
         self._chance = random.Random(f"{world.seed}/operators")
         self._helping: set[str] = set()
+        self.asking: list[str] = []  # what has no answer yet
 
     def start(self) -> None:
         """Begin."""
@@ -43,10 +44,13 @@ class Operators:
         self._process.spawn(self._asked(what, asked))
 
     async def _asked(self, what: str, asked: Awaitable[object]) -> None:
+        self.asking.append(what)
         try:
             await asked
         except MetasrvError as error:
             self._world.trace.note("operator", f"{what}_refused", why=error)
+        finally:
+            self.asking.remove(what)
 
     def spawn(self, work: Coroutine[Any, Any, T]) -> "asyncio.Task[T]":
         """Let an operator do something."""

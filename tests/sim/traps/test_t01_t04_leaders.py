@@ -6,7 +6,7 @@ import pytest
 
 from metasrv.core.commands import Note
 from metasrv.core.replicated.records import NodeStatus
-from tests.sim.traps.stage import BEAT_S, DRIFT, ELECTION_S, HAND_OFF_S, LEASE_S, TICK_S, Stage
+from tests.sim.traps.stage import ALL_WELL_S, BEAT_S, DRIFT, ELECTION_S, HAND_OFF_S, LEASE_S, TICK_S, Stage
 from tests.sim.traps.told import told
 
 # P5: two elections (a vote may be split) and the two beats until a leader may judge that one replica did not report to.
@@ -117,3 +117,13 @@ async def test_t04_an_old_leader_wakes_and_acts(stage: Stage) -> None:
     await stage.until(lambda: stage.status(victim) is NodeStatus.UP, LEASE_S, "the datanode registers again")
     assert stage.events("late") == []
     assert all(len(who) == 1 for who in stage.leaders_named().values())
+
+
+@told(datanodes=2)
+async def test_not_all_is_well_while_a_change_of_leader_is_asked_for(stage: Stage) -> None:
+    """Else a datanode that dies then is judged by the bound of P3, which has no room for an election."""
+    stage.befalls("transfer", to := stage.followers[0])
+    stage.operators.transfer(to.name)
+    await stage.passes(0)
+    assert not stage.checks.all_well()
+    await stage.until(stage.checks.all_well, ALL_WELL_S, "all is well again")

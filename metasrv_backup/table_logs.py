@@ -23,7 +23,7 @@ Take = Callable[[Logged], Awaitable[None]]
 
 
 class TableLogs:
-    """Of one restore."""
+    """Reads the copied log for the tables of one restore."""
 
     def __init__(self, log: LogsBehind, record: Record) -> None:
         self._log, self._record = log, record
@@ -33,7 +33,7 @@ class TableLogs:
         self._passing = asyncio.Lock()
 
     def expect(self, tables: Iterable[Return]) -> None:
-        """These will ask, in about this order."""
+        """These tables will ask for their log, in about this order."""
         self._coming = {one.table.table_id: one for one in tables}
 
     def forget(self, one: Return) -> None:
@@ -43,7 +43,7 @@ class TableLogs:
             self._ahead.pop(kept.manifest.region, None)
 
     async def behind(self, one: Return) -> Sequence[Manifest]:
-        """Of its regions, those of which the log has more: it may have columns that only the table knew by then."""
+        """The regions of this table that have more rows in the log. They get its schema, which may be newer."""
         if one.table.table_id not in self._behind:
             table = one.table.as_stored()
             manifests = (replace(kept.manifest, table=table) for kept in one.regions if goes_on(kept))
@@ -51,7 +51,7 @@ class TableLogs:
         return self._behind[one.table.table_id]
 
     async def read(self, one: Return, take: Take) -> None:
-        """Give each of these regions to `take`. Raises StoreUnavailable, Damaged."""
+        """Give `take` each region of this table that has a log. Raises StoreUnavailable, Damaged."""
         behind = await self.behind(one)
         async with self._passing:
             asked = [manifest for manifest in behind if manifest.region not in self._ahead]
@@ -63,7 +63,7 @@ class TableLogs:
             await take(logged)
 
     def _after(self, one: Return) -> list[Return]:
-        """An earlier table may copy its files for hours, and would keep what was read for it for so long."""
+        """Only the later tables. An earlier one may copy files for hours, while its log would wait in memory."""
         return list(dropwhile(lambda other: other is not one, self._coming.values()))[1:]
 
     async def _pass(self, asked: Sequence[Manifest], later: Sequence[Return], take: Take) -> None:

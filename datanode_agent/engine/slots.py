@@ -13,7 +13,7 @@ T = TypeVar("T")
 MANIFEST_MS_MAX = 5_000.0
 # Small files may travel in the log of the stores, where writes of rows wait behind them.
 SMALL_BYTES_MAX, SMALL_FLUSHES_MAX = 512 << 10, 16
-# For each so much distance to the store, the processor has time for one more flush. Further ones only hold up writes.
+# One more flush may run for each 2 ms that the store takes to answer. More than that would only hold up writes.
 DISTANCE_MS = 2.0
 
 

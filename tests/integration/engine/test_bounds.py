@@ -11,7 +11,7 @@ from datanode_agent.engine.config import OPENS_IN_A_BUCKET
 from datanode_agent.engine.departed import KNOWN_MAX, Departed
 from datanode_agent.engine.orders import COLLECTOR_REST_MS, MANY_ORDERS
 from datanode_agent.engine.scanning import GETS_MAX
-from datanode_agent.engine.slots import SMALL_FLUSHES_MAX
+from datanode_agent.engine.slots import DISTANCE_MS
 from groundwork.core.entry import ENTRY_BYTES_MAX
 from groundwork.core.ids import region_id
 from groundwork.core.orders import OrderKind
@@ -48,13 +48,12 @@ async def test_the_store_is_asked_for_few_things_at_once(bucket: Bucket) -> None
     a.store.faults.latency_ms = (5, 5)
     a.tell(*(order(OrderKind.OPEN, 10, r) for r in REGIONS), regions=len(REGIONS))
     await a.until(lambda: all(a.state(r) == "serving" for r in REGIONS))
-    assert gate.most["list manifest"] <= config.opens_parallel_max
-    assert gate.most["create manifest"] <= config.opens_parallel_max
     await asyncio.gather(*(a.put(10, [("h", 1, 1.0)], r) for r in REGIONS))
     await a.engine.flush([])
     await asyncio.gather(*(a.rows(10, r) for r in REGIONS))
-    for kind in ("create sst", "create manifest", "list manifest"):
-        assert gate.most[kind] <= config.flushes_parallel_max + SMALL_FLUSHES_MAX
+    assert gate.most["list manifest"] <= config.opens_parallel_max
+    assert gate.most["create manifest"] <= config.opens_parallel_max
+    assert gate.most["create sst"] <= config.flushes_parallel_max + sum(a.store.faults.latency_ms) // DISTANCE_MS
     assert gate.most["get sst"] <= GETS_MAX
     await a.kill()
 

@@ -18,6 +18,7 @@ from groundwork.protos.metasrv.v1 import nodes_pb2, nodes_pb2_grpc, types_pb2
 from groundwork.runtime.handles import open_handle, wait_for_end
 
 RELEASE_MS = 5_000.0
+NONE_IN_FORCE = "it was released already, or it last ran before this host started or this folder was copied"
 FOR_THE_DATANODE = (signal.SIGTERM, signal.SIGINT)  # which may take its time; the whole process group gets them
 
 
@@ -58,7 +59,7 @@ async def release(config: DatanodeConfig) -> str:
     try:
         token = folder.incarnation()
         if token is None:
-            return f"{config.node_id} has nothing to release: its last incarnation was released already"
+            return f"{config.node_id} has nothing to release: {NONE_IN_FORCE}"
         try:
             await _tell(config, token, "its service manager, which saw all its processes end")
         except Refused as error:

@@ -2,7 +2,8 @@
 
 `folder.json` holds the random id that proves to metasrv that a new process is the successor of the old one.
 `incarnation.json` holds the registration in force, so that `datanode-agent release` can give it back once every
-process of the unit is gone.
+process of the unit is gone. That says nothing about the processes of another machine, or of another folder. So the
+record names where it was written, and a copy of it releases nobody.
 """
 
 import mmap
@@ -15,12 +16,14 @@ import msgspec
 from groundwork.runtime.folder import VERSION, FolderOwner, LockedFolder
 
 FORMAT = "datanode-folder"
+BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 
 
 class _Registration(msgspec.Struct, frozen=True):
     format: str
     version: int
     incarnation: int
+    place: str = ""  # release 0.5 wrote none
 
 
 class DataFolder(LockedFolder):
@@ -38,17 +41,24 @@ class DataFolder(LockedFolder):
         return self.held.folder_id
 
     def incarnation(self) -> int | None:
-        """The registration that is not released yet, or None."""
+        """The registration that was made in this folder since the machine started, and is not released; or None."""
         held = self.read(self._registration, _Registration)
         if held is None:
             return None
         self.check_format(self._registration, held.format, held.version)
-        return held.incarnation
+        return held.incarnation if held.place in ("", self._place()) else None
+
+    def _place(self) -> str:
+        """The inode tells this folder from a copy beside it. The boot id tells it from a clone of the whole disk."""
+        try:
+            return f"{BOOT_ID.read_text().strip()} {self.path.stat().st_ino}"
+        except OSError:  # where /proc is hidden, a copy cannot be told from its original
+            return ""
 
     def registered(self, incarnation: int) -> None:
         """Remember the registration in force. Raises BadInput where that is only in memory."""
         self._in_force[:] = incarnation.to_bytes(8)
-        self.write(self._registration, _Registration(FORMAT, VERSION, incarnation))
+        self.write(self._registration, _Registration(FORMAT, VERSION, incarnation, self._place()))
 
     def released(self) -> None:
         """Forget it: metasrv knows that it is over."""

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -11,6 +12,8 @@ from pathlib import Path
 import pytest
 
 from datanode_agent.agent.folder import DataFolder
+from datanode_agent.config import load
+from datanode_agent.release import release
 from metasrv.core.replicated.records import NodeStatus
 from tests.integration.agent.harness import CLUSTER_ID, write_config
 from tests.integration.agent.replica import replica
@@ -98,6 +101,23 @@ async def test_p3_a_release_loads_no_datanode_and_ends_no_successor(tmp_path: Pa
         assert nodes["dn-1"].status is NodeStatus.RELEASED
         assert "groundwork.protos.metasrv.v1.nodes_pb2" in loaded
         assert len(loaded) < MODULES_MAX, sorted(loaded)
+
+
+@pytest.mark.parametrize("copied", ["folder", "machine"])
+async def test_a_copy_does_not_release_its_original(
+    tmp_path: Path, copied: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Systemd runs the command after each end of a clone, also where that could not listen, or was stopped."""
+    async with replica() as one:
+        config = load(write_config(tmp_path, [one.address]))
+        _died(tmp_path, await one.register("dn-1"))
+        if copied == "folder":
+            shutil.copytree((tmp_path / "data").rename(tmp_path / "original"), tmp_path / "data")
+        else:
+            (other := tmp_path / "boot_id").write_text("of another machine\n")
+            monkeypatch.setattr("datanode_agent.agent.folder.BOOT_ID", other)
+        assert "has nothing to release" in await release(config)
+        assert one.machine.state.nodes["dn-1"].status is NodeStatus.UP
 
 
 def test_a_folder_that_cannot_be_changed_does_not_spoil_a_stop(tmp_path: Path) -> None:

@@ -83,7 +83,6 @@ class OrderExecutor:
             region = self._regions.get(order.region_id)
             if region is None:
                 if order.kind in (OrderKind.CLOSE, OrderKind.STOP):
-                    self._answer_absent(order)
                     continue
                 region = self._regions[order.region_id] = Region(self._context, order.region_id)
                 if order.kind is OrderKind.OPEN:
@@ -100,19 +99,13 @@ class OrderExecutor:
             named = {order.region_id for order in told.orders}
             for region in [r for i, r in self._regions.items() if i not in named]:
                 region.order = None
-                self._close(region, report=False)
+                self._close(region)
         for region, event in due:
             if event in (Trigger.OPEN, Trigger.RESUME) and region.order is not None:
                 self._opener.announce(region.region_id, region.order)
         for region, event in due:
             self._begin(region, event)
         self.arrived.notify()
-
-    def _answer_absent(self, order: Order) -> None:
-        """CLOSE of what is not here is done."""
-        if order.kind is OrderKind.CLOSE:
-            context = self._context
-            context.report(Closed(context.node_id, context.incarnation, order.region_id, order.epoch))
 
     def look_again(self, region: Region) -> None:
         """A task of the region ended: what does its standing order ask now?"""
@@ -126,7 +119,7 @@ class OrderExecutor:
         order = region.order
         assert order is not None
         if event is Trigger.CLOSE:
-            self._close(region, report=order.kind is OrderKind.CLOSE)
+            self._close(region)
             if order.kind is not OrderKind.CLOSE:
                 self._regions[region.region_id] = region
                 self.look_again(region)
@@ -157,7 +150,8 @@ class OrderExecutor:
         if region.state is RegionState.SERVING:
             self._context.report(Serving(*region.who, region.epoch))
 
-    def _close(self, region: Region, *, report: bool) -> None:
+    def _close(self, region: Region) -> None:
+        """Metasrv is not told: it has given the region to another owner already, and waits for nothing."""
         self._end_task(region)
         order = region.order
         epoch = max(region.epoch, order.epoch if order else 0)
@@ -171,8 +165,6 @@ class OrderExecutor:
         if doomed:
             self._keep(delete_after_grace(self._context, doomed), f"left files {region.region_id}")
         log.info("region_closed", region_id=region.region_id, epoch=region.epoch, was=held)
-        if report:
-            self._context.report(Closed(*region.who, epoch))
 
     def fail(self, region: Region, kind: str, message: str, stay: StayKey | None = None) -> None:
         """The region is out under this epoch: it serves nothing, holds nothing, and says so. `stay` is in its way."""
@@ -378,7 +370,7 @@ class OrderExecutor:
         """Close every region at once and wait for what was cancelled."""
         for region in list(self._regions.values()):
             region.order = None
-            self._close(region, report=False)
+            self._close(region)
         tasks = list(self._tasks)
         for task in tasks:
             task.cancel()

@@ -64,7 +64,7 @@ class RegionFailed(_OfRegion, frozen=True, tag=True):
 
 
 class Closed(_OfRegion, frozen=True, tag=True):
-    """It holds nothing of the region any more. Of a dropped region: its tombstone is committed."""
+    """It holds nothing of this dropped region any more, and its tombstone is committed."""
 
 
 Report = Serving | Prepared | Stopped | Covered | RegionFailed | Closed

@@ -44,8 +44,10 @@ async def test_p4_migration_hands_over_at_the_reported_position(bucket: Bucket) 
     assert refused.outcome == pb.STOPPED
     await b.open(12, ends=[(a.lane, stay_epoch, position)])
     print(f"writes refused for {b.clock.now_ms() - began:.1f} ms of virtual time, without network and disk")
+    reported = list(a.reports)
     a.tell(order(OrderKind.CLOSE, 12))
-    assert a.state() == "closed" and a.last(Closed).epoch == 12
+    a.tell(order(OrderKind.CLOSE, 12))
+    assert a.state() == "closed" and a.reports == reported, "metasrv would commit such a report only to reject it"
     assert await b.rows(12) == [("h1", 1, 1.0), ("h2", 2, 2.0)]
     await b.put(12, [("h1", 1, 3.0)])
     assert (await a.write(10, [("h1", 1, 4.0)])).outcome == pb.NOT_OWNER

@@ -45,8 +45,9 @@ def test_a_region_that_moved_and_was_dropped_between_two_streams_is_closed() -> 
         world.propose(c.DropTable(name="cpu"))
         world.run(200)
         assert region_id not in world.machine.state.regions
+        assert owner.state(region_id) != "closed"
         await _catch_up(world, owner, revision)
-        assert _has_reported(owner, Closed)
+        assert owner.state(region_id) == "closed"
         await owner.kill()
 
     simulate(main)

@@ -144,8 +144,7 @@ class Agent:
         """As run(), over stores that are open, in a data folder that is."""
         config = self._config
         self._store = store
-        loop = asyncio.get_running_loop()
-        self._crash = loop.create_future()
+        self._crash = asyncio.get_running_loop().create_future()
         self._engine = Engine(
             node_id=config.node_id, store=store, logs=logs, clock=self._clock, workers=workers,
             config=config.engine.on(config.object_store), lease=self._lease, report=self._report,
@@ -203,7 +202,7 @@ class Agent:
                     ended.result()
             if life.done():
                 return life.result()
-            await self._stop_gracefully(life)
+            await self._stop_gracefully(life, watch)
             return EXIT_OK
         finally:
             for task in tasks:
@@ -332,7 +331,7 @@ class Agent:
             why = "it is stopping"
         return DatanodeReadiness(not why, why, self._config.node_id, self._identity.incarnation, int(left_ms))
 
-    async def _stop_gracefully(self, life: asyncio.Task[int]) -> None:
+    async def _stop_gracefully(self, life: asyncio.Task[int], watch: asyncio.Task[None]) -> None:
         """Drain, or flush; deliver the last reports; release."""
         incarnation = self._incarnation
         log.info("stopping", fast=self._fast, registered=incarnation is not None)
@@ -351,6 +350,7 @@ class Agent:
                 await incarnation.reporter.drained()
         except TimeoutError:
             log.warning("reports_left", reports=len(incarnation.reporter))
+        watch.cancel()  # a lease that is given back is not lost
         life.cancel()
         await asyncio.wait({life})
         try:

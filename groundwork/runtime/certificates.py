@@ -248,6 +248,7 @@ class Files:
         self.tls = tls
         self._paths = [Path(path) for path in _paths(tls) if path]
         self._times: list[int] = []
+        self._refused = ""  # why they could not be used at the last look: that is logged once
         self.pems = _last_pems.get(tls, [])
         if self.pems:
             with suppress(BadInput):  # used_end_s() says what is wrong
@@ -258,9 +259,11 @@ class Files:
     def renewed(self) -> bool:
         """Whether they changed since the last look, and can be used. Else those of before are used on."""
         try:
-            changed = self._look()
+            changed, self._refused = self._look(), ""
         except BadInput as error:
-            log.error("certificate_not_renewed", why=str(error), means="the one of before is used")  # noqa: TRY400
+            if self._refused != str(error):
+                log.error("certificate_not_renewed", why=str(error), means="the one of before is used")  # noqa: TRY400
+            self._refused = str(error)
             return False
         if changed and (why := _why_refused(self.tls)):
             log.error("certificate_refused", why=why, means="no new connection works: put a good one there")

@@ -186,3 +186,16 @@ def test_the_log_tells_of_a_renewal_that_its_authority_refuses(tmp_path: Path) -
     good, refused = said
     assert (good["event"], refused["event"]) == ("certificate_renewed", "certificate_refused")
     assert refused["log_level"] == "error" and "issuer" in refused["why"]
+
+
+def test_the_log_tells_once_of_a_key_that_is_gone(tmp_path: Path) -> None:
+    """It told of it at each look, twice a second."""
+    here = Authority(tmp_path).issue("here")
+    files, key = Files(here), Path(here.key)
+    for _ in range(2):
+        key.rename(aside := tmp_path / "aside")
+        with capture_logs() as said:
+            assert not any(files.renewed() for _ in range(3))
+        assert [line["event"] for line in said] == ["certificate_not_renewed"]
+        aside.rename(key)
+        assert not files.renewed()

@@ -135,3 +135,15 @@ async def test_t08_a_node_restarts_inside_the_grace(stage: Stage) -> None:
     await stage.writes_go_on(DRIFT * LEASE_S + TICK_S + HAND_OFF_S, keys, "a datanode restarted cut off")
     assert stage.acked_by(victim) == acked, "it acknowledged without an order"
     assert all(stage.serves(region_id, but=[victim]) for region_id in orphans)
+
+
+@told(keys=2)
+async def test_a_lease_that_is_given_back_is_not_called_lost(stage: Stage) -> None:
+    """A clean stop warned of it, where the answer to its release was slow."""
+    owner = stage.an_owner()
+    assert owner.process is not None
+    stage.befalls("stop", owner, silent_s=5 * LEASE_S)
+    stage.fabric.slow_s[owner.name] = 0.3
+    owner.process.call(owner.agent.stop)
+    await stage.until(lambda: bool(stage.said("released", owner)), 5 * LEASE_S, "it has stopped")
+    assert stage.said("lease_lost", owner) == []

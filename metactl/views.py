@@ -13,6 +13,7 @@ from metactl.render import bytes_text, grid, show_region, styled
 from metasrv.core.cures import NO_STATE
 from metasrv.core.findings import CLUSTER_GIVEN_UP, of_losses
 from metasrv.core.silence import of_silence
+from metasrv.core.sites import cut_from
 from metasrv.core.stores import Found, knows_its_objects, told
 
 
@@ -20,7 +21,8 @@ def status(reply: admin_pb2.StatusReply, now_s: float) -> list[Group | str]:
     """The cluster at a glance, with where to go."""
     replicas = [
         (r.node_id, r.locality, r.address, "leader" if r.leader else "waits" if r.waits_for else "",
-         f"{r.answer_ms} ms" if r.reachable else "no", r.applied_revision, r.feature_level or "")
+         f"{r.answer_ms} ms" if r.reachable else "cut off" if cut_from(r) else "no", r.applied_revision,
+         r.feature_level or "")
         for r in reply.replicas
     ]  # fmt: skip
     phases = ", ".join(f"{count} {phase}" for phase, count in sorted(reply.regions_by_phase.items()))
@@ -40,8 +42,10 @@ def status(reply: admin_pb2.StatusReply, now_s: float) -> list[Group | str]:
         found.append(f"{CLUSTER_GIVEN_UP}: `metactl doctor`")
     elif not reply.leader_id:
         found.append("no replica of metasrv leads: `metactl doctor`")
-    elif not all(r.reachable for r in reply.replicas):
+    elif not all(r.reachable or cut_from(r) for r in reply.replicas):
         found.append("not every replica of metasrv answers: `metactl doctor`")
+    for one in filter(cut_from, reply.replicas):
+        found.append(f"{one.node_id} runs, but {one.cut_from} does not reach it: `metactl doctor`")
     found += [f"{one.what}: `metactl doctor`" for one in (*of_silence(reply), *of_losses(reply)) if one.level == "down"]
     columns = ["replica", "locality", "address", "role", "answers", "revision", "level"]
     found.append(grid(title, columns, replicas, ["revision"]))

@@ -6,7 +6,6 @@
 import math
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
-from itertools import permutations
 from typing import get_args
 
 from groundwork.core.clocks import CLOCK_OFF_MS
@@ -15,16 +14,26 @@ from groundwork.core.words import counted
 from groundwork.protos.metasrv.v1 import admin_pb2
 from metasrv.core import chores
 from metasrv.core.cures import Finding, Level, dev_start, for_a_leader, is_here, pasted
+from metasrv.core.links import of_leader_links, of_links
 from metasrv.core.replicated.audit import listed, regions_said
 from metasrv.core.silence import of_silence
-from metasrv.core.sites import AWAY, GONE, lost_sites, regions_in, replicas_needed, site_of, takers, without_room
+from metasrv.core.sites import (
+    AWAY,
+    GONE,
+    cut_from,
+    lost_sites,
+    regions_in,
+    replicas_needed,
+    site_of,
+    takers,
+    without_room,
+)
 from metasrv.core.stores import Risk
 
 DRAIN_S = 15 * 60  # far more than moves take
 FLUSH_MS = 120_000  # two attempts; the alert has the same
 FAR_MS = 100  # promises are measured with sites up to 20 ms apart, where an answer takes 40
 DISK_BYTES_MIN = 1 << 30
-STARTED_S = 20  # by then the others have looked twice for a replica that was away
 
 CLUSTER_GIVEN_UP = "this cluster was given up (`metactl meta export`): it takes no writes"
 
@@ -56,8 +65,8 @@ def findings(
         *_opening(status),
         *_sites(status),
         *_replicas(status),
-        *_links_of_leader(status),
-        *_links(status),
+        *of_leader_links(status),
+        *of_links(status),
         *_addresses(status),
         *_clocks(status),
         *_disks(status),
@@ -183,7 +192,7 @@ def _sites(status: admin_pb2.StatusReply) -> Iterator[Finding]:
 
 
 def _replicas(status: admin_pb2.StatusReply) -> Iterator[Finding]:
-    silent = [r for r in status.replicas if not r.reachable and not _is_cut_off(r)]
+    silent = [r for r in status.replicas if not r.reachable and not cut_from(r)]
     away = [r.node_id for r in silent]
     answer = "does not answer" if len(away) == 1 else "do not answer"
     named = (f"{r.node_id} ({site_of(r.locality)})".removesuffix(" ()") for r in silent)
@@ -208,49 +217,6 @@ def _replicas(status: admin_pb2.StatusReply) -> Iterator[Finding]:
             f"{count} of {len(status.replicas)} replicas of metasrv {are} in {site}: without that site nobody decides",
             "move one of them to another site" if spare else "run three replicas, each in a site of its own",
         )
-
-
-def _is_cut_off(replica: admin_pb2.Replica) -> bool:
-    """One that has just started may not have been dialled again yet."""
-    return bool(replica.cut_from) and replica.up_s > STARTED_S
-
-
-def _links_of_leader(status: admin_pb2.StatusReply) -> Iterator[Finding]:
-    """Links between the leader and a follower that are cut, although both ends run."""
-    cuts = [(one.cut_from, one) for one in status.replicas if _is_cut_off(one)]
-    for leader in (r for r in status.replicas if r.leader and r.up_s > STARTED_S):
-        cuts += [(one.node_id, leader) for one in status.replicas if leader.node_id in one.unreached]
-    means = "" if status.in_etcd else ": the two need each other once other replicas are lost"
-    for name, other in cuts:
-        yield Finding(
-            f"{name} does not reach {other.node_id}, although both run{means}",
-            f"see that its [peers] has the right address of {other.node_id}, and look at the network between the two",
-        )
-
-
-def _links(status: admin_pb2.StatusReply) -> Iterator[Finding]:
-    """Links that are cut, although both ends answer. Nobody feels that before the next loss."""
-    heard = {node.node_id for node in status.nodes if node.silent_ms < status.lease_ms}
-    for replica in status.replicas if status.leader_id else ():
-        if unheard := sorted(heard.intersection(replica.unheard)):
-            yield Finding(
-                f"{replica.node_id} gets no heartbeats from {listed(unheard)}, and needs them once another one is lost",
-                f"see that `metasrv` in datanode.toml names {replica.address}, and that no firewall is in between",
-            )
-    followers = [r for r in status.replicas if not (r.leader or r.cut_from or status.in_etcd)]
-    for one, other in permutations(followers, 2):
-        if other.node_id not in one.unreached:
-            continue
-        if one.node_id in other.unreached and one.node_id < other.node_id:
-            yield Finding(
-                f"{one.node_id} and {other.node_id} do not reach each other, and need to once the leader is lost",
-                f"look at the network and the firewalls between {one.address} and {other.address}",
-            )
-        elif one.node_id not in other.unreached and other.up_s > STARTED_S:
-            yield Finding(
-                f"{one.node_id} does not reach {other.node_id}, and needs to once the leader is lost",
-                f"see that its [peers] has {other.address} for {other.node_id}, and that no firewall is in between",
-            )
 
 
 def _addresses(status: admin_pb2.StatusReply) -> Iterator[Finding]:

@@ -20,7 +20,7 @@ from metasrv.core.findings import findings, well
 from metasrv.core.replicated.audit import AuditEvent, regions_said
 from metasrv.core.replicated.state import ClusterState
 from metasrv.core.silence import silent_nodes
-from metasrv.core.sites import AWAY, lost_sites, site_of
+from metasrv.core.sites import AWAY, cut_from, lost_sites, site_of
 from metasrv.core.spread import Spread
 from metasrv.core.stores import FOR_OPERATORS, at_risk, told
 from metasrv.core.verdicts import BACK, is_about
@@ -69,6 +69,7 @@ class SeenReplica(Struct, frozen=True):
     site: str
     leads: bool
     answers: bool
+    cut_from: str  # the replica that it does not answer, where it answers a third one
 
 
 class SeenTable(Struct, frozen=True):
@@ -190,7 +191,8 @@ def overview(
         findings_all=len(found),
         findings=found[:FINDINGS_MAX],
         replicas=[
-            SeenReplica(r.node_id, r.address, site_of(r.locality), r.leader, r.reachable) for r in status.replicas
+            SeenReplica(r.node_id, r.address, site_of(r.locality), r.leader, r.reachable, cut_from(r))
+            for r in status.replicas
         ],
         sites=_sites(status, state, decided),
         stores_told=told(stores, status.replicas) if stores else FOR_OPERATORS if status.stores else "",

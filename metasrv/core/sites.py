@@ -5,11 +5,22 @@ from groundwork.protos.metasrv.v1 import admin_pb2
 GONE = frozenset({"lost", "released"})
 AWAY = GONE | {"suspect"}
 ABLE = frozenset({"up", "opening"})  # to take regions
+STARTED_S = 20  # by then the others have looked twice for a replica that was away
 
 
 def site_of(locality: str) -> str:
     """The site of a site/zone."""
     return locality.partition("/")[0]
+
+
+def has_started(replica: admin_pb2.Replica) -> bool:
+    """Whether it has run for so long that the others must have dialled it again."""
+    return replica.up_s > STARTED_S
+
+
+def cut_from(replica: admin_pb2.Replica) -> str:
+    """Who does not reach this replica although it runs; else ""."""
+    return replica.cut_from if has_started(replica) else ""
 
 
 def lost_sites(status: admin_pb2.StatusReply) -> dict[str, list[str]]:

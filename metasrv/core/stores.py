@@ -6,6 +6,7 @@ from typing import Literal, NamedTuple
 from groundwork.core.words import counted
 from groundwork.protos.metasrv.v1.admin_pb2 import Replica
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
+from metasrv.core.sites import cut_from
 
 STORES = 3
 ANY_ONE = "any one site may be lost"
@@ -193,11 +194,15 @@ def _away(found: Found, answered: Sequence[pb.StatusReply]) -> list[str]:
 
 def _unready(replicas: Sequence[Replica]) -> list[str]:
     """The replicas of metasrv that would be no part of a majority now."""
-    return [
-        f"{replica.node_id}: {replica.waits_for}" if replica.reachable else f"{replica.node_id} does not answer"
-        for replica in replicas
-        if replica.waits_for or not replica.reachable
-    ]
+    said = []
+    for replica in replicas:
+        if other := cut_from(replica):
+            said.append(f"{other} does not reach {replica.node_id}")
+        elif not replica.reachable:
+            said.append(f"{replica.node_id} does not answer")
+        elif replica.waits_for:
+            said.append(f"{replica.node_id}: {replica.waits_for}")
+    return said
 
 
 def _unheard(answered: Sequence[pb.StatusReply]) -> list[str]:

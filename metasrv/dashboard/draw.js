@@ -85,7 +85,8 @@ function verdict(seen) {
     seen.findings_all > seen.findings.length && h("p", null, `and ${number(seen.findings_all - seen.findings.length)} more: `, withCommands("`metactl doctor`")),
     h("ul", { class: "replicas", "aria-label": "replicas of metasrv" }, seen.replicas.map((replica) =>
       h("li", { class: replica.answers ? "up" : "lost" }, replica.node_id,
-        h("small", null, replica.leads ? " leads" : replica.answers ? "" : " does not answer", replica.site && `, ${replica.site}`))),
+        h("small", null, replica.leads ? " leads" : replica.answers ? "" : replica.cut_from ? ` runs, but ${replica.cut_from} does not reach it` : " does not answer",
+          replica.site && `, ${replica.site}`))),
       h("li", { class: "when" }, h("small", null, `${clock(seen.wall_ms)} UTC, told by ${seen.replica_id}`))),
     !seen.as_leader && h("p", { class: "alone" }, `No leader answers: this is what ${seen.replica_id} knows alone.`));
 }

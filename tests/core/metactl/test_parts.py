@@ -217,6 +217,8 @@ def test_no_site_may_be_lost_while_a_replica_of_metasrv_has_no_vote() -> None:
     copies = Replica(node_id="metasrv-3", reachable=True, waits_for="its disk was lost")
     assert told(found, [well]) == told(found)
     assert summary(found, [well, away]).startswith("no other site may be lost now: metasrv-3 does not answer")
+    away.cut_from, away.up_s = "metasrv-1", 60
+    assert summary(found, [well, away]).startswith("no other site may be lost now: metasrv-1 does not reach metasrv-3")
     assert told(found, [well, copies]) == "no other site may be lost now: metasrv-3: its disk was lost"
 
 

@@ -92,6 +92,16 @@ def test_status_begins_with_regions_whose_owner_is_silent_under_a_pause() -> Non
     assert isinstance(views.status(reply, 0)[0], Group)
 
 
+@pytest.mark.parametrize(
+    ("up_s", "said"), [(60, "metasrv-3 runs, but metasrv-1 does not reach it"), (1, "not every replica")]
+)
+def test_status_tells_a_cut_link_from_a_replica_that_is_away(up_s: int, said: str) -> None:
+    """One that has just started may not have been dialled again yet."""
+    cut = admin_pb2.Replica(node_id="metasrv-3", cut_from="metasrv-1", up_s=up_s)
+    first, table = views.status(admin_pb2.StatusReply(leader_id="metasrv-1", replicas=[cut]), 0)
+    assert str(first).startswith(said) and isinstance(table, Group)
+
+
 def test_many_columns_wrap_between_words() -> None:
     """The name of their table stays whole, and so does each of theirs."""
     fields = [Column(f"usage_guest_nice_{n}", "float64", ColumnRole.FIELD) for n in range(20)]

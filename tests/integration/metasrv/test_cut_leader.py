@@ -28,7 +28,7 @@ async def _is_told(address: str, said: str) -> None:
 @pytest.mark.slow
 async def test_the_doctor_says_who_does_not_reach_whom(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """It said that the follower does not answer, and sent the operator to a host where all was well."""
-    monkeypatch.setattr("metasrv.core.findings.STARTED_S", -1)
+    monkeypatch.setattr("metasrv.core.sites.STARTED_S", -1)
     with Links() as links:
         async with AsyncExitStack() as stack, AsyncExitStack() as last:
             services = []
@@ -48,7 +48,7 @@ async def test_the_doctor_says_who_does_not_reach_whom(tmp_path: Path, monkeypat
 @pytest.mark.slow
 async def test_a_follower_has_a_wrong_address_of_the_leader(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """It hears the leader, and cannot answer. Asked there the doctor blamed the leader, and elsewhere found nothing."""
-    monkeypatch.setattr("metasrv.core.findings.STARTED_S", -1)
+    monkeypatch.setattr("metasrv.core.sites.STARTED_S", -1)
     monkeypatch.setattr("metasrv.api.status.LEARN_MS", 100)
     first, second, third = configs(tmp_path, 3)
     async with replica(first, embedded(first)) as one, replica(second, embedded(second)) as two:

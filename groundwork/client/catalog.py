@@ -11,6 +11,7 @@ from contextvars import ContextVar
 
 from groundwork.client.replica_calls import DEADLINE_MS, ReplicaCalls, Turn
 from groundwork.core.database import View
+from groundwork.core.errors import Unknown
 from groundwork.core.ranges import Ranges
 from groundwork.core.route_cache import RouteCache
 from groundwork.core.table import DATABASE, Column, MergeMode, Table
@@ -201,7 +202,14 @@ class CatalogClient:
         drop = _DatabaseChange.Drop()
         change = _DatabaseChange(drop_empty=drop) if if_empty else _DatabaseChange(drop=drop)
         gone = [table.table_id for table in self.cache.tables(name)]
-        await self._change_database(name, change, if_exists, deadline_ms)
+        try:
+            await self._change_database(name, change, if_exists, deadline_ms)
+        except Unknown as error:
+            if if_empty:
+                raise
+            raise Unknown(
+                f"{error}. A large database goes in steps, so some tables may be gone: drop it again"
+            ) from error
         self._tell(self.cache.apply_event(routes_pb2.RoutesEvent(dropped_table_ids=gone)))
 
     async def create_view(

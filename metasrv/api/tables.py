@@ -32,12 +32,15 @@ from metasrv.core.commands import (
     Command,
     CreateTable,
     DropColumns,
+    DropDatabase,
+    DropSomeTables,
     DropTable,
     Note,
     RenameColumn,
     RenameTable,
     SetOptions,
     WidenTable,
+    needs_steps,
     plan_table,
 )
 from metasrv.core.placement import Capacity, paused_tables, silent_for_now
@@ -245,8 +248,11 @@ class Catalog(CatalogServicer):
         refused = why_not(self._machine.state, command)
         if refused is None:
             self._check_not_dropping(request.create_view.view.name, request.name)
+            stepped = isinstance(command, DropDatabase) and await self._drop_some(request)
             outcome = await self._proposer.propose(self._signed(command, request.who))
             if outcome.refused:  # perhaps somebody else was quicker
+                if stepped:
+                    self._check_no_step_is_left(request.name)
                 refused = why_not(self._machine.state, command) or self._proposer.refusal(outcome)
         if refused is not None:
             repeated = request.quietly or self._machine.state.done(request.request_id)
@@ -256,6 +262,24 @@ class Catalog(CatalogServicer):
                 await self._nothing_to_drop(request.request_id, str(refused))
         state = self._machine.state
         return catalog_pb2.DatabasesReply(revision=state.revision, databases=databases_told(state))
+
+    async def _drop_some(self, request: catalog_pb2.DatabaseRequest) -> bool:
+        """Take one step where a database is too large for its drop. Returns whether that dropped tables."""
+        state = self._machine.state
+        if request.request_id in state.answers or not needs_steps(state, request.name):
+            return False
+        step = DropSomeTables(name=request.name, for_request=request.request_id)
+        if needs := self._proposer.why_too_new(step):
+            raise Refused("conflict", f"nothing was dropped: {request.name} is so large that it goes in steps; {needs}")
+        if (await self._proposer.propose(self._signed(step, request.who))).refused:
+            return False
+        self._check_no_step_is_left(request.name)
+        return True
+
+    def _check_no_step_is_left(self, name: str) -> None:
+        """The caller asks again within his deadline, and so each step has its own attempt."""
+        if needs_steps(self._machine.state, name):
+            raise Unknown(f"database {name} is dropped in steps, and some of its tables are left")
 
     def _signed(self, command: Command, who: str) -> Command:
         """With who asked for it, for the record of acts. The log also has those that find no room there."""

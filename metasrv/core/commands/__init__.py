@@ -24,7 +24,14 @@ from metasrv.core.commands.change_setting import ChangeSetting, SetRequest
 from metasrv.core.commands.change_type import ChangeType
 from metasrv.core.commands.command import OPERATIONS, Asked, Caller, Command, Plan, PlanStep, Request, read_request
 from metasrv.core.commands.create_table import CreateTable, plan_table
-from metasrv.core.commands.databases import CreateDatabase, DropDatabase, DropEmptyDatabase, SetDatabaseOptions
+from metasrv.core.commands.databases import (
+    CreateDatabase,
+    DropDatabase,
+    DropEmptyDatabase,
+    DropSomeTables,
+    SetDatabaseOptions,
+    needs_steps,
+)
 from metasrv.core.commands.decline import Decline
 from metasrv.core.commands.drain import Drain, DrainRequest, Undrain
 from metasrv.core.commands.drop_columns import DropColumns

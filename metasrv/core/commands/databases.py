@@ -1,5 +1,7 @@
 """Databases: names in which the names of tables are unique. `public` is there from the beginning, and stays."""
 
+from bisect import bisect_right
+from itertools import accumulate
 from typing import ClassVar
 
 from msgspec.structs import replace
@@ -10,6 +12,8 @@ from groundwork.core.table import DATABASE, NAME_BYTES_MAX, PARTITIONS_MAX
 from metasrv.core.commands.command import Command
 from metasrv.core.commands.drop_table import drop_table
 from metasrv.core.commands.set_options import kept_said
+from metasrv.core.replicated.records import TableRecord
+from metasrv.core.replicated.state import ClusterState
 from metasrv.core.replicated.transaction import CommandRefused, Transaction
 
 DATABASES_MAX = 10_000
@@ -61,7 +65,7 @@ class DropDatabase(Command, frozen=True, kw_only=True):
         tx.database(self.name)
         if self.name == DATABASE:
             raise CommandRefused(f"{DATABASE} is where tables are that name no database: it stays")
-        tables = [t for t in tx.state.tables.values() if t.database == self.name and not t.dropping]
+        tables = _tables_of(tx.state, self.name)
         regions = sum(table.partitions for table in tables)
         if regions > PARTITIONS_MAX:
             raise CommandRefused(
@@ -73,6 +77,37 @@ class DropDatabase(Command, frozen=True, kw_only=True):
         for table in tables:
             drop_table(tx, table, self.asker)
         return tx.epoch() if tables else 0
+
+
+class DropSomeTables(Command, frozen=True, kw_only=True):
+    """A step before the drop of a database that is too large for one (docs/decisions/0038)."""
+
+    feature_level: ClassVar[int] = 2
+    name: Name
+    for_request: Name  # the id of that drop; all its steps have it, so it is not their `request_id`
+
+    def apply(self, tx: Transaction) -> int:
+        """The oldest tables go, each as a whole. A step that comes late must spare a new database of that name."""
+        if self.for_request in tx.state.answers:
+            raise CommandRefused(f"that drop of {self.name} was answered already")
+        if not needs_steps(tx.state, self.name):
+            raise CommandRefused(f"the drop of {self.name} needs no step before it")
+        tables = sorted(_tables_of(tx.state, self.name), key=lambda table: table.table_id)
+        count = max(1, bisect_right(list(accumulate(table.partitions for table in tables)), PARTITIONS_MAX))
+        for table in tables[:count]:
+            drop_table(tx, table, self.asker)
+        said = f"{self.asker} drops database {self.name} in steps: {count:,} of its {len(tables):,} tables go now"
+        tx.event("drop_database", said)
+        return tx.epoch()
+
+
+def needs_steps(state: ClusterState, name: str) -> bool:
+    """Whether DropDatabase would refuse it for its size alone."""
+    return name != DATABASE and sum(table.partitions for table in _tables_of(state, name)) > PARTITIONS_MAX
+
+
+def _tables_of(state: ClusterState, name: str) -> list[TableRecord]:
+    return [table for table in state.tables.values() if table.database == name and not table.dropping]
 
 
 class DropEmptyDatabase(Command, frozen=True, kw_only=True):

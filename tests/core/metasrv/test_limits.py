@@ -48,3 +48,38 @@ def test_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     for wrong in (0, week_ms + 1):
         with pytest.raises(BadInput, match="a pause must end"):
             world.plan(c.PauseRequest(scope="cluster", for_ms=wrong))
+
+
+def _with_large(database: str, monkeypatch: pytest.MonkeyPatch) -> World:
+    """A step takes three regions, and the database has tables of 4, 2, 1 and 2."""
+    monkeypatch.setattr(databases, "PARTITIONS_MAX", 3)
+    world = three_nodes()
+    world.propose(c.CreateDatabase(name=database))
+    for name, partitions in zip("abcd", (4, 2, 1, 2), strict=True):
+        assert not world.create_table(name, partitions, database=database).refused
+    return world
+
+
+def _left(world: World) -> str:
+    return "".join(t.name for t in world.machine.state.tables.values() if not t.dropping).removeprefix("cpu")
+
+
+def test_a_large_database_goes_in_steps(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each takes whole tables, at least one, and none of another database."""
+    world = _with_large("lab", monkeypatch)
+    world.create_table("z", 1)
+    step = c.DropSomeTables(name="lab", for_request="r")
+    assert [(bool(world.propose(step).refused), _left(world)) for _ in range(3)] == [
+        (False, "bcdz"), (False, "dz"), (True, "dz"),
+    ]  # fmt: skip
+    assert not world.propose(c.DropDatabase(name="lab", request_id="r")).refused
+    assert _left(world) == "z"
+
+
+@pytest.mark.parametrize(("database", "request_id"), [("lab", "answered"), ("public", "new")])
+def test_a_step_that_takes_nothing(database: str, request_id: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It comes after the answer to its drop, or is for the database that stays."""
+    world = _with_large(database, monkeypatch)
+    world.propose(c.Decline(request_id="answered"))
+    assert world.propose(c.DropSomeTables(name=database, for_request=request_id)).refused
+    assert _left(world) == "abcd"

@@ -12,6 +12,7 @@ from groundwork.core.errors import Refused, Unknown
 from groundwork.core.table import Column, ColumnRole
 from groundwork.protos.metasrv.v1 import catalog_pb2, catalog_pb2_grpc, routes_pb2, routes_pb2_grpc
 from metasrv.api.routes import NEVER_MS
+from metasrv.core.commands import databases
 from metasrv.service import Service
 from tests.integration.metasrv.world import (
     CLUSTER,
@@ -119,6 +120,26 @@ async def test_a_table_belongs_to_a_database(tmp_path: Path) -> None:
             await routes.drop_database("factory")
         with pytest.raises(Refused, match="it stays"):
             await routes.drop_database("public")
+
+
+async def test_a_large_database_is_dropped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """One call takes all its steps, once their level is active. A call that gets no answer says what may be left."""
+    monkeypatch.setattr(databases, "PARTITIONS_MAX", 2)
+    async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1"):
+        await routes.create_database("lab")
+        for name in "abcdefg":
+            await routes.create_table(name, CPU, database="lab")
+        service.machine.state.feature_level = 1
+        with pytest.raises(Refused, match=r"nothing was dropped.*metactl activate"):
+            await routes.drop_database("lab")
+        assert not any(table.dropping for table in service.machine.state.tables.values())
+        service.machine.state.feature_level = 2
+        await routes.drop_database("lab")
+        assert (list(routes.databases()), routes.tables("lab")) == (["public"], [])
+        assert all(table.dropping for table in service.machine.state.tables.values())
+    async with client([service.config.listen]) as late:
+        with pytest.raises(Unknown, match="some tables may be gone: drop it again"):
+            await late.drop_database("lab", deadline_ms=1)
 
 
 async def test_tables_can_be_changed(tmp_path: Path) -> None:

@@ -244,6 +244,22 @@ async def test_connections_that_say_nothing_keep_nobody_out(tmp_path: Path) -> N
             writer.close()
 
 
+@pytest.mark.slow
+async def test_a_pool_opens_all_its_connections_at_once(tmp_path: Path) -> None:
+    """As many as may be connected are in the middle of their login together, and none has to give way."""
+    async with connected(tmp_path) as (_, _, address), asyncio.timeout(60):
+        port = int(address.split("port=")[1].split()[0])
+        pool = [await asyncio.open_connection("127.0.0.1", port) for _ in range(199)]  # one is connected already
+        for _, writer in pool:
+            writer.write(struct.pack(">II", 8, 80877103))  # asks for TLS
+        assert {await reader.readexactly(1) for reader, _ in pool} == {b"N"}
+        for _, writer in pool:
+            writer.write(struct.pack(">II", 21, 3 << 16) + b"user\0public\0\0")
+        assert {await reader.readexactly(1) for reader, _ in pool} == {b"R"}
+        for _, writer in pool:
+            writer.close()
+
+
 async def test_bytes_that_are_no_protocol(tmp_path: Path) -> None:
     """Whatever comes instead of messages, before and after a greeting: that connection ends, others are served."""
     greeting = struct.pack(">II", 17, 3 << 16) + b"user\0x\0\0\0"

@@ -33,6 +33,7 @@ IN_PLACE_BYTES_MAX = 16 << 10  # what is smaller is handled on the loop: a worke
 LONG_BYTES = 1 << 20  # what is bigger takes a second or more,
 LONG_AT_ONCE = 2  # and leaves the other workers to the rest
 TABLE_BYTES = 2_000  # that a table of a body takes beside its rows
+UNCOUNTED_BYTES = 256 << 10  # of pieces, after which they are counted against the budget before more are made
 SCHEMA_ROUNDS_MAX = 8
 CHANGES_AT_ONCE = 64  # tables of one request that metasrv makes or widens side by side
 ALL_CHANGES_AT_ONCE = 128  # of all requests: thousands at once keep the leader from its heartbeats, and it is replaced
@@ -147,13 +148,8 @@ class Ingest:
         names: dict[int, str] = {}
         size = 0
         while fitted:
-            table, rows = fitted.pop()
-            found = await self.worked(intake.size, functools.partial(pieces_of_rows, table, rows))
-            for region, queue in found.items():  # a table that was renamed meanwhile may come under both names
-                pieces.setdefault(region, []).extend(queue)
-            size += sum(len(piece.batch) for queue in found.values() for piece in queue)
+            size += await self.worked(intake.size, functools.partial(_cut_some, fitted, pieces, names))
             intake.share.cover(size)
-            names.update(dict.fromkeys(found, table.name))
         return pieces, names
 
     async def write_pieces(
@@ -272,6 +268,21 @@ class Ingest:
 
     def _left_ms(self, intake: Intake) -> float:
         return max(1.0, intake.until_ms - self._clock.now_ms())
+
+
+def _cut_some(fitted: list[tuple[Table, TableRows]], pieces: dict[int, list[Piece]], names: dict[int, str]) -> int:
+    """Move the last tables of `fitted` into `pieces` and `names`. Returns how many bytes that adds.
+
+    A request of Prometheus has hundreds of tables with a few rows each. A turn of a worker costs more than one of them.
+    """
+    size = 0
+    while fitted and size < UNCOUNTED_BYTES:
+        table, rows = fitted.pop()
+        for region, queue in pieces_of_rows(table, rows).items():
+            pieces.setdefault(region, []).extend(queue)  # a table that was renamed meanwhile may come under both names
+            names[region] = table.name
+            size += sum(len(piece.batch) for piece in queue)
+    return size
 
 
 def _refusal(error: BadInput | Refused) -> str:

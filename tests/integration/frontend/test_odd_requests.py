@@ -4,16 +4,22 @@ import asyncio
 import gzip
 import threading
 import zlib
+from collections.abc import Callable
+from pathlib import Path
+from typing import TypeVar
 
 import pytest
 
 from groundwork.core.errors import BadInput
 from groundwork.core.table import Column, ColumnRole
+from groundwork.runtime.workers import ThreadWorkers
 from metasrv_frontend.bodies import MEMBERS_MAX, TooLarge, UnknownEncoding, unzip
 from metasrv_frontend.core.line_protocol import TABLES_MAX
-from metasrv_frontend.ingest import LONG_BYTES
+from metasrv_frontend.ingest import IN_PLACE_BYTES_MAX, LONG_BYTES
 from metasrv_frontend.service import WORKER_THREADS
-from tests.integration.frontend.harness import world
+from tests.integration.frontend.harness import cluster, world
+
+T = TypeVar("T")
 
 
 async def test_p1_no_client_of_metasrv_can_make_a_column_that_rows_keep_their_order_in() -> None:
@@ -117,6 +123,31 @@ async def test_long_bodies_leave_workers_to_others() -> None:
         finally:
             held.set()
             await asyncio.gather(*long)
+
+
+class CountedWorkers(ThreadWorkers):
+    """Real ones, which count their turns."""
+
+    turns = 0
+
+    async def run(self, work: Callable[[], T]) -> T:
+        self.turns += 1
+        return await super().run(work)
+
+
+async def test_small_tables_of_a_body_share_the_turn_of_a_worker(tmp_path: Path) -> None:
+    """Prometheus sends hundreds in each request. With a turn for each, they waited behind all other requests."""
+    async with cluster(tmp_path) as c:
+        w = c.world
+        body = "\n".join(f"t{n % 10},host={'h' * 200} v=1 {n}" for n in range(100))
+        assert len(body) > IN_PLACE_BYTES_MAX
+        assert (await w.write(body)).status_code == 204
+        w.frontend._queries._ingest._workers = workers = CountedWorkers("counted", 1)
+        try:
+            assert (await w.write(body)).status_code == 204
+        finally:
+            workers.close()
+        assert workers.turns == 2, "one reads the lines, and one makes the pieces"
 
 
 async def test_a_body_of_too_many_tables_is_413_and_makes_none() -> None:

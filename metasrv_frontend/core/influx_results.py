@@ -1,10 +1,13 @@
 """What a SELECT of InfluxQL found, as the series that clients of InfluxDB 1 read."""
 
 import math
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
-from itertools import pairwise
+from itertools import groupby, pairwise
+from operator import itemgetter
 from typing import Any
 
+import msgspec
 import numpy as np
 import pyarrow as pa
 
@@ -15,6 +18,7 @@ from metasrv_frontend.core.influxql import Select
 
 EPOCHS_NS = {"": 0, "n": 1, **UNITS_NS}  # of the parameter `epoch`; without it times are text
 ALL = slice(None)
+ROWS_AT_ONCE = 1_024
 FILLED_MAX = 2_000_000  # times and values of the filled rows of one answer: a long range of short steps has millions
 
 
@@ -42,7 +46,7 @@ class Room:
 
 def series_of(
     select: Select, found: pa.Table, frame: pa.Table | None, epoch_ns: int, room: Room
-) -> list[dict[str, Any]]:
+) -> Iterator[dict[str, Any]]:
     """The series, each with its tags where they are grouped by them. Rows come sorted by tags, then time.
 
     `frame` is what `frame_sql` found, where there is that. Raises BadInput where there is no room for them.
@@ -57,21 +61,9 @@ def series_of(
         room.take_filled(found.num_rows)
     framing = [] if frame is None else [column[0].as_py() for column in frame.columns]
     framing = [0 if value and not math.isfinite(value) else value for value in framing]  # so InfluxDB divides by 0
-    # Python has no times of nanoseconds, and JSON none at all.
-    plain = [far_as_numbers(c, c.cast(pa.string())) if pa.types.is_timestamp(c.type) else c for c in found.columns]
-    columns = [column.to_pylist() for column in plain]
     tags = len(select.tags)
-    series: list[dict[str, Any]] = []
-    keys: list[tuple[Any, ...]] = list(zip(*columns[:tags], strict=True)) if tags else [()] * found.num_rows
-    times = found.column(tags).cast(pa.int64()).to_pylist()
-    at = 0
-    while at < found.num_rows:
-        end = at + 1
-        while end < found.num_rows and keys[end] == keys[at]:
-            end += 1
-        rows: list[list[Any]] = [
-            [times[row], *(column[row] for column in columns[tags + 1 :])] for row in range(at, end)
-        ]
+    for key, group in groupby(_rows(found, tags), key=itemgetter(slice(tags))):
+        rows: list[list[Any]] = [list(row[tags:]) for row in group]
         if framing and not select.step_ns:
             rows = _filled(rows, range(rows[0][0], rows[0][0] + 1), select.fill, framing[2:])
         elif framing:
@@ -82,13 +74,33 @@ def series_of(
             rows = _filled(rows, every[::-1] if select.down else every, select.fill, framing[2:])
         one: dict[str, Any] = {"name": select.table.name, "columns": ["time", *select.columns]}
         if tags:
-            one["tags"] = {name: value or "" for name, value in zip(select.tags, keys[at], strict=True)}
+            one["tags"] = {name: value or "" for name, value in zip(select.tags, key, strict=True)}
         one["values"] = [[shown(time, epoch_ns), *values] for time, *values in rows[wanted]]
         room.take_rows(len(one["values"]))
         if one["values"]:
-            series.append(one)
-        at = end
-    return series
+            yield one
+
+
+def as_json(series: Iterable[dict[str, Any]]) -> msgspec.Raw | None:
+    """Their list; None where there are none. Each is let go of at once: a million would take gigabytes in Python."""
+    text, encoder = bytearray(), msgspec.json.Encoder()
+    for one in series:
+        text += b"," if text else b"["
+        encoder.encode_into(one, text, -1)
+    if not text:
+        return None
+    text += b"]"
+    return msgspec.Raw(text)
+
+
+def _rows(found: pa.Table, tags: int) -> Iterator[tuple[Any, ...]]:
+    """As values of Python, which are made when their turn comes. The time behind the tags is a number."""
+    for start in range(0, found.num_rows, ROWS_AT_ONCE):
+        columns = found.slice(start, ROWS_AT_ONCE).columns
+        columns[tags] = columns[tags].cast(pa.int64())
+        # Python has no times of nanoseconds, and JSON none at all.
+        plain = [far_as_numbers(c, c.cast(pa.string())) if pa.types.is_timestamp(c.type) else c for c in columns]
+        yield from zip(*(column.to_pylist() for column in plain), strict=True)
 
 
 def _is_all(wanted: slice) -> bool:

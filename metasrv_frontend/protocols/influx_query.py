@@ -19,7 +19,7 @@ from groundwork.core.table import Column, ColumnRole, Table
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.forms import fields_of
 from metasrv_frontend.core.influx_conditions import condition_of
-from metasrv_frontend.core.influx_results import EPOCHS_NS, Room, series_of
+from metasrv_frontend.core.influx_results import EPOCHS_NS, Room, as_json, series_of
 from metasrv_frontend.core.influx_words import Words
 from metasrv_frontend.core.influxql import Select, Selection, Statement, statements
 from metasrv_frontend.core.session import Session, database_named, new_database
@@ -42,7 +42,7 @@ TYPES = {"float64": "float", "float32": "float", "string": "string", "bool": "bo
 QUOTE_IT = 'nothing was changed; a name with other signs than letters, digits and _ has quotes, as in "prod-test"'
 NOT_RUN = "not executed, since a statement before it has failed"
 DURATION_MS_MIN = 3_600_000  # as in InfluxDB: who writes 6m may mean months
-Series = list[dict[str, Any]]
+Series = list[dict[str, Any]] | msgspec.Raw  # the second is such a list as JSON
 
 
 class QueryApi:
@@ -185,7 +185,7 @@ class QueryApi:
         select, found = await with_all_tags(self._routes, table, read)
         frame = await self._rows(select.frame_sql, asker) if select.frame_sql and found.num_rows else None
         size = found.nbytes + (0 if frame is None else IN_PLACE_BYTES_MAX)  # one row may be filled to a million
-        return await self._ingest.worked(size, functools.partial(series_of, select, found, frame, epoch_ns, room))
+        return await self._ingest.worked(size, lambda: as_json(series_of(select, found, frame, epoch_ns, room))) or []
 
     async def _measurements(self, words: Words, tables: list[Table], asker: Asker) -> Series:
         if words.took("WITH", "MEASUREMENT"):

@@ -3,6 +3,7 @@
 import time
 import tracemalloc
 
+import msgspec
 import pyarrow as pa
 import pytest
 
@@ -54,12 +55,32 @@ def test_rows_that_a_limit_leaves_out_do_not_become_values() -> None:
     select = Selection(statement.rest).select(tagged)
     tracemalloc.start()
     try:
-        series = influx_results.series_of(select, found, None, 1, influx_results.Room(3))
+        series = list(influx_results.series_of(select, found, None, 1, influx_results.Room(3)))
         _, peak = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
     assert [(one["tags"]["host"], one["values"]) for one in series] == [("a", [[2, 2], [3, 3]]), ("b", [2 * [100_002]])]
     assert peak < 60 * len(hosts)
+
+
+def test_an_answer_of_many_series_takes_little_more_than_its_text() -> None:
+    """The last values of a million series took 1.5 GB. Some series here lie across the end of a slice of rows."""
+    tagged = Table(1, "cpu", Schema(1, (Column("host", "string", ColumnRole.TAG), *CPU.schema.columns)))
+    (statement,) = statements("SELECT v FROM cpu GROUP BY host")
+    select, numbers = Selection(statement.rest).select(tagged), range(15_000)
+    hosts = [f"h{number // 3:04}" for number in numbers]
+    found = pa.table({"host": hosts, "time": pa.array(numbers, pa.timestamp("ns")), "v": numbers})
+    tracemalloc.start()
+    try:
+        text = influx_results.as_json(influx_results.series_of(select, found, None, 1, influx_results.Room(15_000)))
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert text is not None
+    assert [(one["tags"]["host"], one["values"]) for one in msgspec.json.decode(text)] == [
+        (hosts[first], [[at, at] for at in range(first, first + 3)]) for first in numbers[::3]
+    ]
+    assert peak < 3 * len(text)
 
 
 @pytest.mark.parametrize(

@@ -58,6 +58,7 @@ class Asker(NamedTuple):
     expired_at_ms: int = 0  # where given, the catalog STORED also has the rows that have expired by this wall time
     deletes: Table | None = None  # the query finds keys to delete in this table, so its name must mean no other
     present_ns: int = 0  # where given, what `now()` is: for several queries that make one answer
+    in_parts: bool = False  # a query for which regions would send their rows raises NotComputed, and reads nothing
 
 
 class Result(NamedTuple):
@@ -224,6 +225,8 @@ class Selects:
             query, planned = await self._planned(statement, asker)
             if asker.deletes is not None:
                 _check_same(asker.deletes, query)
+            if asker.in_parts and planned.split.why:
+                raise NotComputed(planned.split.why)
             try:
                 return await self._computed(statement, query, planned, asker, flow)
             except (RegionUnreachable, QueryFailed):

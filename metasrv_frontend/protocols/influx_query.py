@@ -3,6 +3,9 @@
 import asyncio
 import copy
 import functools
+from collections.abc import AsyncIterator, Iterator
+from itertools import groupby
+from operator import itemgetter
 from typing import Any
 
 import msgspec
@@ -33,11 +36,13 @@ from metasrv_frontend.protocols.receiver import Receiver
 from metasrv_frontend.protocols.sql_http import counted_as
 from metasrv_frontend.protocols.whole_series import with_all_tags
 from metasrv_frontend.query import Queries
+from metasrv_frontend.regions.scanner import NotComputed
 from metasrv_frontend.selects import Asker, Gone, Result
 from metasrv_frontend.still_wanted import check_still_wanted
 
 QUERY_BYTES_MAX = 1 << 20
 TAGS_IN_QUERY_MAX = 32  # whose values one query reads side by side: there may be thousands of tables
+PARTS_BYTES_MAX = 32 << 10  # such a query takes no further part: each repeats the condition, which may be long
 TYPES = {"float64": "float", "float32": "float", "string": "string", "bool": "boolean"}
 QUOTE_IT = 'nothing was changed; a name with other signs than letters, digits and _ has quotes, as in "prod-test"'
 NOT_RUN = "not executed, since a statement before it has failed"
@@ -191,30 +196,26 @@ class QueryApi:
         if words.took("WITH", "MEASUREMENT"):
             tables = _named(words, tables)
         where, shown = _where(words), words.last_words()
-        names: list[list[str]] = []
-        for table in tables:
-            if len(names) == shown.stop:
-                break
-            if where is None or await self._has_rows(table, _sql_of(where, table), asker):
-                names.append([table.name])
+        if where is None:
+            names = [[table.name] for table in tables]
+        else:
+            names = []
+            async for place, _ in self._found((_any_sql(table, _sql_of(where, table)) for table in tables), asker):
+                names.append([tables[place].name])
+                if len(names) == shown.stop:
+                    break
         return [_listing("measurements", ["name"], names[shown])] if names[shown] else []
 
     async def _tag_keys(self, words: Words, tables: list[Table], asker: Asker) -> Series:
         where, shown = _where(words), words.last_words()
-        found = []
-        for table in tables:
-            keys = []
-            for tag in table.schema.tags:
-                condition = f"({_sql_of(where, table)}) AND {quoted(tag.name)} IS NOT NULL"
-                if where is None or await self._has_rows(table, condition, asker):
-                    keys.append([tag.name])
-            if keys[shown]:
-                found.append(_listing(table.name, ["tagKey"], keys[shown]))
-        return found
-
-    async def _has_rows(self, table: Table, condition: str, asker: Asker) -> bool:
-        sql = f"SELECT 1 FROM {quoted(table.database)}.{quoted(table.name)} WHERE {condition} LIMIT 1"  # noqa: S608 - all in it is quoted
-        return bool((await self._rows(sql, asker)).num_rows)
+        tags = [(table, tag) for table in tables for tag in table.schema.tags]
+        if where is not None:
+            parts = (_any_sql(one, f"({_sql_of(where, one)}) AND {quoted(tag.name)} IS NOT NULL") for one, tag in tags)
+            tags = [tags[place] async for place, _ in self._found(parts, asker)]
+        keys: dict[str, list[list[str]]] = {}
+        for table, tag in tags:
+            keys.setdefault(table.name, []).append([tag.name])
+        return [_listing(name, ["tagKey"], found[shown]) for name, found in keys.items() if found[shown]]
 
     async def _tag_values(self, words: Words, tables: list[Table], asker: Asker) -> Series:
         words.expect("WITH")
@@ -229,19 +230,39 @@ class QueryApi:
             words.expect(")")
         where, shown = _where(words), words.last_words()
         tags = [(table, tag) for table in tables for tag in table.schema.tags if tag.name in keys]
-        # Datanodes do not compute a query of many conditions: they would send all rows.
-        step = 1 if where else TAGS_IN_QUERY_MAX
         rows: dict[str, list[list[str]]] = {}
-        for start in range(0, len(tags), step):
-            some = tags[start : start + step]
-            parts = (_values_sql(place, table, tag, where) for place, (table, tag) in enumerate(some))
-            found = await self._rows(f"{' UNION ALL '.join(parts)} ORDER BY 1, 2", asker)
-            for place, value in zip(*found.to_pydict().values(), strict=True):
-                table, tag = some[place]
-                kept = rows.setdefault(table.name, [])
+        async for place, values in self._found((_values_sql(table, tag, where) for table, tag in tags), asker):
+            table, tag = tags[place]
+            kept = rows.setdefault(table.name, [])
+            for value in values:
                 if value and len(kept) != shown.stop:  # the values of all tables may not fit into memory
                     kept.append([tag.name, value])
         return [_listing(name, ["key", "value"], values[shown]) for name, values in rows.items() if values[shown]]
+
+    async def _found(self, parts: Iterator[str], asker: Asker) -> AsyncIterator[tuple[int, list[Any]]]:
+        """The place of each part that finds something, and its column `found` in order. One query asks many parts.
+
+        Datanodes do not compute a query of many conditions: they would send all rows. Then fewer are asked at once.
+        """
+        waiting: list[str] = []
+        placed = (f"SELECT {place} AS place, found FROM ({part})" for place, part in enumerate(parts))  # noqa: S608 - all in it is quoted
+        step = TAGS_IN_QUERY_MAX
+        while True:
+            while len(waiting) < step and sum(map(len, waiting)) < PARTS_BYTES_MAX and (part := next(placed, "")):
+                waiting.append(part)
+            if not (some := waiting[:step]):
+                return
+            sql = f"{' UNION ALL '.join(some)} ORDER BY 1, 2"
+            try:
+                found = await self._rows(sql, asker._replace(in_parts=len(some) > 1))
+            except NotComputed:
+                step = len(some) // 2
+                if not step:
+                    raise
+                continue
+            del waiting[:step]
+            for place, rows in groupby(zip(*found.to_pydict().values(), strict=True), key=itemgetter(0)):
+                yield place, [value for _, value in rows]
 
     async def _rows(self, sql: str, asker: Asker) -> pa.Table:
         (statement,) = await self._queries.read(sql)
@@ -282,11 +303,16 @@ def _sql_of(where: Words | None, table: Table) -> str:
     return "TRUE" if where is None else condition_of(copy.copy(where), table).sql
 
 
-def _values_sql(place: int, table: Table, tag: Column, where: Words | None) -> str:
-    """Each value of the tag once, behind the place that this part has in its query."""
-    source = f"{quoted(table.database)}.{quoted(table.name)}"
+def _values_sql(table: Table, tag: Column, where: Words | None) -> str:
+    """Each value of the tag once."""
     condition = f"WHERE {_sql_of(where, table)}" if where else ""
-    return f"SELECT {place} AS place, found FROM (SELECT DISTINCT {as_text(tag)} AS found FROM {source} {condition})"  # noqa: S608 - all in it is quoted
+    return f"SELECT DISTINCT {as_text(tag)} AS found FROM {quoted(table.database)}.{quoted(table.name)} {condition}"  # noqa: S608 - all in it is quoted
+
+
+def _any_sql(table: Table, condition: str) -> str:
+    """One row where the table has such rows. It has a column: without one, datanodes do not compute /a|b/."""
+    source = f"{quoted(table.database)}.{quoted(table.name)}"
+    return f"SELECT CAST({quoted(table.schema.time.name)} AS BIGINT) AS found FROM {source} WHERE {condition} LIMIT 1"  # noqa: S608 - all in it is quoted
 
 
 def _field_keys(table: Table, shown: slice) -> dict[str, Any]:

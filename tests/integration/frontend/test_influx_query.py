@@ -307,7 +307,7 @@ async def test_tag_values_of_many_tables(tmp_path: Path) -> None:
         assert (await w.sql(made)).status_code == 200
         expected = [(name, [["host", "a"], ["host", name]]) for name in names]
         expected.append(("n", [["host", "0"], ["host", "7"], ["dc", "x"]]))
-        for where, queries in (("", 2), ("WHERE v > 0 AND v < 2 AND v != 3 AND v != 4", len(names) + 2)):
+        for where, queries in (("", 2), ("WHERE v > 0", 2), ("WHERE v > 0 AND v < 2 AND v != 3 AND v != 4", 3)):
             scans.clear()
             found = await ask(w, f"SHOW TAG VALUES WITH KEY IN (host, dc) {where}")
             assert [(one["name"], one["values"]) for one in found] == expected
@@ -315,3 +315,13 @@ async def test_tag_values_of_many_tables(tmp_path: Path) -> None:
             assert all(scan.fragment for scan in scans)
         found = await ask(w, "SHOW TAG VALUES WITH KEY IN (host, dc) LIMIT 1 OFFSET 2")
         assert [(one["name"], one["values"]) for one in found] == [("n", [["dc", "x"]])]
+        last = names[-1]
+        for q, shown, queries in (
+            ("SHOW MEASUREMENTS WHERE host = 'a' LIMIT 2 OFFSET 1", [("measurements", [["m01"], ["m02"]])], 1),
+            (f"SHOW MEASUREMENTS WHERE host =~ /{last}|^7/", [("measurements", [[last], ["n"]])], 2),
+            (f"SHOW TAG KEYS WHERE host =~ /{last}|^0/", [(last, [["host"]]), ("n", [["host"]])], 3),
+        ):
+            scans.clear()
+            assert [(one["name"], one["values"]) for one in await ask(w, q)] == shown
+            assert len({scan.question for scan in scans}) == queries
+            assert all(scan.fragment for scan in scans)

@@ -10,12 +10,10 @@ thread does all that waits for the disk, in order, so whoever waits for a sync h
 
 import os
 import re
-import secrets
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Executor, Future
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from threading import Lock
 from typing import TypeVar
 
 import structlog
@@ -23,14 +21,14 @@ import structlog
 from groundwork.core.errors import Refused
 from groundwork.objects.sites import NO_ROOM
 from groundwork.runtime.disk import FULL, Disk, exists, make_folder
-from sitestore.core.body import BLOCK_BYTES, PIECE_BYTES, SEGMENT_BYTES, Body, checksum, is_file_name
+from sitestore.core.body import BLOCK_BYTES, PIECE_BYTES, SEGMENT_BYTES, Body, is_file_name
 from sitestore.disk_watch import READ_HANGS_MS, DiskWatch
+from sitestore.large_file import DAMAGED, PART, LargeFile
 
 log = structlog.get_logger()
 T = TypeVar("T")
 SYNC_BYTES = 256 << 10  # a sync of the log waits for all that the disk has to write, so that is kept little
 _CLOSE = 4  # bodies lie close together if the space from the first to the last is at most so many times theirs
-_PART, _DAMAGED = ".part", ".damaged"
 _SEGMENT = re.compile("[0-9a-f]{8}")
 
 
@@ -43,7 +41,7 @@ class Bodies:
         self._coming_bytes = 0  # of the large bodies that are on their way to the disk
         make_folder(self._large, disk.sync_folder)
         with suppress(OSError):  # one that stays does no harm
-            _each(Path.unlink, self._large.glob(f"*{_PART}"))
+            _each(Path.unlink, self._large.glob(f"*{PART}"))
         disk.sync_folder(self._large)  # who gave one of them its name may have been killed before that was durable
         self._unsynced: dict[int, int] = {}  # segment -> descriptor: only one that was open hears of a failed write
         self._unsynced_bytes = 0  # in whole blocks, as the disk writes them
@@ -53,6 +51,7 @@ class Bodies:
         self._writer, self.sync_bytes = writer, SYNC_BYTES
         self.watch, self.reads = DiskWatch(), DiskWatch(hangs_ms=READ_HANGS_MS)
         self._failed: OSError | None = None
+        self._gaps_asked = 0  # how often give_back_gaps() was called
 
     def close(self) -> None:
         """Wait for what was begun."""
@@ -138,7 +137,7 @@ class Bodies:
             if body.file:
                 self._unlink(body.file)
             elif not body.is_inline:
-                self._punch(body.at // SEGMENT_BYTES, body.at % SEGMENT_BYTES, body.size)
+                self._punch(body.at // SEGMENT_BYTES, [(body.at % SEGMENT_BYTES, body.size)])
 
         self._later(lambda: _each(free, gone))
 
@@ -148,17 +147,33 @@ class Bodies:
         self._later(lambda: _each(Path.unlink, map(self._segment, unused)))
 
     def give_back_gaps(self, living: Mapping[int, Sequence[tuple[int, int]]], end: int) -> None:
-        """Free all below `end` but what lives, by segment, as sorted (offset, size): deletes were missed."""
+        """Free all below `end` but what lives, by segment, as sorted (offset, size): deletes were missed.
+
+        That takes seconds where very many live, and the loop may wait for a sync. So syncs come between two segments.
+        """
         places = {number * SEGMENT_BYTES + offset for number, spans in living.items() for offset, _ in spans}
         self._no_room = {at: content for at, content in self._no_room.items() if at in places}
 
-        def free(number: int) -> None:
+        def gaps(number: int) -> Iterator[tuple[int, int]]:
             at, stop = 0, min(SEGMENT_BYTES, end - number * SEGMENT_BYTES)
             for offset, size in [*living.get(number, ()), (stop, 0)]:
-                self._punch(number, at, offset - at)
+                if offset > at:
+                    yield at, offset - at
                 at = _in_blocks(offset + size)
 
-        self._later(lambda: _each(free, self._segments()))
+        def free(numbers: list[int], failed: OSError | None = None) -> None:
+            if numbers and self._gaps_asked == asked:  # else a later call frees all this, too
+                try:
+                    self._punch(number := numbers.pop(), list(gaps(number)))
+                except OSError as error:
+                    failed = failed or error
+                with suppress(RuntimeError):  # it was closed: the next start does the rest
+                    self._later(lambda: free(numbers, failed))
+            elif failed is not None:
+                raise failed
+
+        asked = self._gaps_asked = self._gaps_asked + 1
+        self._later(lambda: free(self._segments()))
 
     def _later(
         self,
@@ -177,13 +192,14 @@ class Bodies:
     def _segments(self) -> list[int]:
         return [int(path.name, 16) for path in self._folder.iterdir() if _SEGMENT.fullmatch(path.name)]
 
-    def _punch(self, number: int, start: int, size: int) -> None:
+    def _punch(self, number: int, spans: Sequence[tuple[int, int]]) -> None:
         path = self._segment(number)
-        if size <= 0 or not exists(path):
+        if not spans or not exists(path):
             return
         descriptor = self._disk.open(path)
         try:
-            self._disk.punch(descriptor, start, _in_blocks(size))
+            for start, size in spans:
+                self._disk.punch(descriptor, start, _in_blocks(size))
         finally:
             self._disk.close(descriptor)
 
@@ -233,7 +249,7 @@ class Bodies:
         """So that a restart does not count a large one by its size. The checksum of any other is looked at then."""
 
         def note() -> None:
-            self._disk.close(self._disk.open(self._large / f"{body.file}{_DAMAGED}", create=True))
+            self._disk.close(self._disk.open(self._large / f"{body.file}{DAMAGED}", create=True))
             self._disk.sync_folder(self._large)
 
         if body.file:
@@ -241,7 +257,7 @@ class Bodies:
 
     def is_damaged(self, body: Body) -> bool:
         """Whether that was noted."""
-        return bool(body.file) and os.path.exists(self._large / f"{body.file}{_DAMAGED}")  # noqa: PTH110 - never raises
+        return bool(body.file) and os.path.exists(self._large / f"{body.file}{DAMAGED}")  # noqa: PTH110 - never raises
 
     def has_part_of(self, body: Body) -> bool:
         """Whether any piece of it may be on this disk."""
@@ -305,10 +321,10 @@ class Bodies:
 
     def _unlink(self, file: str) -> None:
         (self._large / file).unlink(missing_ok=True)
-        (self._large / f"{file}{_DAMAGED}").unlink(missing_ok=True)
+        (self._large / f"{file}{DAMAGED}").unlink(missing_ok=True)
 
     @contextmanager
-    def taken_in(self, file: str) -> "Iterator[LargeFile]":
+    def taken_in(self, file: str) -> Iterator[LargeFile]:
         """A large body on its way to the disk. Nothing is left of one that is not finished."""
         large = LargeFile(self._large / file, self._disk, self.watch)
         try:
@@ -339,62 +355,3 @@ def _part(path: Path, offset: int, size: int) -> bytes:
         return os.pread(descriptor, size, offset)
     finally:
         os.close(descriptor)
-
-
-class LargeFile:
-    """Its methods are for workers, one after the other.
-
-    A worker goes on when its caller is cancelled. If close() freed the descriptor then, the worker could write into
-    another file. If close() waited, it would hold up all syncs. So that worker closes the file itself.
-    """
-
-    def __init__(self, path: Path, disk: Disk, watch: DiskWatch | None = None) -> None:
-        self._path, self._disk, self._watch = path, disk, watch or DiskWatch()
-        self._part = path.with_name(f"{path.name}.{secrets.token_hex(4)}{_PART}")  # it may arrive twice at once
-        self._lock, self._closed = Lock(), False
-        self._descriptor = -1
-        self.size = 0
-        self.sums = b""
-
-    def add(self, piece: bytes, gently: bool = False) -> None:
-        """The next piece. `gently` syncs it at once: that is slower, but no sync of the log waits for a whole file."""
-        with self._in_use():
-            if self._closed:
-                return
-            if self._descriptor < 0:
-                if not exists(self._part.parent):  # somebody has deleted it
-                    self._part.parent.mkdir(exist_ok=True)
-                    self._disk.sync_folder(self._part.parent.parent)
-                self._descriptor = self._disk.open(self._part, create=True)
-            self._disk.write(self._descriptor, piece, self.size)
-            if gently:
-                self._disk.sync(self._descriptor)
-            self.size += len(piece)
-            self.sums += checksum(piece)
-
-    def finish(self) -> None:
-        """Durable, and under its name, when it returns."""
-        with self._in_use(self.size):
-            if not self._closed:
-                self._disk.sync(self._descriptor)
-                self._disk.replace(self._part, self._path)
-                self._path.with_name(f"{self._path.name}{_DAMAGED}").unlink(missing_ok=True)
-
-    def close(self) -> None:
-        """Leave nothing of what was not finished."""
-        self._closed = True
-        if self._lock.acquire(blocking=False):
-            descriptor, self._descriptor = self._descriptor, -1
-            self._lock.release()
-            if descriptor >= 0:
-                self._disk.close(descriptor)
-            self._part.unlink(missing_ok=True)
-
-    @contextmanager
-    def _in_use(self, unsynced_bytes: int = 0) -> Iterator[None]:
-        try:
-            with self._lock, self._watch.waiting(unsynced_bytes):
-                yield
-        finally:
-            if self._closed:
-                self.close()

@@ -21,11 +21,11 @@ from groundwork.raft.again import group_id
 from groundwork.runtime.accounts import Owner
 from groundwork.runtime.calls import plain_calls
 from groundwork.runtime.disk import Disk
-from sitestore.bodies import LargeFile
 from sitestore.config import SitestoreConfig
 from sitestore.core import commands
 from sitestore.core.body import PIECE_BYTES, Body, checksum, file_name
 from sitestore.core.commands import Name, Outcome
+from sitestore.large_file import LargeFile
 
 ANSWER_S = 10.0
 READABLE = 0o644  # by the accounts of both programs: their folders are closed to all others

@@ -6,6 +6,7 @@ here: apply() says what has to be written and what may go, and whoever drives it
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
 from typing import NamedTuple
 
 import msgspec
@@ -132,12 +133,13 @@ class Names:
 
     def snapshot(self) -> Iterator[bytes]:
         """The state as of this call, in slices."""
-        head, bodies = _Head(VERSION, self.revision, self.floor, self.end), list(self._bodies.items())
+        head = _Head(VERSION, self.revision, self.floor, self.end)
+        bodies = zip(list(self._bodies), list(self._bodies.values()), strict=True)  # to make all pairs now takes long
 
         def slices() -> Iterator[bytes]:
             yield msgspec.msgpack.encode(head)
-            for at in range(0, len(bodies), _SLICE_NAMES):
-                yield msgspec.msgpack.encode(bodies[at : at + _SLICE_NAMES])
+            while some := list(islice(bodies, _SLICE_NAMES)):
+                yield msgspec.msgpack.encode(some)
 
         return slices()
 

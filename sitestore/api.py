@@ -236,6 +236,8 @@ class Sites(SitesServicer):
 
     async def Copy(self, request: pb.CopyRequest, context: Any) -> pb.Piece:
         piece = await self._copies.own_piece(request.key, request.body, request.piece)
+        if request.also and not piece.lacks:
+            piece.also.extend(await self._copies.in_bulk.own(request.also))
         return pb.Piece(lacks=piece.lacks) if request.check_only else piece
 
 

@@ -27,6 +27,7 @@ from sitestore.agreement import Agreement
 from sitestore.arriving import Arriving
 from sitestore.bodies import Bodies
 from sitestore.core.body import PIECE_BYTES, Body, check_file, file_name
+from sitestore.in_bulk import InBulk
 from sitestore.machine import Machine
 from sitestore.pace import Pace
 from sitestore.second_look import SecondLook
@@ -83,6 +84,7 @@ class Copies:
         self._copied = Counter[str]()  # in this round of fill()
         self._sources, self._links = Sources(sites), {site: Link(between_sites=True) for site in sites}
         self.second_look = SecondLook(machine, bodies, workers, self._sources, cluster_id)
+        self.in_bulk = InBulk(machine, bodies, workers, self._sources, cluster_id)
         self._copying, self._verifying = Pace(COPIED_BYTES_A_SECOND), Pace(VERIFIED_BYTES_A_SECOND)
 
     # ---------------------------------------------------------------- putting aside
@@ -301,11 +303,15 @@ class Copies:
                 self._machine.has_unseen.set()
 
     async def _find_all(self, wanted: Sequence[tuple[str, Body]]) -> None:
-        here: list[bool] = []
-        for at in range(0, len(wanted), COPIES_AT_ONCE):
-            some = wanted[at : at + COPIES_AT_ONCE]
-            here += await asyncio.gather(*(self._find(key, body) for key, body in some))
-        found = [one for one in itertools.compress(wanted, here) if self._machine.unseen.get(one[0]) == one[1]]
+        seen = await self.in_bulk.look(wanted, self._damaged)
+        here = {key: body for key, body in seen if body.file not in self._arriving}  # its name may not be durable yet
+        for key, body in await self.in_bulk.copy([one for one in wanted if one[0] not in here], self._copying):
+            here[key] = body
+            self._copied.update(bodies=1, size=body.size)
+        left = [one for one in wanted if one[0] not in here]
+        for some in (left[at : at + COPIES_AT_ONCE] for at in range(0, len(left), COPIES_AT_ONCE)):
+            here.update(itertools.compress(some, await asyncio.gather(*(self._find(key, body) for key, body in some))))
+        found = [(key, body) for key, body in here.items() if self._machine.unseen.get(key) == body]
         logged = [body for _, body in found if not body.file]  # a file has its name only once it is durable
         try:
             # Others count on them from now on, and the log may not have them any more: a power cut must not take them.

@@ -9,7 +9,7 @@ import structlog
 from groundwork.objects.link import Link
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1 import sitestore_pb2_grpc as pb_grpc
-from sitestore.core.body import PIECE_BYTES, Body
+from sitestore.core.body import LOGGED_BYTES, PIECE_BYTES, Body
 
 log = structlog.get_logger()
 ANSWER_S, SLOW_S = 10.0, 1.0
@@ -51,7 +51,8 @@ class Sources:
             while others or asked:
                 if others:
                     name = others.pop(0)
-                    asked.append(asyncio.create_task(self._ask(name, request, min(body.size, PIECE_BYTES))))
+                    size = LOGGED_BYTES if request.also else min(body.size, PIECE_BYTES)
+                    asked.append(asyncio.create_task(self._ask(name, request, size)))
                 await asyncio.wait(asked, timeout=patience_s if others else None, return_when=asyncio.FIRST_COMPLETED)
                 if others and not asked[-1].done():
                     self._ask_last(name)

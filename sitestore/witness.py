@@ -6,7 +6,7 @@ Only while a site counts any body as lost are they asked about, too: this disk m
 """
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 
 import grpc.aio
 import msgspec
@@ -15,7 +15,7 @@ from groundwork.core.ports import Workers
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1 import sitestore_pb2_grpc as pb_grpc
 from sitestore.bodies import Bodies
-from sitestore.copies import COPIED_BYTES_A_SECOND, DEADLINE_S, RETRY_S
+from sitestore.copies import COPIED_BYTES_A_SECOND, COPIES_AT_ONCE, DEADLINE_S, RETRY_S
 from sitestore.core.body import PIECE_BYTES, Body
 from sitestore.machine import Machine
 from sitestore.pace import Pace
@@ -47,9 +47,15 @@ class Witness:
 
     async def give_up_files(self) -> None:
         """One round. A site that finds damage copies the file anew, so a later round gets further."""
-        unchecked, now_s = self._machine.unchecked, asyncio.get_running_loop().time
+        unchecked = self._machine.unchecked
         self._put_off = {key: when for key, when in self._put_off.items() if key in unchecked}
-        for key, body in list(unchecked.items()) if self._complete() else ():
+        files = iter(list(unchecked.items()) if self._complete() else ())
+        await asyncio.gather(*(self._give_up(files) for _ in range(COPIES_AT_ONCE)))
+
+    async def _give_up(self, files: Iterator[tuple[str, Body]]) -> None:
+        """Several share the files, since each piece takes a way to the other sites and back."""
+        unchecked, now_s = self._machine.unchecked, asyncio.get_running_loop().time
+        for key, body in files:
             until_s, waited_s = self._put_off.get(key, (0.0, 0.0))
             if now_s() < until_s or unchecked.get(key) != body:
                 continue

@@ -242,18 +242,24 @@ class Piece(_message.Message):
 
     BODY_FIELD_NUMBER: _builtins.int
     LACKS_FIELD_NUMBER: _builtins.int
+    ALSO_FIELD_NUMBER: _builtins.int
     body: _builtins.bytes
     lacks: _builtins.bool
     """Copy: this site certainly lacks it. Read: no site has it, and nothing follows"""
+    @_builtins.property
+    def also(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
+        """Copy: the bodies of `also`, empty where one was not read. An older store has none"""
+
     def __init__(
         self,
         *,
         body: _builtins.bytes = ...,
         lacks: _builtins.bool = ...,
+        also: _abc.Iterable[_builtins.bytes] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["body", b"body", "lacks", b"lacks"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "body", b"body", "lacks", b"lacks"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -532,6 +538,7 @@ class CopyRequest(_message.Message):
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     KEY_FIELD_NUMBER: _builtins.int
     CHECK_ONLY_FIELD_NUMBER: _builtins.int
+    ALSO_FIELD_NUMBER: _builtins.int
     body: _builtins.bytes
     """as the names have it: sitestore/core/body.py"""
     piece: _builtins.int
@@ -541,6 +548,10 @@ class CopyRequest(_message.Message):
     """its name, without which nobody says that it certainly lacks it"""
     check_only: _builtins.bool
     """read it, and leave its bytes out of the answer"""
+    @_builtins.property
+    def also(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
+        """more bodies without a file of their own, each as `body`"""
+
     def __init__(
         self,
         *,
@@ -549,10 +560,11 @@ class CopyRequest(_message.Message):
         cluster_id: _builtins.str = ...,
         key: _builtins.str = ...,
         check_only: _builtins.bool = ...,
+        also: _abc.Iterable[_builtins.bytes] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["body", b"body", "check_only", b"check_only", "cluster_id", b"cluster_id", "key", b"key", "piece", b"piece"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "body", b"body", "check_only", b"check_only", "cluster_id", b"cluster_id", "key", b"key", "piece", b"piece"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

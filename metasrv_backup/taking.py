@@ -137,9 +137,7 @@ class Taking:
 
     async def _all(self, region_ids: list[int], tables: Mapping[int, Table]) -> dict[int, KeptRegion]:
         """Without those whose table was dropped meanwhile."""
-        waiting = iter(region_ids)
-        found: dict[int, KeptRegion] = {}
-        unowned: list[int] = []
+        waiting, found, unowned = iter(region_ids), dict[int, KeptRegion](), list[int]()
 
         async def work() -> None:
             for region_id in waiting:
@@ -218,11 +216,16 @@ class Taking:
         return manifest
 
     def _whole(self, region_id: int) -> KeptRegion | None:
-        """What the last backup has of it, if that lacks nothing."""
-        before = self._last_of(region_id)
-        if before is None or before.lacks:
+        """What the last backup has of it, if that lacks nothing. An earlier attempt may have found its checksum."""
+        if (before := self._last_of(region_id)) is None or before.lacks:
             return None
-        return before if before.sum or not self._sums else None
+        told = self._known_sum(before.manifest)
+        return replace(before, sum=told) if told or not self._sums else None
+
+    def _known_sum(self, manifest: Manifest) -> Sum | None:
+        known = filter(None, (self._before.get(manifest.region), self._summed_already.get(manifest.region)))
+        same = (one for one in known if (one.manifest.ssts, one.manifest.schema) == (manifest.ssts, manifest.schema))
+        return next((one.sum for one in same if one.sum), None)
 
     def _last_of(self, region_id: int) -> KeptRegion | None:
         """What the last backup has of it, if these very copies are there: a lost one may have been made anew."""
@@ -234,10 +237,8 @@ class Taking:
 
         It is asked only where something changed since the last backup: it has to read the whole region.
         """
-        now = (manifest.ssts, manifest.schema)
-        for before in (self._before.get(manifest.region), self._summed_already.get(manifest.region)):
-            if before is not None and before.sum and (before.manifest.ssts, before.manifest.schema) == now:
-                return manifest, before.sum
+        if known := self._known_sum(manifest):
+            return manifest, known
         found = await self._cluster.sum(manifest.region) if ask and self._asking else None
         if found is None or found[0] < manifest.version:  # it cannot say, or is a former owner with an older one
             return manifest, None
@@ -252,8 +253,7 @@ class Taking:
 
     async def _copies(self, manifest: Manifest, bodies: Mapping[str, bytes] | None = None) -> tuple[Copy, ...]:
         """`bodies` are those of the files that the cluster does not have."""
-        made = bodies or {}
-        return tuple(await together(self._copy(sst, made.get(sst.key)) for sst in manifest.ssts))
+        return tuple(await together(self._copy(sst, (bodies or {}).get(sst.key)) for sst in manifest.ssts))
 
     async def _copy(self, sst: Sst, body: bytes | memoryview | None) -> Copy:
         if (there := self._there.get(sst.key)) is not None:

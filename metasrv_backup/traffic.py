@@ -24,13 +24,14 @@ class Traffic:
         self._bytes = self._held_bytes = self._bodies = 0
         self._free_ms = 0.0  # when the bytes so far have been paid for
         self._left = asyncio.Condition()
+        self._queues = asyncio.Lock(), asyncio.Lock()  # only the first of each is woken: thousands may wait
         self._flights = Flight(FLIGHT_MS), Flight(FLIGHT_MS)
 
     @asynccontextmanager
     async def room_for(self, size: int, of_log: bool = False) -> AsyncIterator[None]:
         """Wait until a body of this size may be on its way. On a thin line the log does not wait for files."""
         flight = self._flights[of_log]
-        async with self._left:
+        async with self._queues[of_log], self._left:
             await self._left.wait_for(lambda: self._has_room(size) and flight.room(1))
             with_it, since_ms = flight.began(size), self._clock.now_ms()
             self._bytes += size

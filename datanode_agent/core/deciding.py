@@ -97,7 +97,6 @@ def _width(relation: Json) -> int:
     [(kind, body)] = relation.items()
     if kind == "read":
         return len(body["projection"]["select"].get("structItems", []))
-    if kind == "project":
-        emitted = body.get("common", {}).get("emit", {}).get("outputMapping")
-        return len(emitted) if emitted is not None else _width(body["input"]) + len(body["expressions"])
-    return _width(body["input"])
+    if kind == "project" and "emit" in body.get("common", {}):
+        return len(body["common"]["emit"].get("outputMapping", []))  # JSON leaves out a list that is empty
+    return _width(body["input"]) + len(body.get("expressions", []))

@@ -227,7 +227,7 @@ def _width(relation: Json) -> int:
     if kind == "read":
         return len(body["projection"]["select"].get("structItems", []))
     if kind == "project" and "emit" in body.get("common", {}):
-        return len(body["common"]["emit"]["outputMapping"])
+        return len(body["common"]["emit"].get("outputMapping", []))  # JSON leaves out a list that is empty
     return _width(body["input"]) + len(body.get("expressions", []))
 
 

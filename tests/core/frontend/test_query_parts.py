@@ -5,6 +5,7 @@ import json
 import pytest
 from datafusion.substrait import Serde
 
+from datanode_agent.core.deciding import decisive
 from metasrv_frontend.core.pushdown import Part
 from metasrv_frontend.core.results import Code, QueryFailed
 from metasrv_frontend.core.session import Session
@@ -112,6 +113,22 @@ def test_functions_of_one_row(condition: str) -> None:
     """They are computed where the row is."""
     sql = f"SELECT count(*) FROM cpu WHERE {condition}"
     assert _parts(sql)[0].plan
+    assert in_parts(sql) == ask(sql)
+
+
+@pytest.mark.parametrize("end", ["LIMIT 1", "LIMIT 500", "LIMIT 500 OFFSET 7"])
+def test_rows_without_columns_behind_a_shared_expression(end: str) -> None:
+    """The engine computes it once, and then leaves out all columns. Such a plan was not cut, for a KeyError."""
+    sql = f"SELECT 1 FROM cpu WHERE coalesce(msg, '') ~ '11|22' {end}"
+    assert '"fetch"' in Serde.deserialize_bytes(_parts(sql)[0].plan).to_json()
+    assert in_parts(sql) == ask(sql)
+
+
+@pytest.mark.parametrize("sql", ["SELECT DISTINCT 1 FROM {}", "SELECT 1 AS one FROM {} ORDER BY one LIMIT 2"])
+def test_a_datanode_takes_such_rows(sql: str) -> None:
+    """It refused the fragment for a KeyError of its own, and sent all rows."""
+    sql = sql.format("cpu WHERE coalesce(msg, '') ~ '11|22'")
+    assert decisive(json.loads(Serde.deserialize_bytes(_parts(sql)[0].plan).to_json())) is None
     assert in_parts(sql) == ask(sql)
 
 

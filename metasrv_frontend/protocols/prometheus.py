@@ -21,6 +21,7 @@ from metasrv_frontend.core.budget import TooMuchData
 from metasrv_frontend.core.density import check_protobuf
 from metasrv_frontend.core.prometheus import Metric, metrics_of, rows_of, series_of, sql_of
 from metasrv_frontend.core.refusals import Refusals, RefusalsOnce
+from metasrv_frontend.core.results import Code, QueryFailed
 from metasrv_frontend.core.session import Session
 from metasrv_frontend.core.table_rows import TableRows
 from metasrv_frontend.ingest import Ingest, Intake
@@ -119,8 +120,7 @@ class PrometheusApi:
                 if (found := await with_all_tags(self._routes, metric.table, read)) is None:
                     continue
                 if (size := size + len(found.rows)) > self._config.query_bytes_max:
-                    most = f"{self._config.query_bytes_max:,} bytes (query_bytes_max)"
-                    raise BadInput("matchers", f"their samples have over {most}: name fewer metrics, or a shorter time")
+                    raise self._too_large()
                 await self._ingest.worked(len(found.rows), functools.partial(_add_series, result, *found))
         return results
 
@@ -129,9 +129,18 @@ class PrometheusApi:
         if metric is None or (sql := sql_of(metric, query)) is None:
             return None
         (statement,) = await self._queries.read(sql)
-        found = await self._queries.execute(statement, asker)
+        try:
+            found = await self._queries.execute(statement, asker)
+        except QueryFailed as error:
+            if error.code is Code.RESOURCES_EXHAUSTED and "query_bytes_max" in str(error):  # with advice about SQL
+                raise self._too_large() from error
+            raise
         assert isinstance(found, Result)
         return Found(metric, found.body)
+
+    def _too_large(self) -> BadInput:
+        most = f"{self._config.query_bytes_max:,} bytes (query_bytes_max)"
+        return BadInput("matchers", f"their samples need over {most}: name fewer metrics or series, or a shorter time")
 
 
 def _decoded(message: M, body: bytes) -> M:

@@ -242,6 +242,18 @@ async def test_a_read_of_many_metrics_is_bounded(tmp_path: Path) -> None:
             await read(c.world, (RE, "__name__", "m.*"))
 
 
+async def test_a_read_of_one_metric_that_is_too_large(tmp_path: Path) -> None:
+    """It got 503, as if it could succeed later, with advice for those who write SQL."""
+    sent = wire.WriteRequest(timeseries=[series({"__name__": "m", "job": 20_000 * "a"}, [(n, 1) for n in range(500)])])
+    query = wire.Query(end_timestamp_ms=10**12, matchers=[wire.LabelMatcher(name="__name__", value="m")])
+    async with cluster(tmp_path, query_bytes_max=8 << 20) as (w, _):
+        assert (await w.http.post("/v1/prometheus/write", content=packed(sent), headers=SNAPPY)).is_success
+        asked = packed(wire.ReadRequest(queries=[query]))
+        answer = await w.http.post("/v1/prometheus/read", content=asked, headers=SNAPPY)
+        assert answer.status_code == 400, answer.text
+        assert "8,388,608 bytes (query_bytes_max)" in answer.text and answer.text.endswith("or a shorter time")
+
+
 async def test_prometheus_2_gets_names_that_it_knows(tmp_path: Path) -> None:
     """For one tag with a dot, as Telegraf writes them of Docker, it dropped the whole answer."""
     async with cluster(tmp_path) as c:

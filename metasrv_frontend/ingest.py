@@ -192,11 +192,23 @@ class Ingest:
             if not tables:
                 return fitted
             for start in range(0, len(changes), CHANGES_AT_ONCE):
-                found = await _side_by_side([change() for change in changes[start : start + CHANGES_AT_ONCE]])
+                found = await self._together([change() for change in changes[start : start + CHANGES_AT_ONCE]], intake)
                 for name, why, columns in filter(None, found):
                     refuse = functools.partial(not_needing, tables[name], columns, why, intake.refusals)
                     tables[name] = await self.worked(intake.size, refuse)
         raise Refused("busy", f"table {min(tables)!r} was changed {SCHEMA_ROUNDS_MAX} times meanwhile; send it again")
+
+    async def _together(self, changes: list[Coroutine[Any, Any, T]], intake: Intake) -> list[T]:
+        """What they come to. Where their database is missing, it is made once, and they are left to the next round."""
+        try:
+            return await _side_by_side(changes)
+        except Refused as error:
+            if error.kind != "no_database":
+                raise
+        name = new_database(intake.database)
+        async with self._turn(intake):
+            await self._routes.create_database(name, if_not_exists=True, deadline_ms=self._left_ms(intake))
+        return []
 
     async def _change(self, rows: TableRows, table: Table | None, intake: Intake) -> _NoPlace | None:
         """Have a table made for the rows, or widened, unless it is no longer as the rows were judged by."""
@@ -259,11 +271,7 @@ class Ingest:
                 turn=lambda: self._turn(intake),
             )
         except (BadInput, Refused) as error:
-            if not (isinstance(error, Refused) and error.kind == "no_database"):
-                return _refusal(error)
-            name = new_database(intake.database)
-            async with self._turn(intake):
-                await self._routes.create_database(name, if_not_exists=True, deadline_ms=self._left_ms(intake))
+            return _refusal(error)
         return ""
 
     def _left_ms(self, intake: Intake) -> float:

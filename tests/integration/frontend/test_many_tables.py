@@ -54,3 +54,19 @@ async def test_tables_that_cannot_be_made_yet_hold_up_no_other(monkeypatch: pyte
         for write in writes:
             write.cancel()
         await asyncio.gather(*writes, return_exceptions=True)
+
+
+async def test_a_write_of_many_tables_asks_once_for_its_database(tmp_path: Path) -> None:
+    """Each table asked for it. All but one were refused, and crowded out the acts of operators in the audit."""
+    async with cluster(tmp_path) as (w, _):
+        lines = "\n".join(f"t{table} v=1 1" for table in range(TABLES_A_REQUEST))
+        held = w.replica.consensus.together = asyncio.Barrier(2 * TABLES_A_REQUEST)
+        write = asyncio.create_task(w.write(lines, params={"db": "new"}))
+        await until(lambda: held.n_waiting > 0, w.replica.clock, "the database is asked for")
+        await w.frontend.routes.create_database("public", if_not_exists=True)  # earlier calls are there by its answer
+        w.replica.consensus.together = None
+        await asyncio.gather(*(held.wait() for _ in range(held.parties - held.n_waiting)))
+        assert (await write).status_code == 204
+        acts = [act.fields["outcome"] for act in w.replica.machine.state.acts if act.kind == "create-database"]
+        assert acts == ["committed"]
+        assert len(w.frontend.routes.tables("new")) == TABLES_A_REQUEST

@@ -33,6 +33,7 @@ from metasrv_frontend.core.sql.whole_times import times_of, with_days, with_whol
 from metasrv_frontend.core.users import ANYBODY, User
 from metasrv_frontend.flow import Flow
 from metasrv_frontend.ingest import Ingest
+from metasrv_frontend.places import Places
 from metasrv_frontend.query_engine.processes import Engines
 from metasrv_frontend.query_engine.rewriting import for_the_engine
 from metasrv_frontend.query_engine.wire import Query, SystemQuestion, ViewText
@@ -90,13 +91,6 @@ class Gone(MetasrvError):
     """Nobody waits for the answer any more."""
 
 
-class Busy(QueryFailed):
-    """As many queries run as may."""
-
-    def __init__(self, queries: int) -> None:
-        super().__init__(Code.RESOURCES_EXHAUSTED, f"{queries} queries are running (in_flight_queries_max); ask again")
-
-
 class Selects:
     """See the module docstring."""
 
@@ -117,6 +111,7 @@ class Selects:
         self._engines = engines
         self._disk_worker = ThreadWorkers("spills", 1)
         self.memory = ByteBudget(config.queries_bytes_max, "queries_bytes_max")
+        self._places = Places(config.in_flight_queries_max)
         self._running: set[asyncio.Task[Any]] = set()
 
     @property
@@ -147,7 +142,7 @@ class Selects:
     async def planned(self, statement: Statement, asker: Asker) -> tuple[Query, pa.Schema]:
         """A query with all that it reads, and the columns of its result. Raises as `execute` does."""
         asker.user.check("r")
-        query, planned = await self._while_wanted(self._planned(statement, asker), asker)
+        query, planned = await self._while_wanted(lambda: self._planned(statement, asker), statement.sql, asker)
         return query, planned.schema
 
     async def ask_system(self, sql: str, session: dict[str, str], settings: dict[str, str], asker: Asker) -> Result:
@@ -156,22 +151,24 @@ class Selects:
         await self._catalog.heard(asker.until_ms)
         known = self._catalog.known()
         question = SystemQuestion(sql, list(known.tables), list(known.views), list(known.databases), session, settings)
-        return await self._while_wanted(self._asked_system(question), asker)
+        return await self._while_wanted(lambda: self._asked_system(question), sql, asker)
 
     async def _asked_system(self, question: SystemQuestion) -> Result:
         return Result(*await self._engines.ask_system(question))
 
-    async def _while_wanted(self, query: Coroutine[Any, Any, T], asker: Asker, flow: Flow | None = None) -> T:
-        """The query's result, or its refusal. It is over when its deadline is, and when nobody waits for it.
+    async def _while_wanted(
+        self, query: Callable[[], Coroutine[Any, Any, T]], sql: str, asker: Asker, flow: Flow | None = None
+    ) -> T:
+        """The query's result in its turn, or its refusal. It is over at its deadline, and when nobody waits for it.
 
         That of a flow is later for what its client has taken: else no large answer would pass a slow line.
         """
-        if len(self._running) >= self._config.in_flight_queries_max:
-            query.close()
-            raise Busy(len(self._running))
-        task = asyncio.get_running_loop().create_task(query)
+        if not await self._places.take(len(sql), asker.until_ms - self._clock.now_ms(), asker.gone):
+            raise Gone
+        task = asyncio.get_running_loop().create_task(query())
         self._running.add(task)
         task.add_done_callback(self._running.discard)  # not below: whoever waits there may be cancelled meanwhile
+        task.add_done_callback(lambda _: self._places.give_back())
         start_ms = self._clock.now_ms()
         # A little longer: whoever waits for regions says which when the deadline comes.
         until_ms = max(start_ms, asker.until_ms) + TELL_MS
@@ -201,7 +198,7 @@ class Selects:
 
     async def select(self, statement: Statement, asker: Asker) -> Result | pa.Table:
         """The result of a query, or what EXPLAIN says of it. Raises as `execute` does."""
-        return await self._while_wanted(self._select(statement, asker), asker)
+        return await self._while_wanted(lambda: self._select(statement, asker), statement.sql, asker)
 
     async def flow(self, statement: Statement, asker: Asker) -> Flow:
         """The rows of a query that is no EXPLAIN, as they come.
@@ -210,7 +207,7 @@ class Selects:
         """
         asker.user.check("r")
         flow = Flow(self.memory)
-        query = self._while_wanted(self._select(statement, asker, flow), asker, flow)
+        query = self._while_wanted(lambda: self._select(statement, asker, flow), statement.sql, asker, flow)
         flow.follow(asyncio.get_running_loop().create_task(query))
         try:
             await flow.first()

@@ -30,10 +30,11 @@ from metasrv_frontend.core.users import NotAllowed
 from metasrv_frontend.flow import Flow
 from metasrv_frontend.ingest import NotWritten
 from metasrv_frontend.metrics import Metrics
+from metasrv_frontend.places import Busy
 from metasrv_frontend.protocols.deadlines import deadline_of, left
 from metasrv_frontend.query import IN_PART, Queries
 from metasrv_frontend.regions.owners import RegionUnreachable
-from metasrv_frontend.selects import Affected, Asker, Busy, Gone, Output, Result, as_arrow
+from metasrv_frontend.selects import Affected, Asker, Gone, Output, Result, as_arrow
 
 log = structlog.get_logger()
 HAVE_RUN = "have run, and what they changed stays: send none of them again, except USE and SET"

@@ -75,8 +75,9 @@ async def test_flight(cancels: bool) -> None:
         assert _failed(w, "flight") == [not cancels]
 
 
-async def test_postgres_and_flight_when_it_is_overloaded_or_a_client_gives_up() -> None:
+async def test_postgres_and_flight_when_it_is_overloaded_or_a_client_gives_up(monkeypatch: pytest.MonkeyPatch) -> None:
     """Over HTTP these were failures, and here they were not, even if no query at all was answered."""
+    monkeypatch.setattr("metasrv_frontend.places.WAIT_MS_MAX", 10)
     port, flight = free_ports(2)
     settings = {"postgres_listen": f"127.0.0.1:{port}", "flight_listen": f"127.0.0.1:{flight}"}
     address = f"host=127.0.0.1 port={port} user=ann"

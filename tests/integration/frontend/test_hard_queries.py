@@ -48,8 +48,9 @@ async def test_a_query_ends_with_its_client() -> None:
         assert 'frontend_requests_total{face="sql",status="499"} 1.0' in (await w.http.get("/metrics")).text
 
 
-async def test_what_is_no_query_waits_for_none() -> None:
+async def test_what_is_no_query_waits_for_none(monkeypatch: pytest.MonkeyPatch) -> None:
     """While as many run as may: a big body is parsed, the catalog is shown, and another query is told to come again."""
+    monkeypatch.setattr("metasrv_frontend.places.WAIT_MS_MAX", 10)
     async with world(in_flight_queries_max=2) as w:
         long = [asyncio.create_task(w.sql(ENDLESS)) for _ in range(2)]
         await until(lambda: len(w.frontend._queries._running) == 2, SystemClock(), "they run")

@@ -99,6 +99,10 @@ class Bodies:
         """Whether any body is in memory, and in the log, only."""
         return bool(self._no_room)
 
+    def is_in_memory(self, body: Body) -> bool:
+        """Whether it is one of those."""
+        return not body.file and body.at in self._no_room
+
     def sync(self, found: Iterable[Body] = ()) -> "Future[None]":
         """Done when all that was written before is durable. Its result() raises OSError when any sync ever failed.
 
@@ -228,7 +232,7 @@ class Bodies:
 
     def lacks(self, body: Body, number: int) -> bool:
         """Whether a piece is certainly not on this disk. One that cannot be read may be there."""
-        if body.is_inline or (not body.file and body.at in self._no_room):
+        if body.is_inline or self.is_in_memory(body):
             return False
         try:
             return self._read(body, number) is None

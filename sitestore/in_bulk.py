@@ -44,7 +44,8 @@ class InBulk:
 
     async def copy(self, wanted: Sequence[Named], pace: Pace) -> list[Named]:
         """Those without a file of their own that another site has given. They are written, and not durable yet."""
-        calls = _calls([(key, body) for key, body in wanted if not body.file and self._machine.unseen.get(key) == body])
+        small = ((key, body) for key, body in wanted if not body.file and not self._bodies.is_in_memory(body))
+        calls = _calls([(key, body) for key, body in small if self._machine.unseen.get(key) == body])
         copied = list[Named]()
 
         async def work() -> None:

@@ -1,6 +1,7 @@
 """With very many bodies, a site does not wait for a worker, or for another site, once for each of them."""
 
 import asyncio
+import errno
 from collections.abc import AsyncIterator, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
@@ -129,6 +130,23 @@ async def test_what_is_deleted_during_a_shared_call_is_not_written(tmp_path: Pat
         full.then = lambda _: empty.machine.apply(9, encode(Delete(["k1"])))
         await empty.find_all(full)
         assert [empty.bodies.has(body) for _, body in full.machine.names.bodies()] == [True, False]
+
+
+async def test_what_a_full_disk_keeps_in_memory_is_not_fetched_again(tmp_path: Path) -> None:
+    """It is tried each second. Each time it came over the line anew, and waited for sites that were silent."""
+
+    class Full(Disk):
+        def write(self, *_: Any) -> None:
+            raise OSError(errno.ENOSPC, "No space left on device")
+
+    async with empty_and_full(tmp_path, 2) as (empty, full):
+        empty.bodies._disk = Full()
+        await empty.find_all(full)
+        await empty.find_all(full)
+        assert (len(empty.machine.unseen), len(full.asked)) == (2, 1)
+        empty.bodies._disk = Disk()
+        await empty.find_all(full)
+        assert (empty.machine.unseen, empty.bodies.waits_for_room, len(full.asked)) == ({}, False, 1)
 
 
 @pytest.mark.parametrize("body", [Body(1, b"sums", file="../identity.json"), Body(LOGGED_BYTES + 1, b"sums")])

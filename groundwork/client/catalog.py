@@ -14,11 +14,12 @@ from groundwork.core.database import View
 from groundwork.core.errors import Unknown
 from groundwork.core.ranges import Ranges
 from groundwork.core.route_cache import RouteCache
-from groundwork.core.table import DATABASE, Column, MergeMode, Table
+from groundwork.core.table import DATABASE, PARTITIONS_MAX, Column, MergeMode, Table
 from groundwork.core.wire import column_to_wire, ranges_to_wire, table_from_wire, view_to_wire
 from groundwork.protos.metasrv.v1 import catalog_pb2, catalog_pb2_grpc, routes_pb2
 
 USER: ContextVar[str] = ContextVar("user", default="")  # for whom this task asks: `metactl audit` names him
+IN_STEPS = "A large database goes in steps, so some tables may be gone: drop it again"
 _Change = catalog_pb2.AlterTableRequest
 _DatabaseChange = catalog_pb2.DatabaseRequest
 
@@ -201,15 +202,15 @@ class CatalogClient:
         """
         drop = _DatabaseChange.Drop()
         change = _DatabaseChange(drop_empty=drop) if if_empty else _DatabaseChange(drop=drop)
-        gone = [table.table_id for table in self.cache.tables(name)]
+        tables = self.cache.tables(name)
+        is_small = name in self.cache.databases() and sum(table.partitions for table in tables) <= PARTITIONS_MAX
         try:
             await self._change_database(name, change, if_exists, deadline_ms)
         except Unknown as error:
-            if if_empty:
+            if if_empty or is_small:
                 raise
-            raise Unknown(
-                f"{error}. A large database goes in steps, so some tables may be gone: drop it again"
-            ) from error
+            raise Unknown(f"{error}. {IN_STEPS}") from error
+        gone = [table.table_id for table in tables]
         self._tell(self.cache.apply_event(routes_pb2.RoutesEvent(dropped_table_ids=gone)))
 
     async def create_view(

@@ -13,6 +13,7 @@ from starlette.responses import Response, StreamingResponse
 from starlette.routing import Route
 from starlette.types import Receive, Scope, Send
 
+from groundwork.client.catalog import IN_STEPS
 from groundwork.client.replica_calls import MAY_BE_DONE
 from groundwork.core.arrow import END_OF_STREAM
 from groundwork.core.errors import BadInput, ConsensusError, ForeignCluster, MetasrvError, Refused
@@ -227,7 +228,7 @@ def _refusal(error: MetasrvError, took_ms: float) -> Response:
     headers = {"x-greptime-err-code": str(int(code)), "x-greptime-execution-time": str(int(took_ms))}
     if status == 408:
         headers["Connection"] = "close"  # the rest of the body may come, or never
-    if status == 503 and not str(error).endswith((HAVE_RUN, IN_PART, MAY_BE_DONE)):
+    if status == 503 and not str(error).endswith((HAVE_RUN, IN_PART, IN_STEPS, MAY_BE_DONE)):
         headers["Retry-After"] = "1"
     if status >= 500:
         log.warning("statement_failed", status=status, reason=str(error))

@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+import pytest
 from msgspec.structs import replace
 
 from groundwork.client.routes import RouteClient
@@ -149,3 +150,19 @@ async def test_no_client_is_invited_to_repeat_a_change_that_may_be_done() -> Non
         answer = await w.http.post("/v1/sql", data={"sql": "DROP TABLE IF EXISTS cpu"}, headers=SHORT)
         assert (answer.status_code, "done is not known" in answer.text) == (503, True), answer.text
         assert "Retry-After" not in answer.headers
+
+
+@pytest.mark.parametrize("large", [False, True])
+async def test_no_client_is_invited_to_repeat_the_drop_of_a_database(
+    large: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Only of a large one it is told that some tables may be gone: any other is whole, or gone."""
+    monkeypatch.setattr("groundwork.client.catalog.PARTITIONS_MAX", 1 if large else 2)
+    async with world() as w:
+        await w.frontend.routes.create_database("lab")
+        for name in "ab":
+            await w.frontend.routes.create_table(name, [Column("ts", "timestamp_ns", ColumnRole.TIME)], database="lab")
+        await w.replica.stop()
+        answer = await w.http.post("/v1/sql", data={"sql": "DROP DATABASE lab"}, headers=SHORT)
+        assert (answer.status_code, "done is not known" in answer.text) == (503, True), answer.text
+        assert ("Retry-After" in answer.headers, "some tables may be gone" in answer.text) == (False, large)

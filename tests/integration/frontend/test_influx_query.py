@@ -325,3 +325,15 @@ async def test_tag_values_of_many_tables(tmp_path: Path) -> None:
             assert [(one["name"], one["values"]) for one in await ask(w, q)] == shown
             assert len({scan.question for scan in scans}) == queries
             assert all(scan.fragment for scan in scans)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("bytes_max", [400_000, 1_000_000], ids=["to read", "to sort"])
+async def test_tables_that_are_too_much_for_one_query_are_read_apart(tmp_path: Path, bytes_max: int) -> None:
+    """The values of each table fit into what one query may hold, and those of all do not."""
+    async with cluster(tmp_path, query_bytes_max=bytes_max, query_disk_bytes_max=0) as c:
+        lines = (f"m{table},host={host:0200} v=1 1" for table in range(24) for host in range(200))
+        assert (await c.world.write("\n".join(lines), "/write")).status_code == 204
+        found = await ask(c.world, "SHOW TAG VALUES WITH KEY = host WHERE v > 0")
+        assert not isinstance(found, str), found
+        assert [len(one["values"]) for one in found] == [200] * 24

@@ -49,9 +49,10 @@ class DataFolder(LockedFolder):
         return held.incarnation if held.place in ("", self._place()) else None
 
     def _place(self) -> str:
-        """The inode tells this folder from a copy beside it. The boot id tells it from a clone of the whole disk."""
+        """Device and inode tell this folder from a copy on this host. The boot id tells it from one on another."""
         try:
-            return f"{BOOT_ID.read_text().strip()} {self.path.stat().st_ino}"
+            found = self.path.stat()
+            return f"{BOOT_ID.read_text().strip()} {found.st_dev} {found.st_ino}"
         except OSError:  # where /proc is hidden, a copy cannot be told from its original
             return ""
 

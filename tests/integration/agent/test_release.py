@@ -120,6 +120,11 @@ async def test_a_copy_does_not_release_its_original(
         assert one.machine.state.nodes["dn-1"].status is NodeStatus.UP
 
 
+def test_folders_on_two_disks_are_two_places() -> None:
+    """The snapshot of a volume has the inodes of its original. So do the roots of these two file systems."""
+    assert len({DataFolder(Path(root), CLUSTER_ID, "dn-1")._place() for root in ("/proc", "/sys")}) == 2
+
+
 def test_a_folder_that_cannot_be_changed_does_not_spoil_a_stop(tmp_path: Path) -> None:
     """On a disk that had turned read-only, the datanode ended with a traceback, and its witness said that it died."""
     with closing(DataFolder(tmp_path, CLUSTER_ID, "dn-1")) as folder:

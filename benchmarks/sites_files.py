@@ -3,6 +3,7 @@
     .venv/bin/python -m benchmarks.sites_files                  at 0 ms between sites
     .venv/bin/python -m benchmarks.sites_files --between-ms 20  there and back
     .venv/bin/python -m benchmarks.sites_files --only reads     parts of a file as queries read them, with mutual TLS
+    .venv/bin/python -m benchmarks.sites_files --only small     how soon a new disk has many small objects
 
 A directory on the same disk takes turns with the stores. All sites are on one disk here, and share its speed. For the
 second part, site 3 loses its disk and is filled again while somebody appends 1 KB to a lane in each other site.
@@ -39,7 +40,7 @@ SIZES = ((1, 4), (8, 2), (32, 2))  # MiB, and how many at once
 PARTS = ((64, 1), (64, 8), (1_024, 8), (8_192, 2))  # KiB, and how many at once
 ROUNDS = 3
 FILE_MIB = 8
-WRITERS = (1, 32)
+WRITERS, SMALL_WRITERS = (1, 32), 128
 LOST, FILLED_S_MAX = "store-3", 600.0
 Laps = dict[tuple[str, int], list[float]]
 
@@ -87,6 +88,14 @@ async def large_bodies(stores: Mapping[str, ObjectStore], cluster: Cluster, give
             console.print(f"{mib} MiB, {callers} at once, {what}: {rate:,.0f} MB/s{beside}{cost}", soft_wrap=True)
 
 
+def lose_disk(cluster: Cluster) -> None:
+    """Site 3 starts again with an empty one."""
+    cluster.kill([LOST])
+    shutil.rmtree(cluster.layout.folder / LOST)
+    (cluster.layout.folder / LOST).mkdir()
+    cluster.spawn(LOST)
+
+
 async def refill(
     cluster: Cluster,
     addresses: list[str],
@@ -119,10 +128,7 @@ async def refill(
     busy: Laps = defaultdict(list)
     await filled()
     await measure(calm)
-    cluster.kill([LOST])
-    shutil.rmtree(cluster.layout.folder / LOST)
-    (cluster.layout.folder / LOST).mkdir()
-    cluster.spawn(LOST)
+    lose_disk(cluster)
     cluster.wait_ready([LOST])
     began_s = time.perf_counter()
     await measure(busy)
@@ -174,16 +180,46 @@ async def measure_reads(folder: Path, given: argparse.Namespace) -> None:
     workers.close()
 
 
+async def measure_small(folder: Path, given: argparse.Namespace) -> None:
+    """Nobody writes meanwhile. The time includes the start of the store, and what the log still brings."""
+    authority = Authority(folder / "pki") if given.tls else None
+    tls, operator = (authority.issue("dn-1"), authority.issue("operator", "operator")) if authority else (None, None)
+    with three_stores(folder, given.between_ms, authority) as (cluster, addresses):
+        store, numbers = SitesStore([addresses[0]], tls), iter(range(given.objects))
+
+        async def write() -> None:
+            for number in numbers:
+                await store.create(f"small/{number}", secrets.token_bytes(given.object_bytes))
+
+        def has_everything() -> bool:
+            reply = statuses(addresses[2:], operator)[addresses[2]]
+            return reply is not None and reply.objects >= given.objects and not reply.lacking
+
+        await asyncio.gather(*(write() for _ in range(SMALL_WRITERS)))
+        await store.close()
+        lose_disk(cluster)
+        began_s = time.perf_counter()
+        await asyncio.to_thread(until, f"{LOST} has everything", has_everything, deadline_s=FILLED_S_MAX)
+        took_s, used_s = time.perf_counter() - began_s, cpu_s(cluster, LOST)
+    console.print(
+        f"a new disk had {given.objects:,} objects of {given.object_bytes:,} bytes after {took_s:.1f} s, "
+        f"{given.objects / took_s:,.0f} a second; its store used {used_s:.1f} s of processor time",
+        soft_wrap=True,
+    )
+
+
 def main() -> None:
     options = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    options.add_argument("--only", choices=("large", "refill", "reads"))
+    options.add_argument("--only", choices=("large", "refill", "reads", "small"))
     options.add_argument("--between-ms", type=float, default=0)
     options.add_argument("--seconds", type=float, default=4)
     options.add_argument("--megabytes", type=int, default=800, help="that are copied")
+    options.add_argument("--objects", type=int, default=50_000, help="that are copied with --only small")
+    options.add_argument("--object-bytes", type=int, default=2_000, help="the size of each of those")
     options.add_argument("--tls", action="store_true", help="mutual TLS for large bodies and the refill, too")
     given = options.parse_args()
     with fresh_folder() as folder:
-        uvloop.run((measure_reads if given.only == "reads" else measure)(folder, given))
+        uvloop.run({"reads": measure_reads, "small": measure_small}.get(given.only, measure)(folder, given))
 
 
 if __name__ == "__main__":

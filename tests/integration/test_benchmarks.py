@@ -21,6 +21,7 @@ SMALL = {
     "scan": "--rows 20000 --files 2",
     "sites": "--only appends --between-ms 0 --seconds 1 --tls",
     "sites_files": "--seconds 0.3 --megabytes 16 --tls",
+    "sites_files --only small": "--objects 200 --tls",
     "size": "--datanodes 30 --regions 1000 --watchers 10",
     "standalone": "--seconds 1",
     "state_memory": "1000",
@@ -34,7 +35,7 @@ SMALL = {
 def test_a_benchmark_prints_its_figures(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The pages send their readers to these commands."""
     monkeypatch.chdir(Path(__file__).parents[2])
-    with running(sys.executable, "-m", f"benchmarks.{name}", *SMALL[name].split(), stdout=subprocess.PIPE) as process:
+    with running(sys.executable, "-m", *f"benchmarks.{name} {SMALL[name]}".split(), stdout=subprocess.PIPE) as process:
         printed, complaints = process.communicate()
     assert process.returncode == 0, complaints
     assert re.search(r"\d", printed), printed

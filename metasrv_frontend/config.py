@@ -64,7 +64,7 @@ class FrontendConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     request_bytes_max: int = 32 << 20  # the largest body, after decompression; a larger one is answered with 413
     # All write bodies that are handled at once; more is answered with 503. As rows they take several times as much.
     in_flight_bytes_max: int = 64 << 20
-    # Queries that run at once, each in a process of its own. Up to 256 more wait their turn, and get 503 after 5 s.
+    # Queries that run at once, each in a process of its own. Up to 128 more wait their turn, and get 503 after 5 s.
     in_flight_queries_max: int = 16
     query_bytes_max: int = 256 << 20  # what one query may hold in memory of what it reads from datanodes, and besides
     # What one query may put into the folder for temporary files (TMPDIR) where that is more; 0: it is refused then.

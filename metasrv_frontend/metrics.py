@@ -39,6 +39,11 @@ class Metrics:
         self.query_seconds = Histogram(
             "frontend_query_seconds", "Time to answer a statement", buckets=_SECONDS, registry=self.registry
         )
+        self.queries_waiting = Gauge(
+            "frontend_queries_waiting",
+            "Queries that wait for their turn, since in_flight_queries_max others run",
+            registry=self.registry,
+        )
         self.scanned_bytes = Counter(
             "frontend_scanned_bytes", "Bytes received from datanodes for queries", registry=self.registry
         )

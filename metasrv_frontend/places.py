@@ -10,7 +10,7 @@ from weakref import WeakSet
 from metasrv_frontend.core.results import Code, QueryFailed
 
 WAIT_MS_MAX = 5_000  # a client that does not read may keep a place for minutes
-WAITING_MAX = 256
+WAITING_MAX = 128  # with those that run, well below the usual `flight_calls_max`: writes need calls, too
 WAITING_CHARS_MAX = 1 << 20  # of their texts together: as words, a character may take 250 bytes
 Line = dict[asyncio.Future[None], int]  # in the order of their coming, each with the characters of its text
 

@@ -116,6 +116,7 @@ class Queries(Selects):
         asker.user.check("a" if statement.verb == "ADMIN" else "r" if statement.verb in READS else "w")
         if statement.verb in QUERIES:
             return await self.select(statement, asker)
+        asker = asker._replace(chars=len(statement.sql))
         parsed, session, until_ms = await self.parsed(statement), asker.session, asker.until_ms
         await self.may_begin(asker, isinstance(parsed, DESTRUCTIVE))
         match parsed:

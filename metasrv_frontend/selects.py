@@ -60,6 +60,7 @@ class Asker(NamedTuple):
     deletes: Table | None = None  # the query finds keys to delete in this table, so its name must mean no other
     present_ns: int = 0  # where given, what `now()` is: for several queries that make one answer
     in_parts: bool = False  # a query for which regions would send their rows raises NotComputed, and reads nothing
+    chars: int = 0  # of the text of a change, which is held while a query of that change waits
 
 
 class Result(NamedTuple):
@@ -119,6 +120,11 @@ class Selects:
         """How many queries run now."""
         return len(self._running)
 
+    @property
+    def waiting(self) -> int:
+        """How many queries wait for their turn."""
+        return self._places.waiting
+
     async def stop(self) -> None:
         """Give up what runs."""
         tasks = list(self._running)
@@ -163,7 +169,8 @@ class Selects:
 
         That of a flow is later for what its client has taken: else no large answer would pass a slow line.
         """
-        if not await self._places.take(len(sql), asker.until_ms - self._clock.now_ms(), asker.gone):
+        chars = max(len(sql), asker.chars)
+        if not await self._places.take(chars, asker.until_ms - self._clock.now_ms(), asker.gone):
             raise Gone
         task = asyncio.get_running_loop().create_task(query())
         self._running.add(task)

@@ -89,6 +89,7 @@ class Frontend:
         copies = Copies(store, clock, config.query_bytes_max)
         administration = Administration(catalog, self.routes, owners, self._nodes, clock)
         self._queries = Queries(config, catalog, scanner, ingest, clock, self._engines, administration, copies)
+        self.metrics.queries_waiting.set_function(lambda: self._queries.waiting)
         self._traces = Traces(config.traces, clock, self.metrics)
         receiver = Receiver(config, ingest, clock, self._workers, self.metrics, self._traces)
         self.app = Starlette(

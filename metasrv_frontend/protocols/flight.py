@@ -278,7 +278,7 @@ class FlightServer(FlightServiceServicer):
         asked_ms = self._config.deadline_ms if left_s is None else 1000 * left_s
         gone: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         # Also where a client leaves rows that it asked for.
-        context.add_done_callback(lambda _: gone.set_result(None))  # type: ignore[arg-type]  # the stub's own class
+        context.add_done_callback(lambda _: gone.cancel())  # type: ignore[arg-type]  # the stub's own class
         return Asker(session, False, True, start_ms + min(asked_ms, self._config.deadline_ms_max), gone, user)
 
     def _credentials(self, context: Context) -> tuple[str, str] | None:

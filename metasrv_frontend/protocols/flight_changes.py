@@ -24,12 +24,11 @@ async def _run_to_its_end(queries: Queries, statement: Statement, asker: Asker) 
 
     The call waits for it, so it keeps its place and its memory until then.
     """
-    gone: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-    running = asyncio.create_task(queries.execute(statement, asker._replace(gone=gone)))
+    running = asyncio.create_task(queries.execute(statement, asker))
     running.add_done_callback(outcome_seen)
     try:
         return await outcome_of(running)
     except asyncio.CancelledError:
-        gone.set_result(None)
+        asker.gone.cancel()  # gRPC would tell it only when the call is over
         await asyncio.wait([running])
         raise

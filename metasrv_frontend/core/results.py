@@ -52,6 +52,10 @@ class QueryFailed(MetasrvError):
         self.code = code
 
 
+class TooBig(QueryFailed):
+    """The engine cannot hold a query or its answer within `query_bytes_max`. It does not help to ask again."""
+
+
 class NoSuchTable(QueryFailed):
     """A query names a table that is not known; one may differ from it only in its capitals."""
 

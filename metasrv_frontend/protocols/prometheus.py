@@ -21,7 +21,7 @@ from metasrv_frontend.core.budget import TooMuchData
 from metasrv_frontend.core.density import check_protobuf
 from metasrv_frontend.core.prometheus import Metric, metrics_of, rows_of, series_of, sql_of
 from metasrv_frontend.core.refusals import Refusals, RefusalsOnce
-from metasrv_frontend.core.results import Code, QueryFailed
+from metasrv_frontend.core.results import TooBig
 from metasrv_frontend.core.session import Session
 from metasrv_frontend.core.table_rows import TableRows
 from metasrv_frontend.ingest import Ingest, Intake
@@ -131,10 +131,8 @@ class PrometheusApi:
         (statement,) = await self._queries.read(sql)
         try:
             found = await self._queries.execute(statement, asker)
-        except QueryFailed as error:
-            if error.code is Code.RESOURCES_EXHAUSTED and "query_bytes_max" in str(error):  # with advice about SQL
-                raise self._too_large() from error
-            raise
+        except TooBig as error:  # its advice is about SQL
+            raise self._too_large() from error
         assert isinstance(found, Result)
         return Found(metric, found.body)
 

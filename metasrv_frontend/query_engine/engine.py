@@ -24,6 +24,7 @@ from metasrv_frontend.core.results import (
     Code,
     NoSuchTable,
     QueryFailed,
+    TooBig,
     arrow_stream,
     check_rows,
     messages,
@@ -151,7 +152,7 @@ class QueryEngine:
         except NoSuchTable as error:
             yield Answer(missing=error.table), b""
         except QueryFailed as error:
-            yield Answer(refused=error.code, message=str(error)), b""
+            yield Answer(refused=error.code, message=str(error), too_big=isinstance(error, TooBig)), b""
 
     def _checked(self, batch: pa.RecordBatch) -> pa.RecordBatch:
         """One of an answer that flows may be as large as it is, but not stand for much more."""
@@ -161,7 +162,7 @@ class QueryEngine:
 
     def _check_size(self, size: int) -> None:
         if size > self._bytes_max:
-            raise QueryFailed(
+            raise TooBig(
                 Code.RESOURCES_EXHAUSTED,
                 f"the answer is bigger than {self._bytes_max} bytes (query_bytes_max): add a LIMIT",
             )
@@ -243,7 +244,7 @@ def _typed(error: BaseException, session: Session) -> QueryFailed:
     missing = _NO_TABLE.search(text)
     if missing:
         return NoSuchTable(TableName("" if missing[1] == session.database else missing[1], missing[2]))
-    code = Code.ENGINE_EXECUTE_QUERY
+    kind, code = QueryFailed, Code.ENGINE_EXECUTE_QUERY
     if "can't spawn worker thread" in text:
         code = Code.RESOURCES_EXHAUSTED
         text = "the engine got no thread for the query: the machine lacks memory, or may have no more; try again"
@@ -254,15 +255,15 @@ def _typed(error: BaseException, session: Session) -> QueryFailed:
     elif "ParserError" in text:
         code = Code.INVALID_SYNTAX
     elif "Resources exhausted" in text:
-        code = Code.RESOURCES_EXHAUSTED
+        kind, code = TooBig, Code.RESOURCES_EXHAUSTED
         text += "; the query needs more memory than query_bytes_max: narrow it, or raise the limit"
     elif "during the spilling process" in text:
-        code = Code.RESOURCES_EXHAUSTED
+        kind, code = TooBig, Code.RESOURCES_EXHAUSTED
         text = "the query needs more than query_bytes_max in memory and query_disk_bytes_max on the disk: narrow it"
     elif "not supported" in text or "during planning" in text or "type_coercion" in text:
         code = Code.PLAN_QUERY
     advice = [said for words, said in _ADVICE.items() if re.search(words, text)]
-    return QueryFailed(code, "; ".join([text, *advice]))
+    return kind(code, "; ".join([text, *advice]))
 
 
 def main() -> None:

@@ -26,7 +26,7 @@ from groundwork.core.ports import Workers
 from groundwork.runtime.extras import ARROW_ALLOCATOR
 from groundwork.runtime.handles import kill_process
 from metasrv_frontend.core.pushdown import Planned, Split
-from metasrv_frontend.core.results import Code, NoSuchTable, QueryFailed
+from metasrv_frontend.core.results import Code, NoSuchTable, QueryFailed, TooBig
 from metasrv_frontend.query_engine.answering import FOLDER
 from metasrv_frontend.query_engine.wire import SIZE_BYTES, Answer, Query, Question, SystemQuestion, Wire
 from metasrv_frontend.temporary import QueriesFolder
@@ -174,7 +174,7 @@ class _Process:
             answer = self._wire.receive(Answer)
             return answer, self._wire.read(answer.size)
         except (OSError, EOFError) as error:
-            raise QueryFailed(
+            raise TooBig(
                 Code.RESOURCES_EXHAUSTED,
                 "the query ended the engine: it is too deep, or needs far more memory than query_bytes_max",
             ) from error
@@ -321,7 +321,7 @@ class Engines:
         if answer.missing is not None:
             raise NoSuchTable(answer.missing)
         if answer.refused is not None:
-            raise QueryFailed(answer.refused, answer.message)
+            raise (TooBig if answer.too_big else QueryFailed)(answer.refused, answer.message)
         return answer, body
 
     def _take_turn(self, turn: _Turn, question: AnyQuestion, parts: list[bytes] | None) -> tuple[Answer, bytes]:

@@ -71,6 +71,7 @@ class Answer(msgspec.Struct, frozen=True):
     size: int = 0
     refused: Code | None = None
     message: str = ""
+    too_big: bool = False  # the refusal is a TooBig
     missing: TableName | None = None
     more: bool = False  # another answer follows
     worn: bool = False  # this process has used up much of its limit of memory for good: the next query needs another

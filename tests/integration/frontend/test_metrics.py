@@ -254,6 +254,19 @@ async def test_a_read_of_one_metric_that_is_too_large(tmp_path: Path) -> None:
         assert "8,388,608 bytes (query_bytes_max)" in answer.text and answer.text.endswith("or a shorter time")
 
 
+async def test_a_read_that_finds_no_memory_may_be_sent_again(tmp_path: Path) -> None:
+    """Other queries hold all of `queries_bytes_max`. That is no fault of this read."""
+    sent = wire.WriteRequest(timeseries=[series({"__name__": "m"}, [(1, 1)])])
+    query = wire.Query(end_timestamp_ms=10**12, matchers=[wire.LabelMatcher(name="__name__", value="m")])
+    asked = packed(wire.ReadRequest(queries=[query]))
+    async with cluster(tmp_path, query_disk_bytes_max=0) as (w, _):
+        assert (await w.http.post("/v1/prometheus/write", content=packed(sent), headers=SNAPPY)).is_success
+        with w.frontend._queries.memory.share() as others:
+            others.hold(2 * w.frontend._config.queries_bytes_max)
+            answer = await w.http.post("/v1/prometheus/read", content=asked, headers=SNAPPY)
+        assert answer.status_code == 503 and answer.text.endswith("(queries_bytes_max); ask again")
+
+
 async def test_prometheus_2_gets_names_that_it_knows(tmp_path: Path) -> None:
     """For one tag with a dot, as Telegraf writes them of Docker, it dropped the whole answer."""
     async with cluster(tmp_path) as c:

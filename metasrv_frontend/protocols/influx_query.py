@@ -26,13 +26,12 @@ from metasrv_frontend.core.influx_conditions import condition_of
 from metasrv_frontend.core.influx_results import EPOCHS_NS, Room, as_json, series_of
 from metasrv_frontend.core.influx_words import Words
 from metasrv_frontend.core.influxql import Select, Selection, Statement, statements
-from metasrv_frontend.core.results import Code, QueryFailed
+from metasrv_frontend.core.results import TooBig
 from metasrv_frontend.core.session import Session, database_named, new_database
 from metasrv_frontend.core.sql.quoting import as_text, quoted
 from metasrv_frontend.ingest import IN_PLACE_BYTES_MAX, Ingest
 from metasrv_frontend.metrics import Metrics
 from metasrv_frontend.protocols.databases import database_of
-from metasrv_frontend.places import Busy
 from metasrv_frontend.protocols.deadlines import deadline_of, left
 from metasrv_frontend.protocols.influx import VERSION_HEADERS
 from metasrv_frontend.protocols.receiver import Receiver
@@ -246,7 +245,7 @@ class QueryApi:
         """The place of each part that finds something, and its column `found` in order. One query asks many parts.
 
         Datanodes do not compute a query of many conditions: they would send all rows. Then fewer are asked at once.
-        So they are where all of them together do not fit into memory.
+        The same is done where they do not fit into memory together.
         """
         waiting: list[str] = []
         placed = (f"SELECT {place} AS place, found FROM ({part})" for place, part in enumerate(parts))  # noqa: S608 - all in it is quoted
@@ -259,10 +258,9 @@ class QueryApi:
             sql = f"{' UNION ALL '.join(some)} ORDER BY 1, 2"
             try:
                 found = await self._rows(sql, asker._replace(in_parts=len(some) > 1))
-            except (NotComputed, TooMuchData, QueryFailed) as error:
+            except (NotComputed, TooMuchData, TooBig):
                 step = len(some) // 2
-                is_too_much = not isinstance(error, QueryFailed) or error.code is Code.RESOURCES_EXHAUSTED
-                if not step or not is_too_much or isinstance(error, Busy):
+                if not step:
                     raise
                 continue
             del waiting[:step]

@@ -191,11 +191,11 @@ async def test_many_first_writes_at_once(own: World) -> None:
 
 
 async def test_the_new_tables_of_a_body_are_made_side_by_side() -> None:
-    """Each commit waits for seven others here. The tables are spread over the datanodes, as if made one by one;
-    their database is new, and each of them finds that out."""
+    """Each commit waits for seven others here. The tables are spread over the datanodes, as if made one by one."""
     async with world() as w:
         for name in ("dn-2", "dn-3", "dn-4"):
             await w.replica.register(name)
+        assert (await w.sql("CREATE DATABASE new")).status_code == 200  # that is one commit, which has no others
         w.replica.consensus.together = asyncio.Barrier(8)
         lines = "\n".join(f"t{n} v=1 1" for n in range(8))
         writing, routes = asyncio.create_task(w.write(lines, params={"db": "new"})), w.frontend.routes

@@ -29,7 +29,7 @@ from groundwork.runtime.rpc import listen
 from groundwork.runtime.shared_port import SharedServer, shared_server
 from metasrv.again import GenerationWatch, make_lost_changes
 from metasrv.api.gauges import count_outcomes
-from metasrv.api.interceptor import READS, Guard
+from metasrv.api.interceptor import CHANGES, READS, Guard
 from metasrv.api.metrics import Metrics
 from metasrv.api.parts import Parts
 from metasrv.api.services import Services
@@ -83,7 +83,7 @@ class Service:
             lambda: self.machine.state,
             lambda *told: self._faces.denied(*told),
         )
-        self._server = shared_server([self._guard], config.tls, in_turns=READS)
+        self._server = shared_server([self._guard], config.tls, in_turns=READS | CHANGES)
         self.consensus = consensus(self.machine, self._server, self.metrics.registry)
         parts = Parts(config, clock, self.machine, self.consensus, self.metrics)
         self.book, self._peers, self._proposer, self._poke = parts.book, parts.peers, parts.proposer, parts.poke

@@ -34,6 +34,10 @@ READS = frozenset(
         "Routes/Get",
     )
 )
+CHANGES = frozenset(
+    f"/metasrv.v1.Catalog/{method}"
+    for method in ("CreateTable", "WidenTable", "AlterTable", "DropTable", "ChangeDatabase")
+)
 
 
 @cache

@@ -61,6 +61,8 @@ class OrderWriter:
             if table is tables[-1] or len(some.tables) >= TABLES_IN_REPLY_MAX or some.ByteSize() >= REPLY_FULL_BYTES:
                 yield some
                 some = nodes_pb2.OrdersReply()
+                if table is not tables[-1]:
+                    await asyncio.sleep(0)  # a stream takes a megabyte before it lets anybody else run
         yield news.reply
 
     async def _snapshot(self) -> _News:

@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 import structlog
 from msgspec.structs import replace
 
-from groundwork.core.errors import BadInput, Refused, Unknown
+from groundwork.core.errors import BadInput, NotLeader, Refused, Unknown
 from groundwork.core.ids import Lane
 from groundwork.core.table import (
     DATABASE,
@@ -25,6 +25,7 @@ from groundwork.protos.metasrv.v1 import catalog_pb2, types_pb2
 from groundwork.protos.metasrv.v1.catalog_pb2_grpc import CatalogServicer, CatalogStub
 from metasrv.api.databases import change_of, databases_told, why_not
 from metasrv.api.interceptor import who_asks
+from metasrv.api.line import Change, Line, work_of
 from metasrv.api.parts import Parts
 from metasrv.core.acts import as_asked, has_room
 from metasrv.core.commands import (
@@ -62,35 +63,56 @@ class Catalog(CatalogServicer):
         self._forwarder, self._book, self._peers = parts.forwarder, parts.book, parts.peers
         self._require_state = parts.require_state
         self._planned: Counter[Lane] = Counter()  # regions of the tables that are being made
+        self._line = Line()
+        self._one_list = asyncio.Lock()
 
     async def CreateTable(self, request: catalog_pb2.CreateTableRequest, context: Any) -> catalog_pb2.TableReply:
         """A new table."""
-        return await self._forwarder.run(request, context, self._create, lambda c: CatalogStub(c).CreateTable)
+        return await self._in_line(request, context, self._create, lambda c: CatalogStub(c).CreateTable)
 
     async def WidenTable(self, request: catalog_pb2.WidenTableRequest, context: Any) -> catalog_pb2.TableReply:
-        """More columns."""
-        return await self._forwarder.run(request, context, self._widen, lambda c: CatalogStub(c).WidenTable)
+        """More columns. With none it is a question, and waits behind no change."""
+        run = self._in_line if request.columns else self._forwarder.run
+        return await run(request, context, self._widen, lambda c: CatalogStub(c).WidenTable)
 
     async def AlterTable(self, request: catalog_pb2.AlterTableRequest, context: Any) -> catalog_pb2.TableReply:
         """One change."""
         request.who = who_asks(request.who, context, self._peers.addresses)
-        return await self._forwarder.run(request, context, self._once(self._alter), lambda c: CatalogStub(c).AlterTable)
+        return await self._in_line(request, context, self._once(self._alter), lambda c: CatalogStub(c).AlterTable)
 
     async def DropTable(self, request: catalog_pb2.DropTableRequest, context: Any) -> catalog_pb2.TableReply:
         """Drop it for good."""
         request.who = who_asks(request.who, context, self._peers.addresses)
         drop = self._drop if request.dry_run else self._once(self._drop)
-        return await self._forwarder.run(request, context, drop, lambda c: CatalogStub(c).DropTable)
+        return await self._in_line(request, context, drop, lambda c: CatalogStub(c).DropTable)
 
     async def ChangeDatabase(self, request: catalog_pb2.DatabaseRequest, context: Any) -> catalog_pb2.DatabasesReply:
         """One change of one."""
         request.who = who_asks(request.who, context, self._peers.addresses)
         only_adds = request.HasField("create") or (request.HasField("create_view") and not request.create_view.replace)
         change = self._change_database if only_adds else self._once(self._change_database)
-        return await self._forwarder.run(request, context, change, lambda c: CatalogStub(c).ChangeDatabase)
+        return await self._in_line(request, context, change, lambda c: CatalogStub(c).ChangeDatabase)
 
     async def ListTables(self, request: catalog_pb2.ListTablesRequest, context: Any) -> catalog_pb2.ListTablesReply:
         """All tables, or a part of those that the caller lacks."""
+        async with self._one_list:  # side by side, each would take as long as all, and so would each turn of the loop
+            return await self._list(request)
+
+    async def _in_line(
+        self, request: Change, context: Any, change: Callable[[Any], Awaitable[R]], there: Callable[[Any], Any]
+    ) -> R:
+        """Make a change at the leader, once that has room for it."""
+
+        async def here(request: Change) -> R:
+            async with self._line.room(lambda: work_of(self._machine.state, request)):
+                leadership = self._proposer.consensus.leadership()
+                if not leadership.is_leader:  # any more: it would answer from a state that may be old
+                    raise NotLeader(leadership.leader_id)
+                return await change(request)
+
+        return await self._forwarder.run(request, context, here, there)
+
+    async def _list(self, request: catalog_pb2.ListTablesRequest) -> catalog_pb2.ListTablesReply:
         self._require_state()
         state, known = self._machine.state, dict(request.known)
         reply, databases = catalog_pb2.ListTablesReply(revision=state.revision), databases_told(state)
@@ -141,7 +163,10 @@ class Catalog(CatalogServicer):
             unheard = silent_for_now(state, inventory)
             if unheard:  # as after a restart of all replicas: whoever asks waits for them, within its deadline
                 raise Unknown(f"{error}; not heard for a moment, and not given up: {', '.join(unheard[:5])}") from error
-            raise Refused("no_capacity" if Capacity(state, inventory).nodes() else "no_node", str(error)) from error
+            pool = Capacity(state, inventory)
+            if pool.free() >= partitions:  # one of those may be another attempt of this very request
+                raise Unknown(f"{error}, beside the tables that are being made: ask again") from error
+            raise Refused("no_capacity" if pool.nodes() else "no_node", str(error)) from error
         command = CreateTable(
             request_id=request.request_id,
             name=request.name,

@@ -1,4 +1,4 @@
-"""Thousands of reads at once do not hold up a replica. Turns of the loop are counted, and no time is measured."""
+"""Thousands of calls at once do not hold up a replica. Turns of the loop are counted, and no time is measured."""
 
 import asyncio
 from contextlib import AbstractAsyncContextManager
@@ -9,8 +9,9 @@ import grpc
 import pytest
 
 from groundwork.core.consensus import Leadership
-from groundwork.protos.metasrv.v1 import admin_pb2, routes_pb2
+from groundwork.protos.metasrv.v1 import admin_pb2, catalog_pb2, routes_pb2, types_pb2
 from groundwork.protos.metasrv.v1.admin_pb2_grpc import AdminStub
+from groundwork.protos.metasrv.v1.catalog_pb2_grpc import CatalogStub
 from groundwork.protos.metasrv.v1.routes_pb2_grpc import RoutesStub
 from groundwork.runtime.called_server import head_of
 from groundwork.runtime.calls import plain_calls
@@ -62,6 +63,21 @@ async def test_a_burst_of_reads_takes_many_turns(tmp_path: Path, method: str) ->
         turns = await _turns_of(calls)
         await channel.close()
         assert all(("no table" if method == "Get" else CLUSTER) in str(one) for one in calls.result())
+        assert turns >= CROWD / IN_A_TURN / 2
+
+
+async def test_a_burst_of_changes_takes_many_turns(tmp_path: Path) -> None:
+    """Also those that are passed on or refused, and so never wait for room at the leader."""
+    (config,) = configs(tmp_path, 1)
+    async with _replica(config), client([config.listen]) as routes:
+        await routes.ready()
+        channel = plain_calls(config.listen, None)
+        call: Any = CatalogStub(channel).CreateTable
+        request = catalog_pb2.CreateTableRequest(sender=types_pb2.Sender(cluster_id=CLUSTER), database="none")
+        calls = asyncio.gather(*(call(request, timeout=60) for _ in range(CROWD)), return_exceptions=True)
+        turns = await _turns_of(calls)
+        await channel.close()
+        assert all("no database" in str(one) for one in calls.result())
         assert turns >= CROWD / IN_A_TURN / 2
 
 

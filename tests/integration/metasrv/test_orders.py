@@ -8,7 +8,7 @@ from datanode_agent.agent.metasrv_link import ORDERS_SILENT_MS_MAX
 from groundwork.core.table import COLUMNS_MAX, Column, ColumnRole
 from groundwork.protos.metasrv.v1 import nodes_pb2
 from metasrv.api.feeds import Feed
-from metasrv.api.order_writer import OrderWriter
+from metasrv.api.order_writer import TABLES_IN_REPLY_MAX, OrderWriter
 from metasrv.api.state_feeds import Key
 from metasrv.core import commands as c
 from tests.core.metasrv.world import COLUMNS, World, lane_of
@@ -60,3 +60,18 @@ def test_who_waits_for_a_snapshot_hears_that_the_stream_lives() -> None:
         assert (await anext(stalled)).snapshot
 
     run_sim(main())
+
+
+async def test_many_tables_for_a_datanode_let_others_work() -> None:
+    """A new time to live of a large database sent all its tables in one turn of the loop."""
+    world = World()
+    world.add("dn-1", "site-1/zone-a")
+    for n in range(3 * TABLES_IN_REPLY_MAX):
+        world.propose(c.CreateTable(name=f"t{n}", columns=COLUMNS, lanes=(lane_of(world, "dn-1"),), placement=(0,)))
+    replies = OrderWriter(world.machine, asyncio.Lock(), "dn-1").replies(Feed[Key]())
+    while not (await anext(replies)).tables:
+        pass
+    other = asyncio.get_running_loop().create_future()
+    asyncio.get_running_loop().call_soon(other.set_result, None)
+    assert (await anext(replies)).tables
+    assert other.done()

@@ -157,7 +157,9 @@ class _OneEach:
     def _begin_next(self) -> bool:
         if self._waiting:
             number, (context, request) = self._waiting.popitem(last=False)
-            self._begin(number, context, request)
+            left_s = context.time_remaining()
+            if left_s is None or left_s > 0:  # its timer would come too late: a change is proposed in its first step
+                self._begin(number, context, request)
         self._has_joined = bool(self._waiting)
         return self._has_joined
 

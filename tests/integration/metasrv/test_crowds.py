@@ -1,6 +1,7 @@
 """Thousands of calls at once do not hold up a replica. Turns of the loop are counted, and no time is measured."""
 
 import asyncio
+import time
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Any
@@ -181,3 +182,16 @@ async def test_calls_that_nobody_waits_for_are_not_begun() -> None:
     assert method.begun == [b"first"] * IN_A_TURN + [b"impatient"]
     first.receive(None)
     impatient.receive(None)
+
+
+async def test_a_call_whose_time_ended_while_it_waited_does_not_begin() -> None:
+    """A drop is proposed in its first step. Its caller has gone on, and behind a cut link he cannot say so."""
+    method = Method()
+    caller = Caller(method)
+    caller.ask(b"patient", CROWD // 2)
+    caller.receive(head_of(CROWD, 0.001) + b"late")
+    caller.receive(head_of(CROWD + 1, 600) + b"in time")
+    asyncio.get_running_loop().call_soon(time.sleep, 0.005)  # one long turn
+    await method.turns()
+    assert method.begun[CROWD // 2 :] == [b"in time"]
+    caller.receive(None)

@@ -71,7 +71,7 @@ class Catalog(CatalogServicer):
         return await self._in_line(request, context, self._create, lambda c: CatalogStub(c).CreateTable)
 
     async def WidenTable(self, request: catalog_pb2.WidenTableRequest, context: Any) -> catalog_pb2.TableReply:
-        """More columns. With none it is a question, and waits behind no change."""
+        """More columns. With none it is a question, and does not wait for room."""
         run = self._in_line if request.columns else self._forwarder.run
         return await run(request, context, self._widen, lambda c: CatalogStub(c).WidenTable)
 
@@ -106,7 +106,7 @@ class Catalog(CatalogServicer):
         async def here(request: Change) -> R:
             async with self._line.room(lambda: work_of(self._machine.state, request)):
                 leadership = self._proposer.consensus.leadership()
-                if not leadership.is_leader:  # any more: it would answer from a state that may be old
+                if not leadership.is_leader:  # it led when the change came, and its state may be old by now
                     raise NotLeader(leadership.leader_id)
                 return await change(request)
 

@@ -70,3 +70,15 @@ async def test_a_write_of_many_tables_asks_once_for_its_database(tmp_path: Path)
         acts = [act.fields["outcome"] for act in w.replica.machine.state.acts if act.kind == "create-database"]
         assert acts == ["committed"]
         assert len(w.frontend.routes.tables("new")) == TABLES_A_REQUEST
+
+
+async def test_two_writes_race_to_their_new_database(tmp_path: Path) -> None:
+    """Commits are held back here. So both find the database missing, and one makes it in vain."""
+    async with cluster(tmp_path) as (w, _):
+        held = w.replica.consensus.together = asyncio.Barrier(TABLES_A_REQUEST)
+        writes = asyncio.gather(*(w.write(f"t{table} v=1 1", params={"db": "new"}) for table in range(2)))
+        await until(lambda: held.n_waiting >= 2, w.replica.clock, "both ask for the database")
+        w.replica.consensus.together = None
+        await asyncio.gather(*(held.wait() for _ in range(held.parties - held.n_waiting)))
+        assert [answer.status_code for answer in await writes] == [204, 204]
+        assert len(w.frontend.routes.tables("new")) == 2

@@ -36,7 +36,7 @@ HANDLE_BYTES_MAX = 2 * SQL_BYTES_MAX  # a statement, and as much again for its v
 VALUES_AT_ONCE = 8_192  # that are taken out of Arrow together
 # A setting is short. Without a limit, matching a long one would take much memory for each of its characters.
 _SETTING = rf"(?i:USE|SET)\b (?>(?:{HIDDEN}|[^;$]){{0,1000}}) ;"
-_SETTINGS = re.compile(rf"(?: \s++ | --[^\r\n]*+ | /\*(?>.*?\*/) | {_SETTING} )*+", re.DOTALL | re.VERBOSE)
+_SETTINGS = re.compile(rf"(?> \s++ | --[^\r\n]*+ | /\*(?>.*?\*/) | {_SETTING} )*+", re.DOTALL | re.VERBOSE)
 
 
 def settings_apart(sql: str) -> tuple[str, str]:

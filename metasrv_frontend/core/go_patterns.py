@@ -12,11 +12,11 @@ _SPECIAL = frozenset(r"\.+*?()|[]{}^$&-~")
 _ESCAPE = r"\\[pPx]\{[^{}]*+\}|\\x[0-9A-Fa-f]{2}|\\."
 _NAMED = r"\[:\^?[a-z]++:\]|\\[dDsSwW]|\\[pP](?:\{[^{}]*+\}|.)"
 _ONE = rf"(?:{_ESCAPE}|[^\]])"  # a character in brackets
-_UP_TO = rf"(?:-{_ONE})?+"  # the end of a range: a `[` there begins no class
+_UP_TO = rf"(?>-{_ONE})?+"  # the end of a range: a `[` there begins no class
 _COUNT = "(?:0|[1-9][0-9]*+)"
 _PART = re.compile(
     r"\\Q(?P<quoted>.*?)(?:\\E|\Z)"
-    rf"|(?P<opening>\[\^?+)(?P<members>(?:\]{_UP_TO})?+(?:{_NAMED}|{_ONE}{_UP_TO})*+)(?P<closing>\]?)"
+    rf"|(?P<opening>\[\^?+)(?P<members>(?>\]{_UP_TO})?+(?>{_NAMED}|{_ONE}{_UP_TO})*+)(?P<closing>\]?)"
     rf"|(?P<repetition>\{{{_COUNT}(?:,{_COUNT}?)?\}})|{_ESCAPE}|\{{",
     re.DOTALL,
 )

@@ -24,7 +24,7 @@ _TOKEN = re.compile(
 _COMMENT = re.compile(r"\s*+(?:--[^\r\n]*|/\*.*?(?:\*/|(?P<open>\Z)))", re.DOTALL)
 _PATTERN = re.compile(r"\s*/((?:[^/\\]|\\.)*)/")
 _ONE_NAME = re.compile(
-    r"\^((?:[^\\^$.|?*+()\[\]{}]|\\[^a-zA-Z0-9])++)\$"
+    r"\^((?>[^\\^$.|?*+()\[\]{}]|\\[^a-zA-Z0-9])++)\$"
 )  # so Grafana writes a variable with one value
 # "host"::tag, as Grafana writes it: no name is both a tag and a field here. `::integer` would change a value.
 _KIND = re.compile(r"::(?:tag|field|float|string|boolean)\b", re.IGNORECASE)

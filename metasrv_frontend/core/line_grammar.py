@@ -11,15 +11,15 @@ from metasrv_frontend.core.line_values import bare_value, show, string_value
 from metasrv_frontend.core.refusals import BadLine
 from metasrv_frontend.core.table_rows import Value
 
-_MEASUREMENT = re.compile(rb"(?:[^\\, \n]++|\\[, ]|\\)++")
-_KEY = re.compile(rb"(?:[^\\,= \n]++|\\[,= ]|\\)++")
-_STRING = re.compile(rb'"((?:[^"\\]++|\\.)*+)"', re.DOTALL)
+_MEASUREMENT = re.compile(rb"(?>[^\\, \n]++|\\[, ]|\\)++")
+_KEY = re.compile(rb"(?>[^\\,= \n]++|\\[,= ]|\\)++")
+_STRING = re.compile(rb'"((?>[^"\\]++|\\.)*+)"', re.DOTALL)
 _BARE = re.compile(rb"[^, \n\r\t\0]++")
 # A field without escapes: most of those in lines that have a string.
 _SIMPLE_FIELD = re.compile(rb'([^\\,= \n"]++)=(?:"([^"\\]*+)"|([^, \n\r\t\0"]++))(?=[, \n\r\t\0]|\Z)')
 SPACES = re.compile(rb" +")
 # One line, good or bad: up to the first line end that is not in a string. A string follows a = behind the first space.
-_LINE = re.compile(rb'(?:[^\\ \n]++|\\[^\n]|\\)*+(?:[^\\=\n]++|\\=?|=(?!")|="(?:[^"\\]++|\\.)*+")*+', re.DOTALL)
+_LINE = re.compile(rb'(?>[^\\ \n]++|\\[^\n]|\\)*+(?>[^\\=\n]++|\\=?|=(?!")|="(?>[^"\\]++|\\.)*+")*+', re.DOTALL)
 END = re.compile(rb"[ \t\r\0]*(?:\n|\Z)")
 _UNESCAPE_NAME = re.compile(rb"\\([,= ])")
 _UNESCAPE_MEASUREMENT = re.compile(rb"\\([, ])")

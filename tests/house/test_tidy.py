@@ -1,6 +1,7 @@
 """The shape of the source tree: small files, small functions, no leftovers."""
 
 import ast
+import re
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,6 +13,8 @@ WITHOUT_BUCKET = (
     "datanode_agent/main.py", "datanode_agent/release.py", "metactl/commands/dashboard.py",
     "metactl/commands/doctor.py", "metactl/last_site.py",
 )  # fmt: skip
+# In a pattern: an escape, a class, the beginning of a group, or its end with a repeat that gives nothing back.
+_OF_GROUPS = re.compile(r"\\.|\[\^?\]?(?:\\.|[^\]\\])*\]|\((?:\?>)?|\)(?:(?:[*+?]|\{[\d,]+\})\+)?", re.DOTALL)
 
 
 def _sources() -> list[Path]:
@@ -55,6 +58,36 @@ def test_no_program_takes_a_failing_disk_for_a_missing_file() -> None:
     """Path.exists does, from Python 3.14 on. Use exists() of groundwork.runtime.disk."""
     found = [str(path.relative_to(ROOT)) for path in _sources() if ".exists()" in path.read_text()]
     assert [name for name in found if not name.startswith(("tests/", "benchmarks/", "docs/"))] == []
+
+
+def _repeats_plain_group(pattern: str) -> bool:
+    opened = []
+    for part in _OF_GROUPS.findall(pattern):
+        if part.startswith("("):
+            opened.append(part)
+        elif part.startswith(")"):
+            beginning = opened.pop() if opened else ""
+            if part != ")" and beginning != "(?>":
+                return True
+    return False
+
+
+def _texts(node: ast.AST) -> Iterator[str]:
+    if isinstance(node, ast.JoinedStr):
+        yield "".join(str(part.value) if isinstance(part, ast.Constant) else "x" for part in node.values)
+    elif isinstance(node, ast.Constant) and isinstance(node.value, str | bytes):
+        yield node.value if isinstance(node.value, str) else node.value.decode("latin-1")
+    else:
+        for child in ast.iter_child_nodes(node):
+            yield from _texts(child)
+
+
+def test_a_group_with_a_possessive_repeat_is_atomic() -> None:
+    """Else Python 3.11.2, which Debian 12 has, keeps what the last attempt matched before it failed."""
+    assert _repeats_plain_group(r"1(?:e[)]\)(\d))?+") and not _repeats_plain_group(r"1(?>e[)]\)(\d))?+")
+    others = (path for path in _sources() if path != Path(__file__))
+    found = [text for path in others for text in _texts(ast.parse(path.read_text())) if _repeats_plain_group(text)]
+    assert found == []
 
 
 def test_untidy_files_are_noticed() -> None:

@@ -7,8 +7,8 @@ from metasrv_frontend.core.results import Code, QueryFailed
 from metasrv_frontend.core.sql.text import Statement
 
 _VERBS = frozenset({"BEGIN", "START", "COMMIT", "END", "ROLLBACK", "ABORT", "SAVEPOINT", "RELEASE", "SET"})
-_VALUE = r"""(?:'[^']*+'|"[^"]*+"|[^\s,'"])++"""
-_MODES = r"(?:[\s,]++(?:ISOLATION|LEVEL|SERIALIZABLE|REPEATABLE|READ|(?:UN)?COMMITTED|ONLY|WRITE|NOT|DEFERRABLE)\b)*+"
+_VALUE = r"""(?>'[^']*+'|"[^"]*+"|[^\s,'"])++"""
+_MODES = r"(?>[\s,]++(?:ISOLATION|LEVEL|SERIALIZABLE|REPEATABLE|READ|(?:UN)?COMMITTED|ONLY|WRITE|NOT|DEFERRABLE)\b)*+"
 _WORK = r"(?:\s(?:WORK|TRANSACTION)\b)?"
 _WHOLE = re.compile(
     rf"""(?:BEGIN|START){_WORK}{_MODES}
@@ -17,7 +17,7 @@ _WHOLE = re.compile(
     | SET\s(?:SESSION\s|LOCAL\s)?(?:
         (?:CHARACTERISTICS\sAS\s)?TRANSACTION\b{_MODES}
         | TIME\sZONE\sINTERVAL\s?{_VALUE}(?:\sHOUR\sTO\sMINUTE)?
-        | (?:TIME\sZONE\s|NAMES\s|[\w."]++(?:\s?=|\sTO\b)\s?){_VALUE}(?:\s?,\s?{_VALUE})*+
+        | (?:TIME\sZONE\s|NAMES\s|[\w."]++(?:\s?=|\sTO\b)\s?){_VALUE}(?>\s?,\s?{_VALUE})*+
     )""",
     re.IGNORECASE | re.VERBOSE,
 )

@@ -33,7 +33,7 @@ _CHANGED = {
 }  # fmt: skip
 SETTINGS_MAX, SETTING_CHARACTERS_MAX = 200, 8_192  # of one connection; of a name with its value
 _UNITS_MS = {"": 1, "ms": 1, "s": 1_000, "min": 60_000, "h": 3_600_000}
-_IN_PATH = re.compile(r"""(?:"(?:[^"]|"")*+"|'(?:[^']|'')*+'|[^\s,]++)""")
+_IN_PATH = re.compile(r"""(?:"(?>[^"]|"")*+"|'(?>[^']|'')*+'|[^\s,]++)""")
 _TIMEOUT = re.compile(r"(\d{1,9})\s*(ms|s|min|h|)")
 _SET = re.compile(
     r"SET\s+(?:SESSION\s+|(?P<local>LOCAL)\s+)?"

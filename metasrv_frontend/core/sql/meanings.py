@@ -44,7 +44,7 @@ _TO_TIMESTAMP = re.compile(r"\bto_timestamp\s*+\(", re.IGNORECASE)
 _EPOCH = re.compile(r"epoch", re.IGNORECASE)
 _EXTRACT = re.compile(r"\b(?:extract|date_part)\s*+\([\s']*+(?:epoch|hour|mi|second)", re.IGNORECASE)
 _SHORT_STEP = re.compile(  # as Grafana writes $__timeGroup
-    rf'{HIDDEN}|\bfloor\((?P<epoch>extract\(epoch\sfrom\s(?:[\w.]|"[^"]*+")++\))/0\.(?P<digits>\d{{1,6}})\)',
+    rf'{HIDDEN}|\bfloor\((?P<epoch>extract\(epoch\sfrom\s(?>[\w.]|"[^"]*+")++\))/0\.(?P<digits>\d{{1,6}})\)',
     re.DOTALL | re.IGNORECASE | re.VERBOSE,
 )
 _DIFFERENCE = re.compile(r"-(?!\s*+(?:\d|interval\b))", re.IGNORECASE)

@@ -12,7 +12,7 @@ from metasrv_frontend.core.sql.values import PLAIN
 
 # Before VALUES stand names, some of them perhaps in brackets. No pattern goes back over text that it has read.
 _HEAD = re.compile(r"\s*+INSERT\s(?:[^'();]*+\([^'();]*+\)\s*+|[^'();]*?\s)VALUES\s*+(?=\()", re.IGNORECASE)
-_ROW = re.compile(rf"\(\s*+{PLAIN}\s*+(?:,\s*+{PLAIN}\s*+)*+\)", re.IGNORECASE)
+_ROW = re.compile(rf"\(\s*+{PLAIN}\s*+(?>,\s*+{PLAIN}\s*+)*+\)", re.IGNORECASE)
 _QUERY = re.compile(r"\b(?:select|union|except|intersect)\b", re.IGNORECASE)
 _VALUE = re.compile(PLAIN, re.IGNORECASE)
 
@@ -55,4 +55,4 @@ def _head(sql: str, start: int) -> re.Match[str] | None:
 def _rows(width: int) -> re.Pattern[str]:
     """Rows of so many values, to the end of the statement."""
     row = rf"\(\s*+{PLAIN}\s*+(?:,\s*+{PLAIN}\s*+){{{width - 1}}}+\)\s*+"
-    return re.compile(rf"({row}(?:,\s*+{row})*+)(?:;|\Z)", re.IGNORECASE)
+    return re.compile(rf"({row}(?>,\s*+{row})*+)(?:;|\Z)", re.IGNORECASE)

@@ -7,7 +7,7 @@ from metasrv_frontend.core.sql.quoting import literal
 
 _MAY_DIFFER = re.compile(r"(?<![\w$])(?:[eE]'|\$(?!\d)\w*+\$)|/\*!")
 _PART = re.compile(
-    r"""(?<![\w$])[eE]'(?P<escaped>(?:[^'\\]++|\\.|'')*+)(?P<closed>')?
+    r"""(?<![\w$])[eE]'(?P<escaped>(?>[^'\\]++|\\.|'')*+)(?P<closed>')?
     |(?<![\w$])\$(?P<tag>(?!\d)\w*+)\$
     |'[^']*+'?|"[^"]*+"?|`[^`]*+`?|--[^\r\n]*+|(?P<comment>/\*)""",
     re.DOTALL | re.VERBOSE,

@@ -6,8 +6,8 @@ from groundwork.core.table import Column
 
 # Strings, quoted names and comments, in which nothing else begins. Nothing is looked at twice, and what has no end goes
 # to the end.
-HIDDEN = r"""(?P<hidden>(?<![\w$])[eE]'(?:[^'\\]++|\\.|'')*+(?:'|\Z)|'(?:[^']++|'')*+(?:'|\Z)
-    |"(?:[^"]++|"")*+(?:"|\Z)|`[^`]*+(?:`|\Z)|--[^\n]*+|/\*(?>.*?(?:\*/|\Z))
+HIDDEN = r"""(?P<hidden>(?<![\w$])[eE]'(?>[^'\\]++|\\.|'')*+(?:'|\Z)|'(?>[^']++|'')*+(?:'|\Z)
+    |"(?>[^"]++|"")*+(?:"|\Z)|`[^`]*+(?:`|\Z)|--[^\n]*+|/\*(?>.*?(?:\*/|\Z))
     |(?<![\w$])\$(?P<tag>(?!\d)\w*+)\$(?>.*?(?:\$(?P=tag)\$|\Z)))"""
 _LOWER = str.maketrans(ascii_uppercase, ascii_lowercase)
 

@@ -24,7 +24,7 @@ _DIGITS_BEHIND = 10  # the point, of a NUMERIC that does not say
 _DIGITS_WITH_ROOM = 18  # behind the point: so any BIGINT has room before it
 _WIDTH_WORDS = 6  # INTERVAL '1 month' has two
 _MONTHS = re.compile(r"[1-9]0*+(?:\.0*+)?\s*+(?:mon|y|decade|centur|millenni)")  # not '0 months 7 days'
-_CLOCK = re.compile(r"((?:[+-]?\d++ [a-z]++ )*+)([+-]?)(\d++):([0-5]\d)(?::([0-5]\d(?:\.\d{1,9})?))?", re.ASCII)
+_CLOCK = re.compile(r"((?>[+-]?\d++ [a-z]++ )*+)([+-]?)(\d++):([0-5]\d)(?::([0-5]\d(?:\.\d{1,9})?))?", re.ASCII)
 _BARE_NUMBER = re.compile(r"[+-]?\d++")
 _SERIES_WORDS_MAX = 100
 _ALIASES = (TokenType.VAR, TokenType.IDENTIFIER)
@@ -32,15 +32,15 @@ _TAKE_SPANS = (["time_bucket", "("], ["date_bin", "("])
 _NAMES = frozenset({TokenType.STRING, TokenType.IDENTIFIER})
 _FLOAT = re.compile(r"(?:\d*+\.\d*+|\d{19,}+|\d++(?=[eE]))(?:[eE][+-]?\d\d?)?")
 _DAY = re.compile(r"\d{4}-\d\d-\d\d")
-_HEX = re.compile(r"\\x(?:[0-9a-fA-F]{2})*+")
+_HEX = re.compile(r"\\x(?>[0-9a-fA-F]{2})*+")
 _TIME = re.compile(rf"{TIME_WITH_ZONE}\Z")
 _LONG = re.compile(r"-?\d{0,38}+(?:\.\d{11,38}+|(?:\.\d{0,38}+)?(?<=\d)[eE][+-]?\d\d?)")
-_ARRAY = re.compile(r'\{(?:(?:\s*+"(?:[^"\\]|\\.)*+"\s*+|[^",{}\\]++)(?:,(?!\})|(?=\})))*+\}', re.DOTALL)
+_ARRAY = re.compile(r'\{(?>(?:\s*+"(?>[^"\\]|\\.)*+"\s*+|[^",{}\\]++)(?:,(?!\})|(?=\})))*+\}', re.DOTALL)
 _LIST_TYPE = r"\w+(?: \w+){0,3}(?: \( \d+ \))? \[ \]"
 _CAST_OF_LIST = re.compile(rf"(?::: {_LIST_TYPE})?")  # as in `$1::int[]`
 _TO_LIST = re.compile(rf"(?:\) )*(?:::|as) {_LIST_TYPE}", re.IGNORECASE)
 _CAST_WORDS = 11  # one more than that may have
-_ELEMENT = re.compile(r'\s*+"((?:[^"\\]|\\.)*+)"\s*+|([^",{}\\]++)', re.DOTALL)
+_ELEMENT = re.compile(r'\s*+"((?>[^"\\]|\\.)*+)"\s*+|([^",{}\\]++)', re.DOTALL)
 # The parts of a time as PostgreSQL's to_char names them, the longer ones first, and as the engine does.
 _PARTS = {
     "YYYY": "%Y", "MONTH": "%B", "HH24": "%H", "HH12": "%I", "IYYY": "%G", "DDD": "%j", "MON": "%b", "DAY": "%A",

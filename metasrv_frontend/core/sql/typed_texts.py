@@ -10,7 +10,7 @@ from metasrv_frontend.core.sql.finer_bounds import Change, changed, comparisons,
 from metasrv_frontend.core.sql.nodes import name_of
 
 _MAY_BE = re.compile(r"'(?:\\\\?x|(?:t|f|true|false)')")
-_HEX = re.compile(r"(?:'|[eE]'\\)\\x((?:[0-9a-fA-F]{2})*+)'")
+_HEX = re.compile(r"(?:'|[eE]'\\)\\x((?>[0-9a-fA-F]{2})*+)'")
 _TRUTHS = {"'t'": "TRUE", "'true'": "TRUE", "'f'": "FALSE", "'false'": "FALSE"}
 
 

@@ -24,8 +24,8 @@ from metasrv_frontend.core.sql.nodes import Source
 from metasrv_frontend.core.sql.types import column_type
 from metasrv_frontend.core.table_rows import check_json_syntax
 
-TEXT = r"""'(?:[^']|'')*+'|"(?:[^"]|"")*+\""""
-PLAIN = rf"(?:{TEXT}|[+-]?+(?:\d++(?:\.\d*+)?+|\.\d++)(?:[eE][+-]?+\d++)?+|NULL|TRUE|FALSE)"
+TEXT = r"""'(?>[^']|'')*+'|"(?>[^"]|"")*+\""""
+PLAIN = rf"(?:{TEXT}|[+-]?+(?:\d++(?>\.\d*+)?+|\.\d++)(?>[eE][+-]?+\d++)?+|NULL|TRUE|FALSE)"
 DEFAULT, NULL, NOW = "DEFAULT", "NULL", "now()"
 QUOTES = "'\""
 NOT_OF_TYPE = (pa.ArrowInvalid, pa.ArrowNotImplementedError, msgspec.DecodeError, ValueError, OverflowError)

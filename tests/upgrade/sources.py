@@ -1,9 +1,7 @@
 """The sources of two releases: the last one, out of the history of this repository, and one that would be the next."""
 
 import compileall
-import io
 import subprocess
-import tarfile
 from pathlib import Path
 
 import msgspec
@@ -63,8 +61,8 @@ def last_release(folder: Path) -> Path:
     if found.returncode != 0:
         told = f"release {released.version}, {released.commit[:12]}, is not in the history here"
         pytest.skip(f"{told}: `git fetch --unshallow` brings it")
-    with tarfile.open(fileobj=io.BytesIO(found.stdout)) as files:
-        files.extractall(folder, filter="data")
+    folder.mkdir(parents=True, exist_ok=True)
+    subprocess.run(["tar", "-x"], input=found.stdout, cwd=folder, check=True)  # tarfile of 3.11.2 has no `filter`
     compileall.compile_dir(folder, quiet=1)
     return folder
 

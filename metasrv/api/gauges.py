@@ -49,7 +49,7 @@ def refresh_gauges(parts: Parts) -> None:
         counts[node.status] += 1
     for status, n in counts.items():
         metrics.nodes.labels(status.name.lower()).set(n)
-    for phase, n in state.shown_phases().items():
+    for phase, n in state.shown_phases(parts.clock.wall_ms()).items():
         metrics.regions.labels(phase).set(n)
     metrics.stuck.set(len(undecided(state)))
     over = sum(state.is_over(lane) and not state.is_finished(lane) for lane in state.lanes)

@@ -45,7 +45,9 @@ class Metrics:
         gauge = partial(Gauge, registry=self.registry)
         self.nodes = gauge("metasrv_nodes", "Datanodes; status: up, suspect, released or lost", ["status"])
         self.regions = gauge(
-            "metasrv_regions", "Regions, by phase; lost: without an owner; read-only: with a loss", ["phase"]
+            "metasrv_regions",
+            "Regions, by phase; lost: without an owner; read-only: with a loss; arriving: just handed over in a move",
+            ["phase"],
         )
         self.stuck = gauge("metasrv_regions_stuck", "Damaged regions: they take no writes until an operator decides")
         self.lease_s = gauge("metasrv_lease_seconds", "The lease that datanodes are given")

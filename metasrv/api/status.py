@@ -155,7 +155,7 @@ class StatusFace:
             replicas=[self._myself()],
             tables=sum(1 for t in state.tables.values() if not t.dropping),
             regions=len(state.regions),
-            regions_by_phase={name: n for name, n in state.shown_phases().items() if n},
+            regions_by_phase={name: n for name, n in state.shown_phases(self._clock.wall_ms()).items() if n},
             lease_ms=state.config.lease_ms,
             # Those of a standalone ask for a certificate that its operators do not have.
             stores=[] if self._config.object_store.tls else sorted(self._config.object_store.sites),

@@ -5,6 +5,7 @@ Only metasrv.core.replicated.transaction writes it. Everybody else reads it, on 
 
 from collections import Counter, deque
 from collections.abc import Sequence
+from itertools import takewhile
 
 import msgspec
 
@@ -35,6 +36,7 @@ LOSSES_LEVEL = 2  # from this feature level on the state has `losses`
 HOPELESS = ("trimmed", "damaged")  # kinds of failures about which an operator decides
 AUDIT_MAX = 10_000
 ACTS_MAX = 10_000  # apart, or one failover of many regions would push them out
+ARRIVE_MS = 10_000  # after a hand-over: far more than the new owner takes to serve
 _NO_LANE = LaneState(over=True)
 _PHASES = max(Phase) + 1
 
@@ -167,11 +169,24 @@ class ClusterState:
                 counts[Phase.LOST if over else phase] += by_phase[phase]
         return counts
 
-    def shown_phases(self) -> dict[str, int]:
-        """The same for people, who take "serving" to mean that all is well: read-only regions are counted apart."""
+    def shown_phases(self, wall_ms: int) -> dict[str, int]:
+        """The same for people, who take "serving" to mean that all is well, and "opening" that it is not.
+
+        So regions that are read-only are counted apart, and so are those that arrive in a planned move.
+        """
         counts = {phase.name.lower(): n for phase, n in self.phases().items()}
-        read_only = sum(map(self.serves_reads_only, self.failures))
-        return counts | {"serving": counts["serving"] - read_only, "read-only": read_only}
+        read_only, arriving = sum(map(self.serves_reads_only, self.failures)), self._arriving(wall_ms)
+        counts |= {"serving": counts["serving"] - read_only, "read-only": read_only}
+        return counts | {"opening": counts["opening"] - arriving, "arriving": arriving}
+
+    def _arriving(self, wall_ms: int) -> int:
+        """How many regions open under the epoch of a hand-over of the last moments, and have not failed to."""
+        lately = takewhile(lambda event: abs(wall_ms - event.wall_ms) < ARRIVE_MS, reversed(self.audit))
+        handed = {(event.node_ids[-1], event.token) for event in lately if event.kind == "handover"}
+        lanes = (lane for target in {target for target, _ in handed} for lane in self.open_lanes(target))
+        busy = (lane for lane in lanes if self.owned(lane) and self.census[lane][Phase.OPENING])
+        regions = (self.regions[r] for lane in busy for r in self.regions_of(lane) if r not in self.failures)
+        return sum(one.phase is Phase.OPENING and (one.lane.node_id, one.epoch) in handed for one in regions)
 
     def trim_limit(self, lane: Lane) -> int:
         """The highest position below which nothing in the lane is needed by any stay.

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from groundwork.client.replica_calls import ReplicaCalls
 from groundwork.client.routes import RouteClient
 from groundwork.core.heartbeat import Heartbeat
+from groundwork.core.reports import Prepared, RegionFailed, Stopped
 from groundwork.etcd.node import EtcdConsensus
 from groundwork.objects import open_object_store
 from groundwork.runtime.clock import SystemClock
@@ -20,6 +21,7 @@ from groundwork.runtime.workers import ThreadWorkers
 from metactl import views
 from metactl.asking import Metasrv, Unreachable
 from metasrv.config import VetoConfig
+from metasrv.core.commands import Reports
 from metasrv.core.cures import DEV_STATE_FILE, Finding
 from metasrv.core.findings import findings
 from metasrv.service import Service
@@ -97,6 +99,42 @@ async def test_a_drain_that_does_not_end_is_found(tmp_path: Path) -> None:
             assert stuck.what == "the drain of dn-1 began 60 minutes ago, and is not over"
             assert "`metactl drain dn-1 --dry-run`" in stuck.cure
             assert "table/cpu" in (await admin.drain("dn-1", dry_run=True)).summary
+
+
+@pytest.mark.parametrize("then", ["takes long", "fails"])
+async def test_a_planned_move_is_no_outage_until_it_is_stuck(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, then: str
+) -> None:
+    """A healthy drain had the doctor say that nothing is written, and kept the gauge of a critical alert above 0."""
+    monkeypatch.setattr("metasrv.core.replicated.state.ARRIVE_MS", 600_000)  # this machine may be busy
+    async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1") as one:
+        state, address = service.machine.state, service.config.listen
+
+        async def is_told(opening: int) -> bool:
+            assert f'metasrv_regions{{phase="opening"}} {opening}.0' in await _metrics(service)
+            return any(f"have to open {opening or ''}" in found.what for found in await _found(address))
+
+        moved, other = (await routes.create_table("cpu", CPU, partitions=2)).region_ids
+        was = state.regions[moved]
+        await one.serve(moved, epoch=was.epoch)
+        async with datanode(address, "dn-2") as two:
+            await two.beat()
+            await routes.calls.operate("migrate", {"region_ids": [moved], "to": "dn-2"}, "ann", 20_000)
+            attempt, source, target = state.migrations[moved].attempt, one.sender, two.sender
+            prepared = Prepared("dn-2", target.incarnation, moved, was.epoch, attempt)
+            stopped = Stopped("dn-1", source.incarnation, moved, was.epoch, attempt, was.lane, was.stay_epoch, 0)
+            assert not (await service._proposer.commit(Reports(items=(prepared, stopped)))).rejected
+            assert await is_told(1), "the other region opens for another reason"
+            await one.serve(other, epoch=was.epoch)
+            assert not await is_told(0)
+            assert state.shown_phases(state.audit[-1].wall_ms)["arriving"] == 1
+            if then == "fails":
+                epoch = state.regions[moved].epoch
+                failed = RegionFailed("dn-2", target.incarnation, moved, epoch, "store_unavailable", "it hangs")
+                await service._proposer.commit(Reports(items=(failed,)))
+            else:
+                monkeypatch.setattr("metasrv.core.replicated.state.ARRIVE_MS", 0)
+            assert await is_told(1)
 
 
 async def test_explain_says_what_keeps_a_region_from_opening(tmp_path: Path) -> None:

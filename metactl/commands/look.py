@@ -26,7 +26,7 @@ from metasrv.core.cures import NO_STATE
 from metasrv.core.replicated.audit import regions_said
 from metasrv.core.replicated.state import ACTS_MAX, AUDIT_MAX
 from metasrv.core.sites import AWAY
-from metasrv.core.stores import FOR_OPERATORS, explained, hindrance, summary, told
+from metasrv.core.stores import FOR_OPERATORS, Found, explained, hindrance, summary, told
 
 WATCH_S = 1.0
 Answer = tuple[Any, list[Group | str]]
@@ -160,31 +160,38 @@ def explain(ctx: click.Context, subject: str) -> None:
 def _explained(client: Metasrv, subject: str, tls: TlsConfig | None) -> admin_pb2.ExplainReply:
     now = client.status()
     if not now.revision:  # as after a power cut, when the stores may be what it waits for
-        if sentences := _of_replica(subject, now) or _of_store(subject, now, tls):
+        if sentences := _of_namesakes(subject, now, tls):
             return admin_pb2.ExplainReply(sentences=sentences)
         raise Unreachable(NO_STATE)
     if "." not in subject and not subject.isdecimal():
         try:
             reply = client.explain(node_id=subject)
             is_away = any(node.node_id == subject and node.status in AWAY for node in now.nodes)
-            return reply if is_away else _stores_first(reply, now, tls)
+            found = _of_stores(now, tls)
+            reply.sentences.extend([*_of_replica(subject, now), *explained(subject, found)])
+            return reply if is_away else _stores_first(reply, found)
         except Refused as error:
             if error.kind != "not_found":
                 raise
             if subject not in by_name(client.tables()):
-                if not (sentences := _of_replica(subject, now) or _of_store(subject, now, tls)):
+                if not (sentences := _of_namesakes(subject, now, tls)):
                     raise
                 return admin_pb2.ExplainReply(sentences=sentences)
-    return _stores_first(_of_regions(client, subject, now), now, tls)
+    return _stores_first(_of_regions(client, subject, now), _of_stores(now, tls))
 
 
-def _stores_first(
-    reply: admin_pb2.ExplainReply, now: admin_pb2.StatusReply, tls: TlsConfig | None
-) -> admin_pb2.ExplainReply:
-    """Where the stores are in the way, that comes before all that metasrv says."""
+def _of_stores(now: admin_pb2.StatusReply, tls: TlsConfig | None) -> Found:
+    """What each store says, where they may be asked."""
     with suppress(BadInput):  # a reader's certificate may not ask the stores
-        if now.stores and (said := hindrance(stores.statuses(now.stores, tls))):
-            reply.sentences.insert(0, said)
+        if now.stores:
+            return stores.statuses(now.stores, tls)
+    return {}
+
+
+def _stores_first(reply: admin_pb2.ExplainReply, found: Found) -> admin_pb2.ExplainReply:
+    """Where the stores are in the way, that comes before all that metasrv says."""
+    if found and (said := hindrance(found)):
+        reply.sentences.insert(0, said)
     return reply
 
 
@@ -221,8 +228,10 @@ def _of_replica(subject: str, now: admin_pb2.StatusReply) -> list[str]:
     return [said, f"It is not ready: {one.waits_for}.", cure] if one.waits_for else [said]
 
 
-def _of_store(subject: str, now: admin_pb2.StatusReply, tls: TlsConfig | None) -> list[str]:
-    """Nothing where no store has that name."""
+def _of_namesakes(subject: str, now: admin_pb2.StatusReply, tls: TlsConfig | None) -> list[str]:
+    """Of the replica and the store that have that name. A reader is refused only where it can mean nothing else."""
+    if of_replica := _of_replica(subject, now):
+        return [*of_replica, *explained(subject, _of_stores(now, tls))]
     return explained(subject, stores.statuses(list(now.stores), tls)) if now.stores else []
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import grpc
 import pytest
 from click.testing import CliRunner, Result
-from msgspec.structs import force_setattr
+from msgspec.structs import force_setattr, replace
 from structlog.testing import capture_logs
 
 from groundwork.core.errors import StoreUnavailable
@@ -293,3 +293,18 @@ async def test_explain_tells_of_files_that_only_an_absent_site_has(tmp_path: Pat
             await stores.stop(leader)
             for subject in ("cpu", "dn-1"):
                 assert (await _metactl(service, "explain", subject)).output.startswith("Of the stores, nothing can be")
+
+
+@pytest.mark.slow
+async def test_explain_tells_of_all_that_have_the_name(tmp_path: Path) -> None:
+    """Operators may call each process by its host. Only the first that was found was told of."""
+    [config] = configs(tmp_path, 1)
+    config = replace(config, node_id="store-1", peers={"store-1": config.listen})
+    async with filled(tmp_path) as stores, replica(config) as service, client([config.listen]) as routes:
+        force_setattr(config.object_store, "sites", tuple(one.listen for one in stores.configs.values()))
+        await routes.ready()
+        said = (await _metactl(service, "explain", "store-1")).output
+        assert ("is a replica of metasrv" in said, "Of all stores" in said) == (True, True), said
+        async with datanode(config.listen, "store-1"):
+            said = (await _metactl(service, "explain", "store-1")).output
+        assert all(part in said for part in ("open lanes", "is a replica of metasrv", "Of all stores")), said

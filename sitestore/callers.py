@@ -37,7 +37,10 @@ class Callers(CheckedCalls):
             raise ForeignCluster(f"this is a store of cluster {self._group_id}: correct `peers` there")
         if method.startswith(_OF_CLIENTS) and request.cluster_id not in ("", self._cluster_id):
             whose = f"it is a store of cluster {self._cluster_id}, not of {request.cluster_id}"
-            raise ForeignCluster(f"{whose}: correct this address in object_store.sites")
+            raise ForeignCluster(
+                f"{whose}. If the first id is the right one, correct cluster_id of this program."
+                " If the second is, correct this address in object_store.sites"
+            )
         if method.startswith(_OF_CLIENTS) and request.generation > self._generation:
             raise ForeignCluster(
                 f"it is a store of generation {self._generation}, which was given up for {request.generation}: stop it."

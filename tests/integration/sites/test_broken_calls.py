@@ -91,6 +91,7 @@ async def test_p1_a_mistyped_address_of_another_cluster_takes_no_write(tmp_path:
                 said = str(refused.value)
                 await asyncio.sleep(0)
             assert "correct this address in object_store.sites" in said
+            assert "correct cluster_id" in said, "a store cannot know which of the two is mistyped"
     assert {line["address"] for line in logs if line["event"] == "store_not_used"} == {there}
     assert await other.list("") == ["k"]
     await asyncio.gather(store.close(), other.close(), ours.stop(), theirs.stop())

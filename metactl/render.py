@@ -65,7 +65,12 @@ def grid(title: str, columns: Sequence[str], rows: Sequence[Sequence[Any]], righ
 
 def as_json(message: Message, indent: int | None = 2) -> str:
     """A protobuf answer as JSON."""
-    return json.dumps(document(message), indent=indent, ensure_ascii=False)
+    return json_text(document(message), indent)
+
+
+def json_text(value: Any, indent: int | None = None) -> str:
+    """With letters as they are. Of what a terminal would obey, JSON itself spells out only the first 32 characters."""
+    return _CONTROLS.sub(lambda found: f"\\u{ord(found[0]):04x}", json.dumps(value, indent=indent, ensure_ascii=False))
 
 
 def emit(console: Console, output: str, message: Message, *tables: Group | str) -> None:

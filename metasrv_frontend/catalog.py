@@ -11,7 +11,7 @@ from groundwork.core.ports import Clock
 from groundwork.core.table import INFORMATION_SCHEMA, Column, Table
 from metasrv_frontend.core.information_schema import Known
 from metasrv_frontend.core.results import Code, NoDatabase, NoSuchTable, QueryFailed
-from metasrv_frontend.core.session import Session, TableName, new_database
+from metasrv_frontend.core.session import Session, TableName, check_new_name, new_database
 from metasrv_frontend.core.sql.statements import (
     AddColumns,
     AlterTable,
@@ -183,7 +183,7 @@ class Catalog:
             raise QueryFailed(Code.DATABASE_ALREADY_EXISTS, f"{INFORMATION_SCHEMA} is there in every cluster")
         try:
             await self._routes.create_database(
-                new_database(create.name), ttl_ms=create.ttl_ms, if_not_exists=create.if_not_exists,
+                new_database(create.name, self.databases()), ttl_ms=create.ttl_ms, if_not_exists=create.if_not_exists,
                 deadline_ms=self._left_ms(until_ms),
             )  # fmt: skip
         except Refused as refused:
@@ -216,6 +216,8 @@ class Catalog:
     async def create_view(self, create: CreateView, view: View, session: Session, until_ms: float) -> None:
         """Keep a view. Raises QueryFailed where a table or a view has its name, NoDatabase."""
         database = create.view.database or session.database
+        if self.view(create.view, session) is None:
+            check_new_name("view", view.name)
         try:
             await self._routes.create_view(
                 view, database=database, replace=create.replace, if_not_exists=create.if_not_exists,
@@ -248,6 +250,8 @@ class Catalog:
 
     async def create(self, create: CreateTable, session: Session, until_ms: float) -> Table:
         """Make a table. Raises QueryFailed where it is there already."""
+        if self._routes.table(create.table.name, create.table.database or session.database) is None:
+            check_new_name("table", create.table.name)
         try:
             return await self._routes.create_table(
                 create.table.name,
@@ -305,6 +309,7 @@ class Catalog:
                 case RenameColumn(_, column, to):
                     await routes.rename_column(name, column, to, database=database, deadline_ms=left_ms)
                 case RenameTable(_, to):
+                    check_new_name("table", to)
                     await routes.rename_table(name, to, database=database, deadline_ms=left_ms)
                 case ChangeType(_, column, kind):
                     await routes.change_type(name, column, kind, database=database, deadline_ms=left_ms)

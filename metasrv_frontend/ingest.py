@@ -22,7 +22,7 @@ from metasrv_frontend.core.fitting import columns_for, fits, fitting, new_column
 from metasrv_frontend.core.line_protocol import parse_lines
 from metasrv_frontend.core.refusals import Refusals
 from metasrv_frontend.core.rows import Piece, pieces_of_rows
-from metasrv_frontend.core.session import new_database
+from metasrv_frontend.core.session import check_new_name, new_database
 from metasrv_frontend.core.table_rows import TableRows
 from metasrv_frontend.regions.writer import RegionWriter, Undone
 from metasrv_frontend.traces import step
@@ -258,8 +258,10 @@ class Ingest:
         return None
 
     async def _create(self, rows: TableRows, intake: Intake) -> str:
-        """Why metasrv refuses it; "" where the table is there now, or may be after another round."""
+        """Why it is refused; "" where the table is there now, or may be after another round."""
         try:
+            if self._routes.table(rows.name, intake.database) is None:
+                check_new_name("table", rows.name)
             await self._routes.create_table(
                 rows.name,
                 columns_for(rows, self._time),

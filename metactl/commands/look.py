@@ -300,7 +300,7 @@ def audit(ctx: click.Context, since: int, generation: int, follow: bool) -> None
                 told["generation"] = act.generation
             if act.kind in ("migrate", "drain", "rebalance") and "token" in said:  # `procedures --all` has its end
                 told["procedure"] = f"{int(said['token']):#x}"
-            click.echo(json.dumps(told, ensure_ascii=False))
+            click.echo(render.json_text(told))
 
 
 def _arguments(text: str) -> Any:

@@ -1,6 +1,7 @@
 """What a client's connection remembers from one statement to the next."""
 
 import re
+from collections.abc import Container
 from typing import NamedTuple
 
 import msgspec
@@ -14,6 +15,7 @@ CATALOG = "greptime"  # the first of three parts of a table's name
 STORED = "stored"  # the catalog in which the query of a DELETE finds tables with their expired rows
 UTC = "UTC"
 _DISTANCE = re.compile(r"([+-])(\d{1,2}):?(\d{2})?")
+_CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f]")
 
 
 class TableName(NamedTuple):
@@ -31,8 +33,19 @@ def database_named(text: str) -> str:
     return text.removeprefix(f"{CATALOG}-") or DATABASE
 
 
-def new_database(name: str) -> str:
-    """The same name. Raises BadInput where others would get the rows or the questions that are meant for it."""
+def check_new_name(what: str, name: str) -> None:
+    """Raise BadInput for a control character. metasrv takes such a name, since a restore must bring back any."""
+    if _CONTROL.search(name):
+        raise BadInput(what, f"{name!r} has a control character, which clients cut off or obey: choose another name")
+
+
+def new_database(name: str, there: Container[str] = ()) -> str:
+    """The same name. Raises BadInput where others would get the rows or the questions that are meant for it.
+
+    So it does for a control character, unless that database is `there` already.
+    """
+    if name not in there:
+        check_new_name("database", name)
     if name == INFORMATION_SCHEMA:
         raise BadInput("database", f"{name} has the system's tables, and takes no others: choose another name")
     if name.startswith(f"{CATALOG}-"):

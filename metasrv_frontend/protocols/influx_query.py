@@ -135,7 +135,7 @@ class QueryApi:
         await self._routes.ready(left_ms)
         match statement.what:
             case "CREATE DATABASE":
-                name, ttl_ms = new_database(words.name()), _duration_ms(words)
+                name, ttl_ms = new_database(words.name(), self._routes.databases()), _duration_ms(words)
                 words.end(QUOTE_IT)
                 await self._routes.create_database(name, ttl_ms=ttl_ms, if_not_exists=True, deadline_ms=left_ms)
                 return []

@@ -64,6 +64,15 @@ async def test_names_and_reasons_are_shown_as_they_are(tmp_path: Path) -> None:
             assert reason in said or typed[0] not in ("status", "doctor", "events"), said
 
 
+async def test_json_has_nothing_that_a_terminal_would_obey(tmp_path: Path) -> None:
+    """JSON itself spells out only the first 32 characters, and U+009B begins a command as ESC [ does."""
+    async with solo(tmp_path) as (service, routes):
+        await routes.create_database("å\x9b2J")
+        for typed in (["-o", "json", "tables"], ["audit"]):
+            said = (await _metactl(service, *typed)).output
+            assert (r"å\u009b2J" in said, "\x9b" in said) == (True, False), said
+
+
 async def test_a_table_on_a_dead_datanode_is_not_said_to_take_writes(tmp_path: Path) -> None:
     """Under a pause nobody is suspected, and the routes go on saying that its regions serve."""
     async with solo(tmp_path, lease_ms=1_000) as (service, routes), datanode(service.config.listen, "dn-1") as one:

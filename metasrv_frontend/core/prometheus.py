@@ -26,6 +26,7 @@ from metasrv_frontend.core.table_rows import I64_MIN, NUMBERS, TableRows
 NAME = "__name__"
 MS_NS = 1_000_000
 METRICS_MAX = 100  # of one query: each is a query of a table
+_SEND_CLASSIC = "set `always_scrape_classic_histograms: true` and `send_native_histograms: false`"
 
 
 def rows_of(request: wire.WriteRequest, refusals: Refusals) -> dict[str, TableRows]:
@@ -34,7 +35,7 @@ def rows_of(request: wire.WriteRequest, refusals: Refusals) -> dict[str, TableRo
     for number, series in enumerate(request.timeseries, 1):
         labels = {label.name: label.value for label in series.labels}
         if series.histograms:
-            found.refuse(number, f"native histograms of {labels.get(NAME)!r} are not stored; send classic ones")
+            found.refuse(number, f"native histograms of {labels.get(NAME)!r} are not stored: {_SEND_CLASSIC}")
         if len(labels) < len(series.labels):
             found.refuse(number, "it has two labels of one name, and only one of them could be stored")
         elif series.samples:

@@ -16,6 +16,7 @@ from groundwork.core.errors import BadInput, MetasrvError
 from groundwork.core.ports import Clock
 from groundwork.core.table import Table
 from groundwork.protos.prometheus.v1 import remote_pb2 as wire
+from metasrv_frontend.bodies import UnknownEncoding
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.budget import TooMuchData
 from metasrv_frontend.core.density import check_protobuf
@@ -77,9 +78,8 @@ class PrometheusApi:
 
     async def write(self, request: Request) -> Response:
         """Write samples: 204 when every region has them."""
-        if "write.v2" in request.headers.get("content-type", ""):
-            return PlainTextResponse("remote write 2.0 is not spoken here: send prometheus.WriteRequest", 415)
-        return await self._receiver.receive(request, RefusalsOnce(), self._write, _answer)
+        write = _refuse_version_2 if "write.v2" in request.headers.get("content-type", "") else self._write
+        return await self._receiver.receive(request, RefusalsOnce(), write, _answer)
 
     async def _write(self, body: bytes, intake: Intake) -> int:
         intake.share.cover(DECODED_TIMES * len(body))
@@ -139,6 +139,13 @@ class PrometheusApi:
     def _too_large(self) -> BadInput:
         most = f"{self._config.query_bytes_max:,} bytes (query_bytes_max)"
         return BadInput("matchers", f"their samples need over {most}: name fewer metrics or series, or a shorter time")
+
+
+async def _refuse_version_2(_body: bytes, _intake: Intake) -> int:
+    raise UnknownEncoding(
+        "remote write 2.0 is not spoken here, so nothing was written: "
+        "set `protobuf_message: prometheus.WriteRequest` in `remote_write` of Prometheus"
+    )
 
 
 def _decoded(message: M, body: bytes) -> M:

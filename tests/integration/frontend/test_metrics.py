@@ -176,6 +176,23 @@ async def test_a_refusal_that_looks_like_success_is_logged(tmp_path: Path) -> No
         assert said == ["not written: 1 (data point 2: it has no time); all others were"]
 
 
+async def test_what_prometheus_3_may_send_is_refused_with_the_setting_to_change(tmp_path: Path) -> None:
+    """It drops what is refused, and does not fall back to remote write 1.0. The frontend counted no such request."""
+    async with cluster(tmp_path) as c:
+        w = c.world
+        second = {**SNAPPY, "content-type": "application/x-protobuf;proto=io.prometheus.write.v2.Request"}
+        answer = await w.http.post("/v1/prometheus/write", content=packed(wire.WriteRequest()), headers=second)
+        assert answer.status_code == 415
+        assert 'frontend_requests_total{face="write",status="415"} 1.0' in (await w.http.get("/metrics")).text
+        assert "`protobuf_message: prometheus.WriteRequest`" in answer.text
+        native = series({"__name__": "took"}, [])
+        native.histograms.add()
+        sent = wire.WriteRequest(timeseries=[native, series({"__name__": "up"}, [(1_000, 1.0)])])
+        answer = await w.http.post("/v1/prometheus/write", content=packed(sent), headers=SNAPPY)
+        assert (answer.status_code, "`always_scrape_classic_histograms: true`" in answer.text) == (400, True)
+        assert await w.rows("SELECT greptime_value FROM up") == [[1.0]]
+
+
 async def test_bodies_that_are_none(tmp_path: Path) -> None:
     """They are refused by name, and remote write 2.0 is not taken for 1.0, which would read nothing in it."""
     async with cluster(tmp_path) as c:

@@ -4,6 +4,7 @@ Exit codes: 0 done, 1 the drill found a loss or the operator said no, 2 bad inpu
 """
 
 import errno
+import io
 import os
 import sys
 from typing import Any
@@ -98,6 +99,12 @@ def _check_once(group: click.Group, args: list[str]) -> None:
         _check_once(command, rest)
 
 
+def _fit_output(is_json: bool) -> None:
+    """A name may have signs that the terminal's encoding lacks. People see their numbers, and JSON is always UTF-8."""
+    if isinstance(sys.stdout, io.TextIOWrapper) and sys.stdout.encoding.lower() != "utf-8":
+        sys.stdout.reconfigure(encoding="utf-8" if is_json else None, errors="backslashreplace")
+
+
 def _end(message: str, code: int) -> None:
     click.echo(f"error: {harmless(message)}", err=True)
     sys.exit(code)
@@ -123,6 +130,7 @@ def cli(ctx: click.Context, metasrv: str, cluster_id: str, output: str, deadline
 
     Shell completion: eval "$(_METACTL_COMPLETE=bash_source metactl)"
     """
+    _fit_output(is_json=output == "json" or ctx.invoked_subcommand == "audit")
     given = (tls_certificate, tls_key, tls_authority)
     if any(given) and not all(given):
         raise BadInput("--tls-certificate", "certificate, key and authority go together")

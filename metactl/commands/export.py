@@ -13,6 +13,7 @@ from groundwork.core.errors import BadInput, Refused, Unknown
 from groundwork.core.table import DATABASE
 from groundwork.core.words import counted
 from groundwork.runtime.disk import exists
+from groundwork.runtime.rpc import is_loopback
 from metactl.commands.backup import as_json
 from metactl.context import settings, started_here
 
@@ -21,17 +22,34 @@ DEADLINE_S = 600
 TRIES_MAX = 60
 UNFINISHED = ".exporting"  # ends the name of each file until all are there: nobody takes a part for the table
 TOO_MUCH = "6000"  # the code of a limit: of the query itself with 400, of all that run now with 503
+PROXIES = ". The environment names a proxy: if that does not reach the frontend, put its host into no_proxy"
 
 
 class Frontend:
-    """Asks one frontend in SQL."""
+    """Asks one frontend in SQL. Raises BadInput where its URL, or a proxy of the environment, cannot be used."""
 
     def __init__(self, url: str, database: str) -> None:
+        from urllib.request import getproxies
+
         import httpx  # which other commands do without
 
         headers = {"x-deadline-ms": str(1000 * DEADLINE_S)}
         params = {"db": database, "consistency": "strong"}
-        self._http = httpx.Client(base_url=url, params=params, headers=headers, timeout=DEADLINE_S + 10)
+        try:
+            here = is_loopback(f"{httpx.URL(url).host}:0")
+        except httpx.InvalidURL as error:
+            raise BadInput("--frontend", "it is no URL: write it as http://HOST:4000, or http://[::1]:4000") from error
+        direct = httpx.HTTPTransport() if here else None  # a proxy would ask its own machine
+        self._hint = PROXIES if not here and getproxies().keys() & {"http", "https", "all"} else ""
+        try:
+            self._http = httpx.Client(
+                base_url=url, params=params, headers=headers, timeout=DEADLINE_S + 10, transport=direct
+            )
+        except (ImportError, ValueError, httpx.InvalidURL) as error:  # ImportError: a proxy of SOCKS
+            raise BadInput(
+                "the environment", "its http_proxy, https_proxy, all_proxy or no_proxy cannot be used. SOCKS is not "
+                "known here, nor are brackets in no_proxy: correct or unset them for this command"
+            ) from error  # fmt: skip
         self._failed = httpx.HTTPError
 
     def ask(self, sql: str, form: str = "json") -> bytes | None:
@@ -41,7 +59,7 @@ class Frontend:
             try:
                 answer = self._http.post("/v1/sql", data={"sql": sql, "format": form})
             except self._failed as error:
-                raise Unknown(f"the frontend did not answer: {error or type(error).__name__}") from error
+                raise Unknown(f"the frontend did not answer: {error or type(error).__name__}{self._hint}") from error
             if answer.status_code == 200:
                 return answer.content
             if answer.status_code != 503:

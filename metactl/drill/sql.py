@@ -24,7 +24,9 @@ def run_sql(frontend: str, statement: str, deadline_s: float | None = None) -> l
     headers = {"x-deadline-ms": f"{deadline_s * 1000:.0f}"} if deadline_s else {}
     url, timeout_s = f"http://{frontend}/v1/sql", deadline_s + ANSWER_S if deadline_s else DEADLINE_S
     try:
-        answer = httpx.post(url, data={"sql": statement}, headers=headers, timeout=timeout_s, verify=_NO_TLS)
+        answer = httpx.post(
+            url, data={"sql": statement}, headers=headers, timeout=timeout_s, verify=_NO_TLS, trust_env=False
+        )  # not by way of a proxy: the writes of a drill take none either
     except httpx.HTTPError as error:
         raise SqlFailed(f"{statement[:80]!r}: {type(error).__name__} {error}") from error
     if answer.status_code != 200:

@@ -14,6 +14,7 @@ from groundwork.runtime.config import exit_with
 # Libraries load these where they are installed, for what no service uses: coloured tracebacks, encryption by pysyncobj,
 # restarts at each change of a source, and the object stores that Arrow knows.
 _UNUSED = ("rich", "cryptography", "watchfiles", "pyarrow._s3fs", "pyarrow._gcsfs", "pyarrow._azurefs", "pyarrow._hdfs")
+TOKIO_THREADS_MAX = 8  # of DataFusion, and of the client of S3
 
 # Arrow looks at this when it is loaded. This allocator gives back to the machine what nobody has used for a second; the
 # usual one keeps it for the thread that had it.
@@ -23,6 +24,10 @@ os.environ.setdefault("JE_ARROW_MALLOC_CONF", ARROW_ALLOCATOR)
 # DataFusion has an allocator of its own, which would keep what is free for a second.
 os.environ.setdefault("MIMALLOC_PURGE_DELAY", "20")
 os.environ.setdefault("MIMALLOC_ARENA_EAGER_COMMIT", "0")  # memory counts when it is used, not when it is set aside
+# These two would begin a thread for each processor of the host, and a container may allow fewer tasks than that.
+os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # numpy loads it, and nothing here multiplies matrices
+if len(os.sched_getaffinity(0)) > TOKIO_THREADS_MAX:
+    os.environ.setdefault("TOKIO_WORKER_THREADS", str(TOKIO_THREADS_MAX))
 
 
 @contextmanager

@@ -260,7 +260,7 @@ class Processes:
 
     async def _preload(self, site: str, source: str, **files: Path) -> None:
         """Start its programs again, with the library of that source, and these files in their environment."""
-        library = _built(Path(__file__).with_name(source), self._folder)
+        library = built(Path(__file__).with_name(source), self._folder)
         await self.kill(site)
         with pytest.MonkeyPatch.context() as patch:
             for name, file in {"LD_PRELOAD": library, **files}.items():
@@ -306,7 +306,7 @@ class Processes:
         self._network.mend()
 
 
-def _built(source: Path, folder: Path) -> str:
+def built(source: Path, folder: Path) -> str:
     if not shutil.which("cc"):
         pytest.skip("there is no `cc`: a C compiler makes the clocks that can be set, and the disks that are slow")
     library = folder / f"{source.stem}.so"

@@ -8,6 +8,7 @@ What is written into the long space is also in the log until it is synced here: 
 thread does all that waits for the disk, in order, so whoever waits for a sync has waited for those before it, too.
 """
 
+import errno
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -30,6 +31,10 @@ T = TypeVar("T")
 SYNC_BYTES = 256 << 10  # a sync of the log waits for all that the disk has to write, so that is kept little
 _CLOSE = 4  # bodies lie close together if the space from the first to the last is at most so many times theirs
 _SEGMENT = re.compile("[0-9a-f]{8}")
+_NO_HOLES = (
+    "this file system makes no holes in files. One small object keeps up to 64 MiB in use, so the disk may fill up: "
+    "move `data_dir` to ext4, XFS or Btrfs"
+)
 
 
 class Bodies:
@@ -189,7 +194,7 @@ class Bodies:
             try:
                 work()
             except OSError as error:
-                log.warning(event, reason=str(error), means=means)
+                log.warning(event, reason=str(error), means=_NO_HOLES if error.errno == errno.EOPNOTSUPP else means)
 
         self._writer.submit(run)
 

@@ -115,3 +115,4 @@ def test_a_sync_does_not_wait_until_all_gaps_are_given_back(tmp_path: Path, fail
         bodies.close()
     assert [bodies.has(body) for body in gone + living] == [fails] * 3 + [True] * 3
     assert [line["event"] for line in logs] == ["space_not_given_back"] * fails
+    assert all("move `data_dir`" in line["means"] for line in logs), "no later start cures it"

@@ -12,6 +12,7 @@ from contextlib import asynccontextmanager
 from groundwork.core.errors import Unknown
 from groundwork.core.table import DATABASE, PARTITIONS_MAX
 from groundwork.protos.metasrv.v1 import catalog_pb2 as pb
+from metasrv.api.propose import Proposals
 from metasrv.core.replicated.state import ClusterState
 
 WORK_MAX = 2 * PARTITIONS_MAX  # in regions and columns: the largest table has room beside many small ones
@@ -44,10 +45,11 @@ class Line:
         self._looks_soon = False  # once for all that end in this turn of the loop
 
     @asynccontextmanager
-    async def room(self, work: Callable[[], int]) -> AsyncIterator[None]:
+    async def room(self, work: Callable[[], int]) -> AsyncIterator[Proposals]:
         """Wait for room, and hold it. What is more than all room goes alone. Raises Unknown where the line is full.
 
         `work` is asked when its turn has come, since the changes before it may widen its table.
+        The room is held until the proposals in the list are done: they stay in the log when their caller gives up.
         """
         if len(self._waiting) >= WAITING_MAX:
             raise Unknown(
@@ -56,17 +58,24 @@ class Line:
             )
         turn: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         self._waiting[turn] = work
+        proposals: Proposals = []
         try:
             if len(self._waiting) == 1:
                 self._let_in()
             await turn
-            yield
+            yield proposals
         finally:
-            if self._waiting.pop(turn, None) is None and not turn.cancelled():
-                self._under_way -= turn.result()
-            if self._waiting and not self._looks_soon:
-                self._looks_soon = True
-                asyncio.get_running_loop().call_soon(self._let_in)
+            had_room = self._waiting.pop(turn, None) is None and not turn.cancelled()
+            self._give_back(turn.result() if had_room else 0, proposals)
+
+    def _give_back(self, own: int, proposals: Proposals) -> None:
+        if pending := [proposal for proposal in proposals if not proposal.done()]:
+            pending[0].add_done_callback(lambda _: self._give_back(own, pending))
+            return
+        self._under_way -= own
+        if self._waiting and not self._looks_soon:
+            self._looks_soon = True
+            asyncio.get_running_loop().call_soon(self._let_in)
 
     def _let_in(self) -> None:
         """All that fit at once, so that they share a commit. Each is told the work that it holds."""

@@ -1,14 +1,17 @@
 """Commands on their way into the log: encoded, timed, counted, and their refusals turned into typed errors."""
 
-from collections.abc import Awaitable, Callable
-from typing import TypeVar
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from typing import Any, TypeVar
 
 import msgspec
 import structlog
 
-from groundwork.core.consensus import Consensus
+from groundwork.core.consensus import Applied, Consensus
 from groundwork.core.errors import BadInput, Refused, Unknown
 from groundwork.core.ports import Clock
+from groundwork.runtime.outcomes import outcome_seen
 from metasrv.api.metrics import Metrics
 from metasrv.core.commands import Command, Decline, encode
 from metasrv.core.lost_changes import has_just_begun_again
@@ -17,6 +20,8 @@ from metasrv.core.replicated.audit import Outcome
 
 log = structlog.get_logger()
 PROPOSE_DEADLINE_MS = 5_000
+FOLLOWED_MS_MAX = 3_600_000  # a last resort: the log answers each command when its leadership ends, too
+Proposals = list[asyncio.Task[Applied]]
 R = TypeVar("R")
 
 
@@ -29,6 +34,7 @@ class Proposer:
         self._machine = machine
         self._metrics = metrics
         self.made_lost_changes = 0  # the generation for which this replica has done so
+        self._followed: dict[asyncio.Task[Any] | None, Proposals] = {}
 
     @property
     def waits_for_lost_changes(self) -> bool:
@@ -56,7 +62,7 @@ class Proposer:
         began_ms = self.clock.now_ms()
         stamped = msgspec.structs.replace(command, wall_ms=self.clock.wall_ms())
         with self._metrics.in_flight.track_inprogress():
-            applied = await self.consensus.propose(encode(stamped), deadline_ms)
+            applied = await self._applied(encode(stamped), deadline_ms)
         self._metrics.propose_s.observe((self.clock.now_ms() - began_ms) / 1000)
         outcome = applied.outcome
         if not isinstance(outcome, Outcome):
@@ -67,6 +73,28 @@ class Proposer:
             self._metrics.command_refusals.labels(type(command).__name__).inc()
             log.info("command_refused", kind=outcome.kind, reason=outcome.refused, revision=outcome.revision)
         return outcome
+
+    @contextmanager
+    def followed(self, proposals: Proposals) -> Iterator[None]:
+        """List what this task proposes. Each is done once it has an outcome, also where the task gave up before."""
+        task = asyncio.current_task()
+        self._followed[task] = proposals
+        try:
+            yield
+        finally:
+            del self._followed[task]
+
+    async def _applied(self, command: bytes, deadline_ms: float) -> Applied:
+        proposals = self._followed.get(asyncio.current_task())
+        if proposals is None:
+            return await self.consensus.propose(command, deadline_ms)
+        proposal = asyncio.create_task(self.consensus.propose(command, FOLLOWED_MS_MAX), name="proposal")
+        proposal.add_done_callback(outcome_seen)
+        proposals.append(proposal)
+        await asyncio.wait([proposal], timeout=deadline_ms / 1000)
+        if not proposal.done():
+            raise Unknown(f"the log took over {deadline_ms:.0f} ms: the command may still commit")
+        return proposal.result()
 
     async def commit(self, command: Command, deadline_ms: float = PROPOSE_DEADLINE_MS) -> Outcome:
         """As propose, but a refusal is raised."""

@@ -104,11 +104,12 @@ class Catalog(CatalogServicer):
         """Make a change at the leader, once that has room for it."""
 
         async def here(request: Change) -> R:
-            async with self._line.room(lambda: work_of(self._machine.state, request)):
+            async with self._line.room(lambda: work_of(self._machine.state, request)) as proposals:
                 leadership = self._proposer.consensus.leadership()
                 if not leadership.is_leader:  # it led when the change came, and its state may be old by now
                     raise NotLeader(leadership.leader_id)
-                return await change(request)
+                with self._proposer.followed(proposals):
+                    return await change(request)
 
         return await self._forwarder.run(request, context, here, there)
 

@@ -13,7 +13,7 @@ from groundwork.core.wire import column_to_wire
 from groundwork.protos.metasrv.v1 import catalog_pb2 as pb
 from groundwork.protos.metasrv.v1 import nodes_pb2, types_pb2
 from groundwork.runtime.clock import SystemClock
-from metasrv.api.line import CHANGE_WORK, WORK_MAX
+from metasrv.api.line import CHANGE_WORK, WORK_MAX, work_of
 from metasrv.api.metrics import Metrics
 from metasrv.api.nodes import Nodes
 from metasrv.api.parts import Parts
@@ -34,9 +34,13 @@ class Held(SoloConsensus):
         self.proposed, self.commits = 0, asyncio.Event()
 
     async def propose(self, command: bytes, deadline_ms: float = 5_000) -> Any:
-        """It is counted."""
+        """It is counted. As with a real log, its deadline says nothing about its outcome."""
         self.proposed += 1
-        await self.commits.wait()
+        try:
+            async with asyncio.timeout(deadline_ms / 1000):
+                await self.commits.wait()
+        except TimeoutError:
+            raise Unknown("the command may still commit") from None
         return await super().propose(command, deadline_ms)
 
 
@@ -57,9 +61,9 @@ class Leader:
         wanted = [column_to_wire(Column(name, "int64", ColumnRole.FIELD)) for name in columns]
         return self.catalog.WidenTable(pb.WidenTableRequest(name=table, columns=wanted), None)
 
-    def fill(self) -> "asyncio.Future[list[Any]]":
+    def fill(self, name: str = "new") -> "asyncio.Future[list[Any]]":
         """Ask for a few more changes than there is room for."""
-        asked = (self.widen("wide", f"new{n}") for n in range(WORK_MAX // len(WIDE) + 3))
+        asked = (self.widen("wide", f"{name}{n}") for n in range(WORK_MAX // len(WIDE) + 3))
         return asyncio.gather(*asked, return_exceptions=True)
 
 
@@ -98,7 +102,7 @@ async def test_what_is_more_than_all_room_goes_alone(monkeypatch: pytest.MonkeyP
 
 
 async def test_a_full_line_says_so_and_holds_up_no_datanode_and_no_question(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Who gives up leaves his place and his room to others."""
+    """Who gives up leaves his place to others, but not the room of a change that may still be committed."""
     monkeypatch.setattr("metasrv.api.line.WAITING_MAX", 3)
     leader = await _leader()
     asked = leader.fill()
@@ -116,9 +120,52 @@ async def test_a_full_line_says_so_and_holds_up_no_datanode_and_no_question(monk
     asked.cancel()
     registers.cancel()
     await asyncio.gather(asked, registers, return_exceptions=True)
+    again = asyncio.gather(*(leader.widen("wide", f"again{n}") for n in range(3)))
+    await _turns()
+    assert leader.log.proposed == under_way + 1
+    leader.log.commits.set()
+    await again
+    leader.log.commits.clear()
+    proposed, last = leader.log.proposed, leader.fill("last")
+    await _turns()
+    work = work_of(leader.world.machine.state, pb.WidenTableRequest(name="wide")) + 1
+    assert leader.log.proposed == proposed + WORK_MAX // work
+    leader.log.commits.set()
+    await last
+
+
+@pytest.mark.slow
+async def test_a_change_keeps_its_room_beyond_the_deadline_of_its_answer() -> None:
+    """Where commits hung, the line let in as much again every five seconds."""
+    leader = await _leader()
+    first, others = asyncio.ensure_future(leader.widen("wide", "first")), leader.fill()
+    await _turns()
+    under_way = leader.log.proposed
+    with pytest.raises(Unknown, match="may still commit"):
+        await first
+    await _turns()
+    assert leader.log.proposed == under_way
+    leader.log.commits.set()
+    await others
+
+
+async def test_the_room_of_those_who_gave_up_is_free_when_leadership_ends() -> None:
+    """A replica that leads again has all its room."""
+    leader = await _leader()
+    asked = leader.fill()
+    await _turns()
+    under_way = leader.log.proposed
+    asked.cancel()
+    await asyncio.gather(asked, return_exceptions=True)
+    await leader.log.stop()
+    leader.log.commits.set()
+    await _turns()
+    leader.log.commits.clear()
+    await leader.log.start()
+    leader.log.set_leader(True)
     again = leader.fill()
     await _turns()
-    assert leader.log.proposed == 2 * under_way + 1
+    assert leader.log.proposed == 2 * under_way
     leader.log.commits.set()
     await again
 

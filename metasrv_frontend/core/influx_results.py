@@ -12,6 +12,7 @@ import numpy as np
 import pyarrow as pa
 
 from groundwork.core.errors import BadInput
+from metasrv_frontend.core.budget import TooMuchData
 from metasrv_frontend.core.early_times import far_as_numbers
 from metasrv_frontend.core.influx_words import UNITS_NS
 from metasrv_frontend.core.influxql import Select
@@ -81,12 +82,25 @@ def series_of(
             yield one
 
 
-def as_json(series: Iterable[dict[str, Any]]) -> msgspec.Raw | None:
-    """Their list; None where there are none. Each is let go of at once: a million would take gigabytes in Python."""
+def as_json(series: Iterable[dict[str, Any]], bytes_max: int) -> msgspec.Raw | None:
+    """Their list; None where there are none. Each is let go of at once: a million would take gigabytes in Python.
+
+    Each has rows. Raises TooMuchData. It looks after each row, since `fill` may repeat one long text a million times.
+    """
     text, encoder = bytearray(), msgspec.json.Encoder()
     for one in series:
         text += b"," if text else b"["
+        rows = one.pop("values")
         encoder.encode_into(one, text, -1)
+        text[-1:] = b',"values":['
+        for row in rows:
+            encoder.encode_into(row, text, -1)
+            text += b","
+            if len(text) > bytes_max:
+                raise TooMuchData(
+                    f"the answer has more than {bytes_max} bytes (query_bytes_max): add a LIMIT, or narrow its time"
+                )
+        text[-1:] = b"]}"
     if not text:
         return None
     text += b"]"

@@ -20,7 +20,7 @@ from groundwork.core.errors import BadInput, MetasrvError
 from groundwork.core.ports import Clock
 from groundwork.core.table import Column, ColumnRole, Table
 from metasrv_frontend.config import FrontendConfig
-from metasrv_frontend.core.budget import TooMuchData
+from metasrv_frontend.core.budget import Share, TooMuchData
 from metasrv_frontend.core.forms import fields_of
 from metasrv_frontend.core.influx_conditions import condition_of
 from metasrv_frontend.core.influx_results import EPOCHS_NS, Room, as_json, series_of
@@ -47,6 +47,7 @@ TAGS_IN_QUERY_MAX = 32  # whose values one query reads side by side: there may b
 PARTS_BYTES_MAX = 32 << 10  # such a query takes no further part: each repeats the condition, which may be long
 TYPES = {"float64": "float", "float32": "float", "string": "string", "bool": "boolean"}
 QUOTE_IT = 'nothing was changed; a name with other signs than letters, digits and _ has quotes, as in "prod-test"'
+VALUE_BYTES = 128  # what a listed value takes in Python, beside its text
 NOT_RUN = "not executed, since a statement before it has failed"
 DURATION_MS_MIN = 3_600_000  # as in InfluxDB: who writes 6m may mean months
 Series = list[dict[str, Any]] | msgspec.Raw  # the second is such a list as JSON
@@ -98,11 +99,13 @@ class QueryApi:
                 asker = Asker(session, False, True, until_ms, gone, request.state.user)
                 room = Room(self._config.query_rows_max)
                 results: list[dict[str, Any]] = []
-                for number, statement in enumerate(read):
-                    if results and "error" in results[-1]:  # it may drop what the one before should have copied
-                        results.append({"statement_id": number, "error": NOT_RUN})
-                    else:
-                        results.append(await self._result(number, statement, request, asked, asker, room))
+                with self._queries.memory.share() as answer:  # until the server has it, which has its own budget
+                    for number, statement in enumerate(read):
+                        if results and "error" in results[-1]:  # it may drop what the one before should have copied
+                            result = {"error": NOT_RUN}
+                        else:
+                            result = await self._result(statement, request, asked, asker, room, answer)
+                        results.append({"statement_id": number, **result})
             finally:
                 gone.cancel()
         except (ClientDisconnect, Gone):
@@ -114,23 +117,33 @@ class QueryApi:
         return _answer({"results": results})
 
     async def _result(
-        self, number: int, statement: Statement, request: Request, asked: dict[str, str], asker: Asker, room: Room
+        self, statement: Statement, request: Request, asked: dict[str, str], asker: Asker, room: Room, answer: Share
     ) -> dict[str, Any]:
         try:
             changes = statement.what in ("CREATE DATABASE", "DROP DATABASE")
             asker.user.check("w" if changes else "r")
             if changes and request.method != "POST":
                 raise BadInput("q", f"{statement.what} changes something: send it with POST")
-            series = await self._series(statement, EPOCHS_NS[asked.get("epoch", "")], asker, room)
+            with self._queries.memory.share() as rows:
+                series = await self._series(statement, EPOCHS_NS[asked.get("epoch", "")], asker, room, rows)
+            if series:
+                series = series if isinstance(series, msgspec.Raw) else msgspec.Raw(msgspec.json.encode(series))
+                self._count(answer, len(series))
         except Gone:
             raise
         except MetasrvError as error:
             self._requests(counted_as(error)).inc()
-            return {"statement_id": number, "error": str(error)}
+            return {"error": str(error)}
         self._requests("200").inc()
-        return {"statement_id": number, "series": series} if series else {"statement_id": number}
+        return {"series": series} if series else {}
 
-    async def _series(self, statement: Statement, epoch_ns: int, asker: Asker, room: Room) -> Series:
+    def _count(self, share: Share, size: int) -> None:
+        """Raises Overloaded, and TooMuchData: the budget itself lets one request have any size while it is alone."""
+        if share.held + size > (most := self._config.queries_bytes_max):
+            raise TooMuchData(f"the answer takes more than {most} bytes (queries_bytes_max): add a LIMIT")
+        share.take(size)
+
+    async def _series(self, statement: Statement, epoch_ns: int, asker: Asker, room: Room, share: Share) -> Series:
         words, left_ms = statement.rest, max(1.0, asker.until_ms - self._clock.now_ms())
         await self._routes.ready(left_ms)
         match statement.what:
@@ -149,7 +162,8 @@ class QueryApi:
                 names = [*self._routes.databases()][words.last_words()]
                 return [_listing("databases", ["name"], [[name] for name in names])]
             case "SELECT":
-                return await self._select(words, epoch_ns, asker._replace(present_ns=self._ingest.now_ns()), room)
+                asker = asker._replace(present_ns=self._ingest.now_ns())
+                return await self._select(words, epoch_ns, asker, room, share)
         database = words.name() if words.took("ON") else asker.session.database
         if statement.what == "SHOW RETENTION POLICIES":
             columns = ["name", "duration", "shardGroupDuration", "replicaN", "default"]
@@ -161,7 +175,7 @@ class QueryApi:
             table = self._table(words.names(), database)
             tables = [table] if table else []
         if statement.what == "SHOW TAG VALUES":
-            return await self._tag_values(words, tables, asker)
+            return await self._tag_values(words, tables, asker, share)
         if statement.what == "SHOW TAG KEYS":
             return await self._tag_keys(words, tables, asker)
         shown = words.last_words()
@@ -180,19 +194,22 @@ class QueryApi:
         self._database(database)
         return self._routes.table(name, database)
 
-    async def _select(self, words: Words, epoch_ns: int, asker: Asker, room: Room) -> Series:
+    async def _select(self, words: Words, epoch_ns: int, asker: Asker, room: Room, share: Share) -> Series:
         table = self._table(Selection(copy.copy(words)).measurement, asker.session.database)
         if table is None:
             return []
 
         async def read(table: Table) -> tuple[Select, pa.Table]:
             select = Selection(copy.copy(words)).select(table)
-            return select, await self._rows(select.sql, asker)
+            found = await self._rows(select.sql, asker)
+            share.cover(found.nbytes)  # its query has ended, and it may wait long for a worker
+            return select, found
 
         select, found = await with_all_tags(self._routes, table, read)
         frame = await self._rows(select.frame_sql, asker) if select.frame_sql and found.num_rows else None
         size = found.nbytes + (0 if frame is None else IN_PLACE_BYTES_MAX)  # one row may be filled to a million
-        return await self._ingest.worked(size, lambda: as_json(series_of(select, found, frame, epoch_ns, room))) or []
+        series = series_of(select, found, frame, epoch_ns, room)
+        return await self._ingest.worked(size, functools.partial(as_json, series, self._config.query_bytes_max)) or []
 
     async def _measurements(self, words: Words, tables: list[Table], asker: Asker) -> Series:
         if words.took("WITH", "MEASUREMENT"):
@@ -219,7 +236,7 @@ class QueryApi:
             keys.setdefault(table.name, []).append([tag.name])
         return [_listing(name, ["tagKey"], found[shown]) for name, found in keys.items() if found[shown]]
 
-    async def _tag_values(self, words: Words, tables: list[Table], asker: Asker) -> Series:
+    async def _tag_values(self, words: Words, tables: list[Table], asker: Asker, share: Share) -> Series:
         words.expect("WITH")
         words.expect("KEY")
         many = words.took("IN", "(")
@@ -238,6 +255,7 @@ class QueryApi:
             kept = rows.setdefault(table.name, [])
             for value in values:
                 if value and len(kept) != shown.stop:  # the values of all tables may not fit into memory
+                    self._count(share, len(value) + VALUE_BYTES)
                     kept.append([tag.name, value])
         return [_listing(name, ["key", "value"], values[shown]) for name, values in rows.items() if values[shown]]
 

@@ -72,7 +72,8 @@ def test_an_answer_of_many_series_takes_little_more_than_its_text() -> None:
     found = pa.table({"host": hosts, "time": pa.array(numbers, pa.timestamp("ns")), "v": numbers})
     tracemalloc.start()
     try:
-        text = influx_results.as_json(influx_results.series_of(select, found, None, 1, influx_results.Room(15_000)))
+        series = influx_results.series_of(select, found, None, 1, influx_results.Room(15_000))
+        text = influx_results.as_json(series, 1 << 20)
         _, peak = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()

@@ -1,0 +1,41 @@
+"""InfluxQL stays within the memory of a frontend."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.integration.frontend.harness import cluster
+from tests.integration.frontend.test_influx_query import ask
+
+FILLED = "SELECT last(s) FROM one WHERE time >= 0 AND time < {}ms GROUP BY time(1ms) fill(previous)"
+ONE = f'one,host={"h" * 1_000} s="{"x" * 1_000}" 1'
+
+
+async def test_a_filled_answer_has_a_limit_in_bytes(tmp_path: Path) -> None:
+    """One row with a text of 1,000 bytes was filled to an answer of a gigabyte."""
+    async with cluster(tmp_path, query_bytes_max=16 << 20) as (w, _):
+        assert (await w.write(ONE, "/write")).status_code == 204
+        assert len((await ask(w, FILLED.format(1_000)))[0]["values"]) == 1_000
+        assert "(query_bytes_max)" in str(await ask(w, FILLED.format(20_000)))[:200]
+
+
+@pytest.mark.parametrize("q", [FILLED.format(200), "SHOW TAG VALUES WITH KEY = host;" * 200], ids=["SELECT", "SHOW"])
+async def test_answers_count_with_what_other_queries_hold(tmp_path: Path, q: str) -> None:
+    """They were counted nowhere until they were sent. Here little is read, and the answer has 200 kB."""
+    async with cluster(tmp_path, queries_bytes_max=1 << 20) as (w, _):
+        assert (await w.write(ONE, "/write")).status_code == 204
+        memory = w.frontend._queries.memory
+        with memory.share() as others:
+            others.hold((1 << 20) - 50_000)
+            refused = (await w.http.post("/query", data={"q": q})).text
+        assert refused.count("(queries_bytes_max); ask again") == 1
+        assert (await w.http.post("/query", data={"q": q})).text.count('"error"') == 0
+        assert memory.held == 0
+
+
+async def test_one_answer_takes_no_more_than_all_queries_may(tmp_path: Path) -> None:
+    """A request may have thousands of statements, and each may list all tables."""
+    async with cluster(tmp_path, queries_bytes_max=20_000) as (w, _):
+        assert (await w.write(ONE, "/write")).status_code == 204
+        answer = await w.http.post("/query", data={"q": "SHOW FIELD KEYS;" * 1_000})
+        assert answer.text.count("(queries_bytes_max): add a LIMIT") == 1

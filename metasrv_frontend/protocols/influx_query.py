@@ -4,6 +4,7 @@ import asyncio
 import copy
 import functools
 from collections.abc import AsyncIterator, Iterator
+from contextlib import contextmanager
 from itertools import groupby
 from operator import itemgetter
 from typing import Any
@@ -26,7 +27,7 @@ from metasrv_frontend.core.influx_conditions import condition_of
 from metasrv_frontend.core.influx_results import EPOCHS_NS, Room, as_json, series_of
 from metasrv_frontend.core.influx_words import Words
 from metasrv_frontend.core.influxql import Select, Selection, Statement, statements
-from metasrv_frontend.core.results import TooBig
+from metasrv_frontend.core.results import QueryFailed, TooBig
 from metasrv_frontend.core.session import Session, database_named, new_database
 from metasrv_frontend.core.sql.quoting import as_text, quoted
 from metasrv_frontend.ingest import IN_PLACE_BYTES_MAX, Ingest
@@ -38,6 +39,7 @@ from metasrv_frontend.protocols.receiver import Receiver
 from metasrv_frontend.protocols.sql_http import counted_as
 from metasrv_frontend.protocols.whole_series import with_all_tags
 from metasrv_frontend.query import Queries
+from metasrv_frontend.regions.owners import RegionUnreachable
 from metasrv_frontend.regions.scanner import NotComputed
 from metasrv_frontend.selects import Asker, Gone, Result
 from metasrv_frontend.still_wanted import check_still_wanted
@@ -174,12 +176,25 @@ class QueryApi:
         if words.took("FROM"):
             table = self._table(words.names(), database)
             tables = [table] if table else []
-        if statement.what == "SHOW TAG VALUES":
-            return await self._tag_values(words, tables, asker, share)
-        if statement.what == "SHOW TAG KEYS":
-            return await self._tag_keys(words, tables, asker)
+        with self._advising_from(tables, asker):
+            if statement.what == "SHOW TAG VALUES":
+                return await self._tag_values(words, tables, asker, share)
+            if statement.what == "SHOW TAG KEYS":
+                return await self._tag_keys(words, tables, asker)
         shown = words.last_words()
         return [listed for table in tables if (listed := _field_keys(table, shown))["values"]]
+
+    @contextmanager
+    def _advising_from(self, tables: list[Table], asker: Asker) -> Iterator[None]:
+        """At the deadline an error blames the region that was asked last. To ask again would not help."""
+        try:
+            yield
+        except (RegionUnreachable, QueryFailed) as error:
+            if len(tables) < 2 or self._clock.now_ms() < asker.until_ms:
+                raise
+            late = f'the deadline came before all {len(tables):,} measurements were read: name one, as in FROM "cpu"'
+            error.args = (f"{late} ({error})",)
+            raise
 
     def _database(self, name: str) -> Database:
         """Raises BadInput in the words of InfluxDB, which clients look for."""

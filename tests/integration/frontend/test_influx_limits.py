@@ -1,9 +1,10 @@
-"""InfluxQL stays within the memory of a frontend."""
+"""InfluxQL stays within the memory of a frontend, and says what to do where it takes too long."""
 
 from pathlib import Path
 
 import pytest
 
+from metasrv_frontend.protocols.influx_query import TAGS_IN_QUERY_MAX
 from tests.integration.frontend.harness import cluster
 from tests.integration.frontend.test_influx_query import ask
 
@@ -39,3 +40,22 @@ async def test_one_answer_takes_no_more_than_all_queries_may(tmp_path: Path) -> 
         assert (await w.write(ONE, "/write")).status_code == 204
         answer = await w.http.post("/query", data={"q": "SHOW FIELD KEYS;" * 1_000})
         assert answer.text.count("(queries_bytes_max): add a LIMIT") == 1
+
+
+@pytest.mark.slow
+async def test_many_measurements(tmp_path: Path) -> None:
+    """Those that lack a column of the condition are not read. Who misses his deadline is told to name one."""
+    async with cluster(tmp_path) as c:
+        w, scans = c.world, c.nodes["dn-1"].wire.scans
+        lines = [f"m{number},host=a v=1 1" for number in range(TAGS_IN_QUERY_MAX + 1)]
+        assert (await w.write("\n".join([*lines, "n,host=b,dc=x v=1,w=2 1"]), "/write")).status_code == 204
+        for where in ("dc = 'x'", "dc =~ /^(x|y)$/", "w > 1", "dc = 'x' AND time > 0"):
+            scans.clear()
+            assert [one["name"] for one in await ask(w, f"SHOW TAG VALUES WITH KEY = host WHERE {where}")] == ["n"]
+            assert len(scans) == 1, where
+        await c.nodes["dn-1"].wire.stop()
+        for source, told in (("", True), ("FROM n", False)):
+            asked = {"q": f"SHOW TAG VALUES {source} WITH KEY = host WHERE v > 0"}
+            answer = await w.http.get("/query", params=asked, headers={"x-deadline-ms": "300"})
+            error = answer.json()["results"][0]["error"]
+            assert ("34 measurements" in error and "name one" in error) is told, error

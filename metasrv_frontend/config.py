@@ -36,9 +36,10 @@ class FrontendConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     metasrv: list[Address]  # the gRPC addresses of all metasrv replicas, as host:port
     postgres_listen: Address = ""  # where clients of PostgreSQL ask, as host:port; nowhere when it is left out
     postgres_connections_max: int = 200  # clients of PostgreSQL at once; one more is refused
-    # Of those who have not logged in yet; one more ends the connection of the slowest. Keep it at
-    # `postgres_connections_max` or more, since a pool may open all its connections at once.
-    postgres_logins_max: int = 200
+    # Of those who have not logged in yet; one more ends the connection of the slowest. Keep it well above
+    # `postgres_connections_max`: pools open their connections at once, and a client is told that there are too many
+    # only after its login. At most a quarter of the descriptors is taken.
+    postgres_logins_max: int = 1_000
     postgres_login_ms_max: int = 10_000  # how long a client of PostgreSQL may take to log in
     # How long the rows of a cursor wait for a client of PostgreSQL to take more of them. Then they are dropped.
     postgres_cursor_rest_ms_max: int = 3_600_000

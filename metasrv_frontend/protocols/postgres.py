@@ -8,6 +8,7 @@ import functools
 import secrets
 import socket
 import ssl
+from resource import RLIMIT_NOFILE, getrlimit
 
 import structlog
 
@@ -54,6 +55,7 @@ class PostgresServer:
         self._connections: dict[asyncio.Task[None], Stream] = {}
         self._sessions: dict[int, Session] = {}  # by the number that a client names to cancel
         self._last = 0
+        self._logins_max = min(config.postgres_logins_max, getrlimit(RLIMIT_NOFILE)[0] // 4)
         self._logins: dict[Stream, asyncio.Timeout] = {}  # who has not come in yet, in the order of their coming
 
     async def start(self) -> None:
@@ -68,7 +70,7 @@ class PostgresServer:
         bound.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)  # each connection inherits these
         for option, value in KEEPALIVE.items():
             bound.setsockopt(socket.IPPROTO_TCP, option, value)
-        in_a_turn = max(1, self._config.postgres_logins_max // LOGIN_TURNS)  # more would push each other out
+        in_a_turn = max(1, self._logins_max // LOGIN_TURNS)  # more would push each other out
         self._listener = Listener(bound, with_protocol(lambda: Stream.protocol(self._accept)), in_a_turn)
 
     @property
@@ -122,7 +124,7 @@ class PostgresServer:
         Raises Left, BadMessage, NotLetIn, TooManyTries, SlowLogin.
         """
         config = self._config
-        if len(self._logins) >= config.postgres_logins_max:
+        if len(self._logins) >= self._logins_max:
             self._logins.pop(next(iter(self._logins))).reschedule(0)
         try:
             async with asyncio.timeout(config.postgres_login_ms_max / 1000) as limit:
@@ -138,7 +140,7 @@ class PostgresServer:
             if stream in self._logins:
                 raise SlowLogin(f"there was no login within {config.postgres_login_ms_max} ms "
                                 "(postgres_login_ms_max): connect again") from error  # fmt: skip
-            raise SlowLogin(f"{config.postgres_logins_max} others came to log in meanwhile (postgres_logins_max): "
+            raise SlowLogin(f"{self._logins_max} others came to log in meanwhile (postgres_logins_max): "
                             "connect again") from error  # fmt: skip
         finally:
             self._logins.pop(stream, None)

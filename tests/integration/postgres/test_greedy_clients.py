@@ -79,3 +79,20 @@ async def test_rows_that_share_nothing_count_once(tmp_path: Path) -> None:
         lists = "SELECT array_agg(value) FROM generate_series(1, 400000) GROUP BY value / 10"
         assert len(await found.world.rows(lists)) == 40_001
         assert len(await rows(client, "SELECT repeat('x', 40000) || value FROM generate_series(1, 1024)")) == 1_024
+
+
+@pytest.mark.slow
+async def test_a_crowd_is_told_that_there_are_too_many_connections() -> None:
+    """Who gave way to others got an error in place of the answer about TLS, and libpq does not show its words."""
+    port = free_ports(1)[0]
+    async with world(postgres_listen=f"127.0.0.1:{port}", postgres_login_ms_max=60_000), asyncio.timeout(60):
+        crowd = [await asyncio.open_connection("127.0.0.1", port) for _ in range(500)]
+        for _, writer in crowd:
+            writer.write(struct.pack(">II", 8, 80_877_103))
+        assert {await reader.readexactly(1) for reader, _ in crowd} == {b"N"}
+        for _, writer in crowd:
+            writer.write(struct.pack(">II", 21, 3 << 16) + b"user\0public\0\0")
+        ends = [await reader.read() for reader, _ in crowd if await reader.readexactly(1) == b"E"]
+        assert [b"C53300\0" in end for end in ends] == [True] * 300
+        for _, writer in crowd:
+            writer.close()

@@ -4,7 +4,6 @@ A site without room beyond its reserve takes no large body, and puts off copying
 """
 
 import asyncio
-import contextlib
 import itertools
 import secrets
 from collections import Counter
@@ -43,8 +42,6 @@ SENDS_MAX = 2 * PUTS_AT_ONCE  # beyond so many, the slower site gets no third co
 COPIES_AT_ONCE = 8
 SYNCED_AT_ONCE = 256
 COPIED_BYTES_A_SECOND = 32 << 20  # in the background, so that writers hardly feel it
-VERIFIED_BYTES_A_SECOND = 4 << 20
-VERIFY_S = 3600.0
 DEADLINE_S = 10.0
 
 
@@ -85,7 +82,7 @@ class Copies:
         self._sources, self._links = Sources(sites), {site: Link(between_sites=True) for site in sites}
         self.second_look = SecondLook(machine, bodies, workers, self._sources, cluster_id)
         self.in_bulk = InBulk(machine, bodies, workers, self._sources, cluster_id)
-        self._copying, self._verifying = Pace(COPIED_BYTES_A_SECOND), Pace(VERIFIED_BYTES_A_SECOND)
+        self._copying = Pace(COPIED_BYTES_A_SECOND)
 
     # ---------------------------------------------------------------- putting aside
 
@@ -311,6 +308,12 @@ class Copies:
         left = [one for one in wanted if one[0] not in here]
         for some in (left[at : at + COPIES_AT_ONCE] for at in range(0, len(left), COPIES_AT_ONCE)):
             here.update(itertools.compress(some, await asyncio.gather(*(self._find(key, body) for key, body in some))))
+            if any(body.file for _, body in some):  # all of the files may take many minutes, and operators watch
+                await self._count_as_found(here)
+                here.clear()  # one of them may be found damaged while the next files are copied
+        await self._count_as_found(here)
+
+    async def _count_as_found(self, here: Mapping[str, Body]) -> None:
         found = [(key, body) for key, body in here.items() if self._machine.unseen.get(key) == body]
         logged = [body for _, body in found if not body.file]  # a file has its name only once it is durable
         try:
@@ -374,27 +377,3 @@ class Copies:
         log.debug("body_copied", key=key, size=body.size)
         self._copied.update(bodies=1, size=body.size)
         return True
-
-    async def look_for_lost(self) -> None:
-        """A disk may be back that has them. This does not wait for verify(), whose round may take days. For ever."""
-        while True:
-            await asyncio.sleep(VERIFY_S)
-            self._machine.look_for_lost()
-
-    async def verify(self) -> None:
-        """Read everything that is on this disk, slowly: what is damaged is copied anew. For ever."""
-        while True:
-            await asyncio.sleep(VERIFY_S)
-            if not self._machine.is_witness:
-                await self.verify_once()
-
-    async def verify_once(self) -> None:
-        """One round. It may take days, so it begins anywhere: a store that restarts often gets to all in time."""
-        bodies = list(self._machine.names.bodies())
-        first = self._machine.names.revision * 2_654_435_761 % max(1, len(bodies))  # a prime, which scatters it
-        for key, body in (*bodies[first:], *bodies[:first]):
-            for number in range(0 if body.is_inline else body.pieces):
-                await self._verifying.spend(min(PIECE_BYTES, body.size))
-                if self._machine.names.find(key) == body and key not in self._machine.unseen:
-                    with contextlib.suppress(StoreUnavailable):  # it is looked for from now on
-                        await self.piece(key, body, number)

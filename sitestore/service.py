@@ -33,6 +33,7 @@ from sitestore.own_name import OwnName
 from sitestore.slow_leader import SlowLeader
 from sitestore.spot_check import SpotCheck
 from sitestore.sweeping import Sweeper
+from sitestore.verifying import Verifier
 from sitestore.witness import Witness
 
 log = structlog.get_logger()
@@ -88,6 +89,7 @@ class Service:
         self._witness = Witness(self._machine, self._bodies, self._workers, sites, complete, self._group_id)
         self._sweeper = Sweeper(self._machine, self._bodies, self._workers, agreement, self._raft)
         self._spot_check = SpotCheck(self._machine, self._bodies, self._workers)
+        self._verifier = Verifier(self._machine, self._copies)
         self._own_name = OwnName(config, self._process, operators.values())
         self._slow_leader = SlowLeader(config.node_id, self._raft, self._machine, agreement, operators)
         check_says_role(config.tls, config.access)
@@ -111,8 +113,8 @@ class Service:
         await self._server.start()
         await self._http.start()
         endless = (
-            self._copies.fill(), self._sweeper.run(), self._copies.verify(), self._neighbours.watch(),
-            self._own_name.watch(), self._copies.look_for_lost(), self._witness.run(), self._spot_check.run(),
+            self._copies.fill(), self._sweeper.run(), self._verifier.verify(), self._neighbours.watch(),
+            self._own_name.watch(), self._verifier.look_for_lost(), self._witness.run(), self._spot_check.run(),
             self._slow_leader.watch(),
         )  # fmt: skip
         self._tasks = [asyncio.create_task(work) for work in endless]

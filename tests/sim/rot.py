@@ -81,7 +81,7 @@ class Rot:
         """It must meet all older damage. The check at the end is not enough: most bodies are deleted by then."""
         machine, before = store.service._machine, self._unmet(store)
         names = machine.names
-        await store.service._copies.verify_once()
+        await store.service._verifier.verify_once()
         for damage in self._unmet(store):
             # A snapshot from the leader has it look for all bodies anew, and a round passes those over.
             if machine.names is names and any(damage is older for older in before):

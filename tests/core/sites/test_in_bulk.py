@@ -195,13 +195,36 @@ async def test_a_witness_asks_about_several_files_at_once(tmp_path: Path) -> Non
 
     witness, other = Site(tmp_path / "witness"), Patient(tmp_path / "other")
     witness.machine.is_witness = True
-    for number in range(2 * COPIES_AT_ONCE):
-        file = file_name(1, f"{number:016x}")
-        for name, site in (("witness", witness), ("other", other)):
-            (tmp_path / name / "large" / file).write_bytes(b"x")
-            site.machine.apply(number + 2, encode(Name(f"k{number}", file, 1, checksum(b"x"))))
+    for name, site in (("witness", witness), ("other", other)):
+        name_files(tmp_path / name, site, 2 * COPIES_AT_ONCE)
     witness.machine.both_have(99)
     async with served(other) as others, asyncio.timeout(30):
         await Witness(witness.machine, witness.bodies, witness.workers, others, lambda: 99, "").give_up_files()
     witness.bodies.close()
     assert (witness.bodies.files(), len(other.asked)) == ([], 2 * COPIES_AT_ONCE)
+
+
+def name_files(folder: Path, site: Site, count: int) -> None:
+    for number in range(count):
+        (folder / "large" / (file := file_name(1, f"{number:016x}"))).write_bytes(b"x")
+        site.machine.apply(number + 2, encode(Name(f"k{number}", file, 1, checksum(b"x"))))
+
+
+async def test_files_count_as_copied_while_others_still_come(tmp_path: Path) -> None:
+    """`metactl stores` showed no progress until 256 of them were there, which takes minutes where they are large."""
+    lacking = list[int]()
+    async with empty_and_full(tmp_path, 0) as (empty, full):
+        name_files(tmp_path / "full", full, 2 * COPIES_AT_ONCE)
+        full.then = lambda _: lacking.append(len(empty.machine.unseen))
+        await empty.find_all(full)
+    assert (lacking[-1], empty.machine.unseen) == (COPIES_AT_ONCE, {})
+
+
+async def test_a_file_that_is_damaged_while_others_come_stays_damaged(tmp_path: Path) -> None:
+    """P1: it was copied a moment ago, and that must not count a second time."""
+    async with empty_and_full(tmp_path, 0) as (empty, full):
+        name_files(tmp_path / "full", full, 2 * COPIES_AT_ONCE)
+        key, body = next(iter(full.machine.names.bodies()))
+        full.then = lambda _: empty.copies._heal(key, body)  # it does nothing until that file counts as here
+        await empty.find_all(full)
+    assert empty.machine.unseen == {key: body}

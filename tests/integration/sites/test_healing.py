@@ -88,7 +88,7 @@ async def test_damage_is_read_from_another_site_and_healed(tmp_path: Path) -> No
 @pytest.mark.slow
 async def test_damage_that_nobody_reads_is_healed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """P1: else the copies of an old file would go bad one after the other, and nobody would know."""
-    monkeypatch.setattr("sitestore.copies.VERIFY_S", 0.05)
+    monkeypatch.setattr("sitestore.verifying.VERIFY_S", 0.05)
     async with filled(tmp_path) as stores:
         damage(stores, "store-1")
         await until(lambda: is_whole(stores.running["store-1"]), "it is healed")
@@ -99,11 +99,11 @@ async def test_what_is_lost_is_looked_for_while_all_else_is_read(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Reading a large disk takes days. A file that is put back must not count as lost for so long."""
-    monkeypatch.setattr("sitestore.copies.VERIFY_S", 0.05)
-    monkeypatch.setattr("sitestore.copies.VERIFIED_BYTES_A_SECOND", 1)
+    monkeypatch.setattr("sitestore.verifying.VERIFY_S", 0.05)
+    monkeypatch.setattr("sitestore.verifying.VERIFIED_BYTES_A_SECOND", 1)
     async with filled(tmp_path) as stores:
         store = stores.running["store-1"]
-        await until(lambda: store._copies._verifying._free_at, "it has begun to read its disk")
+        await until(lambda: store._verifier._verifying._free_at, "it has begun to read its disk")
         (file,) = store._bodies.files()
         for name in NAMES:
             (tmp_path / name / "bodies" / "large" / file).rename(tmp_path / name / "aside")

@@ -68,7 +68,7 @@ async def test_full_sites_heal_and_say_what_is_lost(tmp_path: Path) -> None:
         await until(lambda: first.status().objects == len(BODIES), "it is deleted")
 
         damage(stores, "store-1")
-        await first._copies.verify_once()
+        await first._verifier.verify_once()
         await until(lambda: is_whole(first), "it is healed")
 
 

@@ -29,7 +29,10 @@ class LargeFile:
         self.sums = b""
 
     def add(self, piece: bytes, gently: bool = False) -> None:
-        """The next piece. `gently` syncs it at once: that is slower, but no sync of the log waits for a whole file."""
+        """The next piece. `gently` syncs it at once: that is slower, but no sync of the log waits for a whole file.
+
+        It also keeps the piece out of the page cache. Else all that a site copies would push out what is being read.
+        """
         with self._in_use():
             if self._closed:
                 return
@@ -41,6 +44,7 @@ class LargeFile:
             self._disk.write(self._descriptor, piece, self.size)
             if gently:
                 self._disk.sync(self._descriptor)
+                self._disk.drop_from_cache(self._descriptor)
             self.size += len(piece)
             self.sums += checksum(piece)
 

@@ -52,8 +52,12 @@ class Disk:
         try:
             os.fdatasync(descriptor)
         except OSError:
-            os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
+            self.drop_from_cache(descriptor)
             raise
+
+    def drop_from_cache(self, descriptor: int) -> None:
+        """Free the memory in which Linux keeps what was synced of a file."""
+        os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
 
     def free_bytes(self, folder: Path) -> int:
         """How much room is left where `folder` is; none where no file can be made, for lack of inodes."""

@@ -223,7 +223,12 @@ class CountingDisk(Disk):
     def __init__(self) -> None:
         self.synced_bytes: list[int] = []
         self.synced_folders: list[Path] = []
-        self._unsynced_bytes = 0
+        self._unsynced_bytes = self.drops = 0
+
+    def drop_from_cache(self, descriptor: int) -> None:
+        """Count it, unless it is too early: Linux drops only what was synced."""
+        self.drops += not self._unsynced_bytes
+        super().drop_from_cache(descriptor)
 
     def sync_folder(self, folder: Path) -> None:
         """Note it."""
@@ -289,6 +294,7 @@ async def test_a_copy_in_the_background_gives_the_disk_one_piece_at_a_time(tmp_p
         await Copies(machine, here, workers, {"store-2": SitesStub(channel)}, None, None, "")._find_all([("k", body)])  # type: ignore[arg-type]
     assert here.has(body)
     assert [max(disk.synced_bytes) for disk in disks] == [PIECE_BYTES, body.size]
+    assert [disk.drops for disk in disks] == [body.pieces, 0], "what was just put may be read soon"
     await server.stop(0)
     workers.close()
     here.close()

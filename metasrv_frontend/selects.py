@@ -61,6 +61,7 @@ class Asker(NamedTuple):
     present_ns: int = 0  # where given, what `now()` is: for several queries that make one answer
     in_parts: bool = False  # a query for which regions would send their rows raises NotComputed, and reads nothing
     chars: int = 0  # of the text of a change, which is held while a query of that change waits
+    holds: Share | None = None  # what the request holds of the memory of queries, beside this query
 
 
 class Result(NamedTuple):
@@ -261,7 +262,7 @@ class Selects:
         runs = not explained or query.analyzes
         disk_max = self._config.query_disk_bytes_max if runs else 0
         async with disk_of_query(self._engines.folder, disk_max, self._disk_worker) as disk:
-            with self.memory.share(self._config.query_bytes_max) as budget:
+            with self.memory.share(self._config.query_bytes_max, asker.holds) as budget:
                 data = await self._read_all(reads if runs else [], asker, budget, disk)
                 streams = {number: [sent.stream for sent in regions] for number, regions in data.items()}
                 parts, left = split if runs else Split(), disk_max - disk.held if disk else 0

@@ -27,9 +27,12 @@ class ByteBudget:
         self.held = 0
 
     @contextmanager
-    def share(self, query_bytes_max: int | None = None) -> Iterator["Share"]:
-        """The share of one request, given back at the end; of a query, with a limit of its own."""
-        share = Share(self, query_bytes_max)
+    def share(self, query_bytes_max: int | None = None, beside: "Share | None" = None) -> Iterator["Share"]:
+        """The share of one request, given back at the end; of a query, with a limit of its own.
+
+        `beside` is another share of the same request. A request is never told to wait for what it holds itself.
+        """
+        share = Share(self, query_bytes_max, beside)
         try:
             yield share
         finally:
@@ -50,10 +53,14 @@ class ByteBudget:
 class Share:
     """What one request holds of a budget."""
 
-    def __init__(self, whole: ByteBudget, query_bytes_max: int | None) -> None:
+    def __init__(self, whole: ByteBudget, query_bytes_max: int | None, beside: "Share | None" = None) -> None:
         self._whole = whole
         self._query_bytes_max = query_bytes_max
+        self._beside = beside
         self.held = 0
+
+    def _of_request(self) -> int:
+        return self.held + (self._beside._of_request() if self._beside else 0)
 
     def take(self, size: int) -> None:
         """Count in. Raises TooMuchData, Overloaded; then nothing is counted."""
@@ -62,7 +69,7 @@ class Share:
                 f"the query reads more than {self._query_bytes_max} bytes of rows (query_bytes_max): "
                 "narrow its time range, its columns or its tags"
             )
-        self._whole.take(size, self.held)
+        self._whole.take(size, self._of_request())
         self.held += size
 
     def hold(self, size: int) -> None:

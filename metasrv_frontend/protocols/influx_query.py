@@ -126,7 +126,8 @@ class QueryApi:
             asker.user.check("w" if changes else "r")
             if changes and request.method != "POST":
                 raise BadInput("q", f"{statement.what} changes something: send it with POST")
-            with self._queries.memory.share() as rows:
+            with self._queries.memory.share(beside=answer) as rows:
+                asker = asker._replace(holds=rows)
                 series = await self._series(statement, EPOCHS_NS[asked.get("epoch", "")], asker, room, rows)
             if series:
                 series = series if isinstance(series, msgspec.Raw) else msgspec.Raw(msgspec.json.encode(series))

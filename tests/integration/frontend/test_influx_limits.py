@@ -34,6 +34,17 @@ async def test_answers_count_with_what_other_queries_hold(tmp_path: Path, q: str
         assert memory.held == 0
 
 
+async def test_a_request_does_not_wait_for_itself(tmp_path: Path) -> None:
+    """Its first answer counted as that of others. So it was told to ask again, for ever, by an idle frontend."""
+    async with cluster(tmp_path, queries_bytes_max=1 << 20) as (w, _):
+        lines = [f'long,host=h{number} s="{number}{"x" * 1_000}" 1' for number in range(900)]
+        assert (await w.write("\n".join([ONE, *lines]), "/write")).status_code == 204
+        q = f"{FILLED.format(200)}; SELECT last(s) FROM long GROUP BY host LIMIT 1 OFFSET 1"
+        results = (await w.http.post("/query", data={"q": q})).json()["results"]
+        assert [one.get("error") for one in results] == [None, None]
+        assert w.frontend._queries.memory.held == 0
+
+
 async def test_one_answer_takes_no_more_than_all_queries_may(tmp_path: Path) -> None:
     """A request may have thousands of statements, and each may list all tables."""
     async with cluster(tmp_path, queries_bytes_max=20_000) as (w, _):

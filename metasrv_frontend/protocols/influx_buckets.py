@@ -102,7 +102,8 @@ class BucketsApi:
         if made.ttl_ms and _names_a_policy(wanted.name):
             raise BadInput("name", f"all retention policies of {made.name!r} are one bucket here: name it without one")
         left_ms = max(1.0, until_ms - self._clock.now_ms())
-        await self._routes.create_database(new_database(made.name), ttl_ms=made.ttl_ms, deadline_ms=left_ms)
+        name = new_database(made.name, self._routes.databases())
+        await self._routes.create_database(name, ttl_ms=made.ttl_ms, deadline_ms=left_ms)
         return JSONResponse(_bucket(made, wanted.name), 201)
 
     async def _drop(self, request: Request, until_ms: float) -> Response:

@@ -45,6 +45,7 @@ async def test_what_has_such_a_name_already_goes_on_working(tmp_path: Path) -> N
         assert await w.rows(f'SELECT v FROM "{name}"', db=name) == [[1.0]]
         assert [name] in await w.rows("SHOW DATABASES")
         assert "error" not in (await w.http.post("/v1/influxdb/query", data={"q": f'CREATE DATABASE "{name}"'})).text
+        assert (await w.http.post("/api/v2/buckets", json={"name": name})).json()["code"] == "conflict"
         for statement in (
             f'CREATE DATABASE IF NOT EXISTS "{name}"',
             f'CREATE TABLE IF NOT EXISTS "{name}" (ts TIMESTAMP TIME INDEX)',

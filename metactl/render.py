@@ -69,8 +69,13 @@ def as_json(message: Message, indent: int | None = 2) -> str:
 
 
 def json_text(value: Any, indent: int | None = None) -> str:
-    """With letters as they are. Of what a terminal would obey, JSON itself spells out only the first 32 characters."""
-    return _CONTROLS.sub(lambda found: f"\\u{ord(found[0]):04x}", json.dumps(value, indent=indent, ensure_ascii=False))
+    """With letters as they are."""
+    return harmless_json(json.dumps(value, indent=indent, ensure_ascii=False))
+
+
+def harmless_json(text: str) -> str:
+    """The same JSON with all control characters spelled out. An encoder does so only for those below U+0020."""
+    return _CONTROLS.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
 
 
 def emit(console: Console, output: str, message: Message, *tables: Group | str) -> None:

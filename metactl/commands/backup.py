@@ -363,7 +363,7 @@ def _say(ctx: click.Context, record: "Record", text: str) -> None:
 
 
 def as_json(value: object) -> str:
-    return msgspec.json.format(msgspec.json.encode(value)).decode()
+    return render.harmless_json(msgspec.json.format(msgspec.json.encode(value)).decode())
 
 
 def _has(record: "Record") -> str:

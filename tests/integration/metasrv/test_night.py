@@ -17,6 +17,7 @@ from groundwork.protos.metasrv.v1.admin_pb2_grpc import AdminStub
 from groundwork.protos.metasrv.v1.nodes_pb2 import RegionReport, ReportRequest
 from groundwork.runtime.rpc import aio_channel
 from metactl.asking import Metasrv
+from metactl.commands import backup
 from metactl.following import NotDone, follow
 from metactl.main import cli
 from metasrv.service import Service
@@ -71,6 +72,7 @@ async def test_json_has_nothing_that_a_terminal_would_obey(tmp_path: Path) -> No
         for typed in (["-o", "json", "tables"], ["audit"]):
             said = (await _metactl(service, *typed)).output
             assert (r"å\u009b2J" in said, "\x9b" in said) == (True, False), said
+    assert backup.as_json("å\x9b2J") == r'"å\u009b2J"', "backups and restores print names, too"
 
 
 async def test_a_table_on_a_dead_datanode_is_not_said_to_take_writes(tmp_path: Path) -> None:

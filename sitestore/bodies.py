@@ -21,6 +21,7 @@ import structlog
 
 from groundwork.core.errors import Refused
 from groundwork.objects.sites import NO_ROOM
+from groundwork.runtime.clock import boottime_ms
 from groundwork.runtime.disk import FULL, Disk, exists, make_folder
 from sitestore.core.body import BLOCK_BYTES, PIECE_BYTES, SEGMENT_BYTES, Body, is_file_name
 from sitestore.disk_watch import READ_HANGS_MS, DiskWatch
@@ -29,6 +30,7 @@ from sitestore.large_file import DAMAGED, PART, LargeFile
 log = structlog.get_logger()
 T = TypeVar("T")
 SYNC_BYTES = 256 << 10  # a sync of the log waits for all that the disk has to write, so that is kept little
+WARN_MS = 60_000  # between two lines about the same failure
 _CLOSE = 4  # bodies lie close together if the space from the first to the last is at most so many times theirs
 _SEGMENT = re.compile("[0-9a-f]{8}")
 _NO_HOLES = (
@@ -57,6 +59,7 @@ class Bodies:
         self.watch, self.reads = DiskWatch(), DiskWatch(hangs_ms=READ_HANGS_MS)
         self._failed: OSError | None = None
         self._gaps_asked = 0  # how often give_back_gaps() was called
+        self._warn_at_ms: dict[tuple[str, int | None], float] = {}  # by event and errno
 
     def close(self) -> None:
         """Wait for what was begun."""
@@ -194,6 +197,9 @@ class Bodies:
             try:
                 work()
             except OSError as error:
+                if boottime_ms() < self._warn_at_ms.get((event, error.errno), 0.0):
+                    return
+                self._warn_at_ms[event, error.errno] = boottime_ms() + WARN_MS
                 log.warning(event, reason=str(error), means=_NO_HOLES if error.errno == errno.EOPNOTSUPP else means)
 
         self._writer.submit(run)

@@ -18,6 +18,7 @@ log = structlog.get_logger()
 T = TypeVar("T")
 SWITCH_S = 0.0005
 AGAIN_S = 0.1  # after a thread could not be started
+WARN_S = 60.0  # between two lines about that
 
 
 def take_short_turns() -> None:
@@ -81,6 +82,7 @@ class ThreadWorkers:
         self._deliveries: _Deliveries | None = None
         self._unfinished: list[None] = []  # a count that threads change without a lock, of abandoned work too
         self._again: asyncio.TimerHandle | None = None
+        self._warn_at_s = 0.0
         self._closed = False
 
     async def run(self, work: Callable[[], T]) -> T:
@@ -115,9 +117,10 @@ class ThreadWorkers:
             try:
                 thread.start()
             except RuntimeError as error:
-                if self._again is None:
+                if loop.time() >= self._warn_at_s:
+                    self._warn_at_s = loop.time() + WARN_S
                     log.warning("thread_not_started", workers=self._name, why=str(error), means="it is tried again")
-                else:
+                if self._again is not None:
                     self._again.cancel()
                 self._again = loop.call_later(AGAIN_S, self._grow, loop)
                 return

@@ -116,3 +116,16 @@ def test_a_sync_does_not_wait_until_all_gaps_are_given_back(tmp_path: Path, fail
     assert [bodies.has(body) for body in gone + living] == [fails] * 3 + [True] * 3
     assert [line["event"] for line in logs] == ["space_not_given_back"] * fails
     assert all("move `data_dir`" in line["means"] for line in logs), "no later start cures it"
+
+
+def test_a_file_system_without_holes_is_not_logged_for_each_delete(tmp_path: Path) -> None:
+    disk, content = PunchingDisk(fails=True), b"x" * BLOCK_BYTES
+    bodies = Bodies(tmp_path, disk, ThreadPoolExecutor(1))
+    gone = [Body(BLOCK_BYTES, checksum(content), number * BLOCK_BYTES) for number in range(20)]
+    assert all(bodies.write(body, content) for body in gone)
+    disk.permits.release(len(gone))
+    with capture_logs() as logs:
+        for body in gone:
+            bodies.give_back([body])
+        bodies.close()
+    assert [line["event"] for line in logs] == ["space_not_given_back"]

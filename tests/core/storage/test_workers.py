@@ -5,6 +5,7 @@ import threading
 import weakref
 
 import pytest
+from structlog.testing import capture_logs
 
 from groundwork.runtime.workers import ThreadWorkers
 
@@ -126,3 +127,26 @@ def test_work_waits_while_no_thread_can_be_started(monkeypatch: pytest.MonkeyPat
     workers = ThreadWorkers("test", 2)
     asyncio.run(scenario())
     workers.close()
+
+
+def test_a_lack_of_threads_is_not_logged_for_each_burst(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A pool that had some of its threads wrote a line each time that they were all busy."""
+
+    def refuse(_: threading.Thread) -> None:
+        raise RuntimeError("can't start new thread")
+
+    async def scenario() -> None:
+        await workers.run(int)
+        monkeypatch.setattr(threading.Thread, "start", refuse)
+        for _ in range(20):
+            burst = [workers.start(lambda: permits.acquire(timeout=20)) for _ in range(2)]
+            permits.release(2)
+            await asyncio.gather(*burst)
+            await workers.run(int)
+        monkeypatch.undo()
+
+    workers, permits = ThreadWorkers("test", 2), threading.Semaphore(0)
+    with capture_logs() as logs:
+        asyncio.run(scenario())
+    workers.close()
+    assert [line["event"] for line in logs] == ["thread_not_started"]

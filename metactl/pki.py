@@ -196,13 +196,13 @@ def _common_name(name: str) -> x509.Name:
 
 
 def _host(host: str) -> x509.GeneralName:
-    """An address, or a name."""
+    """An address, with or without brackets, or a name."""
     try:
-        return x509.IPAddress(ipaddress.ip_address(host))
+        return x509.IPAddress(ipaddress.ip_address(host[1:-1] if host[:1] + host[-1:] == "[]" else host))
     except ValueError:
         pass
     if not host or not set(host.lower()) <= set("abcdefghijklmnopqrstuvwxyz0123456789.-_"):
-        raise BadInput("HOST", f"{host!r} is neither the name of a host nor an address")
+        raise BadInput("HOST", f"{host!r} is neither the name of a host nor an address: write it without a port")
     return x509.DNSName(host)
 
 

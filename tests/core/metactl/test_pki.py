@@ -56,6 +56,16 @@ def test_hosts_and_people_in_one_command_each(tmp_path: Path) -> None:
     assert folder.stat().st_mode & 0o777 == 0o700
 
 
+def test_an_address_may_have_its_brackets(tmp_path: Path) -> None:
+    """It has them in each file of settings."""
+    _pki(tmp_path, "authority")
+    _pki(tmp_path, "host", "[fd01::9]", "dn-1", "--also=[::1]")
+    _check(tmp_path, "dn-1", "fd01::9", "::1")
+    for wrong in ("[fd01::9]:4002", "[fd01::9", "[s1.example.net]"):
+        with pytest.raises(BadInput, match="without a port"):
+            _pki(tmp_path, "host", wrong, "dn-2")
+
+
 def test_programs_read_when_a_certificate_ends(tmp_path: Path) -> None:
     """For the alert, without the library that made it. One that cannot be read counts as ended."""
     _pki(tmp_path, "authority")

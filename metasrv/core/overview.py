@@ -11,7 +11,7 @@ from types import MappingProxyType
 
 from msgspec import Struct
 
-from groundwork.core.ids import region_text
+from groundwork.core.ids import region_text, table_of
 from groundwork.protos.metasrv.v1 import admin_pb2
 from groundwork.protos.sitestore.v1 import sitestore_pb2
 from metasrv.core import procedures
@@ -21,7 +21,7 @@ from metasrv.core.replicated.audit import AuditEvent, regions_said
 from metasrv.core.replicated.state import ClusterState
 from metasrv.core.silence import silent_nodes
 from metasrv.core.sites import AWAY, cut_from, lost_sites, site_of
-from metasrv.core.spread import Spread
+from metasrv.core.spread import Spread, TableSpread
 from metasrv.core.stores import FOR_OPERATORS, at_risk, told
 from metasrv.core.verdicts import BACK, is_about
 
@@ -78,6 +78,7 @@ class SeenTable(Struct, frozen=True):
     name: str
     regions: int
     opening: int
+    arriving: int
     lost: int
     sites: Mapping[str, int]
     first: str
@@ -179,6 +180,7 @@ def overview(
     found = findings(status, at_risk(stores), certificates, wall_ms / 1000)
     decided = [event for event in reversed(state.audit) if event.kind in OF_FAILOVERS]
     away = {node.node_id for node in status.nodes if node.status in AWAY}
+    arriving = state.arriving(wall_ms)
     return Overview(
         cluster_id=status.cluster_id,
         revision=state.revision,
@@ -202,7 +204,7 @@ def overview(
         phases=dict(status.regions_by_phase),
         silent_regions=sum(node.regions for node in silent_nodes(status)),
         tables_all=len(spread.tables),
-        tables=[SeenTable(t.title, t.regions, t.opening, t.lost, t.sites, region_text(t.first)) for t in spread.worst],
+        tables=[_table(table, arriving[table_of(table.first)]) for table in spread.worst],
         work=_work(state),
         failovers=_failovers(decided, away, wall_ms),
         pauses=[pause.scope for pause in status.pauses],
@@ -246,6 +248,11 @@ def _node(node: admin_pb2.Node, silent_ms: int, state: ClusterState, decided: It
         node.node_id, node.address, status, silent_ms, late, node.regions, node.capacity_regions,
         len(state.open_lanes(node.node_id)), node.unflushed_bytes, why, why_ms,
     )  # fmt: skip
+
+
+def _table(one: TableSpread, arriving: int) -> SeenTable:
+    opening = max(0, one.opening - arriving)  # it may have been counted before the last hand-over
+    return SeenTable(one.title, one.regions, opening, arriving, one.lost, one.sites, region_text(one.first))
 
 
 def _store(address: str, reply: sitestore_pb2.StatusReply | None) -> SeenStore:

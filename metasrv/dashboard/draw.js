@@ -178,7 +178,8 @@ function tables(seen) {
     h("ul", { class: "tables" }, seen.tables.map((table) =>
       h("li", null, h("a", { href: `#${table.first}`, title: `its region ${table.first}` }, table.name), stack(Object.entries(table.sites).map(([site, count]) => [count, `site-${at[site] ?? 5}`]), most),
         h("span", null, counted(table.regions, "region"),
-          table.lost > 0 && h("strong", null, `, ${number(table.lost)} without an owner`), table.opening > 0 && `, ${number(table.opening)} opening`)))),
+          table.lost > 0 && h("strong", null, `, ${number(table.lost)} without an owner`), table.opening > 0 && `, ${number(table.opening)} opening`,
+          table.arriving > 0 && `, ${number(table.arriving)} arriving`)))),
     seen.tables_all > seen.tables.length && h("p", { class: "quiet" }, `and ${counted(seen.tables_all - seen.tables.length, "more table")}: `, withCommands("`metactl tables`")));
 }
 

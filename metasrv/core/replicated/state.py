@@ -10,7 +10,7 @@ from itertools import takewhile
 import msgspec
 
 from groundwork.core.database import Database
-from groundwork.core.ids import Lane, first_token
+from groundwork.core.ids import Lane, first_token, table_of
 from groundwork.core.routes import Phase
 from groundwork.core.table import DATABASE
 from metasrv.core.replicated.audit import AuditEvent
@@ -175,18 +175,20 @@ class ClusterState:
         So regions that are read-only are counted apart, and so are those that arrive in a planned move.
         """
         counts = {phase.name.lower(): n for phase, n in self.phases().items()}
-        read_only, arriving = sum(map(self.serves_reads_only, self.failures)), self._arriving(wall_ms)
+        read_only, arriving = sum(map(self.serves_reads_only, self.failures)), self.arriving(wall_ms).total()
         counts |= {"serving": counts["serving"] - read_only, "read-only": read_only}
         return counts | {"opening": counts["opening"] - arriving, "arriving": arriving}
 
-    def _arriving(self, wall_ms: int) -> int:
-        """How many regions open under the epoch of a hand-over of the last moments, and have not failed to."""
+    def arriving(self, wall_ms: int) -> Counter[int]:
+        """By table, how many regions open under the epoch of a hand-over of the last moments, and have not failed."""
         lately = takewhile(lambda event: abs(wall_ms - event.wall_ms) < ARRIVE_MS, reversed(self.audit))
         handed = {(event.node_ids[-1], event.token) for event in lately if event.kind == "handover"}
         lanes = (lane for target in {target for target, _ in handed} for lane in self.open_lanes(target))
         busy = (lane for lane in lanes if self.owned(lane) and self.census[lane][Phase.OPENING])
-        regions = (self.regions[r] for lane in busy for r in self.regions_of(lane) if r not in self.failures)
-        return sum(one.phase is Phase.OPENING and (one.lane.node_id, one.epoch) in handed for one in regions)
+        regions = ((r, self.regions[r]) for lane in busy for r in self.regions_of(lane) if r not in self.failures)
+        return Counter(
+            table_of(r) for r, one in regions if one.phase is Phase.OPENING and (one.lane.node_id, one.epoch) in handed
+        )
 
     def trim_limit(self, lane: Lane) -> int:
         """The highest position below which nothing in the lane is needed by any stay.

@@ -15,6 +15,7 @@ from groundwork.core.heartbeat import Heartbeat
 from groundwork.core.reports import Prepared, RegionFailed, Stopped
 from groundwork.etcd.node import EtcdConsensus
 from groundwork.objects import open_object_store
+from groundwork.protos.metasrv.v1.admin_pb2 import StatusReply
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import Access, EtcdConfig
 from groundwork.runtime.workers import ThreadWorkers
@@ -24,6 +25,8 @@ from metasrv.config import VetoConfig
 from metasrv.core.commands import Reports
 from metasrv.core.cures import DEV_STATE_FILE, Finding
 from metasrv.core.findings import findings
+from metasrv.core.overview import overview
+from metasrv.core.spread import Spread
 from metasrv.service import Service
 from tests.integration.metasrv.world import CLUSTER, CPU, configs, datanode, eventually, replica, solo
 from tests.integration.raft.cluster import until
@@ -128,6 +131,9 @@ async def test_a_planned_move_is_no_outage_until_it_is_stuck(
             await one.serve(other, epoch=was.epoch)
             assert not await is_told(0)
             assert state.shown_phases(state.audit[-1].wall_ms)["arriving"] == 1
+            list((spread := Spread()).count(service.machine))
+            [table] = overview(StatusReply(), state, spread, "", True, state.audit[-1].wall_ms).tables
+            assert (table.opening, table.arriving) == (0, 1), "the dashboard has the same word for its table"
             if then == "fails":
                 epoch = state.regions[moved].epoch
                 failed = RegionFailed("dn-2", target.incarnation, moved, epoch, "store_unavailable", "it hangs")

@@ -4,6 +4,7 @@ metadata/users/{n:020d}    the users of a standalone, as a users_file; the newes
 """
 
 import contextlib
+import os
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import TypeVar
@@ -47,6 +48,13 @@ def cluster_in(objects: ObjectStoreConfig, new: str = "") -> str:
 
 def check_here(folder: Path, data_dir: Path) -> None:
     """The settings name whole paths, so those of a copy name the original. Raises BadInput."""
+    in_utf8 = Path(os.fsdecode(str(data_dir.parent).encode()))
+    if in_utf8 != data_dir.parent and is_folder(in_utf8):
+        raise BadInput(
+            "--data",
+            f"its settings name {in_utf8} in UTF-8, and this locale has another encoding, so the data would not be "
+            "found: set LC_ALL=C.UTF-8",
+        )
     own = folder / data_dir.name
     if is_folder(own) and not (is_folder(data_dir) and own.samefile(data_dir)):
         raise BadInput(

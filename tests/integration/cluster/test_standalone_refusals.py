@@ -289,3 +289,13 @@ def test_other_brokers_are_refused_before_a_move(tmp_path: Path) -> None:
     done = metactl(tmp_path, "standalone", *move, "--log=kafka", "--log-brokers=other:9092", timeout_s=60)
     assert (done.returncode, "--log-brokers" in done.stderr) == (2, True), done.stderr
     assert settings_of(tmp_path / "data").object_store == before
+
+
+def test_a_locale_that_cannot_name_the_folder_is_the_reason(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Under Latin-1 the folder was called a copy, and under ASCII the start ended with a traceback."""
+    prepared(tmp_path / "dätä")
+    (tmp_path / "dätä" / "metasrv").mkdir(exist_ok=True)
+    monkeypatch.setenv("LC_ALL", "C")
+    monkeypatch.setenv("PYTHONUTF8", "0")
+    done = metactl(tmp_path, "standalone", "--data", "dätä", timeout_s=60)
+    assert (done.returncode, "LC_ALL=C.UTF-8" in done.stderr) == (2, True), done.stderr

@@ -12,6 +12,7 @@ from groundwork.core.errors import Damaged, Refused, StoreUnavailable
 from groundwork.core.ids import table_of
 from groundwork.core.manifest import Manifest
 from groundwork.core.table import Table
+from groundwork.objects.manifests import Readable, newest_manifest
 from metasrv_backup.core.behind import RESUMABLE, behind_files, goes_on
 from metasrv_backup.core.documents import KeptRegion, Record
 from metasrv_backup.core.ports import Logged, LogsBehind
@@ -61,3 +62,17 @@ async def _read_on(log: LogsBehind, last: Record, starts: Mapping[int, Manifest]
 
 def _takes_more(manifest: Manifest) -> bool:
     return manifest.nonce == RESUMABLE and sum("log-" in sst.key for sst in manifest.ssts) < FILES_MAX
+
+
+async def was_elsewhere(source: Readable, asked: Manifest, found: Manifest) -> bool:
+    """Whether the region left its lane and came back while that was read: the rows in between are in another one.
+
+    Where it only took a later epoch, since it stayed after all, nobody has claimed it.
+    """
+    if found.epoch <= asked.epoch:
+        return False
+    try:
+        newest = await newest_manifest(source, asked.region)
+    except Damaged:
+        return True  # why, is found out when it is read again
+    return newest is None or newest.version > asked.version

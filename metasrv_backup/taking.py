@@ -35,11 +35,11 @@ from metasrv_backup.core.ports import Cluster, Held, Logged, Logs, LogsBehind, S
 from metasrv_backup.core.returning import is_from_before, moment
 from metasrv_backup.mending import mended_files
 from metasrv_backup.patience import PatientStore
-from metasrv_backup.rescuing import rescued
+from metasrv_backup.rescuing import rescued, was_elsewhere
 from metasrv_backup.shelf import Shelf
-from metasrv_backup.traffic import Traffic, together
+from metasrv_backup.traffic import Traffic, in_batches, together
 
-REGIONS_AT_ONCE = 8
+REGIONS_AT_ONCE, MANIFESTS_AT_ONCE = 8, 32
 SUMS_MAX = 3  # how often an owner is asked, where files go before they were copied
 BAD_READS_MAX = 2  # of one file: else each flush during a long read would have it read again
 LOG_FILES_MAX = 50  # of a region without an owner that is written to all the same: then they become one
@@ -287,38 +287,44 @@ class Taking:
         found: dict[int, KeptRegion] = {}
         # The manifest under which something was missing: it is missing for good where there is no newer one.
         tried = {region: before.manifest.version for region, before in self._before.items() if before.lacks}
+
+        async def keep(region: Logged) -> None:
+            region_id, version = region.manifest.region, region.manifest.version
+            if await was_elsewhere(self._source, asked[region_id], region.manifest):
+                return
+            last = self._last_of(region_id)
+            if region.lacks and last is not None and last.manifest.highest >= region.manifest.highest:
+                kept = replace(last, lacks=region.lacks)  # else each round would copy files that it does not name
+            else:
+                kept = await self._logged(region, tables)
+            if kept.lacks and tried.get(region_id) != version:
+                tried[region_id] = version
+            else:
+                found[region_id] = kept
+                self._done(1)
+
+        async def look(region_id: int) -> None:
+            why = "it has no manifest, so nobody has opened it yet, or the store has lost it"
+            try:
+                manifest = await self._manifest_of(region_id)
+            except NewerFormat:
+                raise
+            except Damaged as error:
+                manifest, why = None, str(error)
+            if manifest is None:
+                found[region_id] = self._earlier(region_id, tables, why)
+                self._done(1)
+            elif not manifest.tombstone:
+                asked[region_id] = self._read_so_far(manifest)
+
         while region_ids:
-            manifests = list[Manifest]()
-            for region_id in region_ids:
-                try:
-                    manifest = await self._manifest_of(region_id)
-                except NewerFormat:
-                    raise
-                except Damaged as error:
-                    found[region_id] = self._earlier(region_id, tables, str(error))
-                    continue
-                if manifest is None:
-                    why = "it has no manifest, so nobody has opened it yet, or the store has lost it"
-                    found[region_id] = self._earlier(region_id, tables, why)
-                elif not manifest.tombstone:
-                    manifests.append(self._read_so_far(manifest))
-            region_ids, asked = [], {manifest.region: manifest for manifest in manifests}
-            async for region in self._logs.flushed(manifests):
-                region_id, version = region.manifest.region, region.manifest.version
-                if await self._was_elsewhere(asked[region_id], region.manifest):
-                    region_ids.append(region_id)
-                    continue
-                last = self._last_of(region_id)
-                if region.lacks and last is not None and last.manifest.highest >= region.manifest.highest:
-                    kept = replace(last, lacks=region.lacks)  # else each round would copy files that it does not name
-                else:
-                    kept = await self._logged(region, tables)
-                if kept.lacks and tried.get(region_id) != version:
-                    tried[region_id] = version
-                    region_ids.append(region_id)
-                else:
-                    found[region_id] = kept
-        self._done(len(found))
+            asked = dict[int, Manifest]()
+            for at in range(0, len(region_ids), MANIFESTS_AT_ONCE):
+                await together(map(look, region_ids[at : at + MANIFESTS_AT_ONCE]))
+            logged = self._logs.flushed([asked[region_id] for region_id in region_ids if region_id in asked])
+            async for some in in_batches(logged, lambda one: sum(map(len, one.bodies.values()))):
+                await together(map(keep, some))
+            region_ids = sorted(asked.keys() - found.keys())
         return found
 
     async def _with_copied_log(self, now: dict[int, KeptRegion], tables: Mapping[int, Table]) -> dict[int, KeptRegion]:
@@ -328,19 +334,6 @@ class Taking:
             async for region in rescued(self._copied, self._newest, before, now, tables):
                 now[region.manifest.region] = await self._logged(region, tables)
         return now
-
-    async def _was_elsewhere(self, asked: Manifest, found: Manifest) -> bool:
-        """Whether the region left its lane and came back while that was read: the rows in between are in another one.
-
-        Where it only took a later epoch, since it stayed after all, nobody has claimed it.
-        """
-        if found.epoch <= asked.epoch:
-            return False
-        try:
-            newest = await newest_manifest(self._source, asked.region)
-        except Damaged:
-            return True  # why, is found out when it is read again
-        return newest is None or newest.version > asked.version
 
     async def _logged(self, region: Logged, tables: Mapping[int, Table]) -> KeptRegion:
         try:

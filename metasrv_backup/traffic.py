@@ -1,7 +1,7 @@
 """How much a backup holds in memory, how fast it may copy, and how what runs side by side ends."""
 
 import asyncio
-from collections.abc import AsyncIterator, Coroutine, Iterable
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
 from contextlib import asynccontextmanager
 from typing import Any, TypeVar
 
@@ -58,6 +58,18 @@ class Traffic:
             and (not self._bytes[of_log] or self._bytes[of_log] + size <= BYTES_MAX)
             and self._held_bytes + min(size, PART_BYTES) <= HELD_BYTES_MAX
         )
+
+
+async def in_batches(items: AsyncIterator[T], size: Callable[[T], int]) -> AsyncIterator[list[T]]:
+    """Small ones in groups, which can wait for a far store side by side. A large one ends its group."""
+    batch = list[T]()
+    async for item in items:
+        batch.append(item)
+        if len(batch) == BODIES_MAX or sum(map(size, batch)) >= PART_BYTES:
+            yield batch
+            batch = []
+    if batch:
+        yield batch
 
 
 async def together(work: Iterable[Coroutine[Any, Any, T]]) -> list[T]:

@@ -6,7 +6,7 @@ Where a store that is left lacks something, the regions of the other sites are r
 """
 
 import asyncio
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple, TypeAlias
 
 from datanode_agent.engine.memtable import Replayed
@@ -20,9 +20,10 @@ from groundwork.protos.metasrv.v1 import admin_pb2
 from groundwork.protos.sitestore.v1 import sitestore_pb2
 from metactl.backups import LanesHere, Surroundings
 from metasrv.core.sites import GONE, replicas_needed, without_room
-from metasrv_backup.cluster import Moment, RunningCluster
+from metasrv_backup.cluster import Moment
 from metasrv_backup.core.documents import Losses, SiteLoss, Sum
 from metasrv_backup.patience import PatientStore
+from metasrv_backup.traffic import in_batches, together
 
 AT_ONCE = 32  # regions: one pass over a lane serves them
 SILENT_MS, AGAIN_MS = 10_000, 200  # who does not answer for so long counts as away
@@ -41,8 +42,11 @@ class Compared(NamedTuple):
 class Survivors:
     """What is left when a site is lost: `store` answers without it."""
 
-    def __init__(self, cluster: RunningCluster, store: ObjectStore, clock: Clock, workers: Workers) -> None:
-        self._cluster, self._workers = cluster, workers
+    def __init__(
+        self, moment: Callable[[int], Awaitable[Moment | None]], store: ObjectStore, clock: Clock, workers: Workers
+    ) -> None:
+        """`moment` asks the owner of a region what it has."""
+        self._moment, self._workers = moment, workers
         self._store = PatientStore(store, clock, lambda _: None)
         self._logs = LanesHere(store, clock, workers)
 
@@ -59,7 +63,7 @@ class Survivors:
         found: dict[int, Compared] = {}
         for _ in range(ATTEMPTS_MAX):
             left = [region for region in regions if region not in found or found[region].wrong]
-            said = await asyncio.gather(*map(self._cluster.moment, left))
+            said = await asyncio.gather(*map(self._moment, left))
             moments = {region: moment for region, moment in zip(left, said, strict=True) if moment is not None}
             found |= await self._read(moments)
             if not any(one.wrong for one in found.values()):
@@ -69,16 +73,22 @@ class Survivors:
     async def _read(self, moments: Mapping[int, Moment]) -> dict[int, Compared]:
         found: dict[int, Compared] = {}
         manifests = []
-        for region, moment in moments.items():
+
+        async def look(region: int, moment: Moment) -> None:
             key = manifest_key(region, moment.version)
             try:
                 manifests.append(decode_manifest(await self._store.get(key), region, moment.version))
             except (NotFound, Damaged) as error:
                 found[region] = Compared(wrong=str(error))
-        ends = {region: moment.until for region, moment in moments.items()}
-        async for offline in read_offline(self._logs, manifests, ends):
+
+        async def compare(offline: Offline) -> None:
             region = offline.manifest.region
             found[region] = await self._sum(offline, moments[region].sum)
+
+        await together(map(look, moments, moments.values()))
+        ends = {region: moment.until for region, moment in moments.items()}
+        async for some in in_batches(read_offline(self._logs, manifests, ends), _bytes):
+            await together(map(compare, some))
         return found
 
     async def _sum(self, offline: Offline, told: Sum) -> Compared:
@@ -93,6 +103,10 @@ class Survivors:
         same = (summed.rows, summed.checksum) == (told.rows, told.checksum)
         wrong = "" if same else f"{summed.rows:,} rows, and its owner has {told.rows:,} or other values"
         return Compared(summed.rows, logged, wrong)
+
+
+def _bytes(offline: Offline) -> int:
+    return sum(sst.bytes for sst in offline.manifest.ssts) + sum(len(row.payload) for row in offline.rows)
 
 
 def sites_of(status: admin_pb2.StatusReply) -> set[str]:
@@ -182,7 +196,7 @@ async def prove_losses(
         left = _left(stores, without)
         if not left or 2 * sum(left) > len(left):  # else who read them now might wait in vain
             try:
-                found = await Survivors(there.cluster, there.without(without), clock, workers).read(read, more)
+                found = await Survivors(there.cluster.moment, there.without(without), clock, workers).read(read, more)
             except StoreUnavailable as error:
                 wrong.append(f"its regions could not be read, which does not say that something is lost: {error}")
         wrong += [f"region {region_text(region)}: {one.wrong}" for region, one in sorted(found.items()) if one.wrong]

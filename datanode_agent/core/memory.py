@@ -3,6 +3,7 @@
 ENTRY_OVERHEAD_BYTES = 512  # what an entry takes beside its payload
 FLUSH_LATE_MS = 1_000  # see MemoryBudget.crowds_out()
 MUCH_BYTES, EMPTIED = 32 << 20, 8  # see MemoryBudget.emptied()
+REPLAY_PART = 8  # see MemoryBudget.replay_room()
 
 
 class MemoryBudget:
@@ -29,6 +30,10 @@ class MemoryBudget:
         It may hold twice what is free. So one such region gets two thirds of the budget, and many get nearly all.
         """
         return flushing_ms > FLUSH_LATE_MS and held_bytes > 2 * (self.limit_bytes - self.used_bytes)
+
+    def replay_room(self, others_bytes: int) -> int:
+        """What one pass of a lane may hold while others hold so much: what is free, and always a part of the budget."""
+        return max(self.limit_bytes - self.used_bytes - others_bytes, self.limit_bytes // REPLAY_PART)
 
     def take(self, size: int) -> None:
         """Count bytes in. Replay counts in too, past the limit if it must: what was acknowledged is never refused."""

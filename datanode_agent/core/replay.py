@@ -5,7 +5,7 @@ before anything is decoded, and each region's batches are decoded together, late
 """
 
 import itertools
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from operator import attrgetter
 from typing import NamedTuple
 
@@ -15,6 +15,8 @@ from msgspec.structs import replace
 from datanode_agent.core.memory import ENTRY_OVERHEAD_BYTES
 from groundwork.core.entry import HAS_ROWS, BadEntry, Entry, iter_entries
 from groundwork.core.ports import Chunk
+
+SHRUNK = 0.9  # of its room; else each further chunk would have all regions sorted again
 
 
 class Damage(NamedTuple):
@@ -83,22 +85,34 @@ class Demux:
     """
 
     def __init__(self, starts: Mapping[int, int], copies: bool = False) -> None:
-        self._copies = copies
+        self.copies = copies
         self._regions = {region: _Collected(start, []) for region, start in starts.items()}
+        self.start_over()
+
+    def start_over(self) -> None:
+        """Let go of all that was collected: the pass begins again, for the regions that it still has."""
+        self._regions = {region: _Collected(collected.start, []) for region, collected in self._regions.items()}
         self.damage: list[Damage] = []
         self.chunks = 0
         self.entries = 0
         self.bytes = 0
         self.held_bytes = 0  # of the entries collected, as the memory budget counts them
+        self._viewed_bytes = 0  # of the chunks that they look into
+
+    @property
+    def regions(self) -> Collection[int]:
+        """Those that were not given up."""
+        return self._regions.keys()
+
+    @property
+    def size_bytes(self) -> int:
+        """What it keeps in memory. An entry that is no copy keeps its whole chunk."""
+        return max(self.held_bytes, self._viewed_bytes) if self.held_bytes else 0
 
     @property
     def start(self) -> int:
         """Where the pass begins: the lowest position that any region needs."""
         return min((collected.start for collected in self._regions.values()), default=0)
-
-    def again(self) -> "Demux":
-        """An empty one for the same regions: a pass that broke off starts over."""
-        return Demux({region: collected.start for region, collected in self._regions.items()}, self._copies)
 
     def feed(self, chunk: Chunk) -> None:
         """Take the next chunk of the lane."""
@@ -117,7 +131,7 @@ class Demux:
             collected = regions[entry.region]
             if position < collected.start or entry.kind not in HAS_ROWS:
                 continue
-            if self._copies:
+            if self.copies:
                 entry = replace(entry, payload=bytes(entry.payload))
             size = len(entry.payload)
             collected.rows.append(entry)
@@ -127,6 +141,8 @@ class Demux:
             held_bytes += size + ENTRY_OVERHEAD_BYTES
         self.entries += entries
         self.held_bytes += held_bytes
+        if held_bytes and not self.copies:
+            self._viewed_bytes += len(body)
         if damage is not None and not any(d.position == position for d in self.damage):
             # The chunk as a whole fails, though each entry that can be seen is whole: entries may be missing.
             self.damage.append(Damage(position, damage))
@@ -150,6 +166,13 @@ class Demux:
         self.held_bytes -= freed
         self._regions.pop(region_id, None)
         return freed
+
+    def shrink(self, room_bytes: int) -> None:
+        """Give up the largest regions until the rest fits with some room to grow. One that has rows always stays."""
+        for region_id in sorted(filter(self.held_by, self._regions), key=self.held_by)[:0:-1]:
+            if self.held_bytes <= SHRUNK * room_bytes:
+                return
+            self.give_up(region_id)
 
 
 def unbroken(rows: Sequence[Entry], position: int) -> bool:

@@ -3,11 +3,14 @@
 Regions are expected as soon as their orders are here; each says where its replay begins once it has read its
 manifest, before it claims. The pass starts when all have spoken, or when the slow ones have had their time: those get
 a pass of their own later. It does not wait for the seal, but ends there. A region takes its rows after its own claim.
+
+A pass holds no more than the memory budget has room for. It puts off the regions that do not fit: these share the next
+pass, once flushes have made room. A region always gets all of a stay from one pass, or nothing.
 """
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Callable, Collection, Iterable
 
 import structlog
 
@@ -22,17 +25,22 @@ from groundwork.runtime.retry import while_unavailable
 log = structlog.get_logger()
 SHARED_PASSES = 2  # that may meet a trimmed part, before each region reads for itself
 YIELD_CHUNKS = 64  # other work runs after so many chunks
+ROOM_WAIT_MS = 10_000.0  # where nothing is freed for so long the next pass begins: the rows may never be flushed
 
 
 class LaneReplay:
-    """One lane of somebody else."""
+    """One lane of somebody else. `all_held` tells how many bytes the passes of all lanes hold."""
 
-    def __init__(self, context: Context, lane: Lane) -> None:
+    def __init__(self, context: Context, lane: Lane, all_held: Callable[[], int]) -> None:
         self.lane = lane
         self.end: int | None = None  # once it is sealed
         self.seal_ms = 0.0
         self.users: set[int] = set()  # the regions that asked for it, and have not left
+        self.held: list[Demux] = []  # of the shared passes, until their regions have left
         self._context = context
+        self._all_held = all_held
+        self._puts_off = False  # a pass had no room for all of its regions
+        self._least_bytes = 0  # that a pass may hold: not 0 where flushes have made no room
         self._expected: set[int] = set()
         self._all_spoke = Changed()
         self._wanted: dict[int, tuple[int, int | None]] = {}
@@ -88,20 +96,27 @@ class LaneReplay:
         if start >= end:
             self.skip(region_id)
             return Found()
-        for _ in range(SHARED_PASSES):
+        trimmed = 0
+        while trimmed < SHARED_PASSES:
             self.need(region_id, start, end)
             shared = self._passes[region_id]
+            served: Collection[int] = ()
             try:
-                return (await outcome_of(shared)).take(region_id, start, end)
+                demux = await outcome_of(shared)
             except Trimmed:
-                if self._passes.get(region_id) is shared:
-                    self._gather_again(shared)
+                trimmed += 1
+            else:
+                if region_id in demux.regions:
+                    return demux.take(region_id, start, end)
+                served, self._puts_off = demux.regions, True
+            if self._passes.get(region_id) is shared:
+                self._gather_again(shared, served)
         # One region's loss must not stop the others of the pass. As copies: else each would keep the whole lane.
         return (await self._pass(Demux({region_id: start}, copies=True), end)).take(region_id, start, end)
 
-    def _gather_again(self, failed: "asyncio.Task[Demux]") -> None:
-        """It may have begun where an old manifest said. Its regions say anew where they begin, after their claims."""
-        for region_id in [region_id for region_id, task in self._passes.items() if task is failed]:
+    def _gather_again(self, ended: "asyncio.Task[Demux]", served: Collection[int]) -> None:
+        """It had no room, or began where an old manifest said. The others say anew where they begin, once claimed."""
+        for region_id in [one for one, task in self._passes.items() if task is ended and one not in served]:
             del self._passes[region_id], self._begins[region_id]
             self._expected.add(region_id)
 
@@ -129,9 +144,9 @@ class LaneReplay:
         """It is open, or gave up."""
         self.users.discard(region_id)
         self.skip(region_id)
-        task = self._passes.pop(region_id, None)
-        if task is not None and task.done() and not task.cancelled() and task.exception() is None:
-            task.result().give_up(region_id)
+        self._passes.pop(region_id, None)
+        for demux in self.held:
+            demux.give_up(region_id)
         self._begins.pop(region_id, None)
         self._wanted.pop(region_id, None)
 
@@ -156,6 +171,8 @@ class LaneReplay:
         return end
 
     async def _gather(self) -> Demux:
+        if self._puts_off:
+            await self._room()
         # As long as one after another speaks it is worth waiting: a pass for all costs as much as a pass for one.
         left = len(self._expected)
         while self._expected:
@@ -170,10 +187,30 @@ class LaneReplay:
         end = None if None in ends else max(e for e in ends if e is not None)
         # A failover takes most of a lane. Regions that move take little of it, since they move a few at a time.
         copies = self._seal is None
-        return await self._pass(Demux({region: start for region, (start, _) in wanted.items()}, copies), end)
+        demux = Demux({region: start for region, (start, _) in wanted.items()}, copies or self._puts_off)
+        self.held = [*(other for other in self.held if other.regions), demux]
+        try:
+            return await self._pass(demux, end)
+        except Trimmed:
+            demux.start_over()  # nobody will take what it has
+            raise
 
-    async def _pass(self, first: Demux, end: int | None) -> Demux:
-        """Read what `first` collects, up to `end` or to the seal. What is there already is read while that is put."""
+    async def _room(self) -> None:
+        """Wait until flushes have brought the memory back within its budget, for as long as they free any of it.
+
+        Else the next pass may hold as much as is used already, so that only few such waits follow.
+        """
+        clock, memory = self._context.clock, self._context.memory
+        log.info("replay_put_off", lane=str(self.lane), used_bytes=memory.used_bytes, budget_bytes=memory.limit_bytes)
+        lowest, until_ms = memory.used_bytes, clock.now_ms() + ROOM_WAIT_MS
+        while memory.used_bytes > memory.limit_bytes and clock.now_ms() < until_ms:
+            await clock.sleep(self._context.config.retry_ms)
+            if memory.used_bytes < lowest:
+                lowest, until_ms = memory.used_bytes, clock.now_ms() + ROOM_WAIT_MS
+        self._least_bytes = memory.used_bytes if memory.used_bytes > memory.limit_bytes else 0
+
+    async def _pass(self, demux: Demux, end: int | None) -> Demux:
+        """Read what `demux` collects, up to `end` or to the seal. What is there already is read while that is put."""
         config = self._context.config
 
         def note(why: str) -> None:
@@ -181,7 +218,7 @@ class LaneReplay:
             log.warning("replay_waits", lane=str(self.lane), why=why)
 
         async def read() -> Demux:
-            demux = first.again()
+            demux.start_over()
             began_ms = self._context.clock.now_ms()
             start, until = demux.start, self.end if end is None else end
             if until is None:
@@ -200,7 +237,17 @@ class LaneReplay:
             start = chunk.position + 1
             if demux.chunks % YIELD_CHUNKS == 0:
                 await asyncio.sleep(0)
-        return start
+            size = demux.size_bytes
+            room = max(self._least_bytes, self._context.memory.replay_room(self._all_held() - size))
+            if size > room:
+                if not demux.copies:
+                    break
+                demux.shrink(room)
+        else:
+            return start
+        demux.copies = True  # a region that is put off frees nothing while others look into the same chunks
+        demux.start_over()
+        return await self._feed(demux, demux.start, end)
 
     def _measured(self, demux: Demux, took_ms: float) -> None:
         context = self._context
@@ -225,11 +272,14 @@ class Replays:
         """The one of a lane; it is kept while any region opens that asked for it."""
         replay = self._lanes.get(lane)
         if replay is None:
-            replay = self._lanes[lane] = LaneReplay(self._context, lane)
+            replay = self._lanes[lane] = LaneReplay(self._context, lane, self._held_bytes)
         if region_id not in replay.users:
             replay.users.add(region_id)
             self._asked[region_id].append(replay)
         return replay
+
+    def _held_bytes(self) -> int:
+        return sum(demux.size_bytes for replay in self._lanes.values() for demux in replay.held)
 
     def ends_of(self, lanes: Iterable[Lane]) -> dict[Lane, int]:
         """Of those among them that were sealed here already."""

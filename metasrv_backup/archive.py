@@ -2,8 +2,8 @@
 
 No datanode takes part in it. What a region wrote behind its files comes back with the backup (restoring.py). Where it
 gets another owner, it is noted in which lane its log goes on, and that is copied as well. What was damaged in the log,
-or deleted before it was copied, ends the copy of that lane up to the next backup, whose files have it. So there is
-never a hole.
+or deleted before it was copied, ends what comes back of that lane up to the next backup, whose files have it. So there
+is never a hole. Behind a trim it copies on all the same: the next trim may come before that backup is done.
 
 Up to when all of it is copied is noted beside it. Without such a note, only what a backup has is sure to come back.
 """
@@ -86,7 +86,8 @@ class Archive:
         self._known_since = 0  # the number of the first backup that knew the same
         self._copied: Copied | None = None  # what is to be noted
         self._noted: Copied | None = None
-        self.ended: dict[Lane, MetasrvError] = {}  # those that cannot be copied further before the next backup, and why
+        self.ended: dict[Lane, MetasrvError] = {}  # those that have a gap up to the next backup, and why
+        self._gaps: dict[Lane, range] = {}  # those behind which it has copied on
 
     def go_on_from(self, record: Record, known: Placement) -> None:
         """It copies on where it was, also what the files have meanwhile: who wants a moment in between needs that."""
@@ -95,12 +96,15 @@ class Archive:
         if self.behind is None or known != self._known:
             self._known_since = record.number
         self.behind, self._known = record, known
+        for lane, gap in self._gaps.items():
+            if dict(record.log).get(lane, 0) < gap.stop:  # its files may lack some of that, so it has to be met again
+                self._next[lane] = min(self._next[lane], gap.start)
         named = {lane: at for lane, at in self._next.items() if lane in self._entered} | dict(record.log)
         self._entered = set()
         self._leaving = self._next.keys() - named.keys() - self._leaving
         self._next = {lane: self._next.get(lane, named.get(lane, 0)) for lane in (*named, *self._leaving)}
         self._first = {lane: self._first.get(lane, start) for lane, start in self._next.items()}
-        self.ended = {}
+        self.ended, self._gaps = {}, {}
 
     async def copy(self) -> None:
         """What came since the last time. Raises StoreUnavailable, Refused."""
@@ -108,7 +112,7 @@ class Archive:
         self._round_ms = self._clock.now_ms()
         try:
             await self._note_moves()
-            await together([self._in_turn(lane, ended) for lane in self._next if lane not in ended])
+            await together([self._in_turn(lane, ended) for lane in self._next if self._goes_on(lane)])
         finally:
             self._round_ms = math.inf
         if self.behind is None or ended is not self.ended:  # a backup that was finished meanwhile may name other lanes
@@ -124,7 +128,7 @@ class Archive:
         """For ever: while copy() waits for one object, all other lanes are copied on. They would be trimmed else."""
 
         async def read_on(lane: Lane) -> None:
-            if not self._turns.setdefault(lane, asyncio.Lock()).locked() and lane not in self.ended:
+            if not self._turns.setdefault(lane, asyncio.Lock()).locked() and self._goes_on(lane):
                 with suppress(MetasrvError):  # the next copy() meets the same, and says so
                     await self._in_turn(lane, self.ended)
 
@@ -133,6 +137,11 @@ class Archive:
                 await self._clock.sleep(every_ms)
                 for lane in self._next if self._clock.now_ms() - self._round_ms >= LATE_MS else ():
                     tasks.create_task(read_on(lane))
+
+    def _goes_on(self, lane: Lane) -> bool:
+        """Behind one gap, and not behind a second one, or damage."""
+        why, gap = self.ended.get(lane), self._gaps.get(lane)
+        return why is None or (gap is not None and isinstance(why, Trimmed) and why.gone is gap)
 
     async def _in_turn(self, lane: Lane, ended: dict[Lane, MetasrvError]) -> None:
         async with self._turns.setdefault(lane, asyncio.Lock()):
@@ -210,6 +219,8 @@ class Archive:
                 del self._next[lane]
             else:
                 ended[lane] = error
+                if isinstance(error, Trimmed) and error.gone and ended is self.ended and lane not in self._gaps:
+                    self._gaps[lane], self._next[lane] = error.gone, error.gone.stop
 
     async def _read_on(self, lane: Lane, start: int) -> None:
         chunks, size = list[Chunk](), 0

@@ -81,8 +81,8 @@ class Taking:
         self._files = source if sums else source.hasty()  # a follower soon comes again
         self._progress = Progress(0, 0, 0, 0)
 
-    async def run(self) -> Record:
-        """The backup, finished. Raises BadInput, Refused, Damaged, StoreUnavailable, Unknown."""
+    async def run(self, again: Callable[[str], None] = lambda _: None) -> Record:
+        """`again` hears why it begins anew. Raises BadInput, Refused, Damaged, StoreUnavailable, Unknown."""
         for attempt in range(1, ATTEMPTS_MAX):
             try:
                 return await self._attempt()
@@ -90,6 +90,8 @@ class Taking:
                 if error.kind != "conflict":
                     raise
             self._asking = self._sums and attempt < ASKING_ATTEMPTS_MAX
+            how = ", and asks for no more checksums" if self._sums and not self._asking else ""
+            again(f"another process finished backup {self._number} first, so this one begins again{how}")
         return await self._attempt()
 
     async def _attempt(self) -> Record:

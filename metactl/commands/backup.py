@@ -100,16 +100,23 @@ def create(ctx: click.Context, place: str, endpoint: str, config: Path | None, r
     bytes_a_second = speed(rate)
 
     async def work(world: "World") -> None:
-        line = Line()
+        line, reasons = Line(), list[str]()
+
+        def again(why: str) -> None:
+            reasons.append(why)
+            line.end()
+            click.echo(why, err=True)
 
         def told(now: "Progress") -> None:
             line.tell(f"{now.regions:,} of {now.of_regions:,} regions; copied {render.bytes_text(now.bytes)}")
 
         async with world.cluster(settings(ctx), config) as there:
             shelf = await world.shelf(place, endpoint, new=True)
-            record = await _taking(world, there, shelf, bytes_a_second, told, sums=not no_sums, pinned=no_sums).run()
+            began_ms = world.clock.now_ms()
+            record = await _taking(world, there, shelf, bytes_a_second, told, not no_sums, pinned=no_sums).run(again)
+            took = f"{(world.clock.now_ms() - began_ms) / 1000:,.1f} s in {len(reasons) + 1} attempts, and the last "
         line.end()
-        _say(ctx, record, f"backup {record.number} is done: {_described(record)}")
+        _say(ctx, record, f"backup {record.number} is done: {_described(record, took if reasons else '')}")
 
     run(work, "the next backup goes on with what was copied")
 
@@ -371,10 +378,10 @@ def _has(record: "Record") -> str:
     return f"{has} in {counted(record.files, 'file')}"
 
 
-def _described(record: "Record") -> str:
+def _described(record: "Record", in_all: str = "") -> str:
     copied = render.bytes_text(record.copied_bytes)
     lacking = f"; incomplete: {counted(record.incomplete, 'region')}, and `metactl backup show` says why"
-    said = f"{_has(record)}, of which {copied} were new; it took {_took(record)}"
+    said = f"{_has(record)}, of which {copied} were new; it took {in_all}{_took(record)}"
     return said + lacking if record.incomplete else said
 
 

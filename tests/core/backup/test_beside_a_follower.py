@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from metasrv_backup.core.documents import CONTENTS, PINNED, Record
+from metasrv_backup.core.documents import CONTENTS, PINNED, RECORDS, Record
 from metasrv_backup.core.keeping import HOUR_MS, to_prove
 from metasrv_backup.following import THIN_MS
 from metasrv_backup.pruning import prune
@@ -40,6 +40,26 @@ def test_the_nightly_backup_finishes_beside_a_follower_that_is_late(seed: int) -
         assert min(one.ended_ms - one.began_ms for one in told if isinstance(one, Record)) > 10_000
         for task in work:
             task.cancel()
+
+    run_sim(main())
+
+
+def test_a_backup_says_why_it_begins_again() -> None:
+    """And from when on it does without checksums."""
+
+    async def main() -> None:
+        world, said = World(1), list[str]()
+        await _written(world)
+
+        async def overtake(operation: str, key: str, when: str) -> None:
+            if (operation, when) == ("create", "before") and key.startswith(RECORDS) and len(said) < 2:
+                await world.take(world.shelf())
+
+        assert (await world.taking(world.shelf(gate=overtake)).run(said.append)).number == 3
+        assert said == [
+            "another process finished backup 1 first, so this one begins again",
+            "another process finished backup 2 first, so this one begins again, and asks for no more checksums",
+        ]
 
     run_sim(main())
 

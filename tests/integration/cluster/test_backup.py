@@ -1,6 +1,7 @@
 """`metactl backup` and `metactl restore` on real processes: taken while somebody writes, and brought back elsewhere."""
 
 import json
+import re
 import shutil
 import threading
 from collections.abc import Iterator
@@ -13,6 +14,7 @@ import pytest
 
 from metactl.drill.waiting import until
 from metactl.local import standalone
+from metasrv_backup.core.documents import STAYING, Staying, encode
 from tests.integration.cluster.metactl_runner import METACTL, environment, in_process
 from tests.integration.cluster.test_dev_cluster import http
 from tests.ports import free_ports
@@ -206,3 +208,16 @@ def test_what_was_backed_up_comes_back(tmp_path: Path) -> None:
         write(address, 0, 5, 2)
         assert rows(address, "SELECT count(*), sum(v) FROM cpu") == [[record["rows"] - 4, record["rows"] + 1]]
         assert rows(address, "SELECT * FROM plant.v ORDER BY host") == [["x", 1, None], ["z", 3, 3.5]]
+
+
+@pytest.mark.slow
+def test_a_backup_that_began_again_says_how_long_it_took_in_all(tmp_path: Path) -> None:
+    """It named the time of its last attempt, and no other. A list that counts backup 1 no more takes that number."""
+    with database(tmp_path, "first") as address:
+        write(address, 0, 1, 1)
+        (tmp_path / "kept" / STAYING).mkdir(parents=True)
+        (tmp_path / "kept" / f"{STAYING}1-a").write_bytes(encode(Staying(1, ())))
+        taken = in_process(tmp_path, "backup", "create", "kept")
+        assert "another process finished backup 1 first, so this one begins again\n" in taken.stderr, taken
+        took = re.search(r"backup 2 is done: .*; it took (\S+) s in 2 attempts, and the last (\S+) s", taken.stdout)
+        assert took and float(took[1]) >= float(took[2]), taken

@@ -104,7 +104,7 @@ def restore(ctx: click.Context, place: str, number: int | None, to_ms: int | Non
                 click.echo("it goes on where it was interrupted", err=in_json)
             else:
                 takes = render.duration_text(await _copying_ms(world, shelf, there, wanted, bytes_a_second))
-                click.echo(f"copying its files takes {takes}", err=in_json)
+                click.echo(_how_long(takes, len(wanted), log is not None), err=in_json)
             say_incomplete([*aside, *incomplete(wanted)], err=in_json)
             _say_expired(expired(wanted, record.began_ms, world.clock.wall_ms()), err=in_json)
             plan = {"done": False, "backup": record.number, "as_of_ms": as_of_ms, "tables": len(wanted)}
@@ -166,6 +166,12 @@ def _as_of(record: "Record", as_of_ms: int, newest_ms: int, to_ms: int | None) -
         apart = f"up to {record.clocks.apart_ms:,} ms" if record.clocks is not None else "nobody knows how much"
         said += f" ({(to_ms - as_of_ms) / 1000:,.1f} s before {moment(to_ms)}; clocks differed by {apart})"
     return f"{said}, with some later rows up to {moment(newest_ms)} UTC" if newest_ms > as_of_ms else said
+
+
+def _how_long(copying: str, tables: int, with_log: bool) -> str:
+    """Only copying is measured. With many small tables, or far sites, it is the smaller part."""
+    more = f"{'reads the log, and ' if with_log else ''}opens {counted(tables, 'table')}"
+    return f"copying its files takes {copying}. The restore also {more}, which is not measured and may take longer"
 
 
 def _catalog_of(record: "Record") -> str:

@@ -187,6 +187,7 @@ def test_what_was_backed_up_comes_back(tmp_path: Path) -> None:
         assert (refused.returncode, "the cluster has tables already" in refused.stderr) == (2, True)
         unasked = in_process(tmp_path, "restore", "kept", "1", "--table", "cpu", "--as", "before")
         assert (unasked.returncode, "--yes: there is nobody to ask" in unasked.stderr) == (2, True)
+        assert "The restore also opens 1 table, which is not measured" in unasked.stdout
         assert ["before"] not in rows(address, "SHOW TABLES")
         ask("restore", "kept", "1", "--table", "cpu", "--as", "before", "--yes")
         assert rows(address, "SELECT count(*) FROM before") == [[1_000]]

@@ -16,13 +16,12 @@ FLIGHT_MS = 60_000.0  # no more is on its way than has lately arrived in so long
 
 
 class Traffic:
-    """Few bodies are on their way at once. A file that is larger than all of them may be has only the log beside it."""
+    """Few bodies are on their way at once. One that is larger than all of them may be is alone."""
 
     def __init__(self, clock: Clock, bytes_a_second: int = 0) -> None:
         """0: as fast as it goes."""
         self._clock, self._speed = clock, bytes_a_second
-        self._bytes = [0, 0]  # of files, and of the log
-        self._held_bytes = self._bodies = 0
+        self._bytes = self._held_bytes = self._bodies = 0
         self._free_ms = 0.0  # when the bytes so far have been paid for
         self._left = asyncio.Condition()
         self._queues = asyncio.Lock(), asyncio.Lock()  # only the first of each is woken: thousands may wait
@@ -33,9 +32,9 @@ class Traffic:
         """Wait until a body of this size may be on its way. On a thin line the log does not wait for files."""
         flight = self._flights[of_log]
         async with self._queues[of_log], self._left:
-            await self._left.wait_for(lambda: self._has_room(size, of_log) and flight.room(1))
+            await self._left.wait_for(lambda: self._has_room(size) and flight.room(1))
             with_it, since_ms = flight.began(size), self._clock.now_ms()
-            self._bytes[of_log] += size
+            self._bytes += size
             self._held_bytes += min(size, PART_BYTES)
             self._bodies += 1
         try:
@@ -47,15 +46,15 @@ class Traffic:
         finally:
             async with self._left:
                 flight.landed(size, with_it, self._clock.now_ms() - since_ms)
-                self._bytes[of_log] -= size
+                self._bytes -= size
                 self._held_bytes -= min(size, PART_BYTES)
                 self._bodies -= 1
                 self._left.notify_all()
 
-    def _has_room(self, size: int, of_log: bool) -> bool:
-        return (
+    def _has_room(self, size: int) -> bool:
+        return not self._bodies or (
             self._bodies < BODIES_MAX
-            and (not self._bytes[of_log] or self._bytes[of_log] + size <= BYTES_MAX)
+            and self._bytes + size <= BYTES_MAX
             and self._held_bytes + min(size, PART_BYTES) <= HELD_BYTES_MAX
         )
 

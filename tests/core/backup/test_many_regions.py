@@ -97,9 +97,9 @@ class CountingTraffic(Traffic):
 
     looks = 0
 
-    def _has_room(self, size: int, of_log: bool) -> bool:
+    def _has_room(self, size: int) -> bool:
         self.looks += 1
-        return super()._has_room(size, of_log)
+        return super()._has_room(size)
 
 
 def test_a_file_that_has_arrived_does_not_wake_all_that_wait() -> None:

@@ -15,7 +15,7 @@ from groundwork.core.ids import Lane
 from groundwork.lanes.objects import ObjectsLog
 from groundwork.lanes.places import SITES_LIMITS
 from metasrv.core.replicated.records import Config
-from metasrv_backup.traffic import BYTES_MAX, Traffic
+from metasrv_backup.traffic import Traffic
 from metasrv_frontend.core.rows import Piece
 from metasrv_frontend.regions.datanodes import ATTEMPT_MS_MAX, _Item, _Queue
 from tests.integration.engine.cluster import simulate
@@ -195,18 +195,6 @@ def test_a_backup_sends_as_much_at_once_as_its_line_carries(bytes_a_second: floa
             assert sharing == [0, 1]
         await files
         assert max(sharing) == at_once
-
-    simulate(main)
-
-
-def test_a_huge_file_of_a_backup_and_the_log_do_not_wait_for_each_other() -> None:
-    """No log was copied while that file was on its way, and it did not begin while any log was."""
-
-    async def main(_: Bucket) -> None:
-        traffic = Traffic(SimClock())
-        before, after = (traffic.room_for(1_000, of_log=True) for _ in range(2))
-        async with asyncio.timeout(1), before, traffic.room_for(BYTES_MAX + 1), after:
-            pass
 
     simulate(main)
 

@@ -78,7 +78,7 @@ class KeptLog:
         return self._moves
 
     async def read(self, lane: Lane, start: int, end: int | None) -> AsyncIterator[Chunk]:
-        """As the port has it. Raises Trimmed, too, where there is more behind a piece that is gone or was altered."""
+        """As the port has it. Raises Trimmed, too, where there is more behind a gap, or behind an altered piece."""
         known = await self._pieces(lane)
         last = await self._end(known)
         stop = last.position if end is None else min(end, last.position)
@@ -93,7 +93,8 @@ class KeptLog:
         too_late = any(piece.start <= start and piece.end > last.position for piece in known)
         at_gap = not too_late and any(piece.start > start for piece in known)
         if start != end and (start < last.wanted or at_gap):
-            raise Trimmed(f"what lane {lane} had at position {start} is gone from the backups, or was altered")
+            why = "was never copied, is gone from the backups, or was altered"
+            raise Trimmed(f"what lane {lane} had at position {start} {why}")
 
     async def passed_over(self, record: Record) -> list[str]:
         """The keys of the objects that were set aside, and may have rows behind this backup or lead to some.

@@ -87,6 +87,7 @@ class Demux:
     def __init__(self, starts: Mapping[int, int], copies: bool = False) -> None:
         self.copies = copies
         self._regions = {region: _Collected(start, []) for region, start in starts.items()}
+        self._smallest = 0  # the region that shrink() has left in any case
         self.start_over()
 
     def start_over(self) -> None:
@@ -169,7 +170,10 @@ class Demux:
 
     def shrink(self, room_bytes: int) -> None:
         """Give up the largest regions until the rest fits with some room to grow. One that has rows always stays."""
-        for region_id in sorted(filter(self.held_by, self._regions), key=self.held_by)[:0:-1]:
+        if self.held_by(self._smallest) == self.held_bytes:  # one that alone is too large brings each chunk here
+            return
+        self._smallest, *larger = sorted(filter(self.held_by, self._regions), key=self.held_by)
+        for region_id in reversed(larger):
             if self.held_bytes <= SHRUNK * room_bytes:
                 return
             self.give_up(region_id)

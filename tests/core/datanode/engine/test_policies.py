@@ -1,5 +1,7 @@
 """When to flush, what to merge, what memory allows, and what a replay keeps."""
 
+import cProfile
+
 from msgspec.structs import replace
 
 from datanode_agent.core import compaction
@@ -212,6 +214,18 @@ def test_a_pass_knows_the_newest_schema_of_each_region() -> None:
     assert demux.take(1, 3, 99).digest == Digest(3, 2)
     assert demux.take(1, 0, 2) + demux.take(1, 2, 99) == demux.take(1, 0, 99)
     assert Found([], [Damage(1, "torn")]) + Found() == Found([], [Damage(1, "torn")])
+
+
+def test_a_region_that_alone_is_too_large_stays_and_costs_no_look_at_all_others() -> None:
+    """Each further chunk had all regions of the pass looked at, also those without rows."""
+    demux = Demux(dict.fromkeys(range(1, 1_001), 0), copies=True)
+    for position, region in enumerate((7, 8, 7)):
+        demux.feed(Chunk(position, encode(Entry(EntryKind.DATA, region, 5, position, 1, 1, b"ab"), LANE), None))
+    demux.shrink(1)
+    with cProfile.Profile() as profile:
+        demux.shrink(1)
+    assert sum(function.callcount for function in profile.getstats()) < 20
+    assert (7 in demux.regions, len(demux.regions), len(demux.take(8, 0, 9).rows)) == (False, 999, 1)
 
 
 def test_warm_rows_are_told_without_a_look_at_each() -> None:

@@ -14,6 +14,7 @@ class MemoryBudget:
         self.used_bytes = 0
         self.tailed_bytes = 0  # of those; no flush frees them
         self.unflushed_bytes = 0  # of those; they are in memtables
+        self.early_bytes = 0  # of those; regions took them as writes, and cannot flush before their replay has ended
         self._most_bytes = 0  # used since emptied()
         self._freed_per_ms = 10_000.0  # until measured
         self._refused = False  # since room was made the last time
@@ -30,6 +31,11 @@ class MemoryBudget:
         It may hold twice what is free. So one such region gets two thirds of the budget, and many get nearly all.
         """
         return flushing_ms > FLUSH_LATE_MS and held_bytes > 2 * (self.limit_bytes - self.used_bytes)
+
+    @property
+    def early_is_full(self) -> bool:
+        """Whether the regions that still replay have to leave the rest to their passes, and to those that serve."""
+        return 2 * self.early_bytes > self.limit_bytes
 
     def replay_room(self, others_bytes: int) -> int:
         """What one pass of a lane may hold while others hold so much: what is free, and always a part of the budget."""

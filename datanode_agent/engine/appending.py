@@ -143,6 +143,11 @@ class Appender:
         if not context.memory.admits(size):
             why = "the memory budget is used up until memtables are flushed; try again"
             return context.memory.retry_after_ms(size), why
+        if region.state is RegionState.REPLAYING and context.memory.early_is_full:
+            return 100, (
+                "the region cannot flush until it has read its log, and the rest of the memory budget is kept for"
+                " that and for other regions; try again"
+            )
         flushing_ms = came_ms - region.flush_began_ms
         if len(self._admission.regions) > 1 and context.memory.crowds_out(region.unflushed_bytes, flushing_ms):
             return 100, (

@@ -83,6 +83,7 @@ class Region:
         self.cleaned_ms = now_ms  # when clean-up last began
         self.known_version = 0  # a manifest version that exists
         self.prepared: Manifest | None = None  # the newest one when it began to tail its owner's lane
+        self._early_bytes = 0  # what it has received while it is REPLAYING
         self._batches: dict[tuple[int, int], pa.RecordBatch] = {}
 
     # ---------------------------------------------------------------- state
@@ -106,6 +107,8 @@ class Region:
         if state is None:
             return False
         self.state = state
+        self.context.memory.early_bytes -= self._early_bytes
+        self._early_bytes = 0
         self.changed.notify()
         return True
 
@@ -188,6 +191,9 @@ class Region:
         else:
             part = Replayed([entry])
         self.sequence = max(self.sequence, entry.sequence + entry.rows - 1)
+        if self.state is RegionState.REPLAYING:
+            self._early_bytes += size
+            self.context.memory.early_bytes += size
         self.context.memory.in_memtable(size)  # first, since add() keeps the rows also where packing them fails
         self.memtable.add(part, size, self.context.clock.now_ms())
 

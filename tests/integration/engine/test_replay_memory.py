@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from datanode_agent.engine.replaying import ROOM_WAIT_MS
 from groundwork.core.errors import StoreUnavailable
 from groundwork.core.orders import OrderKind
+from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 from tests.integration.engine.cluster import QUIET, Node, R, order
 from tests.integration.engine.test_memory import TEXTS
 from tests.sim.objects import Bucket
@@ -81,6 +82,30 @@ async def test_p1_a_datanode_that_dies_between_two_passes_leaves_all_rows_to_the
     await assert_all_rows(c, 30)
     assert (await c.rows(30, late))[0][2] == "newer"
     await c.kill()
+
+
+async def test_writes_to_regions_that_wait_for_their_rows_leave_room_for_the_regions_that_serve(bucket: Bucket) -> None:
+    """They cannot be flushed. They took the whole budget, and all other writes were refused until the last pass."""
+
+    async def gate(operation: str, key: str, when: str) -> None:
+        if operation == "get" and key.startswith("lanes/a"):
+            await asyncio.sleep(1)
+
+    a = await dead_owner(bucket)
+    b = await Node(bucket, "b", 2, SMALL, gate).start()
+    own = REGIONS.stop
+    await b.open(20, own, schema=TEXTS)
+    take_over(b, 20, a)
+    await b.until(lambda: all(b.state(r) == "replaying" for r in REGIONS))
+    outcomes = [await b.write(20, [(str(r), 0, "x" * 3 * ROW_BYTES)], r, schema=TEXTS) for r in REGIONS]
+    assert (outcomes[0].outcome, outcomes[-1].outcome) == (pb.DONE, pb.OVERLOADED)
+    assert serving(b) == 1
+    await b.put(20, [("own", 0, "x" * 3 * ROW_BYTES)], own, schema=TEXTS)
+    b.store.gate = None
+    await b.until(lambda: serving(b) == len(REGIONS) + 1)
+    await assert_all_rows(b, 20)
+    assert b.engine._context.memory.early_bytes == 0
+    await b.kill()
 
 
 @pytest.mark.parametrize("budget", [BUDGET, ROW_BYTES])

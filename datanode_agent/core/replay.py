@@ -170,7 +170,7 @@ class Demux:
 
     def shrink(self, room_bytes: int) -> None:
         """Give up the largest regions until the rest fits with some room to grow. One that has rows always stays."""
-        if self.held_by(self._smallest) == self.held_bytes:  # one that alone is too large brings each chunk here
+        if self.held_by(self._smallest) == self.held_bytes:  # only one region is left, and it always stays
             return
         self._smallest, *larger = sorted(filter(self.held_by, self._regions), key=self.held_by)
         for region_id in reversed(larger):

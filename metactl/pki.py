@@ -202,7 +202,9 @@ def _host(host: str) -> x509.GeneralName:
     except ValueError:
         pass
     if not host or not set(host.lower()) <= set("abcdefghijklmnopqrstuvwxyz0123456789.-_"):
-        raise BadInput("HOST", f"{host!r} is neither the name of a host nor an address: write it without a port")
+        raise BadInput(
+            "HOST", f"{host!r} is neither the name of a host nor an address: give one of these, without a port"
+        )
     return x509.DNSName(host)
 
 

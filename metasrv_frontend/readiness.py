@@ -34,7 +34,7 @@ class Readiness:
         if now_ms - self._routes.led_ms > METASRV_SILENT_MS_MAX:
             return (
                 f"no metasrv replica that hears the leader was heard for {METASRV_SILENT_MS_MAX} ms: "
-                "this frontend is cut off, or metasrv is down"
+                f"this frontend is cut off or refused, or metasrv is down{self._routes.last_failure}"
             )
         away, needed = self._look(now_ms)
         if 2 * len(away) <= len(needed):

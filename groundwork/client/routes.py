@@ -41,6 +41,8 @@ CATCH_UP_MS = 1_000  # that a watch is given after a silence, where somebody is 
 ROUNDS_BEHIND_MAX = 20
 REDIAL_MS_MIN = 25
 REDIAL_MS_MAX = 500
+REASONS_LOGGED_MAX = 10  # while no replica is heard
+HANGS_UP = "a replica also hangs up on a certificate whose authority is not in its authority.pem"
 
 
 class RouteClient(CatalogClient):
@@ -64,8 +66,9 @@ class RouteClient(CatalogClient):
         self._foreign = asyncio.Event()
         self._why_foreign = ""
         self._strangers: set[str] = set()  # the addresses where another cluster answered the last time
-        self._complained = False
-        self._last_failure = ""
+        self._has_certificate = tls is not None
+        self._reasons: set[str] = set()  # that were logged since a replica was heard
+        self.last_failure = ""  # of a watch since then, as the end of a sentence
         self._behind = 0  # how often in a row a replica that hears the leader was behind what is held
         self._news: dict[asyncio.Event, None] = {}  # in the order of the calls
         self.led_ms = float("-inf")  # when a replica that hears the leader, or leads, was last heard to do so
@@ -97,14 +100,14 @@ class RouteClient(CatalogClient):
                 await self._ready.wait()
         except TimeoutError as error:
             raise Unknown(
-                f"no metasrv replica sent its routes within {deadline_ms:.0f} ms{self._last_failure}"
+                f"no metasrv replica sent its routes within {deadline_ms:.0f} ms{self.last_failure}"
             ) from error
 
     def waits_for(self) -> str:
         """Why it has no routes yet, or why metasrv refuses it as a client of another cluster; otherwise nothing."""
         if self._ready.is_set():
             return self._why_foreign if self._clock.now_ms() - self.led_ms > STALL_MS else ""
-        return f"no metasrv replica has sent its routes yet{self._last_failure}"
+        return f"no metasrv replica has sent its routes yet{self.last_failure}"
 
     async def foreign(self) -> str:
         """Wait until half of the replicas say, before any sent routes, that they are another cluster; their words."""
@@ -273,6 +276,16 @@ class RouteClient(CatalogClient):
             if not self._ready.is_set():
                 self._foreign.set()
 
+    def _note_failure(self, address: str, error: grpc.aio.AioRpcError, heard: bool) -> None:
+        """While no replica can answer this comes again and again, so each reason is logged once."""
+        reason = error.details() or error.code().name
+        if self._has_certificate and not heard and reason.endswith("the connection broke"):
+            reason += f"; {HANGS_UP}"
+        self.last_failure = f"; the last was {address}: {reason}"
+        if reason not in self._reasons and len(self._reasons) < REASONS_LOGGED_MAX:
+            self._reasons.add(reason)
+            log.info("routes_watch_broken", address=address, code=error.code().name, reason=reason)
+
     async def _watch_one(self, address: str, anew: bool) -> bool:
         """Watch one replica until its stream breaks or stalls; whether it sent anything that counts."""
         heard = had_more = False
@@ -293,7 +306,8 @@ class RouteClient(CatalogClient):
                     event = await stream.read()
                 if not isinstance(event, routes_pb2.RoutesEvent) or not (heard or self._counts(event)):
                     return heard  # the end of the stream, or the past
-                heard = True
+                heard, self.last_failure = True, ""
+                self._reasons.clear()
                 self.calls.sender.first_token = self.calls.sender.first_token or event.first_token
                 now_ms = self._clock.now_ms()
                 self.led_ms = max(self.led_ms, now_ms - event.led_ago_ms)
@@ -315,17 +329,13 @@ class RouteClient(CatalogClient):
                         return heard  # nothing new comes from there, and perhaps from the next one
                 had_more = event.more
         except TimeoutError:
-            self._last_failure = f"; the last was {address}: silent for {STALL_MS:,} ms"
+            self.last_failure = f"; the last was {address}: silent for {STALL_MS:,} ms"
             log.warning("routes_watch_stalled", address=address, silent_ms=STALL_MS)
         except grpc.aio.AioRpcError as error:
             why = typed(error)
             if isinstance(why, ForeignCluster):
                 self._met_stranger(address, str(why))
-            self._last_failure = f"; the last was {address}: {error.details() or error.code().name}"
-            # While no replica can answer this comes again and again: said once until one was heard.
-            say = log.info if heard or not self._complained else log.debug
-            self._complained = not heard
-            say("routes_watch_broken", address=address, code=error.code().name, reason=error.details())
+            self._note_failure(address, error, heard)
         except MetasrvError as error:
             log.warning("routes_watch_unreadable", address=address, reason=str(error))
         finally:

@@ -9,7 +9,7 @@ from groundwork.core.errors import Damaged, NewerFormat, NotFound, Refused, Stor
 from groundwork.core.ports import Workers
 from groundwork.core.words import counted
 from groundwork.lanes.format import decode_segment
-from groundwork.objects.copying import fetch
+from groundwork.objects.copying import Source, fetch
 from metasrv_backup.core.behind import LOG, piece_of
 from metasrv_backup.core.documents import MOVES, Contents, File, Moves, decode
 from metasrv_backup.core.returning import returns, title
@@ -22,7 +22,7 @@ LOG_READERS = 8  # each holds one piece of the log
 NAMED_MAX = 10
 
 
-async def read_copy(store: PatientStore, file: File, workers: Workers) -> bytes | memoryview:
+async def read_copy(store: Source, file: File, workers: Workers) -> bytes | memoryview:
     """What the cluster had under this name. Raises Damaged where the copy is gone, or is not that any more."""
     try:
         body = await fetch(store, file.key, workers)

@@ -38,10 +38,7 @@ class Traffic:
             self._held_bytes += min(size, PART_BYTES)
             self._bodies += 1
         try:
-            if self._speed:
-                began_ms = max(self._free_ms, self._clock.now_ms())
-                self._free_ms = began_ms + 1000 * size / self._speed
-                await self._clock.sleep(began_ms - self._clock.now_ms())
+            await self.pace(size)
             yield
         finally:
             async with self._left:
@@ -50,6 +47,13 @@ class Traffic:
                 self._held_bytes -= min(size, PART_BYTES)
                 self._bodies -= 1
                 self._left.notify_all()
+
+    async def pace(self, size: int) -> None:
+        """Wait until the rate has let all bytes so far pass. Who comes next waits for these, too."""
+        if self._speed:
+            began_ms = max(self._free_ms, self._clock.now_ms())
+            self._free_ms = began_ms + 1000 * size / self._speed
+            await self._clock.sleep(began_ms - self._clock.now_ms())
 
     def _has_room(self, size: int) -> bool:
         return not self._bodies or (

@@ -1,16 +1,24 @@
 """A copy that a proof has marked is replaced by the next backup, so that the older ones are whole again, too."""
 
+from contextlib import suppress
+from pathlib import Path
+
 import pytest
 
 from groundwork.core.errors import StoreRefused, StoreUnavailable
+from groundwork.objects.copying import PART_BYTES
 from metasrv_backup.checking import damage, fault_of
-from metasrv_backup.core.documents import DAMAGED, FILES, file_of
-from metasrv_backup.patience import PATIENCE_MS
+from metasrv_backup.core.documents import DAMAGED, FILES, File, copy_of, file_of
+from metasrv_backup.mending import mended_files
+from metasrv_backup.patience import PATIENCE_MS, PatientStore
 from metasrv_backup.pruning import prune
+from metasrv_backup.shelf import Shelf
 from metasrv_backup.traffic import Traffic
 from tests.core.backup.world import World
 from tests.sim.clock import run_sim
 from tests.sim.workers import InlineWorkers
+
+GOOD, BAD = b"g" * 1_000, b"b" * 1_000
 
 
 async def _marked(body: bytes | None = b"rot") -> tuple[World, str]:
@@ -120,5 +128,64 @@ def test_a_copy_that_the_store_does_not_give_is_mended_too(error: type[StoreUnav
         await world.taking(shelf).run()
         assert world.clock.now_ms() - began_ms < 60_000, "systemd gives a follower two minutes for its first backup"
         assert (bad, await world.check(), await shelf.marked()) == (set(), 2, [])
+
+    run_sim(main())
+
+
+def _mark(world: World, name: str, body: bytes, in_copy: bytes | None, in_cluster: bytes | None) -> File:
+    file = File(name, copy_of(1, body))
+    world.backups.objects[file.mark] = b""
+    if in_copy is not None:
+        world.backups.objects[file.key] = in_copy
+    if in_cluster is not None:
+        world.live.objects[name] = in_cluster
+    return file
+
+
+async def _mended(world: World, shelf: Shelf, bytes_a_second: int = 0) -> set[str]:
+    source = PatientStore(world.store, world.clock, lambda _: None)
+    return await mended_files(shelf, source, Traffic(world.clock, bytes_a_second), InlineWorkers())
+
+
+@pytest.mark.parametrize(
+    ("in_copy", "in_cluster", "reads"),
+    [(GOOD, GOOD, 1), (BAD, None, 1), (None, BAD, 1), (None, GOOD, 1), (BAD, GOOD, 2)],
+    ids=["read wrongly", "merged", "other bytes", "gone", "altered"],
+)
+def test_mending_keeps_the_rate(in_copy: bytes | None, in_cluster: bytes | None, reads: int) -> None:
+    """Only what it put had counted. As in any copy, a read waits for those before it, and its put is free."""
+
+    async def main() -> None:
+        world = World(1)
+        for number in range(5):
+            _mark(world, f"file-{number}", GOOD, in_copy, in_cluster)
+        began_ms = world.clock.now_ms()
+        await _mended(world, world.shelf(), len(GOOD) // 10)
+        assert 5 * reads - 1 <= (world.clock.now_ms() - began_ms) / 10_000 < 5 * reads + 0.5
+
+    run_sim(main())
+
+
+def _open_files_of(size: int) -> int:
+    found = 0
+    for one in Path("/proc/self/fd").iterdir():
+        with suppress(FileNotFoundError):  # it was closed since the listing
+            found += one.stat().st_size == size
+    return found
+
+
+def test_a_large_damaged_copy_is_let_go_before_the_good_file_comes() -> None:
+    """Both were in the folder for temporary files, which needs room for only one such file."""
+
+    async def main() -> None:
+        world, size, held = World(1), PART_BYTES + 4_321, list[int]()
+        file = _mark(world, "large", bytes(size), b"x" * size, bytes(size))
+
+        async def count(operation: str, key: str, _when: str) -> None:
+            if (operation, key) == ("delete", file.key):
+                held.append(_open_files_of(size))
+
+        assert await _mended(world, world.shelf(gate=count)) == {file.key}
+        assert set(held) == {1}
 
     run_sim(main())

@@ -5,7 +5,7 @@ import time
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import click
 
@@ -16,6 +16,8 @@ from groundwork.runtime.disk import exists
 from groundwork.runtime.rpc import is_loopback
 from metactl.commands.backup import as_json
 from metactl.context import settings, started_here
+from metactl.progress import Line
+from metactl.render import bytes_text
 
 ROWS_A_FILE = 1_000_000
 DEADLINE_S = 600
@@ -98,23 +100,33 @@ def _named(url: str, table: str) -> tuple[str, str]:
     return (max(found), table.removeprefix(f"{max(found)}/")) if found else (DATABASE, table)
 
 
-def _files(frontend: Frontend, name: str) -> Iterator[bytes]:
+class _File(NamedTuple):
+    """With the rows so far, and those that the table had at first. Both are rough while others write."""
+
+    body: bytes
+    rows: int
+    of_rows: int
+
+
+def _files(frontend: Frontend, name: str) -> Iterator[_File]:
     """The rows as Parquet, ordered by time from file to file. A span with too many for one of them is halved."""
     before = _described(frontend, name)
     times = [row[0] for row in before[0] if row[5] == "TIMESTAMP"]
     if not times:
         raise BadInput("TABLE", f"{name} is a view: name a table, or have COPY (SELECT ...) TO write its rows")
     table, at = _quoted(name), _quoted(times[0])
-    spans = ["true"]
+    spans, done, of_rows = ["true"], 0, 0
     while spans:
         found = f"FROM {table} WHERE {spans.pop()}"
         ((rows, first, last),) = frontend.rows(f"SELECT count(*), min({at}), max({at}) {found}")
         if not rows:
             continue
+        of_rows = of_rows or rows
         small = rows <= ROWS_A_FILE or first == last
         file = frontend.ask(f"SELECT * {found}", "parquet") if small else None
         if file is not None:
-            yield file
+            done += rows
+            yield _File(file, done, max(done, of_rows))
         elif first == last:
             raise Refused("too_much", f"the rows of one time ({first}) are more than one query may hold")
         else:
@@ -160,10 +172,15 @@ def export(ctx: click.Context, table: str, folder: Path, url: str | None) -> Non
         left.unlink()
     # Who still runs beside this one fails, and mixes in none. Not by the pid: in containers all have the same.
     files, size, ending = 0, 0, f".{secrets.token_hex(8)}{UNFINISHED}"
-    with closing(Frontend(url, database)) as frontend:
-        for files, file in enumerate(_files(frontend, name), 1):
-            (folder / f"{files:06}{ending}").write_bytes(file)
-            size += len(file)
+    line = Line()
+    try:
+        with closing(Frontend(url, database)) as frontend:
+            for files, file in enumerate(_files(frontend, name), 1):
+                (folder / f"{files:06}{ending}").write_bytes(file.body)
+                size += len(file.body)
+                line.tell(f"{file.rows:,} of {file.of_rows:,} rows; wrote {bytes_text(size)}")
+    finally:
+        line.end()
     for number in range(1, files + 1):
         (folder / f"{number:06}{ending}").rename(folder / f"{number:06}.parquet")
     said = f"{counted(files, 'file')} with {size:,} bytes in {folder}"

@@ -2,7 +2,9 @@
 
 import asyncio
 import errno
-from contextlib import closing
+import os
+import re
+from contextlib import closing, redirect_stderr
 from pathlib import Path
 
 import duckdb
@@ -71,3 +73,24 @@ async def test_a_table_that_changes_meanwhile(tmp_path: Path, monkeypatch: pytes
                 assert (await w.sql(change)).status_code == 200
                 with pytest.raises(Refused, match="export it again"):
                     await asyncio.to_thread(list, files)
+
+
+@pytest.mark.slow
+async def test_a_person_sees_how_far_it_is(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It was silent for minutes. A program sees only the last line, as before."""
+    monkeypatch.setattr(export, "ROWS_A_FILE", 2)
+    async with cluster(tmp_path) as c:
+        assert (await c.world.write("e v=1 1\ne v=2 2\ne v=3 3\ne v=4 4")).status_code == 204
+        typed = [f"--frontend={c.world.http.base_url}", "e"]
+        person, terminal = os.openpty()
+        with os.fdopen(person, "rb", 0) as screen:
+            with os.fdopen(terminal, "w") as stderr, redirect_stderr(stderr):
+                await asyncio.to_thread(export.export.main, [*typed, str(tmp_path / "seen")], standalone_mode=False)
+                stderr.write("next\n")
+            shown = b""
+            while not shown.endswith(b"next\r\n"):
+                shown += screen.read(4_096)
+        assert re.findall(rb"\r(\d) of 4 rows; wrote ", shown) == [b"2", b"4"]
+        assert shown.endswith(b"\nnext\r\n"), "what comes next has a line of its own"
+        piped = await asyncio.to_thread(CliRunner().invoke, export.export, [*typed, str(tmp_path / "piped")])
+        assert re.fullmatch(r"2 files with [\d,]+ bytes in \S+\n", piped.output)

@@ -19,7 +19,7 @@ STATUS_STYLES = {
     "up": "green", "opening": "yellow", "suspect": "yellow", "unwell": "yellow", "draining": "blue", "drained": "blue",
     "lost": "red",
     "SERVING": "green", "OPENING": "yellow", "STOPPING": "blue", "LOST": "red", "done": "green", "running": "yellow",
-    "READ-ONLY": "red",
+    "READ-ONLY": "red", "ARRIVING": "blue",
 }  # fmt: skip
 _CONTROLS = re.compile(r"[\x00-\x09\x0b-\x1f\x7f-\x9f]")
 

@@ -99,10 +99,10 @@ def _described(table: types_pb2.Table) -> str:
 
 def routes(reply: routes_pb2.RoutesReply) -> Group:
     """Where regions are."""
-    read_only = set(reply.read_only)
+    words = dict.fromkeys(reply.arriving, "ARRIVING") | dict.fromkeys(reply.read_only, "READ-ONLY")
     rows = [
         (show_region(r.region_id), r.node_id, r.locality, r.address,
-         styled("READ-ONLY" if r.region_id in read_only else types_pb2.Phase.Name(r.phase)), f"{r.epoch:#x}")
+         styled(words.get(r.region_id) or types_pb2.Phase.Name(r.phase)), f"{r.epoch:#x}")
         for r in reply.routes
     ]  # fmt: skip
     spread = Counter(route.node_id or "no owner" for route in reply.routes)

@@ -7,7 +7,7 @@ from typing import Any
 from groundwork.core.errors import BadInput, Refused, Unknown
 from groundwork.core.table import DATABASE
 from groundwork.core.wire import route_to_wire, table_to_wire
-from groundwork.protos.metasrv.v1 import routes_pb2
+from groundwork.protos.metasrv.v1 import routes_pb2, types_pb2
 from groundwork.protos.metasrv.v1.routes_pb2_grpc import RoutesServicer, RoutesStub
 from metasrv.api.feeds import Slices
 from metasrv.api.parts import Parts
@@ -67,6 +67,8 @@ class Routes(RoutesServicer):
         reply.routes.extend(map(route_to_wire, routes_of(state, request.region_ids)))
         if state.failures:
             reply.read_only.extend(r.region_id for r in reply.routes if state.serves_reads_only(r.region_id))
+        opening = [r.region_id for r in reply.routes if r.phase == types_pb2.OPENING]
+        reply.arriving.extend(state.arriving_of(opening, self._clock.wall_ms()))
         return reply
 
     def _routes_in(self, table: TableRecord, tags: dict[str, str]) -> list[Any]:

@@ -181,14 +181,24 @@ class ClusterState:
 
     def arriving(self, wall_ms: int) -> Counter[int]:
         """By table, how many regions open under the epoch of a hand-over of the last moments, and have not failed."""
-        lately = takewhile(lambda event: abs(wall_ms - event.wall_ms) < ARRIVE_MS, reversed(self.audit))
-        handed = {(event.node_ids[-1], event.token) for event in lately if event.kind == "handover"}
+        handed = self._handed(wall_ms)
         lanes = (lane for target in {target for target, _ in handed} for lane in self.open_lanes(target))
         busy = (lane for lane in lanes if self.owned(lane) and self.census[lane][Phase.OPENING])
-        regions = ((r, self.regions[r]) for lane in busy for r in self.regions_of(lane) if r not in self.failures)
-        return Counter(
-            table_of(r) for r, one in regions if one.phase is Phase.OPENING and (one.lane.node_id, one.epoch) in handed
-        )
+        return Counter(table_of(r) for lane in busy for r in self.regions_of(lane) if self._arrives(r, handed))
+
+    def arriving_of(self, region_ids: Sequence[int], wall_ms: int) -> list[int]:
+        """Those of these opening regions that arriving() counts."""
+        handed = self._handed(wall_ms) if region_ids else set()
+        return [region_id for region_id in region_ids if self._arrives(region_id, handed)]
+
+    def _handed(self, wall_ms: int) -> set[tuple[str, int]]:
+        """The target and the epoch of each hand-over of the last moments."""
+        lately = takewhile(lambda event: abs(wall_ms - event.wall_ms) < ARRIVE_MS, reversed(self.audit))
+        return {(event.node_ids[-1], event.token) for event in lately if event.kind == "handover"}
+
+    def _arrives(self, region_id: int, handed: set[tuple[str, int]]) -> bool:
+        one = self.regions[region_id]
+        return one.phase is Phase.OPENING and (one.lane.node_id, one.epoch) in handed and region_id not in self.failures
 
     def trim_limit(self, lane: Lane) -> int:
         """The highest position below which nothing in the lane is needed by any stay.

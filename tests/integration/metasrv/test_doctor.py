@@ -1,6 +1,7 @@
 """What a real replica knows reaches `metactl doctor`, `metactl explain` and the dashboard."""
 
 import asyncio
+import re
 import time
 from contextlib import closing, suppress
 from pathlib import Path
@@ -8,6 +9,7 @@ from pathlib import Path
 import httpx
 import pytest
 from msgspec.structs import replace
+from rich.console import Console
 
 from groundwork.client.replica_calls import ReplicaCalls
 from groundwork.client.routes import RouteClient
@@ -117,6 +119,11 @@ async def test_a_planned_move_is_no_outage_until_it_is_stuck(
             assert f'metasrv_regions{{phase="opening"}} {opening}.0' in await _metrics(service)
             return any(f"have to open {opening or ''}" in found.what for found in await _found(address))
 
+        def shown() -> list[str]:
+            with closing(Metasrv([address], CLUSTER)) as client, (console := Console()).capture() as said:
+                console.print(views.routes(client.routes("cpu")))
+            return re.findall("ARRIVING|OPENING|SERVING", said.get())
+
         moved, other = (await routes.create_table("cpu", CPU, partitions=2)).region_ids
         was = state.regions[moved]
         await one.serve(moved, epoch=was.epoch)
@@ -128,6 +135,7 @@ async def test_a_planned_move_is_no_outage_until_it_is_stuck(
             stopped = Stopped("dn-1", source.incarnation, moved, was.epoch, attempt, was.lane, was.stay_epoch, 0)
             assert not (await service._proposer.commit(Reports(items=(prepared, stopped)))).rejected
             assert await is_told(1), "the other region opens for another reason"
+            assert await asyncio.to_thread(shown) == ["ARRIVING", "OPENING"], "`metactl routes` has the same words"
             await one.serve(other, epoch=was.epoch)
             assert not await is_told(0)
             assert state.shown_phases(state.audit[-1].wall_ms)["arriving"] == 1
@@ -141,6 +149,7 @@ async def test_a_planned_move_is_no_outage_until_it_is_stuck(
             else:
                 monkeypatch.setattr("metasrv.core.replicated.state.ARRIVE_MS", 0)
             assert await is_told(1)
+            assert await asyncio.to_thread(shown) == ["OPENING", "SERVING"]
 
 
 async def test_explain_says_what_keeps_a_region_from_opening(tmp_path: Path) -> None:

@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from groundwork.protos.metasrv.v1 import types_pb2 as metasrv_dot_v1_dot_types__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17metasrv/v1/routes.proto\x12\nmetasrv.v1\x1a\x16metasrv/v1/types.proto\"\xc8\x01\n\rRoutesRequest\x12\"\n\x06sender\x18\x01 \x01(\x0b\x32\x12.metasrv.v1.Sender\x12\r\n\x05table\x18\x02 \x01(\t\x12\x31\n\x04tags\x18\x03 \x03(\x0b\x32#.metasrv.v1.RoutesRequest.TagsEntry\x12\x12\n\nregion_ids\x18\x04 \x03(\x04\x12\x10\n\x08\x64\x61tabase\x18\x05 \x01(\t\x1a+\n\tTagsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"w\n\x0bRoutesReply\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12 \n\x05table\x18\x02 \x01(\x0b\x32\x11.metasrv.v1.Table\x12!\n\x06routes\x18\x03 \x03(\x0b\x32\x11.metasrv.v1.Route\x12\x11\n\tread_only\x18\x04 \x03(\x04\"\xb4\x01\n\x0cWatchRequest\x12\"\n\x06sender\x18\x01 \x01(\x0b\x32\x12.metasrv.v1.Sender\x12\x15\n\rfrom_revision\x18\x02 \x01(\x04\x12\x0f\n\x07release\x18\x03 \x01(\t\x12\x16\n\x0e\x63lock_ahead_ms\x18\x04 \x01(\x12\x12\x19\n\x11\x63\x65rtificate_end_s\x18\x05 \x01(\x04\x12\x12\n\ngeneration\x18\x06 \x01(\r\x12\x11\n\tunreached\x18\x07 \x03(\t\"\xa7\x02\n\x0bRoutesEvent\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12\x10\n\x08snapshot\x18\x02 \x01(\x08\x12!\n\x06tables\x18\x03 \x03(\x0b\x32\x11.metasrv.v1.Table\x12!\n\x06routes\x18\x04 \x03(\x0b\x32\x11.metasrv.v1.Route\x12\x19\n\x11\x64ropped_table_ids\x18\x05 \x03(\x04\x12\x0c\n\x04more\x18\x06 \x01(\x08\x12\x12\n\nled_ago_ms\x18\x07 \x01(\x04\x12\'\n\tdatabases\x18\x08 \x03(\x0b\x32\x14.metasrv.v1.Database\x12\x0f\n\x07wall_ms\x18\t \x01(\x04\x12\x0e\n\x06\x63losed\x18\n \x01(\x08\x12\x12\n\ngeneration\x18\x0b \x01(\r\x12\x13\n\x0b\x66irst_token\x18\x0c \x01(\x04\x32\x81\x01\n\x06Routes\x12\x39\n\x03Get\x12\x19.metasrv.v1.RoutesRequest\x1a\x17.metasrv.v1.RoutesReply\x12<\n\x05Watch\x12\x18.metasrv.v1.WatchRequest\x1a\x17.metasrv.v1.RoutesEvent0\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17metasrv/v1/routes.proto\x12\nmetasrv.v1\x1a\x16metasrv/v1/types.proto\"\xc8\x01\n\rRoutesRequest\x12\"\n\x06sender\x18\x01 \x01(\x0b\x32\x12.metasrv.v1.Sender\x12\r\n\x05table\x18\x02 \x01(\t\x12\x31\n\x04tags\x18\x03 \x03(\x0b\x32#.metasrv.v1.RoutesRequest.TagsEntry\x12\x12\n\nregion_ids\x18\x04 \x03(\x04\x12\x10\n\x08\x64\x61tabase\x18\x05 \x01(\t\x1a+\n\tTagsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x89\x01\n\x0bRoutesReply\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12 \n\x05table\x18\x02 \x01(\x0b\x32\x11.metasrv.v1.Table\x12!\n\x06routes\x18\x03 \x03(\x0b\x32\x11.metasrv.v1.Route\x12\x11\n\tread_only\x18\x04 \x03(\x04\x12\x10\n\x08\x61rriving\x18\x05 \x03(\x04\"\xb4\x01\n\x0cWatchRequest\x12\"\n\x06sender\x18\x01 \x01(\x0b\x32\x12.metasrv.v1.Sender\x12\x15\n\rfrom_revision\x18\x02 \x01(\x04\x12\x0f\n\x07release\x18\x03 \x01(\t\x12\x16\n\x0e\x63lock_ahead_ms\x18\x04 \x01(\x12\x12\x19\n\x11\x63\x65rtificate_end_s\x18\x05 \x01(\x04\x12\x12\n\ngeneration\x18\x06 \x01(\r\x12\x11\n\tunreached\x18\x07 \x03(\t\"\xa7\x02\n\x0bRoutesEvent\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12\x10\n\x08snapshot\x18\x02 \x01(\x08\x12!\n\x06tables\x18\x03 \x03(\x0b\x32\x11.metasrv.v1.Table\x12!\n\x06routes\x18\x04 \x03(\x0b\x32\x11.metasrv.v1.Route\x12\x19\n\x11\x64ropped_table_ids\x18\x05 \x03(\x04\x12\x0c\n\x04more\x18\x06 \x01(\x08\x12\x12\n\nled_ago_ms\x18\x07 \x01(\x04\x12\'\n\tdatabases\x18\x08 \x03(\x0b\x32\x14.metasrv.v1.Database\x12\x0f\n\x07wall_ms\x18\t \x01(\x04\x12\x0e\n\x06\x63losed\x18\n \x01(\x08\x12\x12\n\ngeneration\x18\x0b \x01(\r\x12\x13\n\x0b\x66irst_token\x18\x0c \x01(\x04\x32\x81\x01\n\x06Routes\x12\x39\n\x03Get\x12\x19.metasrv.v1.RoutesRequest\x1a\x17.metasrv.v1.RoutesReply\x12<\n\x05Watch\x12\x18.metasrv.v1.WatchRequest\x1a\x17.metasrv.v1.RoutesEvent0\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -38,12 +38,12 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_ROUTESREQUEST']._serialized_end=264
   _globals['_ROUTESREQUEST_TAGSENTRY']._serialized_start=221
   _globals['_ROUTESREQUEST_TAGSENTRY']._serialized_end=264
-  _globals['_ROUTESREPLY']._serialized_start=266
-  _globals['_ROUTESREPLY']._serialized_end=385
-  _globals['_WATCHREQUEST']._serialized_start=388
-  _globals['_WATCHREQUEST']._serialized_end=568
-  _globals['_ROUTESEVENT']._serialized_start=571
-  _globals['_ROUTESEVENT']._serialized_end=866
-  _globals['_ROUTES']._serialized_start=869
-  _globals['_ROUTES']._serialized_end=998
+  _globals['_ROUTESREPLY']._serialized_start=267
+  _globals['_ROUTESREPLY']._serialized_end=404
+  _globals['_WATCHREQUEST']._serialized_start=407
+  _globals['_WATCHREQUEST']._serialized_end=587
+  _globals['_ROUTESEVENT']._serialized_start=590
+  _globals['_ROUTESEVENT']._serialized_end=885
+  _globals['_ROUTES']._serialized_start=888
+  _globals['_ROUTES']._serialized_end=1017
 # @@protoc_insertion_point(module_scope)

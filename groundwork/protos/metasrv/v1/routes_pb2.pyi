@@ -85,6 +85,7 @@ class RoutesReply(_message.Message):
     TABLE_FIELD_NUMBER: _builtins.int
     ROUTES_FIELD_NUMBER: _builtins.int
     READ_ONLY_FIELD_NUMBER: _builtins.int
+    ARRIVING_FIELD_NUMBER: _builtins.int
     revision: _builtins.int
     @_builtins.property
     def table(self) -> _types_pb2.Table: ...
@@ -94,6 +95,10 @@ class RoutesReply(_message.Message):
     def read_only(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """of those that serve: the regions that refuse writes because of a loss"""
 
+    @_builtins.property
+    def arriving(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """of those that open: the regions that were just handed over in a planned move"""
+
     def __init__(
         self,
         *,
@@ -101,10 +106,11 @@ class RoutesReply(_message.Message):
         table: _types_pb2.Table | None = ...,
         routes: _abc.Iterable[_types_pb2.Route] | None = ...,
         read_only: _abc.Iterable[_builtins.int] | None = ...,
+        arriving: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["table", b"table"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["read_only", b"read_only", "revision", b"revision", "routes", b"routes", "table", b"table"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["arriving", b"arriving", "read_only", b"read_only", "revision", b"revision", "routes", b"routes", "table", b"table"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -21,7 +21,7 @@ from groundwork.core.errors import BadInput, MetasrvError
 from groundwork.core.ports import Clock
 from groundwork.core.table import Column, ColumnRole, Table
 from metasrv_frontend.config import FrontendConfig
-from metasrv_frontend.core.budget import Share, TooMuchData
+from metasrv_frontend.core.budget import Overloaded, Share, TooMuchData
 from metasrv_frontend.core.forms import fields_of
 from metasrv_frontend.core.influx_conditions import condition_of
 from metasrv_frontend.core.influx_results import EPOCHS_NS, Room, as_json, series_of
@@ -32,10 +32,11 @@ from metasrv_frontend.core.session import Session, database_named, new_database
 from metasrv_frontend.core.sql.quoting import as_text, quoted
 from metasrv_frontend.ingest import IN_PLACE_BYTES_MAX, Ingest
 from metasrv_frontend.metrics import Metrics
+from metasrv_frontend.places import Busy
 from metasrv_frontend.protocols.databases import database_of
 from metasrv_frontend.protocols.deadlines import deadline_of, left
 from metasrv_frontend.protocols.influx import VERSION_HEADERS
-from metasrv_frontend.protocols.receiver import Receiver
+from metasrv_frontend.protocols.receiver import RETRY_AFTER_S, Receiver
 from metasrv_frontend.protocols.sql_http import counted_as
 from metasrv_frontend.protocols.whole_series import with_all_tags
 from metasrv_frontend.query import Queries
@@ -51,6 +52,7 @@ TYPES = {"float64": "float", "float32": "float", "string": "string", "bool": "bo
 QUOTE_IT = 'nothing was changed; a name with other signs than letters, digits and _ has quotes, as in "prod-test"'
 VALUE_BYTES = 128  # what a listed value takes in Python, beside its text
 NOT_RUN = "not executed, since a statement before it has failed"
+CHANGES = ("CREATE DATABASE", "DROP DATABASE")
 DURATION_MS_MIN = 3_600_000  # as in InfluxDB: who writes 6m may mean months
 Series = list[dict[str, Any]] | msgspec.Raw  # the second is such a list as JSON
 
@@ -104,9 +106,15 @@ class QueryApi:
                 with self._queries.memory.share() as answer:  # until the server has it, which has its own budget
                     for number, statement in enumerate(read):
                         if results and "error" in results[-1]:  # it may drop what the one before should have copied
-                            result = {"error": NOT_RUN}
-                        else:
+                            results.append({"statement_id": number, "error": NOT_RUN})
+                            continue
+                        try:
                             result = await self._result(statement, request, asked, asker, room, answer)
+                        except MetasrvError as error:
+                            if _ends_the_request(error, read[:number]):
+                                raise
+                            self._requests(counted_as(error)).inc()
+                            result = {"error": str(error)}
                         results.append({"statement_id": number, **result})
             finally:
                 gone.cancel()
@@ -121,22 +129,16 @@ class QueryApi:
     async def _result(
         self, statement: Statement, request: Request, asked: dict[str, str], asker: Asker, room: Room, answer: Share
     ) -> dict[str, Any]:
-        try:
-            changes = statement.what in ("CREATE DATABASE", "DROP DATABASE")
-            asker.user.check("w" if changes else "r")
-            if changes and request.method != "POST":
-                raise BadInput("q", f"{statement.what} changes something: send it with POST")
-            with self._queries.memory.share(beside=answer) as rows:
-                asker = asker._replace(holds=rows)
-                series = await self._series(statement, EPOCHS_NS[asked.get("epoch", "")], asker, room, rows)
-            if series:
-                series = series if isinstance(series, msgspec.Raw) else msgspec.Raw(msgspec.json.encode(series))
-                self._count(answer, len(series))
-        except Gone:
-            raise
-        except MetasrvError as error:
-            self._requests(counted_as(error)).inc()
-            return {"error": str(error)}
+        changes = statement.what in CHANGES
+        asker.user.check("w" if changes else "r")
+        if changes and request.method != "POST":
+            raise BadInput("q", f"{statement.what} changes something: send it with POST")
+        with self._queries.memory.share(beside=answer) as rows:
+            asker = asker._replace(holds=rows)
+            series = await self._series(statement, EPOCHS_NS[asked.get("epoch", "")], asker, room, rows)
+        if series:
+            series = series if isinstance(series, msgspec.Raw) else msgspec.Raw(msgspec.json.encode(series))
+            self._count(answer, len(series))
         self._requests("200").inc()
         return {"series": series} if series else {}
 
@@ -308,6 +310,12 @@ class QueryApi:
         return pa.ipc.open_stream(found.body).read_all()
 
 
+def _ends_the_request(error: MetasrvError, done: list[Statement]) -> bool:
+    """Whether it takes the place of all results. Balancers repeat what gets 503, so nothing may have been changed."""
+    is_overload = isinstance(error, Busy | Overloaded)
+    return isinstance(error, Gone) or (is_overload and all(statement.what not in CHANGES for statement in done))
+
+
 def _duration_ms(words: Words) -> int:
     """How long a new database keeps its rows; 0: for ever. Words about copies and shards mean nothing here."""
     if not words.took("WITH"):
@@ -376,4 +384,5 @@ def _listing(name: str, columns: list[str], values: list[list[Any]]) -> dict[str
 
 
 def _answer(content: dict[str, Any], status: int = 200) -> Response:
-    return Response(msgspec.json.encode(content), status, VERSION_HEADERS, media_type="application/json")
+    headers = VERSION_HEADERS | ({"Retry-After": RETRY_AFTER_S} if status == 503 else {})
+    return Response(msgspec.json.encode(content), status, headers, media_type="application/json")

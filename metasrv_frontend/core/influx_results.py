@@ -1,9 +1,9 @@
 """What a SELECT of InfluxQL found, as the series that clients of InfluxDB 1 read."""
 
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import groupby, pairwise
+from itertools import chain, groupby, pairwise
 from operator import itemgetter
 from typing import Any
 
@@ -15,6 +15,7 @@ from groundwork.core.errors import BadInput
 from metasrv_frontend.core.budget import TooMuchData
 from metasrv_frontend.core.early_times import far_as_numbers
 from metasrv_frontend.core.influx_words import UNITS_NS
+from metasrv_frontend.core.influx_zones import between
 from metasrv_frontend.core.influxql import Select
 
 EPOCHS_NS = {"": 0, "n": 1, **UNITS_NS}  # of the parameter `epoch`; without it times are text
@@ -63,6 +64,7 @@ def series_of(
     framing = [] if frame is None else [column[0].as_py() for column in frame.columns]
     framing = [0 if value and not math.isfinite(value) else value for value in framing]  # so InfluxDB divides by 0
     tags = len(select.tags)
+    zone = None if epoch_ns else select.zone
     for key, group in groupby(_rows(found, tags), key=itemgetter(slice(tags))):
         rows: list[list[Any]] = [list(row[tags:]) for row in group]
         if framing and not select.step_ns:
@@ -70,13 +72,16 @@ def series_of(
         elif framing:
             ends = (rows[0][0], rows[-1][0], *(bound for bound in framing[:2] if bound is not None))
             first = min(ends) - (min(ends) - rows[0][0]) % select.step_ns
-            room.take_filled(((max(ends) - first) // select.step_ns + 1) * len(rows[0]))
-            every = range(first, max(ends) + 1, select.step_ns)
+            runs = between(select.runs, min(ends), max(ends)) or [range(first, max(ends) + 1, select.step_ns)]
+            room.take_filled(sum((run[-1] - run.start) // run.step + 1 for run in runs) * len(rows[0]))
+            every = runs[0] if len(runs) == 1 else [*chain(*runs)]
             rows = _filled(rows, every[::-1] if select.down else every, select.fill, framing[2:])
         one: dict[str, Any] = {"name": select.table.name, "columns": ["time", *select.columns]}
         if tags:
             one["tags"] = {name: value or "" for name, value in zip(select.tags, key, strict=True)}
-        one["values"] = [[shown(time, epoch_ns), *values] for time, *values in rows[wanted]]
+        one["values"] = [
+            [zone.shown(time) if zone else shown(time, epoch_ns), *values] for time, *values in rows[wanted]
+        ]
         room.take_rows(len(one["values"]))
         if one["values"]:
             yield one
@@ -136,7 +141,7 @@ def _limited(found: pa.Table, tags: int, wanted: slice) -> pa.Table:
     return found.cast(pa.schema(plain)).filter(pa.array((start <= places) & (places < stop)))
 
 
-def _filled(rows: list[list[Any]], times: range, fill: str, empty: list[Any]) -> list[list[Any]]:
+def _filled(rows: list[list[Any]], times: Sequence[int], fill: str, empty: list[Any]) -> list[list[Any]]:
     """With a row for each of these times. `empty` is what each column has without rows, by null or a number."""
     there = {row[0]: row for row in rows}
     filled = [there.get(time) or [time, *(None for _ in empty)] for time in times]

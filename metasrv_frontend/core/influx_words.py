@@ -97,8 +97,19 @@ class Words:
         """The rows that LIMIT and OFFSET leave: all with LIMIT 0. Raises BadInput where anything else follows."""
         limit = self.whole() if self.took("LIMIT") else 0
         offset = self.whole() if self.took("OFFSET") else 0
-        self.end()
+        self.end("tz() stands at the very end of a SELECT" if self.next.is_word("TZ") else "ask in SQL")
         return slice(offset, offset + limit if limit else None)
+
+    def zone(self) -> str | None:
+        """The name in a `tz()` at the end, which is taken away; None where there is none. Raises BadInput."""
+        last = Words(self._tokens[-4:])
+        if not last.took("TZ", "("):
+            return None
+        name = last.take()
+        if name.kind != "text" or not last.took(")"):
+            raise BadInput("q", "tz() takes the name of a zone in single quotes, as in tz('Europe/Oslo')")
+        self._tokens = self._tokens[:-4]
+        return name.text
 
     def end(self, cure: str = "ask in SQL") -> None:
         """Raises BadInput where anything follows."""

@@ -11,6 +11,7 @@ from groundwork.core.errors import BadInput
 from groundwork.core.table import COLUMNS_MAX, TIME_UNITS_NS, Table
 from metasrv_frontend.core.influx_conditions import condition_of
 from metasrv_frontend.core.influx_words import UNITS_NS, Token, Words, tokens_of, with_values
+from metasrv_frontend.core.influx_zones import Zone, step_sql
 from metasrv_frontend.core.samples import VALUE
 from metasrv_frontend.core.sql.quoting import as_text, quoted
 
@@ -60,6 +61,8 @@ class Select(NamedTuple):
     # Where anything is filled, the SQL of one row: the first and the last time that WHERE allows, each null where the
     # rows say that, and what each column is in a step without rows.
     frame_sql: str
+    zone: Zone | None  # of tz()
+    runs: Sequence[range]  # the beginnings of its steps, which differ in length; none without a zone
 
 
 KINDS = (
@@ -113,14 +116,17 @@ class Selection:
         self.measurement = words.names()
         if words.next.is_word(","):
             raise BadInput("q", "several measurements in one SELECT are not known here: ask for each by itself")
+        self._zone = None if (zone := words.zone()) is None else Zone(zone)
         self._words = words
 
-    def select(self, table: Table) -> Select:
-        """The SQL, over the measurement's table. Raises BadInput for what is not translated."""
+    def select(self, table: Table, now_ns: int = 0) -> Select:
+        """The SQL, over the measurement's table. tz() needs `now_ns`. Raises BadInput for what is not translated."""
         words, schema = self._words, table.schema
         where = words.condition() if words.took("WHERE") else Words(())
         tags, step_ns, offset_ns = self._groups(table) if words.took("GROUP", "BY") else ([], 0, 0)
-        condition, since, until = condition_of(where, table, step_ns if self._looks_back() else 0)
+        earlier_ns = step_ns if self._looks_back() else 0
+        condition, since, until, range_ns = condition_of(where, table, earlier_ns, self._zone, now_ns)
+        runs = self._zone.steps(step_ns, offset_ns, *range_ns) if self._zone and step_ns else []
         fill = self._fill() if words.took("FILL") else "null"
         keys = [f"_tag_{place}" for place in range(len(tags))]  # a column may have the same name
         partition = f"PARTITION BY {', '.join(keys)} " if keys else ""
@@ -128,7 +134,7 @@ class Selection:
         self._unit_ns = step_ns or UNITS_NS["s"]
         columns = self._columns(table, tags, fill)
         grouped = self._is_grouped(step_ns)
-        shown = _time(table, step_ns, offset_ns)
+        shown = _time(table, step_ns, offset_ns, runs)
         if grouped and not step_ns:
             shown = self._point(table).format(shown) or since or EPOCH
         # A row is there where it has one of the fields.
@@ -168,7 +174,7 @@ class Selection:
         names = tuple(name for name, _ in columns)
         filled = fill != "none" if step_ns else grouped and fill not in _FILLS
         frame_sql = self._frame(table, tags, fill, since, until) if filled else ""
-        return Select(table, sql, tuple(tags), names, step_ns, fill, down, rows, frame_sql)
+        return Select(table, sql, tuple(tags), names, step_ns, fill, down, rows, frame_sql, self._zone, runs)
 
     def _is_grouped(self, step_ns: int) -> bool:
         """Whether a function makes one value of many rows. Raises BadInput where that and the steps do not fit."""
@@ -362,13 +368,15 @@ def _within_its_years(condition: str, table: Table, since: str, until: str) -> s
     return f"({condition}) AND {time} >= TIMESTAMP '1677-09-22 00:00:00' AND {time} < TIMESTAMP '2262-04-11 00:00:00'"
 
 
-def _time(table: Table, step_ns: int, offset_ns: int) -> str:
+def _time(table: Table, step_ns: int, offset_ns: int, runs: Sequence[range]) -> str:
     """Of a row, or of the step that it is in; in nanoseconds, whatever the table keeps."""
     name, unit_ns = quoted(table.schema.time.name), TIME_UNITS_NS[table.schema.time.type]
     if unit_ns == 1 and not step_ns:
         return name
     time_ns = f"CAST({name} AS BIGINT)" + (f" * {unit_ns}" if unit_ns > 1 else "")
-    if step_ns:
+    if runs:
+        time_ns = step_sql(runs, f"CAST({name} AS BIGINT)", unit_ns)
+    elif step_ns:
         past_ns = f"(({time_ns} - {offset_ns}) % {step_ns} + {step_ns}) % {step_ns}"  # not negative, also before 1970
         time_ns = f"{time_ns} - {past_ns}"
     return f"arrow_cast({time_ns}, 'Timestamp(ns)')"  # datanodes compute casts, and not to_timestamp_nanos

@@ -218,7 +218,7 @@ class QueryApi:
             return []
 
         async def read(table: Table) -> tuple[Select, pa.Table]:
-            select = Selection(copy.copy(words)).select(table)
+            select = Selection(copy.copy(words)).select(table, asker.present_ns)
             found = await self._rows(select.sql, asker)
             share.cover(found.nbytes)  # its query has ended, and it may wait long for a worker
             return select, found

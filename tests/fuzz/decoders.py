@@ -80,6 +80,7 @@ EXPONENTIAL.scale = -(1 << 31)
 QL = b"""SELECT mean("v") AS m FROM "db"."rp"."cpu" WHERE time > now() - 1h AND host::tag =~ /a.*/ GROUP BY time(1m)"""
 CHANGES = b"""SELECT non_negative_derivative(last(usage), 1s) * 8 AS "up", host FROM cpu
 WHERE time >= 1700000000000ms AND host = 'a' GROUP BY time(10s, 1s), host fill(none) ORDER BY time DESC"""
+ZONED = b"SELECT sum(v) FROM cpu WHERE time > '2024-03-31 02:30:00' - 1d GROUP BY time(1d, 6h) tz('Europe/Berlin')"
 CREATED = Path(__file__).parents[1] / "core/frontend/statements/create_table.sql"
 SQL = [
     b"INSERT INTO cpu (host, ts, usage) VALUES ('a''b', '2024-01-01 00:00:00', 1.5), ('b', 5, NULL)",
@@ -236,7 +237,7 @@ DECODERS: dict[str, Decoder] = {
         [json_format.MessageToJson(POINTS, indent=None).encode()],
         partial(_rows, lambda body, r: otlp_rows(body, JSON, r)),
     ),
-    "InfluxQL": ([QL, CHANGES], _select),
+    "InfluxQL": ([QL, CHANGES, ZONED], _select),
     "SQL": (SQL, _statements),
     "PostgreSQL messages": (MESSAGES, _postgres),
     "PostgreSQL values": (VALUES, lambda body: literal(body[4:], int.from_bytes(body[:4], "big"), True)),

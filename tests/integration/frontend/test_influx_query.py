@@ -337,3 +337,20 @@ async def test_tables_that_are_too_much_for_one_query_are_read_apart(tmp_path: P
         found = await ask(c.world, "SHOW TAG VALUES WITH KEY = host WHERE v > 0")
         assert not isinstance(found, str), found
         assert [len(one["values"]) for one in found] == [200] * 24
+
+
+async def test_days_of_a_zone(tmp_path: Path) -> None:
+    """As Grafana asks for them. The datanode computes them, so a year of rows need not travel."""
+    async with cluster(tmp_path) as c:
+        w, scans = c.world, c.nodes["dn-1"].wire.scans
+        lines = (f"meter kwh=1 {1_540_677_600 + hour * 3_600}000000000" for hour in range(26))
+        assert (await w.write("\n".join(lines))).status_code == 204
+        q = """SELECT sum("kwh") FROM "meter" WHERE time >= 1514761200000ms and time <= {} GROUP BY time(1d) fill(0)"""
+        for until in ("1546297199999ms", "'2018-12-31 23:59:59'"):
+            (series,) = await ask(w, f"{q.format(until)} tz('Europe/Berlin')", epoch="ms")
+            assert len(series["values"]) == 365
+            assert [row for row in series["values"] if row[1]] == [[1_540_677_600_000, 25], [1_540_767_600_000, 1]]
+        assert [bool(scan.fragment) for scan in scans] == [True, True]
+        (series,) = await ask(w, "SELECT sum(kwh) FROM meter GROUP BY time(1d) tz('Europe/Berlin')")
+        assert series["values"] == [["2018-10-28T00:00:00+02:00", 25], ["2018-10-29T00:00:00+01:00", 1]]
+        assert "'Bonn' is none" in await ask(w, "SELECT v FROM absent tz('Bonn')")

@@ -25,6 +25,7 @@ from metasrv_frontend.core.explaining import Sent
 from metasrv_frontend.core.pushdown import Need, Read
 from metasrv_frontend.core.rows import Piece
 from metasrv_frontend.regions.writer import Undone
+from tests.sim import cramped
 from tests.sim.frontends import FrontendGone, FrontendHost
 from tests.sim.history import History
 
@@ -52,7 +53,7 @@ class Clients:
         self._world = world
         self._chance = random.Random(f"{world.seed}/clients")
         self.history = History(world)
-        self.keys = [f"key-{n}" for n in range(self._chance.choice((2, 4)))]
+        self.keys = [f"key-{n}" for n in range(cramped.KEYS if world.is_cramped else self._chance.choice((2, 4)))]
         if len(world.datanodes) > 4:
             self.keys += [f"key-{n}" for n in (4, 5)]
         self.begin_s = BEGIN_S if len(world.datanodes) > 4 else 0.0

@@ -33,6 +33,10 @@ class Bound(NamedTuple):
     since: str
     fresh: bool = False  # only a write that began since then counts
 
+    def longer(self, seconds: float) -> "Bound":
+        """The same, with so much more time."""
+        return self._replace(seconds=self.seconds + seconds)
+
 
 HEALED = Bound(OUTAGE_S_MAX, "all faults had ended")
 ONE_DEAD = Bound(DETECTION_S_MAX, "one datanode had died and stayed dead, all else being well", True)

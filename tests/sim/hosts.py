@@ -27,6 +27,7 @@ from groundwork.runtime.rpc import use_transport
 from metasrv.config import MetasrvConfig, PolicyConfig, Timing
 from metasrv.service import Service
 from sitestore.copies import COPIED_BYTES_A_SECOND
+from tests.sim import cramped
 from tests.sim.beats import WatchedBeats
 from tests.sim.clock import SimClock
 from tests.sim.disk import SimDisk, SimLogThread
@@ -308,11 +309,12 @@ class DatanodeHost(Host):
     async def run(self, process: SimProcess) -> str:
         """datanode_agent/main.py's serve(), over simulated surroundings."""
         world = self.world
+        engine = cramped.engine_of(self.name, world.sizes.engine) if world.is_cramped else world.sizes.engine
         config = DatanodeConfig(
             cluster_id=self.cluster, node_id=self.name, locality=world.locality(self.name),
             data_dir=str(world.folder / self.name), listen=self.address, http_listen=f"{self.name}:4102",
             metasrv=tuple(h.address for h in world.metasrvs), object_store=ObjectStoreConfig(directory="/unused"),
-            lanes=world.lanes, engine=world.sizes.engine, capacity_regions=self.capacity_regions,
+            lanes=world.lanes, engine=engine, capacity_regions=self.capacity_regions,
             stop_deadline_ms=world.sizes.stop_deadline_ms,
         )  # fmt: skip
 

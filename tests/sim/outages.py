@@ -14,6 +14,7 @@ from groundwork.core.routes import Phase
 from metasrv.core.procedures import wait_ms
 from metasrv.core.replicated.records import NodeStatus
 from metasrv.core.replicated.state import ClusterState
+from tests.sim.cramped import passes_s
 from tests.sim.history import STORES_S
 from tests.sim.hosts import TIMING, DatanodeHost, Host, MetasrvHost, ReplicaHost
 from tests.sim.network import KEEPALIVE_S
@@ -212,6 +213,7 @@ class Outages:
                 failure = state.failures.get(region_id)
                 stage = ("opening", region_id, region.epoch, failure.times if failure else 0)
                 waits_s = wait_ms(region, failure) / 1000 * DRIFT + TICK_S if failure else 0.0
+                waits_s += passes_s(self._world)
                 bounds_s = (OPENED_S + waits_s, OPENED_SOON_S + waits_s)
                 well_s = max(led_s, self._since(owner, *replicas))
                 self._hold_both(bounds_s, well_s, self._lasts(*stage), f"{told} was opening on {owner}", *stage)
@@ -234,7 +236,9 @@ class Outages:
             well_s = max(led_s, self._since(frontend, owner, *replicas))
             since_s = max(began_s, self._lasts(*stage))
             told = f"{key} took no write through {frontend} though {owner} serves it"
-            self._hold_both((FOUND_S, FOUND_SOON_S), well_s, since_s, told, *stage, frontend, began_s)
+            waits_s = passes_s(self._world)  # a pass for other regions may use up the owner's memory
+            bounds_s = (FOUND_S + waits_s, FOUND_SOON_S + waits_s)
+            self._hold_both(bounds_s, well_s, since_s, told, *stage, frontend, began_s)
 
 
 def _known_s(replica: MetasrvHost) -> float:

@@ -9,6 +9,7 @@ import msgspec
 import pytest
 
 from tests.effort import SEEDS
+from tests.sim.cramped import FIRST_SEED, LAST_DIGIT
 from tests.sim.run import Report
 
 CHUNK = min(10, SEEDS)
@@ -16,9 +17,10 @@ CPU_S_MAX = 60
 pytestmark = pytest.mark.timeout(0)
 
 
-def _run(first: int, seeds: int) -> list[Report]:
+def _run(first: int, seeds: int, step: int = 1) -> list[Report]:
     """In a process of its own, where sets of strings have one order."""
     command = [sys.executable, "-m", "tests.sim.run", "--seed", str(first), "--seeds", str(seeds), "--json"]
+    command += ["--step", str(step)]
     with subprocess.Popen(
         command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, env={**os.environ, "PYTHONHASHSEED": "0"}
     ) as process:
@@ -41,6 +43,14 @@ def test_nothing_acknowledged_is_lost(first: int) -> None:
     assert sum(r.backups for r in reports), "no backup was taken in any of them"
     if first == 1 and CHUNK > 1:  # seed 2 is of stores alone
         assert any("body_healed" in r.marks for r in reports), "no body was damaged and healed in any of them"
+
+
+@pytest.mark.slow
+def test_nothing_acknowledged_is_lost_where_regions_are_put_off() -> None:
+    """P1, P2: datanodes with too little memory for what they take over open it in several passes, and in time."""
+    reports = _run(FIRST_SEED + LAST_DIGIT, 10, step=10)
+    assert {f"python -m tests.sim.run --seed {r.seed}": r.failures[:4] for r in reports if r.failures} == {}
+    assert any("replay_put_off" in r.marks for r in reports), "no region was put off in any of them"
 
 
 @pytest.mark.long

@@ -112,6 +112,7 @@ RARE = frozenset(
         "credit_decided", "lanes_not_opened", "orders_switch", "orphans_deleted", "region_compacted", "drained",
         "bootstrap_waits", "routes_watch_stalled", "report_rejected", "not_all_flushed", "decision_not_committed",
         "lease_lost", "not_failed_over_decided", "reports_left", "command_refused", "region_failed",
+        "replay_put_off",
     }
 )  # fmt: skip
 # Error-level lines that tell an operator of a fault which the nemesis made.

@@ -12,6 +12,7 @@ from typing import Any
 
 from groundwork.core.check import on_violation
 from groundwork.raft import library
+from tests.sim import cramped
 from tests.sim.backups import Backups
 from tests.sim.checks import Checks
 from tests.sim.clients import Clients
@@ -45,6 +46,8 @@ class World:
     def __init__(self, seed: int, active_s: float | None = None, layout: str = "") -> None:
         self.seed = seed
         self.layout = layout or LAYOUTS.get(seed % 10, "shared")  # as metactl demo names them
+        self.is_cramped = cramped.is_cramped(seed)
+        self.put_off_s = cramped.PUT_OFF_S if self.is_cramped else 0.0  # added to the bounds of a whole outage
         self.chance = random.Random(f"{seed}/world")
         self.loop = ClusterLoop()
         self.trace = Trace(self.loop.time)
@@ -62,7 +65,9 @@ class World:
         self.outages = Outages(self)
         self.metasrvs = [MetasrvHost(self, f"metasrv-{n}", n) for n in (1, 2, 3)]
         [nodes] = self.chance.choices(*zip(*DATANODES.items(), strict=True))
-        if nodes > 4:
+        if self.is_cramped:
+            nodes, self.regions = cramped.DATANODES, cramped.REGIONS
+        elif nodes > 4:
             self.regions = 2 * nodes
         self.datanodes = [DatanodeHost(self, f"dn-{n}", n) for n in range(1, nodes + 1)]
         numbers = () if self.layout == "shared" else (1, 2, 3)
@@ -70,7 +75,7 @@ class World:
         self.stored = Stored(self)
         self.rot = Rot(self)
         self.frontends = [FrontendHost(self, f"frontend-{n}", n) for n in (1, 2)]
-        self.healed = HEALED if not self.stores else HEALED._replace(seconds=HEALED.seconds + STORES_S)
+        self.healed = HEALED.longer(STORES_S if self.stores else self.put_off_s)
         self.clients = Clients(self)
         self.operators = Operators(self)
         self.backups = Backups(self)
@@ -163,8 +168,10 @@ class World:
         return self
 
     async def _main(self) -> None:
+        late = self.datanodes[1:] if self.is_cramped else []  # so that the first one gets the whole table
         for host in self.machines:
-            host.start()
+            if host not in late:
+                host.start()
         self.clients.start()
         self.operators.start()
         self.backups.start()
@@ -179,6 +186,8 @@ class World:
         if not await self.holds_within(self.clients.prepared, begin_s):
             self.fail(f"the cluster did not begin within {begin_s} s: {self.clients.why}")
             return
+        for host in late:
+            host.start()
         await self._what_happens()
         self.nemesis.rest()
         self.clients.history.calm(self.clients.keys, self.healed)
@@ -199,6 +208,8 @@ class World:
         """What the nemesis likes, for so long."""
         first_s = self.active_s * self.calm_at
         self.nemesis.start(first_s)
+        if self.is_cramped:
+            cramped.plan_deaths(self, first_s)
         self.rot.start()
         await asyncio.sleep(first_s)
         if self.calm_at < 1.0:
@@ -224,7 +235,7 @@ class World:
         if self.clients.history.waited_for or not await self.holds_within(self.checks.all_well, ALL_WELL_S):
             return
         host, with_leader = self.nemesis.dies_for_good()
-        await self._all_written(ONE_DEAD_AND_LEADER if with_leader else ONE_DEAD)
+        await self._all_written((ONE_DEAD_AND_LEADER if with_leader else ONE_DEAD).longer(self.put_off_s))
         host.start()
 
     async def _all_written(self, bound: Bound) -> None:

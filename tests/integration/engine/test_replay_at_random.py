@@ -1,4 +1,4 @@
-"""Random takeovers with too little memory. The histories of the whole cluster have too few rows to put a region off."""
+"""Random takeovers with too little memory, with more regions and passes than the histories of the cluster have."""
 
 import asyncio
 import random

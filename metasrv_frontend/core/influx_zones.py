@@ -25,7 +25,10 @@ ZONES_KEPT = 64
 
 
 class Zone:
-    """Its offsets from UTC, in all years that nanoseconds count. Raises BadInput for an unknown name."""
+    """Its offsets from UTC, in all years that nanoseconds count. Raises BadInput for an unknown name.
+
+    To find them takes milliseconds, so it is made only for a query that runs.
+    """
 
     def __init__(self, name: str) -> None:
         self._changes_ns, self._offsets_ns = _history(zone_of(name))

@@ -13,6 +13,7 @@ from metasrv_frontend.core.influx_conditions import condition_of
 from metasrv_frontend.core.influx_words import UNITS_NS, Token, Words, tokens_of, with_values
 from metasrv_frontend.core.influx_zones import Zone, step_sql
 from metasrv_frontend.core.samples import VALUE
+from metasrv_frontend.core.session import zone_of
 from metasrv_frontend.core.sql.quoting import as_text, quoted
 
 _AGGREGATES = {
@@ -116,17 +117,17 @@ class Selection:
         self.measurement = words.names()
         if words.next.is_word(","):
             raise BadInput("q", "several measurements in one SELECT are not known here: ask for each by itself")
-        self._zone = None if (zone := words.zone()) is None else Zone(zone)
+        self._zone = "" if (zone := words.zone()) is None else zone_of(zone)
         self._words = words
 
     def select(self, table: Table, now_ns: int = 0) -> Select:
         """The SQL, over the measurement's table. tz() needs `now_ns`. Raises BadInput for what is not translated."""
-        words, schema = self._words, table.schema
+        words, schema, zone = self._words, table.schema, Zone(self._zone) if self._zone else None
         where = words.condition() if words.took("WHERE") else Words(())
         tags, step_ns, offset_ns = self._groups(table) if words.took("GROUP", "BY") else ([], 0, 0)
         earlier_ns = step_ns if self._looks_back() else 0
-        condition, since, until, range_ns = condition_of(where, table, earlier_ns, self._zone, now_ns)
-        runs = self._zone.steps(step_ns, offset_ns, *range_ns) if self._zone and step_ns else []
+        condition, since, until, range_ns = condition_of(where, table, earlier_ns, zone, now_ns)
+        runs = zone.steps(step_ns, offset_ns, *range_ns) if zone and step_ns else []
         fill = self._fill() if words.took("FILL") else "null"
         keys = [f"_tag_{place}" for place in range(len(tags))]  # a column may have the same name
         partition = f"PARTITION BY {', '.join(keys)} " if keys else ""
@@ -174,7 +175,7 @@ class Selection:
         names = tuple(name for name, _ in columns)
         filled = fill != "none" if step_ns else grouped and fill not in _FILLS
         frame_sql = self._frame(table, tags, fill, since, until) if filled else ""
-        return Select(table, sql, tuple(tags), names, step_ns, fill, down, rows, frame_sql, self._zone, runs)
+        return Select(table, sql, tuple(tags), names, step_ns, fill, down, rows, frame_sql, zone, runs)
 
     def _is_grouped(self, step_ns: int) -> bool:
         """Whether a function makes one value of many rows. Raises BadInput where that and the steps do not fit."""

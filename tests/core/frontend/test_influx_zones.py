@@ -11,6 +11,7 @@ import pytest
 from groundwork.core.errors import BadInput
 from groundwork.core.table import Column, ColumnRole, Schema, Table
 from metasrv_frontend.core.influx_results import FILLED_MAX, Room, series_of
+from metasrv_frontend.core.influx_zones import _history
 from metasrv_frontend.core.influxql import Selection, statements
 from metasrv_frontend.core.session import Session
 from metasrv_frontend.query_engine.engine import QueryEngine
@@ -117,3 +118,10 @@ def test_a_time_is_read_and_shown_in_the_zone(written: str, shown: str) -> None:
 def test_what_is_refused(rest: str, said: str) -> None:
     with pytest.raises(BadInput, match=said):
         ask(f"SELECT sum(v) FROM m {rest}", around("2018-10-28"))
+
+
+def test_the_changes_of_a_zone_are_not_sought_before_its_table_is_found() -> None:
+    """That takes milliseconds. A statement without a table waits for nothing, so thousands held up other clients."""
+    before = _history.cache_info()
+    assert Selection(statements(f"SELECT v FROM absent tz('{BERLIN}')")[0].rest).measurement == ["absent"]
+    assert _history.cache_info() == before

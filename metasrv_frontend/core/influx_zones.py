@@ -1,8 +1,8 @@
 """The `tz()` of InfluxQL: steps that follow the clocks of a zone, and times as these clocks show them.
 
-A step begins when the clocks first reach its time of day, or jump over it. Where they are set back by a whole step or
-more, the steps that they repeat are steps of their own. The engine gets plain numbers and no zone, so datanodes can
-compute the steps.
+A step begins when the clocks first reach its time of day, or jump over it. Where they jump by whole steps, those are
+left out. Where they are set back by a whole step or more, the steps that they repeat are steps of their own. The engine
+gets plain numbers and no zone, so datanodes can compute the steps.
 """
 
 import functools

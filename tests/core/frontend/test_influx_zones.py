@@ -82,6 +82,18 @@ def test_steps_are_those_of_the_clock_on_the_wall(zone: str, day: str, step_h: i
     assert filled == [[step[0], 1] for step in steps[::-1]]
 
 
+def test_a_whole_step_that_the_clocks_skip_is_left_out() -> None:
+    """None begins at three o'clock, when they jump."""
+    q = f"SELECT count(v) FROM m WHERE time >= '2018-03-25 01:30:00' GROUP BY time(1h, 30m) LIMIT 2 tz('{BERLIN}')"
+    assert ask(q, around("2018-03-25")) == [["2018-03-25T01:30:00+01:00", 4], ["2018-03-25T03:30:00+02:00", 4]]
+
+
+def test_a_change_reads_24_hours_before_the_beginning() -> None:
+    """As in InfluxDB, also where that is more than the day before."""
+    q = f"SELECT difference(sum(v)) FROM m WHERE time >= '2018-03-26' GROUP BY time(1d) LIMIT 2 tz('{BERLIN}')"
+    assert ask(q, around("2018-03-25", 3_600)) == [["2018-03-25T00:00:00+01:00", 22], ["2018-03-26T00:00:00+02:00", 1]]
+
+
 @pytest.mark.parametrize("where", ["", "WHERE time > now() - 3300d"])
 def test_steps_without_a_bound_or_with_one_from_now(where: str) -> None:
     q = f"SELECT count(v) FROM m {where} GROUP BY time(1d) tz('{BERLIN}')"

@@ -1,11 +1,12 @@
 """How far a long command is, in one line of a terminal."""
 
+import os
 import sys
 from typing import ClassVar
 
 import click
 
-LINE_CHARS = 150
+COLUMNS = 80  # of a terminal that does not tell its width
 
 
 class Line:
@@ -17,10 +18,16 @@ class Line:
         self._shown = sys.stderr.isatty()
 
     def tell(self, text: str) -> None:
-        """Instead of what it said."""
+        """Instead of what it said. It is cut to the terminal, since only the last row of a longer one is replaced."""
         if self._shown:
-            click.echo(f"\r{text[:LINE_CHARS]:<{LINE_CHARS}}", nl=False, err=True)
+            chars = (_columns() or COLUMNS) - 1
+            click.echo(f"\r{text[:chars]:<{chars}}", nl=False, err=True)
             Line._open = True
+
+    def say(self, text: str) -> None:
+        """On a line of its own, which stays. A program gets it, too."""
+        self.end()
+        click.echo(text, err=True)
 
     @classmethod
     def end(cls) -> None:
@@ -28,3 +35,10 @@ class Line:
         if cls._open:
             click.echo(err=True)
         cls._open = False
+
+
+def _columns() -> int:
+    try:
+        return os.get_terminal_size(sys.stderr.fileno()).columns
+    except OSError:  # it has hung up
+        return 0

@@ -104,8 +104,7 @@ def create(ctx: click.Context, place: str, endpoint: str, config: Path | None, r
 
         def again(why: str) -> None:
             reasons.append(why)
-            line.end()
-            click.echo(why, err=True)
+            line.say(why)
 
         def told(now: "Progress") -> None:
             line.tell(f"{now.regions:,} of {now.of_regions:,} regions; copied {render.bytes_text(now.bytes)}")
@@ -184,12 +183,12 @@ def follow(ctx: click.Context, place: str, every_ms: int, endpoint: str, config:
             nonlocal why, late
             why = now if isinstance(now, str) else ""
             if isinstance(now, str):
-                click.echo(now, err=True)
+                line.say(now)
             else:
-                line.tell(f"backup {now.number} is done: {_described(now)}")
+                line.tell(f"backup {now.number} is {'incomplete' if now.incomplete else 'done'}: {_described(now)}")
                 before, late = late, now.ended_ms - now.began_ms > every_ms
                 if late and not before:
-                    click.echo(f"backup {now.number} took {_took(now)}, which is longer than --every", err=True)
+                    line.say(f"backup {now.number} took {_took(now)}, which is longer than --every")
 
         async with kept_informed(lambda: why, lambda: None), world.cluster(settings(ctx), config) as there:
             shelf = await world.shelf(place, endpoint, new=True)

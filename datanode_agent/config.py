@@ -4,6 +4,7 @@ from pathlib import Path
 from typing import Literal
 
 import msgspec
+from msgspec.structs import replace
 
 from datanode_agent.engine.config import EngineConfig
 from groundwork.core.errors import BadInput
@@ -17,12 +18,15 @@ from groundwork.runtime.config import (
     ObjectStoreConfig,
     SiteAndZone,
     TlsConfig,
-    load_config,
+    read_config,
+    typed_config,
 )
+from groundwork.runtime.host_memory import host_memory_bytes
 from groundwork.runtime.rpc import check_transport, is_loopback
 
 LANES_MAX = 64
 BUCKET_PUT_MS = 100  # a lane that never rests then costs a fifth of what it may, at 20 ms a put
+ROWS_PART = 4  # of the host's memory: a failover takes twice the budget, and scans and other programs need the rest
 DAY_MS = 86_400_000
 ENGINE_RANGES = {
     "memory_budget_bytes": (1 << 20, 1 << 50), "scan_budget_bytes": (64 << 20, 1 << 50),
@@ -91,12 +95,22 @@ class DatanodeConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 def load(path: Path) -> DatanodeConfig:
     """Read and check a configuration file. Raises BadInput with one line that names the file and field."""
-    config = load_config(path, DatanodeConfig)
+    values = read_config(path)
+    config = typed_config(path, values, DatanodeConfig)
+    if "memory_budget_bytes" not in values.get("engine", ()):
+        config = fitted(config, host_memory_bytes())
     try:
         check(config)
     except BadInput as error:
         raise BadInput(str(path), str(error)) from error
     return config
+
+
+def fitted(config: DatanodeConfig, memory_bytes: int) -> DatanodeConfig:
+    """With a budget for rows that a host with so much memory can hold. It still has room for one flush."""
+    engine = config.engine
+    budget = min(engine.memory_budget_bytes, max(memory_bytes // ROWS_PART, engine.flush_bytes))
+    return replace(config, engine=replace(engine, memory_budget_bytes=budget))
 
 
 def check(config: DatanodeConfig) -> None:

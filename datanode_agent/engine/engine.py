@@ -103,7 +103,8 @@ class Engine:
         self._running = True
         self._upkeep.start()
         self._upkeep.keep(self._orders.dropped.run(), "dropped")
-        log.info("engine_started", incarnation=incarnation, lanes=lanes)
+        budget_bytes = self._context.config.memory_budget_bytes
+        log.info("engine_started", incarnation=incarnation, lanes=lanes, memory_budget_bytes=budget_bytes)
 
     def admit(self, lanes: Sequence[int], level: int = 1) -> None:
         """A grant that was asked for after OPEN was durable named these lanes: their appends may be acknowledged."""

@@ -136,14 +136,23 @@ class EtcdConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 def load_config(path: Path, kind: type[T]) -> T:
     """Read and validate a configuration file. Raises BadInput that names the file, the field and what is allowed."""
+    return typed_config(path, read_config(path), kind)
+
+
+def read_config(path: Path) -> dict[str, Any]:
+    """What a configuration file says, without any default. Raises BadInput."""
     try:
         raw = path.read_bytes()
     except OSError as error:
         raise BadInput("--config", f"cannot read {path}: {error.strerror}") from error
     try:
-        values = tomllib.loads(raw.decode())
+        return tomllib.loads(raw.decode())
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
         raise BadInput(str(path), f"not valid TOML: {error}") from error
+
+
+def typed_config(path: Path, values: dict[str, Any], kind: type[T]) -> T:
+    """Validate what was read from that file, and add the defaults. Raises BadInput."""
     try:
         return msgspec.convert(values, kind)
     except msgspec.ValidationError as error:

@@ -1,6 +1,7 @@
 """The frontend: stateless, any number of them. Wires routes, datanodes, the write path and SQL to HTTP."""
 
 import asyncio
+from collections.abc import Callable
 from functools import partial
 
 import structlog
@@ -58,10 +59,13 @@ MANY_REQUESTS, COLLECTOR_REST_MS = 200, 2_000
 
 
 class Frontend:
-    """One frontend process's parts. start() returns once it listens; it is ready when it has routes."""
+    """One frontend process's parts. start() returns once it listens; it is ready when it has routes.
 
-    def __init__(self, config: FrontendConfig) -> None:
-        self._config = config
+    `own_datanode` is the only datanode of a standalone: it says what keeps it from being ready.
+    """
+
+    def __init__(self, config: FrontendConfig, own_datanode: Callable[[], str] = lambda: "") -> None:
+        self._config, self._own_datanode = config, own_datanode
         self._clock = clock = SystemClock()
         self._stopping = False
         self._under_way = 0
@@ -128,7 +132,10 @@ class Frontend:
 
     def waits_for(self) -> str:
         """What keeps this frontend from being ready, for people; "" when nothing does."""
-        return "it is stopping" if self._stopping else self.routes.waits_for() or self._readiness.why_not()
+        why = "it is stopping" if self._stopping else self.routes.waits_for() or self._readiness.why_not()
+        if not why and self._own_datanode():  # its reason may name the store, and everybody may ask here
+            return "the datanode of this standalone is not ready: its own /ready says why"
+        return why
 
     async def failed(self) -> None:
         """Returns never; raises BadInput when metasrv is another cluster's from the start."""

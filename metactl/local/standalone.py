@@ -147,7 +147,7 @@ def _run(
         for address in filter(None, (replica.http_listen, datanode.listen, datanode.http_listen, *doors)):
             check_free(address)
         agent = Agent(datanode, takeover=True)  # whoever has the metadata has all: the one before it has lost it
-        return Standalone((metadata, agent, Serving(Frontend(frontend))), metadata.opening, say)
+        return Standalone((metadata, agent, Serving(Frontend(frontend, agent.waits_for))), metadata.opening, say)
 
     begin("standalone", "warning" if sys.stderr.isatty() else frontend.log_level)  # a person wants the last line only
     status: int = uvloop.run(run(program, greet))

@@ -12,6 +12,7 @@ import urllib.request
 from pathlib import Path
 from urllib.request import Request
 
+import httpx
 import pytest
 
 from groundwork.runtime.config import ObjectStoreConfig
@@ -41,6 +42,26 @@ def hosts(address: str, user: str = "") -> list[str] | None:
     except (urllib.error.URLError, ConnectionError):
         return None
     return [host for (host,) in answer["output"][0]["records"]["rows"]]
+
+
+def test_it_is_not_ready_without_its_datanode(tmp_path: Path) -> None:
+    """The frontend was ready a moment before the datanode, so the first write of a script was refused."""
+    address, start = prepared(tmp_path / "data")
+    settings = tmp_path / "data" / "datanode.toml"
+    settings.write_text(re.sub(r"metasrv = .*", 'metasrv = ["127.0.0.1:9"]', settings.read_text()))
+
+    def answer_with_routes() -> httpx.Response | None:
+        try:
+            answer = httpx.get(f"http://{address}/ready", trust_env=False)
+        except httpx.TransportError:
+            return None
+        return answer if answer.is_success or "datanode" in answer.text else None
+
+    with start():
+        until("the frontend has routes", lambda: answer_with_routes() is not None)
+        answer = answer_with_routes()
+    assert answer is not None
+    assert (answer.status_code, "the datanode of this standalone is not ready" in answer.text) == (503, True)
 
 
 def test_it_keeps_what_it_took(tmp_path: Path) -> None:

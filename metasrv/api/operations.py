@@ -244,7 +244,8 @@ class Admin(AdminServicer):
                 raise Refused("not_found", f"there is no region {region_text(request.region_id)}")
             owner = state.nodes.get(state.regions[request.region_id].lane.node_id)
             beat = self._book.last_beat(owner) if owner else None
-            return admin_pb2.ExplainReply(sentences=explain_region(state, request.region_id, inventory, beat))
+            arrives = bool(state.arriving_of([request.region_id], self._proposer.clock.wall_ms()))
+            return admin_pb2.ExplainReply(sentences=explain_region(state, request.region_id, inventory, beat, arrives))
         if request.node_id not in state.nodes:
             raise Refused(
                 "not_found",

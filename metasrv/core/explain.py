@@ -71,11 +71,15 @@ def _history(state: ClusterState, node_id: str) -> list[AuditEvent]:
 
 
 def explain_region(
-    state: ClusterState, region_id: int, inventory: Inventory | None = None, beat: Heartbeat | None = None
+    state: ClusterState,
+    region_id: int,
+    inventory: Inventory | None = None,
+    beat: Heartbeat | None = None,
+    arrives: bool = False,
 ) -> list[str]:
     """In one sentence whether it takes writes, where it is and why, then what happened to it, oldest first.
 
-    `beat` is what its owner said last, where known.
+    `beat` is what its owner said last, where known. A region `arrives` just after the hand-over of a planned move.
     """
     region = state.regions.get(region_id)
     table = state.tables.get(table_of(region_id))
@@ -86,9 +90,10 @@ def explain_region(
         return [f"Region {region_text(region_id)} does not exist{why}."]
     phase = state.phase_of(region)
     name = table.title if table else str(table_of(region_id))
+    how = "arriving" if arrives else phase.name.lower()
     now = [
-        verdicts.of_region(state, region_id, region, inventory),
-        f"Region {region_text(region_id)} of table {name} is {phase.name.lower()} on {region.lane.node_id}, "
+        verdicts.of_region(state, region_id, region, inventory, arrives),
+        f"Region {region_text(region_id)} of table {name} is {how} on {region.lane.node_id}, "
         f"lane {region.lane}, epoch {token_text(region.epoch)}.",
     ]
     if phase is Phase.OPENING:

@@ -76,7 +76,9 @@ def _why_silent(state: ClusterState, node_id: str) -> str:
     return last.sentence if last is not None and last.kind == "not_failed_over" else ""
 
 
-def of_region(state: ClusterState, region_id: int, region: RegionRecord, inventory: Inventory | None) -> str:
+def of_region(
+    state: ClusterState, region_id: int, region: RegionRecord, inventory: Inventory | None, arrives: bool
+) -> str:
     """Whether it takes reads and writes. Under a pause its owner is never suspected: only the leader sees it silent."""
     name, owner = f"Region {region_text(region_id)}", region.lane.node_id
     node = state.nodes.get(owner)
@@ -89,6 +91,8 @@ def of_region(state: ClusterState, region_id: int, region: RegionRecord, invento
             return f"{name} stays closed, since a part of it is damaged or gone: an operator has to decide."
         case Phase.OPENING if _has_failed(state, region_id):
             return f"{name} takes no reads and no writes: {owner} could not open it, and tries again."
+        case Phase.OPENING if arrives:
+            return f"{name} was just handed over to {owner} in a planned move."
         case Phase.OPENING:
             return f"{name} takes no writes yet: {owner} opens it."
         case Phase.STOPPING:

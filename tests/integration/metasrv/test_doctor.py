@@ -142,6 +142,9 @@ async def test_a_planned_move_is_no_outage_until_it_is_stuck(
             list((spread := Spread()).count(service.machine))
             [table] = overview(StatusReply(), state, spread, "", True, state.audit[-1].wall_ms).tables
             assert (table.opening, table.arriving) == (0, 1), "the dashboard has the same word for its table"
+            verdict, place, *_ = await AdminClient(routes.calls).explain(region_id=moved)
+            assert verdict.endswith("handed over to dn-2 in a planned move.")
+            assert " is arriving on dn-2" in place
             if then == "fails":
                 epoch = state.regions[moved].epoch
                 failed = RegionFailed("dn-2", target.incarnation, moved, epoch, "store_unavailable", "it hangs")
@@ -150,6 +153,7 @@ async def test_a_planned_move_is_no_outage_until_it_is_stuck(
                 monkeypatch.setattr("metasrv.core.replicated.state.ARRIVE_MS", 0)
             assert await is_told(1)
             assert await asyncio.to_thread(shown) == ["OPENING", "SERVING"]
+            assert " is opening on dn-2" in (await AdminClient(routes.calls).explain(region_id=moved))[1]
 
 
 async def test_explain_says_what_keeps_a_region_from_opening(tmp_path: Path) -> None:

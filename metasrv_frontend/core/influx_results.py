@@ -12,6 +12,7 @@ import numpy as np
 import pyarrow as pa
 
 from groundwork.core.errors import BadInput
+from groundwork.core.table import TIME_MIN
 from metasrv_frontend.core.budget import TooMuchData
 from metasrv_frontend.core.early_times import far_as_numbers
 from metasrv_frontend.core.influx_words import UNITS_NS
@@ -22,6 +23,7 @@ EPOCHS_NS = {"": 0, "n": 1, **UNITS_NS}  # of the parameter `epoch`; without it 
 ALL = slice(None)
 ROWS_AT_ONCE = 1_024
 FILLED_MAX = 2_000_000  # times and values of the filled rows of one answer: a long range of short steps has millions
+TOO_EARLY = "steps cannot come so near to 1677-09-21, the earliest time: name a later beginning in WHERE"
 
 
 @dataclass
@@ -51,8 +53,11 @@ def series_of(
 ) -> Iterator[dict[str, Any]]:
     """The series, each with its tags where they are grouped by them. Rows come sorted by tags, then time.
 
-    `frame` is what `frame_sql` found, where there is that. Raises BadInput where there is no room for them.
+    `frame` is what `frame_sql` found, where there is that. Raises BadInput where there is no room for them,
+    and for a step that is too early.
     """
+    if select.step_ns and found.column(len(select.tags)).null_count:
+        raise BadInput("q", TOO_EARLY)
     wanted = select.rows
     if frame is None:
         found, wanted = _limited(found, len(select.tags), wanted), ALL
@@ -73,6 +78,8 @@ def series_of(
             ends = (rows[0][0], rows[-1][0], *(bound for bound in framing[:2] if bound is not None))
             first = min(ends) - (min(ends) - rows[0][0]) % select.step_ns
             runs = between(select.runs, min(ends), max(ends)) or [range(first, max(ends) + 1, select.step_ns)]
+            if runs[0].start <= TIME_MIN:
+                raise BadInput("q", TOO_EARLY)
             room.take_filled(sum((run[-1] - run.start) // run.step + 1 for run in runs) * len(rows[0]))
             every = runs[0] if len(runs) == 1 else [*chain(*runs)]
             rows = _filled(rows, every[::-1] if select.down else every, select.fill, framing[2:])

@@ -60,8 +60,6 @@ class Zone:
 
     def steps(self, step_ns: int, offset_ns: int, since_ns: int, until_ns: int) -> list[range]:
         """The beginnings of the steps that cover this time, in runs of one length. Each ends where the next begins."""
-        if step_ns > TIME_MAX:
-            raise BadInput("q", "with tz(), a step has at most 292 years: take a shorter one")
         since_ns = min(max(since_ns, TIME_MIN), TIME_MAX)
         until_ns = min(max(until_ns, since_ns), TIME_MAX)
         # A step that a change makes longer reaches beyond the bounds by less than these margins.
@@ -126,7 +124,10 @@ def _history(zone: str) -> tuple[list[int], list[int]]:
 
 
 def step_sql(runs: Sequence[range], time: str, unit_ns: int) -> str:
-    """The beginning of the step of a row, in nanoseconds. `time` is that of the row, as a number of this unit."""
+    """The beginning of the step of a row, in nanoseconds. `time` is that of the row, as a number of this unit.
+
+    It is null for a row within one step of the earliest time, where the engine's numbers would wrap around.
+    """
 
     def of_its_run(values: list[int]) -> str:
         # The latest comes first, since most rows are recent.
@@ -136,6 +137,10 @@ def step_sql(runs: Sequence[range], time: str, unit_ns: int) -> str:
     time_ns = time + (f" * {unit_ns}" if unit_ns > 1 else "")
     phase_ns, length_ns = of_its_run([run.start % run.step for run in runs]), of_its_run([run.step for run in runs])
     past_ns = f"({time_ns} - {phase_ns}) % {length_ns}"
-    if runs[0].start < 0:  # a remainder has the sign of what is divided
-        past_ns = f"({past_ns} + {length_ns}) % {length_ns}"
-    return f"{time_ns} - {past_ns}"
+    if runs[0].start >= 0:
+        return f"{time_ns} - {past_ns}"
+    # A remainder has the sign of what is divided. That is negative only up to the end of the step in which 1970 begins.
+    # Later nothing is added, since the sum could wrap around.
+    end_ns = next(run.start % run.step for run in reversed(runs) if run.start < 0)
+    past_ns = f"({past_ns} + {length_ns} * CAST({time_ns} < {end_ns} AS BIGINT)) % {length_ns}"
+    return f"CASE WHEN {time_ns} >= {TIME_MIN + max(run.step for run in runs)} THEN {time_ns} - {past_ns} END"

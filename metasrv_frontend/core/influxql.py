@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from groundwork.core.errors import BadInput
-from groundwork.core.table import COLUMNS_MAX, TIME_UNITS_NS, Table
+from groundwork.core.table import COLUMNS_MAX, TIME_MAX, TIME_UNITS_NS, Table
 from metasrv_frontend.core.influx_conditions import condition_of
 from metasrv_frontend.core.influx_words import UNITS_NS, Token, Words, tokens_of, with_values
 from metasrv_frontend.core.influx_zones import Zone, step_sql
@@ -37,6 +37,7 @@ _CHANGES = {
     "moving_average": "CASE WHEN count({value}) OVER ({few}) = {count} THEN avg({value}) OVER ({few}) END",
 }  # fmt: skip
 WORDS_MAX = 5_000  # between SELECT and FROM: nothing else is served while they are translated
+STEP_NS_MAX = 106_653 * UNITS_NS["d"]  # 292 years: nanoseconds count some months more
 EPOCH = "to_timestamp_nanos(0)"
 _FILLS = ("null", "none", "previous", "linear")
 
@@ -162,7 +163,7 @@ class Selection:
             fill = "none"
             there = " OR ".join(f"{quoted(name)} IS NOT NULL" for name, _ in columns)
             sql = f"SELECT {', '.join([*keys, '_time', *named])} FROM ({sql})"  # noqa: S608
-            sql = f"SELECT * FROM ({sql}) WHERE {there}"  # noqa: S608
+            sql = f"SELECT * FROM ({sql}) WHERE {there} OR _time IS NULL"  # noqa: S608 - that step is refused later
         if words.took("ORDER", "BY"):
             words.expect("TIME")
         down = words.took("DESC")
@@ -217,6 +218,9 @@ class Selection:
                 words.expect(")")
                 if step_ns <= 0:
                     raise BadInput("q", "time() takes a length of time such as 10s")
+                if step_ns > STEP_NS_MAX:
+                    raise BadInput("q", "a step has at most 292 years: take a shorter one")
+                offset_ns %= step_ns
             else:
                 tags.append(words.name())
             if len(tags) > COLUMNS_MAX:
@@ -375,9 +379,7 @@ def _time(table: Table, step_ns: int, offset_ns: int, runs: Sequence[range]) -> 
     if unit_ns == 1 and not step_ns:
         return name
     time_ns = f"CAST({name} AS BIGINT)" + (f" * {unit_ns}" if unit_ns > 1 else "")
-    if runs:
-        time_ns = step_sql(runs, f"CAST({name} AS BIGINT)", unit_ns)
-    elif step_ns:
-        past_ns = f"(({time_ns} - {offset_ns}) % {step_ns} + {step_ns}) % {step_ns}"  # not negative, also before 1970
-        time_ns = f"{time_ns} - {past_ns}"
+    if step_ns:
+        of_all_times = range(offset_ns - step_ns, TIME_MAX, step_ns)  # one that begins before 1970 goes back for ever
+        time_ns = step_sql(runs or [of_all_times], f"CAST({name} AS BIGINT)", unit_ns)
     return f"arrow_cast({time_ns}, 'Timestamp(ns)')"  # datanodes compute casts, and not to_timestamp_nanos

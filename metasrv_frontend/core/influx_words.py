@@ -130,6 +130,13 @@ class Words:
             raise BadInput("q", f"a length of time such as 10m is expected where {token.text!r} is")
         return span_ns(token.text)
 
+    def signed_span_ns(self) -> int:
+        """A length of time that may have a sign, such as -15m."""
+        if self.took("-"):
+            return -self.span_ns()
+        self.took("+")
+        return self.span_ns()
+
     def names(self) -> list[str]:
         """The parts of one name: a database, a retention policy, a measurement."""
         parts = [self.name()]

@@ -214,7 +214,7 @@ class Selection:
                 tags += [tag.name for tag in table.schema.tags]
             elif words.took("TIME", "("):
                 step_ns = words.span_ns()
-                offset_ns = words.span_ns() if words.took(",") else 0
+                offset_ns = words.signed_span_ns() if words.took(",") else 0
                 words.expect(")")
                 if step_ns <= 0:
                     raise BadInput("q", "time() takes a length of time such as 10s")

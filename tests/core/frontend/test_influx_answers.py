@@ -122,6 +122,13 @@ def test_a_step_begins_before_its_rows() -> None:
     assert found == {"time": [-4, 0, 4], "sum": [1, 2, 8]}
 
 
+@pytest.mark.parametrize("offset", ["-1s", "-5s", "+3s", "3s"])
+def test_an_offset_may_have_a_sign(offset: str) -> None:
+    """A step begins so much earlier, also one that is filled in."""
+    found = ask(f"SELECT sum(used) FROM m WHERE time < 8s GROUP BY time(4s, {offset})")
+    assert found == {"time": [-1, 3, 7], "sum": [3, 8, None]}
+
+
 def test_regions_work_out_the_steps_of_a_panel() -> None:
     """So a row for each step travels, and not each row."""
     select = Selection(statements("SELECT mean(used) FROM m WHERE time > now() - 1h GROUP BY time(1m)")[0].rest)

@@ -22,10 +22,12 @@ from metasrv_frontend.core.session import UTC, zone_of
 SECOND_NS = 10**9
 LOOK_S = 2 * 86_400  # no zone has changed its clocks twice within this
 ZONES_KEPT = 64
+# The files of zones list changes up to 2037. For later years they have a rule, which Arrow does not read.
+YEAR_2037_NS, YEAR_2038_NS = 2_114_380_800 * SECOND_NS, 2_145_916_800 * SECOND_NS
 
 
 class Zone:
-    """Its offsets from UTC, in all years that nanoseconds count. Raises BadInput for an unknown name.
+    """Its offsets from UTC, with summer time up to 2037. Raises BadInput for an unknown name.
 
     To find them takes milliseconds, so it is made only for a query that runs.
     """
@@ -37,6 +39,16 @@ class Zone:
         """How far its clocks are ahead of UTC at that time."""
         return self._offsets_ns[bisect_right(self._changes_ns, time_ns)]
 
+    def _is_known(self, time_ns: int) -> bool:
+        """Clocks that still change in 2037 are taken to go on so."""
+        return time_ns < YEAR_2038_NS or not self._changes_ns or self._changes_ns[-1] < YEAR_2037_NS
+
+    def _check_known(self, time_ns: int) -> None:
+        if not self._is_known(time_ns):
+            raise BadInput(
+                "q", "tz() knows summer time only up to 2037: name earlier times, or an offset, as in tz('+01:00')"
+            )
+
     def read(self, text: str) -> int:
         """A time in nanoseconds; of this zone where it names none. Raises BadInput."""
         names_one = any(sign in text[len("2000-01-01") :] for sign in "Z+-")
@@ -45,13 +57,16 @@ class Zone:
         except pa.ArrowInvalid as error:
             raise BadInput("q", f"{text!r} is no time from 1678 to 2261: write one like 2024-03-31 12:00:00") from error
         time_ns: int = time.cast(pa.int64()).as_py()
+        if names_one:
+            return time_ns
+        self._check_known(time_ns)
         # Of a time that the clocks skip or repeat, this makes the same moment as InfluxDB.
-        return time_ns if names_one else time_ns - self.offset_ns(time_ns - self.offset_ns(time_ns))
+        return time_ns - self.offset_ns(time_ns - self.offset_ns(time_ns))
 
     def shown(self, time_ns: int) -> str:
-        """With its offset. RFC 3339 has no offsets with seconds, so such a time is in UTC."""
+        """With its offset. It is in UTC where that is not known, or has seconds, which RFC 3339 does not allow."""
         minutes, odd_ns = divmod(self.offset_ns(time_ns), 60 * SECOND_NS)
-        minutes = 0 if odd_ns else minutes
+        minutes = 0 if odd_ns or not self._is_known(time_ns) else minutes
         seconds, rest_ns = divmod(time_ns, SECOND_NS)
         local = f"{np.datetime64(seconds + 60 * minutes, 's')}.{rest_ns:09}".rstrip("0").rstrip(".")
         return local + (
@@ -59,7 +74,11 @@ class Zone:
         )
 
     def steps(self, step_ns: int, offset_ns: int, since_ns: int, until_ns: int) -> list[range]:
-        """The beginnings of the steps that cover this time, in runs of one length. Each ends where the next begins."""
+        """The beginnings of the steps that cover this time, in runs of one length. Each ends where the next begins.
+
+        Raises BadInput where the clocks are not known for so long.
+        """
+        self._check_known(until_ns)
         since_ns = min(max(since_ns, TIME_MIN), TIME_MAX)
         until_ns = min(max(until_ns, since_ns), TIME_MAX)
         # A step that a change makes longer reaches beyond the bounds by less than these margins.

@@ -132,6 +132,23 @@ def test_what_is_refused(rest: str, said: str) -> None:
         ask(f"SELECT sum(v) FROM m {rest}", around("2018-10-28"))
 
 
+@pytest.mark.parametrize("zone", [BERLIN, LORD_HOWE])
+@pytest.mark.parametrize("rest", ["time < '2041-01-01T00:00:00Z' GROUP BY time(1d)", "time = '2040-07-01 12:00:00'"])
+def test_what_needs_the_summer_time_of_2038_or_later_is_refused(rest: str, zone: str) -> None:
+    """The last offset was taken for all later times, so for half of each year the days began at a wrong hour."""
+    with pytest.raises(BadInput, match="only up to 2037"):
+        ask(f"SELECT sum(v) FROM m WHERE {rest} tz('{zone}')", around("2040-07-01"))
+
+
+def test_what_does_not_need_it_is_answered() -> None:
+    """That is the last day of 2037, a zone without summer time, and a row, which is shown in UTC."""
+    days = "SELECT sum(v) FROM m WHERE time >= '{0}' AND time <= '{0} 23:59:59' GROUP BY time(1d) tz('{1}')"
+    assert ask(days.format("2037-12-31", BERLIN), around("2037-12-31")) == [["2037-12-31T00:00:00+01:00", 96]]
+    assert ask(days.format("2040-07-01", "Asia/Tokyo"), around("2040-07-01")) == [["2040-07-01T00:00:00+09:00", 96]]
+    row = f"SELECT v FROM m WHERE time = '2040-07-01T12:00:00+02:00' tz('{BERLIN}')"
+    assert ask(row, around("2040-07-01")) == [["2040-07-01T10:00:00Z", 1]]
+
+
 def test_the_changes_of_a_zone_are_not_sought_before_its_table_is_found() -> None:
     """That takes milliseconds. A statement without a table waits for nothing, so thousands held up other clients."""
     before = _history.cache_info()

@@ -21,12 +21,11 @@ from groundwork.runtime.config import (
     read_config,
     typed_config,
 )
-from groundwork.runtime.host_memory import host_memory_bytes
+from groundwork.runtime.host_memory import fitting_budget
 from groundwork.runtime.rpc import check_transport, is_loopback
 
 LANES_MAX = 64
 BUCKET_PUT_MS = 100  # a lane that never rests then costs a fifth of what it may, at 20 ms a put
-ROWS_PART = 4  # of the host's memory: a failover takes twice the budget, and scans and other programs need the rest
 DAY_MS = 86_400_000
 ENGINE_RANGES = {
     "memory_budget_bytes": (1 << 20, 1 << 50), "scan_budget_bytes": (64 << 20, 1 << 50),
@@ -98,19 +97,13 @@ def load(path: Path) -> DatanodeConfig:
     values = read_config(path)
     config = typed_config(path, values, DatanodeConfig)
     if "memory_budget_bytes" not in values.get("engine", ()):
-        config = fitted(config, host_memory_bytes())
+        budget = fitting_budget(config.engine.memory_budget_bytes, config.engine.flush_bytes)
+        config = replace(config, engine=replace(config.engine, memory_budget_bytes=budget))
     try:
         check(config)
     except BadInput as error:
         raise BadInput(str(path), str(error)) from error
     return config
-
-
-def fitted(config: DatanodeConfig, memory_bytes: int) -> DatanodeConfig:
-    """With a budget for rows that a host with so much memory can hold. It still has room for one flush."""
-    engine = config.engine
-    budget = min(engine.memory_budget_bytes, max(memory_bytes // ROWS_PART, engine.flush_bytes))
-    return replace(config, engine=replace(engine, memory_budget_bytes=budget))
 
 
 def check(config: DatanodeConfig) -> None:

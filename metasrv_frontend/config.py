@@ -1,11 +1,27 @@
 """The frontend's configuration file."""
 
+from pathlib import Path
+
 import msgspec
+from msgspec.structs import replace
 
 from groundwork.core.errors import BadInput
 from groundwork.core.table import NAME_BYTES_MAX, PARTITIONS_MAX
-from groundwork.runtime.config import Address, ClusterId, LogLevel, NodeId, ObjectStoreConfig, SiteAndZone, TlsConfig
+from groundwork.runtime.config import (
+    Address,
+    ClusterId,
+    LogLevel,
+    NodeId,
+    ObjectStoreConfig,
+    SiteAndZone,
+    TlsConfig,
+    read_config,
+    typed_config,
+)
+from groundwork.runtime.host_memory import fitting_budget, host_memory_bytes
 from groundwork.runtime.rpc import is_loopback
+
+HOST_BYTES_A_QUERY = 256 << 20
 
 
 class ServerTls(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -66,14 +82,27 @@ class FrontendConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     # All write bodies that are handled at once; more is answered with 503. As rows they take several times as much.
     in_flight_bytes_max: int = 64 << 20
     # Queries that run at once, each in a process of its own. Up to 128 more wait their turn, and get 503 after 5 s.
+    # Left out, it is at most one for each 256 MiB of the host or container, but no less than two.
     in_flight_queries_max: int = 16
     query_bytes_max: int = 256 << 20  # what one query may hold in memory of what it reads from datanodes, and besides
     # What one query may put into the folder for temporary files (TMPDIR) where that is more; 0: it is refused then.
     query_disk_bytes_max: int = 2 << 30
     # What all queries together may have read and still hold. Large HTTP answers that are still being sent have a
-    # second budget of this size.
+    # second budget of this size. Left out, it is at most a quarter of the memory of the host, or of the limit that a
+    # container or systemd sets, but no less than `query_bytes_max`.
     queries_bytes_max: int = 1 << 30
     query_rows_max: int = 1_000_000  # the most rows of one JSON answer, of all its statements together
+
+
+def load(path: Path) -> FrontendConfig:
+    """Read a configuration file, for this host. Raises BadInput. `check_config` has yet to look at it."""
+    values = read_config(path)
+    config = typed_config(path, values, FrontendConfig)
+    fitting = {
+        "queries_bytes_max": fitting_budget(config.queries_bytes_max, config.query_bytes_max),
+        "in_flight_queries_max": min(config.in_flight_queries_max, max(2, host_memory_bytes() // HOST_BYTES_A_QUERY)),
+    }
+    return replace(config, **{name: value for name, value in fitting.items() if name not in values})
 
 
 def check_config(config: FrontendConfig) -> FrontendConfig:

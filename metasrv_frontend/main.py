@@ -5,14 +5,14 @@ from pathlib import Path
 import click
 
 from groundwork.core.errors import BadInput
-from groundwork.runtime.config import exit_with, load_config
+from groundwork.runtime.config import exit_with
 from groundwork.runtime.extras import brought_by, quick_imports
 
 with brought_by("frontend"), quick_imports():
     import uvloop
 
     from groundwork.runtime.process import Serving, begin, run
-    from metasrv_frontend.config import FrontendConfig, check_config
+    from metasrv_frontend.config import check_config, load
     from metasrv_frontend.service import Frontend
 
 
@@ -21,7 +21,7 @@ with brought_by("frontend"), quick_imports():
 def main(path: Path) -> None:
     """Serve SQL and InfluxDB line protocol over HTTP, by writing to and reading from the owners of the regions."""
     try:
-        config = check_config(load_config(path, FrontendConfig))
+        config = check_config(load(path))
         begin(config.node_id, config.log_level)
         uvloop.run(run(lambda: Serving(Frontend(config))))
     except BadInput as error:

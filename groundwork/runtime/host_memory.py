@@ -5,12 +5,18 @@ import re
 from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
 
+BUDGET_PART = 4  # of the memory: a program takes about twice what its budget counts, and shares the host with others
 # By the controller that /proc/self/cgroup names: where its groups are, and their files with limits.
 # Version 2 names no controller. Above memory.high nobody is killed, but everything becomes very slow.
 _LIMITS = {
     "": ("sys/fs/cgroup", ("memory.max", "memory.high")),
     "memory": ("sys/fs/cgroup/memory", ("memory.limit_in_bytes",)),
 }
+
+
+def fitting_budget(default_bytes: int, least_bytes: int) -> int:
+    """A budget that the operator has left out: its default, or less on a small host, though not less than that."""
+    return min(default_bytes, max(host_memory_bytes() // BUDGET_PART, least_bytes))
 
 
 def host_memory_bytes(root: Path = Path("/")) -> int:

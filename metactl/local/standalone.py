@@ -20,6 +20,7 @@ from rich.console import Console
 
 import datanode_agent.config
 import metasrv.config
+import metasrv_frontend.config
 from datanode_agent.logs import open_kafka
 from datanode_agent.service import Agent
 from groundwork.core.errors import BadInput
@@ -131,7 +132,7 @@ def _run(
         move(files, replica, objects, say, yes)
         replica = metasrv.config.load(files[0])
     datanode = datanode_agent.config.load(files[1])
-    frontend = load_config(files[2], FrontendConfig)
+    frontend = metasrv_frontend.config.load(files[2])
     frontend = check_config(with_users(frontend, replica.object_store, folder / "users", users))
     if datanode.kafka is not None:  # checked before the takeover, which ends the standalone that runs elsewhere
         uvloop.run(open_kafka(datanode, datanode.kafka, SystemClock()))

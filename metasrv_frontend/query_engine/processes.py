@@ -176,7 +176,8 @@ class _Process:
         except (OSError, EOFError) as error:
             raise TooBig(
                 Code.RESOURCES_EXHAUSTED,
-                "the query ended the engine: it is too deep, or needs far more memory than query_bytes_max",
+                "the query ended the engine: it is too deep, or needs far more memory than query_bytes_max, "
+                "or the host had no memory left for it",
             ) from error
 
     @property

@@ -1,12 +1,14 @@
-"""On a host with little memory, a datanode refuses writes before the kernel kills it."""
+"""On a host with little memory, programs refuse writes and queries before the kernel kills them."""
 
 import os
 from pathlib import Path
 
 import pytest
 
-from datanode_agent.config import fitted, load
-from groundwork.runtime.host_memory import host_memory_bytes
+import metasrv_frontend.config
+from datanode_agent.config import load
+from groundwork.runtime.host_memory import fitting_budget, host_memory_bytes
+from metactl.local.standalone import write_settings
 from tests.integration.agent.harness import write_config
 
 MIB, GIB = 1 << 20, 1 << 30
@@ -62,6 +64,24 @@ def test_the_budget_follows_a_small_host(
     assert load(path).engine.memory_budget_bytes == expected
 
 
-def test_a_large_host_does_not_raise_the_budget(tmp_path: Path) -> None:
-    config = load(write_config(tmp_path, ["127.0.0.1:9"], engine={"memory_budget_bytes": GIB}))
-    assert fitted(config, 64 * GIB) == config
+def test_a_large_host_does_not_raise_a_budget() -> None:
+    assert fitting_budget(default_bytes=MIB, least_bytes=GIB) == MIB
+
+
+@pytest.mark.parametrize(
+    ("memory_bytes", "written", "expected"),
+    [
+        (256 * MIB, "", (256 * MIB, 2)),
+        (768 * MIB, "query_bytes_max = 1_000", (192 * MIB, 3)),
+        (768 * MIB, f"queries_bytes_max = {GIB}\nin_flight_queries_max = 16", (GIB, 16)),
+    ],
+)
+def test_queries_follow_a_small_host(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, memory_bytes: int, written: str, expected: tuple[int, int]
+) -> None:
+    write_settings(tmp_path, 4_000)
+    path = tmp_path / "frontend.toml"
+    path.write_text(f"{written}\n{path.read_text()}")
+    _give_the_host(monkeypatch, memory_bytes)
+    config = metasrv_frontend.config.load(path)
+    assert (config.queries_bytes_max, config.in_flight_queries_max) == expected

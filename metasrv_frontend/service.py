@@ -61,11 +61,11 @@ MANY_REQUESTS, COLLECTOR_REST_MS = 200, 2_000
 class Frontend:
     """One frontend process's parts. start() returns once it listens; it is ready when it has routes.
 
-    `own_datanode` is the only datanode of a standalone: it says what keeps it from being ready.
+    `standalone` says what else keeps a standalone from being ready, in words that everybody may read at /ready.
     """
 
-    def __init__(self, config: FrontendConfig, own_datanode: Callable[[], str] = lambda: "") -> None:
-        self._config, self._own_datanode = config, own_datanode
+    def __init__(self, config: FrontendConfig, standalone: Callable[[], str] = lambda: "") -> None:
+        self._config, self._standalone = config, standalone
         self._clock = clock = SystemClock()
         self._stopping = False
         self._under_way = 0
@@ -132,10 +132,7 @@ class Frontend:
 
     def waits_for(self) -> str:
         """What keeps this frontend from being ready, for people; "" when nothing does."""
-        why = "it is stopping" if self._stopping else self.routes.waits_for() or self._readiness.why_not()
-        if not why and self._own_datanode():  # its reason may name the store, and everybody may ask here
-            return "the datanode of this standalone is not ready: its own /ready says why"
-        return why
+        return "it is stopping" if self._stopping else self.routes.waits_for() or self._readiness.why_not()
 
     async def failed(self) -> None:
         """Returns never; raises BadInput when metasrv is another cluster's from the start."""
@@ -194,7 +191,7 @@ class Frontend:
             self._quiet_at_ms = self._clock.now_ms() + QUIET_MS
 
     async def _ready(self, _: Request) -> Response:
-        why = self.waits_for()
+        why = self.waits_for() or self._standalone()
         if why:
             return JSONResponse({"ready": False, "reason": why}, status_code=503)
         return JSONResponse({"ready": True, "revision": self.routes.revision})

@@ -57,10 +57,15 @@ class Standalone:
         self._said: str | None = None
         self._looked_s = time.monotonic()
 
+    @property
+    def has_started(self) -> bool:
+        """Whether it has said that it is ready."""
+        return self._said == ""
+
     def waits_for(self) -> str:
         """What keeps one of them, or the regions at the start, from being ready."""
         why = next(filter(None, (part.waits_for() for part in self._parts)), "")
-        if self._said == "":
+        if self.has_started:
             return why
         regions = 0 if why else self._opening()
         why = why or (f"{counted(regions, 'region')} to open" if regions else "")
@@ -148,11 +153,20 @@ def _run(
         for address in filter(None, (replica.http_listen, datanode.listen, datanode.http_listen, *doors)):
             check_free(address)
         agent = Agent(datanode, takeover=True)  # whoever has the metadata has all: the one before it has lost it
-        return Standalone((metadata, agent, Serving(Frontend(frontend, agent.waits_for))), metadata.opening, say)
+        door = Serving(Frontend(frontend, lambda: _why_not_ready(whole, agent)))
+        whole: Standalone = Standalone((metadata, agent, door), metadata.opening, say)
+        return whole
 
     begin("standalone", "warning" if sys.stderr.isatty() else frontend.log_level)  # a person wants the last line only
     status: int = uvloop.run(run(program, greet))
     return status
+
+
+def _why_not_ready(whole: Standalone, agent: Agent) -> str:
+    """For /ready of the frontend. Everybody may ask there, and the reason of the datanode may name the store."""
+    if agent.waits_for():
+        return "the datanode of this standalone is not ready: its own /ready says why"
+    return "" if whole.has_started else "this standalone still starts, and opens its regions"
 
 
 def _make_known(context: SavedContext) -> list[str]:

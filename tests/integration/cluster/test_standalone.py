@@ -17,6 +17,7 @@ import pytest
 
 from groundwork.runtime.config import ObjectStoreConfig
 from metactl.drill.waiting import until
+from metactl.local.cluster import is_ready
 from metactl.local.dev import read_state
 from metactl.local.layout import plan_layout
 from metasrv_frontend.core.users import verifier_of
@@ -62,6 +63,22 @@ def test_it_is_not_ready_without_its_datanode(tmp_path: Path) -> None:
         answer = answer_with_routes()
     assert answer is not None
     assert (answer.status_code, "the datanode of this standalone is not ready" in answer.text) == (503, True)
+
+
+def test_it_is_ready_when_its_regions_serve(tmp_path: Path) -> None:
+    """/ready said 200 while regions were still opened, and before metactl could find the standalone."""
+    address, start = prepared(tmp_path / "data")
+    context = Path(environment(tmp_path)["METACTL_CONTEXT"])
+    columns = "(host STRING, ts TIMESTAMP TIME INDEX, PRIMARY KEY (host))"
+    with start() as process:
+        until("it is ready", lambda: is_ready(address))
+        http(address, "/v1/sql", f"sql=CREATE TABLE cpu {columns} PARTITION BY HASH (host) PARTITIONS 200")
+        process.kill()
+    context.unlink(missing_ok=True)
+    with start():
+        until("it is ready again", lambda: is_ready(address))
+        assert context.exists()
+        assert "OPENING" not in metactl(tmp_path, "-o", "json", "routes", "cpu").stdout
 
 
 def test_it_keeps_what_it_took(tmp_path: Path) -> None:

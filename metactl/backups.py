@@ -14,7 +14,7 @@ import msgspec
 
 from groundwork.client.routes import RouteClient
 from groundwork.client.same_store import check_same_store
-from groundwork.core.errors import BadInput, StoreUnavailable, Trimmed
+from groundwork.core.errors import BadInput, StoreUnavailable, Trimmed, Unknown
 from groundwork.core.ids import Lane
 from groundwork.core.manifest import Manifest
 from groundwork.core.ports import Chunk, Clock, LogReader, ObjectStore, Workers
@@ -31,6 +31,7 @@ from groundwork.runtime.config import ClusterId, ObjectStoreConfig, TlsConfig, l
 from groundwork.runtime.disk import exists, is_folder
 from groundwork.runtime.extras import brought_by
 from groundwork.runtime.workers import ThreadWorkers
+from metactl.asking import Unreachable
 from metactl.context import Settings, read_context
 from metactl.stores import room, statuses
 from metasrv_backup.archive import NotInStore
@@ -236,7 +237,7 @@ class World:
 
     @asynccontextmanager
     async def cluster(self, settings: Settings, config: Path | None) -> AsyncIterator[Surroundings]:
-        """The cluster that the options name, and the object store that its configuration names. Raises BadInput."""
+        """The cluster that the options name, with the store of its configuration. Raises BadInput, Unreachable."""
         addresses, _ = settings.addresses()
         path = config or _configuration()
         found = load_config(path, StoreSettings)
@@ -253,7 +254,10 @@ class World:
         cluster = RunningCluster(routes, settings.tls, self.clock, who(), _say, check)
         await routes.start()
         try:
-            await routes.ready(1000 * settings.deadline_s)
+            try:
+                await routes.ready(1000 * settings.deadline_s)
+            except Unknown as error:
+                raise Unreachable(str(error)) from error
             await check_begun(patient, found.cluster_id)
             await check_same_store(store, routes.calls)
             lanes = LanesHere(store, self.clock, self.workers)

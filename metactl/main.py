@@ -61,7 +61,7 @@ class Metactl(click.Group):
     def resolve_command(self, ctx: click.Context, args: list[str]) -> Any:
         """The command that is named, if none of its options would be left out."""
         if not ctx.resilient_parsing:  # as for a shell that completes
-            _check_once(self, args)
+            _check_once(ctx, self, args)
         return super().resolve_command(ctx, args)
 
     def invoke(self, ctx: click.Context) -> Any:
@@ -87,16 +87,17 @@ class Metactl(click.Group):
             _end(f"interrupted: {str(error) or 'everything that was started here is ended'}", EXIT_INTERRUPTED)
 
 
-def _check_once(group: click.Group, args: list[str]) -> None:
+def _check_once(ctx: click.Context, group: click.Group, args: list[str]) -> None:
     """Of `--database a --database b` click would take the last, without a word. Raises BadInput."""
     if not args or (command := group.commands.get(args[0])) is None:
         return
-    _, rest, given = command.make_parser(click.Context(command, resilient_parsing=True)).parse_args(args[1:])
+    trial = click.Context(command, ctx, resilient_parsing=True)  # without its parent, the command would lose -h
+    _, rest, given = command.make_parser(trial).parse_args(args[1:])
     for one in given:
         if isinstance(one, click.Option) and not (one.multiple or one.is_flag) and given.count(one) > 1:
             raise BadInput(one.opts[-1], "it takes one value, and is given more than once: nothing was done")
     if isinstance(command, click.Group):
-        _check_once(command, rest)
+        _check_once(ctx, command, rest)
 
 
 def _fit_output(is_json: bool) -> None:

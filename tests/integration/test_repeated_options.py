@@ -6,6 +6,7 @@ import pytest
 from click.testing import CliRunner
 
 from metactl.main import cli
+from tests.integration.cluster.metactl_runner import metactl
 
 
 @pytest.mark.parametrize(
@@ -20,3 +21,9 @@ def test_no_value_of_an_option_is_left_out(typed: str, refused: bool, tmp_path: 
     """Who names two databases does not get the last one alone, and the word that it is done."""
     ended = CliRunner().invoke(cli, [str(tmp_path) if word == "." else word for word in typed.split()])
     assert ("is given more than once" in ended.output) is refused
+
+
+def test_a_command_takes_the_short_option_for_help(tmp_path: Path) -> None:
+    """Looking for repeated options took `-h` from all commands. Click remembers that, so this needs a new process."""
+    ended = metactl(tmp_path, "backup", "create", "-h")
+    assert (ended.returncode, "-h, --help" in ended.stdout) == (0, True), ended.stderr

@@ -2,7 +2,6 @@
 
 import asyncio
 import functools
-import itertools
 import secrets
 from collections.abc import Callable, Coroutine
 from typing import Any, NamedTuple, TypeVar
@@ -267,7 +266,7 @@ class Selects:
                 streams = {number: [sent.stream for sent in regions] for number, regions in data.items()}
                 parts, left = split if runs else Split(), disk_max - disk.held if disk else 0
                 query = query if parts.parts else await self._exact(query)  # parts are planned already
-                give = None if flow is None else functools.partial(_give, flow, data, budget)
+                give = None if flow is None else functools.partial(_give, flow, budget)
                 found = Result(*await self._engines.run(query, streams, asker.arrow or explained, parts, left, give))
         if not explained:
             return found
@@ -382,11 +381,7 @@ def _check_same(table: Table, query: Query) -> None:
         raise QueryFailed(Code.PLAN_QUERY, f"a tag of {table.name!r} was renamed meanwhile, so nothing was deleted")
 
 
-async def _give(flow: Flow, data: dict[int, list[Sent]], budget: Share, piece: bytes) -> None:
+async def _give(flow: Flow, budget: Share, piece: bytes) -> None:
     """Pass on a piece of the answer. From the first one on the engine alone has the rows that it was sent."""
-    if budget.held:
-        for sent in itertools.chain.from_iterable(data.values()):
-            if isinstance(sent.stream, list):
-                sent.stream.clear()
-        budget.give_back(budget.held)
+    budget.let_go()
     await flow.put(piece)

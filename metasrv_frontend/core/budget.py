@@ -36,7 +36,7 @@ class ByteBudget:
         try:
             yield share
         finally:
-            share.give_back(share.held)
+            share.let_go()
 
     def take(self, size: int, own: int) -> None:
         """Count in, for a request that holds `own` already. Raises Overloaded.
@@ -57,6 +57,7 @@ class Share:
         self._whole = whole
         self._query_bytes_max = query_bytes_max
         self._beside = beside
+        self._lists: list[list[bytes]] = []
         self.held = 0
 
     def _of_request(self) -> int:
@@ -80,6 +81,21 @@ class Share:
     def cover(self, size: int) -> None:
         """Hold at least this: what a body becomes may be bigger than it. Raises as take() does."""
         self.take(max(0, size - self.held))
+
+    def new_list(self) -> list[bytes]:
+        """A place for pieces that are counted here. It is emptied when the share ends.
+
+        An error keeps the frames that it has passed, and all that they name, until the collector of garbage comes.
+        """
+        self._lists.append([])
+        return self._lists[-1]
+
+    def let_go(self) -> None:
+        """Count all out, and empty the lists."""
+        for pieces in self._lists:
+            pieces.clear()
+        self._lists.clear()
+        self.give_back(self.held)
 
     def give_back(self, size: int) -> None:
         """Count out: it was thrown away."""

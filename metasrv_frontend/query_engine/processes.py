@@ -319,6 +319,7 @@ class Engines:
                 answer, body = await self._workers.run(functools.partial(self._take_turn, turn, question, None))
         finally:
             turn.give_up()
+            parts.clear()  # an error would keep them; an engine that has not got all of them has just been ended
         if answer.missing is not None:
             raise NoSuchTable(answer.missing)
         if answer.refused is not None:

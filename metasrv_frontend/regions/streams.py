@@ -91,7 +91,7 @@ class Stream:
     """Of one region: an Arrow stream in pieces."""
 
     def __init__(self, memory: Share, disk: Disk | None) -> None:
-        self.pieces: list[bytes] = []
+        self.pieces = memory.new_list()
         self.file: Path | None = None  # that has them instead
         self.size = 0
         self.is_whole = False
@@ -101,16 +101,17 @@ class Stream:
     async def add(self, piece: bytes) -> None:
         """Keep the next one. Raises TooMuchData, Overloaded."""
         if self.file is None:
+            self.pieces.append(piece)
             try:
                 self._memory.take(len(piece))
-                self.pieces.append(piece)
             except (TooMuchData, Overloaded):
                 if self._disk is None:
                     raise
                 file = self._disk.new_file()
-                await self._disk.append(file, [*self.pieces, piece])
+                await self._disk.append(file, self.pieces)
                 self._memory.give_back(self.size)
-                self.file, self.pieces = file, []
+                self.pieces.clear()
+                self.file = file
         elif self._disk is not None:
             await self._disk.append(self.file, [piece])
         self.size += len(piece)
@@ -122,4 +123,4 @@ class Stream:
             self._memory.give_back(self.size)
         elif self._disk is not None:
             self._disk.delete(self.file, self.size)
-        self.pieces = []
+        self.pieces.clear()

@@ -21,7 +21,6 @@ from groundwork.core.errors import MetasrvError
 from groundwork.core.ids import partition_of
 from groundwork.core.table import Column, ColumnRole, MergeMode, Schema, Table
 from metasrv_frontend.core.budget import ByteBudget
-from metasrv_frontend.core.explaining import Sent
 from metasrv_frontend.core.pushdown import Need, Read
 from metasrv_frontend.core.rows import Piece
 from metasrv_frontend.regions.writer import Undone
@@ -186,19 +185,20 @@ class Clients:
         frontend = through or self._frontend()
         before = self.history.before_read(self._registers(keys), strong)
 
-        async def read() -> list[Sent]:
+        async def read() -> bytes:
             with ByteBudget(1 << 30, "queries_bytes_max").share() as budget:
                 until_ms = frontend.clock.now_ms() + within_ms
                 need = Need(NAMES, partitions=frozenset([partition_of(region_id)]))
-                return await frontend.scanner.read(Read(table.table_id, table, need), strong, until_ms, budget)
+                [sent] = await frontend.scanner.read(Read(table.table_id, table, need), strong, until_ms, budget)
+                assert isinstance(sent.stream, list)
+                return b"".join(sent.stream)
 
         try:
-            [sent] = await frontend.ask(read)
+            stream = await frontend.ask(read)
         except (MetasrvError, FrontendGone) as error:
             self._world.trace.note("client", "read_undone", key=key, why=str(error))
             return False
-        assert isinstance(sent.stream, list)
-        self.history.after_read(before, self._rows(list(pa.ipc.open_stream(b"".join(sent.stream)))), strong)
+        self.history.after_read(before, self._rows(list(pa.ipc.open_stream(stream))), strong)
         return True
 
     def _registers(self, keys: list[str]) -> list[str]:

@@ -70,8 +70,11 @@ class Receiver:
         with self._traces.write(request.headers.get("traceparent", "")):
             return await self._receive(request, refusals, write, answer)
 
-    async def _receive(self, request: Request, refusals: Refusals, write: Write, answer: Answer) -> Response:
-        start_ms = self._clock.now_ms()
+    async def _outcome(self, request: Request, refusals: Refusals, write: Write, start_ms: float) -> Outcome:
+        """Raises ClientDisconnect.
+
+        An error keeps this frame. If the frame kept the outcome, the body would stay until garbage is collected.
+        """
         body = b""
         try:
             until_ms = start_ms + deadline_of(request, self._config.deadline_ms, self._config.deadline_ms_max)
@@ -81,14 +84,20 @@ class Receiver:
                     body = await read_body(request, self._config.request_bytes_max, share, within_ms, self._workers)
                 database = database_of(request, writes=True)
                 rows = await write(body, Intake(len(body), until_ms, share, refusals, database))
-            self._metrics.write_seconds.observe((self._clock.now_ms() - start_ms) / 1000)
-            outcome = Outcome(*((400, "invalid") if refusals.count else (204, "")), body, rows, refusals, None)
+        except MetasrvError as error:
+            return Outcome(*_status(error), body, 0, refusals, error)
+        self._metrics.write_seconds.observe((self._clock.now_ms() - start_ms) / 1000)
+        return Outcome(*((400, "invalid") if refusals.count else (204, "")), body, rows, refusals, None)
+
+    async def _receive(self, request: Request, refusals: Refusals, write: Write, answer: Answer) -> Response:
+        start_ms = self._clock.now_ms()
+        try:
+            outcome = await self._outcome(request, refusals, write, start_ms)
         except ClientDisconnect:
             self._metrics.requests.labels("write", "499").inc()
             return Response(status_code=499)
-        except MetasrvError as error:
-            outcome = Outcome(*_status(error), body, 0, refusals, error)
-        response = await self._ingest.worked(len(body) if refusals.count else 0, functools.partial(answer, outcome))
+        size = len(outcome.body) if refusals.count else 0
+        response = await self._ingest.worked(size, functools.partial(answer, outcome))
         if outcome.status == 503:
             log.warning("write_not_done", reason=str(outcome.error))
             response.headers["Retry-After"] = RETRY_AFTER_S

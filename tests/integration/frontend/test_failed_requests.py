@@ -1,14 +1,16 @@
-"""What a query has read leaves the memory when it leaves the budget, however the query ends."""
+"""What a request holds leaves the memory when it leaves the budget, however the request ends."""
 
 import gc
 import tracemalloc
 from collections.abc import Iterator
 from pathlib import Path
+from types import ModuleType
 
 import pytest
 
+from metasrv_frontend import bodies
 from metasrv_frontend.regions import scanner
-from tests.integration.frontend.harness import cluster
+from tests.integration.frontend.harness import cluster, world
 
 ROWS, ROW_BYTES = 2_000, 1_000
 # Regions cannot compute a median, so they send their rows.
@@ -17,7 +19,7 @@ READS = "SELECT median(length(concat(text, 'x')))::bigint AS size FROM notes"
 
 @pytest.fixture
 def no_collector() -> Iterator[None]:
-    """It counts objects and not bytes, so on a real frontend it may stay away for many large queries."""
+    """It counts objects and not bytes, so on a real frontend it may stay away for many large requests."""
     gc.disable()
     tracemalloc.start()
     yield
@@ -25,9 +27,9 @@ def no_collector() -> Iterator[None]:
     gc.enable()
 
 
-def held_bytes() -> int:
-    """Of the pieces that datanodes have sent."""
-    made_there = tracemalloc.take_snapshot().filter_traces([tracemalloc.Filter(True, scanner.__file__)])
+def held_bytes(module: ModuleType) -> int:
+    """Of what that module has made."""
+    made_there = tracemalloc.take_snapshot().filter_traces([tracemalloc.Filter(True, str(module.__file__))])
     return sum(trace.size for trace in made_there.traces)
 
 
@@ -46,4 +48,14 @@ async def test_a_failed_query_keeps_no_rows(tmp_path: Path, request: pytest.Fixt
         assert await w.rows(READS) == [[ROW_BYTES + 1]]
         request.getfixturevalue("no_collector")
         assert why in (await w.sql(sql)).json()["error"]
-        assert held_bytes() < ROWS * ROW_BYTES / 10
+        assert held_bytes(scanner) < ROWS * ROW_BYTES / 10
+
+
+async def test_refused_writes_keep_no_bodies(request: pytest.FixtureRequest) -> None:
+    """Each stayed beside in_flight_bytes_max, and clients send again what was refused."""
+    lines = "\n".join(f'notes text="{n:0{ROW_BYTES}}" {n}' for n in range(ROWS)) + "\nnotes text=oops"
+    async with world() as w:
+        request.getfixturevalue("no_collector")
+        for _ in range(3):
+            assert (await w.write(lines, params={"accept_partial": "false"})).status_code == 400
+        assert held_bytes(bodies) < 2 * len(lines), "a worker may still be letting go of the last one"

@@ -1,5 +1,6 @@
 """Reading the log that a follower has copied (archive.py): what comes back of it, and up to which moment."""
 
+from bisect import bisect_left
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from itertools import chain
 from typing import NamedTuple
@@ -25,6 +26,7 @@ from metasrv_backup.shelf import Shelf
 from metasrv_backup.traffic import together
 
 READ_BYTES_MAX = 128 << 20  # of the copied log, that a restore holds
+PIECES_AT_ONCE = 8  # are read besides; each may have 8 MB
 
 
 class End(NamedTuple):
@@ -82,8 +84,8 @@ class KeptLog:
         known = await self._pieces(lane)
         last = await self._end(known)
         stop = last.position if end is None else min(end, last.position)
-        for piece in without_gaps(known, start) if start < stop else ():
-            for position, found in enumerate(await self._commits(piece), piece.start):
+        async for piece, commits in self._in_order(_needed(known, start, stop)):
+            for position, found in enumerate(commits, piece.start):
                 if position == start < stop:
                     yield Chunk(position, found.body, None, found.wall_ms)
                     start += 1
@@ -95,6 +97,13 @@ class KeptLog:
         if start != end and (start < last.wanted or at_gap):
             why = "was never copied, is gone from the backups, or was altered"
             raise Trimmed(f"what lane {lane} had at position {start} {why}")
+
+    async def _in_order(self, pieces: Sequence[Piece]) -> AsyncIterator[tuple[Piece, list[LaneObject]]]:
+        """Each with its commits. A lane has one for each second, so several wait for a far store side by side."""
+        for at in range(0, len(pieces), PIECES_AT_ONCE):
+            some = pieces[at : at + PIECES_AT_ONCE]
+            for one in zip(some, await together(map(self._commits, some)), strict=True):
+                yield one
 
     async def passed_over(self, record: Record) -> list[str]:
         """The keys of the objects that were set aside, and may have rows behind this backup or lead to some.
@@ -194,6 +203,12 @@ class KeptLog:
         if not any(piece.end >= end for piece in reversed(known)):
             found = map(piece_of, await self._shelf.keys(f"{LOG}{lane}/"))
             self._seen[lane] = sorted({*self._seen[lane], *(piece for piece in found if piece.start < end)})
+
+
+def _needed(known: Sequence[Piece], start: int, stop: int) -> list[Piece]:
+    """Those with the positions [start, stop), up to the first gap. A later one is not read: it may be unreadable."""
+    pieces = without_gaps(known, start) if start < stop else []
+    return pieces[: bisect_left(pieces, stop, key=lambda piece: piece.end) + 1]
 
 
 async def all_kept_ms(shelf: Shelf, clock: Clock) -> int:

@@ -7,8 +7,10 @@ A mark in the cluster's store says which id a table got. So a restore that was i
 have more by then, so a second mark says how far it came back.
 """
 
+import asyncio
 import hashlib
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import nullcontext
 from typing import NamedTuple
 
 import msgspec
@@ -31,6 +33,7 @@ from metasrv_backup.checking import bring_back, is_unreadable
 from metasrv_backup.core.documents import File, Record, record_key
 from metasrv_backup.core.ports import Catalog, Cluster, Logged, LogsBehind
 from metasrv_backup.core.returning import Return, first_manifest, new_key, title
+from metasrv_backup.in_order import InOrder
 from metasrv_backup.patience import Hangs, PatientStore
 from metasrv_backup.shelf import Shelf
 from metasrv_backup.table_logs import TableLogs
@@ -39,7 +42,9 @@ from metasrv_backup.trial import TRIALS
 
 MARKS = "restores/"
 LEFT = "-left/"  # in the mark of an id whose files were copied in vain
-TABLES_AT_ONCE = 8
+TABLES_AT_ONCE = 32  # most of them wait for the cluster or its store
+COPYING_AT_ONCE = 8  # of these: they share the line and the memory, and the most wanted must be the first to serve
+WIDE_AT_ONCE, NARROW_REGIONS_MAX = 8, 8  # of these: all regions of a table are opened together, within a limit of time
 WAITING_BYTES_MAX = 4 << 20  # of one table: files that were made of the log, and are not on their way yet
 NAMES_MAX = 20
 MAKE_WAY = "stop whoever writes there, rename or drop what he has made, and type the same again: it goes on"
@@ -79,6 +84,7 @@ class Restoring:
         self._folder = f"{MARKS}{record.contents}{as_of}/"
         self._progress = Restored(0, 0, 0, 0)
         self._found: Mapping[int, Table] = {}  # the tables that the cluster had when the work began
+        self._copying, self._wide = InOrder(COPYING_AT_ONCE), asyncio.Semaphore(WIDE_AT_ONCE)
 
     async def check(self, wanted: Sequence[Return], databases: Sequence[Database], whole: bool) -> bool:
         """Whether it goes on with one that was interrupted. These databases are made where they are not there.
@@ -152,7 +158,7 @@ class Restoring:
         async def work() -> None:
             for one in waiting:
                 try:
-                    await self._table(one, self._mark(one))
+                    await self._in_turn(one, self._mark(one))
                 except Damaged as error:
                     damaged.append(f"{title(one.table)}: {error}")
                 except _Unreadable as error:  # it may be for good, so the tables behind it must not wait
@@ -205,6 +211,14 @@ class Restoring:
         name = f"{one.table.database}/{one.table.name}"
         return f"{self._folder}{one.table.table_id}-{hashlib.sha256(name.encode()).hexdigest()[:16]}"
 
+    async def _in_turn(self, one: Return, mark: str) -> None:
+        self._copying.join(mark)
+        try:
+            async with self._wide if one.table.partitions > NARROW_REGIONS_MAX else nullcontext():
+                await self._table(one, mark)
+        finally:
+            self._copying.leave(mark)
+
     async def _table(self, one: Return, mark: str) -> None:
         table_id = await self._begun(one, mark)
         behind = await self._log.behind(one) if self._log else ()
@@ -225,6 +239,7 @@ class Restoring:
             except NotFound as error:  # who is done deletes the marks
                 raise _outrun(one.table) from error
         table = msgspec.structs.replace(one.table, table_id=table_id)
+        await self._copying.turn(mark)
         copies = [
             self._copy(File(*file), new_key(file[0], region), sst.bytes, there)
             for region, kept in zip(table.region_ids, one.regions, strict=True)
@@ -238,6 +253,7 @@ class Restoring:
             if not await self._target.list(manifest_folder(table.region_ids[0])):  # else another process finished it
                 await self._target.delete(keys)
             raise
+        self._copying.leave(mark)
         if await self._begun(one, mark) != table_id:  # it may have been dropped since
             raise _outrun(table)
         for partitions in _in_rounds(len(regions)):
@@ -265,6 +281,7 @@ class Restoring:
         """Whoever brought it back did not get to say what it lacks, and may have had less of the log than this plan."""
         if self._log is None:
             return
+        await self._copying.turn(mark)
         found = await self._with_log(one, None)
         if (await self._target.get_many([_mark_of_reach(mark, table_id, found)]))[0] is None:
             self.lacking.append(f"{title(one.table)}: {CAME_EARLIER}")

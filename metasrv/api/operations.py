@@ -17,6 +17,7 @@ from metasrv.api.interceptor import was_forwarded, who_asks
 from metasrv.api.parts import Parts
 from metasrv.api.refusals import Refusals
 from metasrv.api.status import StatusFace
+from metasrv.api.turns import Turns
 from metasrv.api.veto import Veto
 from metasrv.api.wire import event_to_wire, plan_to_wire, procedure_to_wire
 from metasrv.core import procedures
@@ -57,7 +58,7 @@ class Admin(AdminServicer):
         self._machine, self._proposer, self._forwarder = parts.machine, parts.proposer, parts.forwarder
         self._book, self._feeds, self._peers, self._metrics = parts.book, parts.feeds, parts.peers, parts.metrics
         self._status, self._summary, self._given_up = status, summary, parts.given_up
-        self._refusals, self._one_act = Refusals(parts), asyncio.Lock()
+        self._refusals, self._turns = Refusals(parts), Turns()
         self._require_state, self._in_store = parts.require_state, parts.config.state == "store"
         self._veto = Veto(parts.config.veto, parts.clock) if parts.config.veto else None
 
@@ -168,7 +169,7 @@ class Admin(AdminServicer):
                 if not (isinstance(plan.command, Undrain) and self._machine.state.lost):  # a failover may wait for it
                     await self._veto.ask(request, shown.summary)
         acts = asked.is_act and not request.dry_run
-        async with self._one_act if acts else nullcontext():  # so that each plan knows of the act before it
+        async with self._turns.of(asked) if acts else nullcontext():
             if done := self._repeated(request, asked):
                 return done
             with self._noting_refusal(request, asked):
@@ -203,8 +204,9 @@ class Admin(AdminServicer):
         state, clock, replicas = self._machine.state, self._proposer.clock, (self._peers.node_id, *self._peers.others)
         sender = request.sender
         caller = Caller(
-            request.who, sender.node_id, replicas, clock.wall_ms(), levels, sender.incarnation, self._in_store
-        )
+            request.who, sender.node_id, replicas, clock.wall_ms(), levels, sender.incarnation, self._in_store,
+            self._turns.planned(state),
+        )  # fmt: skip
         plan = asked.plan(state, self._book.inventory(state, clock.now_ms()), caller)
         if plan.command and (needs := self._proposer.why_too_new(plan.command)):
             raise Refused("conflict", f"{needs}. After that, the plan is: {plan.sentence}")
@@ -231,7 +233,8 @@ class Admin(AdminServicer):
             await self._proposer.commit(Note(kind="transfer", sentence=plan.sentence, who=request.who, asked=told))
             return plan_to_wire(plan, committed=True)
         command = msgspec.structs.replace(plan.command, who=request.who, request_id=request.request_id, asked=told)
-        outcome = await self._proposer.commit(command)
+        with self._turns.committing(command):
+            outcome = await self._proposer.commit(command)
         return plan_to_wire(plan, True, _begun(asked, outcome.value), outcome.revision)
 
     async def _explain(self, request: admin_pb2.ExplainRequest) -> admin_pb2.ExplainReply:

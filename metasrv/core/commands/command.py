@@ -13,7 +13,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from groundwork.core.errors import BadInput
-from groundwork.core.ids import Count, Name, Text
+from groundwork.core.ids import Count, Lane, Name, Text
 from metasrv.core.inventory import Inventory
 from metasrv.core.replicated.audit import listed
 from metasrv.core.replicated.state import ClusterState
@@ -89,6 +89,7 @@ class Caller(Struct, frozen=True):
     levels: Mapping[str, int] = {}  # of the replicas that answer: the highest feature level that each knows
     incarnation: int = 0  # of a datanode that asks for itself; release 0.5 does not say it
     in_store: bool = False  # the state is kept in the object store, as that of a standalone
+    planned: Mapping[Lane, int] = {}  # the regions of tables that come back from a backup, and are not committed yet
 
 
 class Request(Struct, frozen=True, forbid_unknown_fields=True):

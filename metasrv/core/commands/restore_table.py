@@ -71,7 +71,7 @@ class RestoreTableRequest(Request, frozen=True):
         if (table.database, table.name) in state.names:
             then = "type the same again once it is gone. If that lasts, `metactl doctor` says which datanode is away"
             raise Refused("conflict", f"a table {table.name!r} in {table.database} is still being dropped: {then}")
-        lanes, placement = plan_table(state, inventory, table.partitions)
+        lanes, placement = plan_table(state, inventory, table.partitions, by.planned)
         return Plan(
             f"table {table.name} of {table.database} comes back",
             RestoreTable(table=table, lanes=lanes, placement=placement),

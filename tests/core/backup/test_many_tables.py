@@ -11,7 +11,7 @@ from metasrv_backup import table_logs
 from metasrv_backup.core.documents import Contents, Record
 from metasrv_backup.core.ports import Catalog, Logged
 from metasrv_backup.core.returning import returns
-from metasrv_backup.restoring import TABLES_AT_ONCE
+from metasrv_backup.restoring import COPYING_AT_ONCE, TABLES_AT_ONCE
 from metasrv_backup.table_logs import TableLogs
 from tests.core.backup.test_restoring import Target
 from tests.core.backup.world import Region, World, table
@@ -98,7 +98,7 @@ class Passing(World):
         return record, await self.shelf().contents(record)
 
 
-@pytest.mark.parametrize(("room", "passes_max"), [(table_logs.AHEAD_BYTES_MAX, TABLES_AT_ONCE), (1, TABLES)])
+@pytest.mark.parametrize(("room", "passes_max"), [(table_logs.AHEAD_BYTES_MAX, COPYING_AT_ONCE), (1, TABLES)])
 def test_p1_the_log_is_read_for_many_tables_at_once(
     room: int, passes_max: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -13,6 +13,7 @@ A backup that was interrupted is gone on with by the next one: what it copied is
 another process was faster than.
 """
 
+import asyncio
 import secrets
 from collections import Counter
 from collections.abc import Callable, Mapping
@@ -20,7 +21,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from groundwork.core.errors import BadInput, Damaged, Lost, NewerFormat, NotFound, Refused, Unknown, Unreadable
+from groundwork.core.errors import Damaged, Lost, NewerFormat, NotFound, Refused, Unknown, Unreadable
 from groundwork.core.manifest import Manifest, Sst, decode_manifest, manifest_key
 from groundwork.core.ports import Clock, Workers
 from groundwork.core.table import Table
@@ -32,14 +33,18 @@ from metasrv_backup.core.behind import log_starts
 from metasrv_backup.core.documents import ORIGIN, Contents, Copy, File, KeptRegion, Record, Sum, copy_of, reusable
 from metasrv_backup.core.manifests import empty_manifest, with_epoch
 from metasrv_backup.core.ports import Cluster, Held, Logged, Logs, LogsBehind, Settled
-from metasrv_backup.core.returning import is_from_before, moment
+from metasrv_backup.core.returning import moment
 from metasrv_backup.mending import mended_files
+from metasrv_backup.origins import check_cluster, check_origin
+from metasrv_backup.owners import Owners
 from metasrv_backup.patience import PatientStore
 from metasrv_backup.rescuing import rescued, was_elsewhere
 from metasrv_backup.shelf import Shelf
 from metasrv_backup.traffic import Traffic, in_batches, together
 
-REGIONS_AT_ONCE, MANIFESTS_AT_ONCE = 8, 32
+REGIONS_AT_ONCE = 32  # most of them wait for a store
+LARGE_AT_ONCE, SMALL_BYTES_MAX = 8, 4 << 20  # of these: files that wait for long may be merged and deleted meanwhile
+FOLLOWED_AT_ONCE = 8  # in a follower's later backups: `backup create` has to fit between two of them, with checksums
 SUMS_MAX = 3  # how often an owner is asked, where files go before they were copied
 BAD_READS_MAX = 2  # of one file: else each flush during a long read would have it read again
 LOG_FILES_MAX = 50  # of a region without an owner that is written to all the same: then they become one
@@ -80,6 +85,7 @@ class Taking:
         self._bad_reads = Counter[str]()
         self._files = source if sums else source.hasty()  # a follower soon comes again
         self._progress = Progress(0, 0, 0, 0)
+        self._owners, self._large = Owners(cluster), asyncio.Semaphore(LARGE_AT_ONCE)
 
     async def run(self, again: Callable[[str], None] = lambda _: None) -> Record:
         """`again` hears why it begins anew. Raises BadInput, Refused, Damaged, StoreUnavailable, Unknown."""
@@ -111,21 +117,11 @@ class Taking:
 
     async def _begin(self) -> None:
         last, newest = await self._shelf.newest()
-        if newest is not None and newest.cluster_id != self._cluster_id:
-            raise BadInput(
-                "PLACE",
-                f"{self._shelf.name} has backups of cluster {newest.cluster_id}, and this is {self._cluster_id}:"
-                " name another folder or prefix for this one",
-            )
+        check_cluster(self._shelf, newest, self._cluster_id)
         base = self._base = await self._shelf.to_build_on(newest) if newest and newest.number == last else None
         first_token = self._cluster.first_token()
         origins = await self._shelf.origins() if self._every and first_token else {first_token}
-        if last and first_token not in origins and (origins or (base and is_from_before(base, first_token))):
-            raise BadInput(
-                "PLACE",
-                f"{self._shelf.name} has backups from before this cluster was set up anew, and new ones would push them"
-                " out: `metactl restore` brings them back. Name another folder or prefix for this one",
-            )
+        check_origin(self._shelf, last, origins, base, first_token)
         self.in_its_place = True
         if first_token not in origins:
             await self._shelf.store.put(f"{ORIGIN}{first_token}", b"")
@@ -152,7 +148,7 @@ class Taking:
                     found[region_id] = region
                 self._done(1)
 
-        await together(work() for _ in range(REGIONS_AT_ONCE))
+        await together(work() for _ in range(REGIONS_AT_ONCE if self._every else FOLLOWED_AT_ONCE))
         return found | await self._with_copied_log(await self._without_owners(unowned, tables), tables)
 
     async def _all_again(self, tables: Mapping[int, Table]) -> dict[int, KeptRegion]:
@@ -171,7 +167,11 @@ class Taking:
         before, settled = self._whole(region_id), self._held.settled.get(region_id)
         if before is not None and settled is not None and self._is_unchanged(before.manifest, settled):
             return before
-        epoch = settled.epoch if settled is not None else await self._cluster.flush(region_id)
+        epoch = settled.epoch if settled is not None else await self._owners.flush(region_id)
+        return await self._flushed(region_id, epoch, as_large=False)
+
+    async def _flushed(self, region_id: int, epoch: int | None, as_large: bool) -> KeptRegion | None:
+        """Where much has to be copied, it waits for its turn, and then looks for the newest manifest again."""
         missing, attempt = "", 0
         while epoch is not None:
             attempt += 1
@@ -181,8 +181,12 @@ class Taking:
             if manifest.tombstone:
                 return None
             if manifest.epoch > epoch:  # a former owner was asked, and the rows of the next one are not in files yet
-                epoch = await self._cluster.flush(region_id)
+                epoch = await self._owners.flush(region_id)
                 continue
+            to_copy = sum(sst.bytes for sst in manifest.ssts if sst.key not in self._there)
+            if to_copy > SMALL_BYTES_MAX and not as_large:
+                async with self._large:
+                    return await self._flushed(region_id, epoch, as_large=True)
             if any(sst.key == missing for sst in manifest.ssts):
                 raise Damaged(f"{missing} is gone, and the newest manifest names it")
             try:
@@ -241,7 +245,7 @@ class Taking:
         """
         if known := self._known_sum(manifest):
             return manifest, known
-        found = await self._cluster.sum(manifest.region) if ask and self._asking else None
+        found = await self._owners.sum(manifest.region) if ask and self._asking else None
         if found is None or found[0] < manifest.version:  # it cannot say, or is a former owner with an older one
             return manifest, None
         version, told = found
@@ -321,8 +325,8 @@ class Taking:
 
         while region_ids:
             asked = dict[int, Manifest]()
-            for at in range(0, len(region_ids), MANIFESTS_AT_ONCE):
-                await together(map(look, region_ids[at : at + MANIFESTS_AT_ONCE]))
+            for at in range(0, len(region_ids), REGIONS_AT_ONCE):
+                await together(map(look, region_ids[at : at + REGIONS_AT_ONCE]))
             logged = self._logs.flushed([asked[region_id] for region_id in region_ids if region_id in asked])
             async for some in in_batches(logged, lambda one: sum(map(len, one.bodies.values()))):
                 await together(map(keep, some))

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from metasrv_backup import taking
 from metasrv_backup.core.documents import CONTENTS, PINNED, RECORDS, Record
 from metasrv_backup.core.keeping import HOUR_MS, to_prove
 from metasrv_backup.following import THIN_MS
@@ -20,8 +21,9 @@ async def _written(world: World) -> None:
 
 
 @pytest.mark.parametrize("seed", range(2))
-def test_the_nightly_backup_finishes_beside_a_follower_that_is_late(seed: int) -> None:
+def test_the_nightly_backup_finishes_beside_a_follower_that_is_late(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its rounds take longer than `--every`. It never rested then, and came first each time."""
+    monkeypatch.setattr(taking, "REGIONS_AT_ONCE", taking.FOLLOWED_AT_ONCE)  # as where checksums hold it back
 
     async def main() -> None:
         world, told = World(seed, regions=20), list[Record | str]()

@@ -1,8 +1,14 @@
 """Where the cluster's store is far away, a backup does not wait for it region by region."""
 
 import asyncio
+from collections import Counter
 from collections.abc import AsyncIterator
 
+import pytest
+
+from metasrv_backup import taking
+from metasrv_backup.core.documents import FILES, Sum
+from metasrv_backup.owners import FLUSHES_AT_ONCE, SUMS_AT_ONCE
 from metasrv_backup.traffic import in_batches
 from tests.core.backup.world import World
 from tests.sim.clock import run_sim
@@ -56,3 +62,76 @@ async def test_large_ones_do_not_wait_in_memory_for_each_other() -> None:
             yield size
 
     assert [len(some) async for some in in_batches(sizes(), int)] == [3, 1, 1]
+
+
+class Busy(World):
+    """It counts the flushes, the checksums and the puts of copies that are under way together."""
+
+    def __init__(self) -> None:
+        super().__init__(1, REGIONS // 2)
+        self.under_way, self.most = Counter[str](), Counter[str]()
+
+    async def _work(self, kind: str, trips: int) -> None:
+        self.under_way[kind] += 1
+        self.most[kind] = max(self.most[kind], self.under_way[kind])
+        await asyncio.sleep(0.08 * trips)
+        self.under_way[kind] -= 1
+
+    async def flush(self, region: int) -> int | None:
+        """Its files are there already."""
+        await self._work("flush", 1)
+        return self.regions[region].epoch
+
+    async def sum(self, region: int) -> tuple[int, Sum] | None:
+        """It cannot say."""
+        await self._work("sum", 2)
+        return None
+
+    async def _put(self, operation: str, key: str, when: str) -> None:
+        if (operation, when) == ("create", "before") and key.startswith(FILES):
+            await self._work("put", 3)
+
+    async def trips_of_a_backup(self, again: bool = False) -> float:
+        """Each region has a file, and a row in memory. Both stores are 80 ms away."""
+        for region in self.regions.values():
+            await region.move()
+            region.write()
+            await region.flush()
+            region.write()
+        self.faults.latency_ms = (40, 40)
+        record = await self.taking(self.shelf(Faults(latency_ms=(40, 40)), self._put), again).run()
+        assert (record.rows, record.incomplete) == (REGIONS, 0)
+        return (record.ended_ms - record.began_ms) / 80
+
+
+def test_small_regions_wait_side_by_side_and_their_owners_do_little_at_once() -> None:
+    """Each takes ten round trips here, and eight at a time took over 200."""
+
+    async def main() -> None:
+        world = Busy()
+        assert await world.trips_of_a_backup() < 100
+        assert (world.most["flush"], world.most["sum"]) == (FLUSHES_AT_ONCE, SUMS_AT_ONCE)
+        assert world.most["put"] > taking.LARGE_AT_ONCE
+
+    run_sim(main())
+
+
+def test_a_follower_leaves_time_for_a_backup_with_checksums() -> None:
+    """That one has to fit into a round of the follower and its rest, which is as long."""
+
+    async def main() -> None:
+        assert await Busy().trips_of_a_backup() < await Busy().trips_of_a_backup(again=True)
+
+    run_sim(main())
+
+
+def test_few_large_regions_are_copied_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Files that wait behind those of many others may be merged and deleted meanwhile."""
+    monkeypatch.setattr(taking, "SMALL_BYTES_MAX", 1)
+
+    async def main() -> None:
+        world = Busy()
+        await world.trips_of_a_backup()
+        assert world.most["put"] == taking.LARGE_AT_ONCE
+
+    run_sim(main())

@@ -19,6 +19,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from benchmarks.standalone import METACTL, settings
+from groundwork.runtime.config import ObjectStoreConfig
 from metactl.drill.timeline import percentile
 from tests.programs import running
 
@@ -58,9 +59,9 @@ def write(address: str, lines: list[str]) -> None:
 
 
 @contextmanager
-def database(folder: Path) -> Iterator[str]:
+def database(folder: Path, objects: ObjectStoreConfig | None = None) -> Iterator[str]:
     """A standalone that is ready; the address of its frontend. metactl finds it by itself."""
-    settings(folder)
+    settings(folder, objects)
     with running(
         METACTL, "standalone", "--data", str(folder), stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
     ) as one:

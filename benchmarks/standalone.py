@@ -15,6 +15,7 @@ from pathlib import Path
 
 import psutil
 
+from groundwork.runtime.config import ObjectStoreConfig
 from metactl.local.ports import PortHolder
 from metactl.local.standalone import PORT, write_settings
 from tests.programs import running
@@ -22,9 +23,9 @@ from tests.programs import running
 METACTL = str(Path(sys.executable).parent / "metactl")
 
 
-def settings(folder: Path) -> None:
+def settings(folder: Path, objects: ObjectStoreConfig | None = None) -> None:
     """Those of a first start, on free ports."""
-    write_settings(folder, PORT)
+    write_settings(folder, PORT, objects)
     ports = PortHolder()
     for before in (4000, 4001, 4002, 4003, 4004, 4101, 4102):
         (port,) = ports.take(1)

@@ -34,6 +34,7 @@ ALONE_MS = 3_000  # of an attempt beside which no other may run: the next replic
 OTHERS_MS = 1_500  # a leader waits half a second for the status of a replica that is cut off
 RETRY_MS_MIN = 25
 RETRY_MS_MAX = 1_000
+SILENT_MS_MIN = 1_000  # a replica that had less time to answer may only be busy
 EVENTS_MS_MAX = 10_000
 FOLLOW_MS = 5_000
 PARTS_MAX = 1_000  # of a list of tables, each of some megabytes
@@ -100,14 +101,17 @@ class ReplicaCalls:
         until = math.inf if deadline_ms is None else self.clock.now_ms() + deadline_ms
         pause_ms, why = float(RETRY_MS_MIN), ""
         while True:
+            is_late = until - self.clock.now_ms() < SILENT_MS_MIN
             try:
                 async with turn():
                     reply = await self._ask_all(method, request, until, hedged)
             except _NoneAnswered as error:
                 raise_if_cancelled()
                 name = request.DESCRIPTOR.name.removesuffix("Request")
-                if KNOWS_NO_LEADER not in why or self.clock.now_ms() < until - RETRY_MS_MIN:
-                    why = str(error)  # a round that the deadline cuts short knows less than the one before it
+                # A round that the deadline cuts short knows less than the one before it.
+                is_cut = self.clock.now_ms() >= until - RETRY_MS_MIN
+                if not (why and is_cut and (is_late or KNOWS_NO_LEADER in why)):
+                    why = str(error)
                 self.trouble = f"no metasrv replica took its call {name}; the last was {why}"
                 if until - self.clock.now_ms() <= pause_ms:
                     raise Unknown(

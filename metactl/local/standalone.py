@@ -6,6 +6,7 @@ the object store, too, and whoever starts there ends the process that ran before
 """
 
 import asyncio
+import math
 import os
 import secrets
 import sys
@@ -43,6 +44,7 @@ from metasrv_frontend.service import Frontend
 
 PORT = 4000
 SAY_EVERY_S = 1.0
+STUCK_S = 10.0  # a region whose manifest cannot be read is tried for ever, and is never reported as failed
 
 
 class Standalone:
@@ -55,21 +57,24 @@ class Standalone:
     def __init__(self, parts: Sequence[Program], opening: Callable[[], int], say: Callable[[str], None]) -> None:
         self._parts, self._opening, self._say = parts, opening, say
         self._said: str | None = None
-        self._looked_s = time.monotonic()
+        self._looked_s = self._opened_s = time.monotonic()
+        self._fewest, self._was_stuck = math.inf, False  # regions that were still to open
 
     @property
     def has_started(self) -> bool:
-        """Whether it has said that it is ready."""
-        return self._said == ""
+        """Whether it has said that it is ready, or has waited in vain for the next region to open."""
+        return self._said == "" or self._was_stuck
 
     def waits_for(self) -> str:
         """What keeps one of them, or the regions at the start, from being ready."""
         why = next(filter(None, (part.waits_for() for part in self._parts)), "")
-        if self.has_started:
+        if self._said == "":
             return why
-        regions = 0 if why else self._opening()
+        regions, now_s = 0 if why else self._opening(), time.monotonic()
+        if why or regions < self._fewest:
+            self._fewest, self._opened_s = math.inf if why else regions, now_s
+        self._was_stuck |= now_s - self._opened_s >= STUCK_S
         why = why or (f"{counted(regions, 'region')} to open" if regions else "")
-        now_s = time.monotonic()
         if not why or (why != self._said and now_s - self._looked_s >= SAY_EVERY_S):
             self._said, self._looked_s = why, now_s
             self._say(why or "ready")

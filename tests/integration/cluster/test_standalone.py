@@ -81,6 +81,24 @@ def test_it_is_ready_when_its_regions_serve(tmp_path: Path) -> None:
         assert "OPENING" not in metactl(tmp_path, "-o", "json", "routes", "cpu").stdout
 
 
+@pytest.mark.slow
+def test_a_region_that_never_opens_does_not_keep_it_from_being_ready(tmp_path: Path) -> None:
+    """Its manifest cannot be read, so it is tried for ever. /ready stayed 503, though all other tables served."""
+    address, start = prepared(tmp_path / "data")
+    with start() as process:
+        until("it is ready", lambda: is_ready(address))
+        for table in ("unreadable", "cpu"):
+            http(address, "/v1/influxdb/write", f"{table},host=a used=1")
+        process.kill()
+    manifest = max((tmp_path / "data").glob("objects/regions/1/000000/manifest/0*"))
+    manifest.unlink()
+    manifest.symlink_to(manifest)  # root would read a file without permissions
+    with start():
+        until("it is ready again", lambda: is_ready(address))
+        assert hosts(address) == ["a"]
+        assert "OPENING" in metactl(tmp_path, "-o", "json", "routes", "unreadable").stdout
+
+
 def test_it_keeps_what_it_took(tmp_path: Path) -> None:
     """A row outlives `kill -9` and an end in order; whoever starts it twice is told; metactl finds it by itself."""
     data = tmp_path / "data"

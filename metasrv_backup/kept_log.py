@@ -26,7 +26,7 @@ from metasrv_backup.shelf import Shelf
 from metasrv_backup.traffic import together
 
 READ_BYTES_MAX = 128 << 20  # of the copied log, that a restore holds
-PIECES_AT_ONCE = 8  # are read besides; each may have 8 MB
+PIECES_AT_ONCE = 8  # are read at once, and held beside READ_BYTES_MAX; each has up to about 8 MB
 
 
 class End(NamedTuple):

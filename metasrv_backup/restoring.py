@@ -43,8 +43,9 @@ from metasrv_backup.trial import TRIALS
 MARKS = "restores/"
 LEFT = "-left/"  # in the mark of an id whose files were copied in vain
 TABLES_AT_ONCE = 32  # most of them wait for the cluster or its store
-COPYING_AT_ONCE = 8  # of these: they share the line and the memory, and the most wanted must be the first to serve
-WIDE_AT_ONCE, NARROW_REGIONS_MAX = 8, 8  # of these: all regions of a table are opened together, within a limit of time
+COPYING_AT_ONCE = 8  # tables that copy share the bandwidth and the memory, and the first of the plan must serve first
+# A table with more regions than this is wide. Few come back at once, since all their regions must open in time.
+NARROW_REGIONS_MAX, WIDE_AT_ONCE = 8, 8
 WAITING_BYTES_MAX = 4 << 20  # of one table: files that were made of the log, and are not on their way yet
 NAMES_MAX = 20
 MAKE_WAY = "stop whoever writes there, rename or drop what he has made, and type the same again: it goes on"

@@ -43,7 +43,8 @@ from metasrv_backup.shelf import Shelf
 from metasrv_backup.traffic import Traffic, in_batches, together
 
 REGIONS_AT_ONCE = 32  # most of them wait for a store
-LARGE_AT_ONCE, SMALL_BYTES_MAX = 8, 4 << 20  # of these: files that wait for long may be merged and deleted meanwhile
+# A region with more to copy than this is large. Few are copied at once, since files that wait may be merged away.
+SMALL_BYTES_MAX, LARGE_AT_ONCE = 4 << 20, 8
 FOLLOWED_AT_ONCE = 8  # in a follower's later backups: `backup create` has to fit between two of them, with checksums
 SUMS_MAX = 3  # how often an owner is asked, where files go before they were copied
 BAD_READS_MAX = 2  # of one file: else each flush during a long read would have it read again

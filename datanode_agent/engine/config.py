@@ -11,7 +11,7 @@ class EngineConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Memory, flushes and files of a datanode. The defaults fit one with a few GiB of memory."""
 
     # What rows may take in memory; past it writes are put off (OVERLOADED). Left out, it is at most a quarter of the
-    # memory of the host, or of the limit that a container or systemd sets.
+    # memory of the host, or of the limit that a container or systemd sets, but no less than `flush_bytes`.
     memory_budget_bytes: int = 1 << 30
     scan_budget_bytes: int = 512 << 20  # what all scans together may hold; one that finds no room waits its turn
     flush_bytes: int = 32 << 20  # a region with more than this in memory is flushed to a file

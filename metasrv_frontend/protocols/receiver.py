@@ -71,10 +71,7 @@ class Receiver:
             return await self._receive(request, refusals, write, answer)
 
     async def _outcome(self, request: Request, refusals: Refusals, write: Write, start_ms: float) -> Outcome:
-        """Raises ClientDisconnect.
-
-        An error keeps this frame. If the frame kept the outcome, the body would stay until garbage is collected.
-        """
+        """Read the body and write it. Raises ClientDisconnect."""
         body = b""
         try:
             until_ms = start_ms + deadline_of(request, self._config.deadline_ms, self._config.deadline_ms_max)
@@ -103,6 +100,7 @@ class Receiver:
             response.headers["Retry-After"] = RETRY_AFTER_S
         if isinstance(outcome.error, TooSlow):
             response.headers["Connection"] = "close"  # the rest of the body may come, or never
+        del outcome  # else its error and this frame may keep each other, and the body, until garbage is collected
         gave_up = self._clock.now_ms() - start_ms > PATIENCE_MS and has_left(request.scope)
         self._metrics.requests.labels("write", "499" if gave_up else str(response.status_code)).inc()
         return response

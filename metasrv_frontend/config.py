@@ -95,7 +95,7 @@ class FrontendConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def load(path: Path) -> FrontendConfig:
-    """Read a configuration file, for this host. Raises BadInput. `check_config` has yet to look at it."""
+    """Read a configuration file, for this host. Call `check_config` on the result. Raises BadInput."""
     values = read_config(path)
     config = typed_config(path, values, FrontendConfig)
     fitting = {

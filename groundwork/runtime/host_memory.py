@@ -5,9 +5,10 @@ import re
 from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
 
-BUDGET_PART = 4  # of the memory: a program takes about twice what its budget counts, and shares the host with others
-# By the controller that /proc/self/cgroup names: where its groups are, and their files with limits.
-# Version 2 names no controller. Above memory.high nobody is killed, but everything becomes very slow.
+# A budget gets a quarter of the memory: a program takes about twice its budget, and shares the host with others.
+BUDGET_PART = 4
+# For each controller in /proc/self/cgroup, this says where its groups are, and which of their files hold limits.
+# cgroup v2 names no controller. Above memory.high nobody is killed, but everything becomes very slow.
 _LIMITS = {
     "": ("sys/fs/cgroup", ("memory.max", "memory.high")),
     "memory": ("sys/fs/cgroup/memory", ("memory.limit_in_bytes",)),
@@ -15,7 +16,7 @@ _LIMITS = {
 
 
 def fitting_budget(default_bytes: int, least_bytes: int) -> int:
-    """A budget that the operator has left out: its default, or less on a small host, though not less than that."""
+    """The budget where the operator has set none. A small host lowers the default, but not below `least_bytes`."""
     return min(default_bytes, max(host_memory_bytes() // BUDGET_PART, least_bytes))
 
 
@@ -37,9 +38,8 @@ def _limit_files(root: Path) -> Iterator[Path]:
 
 
 def _read(file: Path) -> str:
+    """Its text, or none: most groups have no such file, and a program must start even if it cannot read a limit."""
     try:
         return os.fsdecode(file.read_bytes()).strip()
     except OSError:
-        return (
-            ""  # most groups have no such file, and a limit that cannot be read must not keep a program from starting
-        )
+        return ""

@@ -44,36 +44,38 @@ from metasrv_frontend.service import Frontend
 
 PORT = 4000
 SAY_EVERY_S = 1.0
-STUCK_S = 10.0  # a region whose manifest cannot be read is tried for ever, and is never reported as failed
+STUCK_S = 10.0  # a region is tried for as long as the store fails to read its manifest, and that may be for ever
 
 
 class Standalone:
     """The three as one program. They start together, and each waits by itself for those that it needs.
 
     `opening` is how many regions do not serve yet. `say` hears when it is ready, and each second until then what the
-    start waits for, if that has changed.
+    start waits for, if that has changed. Where no further region opens for a while, it is ready without the rest.
     """
 
     def __init__(self, parts: Sequence[Program], opening: Callable[[], int], say: Callable[[str], None]) -> None:
         self._parts, self._opening, self._say = parts, opening, say
         self._said: str | None = None
         self._looked_s = self._opened_s = time.monotonic()
-        self._fewest, self._was_stuck = math.inf, False  # regions that were still to open
+        self._fewest = math.inf  # regions that were still to open
 
     @property
     def has_started(self) -> bool:
-        """Whether it has said that it is ready, or has waited in vain for the next region to open."""
-        return self._said == "" or self._was_stuck
+        """Whether it has said that it is ready."""
+        return self._said == ""
 
     def waits_for(self) -> str:
         """What keeps one of them, or the regions at the start, from being ready."""
         why = next(filter(None, (part.waits_for() for part in self._parts)), "")
-        if self._said == "":
+        if self.has_started:
             return why
         regions, now_s = 0 if why else self._opening(), time.monotonic()
         if why or regions < self._fewest:
             self._fewest, self._opened_s = math.inf if why else regions, now_s
-        self._was_stuck |= now_s - self._opened_s >= STUCK_S
+        if regions and now_s - self._opened_s >= STUCK_S:
+            self._say(f"it waits no longer for {counted(regions, 'region')} to open: `metactl explain TABLE` says why")
+            regions = 0
         why = why or (f"{counted(regions, 'region')} to open" if regions else "")
         if not why or (why != self._said and now_s - self._looked_s >= SAY_EVERY_S):
             self._said, self._looked_s = why, now_s

@@ -83,7 +83,7 @@ def test_it_is_ready_when_its_regions_serve(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_a_region_that_never_opens_does_not_keep_it_from_being_ready(tmp_path: Path) -> None:
-    """Its manifest cannot be read, so it is tried for ever. /ready stayed 503, though all other tables served."""
+    """Its manifest cannot be read, so it is tried for ever. /ready stayed 503, and systemd waited, too."""
     address, start = prepared(tmp_path / "data")
     with start() as process:
         until("it is ready", lambda: is_ready(address))
@@ -93,8 +93,11 @@ def test_a_region_that_never_opens_does_not_keep_it_from_being_ready(tmp_path: P
     manifest = max((tmp_path / "data").glob("objects/regions/1/000000/manifest/0*"))
     manifest.unlink()
     manifest.symlink_to(manifest)  # root would read a file without permissions
+    context = Path(environment(tmp_path)["METACTL_CONTEXT"])
+    context.unlink()
     with start():
         until("it is ready again", lambda: is_ready(address))
+        assert context.exists()  # it is written when systemd is told
         assert hosts(address) == ["a"]
         assert "OPENING" in metactl(tmp_path, "-o", "json", "routes", "unreadable").stdout
 

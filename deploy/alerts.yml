@@ -467,6 +467,16 @@ groups:
             metactl stores                        # whether the other two are well
             dmesg --level=err,warn | tail         # on its host
           runbook_url: http://localhost:8000/docs/alerts.html#storediskhangs
+      - alert: StoreFindsDamage
+        expr: increase(sitestore_damaged_objects_total[1d]) > 0
+        labels: {severity: warning}
+        annotations:
+          means: Within the last day, a store found objects damaged or gone on its disk. It copies them from another site, but that disk may be failing.
+          look: Its disk, and whether somebody has deleted files in `data_dir`. If the disk fails, replace it while both other sites are well.
+          do: |-
+            metactl stores                        # how many they are, and whether a site may be lost
+            dmesg --level=err,warn | tail         # on its host
+          runbook_url: http://localhost:8000/docs/alerts.html#storefindsdamage
       - alert: StoreStaysBehind
         # Each merge makes them fewer for a while, although the store has copied nothing.
         expr: min_over_time(sitestore_lacking_bodies[15m]) > 0 and max_over_time(delta(sitestore_lacking_bodies[15m])[10m:15s]) >= 0

@@ -14,7 +14,7 @@ from metasrv.core.cures import NO_STATE
 from metasrv.core.findings import CLUSTER_GIVEN_UP, of_losses
 from metasrv.core.silence import of_silence
 from metasrv.core.sites import cut_from
-from metasrv.core.stores import Found, knows_its_objects, told
+from metasrv.core.stores import Found, knows_its_objects, summary
 
 
 def status(reply: admin_pb2.StatusReply, now_s: float) -> list[Group | str]:
@@ -146,7 +146,7 @@ def of_stores(found: Found, replicas: Sequence[admin_pb2.Replica] = ()) -> Group
     reserves = {reply.reserve_bytes for reply in found.values() if reply is not None}
     kept = f"{'up to ' if len(reserves) > 1 else ''}{bytes_text(max(reserves, default=0))}"
     room = f"room is for new objects; beside it each store keeps {kept} free, to be able to delete"
-    return grid(f"{told(found, replicas)}\n{room}", columns, rows, ["objects", "size", "room"])
+    return grid(f"{summary(found, replicas)}\n{room}", columns, rows, ["objects", "size", "room"])
 
 
 def age(seconds: float) -> str:

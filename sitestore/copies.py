@@ -20,6 +20,7 @@ from groundwork.objects.link import Link
 from groundwork.objects.sites import NO_BODY
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1 import sitestore_pb2_grpc as pb_grpc
+from groundwork.runtime.clock import boottime_ms
 from groundwork.runtime.disk import FULL
 from groundwork.runtime.uploads import WithPiece, upload
 from sitestore.agreement import Agreement
@@ -78,6 +79,7 @@ class Copies:
         self._stalled = False  # the other site of a pair was, and has taken no body since
         self._warn_at_s = 0.0
         self._damaged: set[Body] = set()
+        self.times_damaged, self.last_damaged_ms = 0, 0.0  # for the operator: healing hides a disk that fails
         self._copied = Counter[str]()  # in this round of fill()
         self._sources, self._links = Sources(sites), {site: Link(between_sites=True) for site in sites}
         self.second_look = SecondLook(machine, bodies, workers, self._sources, cluster_id)
@@ -213,10 +215,11 @@ class Copies:
 
         With `without`, from all but that one. Raises NotFound where every one of these certainly lacks it.
         """
+        had = self._machine.counts_as_here(key, body)
         found = body.inline if body.is_inline else await self._workers.run(lambda: self._bodies.read(body, number))
         if found is not None:
             return found
-        self._heal(key, body)
+        self._heal(key, body, had)
         request = pb.CopyRequest(body=msgspec.msgpack.encode(body), piece=number, cluster_id=self._cluster_id, key=key)
         reply = await self._sources.ask(request, body, without, patience_s)
         if reply is not None and not reply.lacks:
@@ -231,21 +234,24 @@ class Copies:
         body = msgspec.msgpack.decode(raw, type=Body)
         if body.file:
             check_file(body.file)
+        had = self._machine.counts_as_here(key, body)
         found = await self._workers.run(lambda: self._bodies.read(body, number))
         if found is None and not await self._lacks(key, body, number):
             raise NotFound("this site lacks it, too, or cannot read it now")
         if found is None and key not in self._machine.lost:  # else the sites would send each other looking for ever
-            self._heal(key, body)
+            self._heal(key, body, had)
         return pb.Piece(body=found or b"", lacks=found is None)
 
-    def _heal(self, key: str, body: Body) -> None:
-        """A piece could not be read here."""
+    def _heal(self, key: str, body: Body, had: bool) -> None:
+        """A piece could not be read here. The disk is only blamed for a body that it `had` before the read began."""
         here = not self._machine.is_witness and key not in self._machine.unseen
         if here and self._machine.names.find(key) == body:
             log.warning("body_damaged", key=key, means="this site had it, and copies it anew")
             self._damaged.add(body)
             self._bodies.note_damage(body)
             self._machine.look_for({key: body})
+            if had:
+                self.times_damaged, self.last_damaged_ms = self.times_damaged + 1, boottime_ms()
 
     async def _lacks(self, key: str, body: Body, number: int) -> bool:
         """Whether this site certainly lacks a piece of what has this name.

@@ -158,6 +158,10 @@ class Machine(StateMachine):
         if len(self.new_files) > NEW_FILES_MAX:
             del self.new_files[next(iter(self.new_files))]
 
+    def counts_as_here(self, key: str, body: Body) -> bool:
+        """Whether the key names this body, and nothing says that this site lacks it. A witness may have given it up."""
+        return self.names.find(key) == body and key not in self.unseen and key not in self.lost
+
     @property
     def lacks_only_new(self) -> bool:
         """Whether this site has lost none of the `unseen`: it has just written them, or gets their third copy."""

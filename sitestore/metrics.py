@@ -2,7 +2,7 @@
 
 from functools import partial
 
-from prometheus_client import CollectorRegistry, Gauge
+from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 
@@ -26,6 +26,11 @@ class Metrics:
         self.witness = gauge("sitestore_witness", "1 on the witness of a pair, else 0")
         self.bodies_hang = gauge("sitestore_bodies_hang", "1 while bodies wait for a disk that hangs, else 0")
         self.away = gauge("sitestore_sites_away", "Other sites that do not answer this one")
+        self.damaged = Counter(
+            "sitestore_damaged_objects", "Objects that this site's disk had, and gave back damaged or not at all",
+            registry=self.registry,
+        )  # fmt: skip
+        self._damaged = 0
 
     def refresh(self, status: pb.StatusReply, away: int, one_copy: int) -> None:
         """Set those that follow from the status of the sites."""
@@ -36,5 +41,7 @@ class Metrics:
         self.free.set(status.free_bytes)
         self.reserve.set(status.reserve_bytes)
         self.witness.set(status.witness)
+        self.damaged.inc(status.damaged - self._damaged)
+        self._damaged = status.damaged
         self.away.set(away)
         self.one_copy.set(one_copy)

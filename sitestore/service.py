@@ -15,6 +15,7 @@ from groundwork.raft import RaftConfig
 from groundwork.raft.again import check_not_interrupted, group_id
 from groundwork.runtime.calls import plain_calls
 from groundwork.runtime.certificates import check_says_role
+from groundwork.runtime.clock import boottime_ms
 from groundwork.runtime.pages import ProcessMetrics, Readiness, pages
 from groundwork.runtime.rpc import listen
 from groundwork.runtime.shared_port import shared_server
@@ -150,6 +151,9 @@ class Service:
             witness=machine.is_witness, cluster_id=self._group_id, reserve_bytes=self.config.reserve_bytes,
             process=self._process, witness_id=self.config.witness or "",
         )  # fmt: skip
+        if self._copies.times_damaged:
+            told.damaged = self._copies.times_damaged
+            told.damaged_ms = int(boottime_ms() - self._copies.last_damaged_ms)
         return self._neighbours.tell(told, self.config.peers)
 
     def _both_have(self, revision: int) -> None:

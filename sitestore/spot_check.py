@@ -37,28 +37,25 @@ class SpotCheck:
     async def look(self) -> None:
         """Once."""
         self._choose()
+        machine = self._machine
         for key, body in list(self._watched.values()):
-            if not await self._workers.run(partial(self._bodies.has_part_of, body)) and self._counts_as_here(key, body):
+            has_part = await self._workers.run(partial(self._bodies.has_part_of, body))
+            if not has_part and machine.counts_as_here(key, body):
                 log.warning("body_gone", key=key, means="all bodies are looked for, and copied where they are missing")
                 self._bodies.sync()  # it lets go of segments that may be deleted
-                machine = self._machine
                 machine.look_for({key: body for key, body in machine.names.bodies() if not body.is_inline})
                 return
 
     def _choose(self) -> None:
         """The oldest: a newer one may have come after the others were deleted."""
-        names = self._machine.names
-        self._watched = {kind: one for kind, one in self._watched.items() if self._counts_as_here(*one)}
+        names, counts_as_here = self._machine.names, self._machine.counts_as_here
+        self._watched = {kind: one for kind, one in self._watched.items() if counts_as_here(*one)}
         kinds = 2 if names.files else 1
         if len(self._watched) >= kinds or self._chosen_at == names.revision:
             return
         self._chosen_at = 0 if self._machine.unseen else names.revision
         for key, body in islice(names.bodies(), OLDEST_MAX):
-            if not body.is_inline and bool(body.file) not in self._watched and self._counts_as_here(key, body):
+            if not body.is_inline and bool(body.file) not in self._watched and counts_as_here(key, body):
                 self._watched[bool(body.file)] = key, body
                 if len(self._watched) == kinds:
                     return
-
-    def _counts_as_here(self, key: str, body: Body) -> bool:
-        machine = self._machine
-        return machine.names.find(key) == body and key not in machine.unseen and key not in machine.lost

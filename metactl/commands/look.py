@@ -26,7 +26,7 @@ from metasrv.core.cures import NO_STATE
 from metasrv.core.replicated.audit import regions_said
 from metasrv.core.replicated.state import ACTS_MAX, AUDIT_MAX
 from metasrv.core.sites import AWAY
-from metasrv.core.stores import FOR_OPERATORS, Found, explained, hindrance, summary, told
+from metasrv.core.stores import FOR_OPERATORS, Found, explained, hindrance, summary
 
 WATCH_S = 1.0
 Answer = tuple[Any, list[Group | str]]
@@ -334,7 +334,7 @@ def stores_(ctx: click.Context, leader: str, yes: bool) -> None:
     found = stores.statuses(addresses, tls)
     if settings(ctx).output == "json":
         answers = {address: document(reply) if reply is not None else None for address, reply in found.items()}
-        click.echo(json.dumps({"summary": told(found, cluster.replicas), "stores": answers}, indent=2))
+        click.echo(json.dumps({"summary": summary(found, cluster.replicas), "stores": answers}, indent=2))
         return
     console().print(views.of_stores(found, cluster.replicas))
 

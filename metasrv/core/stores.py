@@ -15,6 +15,7 @@ FOR_GOOD = "; if both are lost for good, see `metactl begin-again --help`"
 FOR_OPERATORS = "what each store has is for operators"
 ROOM_BYTES_MIN = 4 << 30  # below it a store soon takes no more objects; the alert has the same
 UNHEARD_MS = 3_000  # a store that has not answered another one for less may be busy, or have just begun
+DAMAGE_MS = 86_400_000  # for so long it is told that a disk has damaged something; the alert has the same
 Found = Mapping[str, pb.StatusReply | None]  # by address; None for a store that does not answer
 
 
@@ -95,18 +96,18 @@ def _for_strangers(answered: Sequence[pb.StatusReply]) -> str:
 
 
 def at_risk(found: Found) -> Risk | None:
-    """As told(), where another loss would cost something; what is lost; whose disk is nearly full."""
+    """As told(), where another loss would cost something; what is lost; whose disk is nearly full, or fails."""
     if not found:
         return None
     how, said = _judged(found)
     lost = _lost([reply for reply in found.values() if reply is not None])
-    what = "; ".join([*(lost if how == "well" else [said]), *_full(found)])
+    what = "; ".join([*(lost if how == "well" else [said]), *_full(found), *_failing(found)])
     return Risk(what, how == "down") if what else None
 
 
 def summary(found: Found, replicas: Sequence[Replica] = ()) -> str:
-    """As told(), and whose disk is nearly full."""
-    return "; ".join([told(found, replicas), *_full(found)])
+    """As told(), and whose disk is nearly full, or fails."""
+    return "; ".join([told(found, replicas), *_full(found), *_failing(found)])
 
 
 def hindrance(found: Found) -> str:
@@ -257,4 +258,14 @@ def _full(found: Found) -> list[str]:
         f"{r.node_id} has room for {r.free_bytes / 2**20:,.0f} MiB"
         for r in found.values()
         if r is not None and not r.witness and r.reserve_bytes <= r.free_bytes < ROOM_BYTES_MIN
+    ]
+
+
+def _failing(found: Found) -> list[str]:
+    """A store copies anew what its disk has damaged, so nothing else shows that disk."""
+    return [
+        f"{r.node_id} has found {counted(r.damaged, 'object')} damaged or gone on its disk, the last one"
+        f" {lasting(r.damaged_ms)} ago: check that disk"
+        for r in found.values()
+        if r is not None and r.damaged and r.damaged_ms < DAMAGE_MS
     ]

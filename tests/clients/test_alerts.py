@@ -63,6 +63,7 @@ WRONG = {
     "StoreAway": ({"sitestore_sites_away": 1}, 6),
     "OneCopyOnly": ({"sitestore_one_copy_objects": 1}, 11),
     "StoreDiskHangs": ({"sitestore_bodies_hang": 1}, 3),
+    "StoreFindsDamage": ({"sitestore_damaged_objects_total": "0+1"}, 2),
     "StoreStaysBehind": ({"sitestore_lacking_bodies": 1}, 17),
     "ObjectsLost": ({"sitestore_lost_objects": 1}, 1),
     "StoreDiskNearlyFull": ({"sitestore_free_bytes": 1_000_000}, 2),

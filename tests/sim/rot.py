@@ -35,6 +35,7 @@ class Rot:
         self._world, self._chance = world, random.Random(f"{world.seed}/rot")
         self._rate = self._chance.choice((0.0, 0.3, 1.0))
         self._left: list[Damage] = []
+        self._spoiled: set[str] = set()  # the stores that ever had damage
         self._rounds: dict[SimProcess, asyncio.Task[None]] = {}
 
     def start(self) -> None:
@@ -59,6 +60,7 @@ class Rot:
                 _spoil(kind, *_place(store, body), self._chance.randrange(body.size))
                 damage = Damage(store, key, body, store.service._machine.names.revision)
                 self._left.append(damage)
+                self._spoiled.add(store.name)
                 self._verify_soon(damage)
                 return damage
         return None
@@ -106,6 +108,11 @@ class Rot:
             elif names is not None and names.revision >= revision and names.find(key) != body:
                 self._left.remove(damage)
         return self._left
+
+    def false_alarms(self) -> list[str]:
+        """No other fault may make a store tell its operator that a sound disk fails."""
+        told = [store.status() for store in self._world.stores if store.name not in self._spoiled]
+        return [f"{status.node_id} blames its disk, which is sound" for status in told if status and status.damaged]
 
     def hides_a_last_copy(self) -> bool:
         """Whether a body is whole in one site only, by damage that its store has not met. All stores must be up."""

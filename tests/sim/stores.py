@@ -297,6 +297,8 @@ class Stored:
         names = [dict(store.service._machine.names.bodies()) for store in self._world.stores]
         if any(other != names[0] for other in names):
             self._world.fail("the stores have different names")
+        for alarm in self._world.rot.false_alarms():
+            self._world.fail(alarm)
         for store in self._world.stores:
             if store.service._machine.is_witness:
                 continue

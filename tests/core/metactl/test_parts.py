@@ -297,6 +297,16 @@ def test_a_store_without_room_is_told_of() -> None:
     assert at_risk(found) == Risk("s1 has room for 300 MiB")
 
 
+def test_a_disk_that_damages_objects_is_told_of_for_a_day() -> None:
+    """Its store healed hundreds of them, and said only that every object is in all three sites."""
+    found = {at: StatusReply(node_id=at, free_bytes=8 << 30) for at in ("s1", "s2", "s3")}
+    found["s2"].damaged, found["s2"].damaged_ms = 298, 5 * MINUTE_MS
+    said = "s2 has found 298 objects damaged or gone on its disk, the last one 5 min ago: check that disk"
+    assert (at_risk(found), summary(found)) == (Risk(said), f"{told(found)}; {said}")
+    found["s2"].damaged_ms = 24 * 60 * MINUTE_MS
+    assert at_risk(found) is None
+
+
 def test_lost_objects_are_told_of_though_all_stores_are_well() -> None:
     """The doctor and the dashboard found nothing wrong."""
     found = {at: StatusReply(node_id=at, free_bytes=8 << 30, lost=2, lost_bytes=1 << 20) for at in ("s1", "s2", "s3")}

@@ -90,8 +90,29 @@ def test_a_file_is_new_only_while_this_site_cannot_have_lost_it(
             await finding
         else:
             await copies._find_all([("k", body)])
-            copies._heal("k", body)
+            copies._heal("k", body, had=True)
             assert not machine.lacks_only_new
+        bodies.close()
+
+    run_sim(story())
+
+
+@pytest.mark.parametrize("came_meanwhile", [False, True])
+def test_a_disk_is_blamed_only_for_a_file_that_it_had(tmp_path: Path, came_meanwhile: bool) -> None:
+    """A file may arrive between a read that misses it and the answer to that read. The disk is sound then."""
+
+    async def story() -> None:
+        machine = Machine(bodies := Bodies(tmp_path, Disk(), ThreadPoolExecutor(1)))
+        consensus, body = SoloConsensus(machine, "store-1"), Body(1, checksum(b"x"), file=file_name(2, 16 * "0"))
+        copies = Copies(machine, bodies, SlowWorkers(), {}, Agreement(consensus, machine, {}, ""), consensus, "")
+        machine.apply(3, encode(Name("k", body.file, body.size, body.sums)))
+        reading = asyncio.create_task(copies.piece("k", body, 0))
+        if came_meanwhile:
+            await asyncio.sleep(LOOK_S / 2)
+        machine.found([("k", body)])
+        with pytest.raises(StoreUnavailable):
+            await reading
+        assert copies.times_damaged == (0 if came_meanwhile else 1)
         bodies.close()
 
     run_sim(story())

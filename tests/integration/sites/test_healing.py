@@ -83,6 +83,8 @@ async def test_damage_is_read_from_another_site_and_healed(tmp_path: Path) -> No
         await store.close()
         await until(lambda: not stores.running["store-1"].status().lacking, "it lacks nothing")
         assert is_whole(stores.running["store-1"])
+        assert [stores.running[name].status().damaged for name in NAMES] == [2, 0, 0]
+        assert [gauges(stores.running["store-1"], "damaged_objects_total") for _ in range(2)] == [[2], [2]]
 
 
 @pytest.mark.slow

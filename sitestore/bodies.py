@@ -197,12 +197,14 @@ class Bodies:
             try:
                 work()
             except OSError as error:
-                if boottime_ms() < self._warn_at_ms.get((event, error.errno), 0.0):
-                    return
-                self._warn_at_ms[event, error.errno] = boottime_ms() + WARN_MS
-                log.warning(event, reason=str(error), means=_NO_HOLES if error.errno == errno.EOPNOTSUPP else means)
+                self._warn(event, error, _NO_HOLES if error.errno == errno.EOPNOTSUPP else means)
 
         self._writer.submit(run)
+
+    def _warn(self, event: str, error: OSError, means: str) -> None:
+        if boottime_ms() >= self._warn_at_ms.get((event, error.errno), 0.0):
+            self._warn_at_ms[event, error.errno] = boottime_ms() + WARN_MS
+            log.warning(event, reason=str(error), means=means)
 
     def _segments(self) -> list[int]:
         return [int(path.name, 16) for path in self._folder.iterdir() if _SEGMENT.fullmatch(path.name)]
@@ -287,7 +289,7 @@ class Bodies:
         try:
             return self._read(body, number)
         except OSError as error:
-            log.warning("body_unreadable", reason=str(error), means="another site is asked for it")
+            self._warn("body_unreadable", error, "another site is asked for it")
             return None
 
     def _read(self, body: Body, number: int) -> bytes | None:

@@ -6,7 +6,6 @@ The program's own loop is never waited for; it reads the lease as one number, an
 """
 
 import asyncio
-import contextvars
 import threading
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -224,8 +223,7 @@ class HeartbeatThread(Heartbeats):
         self._program = program
         self._on_crash = on_crash
         self._loop = uvloop.new_event_loop()
-        live = contextvars.copy_context().run  # so that the thread's log lines name the process too
-        self._thread = threading.Thread(target=live, args=(self._live,), name="beats", daemon=True)
+        self._thread = threading.Thread(target=self._live, name="beats", daemon=True)
 
     def start(self) -> None:
         self._thread.start()

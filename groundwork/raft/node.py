@@ -22,6 +22,7 @@ from groundwork.raft.metrics import RaftMetrics
 from groundwork.raft.network import PURPOSE, Network
 from groundwork.raft.replica import Replica
 from groundwork.raft.slow_disk import SlowDisk
+from groundwork.raft.storage import disk_failed
 from groundwork.runtime.disk import Disk
 from groundwork.runtime.shared_port import SharedServer
 from groundwork.runtime.workers import ThreadWorkers
@@ -91,7 +92,13 @@ class EmbeddedRaft:
     async def start(self) -> None:
         """Recover from disk and join. Raises Damaged or ForeignCluster with what to do, BadInput for a used folder."""
         network = self._network
-        self._replica = Replica(self.config, self._machine, network.send, self._metrics, self._disk, network.backlog)
+        try:
+            replica = Replica(self.config, self._machine, network.send, self._metrics, self._disk, network.backlog)
+        except PermissionError:
+            raise  # the program says whose files these are
+        except OSError as error:
+            raise disk_failed(self.config.data_dir, error) from error
+        self._replica = replica
         self._network.start(self._replica.history)
         self._tick()
         self._wake()  # the first turn says which term is on disk

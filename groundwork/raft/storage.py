@@ -44,13 +44,18 @@ def open_storage(config: RaftConfig, disk: Disk) -> Storage:
         return _open(config, disk, lock)
     except (OSError, DiskFull) as error:
         disk.close(lock)
-        raise StoreUnavailable(
-            f"the disk failed while the log in {config.data_dir} was opened: {error}. Nothing is lost: start this "
-            "replica again when the disk is well, or with --rejoin on another one"
-        ) from error
+        raise disk_failed(config.data_dir, error) from error
     except BaseException:
         disk.close(lock)
         raise
+
+
+def disk_failed(folder: Path, error: Exception) -> StoreUnavailable:
+    """What to say where that keeps a replica from starting."""
+    return StoreUnavailable(
+        f"the disk failed while the log in {folder} was opened: {error}. Nothing is lost: start this replica again "
+        "when the disk is well, or with --rejoin on another one"
+    )
 
 
 def _open(config: RaftConfig, disk: Disk, lock: int) -> Storage:

@@ -87,6 +87,7 @@ def configure_logs(process: str, level: str = "info") -> None:
     """Set up structlog for one process. `process` (its node id) is on every line."""
     processors: list[Any] = [
         structlog.contextvars.merge_contextvars,
+        lambda _logger, _method, line: {"process": process, **line},  # a new thread has no context
         structlog.processors.add_log_level,
         structlog.processors.TimeStamper(fmt="iso", utc=True),
         structlog.processors.format_exc_info,

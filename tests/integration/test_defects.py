@@ -70,6 +70,16 @@ def test_a_log_that_cannot_be_written_ends_nothing() -> None:
     assert done.stdout == b"on\n"
 
 
+def test_a_line_of_a_thread_names_its_process() -> None:
+    """Who looked for the lines of one store missed those about its disk."""
+    program = (
+        'from groundwork.runtime.logs import *; import threading; configure_logs("store-1")\n'
+        'threading.Thread(target=structlog.get_logger().info, args=("x",)).start()'
+    )
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, check=True)
+    assert b'"process": "store-1"' in done.stderr
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("size", [10, 5_000])
 def test_a_log_that_nobody_reads_holds_up_nothing(size: int) -> None:

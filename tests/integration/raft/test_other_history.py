@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 from structlog.testing import capture_logs
 
+from groundwork.core.errors import StoreUnavailable
 from groundwork.raft.again import begin_with
 from groundwork.raft.config import RaftConfig
 from groundwork.raft.history import HISTORY
@@ -80,5 +81,20 @@ def test_a_damaged_name_keeps_nobody_out(tmp_path: Path) -> None:
         path.write_bytes(bytes(len(name)))
         await _write(cluster, tmp_path, RIGHT)
         assert path.read_bytes() == name
+
+    run(tmp_path, story)
+
+
+@pytest.mark.parametrize("file", [HISTORY, "held-by-all"])
+def test_a_file_that_cannot_be_read_is_told_in_a_sentence(tmp_path: Path, file: str) -> None:
+    """A bad sector under one of these ended the start with a traceback."""
+
+    async def story(cluster: Cluster) -> None:
+        await _write(cluster, tmp_path, RIGHT[:1])
+        (path := tmp_path / NAMES[0] / file).unlink(missing_ok=True)
+        path.mkdir()  # root would read a file without permissions
+        cluster.listen()
+        with pytest.raises(StoreUnavailable, match=r"the disk failed .* start this replica again"):
+            await cluster.start(NAMES[0])
 
     run(tmp_path, story)

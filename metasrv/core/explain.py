@@ -4,7 +4,9 @@ import datetime
 
 from groundwork.core.heartbeat import Heartbeat
 from groundwork.core.ids import region_text, table_of, token_text
+from groundwork.core.manifest import sst_folder
 from groundwork.core.routes import Phase
+from groundwork.core.words import counted
 from metasrv.core import verdicts
 from metasrv.core.inventory import Inventory
 from metasrv.core.placement import pause_of
@@ -96,7 +98,7 @@ def explain_region(
         f"Region {region_text(region_id)} of table {name} is {how} on {region.lane.node_id}, "
         f"lane {region.lane}, epoch {token_text(region.epoch)}.",
     ]
-    if phase is Phase.OPENING:
+    if phase is Phase.OPENING or (beat is not None and sst_folder(region_id) in beat.hindrance):
         now += _hindered(beat)
     if phase is Phase.LOST:
         now.append(f"Lane {region.lane} is over and no new owner is committed yet.")
@@ -111,7 +113,8 @@ def explain_region(
         )
     failure = state.failures.get(region_id)
     if failure:
-        now.append(f"Its owner reported, {failure.times} times: {failure.kind}, {failure.message or 'no message'}.")
+        times = counted(failure.times, "time")
+        now.append(f"Its owner reported, {times}: {failure.kind}, {failure.message or 'no message'}.")
     now += (f"An operator has accepted this: {lost}." for lost in state.losses.get(region_id, ()))
     for stay in region.stays:
         over = "over" if state.is_over(stay.lane) else "open"

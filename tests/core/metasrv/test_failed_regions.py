@@ -1,6 +1,8 @@
 """Regions that failed on a datanode that lives: they are opened again, elsewhere if need be, a few at a time."""
 
+from groundwork.core.heartbeat import Heartbeat
 from groundwork.core.ids import Lane
+from groundwork.core.manifest import sst_folder
 from groundwork.core.reports import RegionFailed
 from metasrv.core import commands as c
 from metasrv.core.explain import explain_node, explain_region
@@ -71,3 +73,13 @@ def test_p6_the_first_sentence_of_an_explanation_says_that_a_region_has_failed()
     assert explain_region(state, region_id)[0].endswith("dn-1 could not open it, and tries again.")
     world.run(2_000)
     assert explain_node(state, "dn-1")[0] == "dn-1 is well, and has 1 region."
+
+
+def test_p6_a_serving_region_is_explained_with_its_own_unreadable_file() -> None:
+    """P6: a bad sector failed each query, and the explanation said only that the region takes reads."""
+    state = three_nodes().machine.state
+    [(region_id, region)] = state.regions.items()
+    for of_region in (region_id, region_id + 1):
+        why = f"get {sst_folder(of_region)}a.parquet: Input/output error"
+        said = explain_region(state, region_id, beat=Heartbeat("dn-1", region.lane.incarnation, hindrance=why))
+        assert any(why in sentence for sentence in said) is (of_region == region_id)

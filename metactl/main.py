@@ -7,13 +7,14 @@ import errno
 import io
 import os
 import sys
-from typing import Any
+from typing import Any, NoReturn
 
 import click
 
 from groundwork.core.errors import BadInput, ForeignCluster, MetasrvError, Refused
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.extras import brought_by
+from groundwork.runtime.folder import broken
 from groundwork.runtime.names import keep_look_ups_short
 from metactl import access_token
 from metactl.asking import DEADLINE_S, Unreachable
@@ -77,7 +78,7 @@ class Metactl(click.Group):
             _end(str(error), EXIT_FAILED)
         except OSError as error:
             if error.errno not in OF_FILES:
-                raise
+                _end(broken(error), EXIT_FAILED)
             _end(f"{error.filename or 'a file'}: {error.strerror}: {OF_FILES[error.errno]}", EXIT_BAD_INPUT)
         except UnicodeEncodeError as error:
             if error.encoding != "utf-8":
@@ -106,7 +107,7 @@ def _fit_output(is_json: bool) -> None:
         sys.stdout.reconfigure(encoding="utf-8" if is_json else None, errors="backslashreplace")
 
 
-def _end(message: str, code: int) -> None:
+def _end(message: str, code: int) -> NoReturn:
     click.echo(f"error: {harmless(message)}", err=True)
     sys.exit(code)
 

@@ -31,7 +31,7 @@ with quick_imports():
     from groundwork.raft.unused import clear_unused
     from groundwork.runtime.accounts import as_owner_of
     from groundwork.runtime.clock import SystemClock
-    from groundwork.runtime.folder import denied
+    from groundwork.runtime.folder import broken, denied
     from groundwork.runtime.logs import configure_logs
     from groundwork.runtime.pages import ProcessMetrics
     from groundwork.runtime.process import Serving, begin, run
@@ -201,6 +201,8 @@ def main() -> None:
         exit_with(str(error))
     except PermissionError as error:
         exit_with(str(denied(error)))
+    except OSError as error:
+        exit_with(broken(error))
     except MetasrvError as error:
         exit_with(f"{type(error).__name__}: {error}")
 

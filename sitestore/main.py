@@ -17,7 +17,7 @@ from groundwork.runtime.accounts import as_owner_of
 from groundwork.runtime.config import exit_with
 from groundwork.runtime.confirming import confirm
 from groundwork.runtime.disk import exists
-from groundwork.runtime.folder import denied
+from groundwork.runtime.folder import broken, denied
 from groundwork.runtime.host_audit import audited
 from groundwork.runtime.process import Serving, begin, run
 from groundwork.runtime.rpc import check_free
@@ -88,6 +88,8 @@ def main() -> None:
         exit_with(str(error))
     except PermissionError as error:
         exit_with(str(denied(error)))
+    except OSError as error:
+        exit_with(broken(error))
 
 
 if __name__ == "__main__":

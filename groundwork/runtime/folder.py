@@ -1,5 +1,6 @@
 """A process's data folder: writable, locked by one process, and of one cluster and node once it is used."""
 
+import errno
 from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
@@ -14,6 +15,8 @@ VERSION = 1
 WRITE_ANEW = "if the configuration is that of the last start in this folder, delete this file, and it is written anew"
 OWNER_FILES = ("identity.json", "folder.json")  # that of metasrv and of a store, and that of a datanode
 T = TypeVar("T")
+# What a disk answers that fails, and a mount whose server or program is gone.
+_BROKEN = (errno.EIO, errno.EBADMSG, errno.ESTALE, errno.ENOTCONN, errno.EHOSTDOWN, errno.ETIMEDOUT)
 
 
 class FolderOwner(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -30,6 +33,13 @@ def denied(error: PermissionError) -> BadInput:
     """For a file in a data folder."""
     cure = "give the whole folder back to the account of the service (`chown -R`)"
     return BadInput("data_dir", f"this account may not use {error.filename}, as after a command of root: {cure}")
+
+
+def broken(error: OSError) -> str:
+    """The line for a file on a disk or a mount that fails. Raises the error where it is any other."""
+    if error.errno not in _BROKEN or not error.filename:  # a connection has some of these errors, too
+        raise error
+    return f"{error.filename}: {error.strerror}: its disk or its mount fails. Look at `dmesg`, mend it, and try again"
 
 
 class LockedFolder:

@@ -1,11 +1,13 @@
 """The folders that `metactl standalone` and `metactl dev` are told: those that cannot be used, and what is deleted."""
 
 import asyncio
+import errno
 import os
 import shutil
 from collections.abc import Awaitable, Callable
 from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 import msgspec
 import psutil
@@ -133,6 +135,24 @@ def test_a_folder_that_cannot_be_made_is_one_line(tmp_path: Path, arguments: tup
     assert done.returncode == 2
     assert done.stderr.startswith("error: /proc/data: ")
     assert "name another place" in done.stderr
+
+
+@pytest.mark.parametrize("arguments", [("restore", "--yes"), ("backup", "verify"), ("standalone", "--data")])
+def test_a_mount_that_is_dead_is_one_line(tmp_path: Path, arguments: tuple[str, ...]) -> None:
+    """Who wanted his backup back from a file server that had restarted got a traceback."""
+    (place := tmp_path / "nas").mkdir()
+    real = os.stat
+
+    def stat(path: Any, **more: Any) -> os.stat_result:
+        if str(path).startswith(f"{place}/"):
+            raise OSError(errno.ESTALE, os.strerror(errno.ESTALE), str(path))
+        return real(path, **more)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(os, "stat", stat)
+        done = in_process(tmp_path, *arguments, str(place))
+    assert (done.returncode, done.stderr.count("\n")) == (1, 1)
+    assert "Stale file handle: its disk or its mount fails" in done.stderr
 
 
 @pytest.mark.parametrize("how", [(), ("--detach",)])

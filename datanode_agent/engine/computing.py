@@ -100,7 +100,6 @@ def _checked(fragment: bytes, rows: pa.Schema) -> _Checked:
 
 def _over(rows: pa.Table, plan: Plan, session: SessionContext, batch_rows: int) -> DataFrame:
     """A fragment, ready to run over some rows."""
-    session.deregister_table(ROWS)
     batches = rows.to_batches(max_chunksize=batch_rows) or [pa.RecordBatch.from_pylist([], rows.schema)]
     session.register_record_batches(ROWS, [batches])
     return session.create_dataframe_from_logical_plan(Consumer.from_substrait_plan(session, plan))
@@ -180,6 +179,8 @@ class Computed:
             if not isinstance(error, Exception) and type(error).__name__ != "PanicException":
                 raise
             raise NotComputed(" ".join(str(error).split())) from error
+        finally:
+            self._session.deregister_table(ROWS)  # else the session would keep the rows until the next run
         if size > RESULT_BYTES:
             raise NotComputed(f"of {rows.nbytes:,} bytes of rows it makes more than {RESULT_BYTES:,}")
         results = pa.Table.from_batches(found, found[0].schema if found else self.schema).cast(self.schema)

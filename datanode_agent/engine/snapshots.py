@@ -177,10 +177,12 @@ async def pieces(
                 count, messages = await workers.run(partial(_step, files, sources, portions, plan, left, answer))
                 for message in messages:
                     yield message
+                messages.clear()
                 left -= count
         finally:
-            for file in files:
-                file.groups.close()
+            while files:
+                files.pop().groups.close()
+        del rows, sources  # the scan may wait for its next turn now, and no budget counts what it holds meanwhile
     for message in await workers.run(answer.rest):
         yield message
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import ctypes
+import gc
 import tracemalloc
 from types import SimpleNamespace
 
@@ -15,6 +16,7 @@ from datanode_agent.engine.merge import STEP_BYTES
 from datanode_agent.engine.reading import PARSED, Footer, Footers
 from datanode_agent.engine.scanning import LONG_SCAN_BYTES
 from datanode_agent.engine.sst import GROUP_BYTES
+from datanode_agent.engine.turns import TURN_MS
 from groundwork.core.large_writes import decode_request, encode_large
 from groundwork.objects.checksums import Checksums
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
@@ -113,6 +115,34 @@ async def test_a_scan_that_nobody_reads_any_more_ends_at_once(bucket: Bucket) ->
         found = await waiting
     assert isinstance(found, pa.Table) and found.num_rows == 6 * ROWS
     assert not a.engine._regions[R].readers
+    await a.kill()
+
+
+async def test_a_scan_that_waits_for_its_next_turn_holds_no_rows(bucket: Bucket) -> None:
+    """Each kept the last rows that it had read, outside of the budget."""
+    a = await Node(bucket, "a", 1, replace(QUIET, scan_budget_bytes=40 * MIB)).start()
+    await a.open(10, schema=WIDE)
+    for hour in range(3):
+        await put(a, hour * HOUR_NS + np.arange(ROWS), hour)
+    request = pb.ScanRequest(region_id=R, epoch=10)
+    first, second = a.engine.scan(request, 60_000), a.engine.scan(request, 60_000)
+    gc.collect()
+    before_bytes = pa.total_allocated_bytes()
+    await anext(first)
+    # The first scan has its turn, and ends it behind one file, since it is slow and the second one waits.
+    admitted = asyncio.ensure_future(anext(second))
+
+    async def slowly() -> None:
+        async for _ in first:
+            await asyncio.sleep(TURN_MS / 1000)
+
+    reading = asyncio.create_task(slowly())
+    await admitted
+    assert not reading.done()
+    assert pa.total_allocated_bytes() - before_bytes < 64 << 10
+    async for _ in second:
+        pass
+    await reading
     await a.kill()
 
 

@@ -2,7 +2,9 @@
 
 import itertools
 import json
+import weakref
 
+import numpy as np
 import pyarrow as pa
 import pytest
 from datafusion import SessionContext
@@ -37,6 +39,16 @@ def test_results_larger_than_the_rows_are_not_kept() -> None:
     )
     with pytest.raises(NotComputed, match="more than"):
         [*answer.take(NUMBERS), *answer.rest()]
+
+
+def test_rows_are_not_kept_behind_their_run() -> None:
+    """A scan may wait for its next turn then, and no budget counts what it holds meanwhile."""
+    answer = answer_of(encoded(plan_of("SELECT max(n * n) FROM rows")), NUMBERS.schema)
+    values = np.arange(100_000)
+    kept = weakref.ref(values)
+    assert [*answer.take(pa.table({"n": values})), *answer.rest()]
+    del values
+    assert kept() is None
 
 
 @pytest.mark.parametrize(("text", "size"), [("repeat('x', 1000)", 1), ("host", 1_000)])

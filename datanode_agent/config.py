@@ -1,5 +1,6 @@
 """The configuration of one datanode: one TOML file."""
 
+from collections.abc import Container
 from pathlib import Path
 from typing import Literal
 
@@ -21,14 +22,16 @@ from groundwork.runtime.config import (
     read_config,
     typed_config,
 )
-from groundwork.runtime.host_memory import fitting_budget
+from groundwork.runtime.host_memory import fitting_budget, fitting_read_budget
 from groundwork.runtime.rpc import check_transport, is_loopback
 
 LANES_MAX = 64
 BUCKET_PUT_MS = 100  # a lane that never rests then costs a fifth of what it may, at 20 ms a put
 DAY_MS = 86_400_000
+SCAN_BUDGET_BYTES_MIN = 64 << 20
+LONE_SCAN_BYTES_MIN = 256 << 20  # a scan needs nearly so much to compute its part of a query over twelve files
 ENGINE_RANGES = {
-    "memory_budget_bytes": (1 << 20, 1 << 50), "scan_budget_bytes": (64 << 20, 1 << 50),
+    "memory_budget_bytes": (1 << 20, 1 << 50), "scan_budget_bytes": (SCAN_BUDGET_BYTES_MIN, 1 << 50),
     "opens_parallel_max": (0, 8_192), "flush_age_ms": (10, DAY_MS), "replay_objective_ms": (1, 3_600_000),
     "idle_lag_max": (0, 1 << 40), "settle_ms": (0, DAY_MS), "flushes_queued_max": (1, 1_000_000),
     "flushes_parallel_max": (1, 256), "files_max": (1, 1_000_000), "file_bytes_max": (1, 1 << 50),
@@ -36,7 +39,7 @@ ENGINE_RANGES = {
     "canary_ms": (1, 60_000), "probe_ms": (1, 60_000), "idle_ms": (1, DAY_MS), "tail_poll_ms": (1, 60_000),
     "manifest_wait_ms": (1, 60_000), "retry_ms": (1, 60_000), "retry_ms_max": (1, 600_000),
     "waiting_requests_max": (0, 1_000_000), "handed_wait_ms": (0, 60_000), "tell_again_ms": (1, DAY_MS),
-    "handovers_parallel_max": (1, 10_000),
+    "handovers_parallel_max": (1, 10_000), "lone_scan_bytes_max": (0, 1 << 50),
 }  # fmt: skip
 
 
@@ -96,14 +99,21 @@ def load(path: Path) -> DatanodeConfig:
     """Read and check a configuration file. Raises BadInput with one line that names the file and field."""
     values = read_config(path)
     config = typed_config(path, values, DatanodeConfig)
-    if "memory_budget_bytes" not in values.get("engine", ()):
-        budget = fitting_budget(config.engine.memory_budget_bytes, config.engine.flush_bytes)
-        config = replace(config, engine=replace(config.engine, memory_budget_bytes=budget))
+    config = replace(config, engine=_for_this_host(config.engine, values.get("engine", ())))
     try:
         check(config)
     except BadInput as error:
         raise BadInput(str(path), str(error)) from error
     return config
+
+
+def _for_this_host(engine: EngineConfig, written: Container[str]) -> EngineConfig:
+    """The budgets that the file leaves out are made to fit the memory that there is."""
+    fitting = {"memory_budget_bytes": fitting_budget(engine.memory_budget_bytes, engine.flush_bytes)}
+    if "scan_budget_bytes" not in written:
+        fitting["scan_budget_bytes"] = fitting_read_budget(engine.scan_budget_bytes, SCAN_BUDGET_BYTES_MIN)
+        fitting["lone_scan_bytes_max"] = fitting_budget(engine.scan_budget_bytes, LONE_SCAN_BYTES_MIN)
+    return replace(engine, **{name: value for name, value in fitting.items() if name not in written})
 
 
 def check(config: DatanodeConfig) -> None:

@@ -18,10 +18,12 @@ from groundwork.runtime.config import (
     read_config,
     typed_config,
 )
-from groundwork.runtime.host_memory import fitting_budget, host_memory_bytes
+from groundwork.runtime.host_memory import fitting_budget, fitting_read_budget, host_memory_bytes
 from groundwork.runtime.rpc import is_loopback
 
 HOST_BYTES_A_QUERY = 256 << 20
+# With its engine and its answer, a query takes about four times `query_bytes_max`. Four of them must fit into a host.
+QUERY_PART, QUERY_BYTES_MIN = 16, 64 << 20
 
 
 class ServerTls(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -84,12 +86,14 @@ class FrontendConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     # Queries that run at once, each in a process of its own. Up to 128 more wait their turn, and get 503 after 5 s.
     # Left out, it is at most one for each 256 MiB of the host or container, but no less than two.
     in_flight_queries_max: int = 16
-    query_bytes_max: int = 256 << 20  # what one query may hold in memory of what it reads from datanodes, and besides
+    # What one query may hold in memory of what it reads from datanodes, and besides. Left out, it is at most a
+    # sixteenth of the memory of the host or container, but no less than 64 MiB.
+    query_bytes_max: int = 256 << 20
     # What one query may put into the folder for temporary files (TMPDIR) where that is more; 0: it is refused then.
     query_disk_bytes_max: int = 2 << 30
     # What all queries together may have read and still hold. Large HTTP answers that are still being sent have a
-    # second budget of this size. Left out, it is at most a quarter of the memory of the host, or of the limit that a
-    # container or systemd sets, but no less than `query_bytes_max`.
+    # second budget of this size. Left out, it is at most a quarter of what the host or container has beyond 768 MiB,
+    # but no less than `query_bytes_max`.
     queries_bytes_max: int = 1 << 30
     query_rows_max: int = 1_000_000  # the most rows of one JSON answer, of all its statements together
 
@@ -98,8 +102,10 @@ def load(path: Path) -> FrontendConfig:
     """Read a configuration file, for this host. Call `check_config` on the result. Raises BadInput."""
     values = read_config(path)
     config = typed_config(path, values, FrontendConfig)
+    if "query_bytes_max" not in values:
+        config = replace(config, query_bytes_max=fitting_budget(config.query_bytes_max, QUERY_BYTES_MIN, QUERY_PART))
     fitting = {
-        "queries_bytes_max": fitting_budget(config.queries_bytes_max, config.query_bytes_max),
+        "queries_bytes_max": fitting_read_budget(config.queries_bytes_max, config.query_bytes_max),
         "in_flight_queries_max": min(config.in_flight_queries_max, max(2, host_memory_bytes() // HOST_BYTES_A_QUERY)),
     }
     return replace(config, **{name: value for name, value in fitting.items() if name not in values})

@@ -13,7 +13,12 @@ class EngineConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     # What rows may take in memory; past it writes are put off (OVERLOADED). Left out, it is at most a quarter of the
     # memory of the host, or of the limit that a container or systemd sets, but no less than `flush_bytes`.
     memory_budget_bytes: int = 1 << 30
-    scan_budget_bytes: int = 512 << 20  # what all scans together may hold; one that finds no room waits its turn
+    # What all scans together may hold; one that finds no room waits its turn. Left out, it is at most a quarter of
+    # what the host or container has beyond 768 MiB, but no less than 64 MiB.
+    scan_budget_bytes: int = 512 << 20
+    # A scan that needs more than `scan_budget_bytes` runs alone if it needs no more than this. Else it is refused.
+    # Where both are left out, it is a quarter of the memory of the host or container, from 256 to 512 MiB.
+    lone_scan_bytes_max: int = 0
     flush_bytes: int = 32 << 20  # a region with more than this in memory is flushed to a file
     flush_age_ms: float = 600_000  # a region whose oldest row in memory is older than this is flushed too
     # A region without new rows lets the log be deleted only when it holds back more than so many appends: each time it

@@ -1,7 +1,7 @@
 """Scans: who may read, how many at once, and until when. What is read is in snapshots.py.
 
 What a scan may hold in memory is taken from a budget of all scans before it begins: where there is no room it waits its
-turn (turns.py). The lease is checked before every piece leaves.
+turn (turns.py). One that is larger than the budget takes all of it. The lease is checked before every piece leaves.
 """
 
 import asyncio
@@ -156,16 +156,18 @@ class Scanner:
         plan = plan_scan(request, region.table, self._context.clock.wall_ms())
         if isinstance(plan, str):
             return self._refuse(request, pb.BAD_REQUEST, plan)
-        snapshot, budget = region.snapshot(), self._context.config.scan_budget_bytes
+        snapshot, config = region.snapshot(), self._context.config
+        budget = max(config.scan_budget_bytes, config.lone_scan_bytes_max)
+        setting = "scan_budget_bytes" if budget == config.scan_budget_bytes else "lone_scan_bytes_max"
         size = held_bytes(snapshot, plan, bool(request.fragment))
         if size > budget >= held_bytes(in_files(snapshot.manifest), plan, bool(request.fragment)) and region.can_flush:
             region.memtable.hurry()
-            why = f"the rows in memory need more than scan_budget_bytes ({budget:,}) until they are flushed"
+            why = f"the rows in memory need more than {setting} ({budget:,}) until they are flushed"
             return self._refuse(request, pb.OVERLOADED, why, retry_after_ms=250)
         if size > budget:
-            why = f"it would hold about {size:,} bytes, and all scans together may hold {budget:,} (scan_budget_bytes)"
+            why = f"it would hold about {size:,} bytes, and a scan may hold {budget:,} ({setting})"
             return self._refuse(request, pb.BAD_REQUEST, f"{why}: ask for a shorter time or fewer columns, or raise it")
-        turn = Turn(self._room, size, request.question, until_ms)
+        turn = Turn(self._room, min(size, config.scan_budget_bytes), request.question, until_ms)
         try:
             await turn.begin()
         except NoRoom as error:

@@ -7,6 +7,8 @@ from pathlib import Path, PurePosixPath
 
 # A budget gets a quarter of the memory: a program takes about twice its budget, and shares the host with others.
 BUDGET_PART = 4
+# The system and the programs of a site take so much while rows come in. Scans and queries share what is beyond it.
+TAKEN_BYTES = 768 << 20
 # For each controller in /proc/self/cgroup, this says where its groups are, and which of their files hold limits.
 # cgroup v2 names no controller. Above memory.high nobody is killed, but everything becomes very slow.
 _LIMITS = {
@@ -15,9 +17,14 @@ _LIMITS = {
 }
 
 
-def fitting_budget(default_bytes: int, least_bytes: int) -> int:
+def fitting_budget(default_bytes: int, least_bytes: int, part: int = BUDGET_PART) -> int:
     """The budget where the operator has set none. A small host lowers the default, but not below `least_bytes`."""
-    return min(default_bytes, max(host_memory_bytes() // BUDGET_PART, least_bytes))
+    return min(default_bytes, max(host_memory_bytes() // part, least_bytes))
+
+
+def fitting_read_budget(default_bytes: int, least_bytes: int) -> int:
+    """The same for scans and for queries. They fill their budgets at the same time, and must leave room for rows."""
+    return min(default_bytes, max((host_memory_bytes() - TAKEN_BYTES) // BUDGET_PART, least_bytes))
 
 
 def host_memory_bytes(root: Path = Path("/")) -> int:

@@ -64,6 +64,27 @@ def test_the_budget_follows_a_small_host(
     assert load(path).engine.memory_budget_bytes == expected
 
 
+@pytest.mark.parametrize(
+    ("memory_bytes", "engine", "expected"),
+    [
+        pytest.param(256 * MIB, {}, (64 * MIB, 256 * MIB), id="the least"),
+        pytest.param(1_280 * MIB, {}, (128 * MIB, 320 * MIB), id="left out"),
+        pytest.param(GIB, {"scan_budget_bytes": 100 * MIB}, (100 * MIB, 0), id="a written budget binds each scan"),
+        pytest.param(GIB, {"lone_scan_bytes_max": GIB}, (64 * MIB, GIB), id="a written limit of a scan stays"),
+    ],
+)
+def test_scans_follow_a_small_host(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    memory_bytes: int,
+    engine: dict[str, int],
+    expected: tuple[int, int],
+) -> None:
+    _give_the_host(monkeypatch, memory_bytes)
+    found = load(write_config(tmp_path, ["127.0.0.1:9"], engine=engine or None)).engine
+    assert (found.scan_budget_bytes, found.lone_scan_bytes_max) == expected
+
+
 def test_a_large_host_does_not_raise_a_budget() -> None:
     assert fitting_budget(default_bytes=MIB, least_bytes=GIB) == MIB
 
@@ -71,17 +92,19 @@ def test_a_large_host_does_not_raise_a_budget() -> None:
 @pytest.mark.parametrize(
     ("memory_bytes", "written", "expected"),
     [
-        (256 * MIB, "", (256 * MIB, 2)),
-        (768 * MIB, "query_bytes_max = 1_000", (192 * MIB, 3)),
-        (768 * MIB, f"queries_bytes_max = {GIB}\nin_flight_queries_max = 16", (GIB, 16)),
+        (256 * MIB, "", (64 * MIB, 64 * MIB, 2)),
+        (1_280 * MIB, "", (80 * MIB, 128 * MIB, 5)),
+        (GIB, f"query_bytes_max = {256 * MIB}", (256 * MIB, 256 * MIB, 4)),
+        (896 * MIB, "query_bytes_max = 1_000", (1_000, 32 * MIB, 3)),
+        (768 * MIB, f"queries_bytes_max = {GIB}\nin_flight_queries_max = 16", (64 * MIB, GIB, 16)),
     ],
 )
 def test_queries_follow_a_small_host(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, memory_bytes: int, written: str, expected: tuple[int, int]
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, memory_bytes: int, written: str, expected: tuple[int, int, int]
 ) -> None:
     write_settings(tmp_path, 4_000)
     path = tmp_path / "frontend.toml"
     path.write_text(f"{written}\n{path.read_text()}")
     _give_the_host(monkeypatch, memory_bytes)
     config = metasrv_frontend.config.load(path)
-    assert (config.queries_bytes_max, config.in_flight_queries_max) == expected
+    assert (config.query_bytes_max, config.queries_bytes_max, config.in_flight_queries_max) == expected

@@ -115,6 +115,28 @@ async def test_scans_wait_for_room_and_one_that_can_have_none_is_refused_by_name
     await a.kill()
 
 
+async def test_a_scan_that_is_larger_than_the_budget_runs_alone(bucket: Bucket) -> None:
+    """The budget of a small host has no room for the scans of ordinary questions. They wait, and are not refused."""
+    config = msgspec.structs.replace(QUIET, scan_budget_bytes=10 << 20, lone_scan_bytes_max=40 << 20)
+    a = await Node(bucket, "a", 1, config).start()
+    await a.open(10, schema=WIDE)
+    await put(a, np.arange(2 * ROWS), 1)
+    first = a.engine.scan(pb.ScanRequest(region_id=R, epoch=10), 60_000)
+    assert not (await anext(first)).HasField("refused")
+    second = asyncio.create_task(a.scan(10))
+    await asyncio.sleep(1)
+    assert not second.done()
+    async for _ in first:
+        pass
+    found = await second
+    assert isinstance(found, pa.Table) and found.num_rows == 2 * ROWS
+    await put(a, np.arange(2 * ROWS), 2)
+    refused = await a.scan(10)
+    assert isinstance(refused, pb.RegionOutcome) and refused.outcome == pb.BAD_REQUEST
+    assert "lone_scan_bytes_max" in refused.message
+    await a.kill()
+
+
 async def _full(bucket: Bucket) -> Node:
     """Files of three different times, and a row in memory; there is room for one scan of them."""
     a = await Node(bucket, "a", 1, msgspec.structs.replace(QUIET, scan_budget_bytes=40 << 20)).start()

@@ -4,7 +4,7 @@ import os
 import secrets
 import shutil
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -88,6 +88,7 @@ def running(
     between_ms: float = 0,
     kafka: KafkaConfig | None = None,
     tls: bool = False,
+    cluster_of: Callable[[Layout], Cluster] = Cluster,
 ) -> Iterator[Bench]:
     folder = Path(tempfile.mkdtemp(prefix="metasrv-bench-"))
     ports, authority = PortHolder(), Authority(folder / "pki") if tls else None
@@ -101,7 +102,7 @@ def running(
     metasrv = Metasrv(planned.metasrv_addresses[::-1], planned.cluster_id, operator)
     frontends = [m.http for m in reversed(planned.of("frontend"))]
     try:
-        with sites_apart(planned, between_ms) as layout, Cluster(layout) as cluster:
+        with sites_apart(planned, between_ms) as layout, cluster_of(layout) as cluster:
             cluster.start()
             cluster.wait_ready()
             run_sql(frontends[0], create_table_sql(TABLE, regions))

@@ -65,4 +65,5 @@ class Processes:
     def _all(self) -> Iterator[psutil.Process]:
         for member in self._members:
             yield member
-            yield from member.children(recursive=True)
+            with contextlib.suppress(psutil.NoSuchProcess):  # the kernel may have killed it
+                yield from member.children(recursive=True)

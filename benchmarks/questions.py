@@ -100,13 +100,13 @@ def between(hour: int, hours: int) -> str:
 # ---------------------------------------------------------------- the table
 
 
-def create(bench: Bench) -> Table:
+def create(bench: Bench, partitions: str = "") -> Table:
     columns = [f"{name} STRING" for name in TAGS] + [f"{name} DOUBLE" for name in FLOATS]
     columns += [f"{name} BIGINT" for name in INTEGERS]
     run_sql(
         bench.frontends[0],
         f"CREATE TABLE cpu (ts TIMESTAMP(9) TIME INDEX, {', '.join(columns)}, PRIMARY KEY ({', '.join(TAGS)}))"
-        " WITH (merge_mode = 'last_non_null')",
+        f"{partitions} WITH (merge_mode = 'last_non_null')",
     )
     until("the table serves", lambda: table_serves(lambda: bench.metasrv.routes("cpu")))
     return table_from_wire(bench.metasrv.routes("cpu").table)

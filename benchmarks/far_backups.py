@@ -4,7 +4,7 @@
                                                [--far-store]
 
 On a standalone, where each table gets a row every second. A follower runs for so many seconds, then `backup create`
-runs beside it, and then all is restored into an empty standalone. It needs `make services`.
+runs beside it and is proven, and then all is restored into an empty standalone. It needs `make services`.
 """
 
 import argparse
@@ -88,6 +88,7 @@ def main() -> None:
 
         with standalone("first") as address, busy(address, given.tables):
             follow(place, folder / "s3" / BUCKET / "kept", given.every, given.seconds)
+        print(ask("proof", *place).splitlines()[0], flush=True)
         with standalone("again") as address:
             timed(f"a restore of {given.tables:,} tables", "restore", *place, "--yes")
             [[rows]] = run_sql(address, f"SELECT count(*) FROM t{given.tables - 1}")

@@ -154,6 +154,13 @@ class Archive:
         ahead_ms = max(0, -behind.clocks.most) if behind.clocks is not None else 0
         return int(max(0, min(self.copied_ms, routes_ms) - ahead_ms))
 
+    def has_all(self, but_ms: float) -> bool:
+        """Whether the last backup and the copied log have all rows, but for those of the last so many milliseconds."""
+        if self.behind is None or self.behind.incomplete or self._copied is None:
+            return False
+        is_recent = 0 <= self._clock.wall_ms() - self._copied.until_ms <= but_ms
+        return is_recent and not self.ended and self._known.holds(Placement.of(self._cluster))
+
     async def note_copied(self) -> None:
         """Write down how far everything is copied, if that is news. Raises StoreUnavailable, Refused.
 

@@ -21,6 +21,8 @@ OTHERS_MAX = 3  # a nightly backup comes in between once
 REST_MS = 1_000  # after a backup, also where a region has moved since
 LOG_MS, NOTE_MS = 1_000, 5_000  # between two looks at the log; between two words about it, to metasrv and beside it
 LAST_MS, LAST_LOOK_MS = 8_000, 100  # it goes on when it is told to end: a frontend that stops writes for five seconds
+GIVES_WAY_MS_MAX = 600_000  # to one attempt of `backup create`: nothing tells whether that process still runs
+BEHIND_MS_MAX = 15_000  # of the copied log, while it gives way
 
 
 class Following:
@@ -34,6 +36,7 @@ class Following:
         self._begin, self._shelf, self._archive, self._cluster = begin, shelf, archive, cluster
         self._clock, self._told = clock, told
         self._last = self._others = 0  # the number of the last backup; before how many in a row others took one
+        self._waited_ms = 0.0  # for `backup create`, during the backup that is being taken
 
     async def run(self, rule: Rule, every_ms: float) -> None:
         """Begin a backup every so often, and give up old ones by the rule, but none of `backup create`.
@@ -68,9 +71,9 @@ class Following:
         first, lacking, thin_ms, before_ms = True, False, self._clock.now_ms(), 0.0
         while True:
             began_ms, known = self._clock.now_ms(), Placement.of(self._cluster)
-            taking = self._begin(first or lacking)
+            taking, self._waited_ms = self._begin(first or lacking), 0.0
             try:
-                record = await taking.run()
+                record = await taking.run(turn=None if lacking else self._give_way)
                 self._archive.go_on_from(record, known)
                 self._tell(record)
                 first = lacking = False
@@ -80,7 +83,8 @@ class Following:
                 if first or isinstance(error, BadInput):
                     raise
                 self._told(f"this backup failed, and the next one comes: {error}")
-            # Where rounds take long, it rests as long as they take: else the nightly backup would never come first.
+            began_ms += self._waited_ms
+            # Where rounds take long, it rests as long as they take: a nightly backup that is not waited for needs that.
             took_ms = self._clock.now_ms() - began_ms
             until_ms, before_ms = began_ms + max(every_ms, took_ms + min(took_ms, before_ms)), took_ms
             if self._clock.now_ms() >= thin_ms:  # also where it failed: it may be the room that is missing
@@ -88,6 +92,21 @@ class Following:
                 thin_ms = began_ms + THIN_MS
                 lacking = lacking or await self._lacks_copies()
             await self._rest(began_ms, until_ms, known)
+
+    async def _give_way(self, number: int) -> None:
+        """Let `backup create` finish that backup first. Else it would begin again, and in the end without checksums.
+
+        It waits only while the copied log has all that its own backup would add.
+        """
+        if not self._archive.has_all(BEHIND_MS_MAX) or not await self._shelf.is_pinned(number):
+            return
+        self._told(f"waits for `backup create` to finish backup {number}, and copies the log meanwhile")
+        began_ms = self._clock.now_ms()
+        while self._clock.now_ms() - began_ms < GIVES_WAY_MS_MAX and self._archive.has_all(BEHIND_MS_MAX):
+            if await self._shelf.has(number):
+                break
+            await self._clock.sleep(LOG_MS)
+        self._waited_ms += self._clock.now_ms() - began_ms
 
     async def _thin(self, rule: Rule) -> None:
         self._shelf.forget()

@@ -30,6 +30,7 @@ from metasrv_backup.core.documents import (
     encode,
     file_of,
     number_of,
+    pin_key,
     record_key,
 )
 from metasrv_backup.core.pages import page
@@ -164,8 +165,22 @@ class Shelf:
         named = {File(*pair).key for pair in (await self.contents(record)).copies()}
         return len(named - await self.good_files())
 
-    async def finish(self, record: Record, contents: Contents, before: Record | None, pinned: bool = False) -> None:
-        """Make it a backup; `before` is the one that it was built on. A follower does not delete a `pinned` one.
+    async def pin(self, number: int, began_ms: int) -> None:
+        """Tell followers that this backup is being taken. Raises Refused where another one has the number by now."""
+        await self.store.put(pin_key(number, began_ms), b"")
+        if await self.has(number):
+            raise self._conflict(number)
+
+    async def is_pinned(self, number: int) -> bool:
+        """Whether somebody has begun a backup with a pin under this number. That process may have ended since."""
+        return number in map(number_of, await self.keys(PINNED))
+
+    async def has(self, number: int) -> bool:
+        """Whether there is a record of this number."""
+        return (await self.store.get_many([record_key(number)]))[0] is not None
+
+    async def finish(self, record: Record, contents: Contents, before: Record | None) -> None:
+        """Make it a backup; `before` is the one that it was built on.
 
         Raises Refused where another one got the number: that one counts.
         """
@@ -176,20 +191,20 @@ class Shelf:
                 written = contents.without(await self._based_on(name, before), name)
             await self.store.put(f"{CONTENTS}{record.contents}", encode(written))
             self._remember(record.contents, replace(contents, base=written.base))
-        if pinned:
-            await self.store.put(record.pin, b"")
         key, body = record_key(record.number), encode(record)
         # Some stores let a second create write over the first, though prune may have deleted the files of the second.
         (first,) = await self.store.get_many([key])
         mine = (await self.store.settle(key, body) if first is None else first) == body
         if not mine or not all(staying.counts(record.number) for staying in await self._staying()):
-            raise Refused(
-                "conflict",
-                f"another process finished backup {record.number} in {self.name} meanwhile, and that one counts",
-            )
+            raise self._conflict(record.number)
         # Only an empty listing leads to the number 1, which may be that of a backup that was given up.
         if record.number == 1 and record_key(1) not in await self.keys(RECORDS):
             raise StoreUnavailable(f"backup {record.number} may not count: {self._lists_wrongly()}")
+
+    def _conflict(self, number: int) -> Refused:
+        return Refused(
+            "conflict", f"another process finished backup {number} in {self.name} meanwhile, and that one counts"
+        )
 
     def _lists_wrongly(self) -> str:
         return f"{self.name} does not list what it has, as when a proxy answers in its place. Mend that, and try again"

@@ -16,8 +16,7 @@ another process was faster than.
 import asyncio
 import secrets
 from collections import Counter
-from collections.abc import Callable, Mapping
-from typing import NamedTuple
+from collections.abc import Awaitable, Callable, Mapping
 
 from msgspec.structs import replace
 
@@ -32,7 +31,7 @@ from metasrv_backup.catalog import catalog_after_drops
 from metasrv_backup.core.behind import log_starts
 from metasrv_backup.core.documents import ORIGIN, Contents, Copy, File, KeptRegion, Record, Sum, copy_of, reusable
 from metasrv_backup.core.manifests import empty_manifest, with_epoch
-from metasrv_backup.core.ports import Cluster, Held, Logged, Logs, LogsBehind, Settled
+from metasrv_backup.core.ports import Cluster, Held, Logged, Logs, LogsBehind, Progress, Settled
 from metasrv_backup.core.returning import moment
 from metasrv_backup.mending import mended_files
 from metasrv_backup.origins import check_cluster, check_origin
@@ -51,15 +50,7 @@ BAD_READS_MAX = 2  # of one file: else each flush during a long read would have 
 LOG_FILES_MAX = 50  # of a region without an owner that is written to all the same: then they become one
 ATTEMPTS_MAX = 5  # where others finish backups in the same place
 ASKING_ATTEMPTS_MAX = 2  # of these: who takes longer to read a region than a follower for a round, never comes first
-
-
-class Progress(NamedTuple):
-    """How far it is."""
-
-    regions: int
-    of_regions: int
-    files: int  # copied
-    bytes: int
+Turn = Callable[[int], Awaitable[None]]  # returns when the backup of that number may be finished
 
 
 class Taking:
@@ -70,7 +61,10 @@ class Taking:
         traffic: Traffic, clock: Clock, workers: Workers, told: Callable[[Progress], None], sums: bool = True,
         every: bool = True, pinned: bool = False,
     ) -> None:  # fmt: skip
-        """With `every`, marked copies are mended, and it is looked whether each one of the last backup is there."""
+        """With `every`, marked copies are mended, and it is looked whether each one of the last backup is there.
+
+        A follower lets one that is `pinned` finish first, and does not delete it.
+        """
         self._cluster, self._cluster_id, self._source, self._logs = cluster, cluster_id, source, logs
         self._shelf, self._traffic, self._clock, self._workers, self._told = shelf, traffic, clock, workers, told
         self._copied, self._sums, self._every, self._pinned = copied, sums, every, pinned
@@ -88,22 +82,24 @@ class Taking:
         self._progress = Progress(0, 0, 0, 0)
         self._owners, self._large = Owners(cluster), asyncio.Semaphore(LARGE_AT_ONCE)
 
-    async def run(self, again: Callable[[str], None] = lambda _: None) -> Record:
+    async def run(self, again: Callable[[str], None] = lambda _: None, turn: Turn | None = None) -> Record:
         """`again` hears why it begins anew. Raises BadInput, Refused, Damaged, StoreUnavailable, Unknown."""
         for attempt in range(1, ATTEMPTS_MAX):
             try:
-                return await self._attempt()
+                return await self._attempt(turn)
             except Refused as error:
                 if error.kind != "conflict":
                     raise
             self._asking = self._sums and attempt < ASKING_ATTEMPTS_MAX
             how = ", and asks for no more checksums" if self._sums and not self._asking else ""
             again(f"another process finished backup {self._number} first, so this one begins again{how}")
-        return await self._attempt()
+        return await self._attempt(turn)
 
-    async def _attempt(self) -> Record:
+    async def _attempt(self, turn: Turn | None) -> Record:
         began_ms = self._clock.wall_ms()
         await self._begin()
+        if self._pinned:
+            await self._shelf.pin(self._number, began_ms)
         before = await self._cluster.catalog()
         region_ids = [region_id for table in before.tables.values() for region_id in table.region_ids]
         self._progress = Progress(0, len(region_ids), 0, 0)
@@ -112,7 +108,9 @@ class Taking:
         catalog = await catalog_after_drops(self._cluster, self._clock, before, regions, self._all_again)
         contents = catalog.contents(regions)
         record = self._record(contents, began_ms)
-        await self._shelf.finish(record, contents, self._newest, self._pinned)
+        if turn is not None:
+            await turn(record.number)
+        await self._shelf.finish(record, contents, self._newest)
         await self._cluster.note(record)
         return record
 

@@ -26,8 +26,9 @@ from metactl.progress import Line
 if TYPE_CHECKING:
     from metactl.backups import Surroundings, World
     from metasrv_backup.core.documents import Record
+    from metasrv_backup.core.ports import Progress
     from metasrv_backup.shelf import Shelf
-    from metasrv_backup.taking import Progress, Taking
+    from metasrv_backup.taking import Taking
 
 _SPEED = re.compile(r"(\d+)(KB|MB|GB)")
 _UNITS = {"KB": 10**3, "MB": 10**6, "GB": 10**9}
@@ -112,7 +113,7 @@ def create(ctx: click.Context, place: str, endpoint: str, config: Path | None, r
         async with world.cluster(settings(ctx), config) as there:
             shelf = await world.shelf(place, endpoint, new=True)
             began_ms = world.clock.now_ms()
-            record = await _taking(world, there, shelf, bytes_a_second, told, not no_sums, pinned=no_sums).run(again)
+            record = await _taking(world, there, shelf, bytes_a_second, told, not no_sums, pinned=True).run(again)
             took = f"{(world.clock.now_ms() - began_ms) / 1000:,.1f} s in {len(reasons) + 1} attempts, and the last "
         line.end()
         _say(ctx, record, f"backup {record.number} is done: {_described(record, took if reasons else '')}")

@@ -6,7 +6,7 @@
                                        first to need it, and the SHA-256 of what is in it
     damaged/regions/....               empty: a proof has found that the copy of this name is damaged or gone
     staying/0000000011-81d3...         which backups up to 11 were not given up
-    pinned/0000000012-17660...         empty: a follower leaves backup 12, which began then, though it has no checksums
+    pinned/0000000012-17660...         empty: `backup create` began backup 12 then. A follower waits for it and keeps it
     spare/3                            on a disk: bytes without a meaning, which make room for such a list
     log/dn-1/...                       what came behind the files of the last backups: see behind.py
     moves/1766178943000-6f1a...        regions that got another owner by that moment, and where their log goes on
@@ -149,7 +149,7 @@ class Record(Struct, frozen=True, forbid_unknown_fields=True):
     @property
     def pin(self) -> str:
         """The key that pins it, and no other backup that has raced it for its number."""
-        return f"{PINNED}{self.number:010d}-{self.began_ms}"
+        return pin_key(self.number, self.began_ms)
 
     @property
     def complete_ms(self) -> int:
@@ -258,6 +258,10 @@ class File(NamedTuple):
 
 def record_key(number: int) -> str:
     return f"{RECORDS}{number:010d}"
+
+
+def pin_key(number: int, began_ms: int) -> str:
+    return f"{PINNED}{number:010d}-{began_ms}"
 
 
 def number_of(key: str) -> int:

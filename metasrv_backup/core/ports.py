@@ -47,6 +47,15 @@ class Logged(NamedTuple):
     lacks: str  # why the log could be read no further; the manifest may be too old for it
 
 
+class Progress(NamedTuple):
+    """How far a backup is."""
+
+    regions: int
+    of_regions: int
+    files: int  # copied
+    bytes: int
+
+
 class Logs(Protocol):
     """What regions wrote, read without their owners. It changes nothing."""
 

@@ -317,7 +317,7 @@ class World:
         store = SimObjectStore(self.backups, faults or quiet, self.random.randrange(1 << 30), gate)
         return Shelf(PatientStore(store, self.clock, lambda _: None), "backups", on_a_disk)
 
-    def taking(self, shelf: Shelf, again: bool = False, no_sums: bool = False) -> Taking:
+    def taking(self, shelf: Shelf, again: bool = False, no_sums: bool = False, pinned: bool = False) -> Taking:
         """As `backup create` does it, or each time but the first of `backup follow`."""
         source, traffic = PatientStore(self.store, self.clock, lambda _: None), Traffic(self.clock)
         return Taking(
@@ -333,7 +333,7 @@ class World:
             lambda _: None,
             not again and not no_sums,
             not again,
-            no_sums,
+            pinned or no_sums,
         )
 
     async def take(self, follower: Shelf | None = None) -> Record:

@@ -16,7 +16,7 @@ def test_p1_it_fails_where_the_newest_backup_lacks_a_file(tmp_path: Path) -> Non
         for first, options in ((0, ()), (10, ("--no-sums",))):
             write(address, first, 10, 1)
             assert in_process(tmp_path, "backup", "create", "kept", *options).returncode == 0
-        assert [pin.name[:10] for pin in (tmp_path / "kept/pinned").iterdir()] == ["0000000002"]
+        assert {pin.name[:10] for pin in (tmp_path / "kept/pinned").iterdir()} == {"0000000001", "0000000002"}
         assert "backup 1 is proven" in in_process(tmp_path, "proof", "kept").stdout
         next((tmp_path / "kept/files").rglob("*.0000000002.*")).unlink()
         done = in_process(tmp_path, "proof", "kept")

@@ -14,6 +14,9 @@ from metasrv_backup.core.returning import returns, title
 from metasrv_backup.shelf import Shelf
 from metasrv_backup.traffic import Traffic, together
 
+# A scan reads files that do not overlap one after the other. So many small ones of a region are fetched at once before.
+SMALL_BYTES_MAX, SMALL_FILES_MAX = 256 << 10, 32
+
 
 async def prove(
     shelf: Shelf, record: Record, contents: Contents, kept_ms: int, clock: Clock, workers: Workers,
@@ -81,8 +84,12 @@ async def _read(shelf: Shelf, region: KeptRegion, traffic: Traffic, workers: Wor
     )
     for fault in filter(None, faults):
         raise Damaged(fault)
+    small = [sst.key for sst in region.manifest.ssts if sst.bytes <= SMALL_BYTES_MAX][:SMALL_FILES_MAX]
+    bodies = dict(zip(small, await shelf.store.get_many([files[name].key for name in small]), strict=True))
 
     async def get_part(name: str, start: int, end: int) -> bytes:
+        if body := bodies.get(name):
+            return body[start:end]
         return await shelf.store.get_part(files[name].key, start, end)
 
     return await sum_up(in_files(region.manifest), get_part, workers)

@@ -136,7 +136,7 @@ class Following:
         self._told(record)
         between, self._last = 0 < self._last < record.number - 1, record.number
         if self._others < OTHERS_MAX:
-            self._others = self._others + 1 if between else 0
+            self._others = self._others + 1 if between and not self._waited_ms else 0
             if self._others == OTHERS_MAX:
                 self._told(f"somebody else follows in {self._shelf.name}, too: one is enough, and each costs as much")
 

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from metasrv_backup.core.documents import PINNED, Record, Sum
-from metasrv_backup.following import BEHIND_MS_MAX, GIVES_WAY_MS_MAX
+from metasrv_backup.following import BEHIND_MS_MAX, GIVES_WAY_MS_MAX, OTHERS_MAX
 from tests.core.backup.test_loss import BUSY, OTHER, Lanes
 from tests.sim.clock import run_sim
 from tests.sim.objects import Gate
@@ -72,6 +72,21 @@ def test_a_slow_backup_takes_one_attempt_and_has_all_checksums() -> None:
         assert world.followed()[-1].number == record.number + 2
         assert f"waits for `backup create` to finish backup {record.number}, and copies the log meanwhile" in world.told
         await world.check()
+
+    run_sim(main())
+
+
+def test_backups_that_were_waited_for_are_not_taken_for_those_of_a_second_follower() -> None:
+    """Where one came soon after the other, the follower said that somebody else follows."""
+
+    async def main() -> None:
+        world = Slow()
+        await world.begin()
+        for _ in range(OTHERS_MAX):
+            await world.create([])
+            await asyncio.sleep(EVERY_S / 2)
+        assert len(world.followed()) == 1 + OTHERS_MAX
+        assert not [said for said in world.told if isinstance(said, str) and "somebody else" in said]
 
     run_sim(main())
 

@@ -166,8 +166,11 @@ class Shelf:
         return len(named - await self.good_files())
 
     async def pin(self, number: int, began_ms: int) -> None:
-        """Tell followers that this backup is being taken. Raises Refused where another one has the number by now."""
+        """Tell followers that this backup is being taken."""
         await self.store.put(pin_key(number, began_ms), b"")
+
+    async def check_free(self, number: int) -> None:
+        """Raises Refused where another backup has this number by now."""
         if await self.has(number):
             raise self._conflict(number)
 

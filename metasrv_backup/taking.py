@@ -97,9 +97,7 @@ class Taking:
 
     async def _attempt(self, turn: Turn | None) -> Record:
         began_ms = self._clock.wall_ms()
-        await self._begin()
-        if self._pinned:
-            await self._shelf.pin(self._number, began_ms)
+        await self._begin(began_ms)
         before = await self._cluster.catalog()
         region_ids = [region_id for table in before.tables.values() for region_id in table.region_ids]
         self._progress = Progress(0, len(region_ids), 0, 0)
@@ -114,7 +112,7 @@ class Taking:
         await self._cluster.note(record)
         return record
 
-    async def _begin(self) -> None:
+    async def _begin(self, began_ms: int) -> None:
         last, newest = await self._shelf.newest()
         check_cluster(self._shelf, newest, self._cluster_id)
         base = self._base = await self._shelf.to_build_on(newest) if newest and newest.number == last else None
@@ -124,11 +122,15 @@ class Taking:
         self.in_its_place = True
         if first_token not in origins:
             await self._shelf.store.put(f"{ORIGIN}{first_token}", b"")
+        if self._pinned:
+            await self._shelf.pin(last + 1, began_ms)
         await self._shelf.keep_room()
         self._newest, self._number = newest if base is not None else None, last + 1
         self._before = {region.manifest.region: region for region in base.regions} if base is not None else {}
         good = await mended_files(self._shelf, self._source, self._traffic, self._workers) if self._every else None
         self._there = reusable(base, self._number, good)
+        if self._pinned:  # a follower may have looked just before the pin was there
+            await self._shelf.check_free(self._number)
 
     # ---------------------------------------------------------------- regions
 

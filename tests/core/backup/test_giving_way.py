@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from metasrv_backup.core.documents import PINNED, Record, Sum
+from metasrv_backup.core.documents import FILES, PINNED, Record, Sum
 from metasrv_backup.following import BEHIND_MS_MAX, GIVES_WAY_MS_MAX, OTHERS_MAX
 from tests.core.backup.test_loss import BUSY, OTHER, Lanes
 from tests.sim.clock import run_sim
@@ -105,6 +105,23 @@ def test_a_pin_that_comes_too_late_costs_no_checksums() -> None:
         async with asyncio.timeout(SUM_S + 3 * EVERY_S):
             record = await world.create(said, late)
         assert len(said) == 1 and await world.has_all_sums(record)
+
+    run_sim(main())
+
+
+def test_the_follower_waits_while_all_copies_are_listed() -> None:
+    """With many of them that takes longer than `--every`, so a pin behind it would always come too late."""
+
+    async def main() -> None:
+        world, said = Slow(), list[str]()
+        await world.begin()
+        await asyncio.sleep(EVERY_S / 2)
+
+        async def slow(operation: str, key: str, when: str) -> None:
+            if (operation, key, when) == ("list", FILES, "before"):
+                await asyncio.sleep(2 * EVERY_S)
+
+        assert await world.has_all_sums(await world.create(said, slow)) and not said
 
     run_sim(main())
 

@@ -86,9 +86,10 @@ def main() -> None:
         def standalone(called: str) -> AbstractContextManager[str]:
             return database(folder / called, replace(far, s3_prefix=called) if given.far_store else None)
 
-        with standalone("first") as address, busy(address, given.tables):
-            follow(place, folder / "s3" / BUCKET / "kept", given.every, given.seconds)
-        print(ask("proof", *place).splitlines()[0], flush=True)
+        with standalone("first") as address:
+            with busy(address, given.tables):
+                follow(place, folder / "s3" / BUCKET / "kept", given.every, given.seconds)
+            print(ask("proof", *place).splitlines()[0], flush=True)
         with standalone("again") as address:
             timed(f"a restore of {given.tables:,} tables", "restore", *place, "--yes")
             [[rows]] = run_sql(address, f"SELECT count(*) FROM t{given.tables - 1}")

@@ -14,7 +14,7 @@ from metasrv_backup.core.returning import returns, title
 from metasrv_backup.shelf import Shelf
 from metasrv_backup.traffic import Traffic, together
 
-# A scan reads files that do not overlap one after the other. So many small ones of a region are fetched at once before.
+# A scan reads files that do not overlap one after the other. So the small ones are fetched first, all at once.
 SMALL_BYTES_MAX, SMALL_FILES_MAX = 256 << 10, 32
 
 

@@ -169,11 +169,6 @@ class Shelf:
         """Tell followers that this backup is being taken."""
         await self.store.put(pin_key(number, began_ms), b"")
 
-    async def check_free(self, number: int) -> None:
-        """Raises Refused where another backup has this number by now."""
-        if await self.has(number):
-            raise self._conflict(number)
-
     async def is_pinned(self, number: int) -> bool:
         """Whether somebody has begun a backup with a pin under this number. That process may have ended since."""
         return number in map(number_of, await self.keys(PINNED))
@@ -199,15 +194,13 @@ class Shelf:
         (first,) = await self.store.get_many([key])
         mine = (await self.store.settle(key, body) if first is None else first) == body
         if not mine or not all(staying.counts(record.number) for staying in await self._staying()):
-            raise self._conflict(record.number)
+            raise Refused(
+                "conflict",
+                f"another process finished backup {record.number} in {self.name} meanwhile, and that one counts",
+            )
         # Only an empty listing leads to the number 1, which may be that of a backup that was given up.
         if record.number == 1 and record_key(1) not in await self.keys(RECORDS):
             raise StoreUnavailable(f"backup {record.number} may not count: {self._lists_wrongly()}")
-
-    def _conflict(self, number: int) -> Refused:
-        return Refused(
-            "conflict", f"another process finished backup {number} in {self.name} meanwhile, and that one counts"
-        )
 
     def _lists_wrongly(self) -> str:
         return f"{self.name} does not list what it has, as when a proxy answers in its place. Mend that, and try again"

@@ -129,8 +129,6 @@ class Taking:
         self._before = {region.manifest.region: region for region in base.regions} if base is not None else {}
         good = await mended_files(self._shelf, self._source, self._traffic, self._workers) if self._every else None
         self._there = reusable(base, self._number, good)
-        if self._pinned:  # a follower may have looked just before the pin was there
-            await self._shelf.check_free(self._number)
 
     # ---------------------------------------------------------------- regions
 

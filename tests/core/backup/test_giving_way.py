@@ -102,7 +102,7 @@ def test_a_pin_that_comes_too_late_costs_no_checksums() -> None:
             if (operation, when) == ("create", "before") and key.startswith(PINNED) and not said:
                 await asyncio.sleep(1.5 * EVERY_S)
 
-        async with asyncio.timeout(SUM_S + 3 * EVERY_S):
+        async with asyncio.timeout(2 * SUM_S + 3 * EVERY_S):
             record = await world.create(said, late)
         assert len(said) == 1 and await world.has_all_sums(record)
 

@@ -17,6 +17,7 @@ without, they flush nothing, so that all is replayed. Without --bodies, each los
 
 import argparse
 import contextlib
+import sys
 import tempfile
 from collections.abc import Collection
 from concurrent.futures import ThreadPoolExecutor
@@ -47,6 +48,9 @@ PATH_BYTES, ROW_BYTES = 400, 430
 BATCH_ROWS = 200  # of each region, while it is filled
 LIVE_WRITES_A_SECOND = 100  # to all regions together
 READ_BACK_S = 100.0  # thousands of regions take a small machine longer than a frontend allows by itself
+# A thread that waits for the interpreter wakes up this often to ask for it. With Python's own 5 ms, a thousand clients
+# that had their answers at once took more processor time than the new owner. Longer turns can only delay a client.
+SWITCH_S = 0.25
 console = Console(highlight=False)
 
 
@@ -123,6 +127,8 @@ def main() -> None:
     options.add_argument("--latency-ms", type=int, default=0)
     options.add_argument("--put-ms", type=int)
     given = options.parse_args()
+    if not (given.between_ms or given.latency_ms):  # what delays their messages is a thread of this process, too
+        sys.setswitchinterval(SWITCH_S)
     with contextlib.ExitStack() as ends:
         objects = kafka = None
         if given.s3:

@@ -18,6 +18,7 @@ class EngineConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     scan_budget_bytes: int = 512 << 20
     # A scan that needs more than `scan_budget_bytes` runs alone if it needs no more than this. Else it is refused.
     # Where both are left out, it is a quarter of the memory of the host or container, from 256 to 512 MiB.
+    # If you set `scan_budget_bytes` on a small host, set this too: else no scan may be larger than that budget.
     lone_scan_bytes_max: int = 0
     flush_bytes: int = 32 << 20  # a region with more than this in memory is flushed to a file
     flush_age_ms: float = 600_000  # a region whose oldest row in memory is older than this is flushed too

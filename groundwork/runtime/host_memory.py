@@ -7,7 +7,7 @@ from pathlib import Path, PurePosixPath
 
 # A budget gets a quarter of the memory: a program takes about twice its budget, and shares the host with others.
 BUDGET_PART = 4
-# The system and the programs of a site take so much while rows come in. Scans and queries share what is beyond it.
+# The system and the programs of a site take this much while rows come in. Scans and queries share what is beyond it.
 TAKEN_BYTES = 768 << 20
 # For each controller in /proc/self/cgroup, this says where its groups are, and which of their files hold limits.
 # cgroup v2 names no controller. Above memory.high nobody is killed, but everything becomes very slow.

@@ -32,6 +32,7 @@ T = TypeVar("T")
 SYNC_BYTES = 256 << 10  # a sync of the log waits for all that the disk has to write, so that is kept little
 WARN_MS = 60_000  # between two lines about the same failure
 _CLOSE = 4  # bodies lie close together if the space from the first to the last is at most so many times theirs
+_OF_THE_PROCESS = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EACCES)  # these say nothing about the disk
 _SEGMENT = re.compile("[0-9a-f]{8}")
 _NO_HOLES = (
     "this file system makes no holes in files. One small object keeps up to 64 MiB in use, so the disk may fill up: "
@@ -58,6 +59,7 @@ class Bodies:
         self._writer, self.sync_bytes = writer, SYNC_BYTES
         self.watch, self.reads = DiskWatch(), DiskWatch(hangs_ms=READ_HANGS_MS)
         self._failed: OSError | None = None
+        self.reads_refused = 0  # for lack of descriptors, memory or rights
         self._gaps_asked = 0  # how often give_back_gaps() was called
         self._warn_at_ms: dict[tuple[str, int | None], float] = {}  # by event and errno
 
@@ -289,6 +291,7 @@ class Bodies:
         try:
             return self._read(body, number)
         except OSError as error:
+            self.reads_refused += error.errno in _OF_THE_PROCESS
             self._warn("body_unreadable", error, "another site is asked for it")
             return None
 

@@ -215,11 +215,10 @@ class Copies:
 
         With `without`, from all but that one. Raises NotFound where every one of these certainly lacks it.
         """
-        had = self._machine.counts_as_here(key, body)
-        found = body.inline if body.is_inline else await self._workers.run(lambda: self._bodies.read(body, number))
+        found, to_blame = (body.inline, False) if body.is_inline else await self._read_here(key, body, number)
         if found is not None:
             return found
-        self._heal(key, body, had)
+        self._heal(key, body, to_blame)
         request = pb.CopyRequest(body=msgspec.msgpack.encode(body), piece=number, cluster_id=self._cluster_id, key=key)
         reply = await self._sources.ask(request, body, without, patience_s)
         if reply is not None and not reply.lacks:
@@ -234,23 +233,28 @@ class Copies:
         body = msgspec.msgpack.decode(raw, type=Body)
         if body.file:
             check_file(body.file)
-        had = self._machine.counts_as_here(key, body)
-        found = await self._workers.run(lambda: self._bodies.read(body, number))
+        found, to_blame = await self._read_here(key, body, number)
         if found is None and not await self._lacks(key, body, number):
             raise NotFound("this site lacks it, too, or cannot read it now")
         if found is None and key not in self._machine.lost:  # else the sites would send each other looking for ever
-            self._heal(key, body, had)
+            self._heal(key, body, to_blame)
         return pb.Piece(body=found or b"", lacks=found is None)
 
-    def _heal(self, key: str, body: Body, had: bool) -> None:
-        """A piece could not be read here. The disk is only blamed for a body that it `had` before the read began."""
+    async def _read_here(self, key: str, body: Body, number: int) -> tuple[bytes | None, bool]:
+        """A piece, and whether the disk is to blame if there is none: it had the body before, and was really asked."""
+        had, refused = self._machine.counts_as_here(key, body), self._bodies.reads_refused
+        found = await self._workers.run(lambda: self._bodies.read(body, number))
+        return found, had and refused == self._bodies.reads_refused
+
+    def _heal(self, key: str, body: Body, to_blame: bool) -> None:
+        """A piece could not be read here."""
         here = not self._machine.is_witness and key not in self._machine.unseen
         if here and self._machine.names.find(key) == body:
             log.warning("body_damaged", key=key, means="this site had it, and copies it anew")
             self._damaged.add(body)
             self._bodies.note_damage(body)
             self._machine.look_for({key: body})
-            if had:
+            if to_blame:
                 self.times_damaged, self.last_damaged_ms = self.times_damaged + 1, boottime_ms()
 
     async def _lacks(self, key: str, body: Body, number: int) -> bool:

@@ -27,7 +27,7 @@ class Metrics:
         self.bodies_hang = gauge("sitestore_bodies_hang", "1 while bodies wait for a disk that hangs, else 0")
         self.away = gauge("sitestore_sites_away", "Other sites that do not answer this one")
         self.damaged = Counter(
-            "sitestore_damaged_objects", "Objects that this site's disk had, and gave back damaged or not at all",
+            "sitestore_damaged_objects", "Times that a read found an object damaged or gone on this site's disk",
             registry=self.registry,
         )  # fmt: skip
         self._damaged = 0

@@ -106,7 +106,8 @@ def _stores(status: admin_pb2.StatusReply, risk: Risk | None) -> Iterator[Findin
     if risk:
         cure = "`metactl stores`" if status.stores else "look at their hosts; the dashboard shows each store"
         yield Finding(f"of the stores, {risk.what}", cure, "down" if risk.are_down else "weak")
-        return
+        if not risk.are_well:
+            return
     present = [node for node in status.nodes if node.status not in AWAY]
     for address in sorted({address for node in present for address in node.stores_unreached}):
         names = listed([node.node_id for node in present if address in node.stores_unreached])

@@ -20,10 +20,11 @@ Found = Mapping[str, pb.StatusReply | None]  # by address; None for a store that
 
 
 class Risk(NamedTuple):
-    """What is wrong with the stores. `are_down`: they take no new object."""
+    """What is wrong with the stores. `are_down`: they take no new object. `are_well`: any site may still be lost."""
 
     what: str
     are_down: bool = False
+    are_well: bool = False
 
 
 def told(found: Found, replicas: Sequence[Replica] = ()) -> str:
@@ -102,7 +103,7 @@ def at_risk(found: Found) -> Risk | None:
     how, said = _judged(found)
     lost = _lost([reply for reply in found.values() if reply is not None])
     what = "; ".join([*(lost if how == "well" else [said]), *_full(found), *_failing(found)])
-    return Risk(what, how == "down") if what else None
+    return Risk(what, how == "down", how == "well") if what else None
 
 
 def summary(found: Found, replicas: Sequence[Replica] = ()) -> str:

@@ -294,7 +294,7 @@ def test_a_store_without_room_is_told_of() -> None:
     """Soon it takes no objects, though every one of them is in all three sites. A witness has little room by design."""
     room = {"s1": 300 << 20, "s2": 8 << 30, "s3": 0}
     found = {at: StatusReply(node_id=at, free_bytes=free, witness=at == "s3") for at, free in room.items()}
-    assert at_risk(found) == Risk("s1 has room for 300 MiB")
+    assert at_risk(found) == Risk("s1 has room for 300 MiB", are_well=True)
 
 
 def test_a_disk_that_damages_objects_is_told_of_for_a_day() -> None:
@@ -302,7 +302,7 @@ def test_a_disk_that_damages_objects_is_told_of_for_a_day() -> None:
     found = {at: StatusReply(node_id=at, free_bytes=8 << 30) for at in ("s1", "s2", "s3")}
     found["s2"].damaged, found["s2"].damaged_ms = 298, 5 * MINUTE_MS
     said = "s2 has found 298 objects damaged or gone on its disk, the last one 5 min ago: check that disk"
-    assert (at_risk(found), summary(found)) == (Risk(said), f"{told(found)}; {said}")
+    assert (at_risk(found), summary(found)) == (Risk(said, are_well=True), f"{told(found)}; {said}")
     found["s2"].damaged_ms = 24 * 60 * MINUTE_MS
     assert at_risk(found) is None
 
@@ -310,7 +310,7 @@ def test_a_disk_that_damages_objects_is_told_of_for_a_day() -> None:
 def test_lost_objects_are_told_of_though_all_stores_are_well() -> None:
     """The doctor and the dashboard found nothing wrong."""
     found = {at: StatusReply(node_id=at, free_bytes=8 << 30, lost=2, lost_bytes=1 << 20) for at in ("s1", "s2", "s3")}
-    assert at_risk(found) == Risk("lost for good, since no site has them: 2 objects (1.0 MiB)")
+    assert at_risk(found) == Risk("lost for good, since no site has them: 2 objects (1.0 MiB)", are_well=True)
 
 
 def test_a_full_store_cannot_stand_in_for_another() -> None:

@@ -365,6 +365,7 @@ def test_no_link_is_blamed_while_one_of_its_ends_is_away() -> None:
 
     assert blamed(None) == ["down", "weak"]
     assert blamed(Risk("s2 does not answer")) == ["down"]
+    assert blamed(Risk("s1 has found 1 object damaged", are_well=True)) == ["down", "weak"]
     assert blamed(None, status="lost") == []
 
 

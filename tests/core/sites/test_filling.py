@@ -1,6 +1,8 @@
 """A site looks for each large body that gets a name. Until it has found it, it counts as lacking it."""
 
 import asyncio
+import errno
+import os
 import tracemalloc
 from collections.abc import AsyncIterator, Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -90,16 +92,23 @@ def test_a_file_is_new_only_while_this_site_cannot_have_lost_it(
             await finding
         else:
             await copies._find_all([("k", body)])
-            copies._heal("k", body, had=True)
+            copies._heal("k", body, to_blame=True)
             assert not machine.lacks_only_new
         bodies.close()
 
     run_sim(story())
 
 
-@pytest.mark.parametrize("came_meanwhile", [False, True])
-def test_a_disk_is_blamed_only_for_a_file_that_it_had(tmp_path: Path, came_meanwhile: bool) -> None:
-    """A file may arrive between a read that misses it and the answer to that read. The disk is sound then."""
+@pytest.mark.parametrize(
+    ("came_meanwhile", "number", "times"), [(False, errno.EIO, 1), (True, errno.ENOENT, 0), (False, errno.EMFILE, 0)]
+)
+def test_a_sound_disk_is_not_blamed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, came_meanwhile: bool, number: int, times: int
+) -> None:
+    """A file may arrive between a read that misses it and the answer to that read. Or no descriptor is left."""
+
+    def fails(*_: object) -> int:
+        raise OSError(number, os.strerror(number))
 
     async def story() -> None:
         machine = Machine(bodies := Bodies(tmp_path, Disk(), ThreadPoolExecutor(1)))
@@ -110,9 +119,10 @@ def test_a_disk_is_blamed_only_for_a_file_that_it_had(tmp_path: Path, came_meanw
         if came_meanwhile:
             await asyncio.sleep(LOOK_S / 2)
         machine.found([("k", body)])
-        with pytest.raises(StoreUnavailable):
+        with monkeypatch.context() as patch, pytest.raises(StoreUnavailable):
+            patch.setattr(os, "open", fails)
             await reading
-        assert copies.times_damaged == (0 if came_meanwhile else 1)
+        assert copies.times_damaged == times
         bodies.close()
 
     run_sim(story())

@@ -225,6 +225,6 @@ async def test_a_file_that_is_damaged_while_others_come_stays_damaged(tmp_path: 
     async with empty_and_full(tmp_path, 0) as (empty, full):
         name_files(tmp_path / "full", full, 2 * COPIES_AT_ONCE)
         key, body = next(iter(full.machine.names.bodies()))
-        full.then = lambda _: empty.copies._heal(key, body, had=True)  # it does nothing until that file counts as here
+        full.then = lambda _: empty.copies._heal(key, body, True)  # it does nothing until that file counts as here
         await empty.find_all(full)
     assert empty.machine.unseen == {key: body}

@@ -134,7 +134,7 @@ class StatusFace:
         if self._config.object_store.tls and self._stores.addresses:  # its operators cannot ask them
             reply.stores_hidden = True
             if risk := at_risk(await self.stores()):
-                reply.stores_at_risk, reply.stores_down = risk
+                reply.stores_at_risk, reply.stores_down = risk.what, risk.are_down
         return reply
 
     async def of_leader(self, request: admin_pb2.StatusRequest, context: Any) -> admin_pb2.StatusReply:

@@ -49,7 +49,7 @@ BATCH_ROWS = 200  # of each region, while it is filled
 LIVE_WRITES_A_SECOND = 100  # to all regions together
 READ_BACK_S = 100.0  # thousands of regions take a small machine longer than a frontend allows by itself
 # A thread that waits for the interpreter wakes up this often to ask for it. With Python's own 5 ms, a thousand clients
-# that had their answers at once took more processor time than the new owner. Longer turns can only delay a client.
+# that had their answers at once could take more processor time than the new owner. Longer turns only delay a client.
 SWITCH_S = 0.25
 console = Console(highlight=False)
 

@@ -51,7 +51,7 @@ def open_storage(config: RaftConfig, disk: Disk) -> Storage:
 
 
 def disk_failed(folder: Path, error: Exception) -> StoreUnavailable:
-    """What to say where that keeps a replica from starting."""
+    """The error for a replica that cannot start, since its disk fails."""
     return StoreUnavailable(
         f"the disk failed while the log in {folder} was opened: {error}. Nothing is lost: start this replica again "
         "when the disk is well, or with --rejoin on another one"

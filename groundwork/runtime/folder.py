@@ -15,7 +15,7 @@ VERSION = 1
 WRITE_ANEW = "if the configuration is that of the last start in this folder, delete this file, and it is written anew"
 OWNER_FILES = ("identity.json", "folder.json")  # that of metasrv and of a store, and that of a datanode
 T = TypeVar("T")
-# What a disk answers that fails, and a mount whose server or program is gone.
+# These errors come from a disk that fails, or from a mount whose server or program is gone.
 _BROKEN = (errno.EIO, errno.EBADMSG, errno.ESTALE, errno.ENOTCONN, errno.EHOSTDOWN, errno.ETIMEDOUT)
 
 

@@ -15,7 +15,7 @@ FOR_GOOD = "; if both are lost for good, see `metactl begin-again --help`"
 FOR_OPERATORS = "what each store has is for operators"
 ROOM_BYTES_MIN = 4 << 30  # below it a store soon takes no more objects; the alert has the same
 UNHEARD_MS = 3_000  # a store that has not answered another one for less may be busy, or have just begun
-DAMAGE_MS = 86_400_000  # for so long it is told that a disk has damaged something; the alert has the same
+DAMAGE_MS = 86_400_000  # damage on a disk is reported for this long, as the alert does
 Found = Mapping[str, pb.StatusReply | None]  # by address; None for a store that does not answer
 
 

@@ -30,6 +30,7 @@ from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import ClusterId, ObjectStoreConfig, TlsConfig, load_config
 from groundwork.runtime.disk import exists, is_folder
 from groundwork.runtime.extras import brought_by
+from groundwork.runtime.mounts import check_mounted
 from groundwork.runtime.workers import ThreadWorkers
 from metactl.asking import Unreachable
 from metactl.context import Settings, read_context
@@ -200,8 +201,8 @@ class World:
 
     def _open(self, text: str, endpoint: str, new: bool, changes: bool) -> tuple[ObjectStoreConfig, ObjectStore]:
         config = place(text, endpoint)
-        if not new:
-            _check_there(config)
+        if config.directory:
+            _check_there(Path(config.directory), new)
         try:
             if config.directory:
                 only_read = not new and not changes
@@ -292,10 +293,12 @@ def _share_a_disk(place: str, data: str) -> bool:
     return bool(place and data) and Path(place).stat().st_dev == Path(data).stat().st_dev
 
 
-def _check_there(config: ObjectStoreConfig) -> None:
-    """To open a directory would make it, or put something there."""
-    place = Path(config.directory)
-    if config.directory and not is_folder(place / RECORDS):
+def _check_there(place: Path, new: bool) -> None:
+    """To open a directory would make it, or put something there. Backups that are there can be read on any disk."""
+    lacking = not new and not is_folder(place / RECORDS)
+    if new or lacking:
+        check_mounted(place, "PLACE")
+    if lacking:
         why = f"there are no backups in {place}" if is_folder(place) else f"there is no directory {place}"
         raise BadInput("PLACE", why)
 

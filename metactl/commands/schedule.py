@@ -18,6 +18,7 @@ from groundwork.core.errors import BadInput, MetasrvError
 from groundwork.runtime.confirming import confirm
 from groundwork.runtime.disk import exists
 from groundwork.runtime.host_audit import audited
+from groundwork.runtime.mounts import check_mounted
 from metactl import render
 from metactl.access_token import VARIABLE, is_of_a_token
 from metactl.backup_units import ACCOUNT, KEPT, PROOF, SETTINGS, STANDALONE, units
@@ -146,6 +147,8 @@ def _check(when: str, written: str, program: Path) -> None:
         raise BadInput("account", f"services need one that is called {ACCOUNT}: `useradd --system --user-group"
                        f" --no-create-home --shell /usr/sbin/nologin {ACCOUNT}`")  # fmt: skip
     place = Path(_place(written))  # a bucket is no path that exists
+    if place.is_absolute():
+        check_mounted(place, "PLACE")
     may_write = ["runuser", "-u", ACCOUNT, "--", "test", "-d", str(place), "-a", "-w", str(place)]
     if exists(place) and subprocess.run(may_write, check=False).returncode:
         raise BadInput(

@@ -30,6 +30,7 @@ from groundwork.runtime.accounts import check_not_root_in
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import KafkaConfig, ObjectStoreConfig, load_config
 from groundwork.runtime.disk import Disk, exists, make_folder
+from groundwork.runtime.mounts import check_mounted
 from groundwork.runtime.process import Program, Serving, begin, run
 from groundwork.runtime.rpc import check_free
 from metactl.context import NoHome, SavedContext, write_context
@@ -103,7 +104,11 @@ def start(
     users: Path | None, console: Console, yes: bool,
 ) -> int:  # fmt: skip
     """Run it until it is told to end; the exit status. Without a folder, in one that goes with it. Raises BadInput."""
+    if objects is not None and objects.directory:
+        check_mounted(Path(objects.directory), "--store")
     if folder is not None:
+        if not exists(folder / SETTINGS[0]):  # one that lives there already is not locked out
+            check_mounted(folder, "--data")
         return _run(folder, port, objects, kafka, users, console, yes)
     if objects is None:
         raise BadInput("--data", "name a folder for all data, or a shared store by --store")

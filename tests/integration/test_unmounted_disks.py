@@ -1,0 +1,91 @@
+"""Nothing is begun in the empty folder that a disk leaves while it is not mounted."""
+
+import asyncio
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from groundwork.core.errors import BadInput
+from groundwork.runtime.mounts import check_mounted
+from metactl.backups import World
+from tests.integration.cluster.metactl_runner import in_process, metactl
+from tests.integration.test_damaged_backups import backup_in
+
+Table = Callable[[str], object]
+SAID = "and none is mounted there"
+
+
+@pytest.fixture
+def table(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Table:
+    """Writes the table of file systems. The folder `disk` is there, and is empty."""
+    (tmp_path / "disk").mkdir()
+    monkeypatch.setenv("LIBMOUNT_FSTAB", str(tmp_path / "fstab"))
+    return lambda text: (tmp_path / "fstab").write_text(text.replace("HERE", str(tmp_path)))
+
+
+@pytest.mark.parametrize(
+    ("line", "folder"),
+    [
+        ("UUID=1 HERE/disk ext4 nofail 0 2", "disk"),
+        ("  nas:/a\tHERE/disk/ nfs", "disk/not/yet"),
+        ("UUID=1 HERE/gone ext4 noauto", "gone/backups"),
+        ("UUID=1 HERE/my\\040disk ext4 defaults", "my disk"),
+        ("UUID=1 HERE/disk ext4 defaults", "link/backups"),
+    ],
+)
+def test_a_folder_on_a_disk_that_is_not_mounted(tmp_path: Path, table: Table, line: str, folder: str) -> None:
+    """However the table writes it, and whichever way leads there."""
+    (tmp_path / "link").symlink_to("disk")
+    table(f"# a comment\n\nUUID=0 / ext4 defaults 0 1\n/swap none swap sw\n{line}\n")
+    with pytest.raises(BadInput, match=SAID):
+        check_mounted(tmp_path / folder, "PLACE")
+
+
+@pytest.mark.parametrize(
+    ("line", "folder"),
+    [
+        ("UUID=0 / ext4 defaults", "disk"),
+        ("proc /proc proc defaults", "/proc/backups"),
+        ("#UUID=1 HERE/disk ext4 defaults", "disk"),
+        ("UUID=1 HERE/disk ext4 defaults", "disk-2"),
+        ("UUID=1 HERE/disk/below ext4 defaults", "disk"),
+        ("/srv HERE/disk none ro,bind", "disk"),
+        ("nonsense", "disk"),
+    ],
+)
+def test_other_folders_are_not_refused(tmp_path: Path, table: Table, line: str, folder: str) -> None:
+    """A false refusal would cost a night's backup. The same line for the folder's own disk is refused."""
+    table(line)
+    check_mounted(tmp_path / folder, "PLACE")
+    table(f"{line}\nUUID=2 HERE/other ext4 defaults")
+    with pytest.raises(BadInput, match=SAID):
+        check_mounted(tmp_path / "other", "PLACE")
+
+
+def test_no_backup_is_begun_there(tmp_path: Path, table: Table) -> None:
+    """It was backup 1 again, on the disk of the system, and `metactl status` called the backups fresh."""
+    table("UUID=1 HERE/disk ext4 nofail")
+    world = World()
+    with closing(world.workers), pytest.raises(BadInput, match=SAID):
+        asyncio.run(world.shelf(str(tmp_path / "disk"), "", new=True))
+    assert not list((tmp_path / "disk").iterdir())
+
+
+def test_backups_that_are_there_can_be_read(tmp_path: Path, table: Table) -> None:
+    """An older release may have left them. Where there are none, the line says why."""
+    table("UUID=1 HERE/disk ext4 nofail")
+    assert SAID in in_process(tmp_path, "restore", "disk").stderr
+    backup_in(tmp_path / "disk")
+    assert "backup 1 is whole" in in_process(tmp_path, "backup", "verify", "disk").stdout
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("option", ["--data", "--store"])
+def test_p1_no_standalone_is_begun_there(tmp_path: Path, table: Table, option: str) -> None:
+    """It began without any table, and the next mount hid the rows that it had acknowledged."""
+    table("UUID=1 HERE/disk ext4 nofail")
+    done = metactl(tmp_path, "standalone", option, "./disk/metrics", timeout_s=20)
+    assert (done.returncode, f"{option}: " in done.stderr, SAID in done.stderr) == (2, True, True), done.stderr
+    assert not list((tmp_path / "disk").iterdir())

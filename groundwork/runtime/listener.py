@@ -24,6 +24,8 @@ class Listener:
         self.beginning: dict[asyncio.Task[None], socket.socket] = {}
         self._is_closed = False
         bound.setblocking(False)
+        # Each connection inherits this. uvloop sets it anyway, but on Python's own loop an answer would wait 40 ms.
+        bound.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._listen()
 
     def _listen(self) -> None:

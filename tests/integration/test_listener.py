@@ -70,3 +70,22 @@ async def test_it_accepts_again_after_descriptors_ran_out(monkeypatch: pytest.Mo
         await until(lambda: bool(begun), SystemClock(), "it is accepted")
     await listening.close()
     assert failed_s[1] - failed_s[0] >= listener.ACCEPT_AGAIN_S / 2
+
+
+def test_small_pieces_are_sent_at_once_on_the_loop_of_asyncio_too() -> None:
+    """`metactl dashboard` runs on that one. The body of each answer waited 40 ms until its head was acknowledged."""
+    at_once: list[int] = []
+
+    async def begin(connection: socket.socket) -> None:
+        with connection:
+            at_once.append(connection.getsockopt(socket.SOL_TCP, socket.TCP_NODELAY))
+
+    async def main() -> None:
+        bound = socket.create_server(("127.0.0.1", 0))
+        listening = Listener(bound, begin)
+        with socket.create_connection(bound.getsockname()):
+            await until(lambda: bool(at_once), SystemClock(), "it is accepted")
+        await listening.close()
+
+    asyncio.run(main())
+    assert all(at_once)

@@ -34,6 +34,7 @@ from groundwork.runtime.streams import names_on
 from groundwork.runtime.unsent import Unsent
 
 GRACE_S, CUT_OFF_S = 2.0, 0.2
+LOOK_S = 0.005  # a server that stops looks so often whether its requests have ended
 # An idle connection is kept so long. With uvicorn's 5 s it would close just when clients that wait as long use it.
 KEEP_ALIVE_S = 75
 UNREAD_S = 600  # a client that reads nothing of its answer for so long loses it
@@ -70,6 +71,14 @@ class _Server(uvicorn.Server):
     async def main_loop(self) -> None:
         """Until it ends. uvicorn's own loop looks ten times a second whether it should."""
         await self.ends.wait()
+
+    async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
+        """Until all requests have ended, or are cut off. uvicorn's own takes 100 ms even where there are none."""
+        state = self.server_state
+        for connection in list(state.connections):
+            connection.shutdown()
+        while (state.connections or state.tasks) and not self.force_exit:  # noqa: ASYNC110  uvicorn has no event
+            await asyncio.sleep(LOOK_S)
 
     @contextlib.contextmanager
     def capture_signals(self) -> Iterator[None]:

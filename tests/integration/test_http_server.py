@@ -21,6 +21,7 @@ from groundwork.runtime.http import HttpServer
 from groundwork.runtime.pages import served_under
 from tests.authority import Authority
 from tests.ports import free_ports
+from tests.sim.clock import run_sim
 
 
 async def test_requests_under_way_end_and_new_ones_are_refused() -> None:
@@ -45,6 +46,18 @@ async def test_requests_under_way_end_and_new_ones_are_refused() -> None:
         go_on.set()
         assert (await answer).text == "whole"
         await stopping
+
+
+def test_a_server_without_requests_stops_at_once() -> None:
+    """uvicorn waited 100 ms in any case, and so did each program that stopped."""
+
+    async def stopped_at_s() -> float:
+        server = HttpServer(Starlette(), f"127.0.0.1:{free_ports(1)[0]}")
+        await server.start()
+        await server.stop()
+        return asyncio.get_running_loop().time()
+
+    assert run_sim(stopped_at_s()) == 0
 
 
 async def test_what_never_ends_is_cut_off(caplog: pytest.LogCaptureFixture) -> None:

@@ -1,4 +1,4 @@
-"""Ctrl-C while a program still loads."""
+"""While a program still loads: Ctrl-C, and the collector of garbage."""
 
 import signal
 import subprocess
@@ -20,6 +20,13 @@ sys.meta_path.insert(0, Slow())
 from metactl.start import main
 main()
 """
+COUNTED = """
+import atexit, gc, sys
+from metactl.start import main
+
+atexit.register(lambda: print(gc.isenabled(), len(gc.get_objects()) < gc.get_freeze_count(), file=sys.stderr))
+main()
+"""
 
 
 def test_metactl_ends_without_a_word() -> None:
@@ -29,3 +36,9 @@ def test_metactl_ends_without_a_word() -> None:
         assert process.stdout.readline() == b"loads\n"
         process.send_signal(signal.SIGINT)
         assert (*process.communicate(), process.returncode) == (b"", b"", -signal.SIGINT)
+
+
+def test_the_collector_passes_over_what_metactl_has_loaded() -> None:
+    """It looked at all of that several times in each command. It must still run, since some commands run for months."""
+    done = subprocess.run([sys.executable, "-c", COUNTED, "--help"], capture_output=True, text=True, check=True)
+    assert done.stderr == "True True\n"

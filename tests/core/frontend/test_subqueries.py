@@ -1,5 +1,6 @@
 """Subqueries of many shapes, each in many places: a query is answered as DuckDB answers it, or it is refused."""
 
+import functools
 import itertools
 from collections import Counter
 from collections.abc import Iterator
@@ -77,13 +78,19 @@ def queries() -> Iterator[str]:
         yield query.format("SELECT " + subquery.format(source.format(condition)))
 
 
+@functools.cache
+def _duckdb() -> duckdb.DuckDBPyConnection:
+    connection = duckdb.connect(config={"threads": 1})
+    for name, batch in BATCHES.items():
+        connection.from_arrow(pa.Table.from_batches([batch])).create(name)
+    for view in VIEWS:
+        connection.sql(view.sql).create_view(view.name)
+    return connection
+
+
 def duckdbs_answer(sql: str) -> pa.Table | None:
     """None where a subquery for one value has several rows."""
-    with duckdb.connect(config={"threads": 1}) as connection:
-        for name, batch in BATCHES.items():
-            connection.from_arrow(pa.Table.from_batches([batch])).create(name)
-        for view in VIEWS:
-            connection.sql(view.sql).create_view(view.name)
+    with _duckdb().cursor() as connection:
         try:
             return connection.sql(sql).to_arrow_table()
         except duckdb.InvalidInputException:

@@ -53,7 +53,7 @@ def test_it_is_not_ready_without_its_datanode(tmp_path: Path) -> None:
 
     def answer_with_routes() -> httpx.Response | None:
         try:
-            answer = httpx.get(f"http://{address}/ready", trust_env=False)
+            answer = httpx.get(f"http://{address}/ready", trust_env=False, verify=False)  # or it reads all authorities
         except httpx.TransportError:
             return None
         return answer if answer.is_success or "datanode" in answer.text else None

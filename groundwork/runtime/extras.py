@@ -16,9 +16,9 @@ from groundwork.runtime.config import exit_with
 _UNUSED = ("rich", "cryptography", "watchfiles", "pyarrow._s3fs", "pyarrow._gcsfs", "pyarrow._azurefs", "pyarrow._hdfs")
 TOKIO_THREADS_MAX = 8  # of DataFusion, and of the client of S3
 
-# Arrow looks at this when it is loaded. This allocator gives back to the machine what nobody has used for a second; the
-# usual one keeps it for the thread that had it.
-os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "jemalloc")
+# Arrow looks at this when it is loaded. jemalloc gives back to the machine what nobody has used for a second; the usual
+# allocator keeps it for the thread that had it. The wheel for ARM has no jemalloc, so it uses the C library there.
+os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "jemalloc" if os.uname().machine == "x86_64" else "system")
 ARROW_ALLOCATOR = "narenas:1,muzzy_decay_ms:0"  # what one thread frees meanwhile, the next one uses
 os.environ.setdefault("JE_ARROW_MALLOC_CONF", ARROW_ALLOCATOR)
 # DataFusion has an allocator of its own, which would keep what is free for a second.

@@ -31,6 +31,13 @@ def test_quick_imports_leave_nothing_behind(monkeypatch: pytest.MonkeyPatch) -> 
     assert rich.__name__ == "rich" and gc.isenabled()
 
 
+def test_arrow_has_the_allocator_that_is_asked_of_it() -> None:
+    """On ARM it had not. It complained at each start, and took one that keeps what is free."""
+    script = "import groundwork.runtime.extras, pyarrow; print(pyarrow.default_memory_pool().backend_name)"
+    told = subprocess.run([sys.executable, "-c", script], env={}, capture_output=True, text=True, check=True)
+    assert told.stdout in ("jemalloc\n", "system\n") and not told.stderr
+
+
 @pytest.mark.parametrize(
     ("program", "not_yet"),
     [("metasrv.main", ["numpy", "obstore", "pyarrow"]), ("datanode_agent.service", ["datafusion", "obstore"])],

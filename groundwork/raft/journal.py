@@ -15,7 +15,6 @@ last frame lie zeros: where the file has its size already, a sync need not wait 
            | 'M' term u64 standing u8 length u8 vote
 """
 
-import os
 import struct
 from collections.abc import Iterator
 from enum import IntEnum
@@ -27,6 +26,7 @@ from groundwork.core.errors import Damaged
 from groundwork.raft import frames, journal_header
 from groundwork.raft.journal_header import WHAT_TO_DO
 from groundwork.raft.library import LibraryJournal, now_s
+from groundwork.raft.moved import is_deleted
 from groundwork.runtime.disk import FULL, Disk
 
 LOOK_S = 1.0
@@ -67,7 +67,7 @@ class Journal(LibraryJournal):  # type: ignore[misc]
         self._disk = disk
         self._entries: list[LogEntry] = [LogEntry(NO_OP, 1, 0)]
         self._term, self._vote, self._standing = 0, "", Membership.BLANK
-        self._look_s = 0.0  # when to look again whether the file still has a name
+        self._look_s = 0.0  # when to look again whether the file still has its name
         self.was_deleted = False  # and written anew: the snapshot may be gone, too
         self._receipt = b""  # term, vote and standing as the disk has them: those in memory may be ahead
         self._records: list[bytes] = []
@@ -270,11 +270,11 @@ class Journal(LibraryJournal):  # type: ignore[misc]
         return max(index, lowest)
 
     def sync(self) -> bool:
-        """Make everything durable; whether there was anything. Raises DiskFull, or OSError, which must be fatal."""
+        """Make everything durable; whether there was anything. Raises DiskFull. OSError and Moved must be fatal."""
         if not self._records:
             return False
         if now_s() >= self._look_s:  # not each time: a commit would wait for it
-            if not os.fstat(self._descriptor).st_nlink:
+            if is_deleted(self._descriptor, self._path):
                 self.rewrite()  # to end would be worse: memory may have the last copy
                 self.was_deleted = True
                 return True

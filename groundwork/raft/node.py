@@ -19,6 +19,7 @@ from groundwork.raft.held import OtherHistory
 from groundwork.raft.journal import Membership
 from groundwork.raft.library import now_s
 from groundwork.raft.metrics import RaftMetrics
+from groundwork.raft.moved import Moved
 from groundwork.raft.network import PURPOSE, Network
 from groundwork.raft.replica import Replica
 from groundwork.raft.slow_disk import SlowDisk
@@ -339,7 +340,7 @@ class EmbeddedRaft:
         """A part of a turn. Whatever it raises is fatal: memory and disk may disagree from then on."""
         try:
             return part()
-        except OtherHistory as error:
+        except (Moved, OtherHistory) as error:
             self._end(str(error))
             return None
         except Exception as error:

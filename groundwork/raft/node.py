@@ -30,6 +30,7 @@ from groundwork.runtime.workers import ThreadWorkers
 
 log = structlog.get_logger()
 T = TypeVar("T")
+TRY_DISK_S = 30.0  # else a replica at rest counts with a dead disk, and ends just when an election needs it
 _TICKS_PER_PERIOD = 2
 _LOOK_S = 0.02  # less than a tick: whoever commits one thing after another is not asked each time
 _TIMER_S = 0.001  # a timer may be early by so much, and then finds nothing to do
@@ -83,6 +84,7 @@ class EmbeddedRaft:
         self._syncing: asyncio.Future[None] | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._began_s = self._looked_s = 0.0
+        self._try_disk_s = now_s() + TRY_DISK_S
         self._slow_disk = SlowDisk()
         self._giving_way: asyncio.Task[None] | None = None
 
@@ -250,6 +252,8 @@ class EmbeddedRaft:
         self._timer = None
         if self._replica is None:
             return
+        if now_s() >= self._try_disk_s:
+            self._wake()
         rests_s = self._replica.rests_on() if self._rests else 0.0
         if rests_s > 0:
             self._timer = asyncio.get_running_loop().call_later(rests_s + _TIMER_S, self._tick)
@@ -301,9 +305,13 @@ class EmbeddedRaft:
         self._wanted = False
         self._began_s = now_s()
         if self._replica is not None:
+            if self._began_s >= self._try_disk_s:
+                self._try_disk_s = self._began_s + TRY_DISK_S
+                self._replica.journal.set_standing(self._replica.journal.standing)
             self._do(self._replica.begin)
         if self._replica is not None and self._replica.must_sync:
             # The loop goes on meanwhile: followers get the entries, and commands gather that share the next sync.
+            self._try_disk_s = self._began_s + TRY_DISK_S
             self._slow_disk.begin(self._replica.journal.last_index, self._began_s)
             self._syncing = self._thread.start(self._replica.sync)
             self._syncing.add_done_callback(self._synced)

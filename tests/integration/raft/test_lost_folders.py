@@ -1,12 +1,25 @@
 """A replica runs, and what it writes no longer reaches the folder from which it would start again."""
 
+import errno
 import shutil
 from pathlib import Path
 
 import pytest
 
-from groundwork.raft import journal
-from tests.integration.raft.cluster import NAMES, Cluster, run, until
+from groundwork.raft import journal, node
+from groundwork.runtime.disk import Disk
+from tests.integration.raft.cluster import CLUSTER, NAMES, Cluster, run, until
+
+
+class _DyingDisk(Disk):
+    def __init__(self) -> None:
+        self.syncs, self.is_dead = 0, False
+
+    def sync(self, descriptor: int) -> None:
+        if self.is_dead:
+            raise OSError(errno.EIO, "Input/output error")
+        super().sync(descriptor)
+        self.syncs += 1
 
 
 @pytest.fixture(autouse=True)
@@ -32,3 +45,48 @@ def test_p1_a_replica_ends_when_a_copy_takes_the_place_of_its_folder(tmp_path: P
 
     (reason,) = run(tmp_path, story).fatal
     assert reason.startswith(f"{folder / 'journal'} is no longer the file that this replica writes")
+
+
+@pytest.mark.parametrize("leads", [False, True])
+def test_a_replica_at_rest_finds_that_its_disk_is_dead(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, leads: bool
+) -> None:
+    """It passed for well until another one was lost, and then it ended, too: nobody led."""
+    monkeypatch.setattr(node, "TRY_DISK_S", 0.05)
+
+    async def story(cluster: Cluster) -> None:
+        disks = {name: _DyingDisk() for name in NAMES}
+        cluster.listen()
+        for name, disk in disks.items():
+            await cluster.start(name, disk)
+        await cluster.propose(b"before")
+        await cluster.same_everywhere()
+        leader = (await cluster.leader()).config.node_id
+        disk = disks[next(name for name in NAMES if (name == leader) is leads)]
+        before = disk.syncs
+        await until(lambda: disk.syncs > before + 2, "it tries its disk again and again")
+        disk.is_dead = True
+        await until(lambda: cluster.fatal, "its end")
+
+    (reason,) = run(tmp_path, story).fatal
+    assert reason.startswith("the disk failed")
+
+
+def test_a_journal_does_not_grow_by_trying_its_disk(tmp_path: Path) -> None:
+    """Nothing cuts the journal of a replica at rest. What it takes afterwards is found at the next start."""
+    path, disk, joined = tmp_path / "journal", _DyingDisk(), journal.Membership.JOINED
+    written = journal.Journal.create(path, CLUSTER, "a", joined, disk)
+    size, syncs = written.size_bytes, disk.syncs
+    for _ in range(3):
+        written.set_standing(joined)
+        written.sync()
+    assert (written.size_bytes, disk.syncs) == (size, syncs + 3)
+    written.setCurrentTerm(7, "b")
+    written.sync()
+    written.add(b"\x00later", 2, 7)
+    written.sync()
+    written.close()
+    path.write_bytes(path.read_bytes()[: written.size_bytes])  # a power loss takes the last receipt, which has the vote
+    read = journal.Journal.open(path, CLUSTER, "a", disk)
+    assert (read.getCurrentTerm(), read.getVotedForNodeId(), read.commands(1)) == (7, "b", [b"later"])
+    read.close()

@@ -351,6 +351,9 @@ class EmbeddedRaft:
         except (Moved, OtherHistory) as error:
             self._end(str(error))
             return None
+        except (FileNotFoundError, PermissionError) as error:
+            self._end(f"{error}: its data_dir was deleted, moved or unmounted, or the rights there were changed")
+            return None
         except Exception as error:
             meaning = "the disk failed" if isinstance(error, OSError) else "an invariant is broken"
             if isinstance(error, NewerFormat):

@@ -1,6 +1,7 @@
 """A process's data folder: writable, locked by one process, and of one cluster and node once it is used."""
 
 import errno
+import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
@@ -69,6 +70,8 @@ class LockedFolder:
         except BlockingIOError as error:
             raise BadInput("data_dir", f"{self.path} is locked by a live process: stop that one first") from error
         except OSError as error:
+            if isinstance(error, PermissionError) and os.access(self.path, os.F_OK):
+                raise denied(error) from error
             raise BadInput("data_dir", f"cannot write in {self.path}: {error.strerror}") from error
         try:
             self._check_identity(clear)

@@ -1,6 +1,8 @@
 """metasrv as a process: what is wrong is one line on stderr and exit code 2; SIGTERM ends it with 0."""
 
 import asyncio
+import errno
+import os
 import signal
 import subprocess
 import sys
@@ -91,6 +93,17 @@ def test_a_folder_has_one_owner(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     with pytest.raises(BadInput, match="cannot write in"):
         DataFolder(tmp_path / "file" / "data", CLUSTER, "metasrv-1").open()
+
+
+def test_a_folder_of_another_account_says_what_to_do(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """After a `chown` of the whole folder, the line had only said that the permission was denied."""
+
+    def refuse(path: Path, *_: object) -> int:
+        raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(path))
+
+    with monkeypatch.context() as patch, pytest.raises(BadInput, match="chown -R"):
+        patch.setattr(os, "open", refuse)
+        DataFolder(tmp_path, CLUSTER, "metasrv-1").open()
 
 
 def _one_line(path: Path) -> str:

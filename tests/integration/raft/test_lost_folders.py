@@ -47,6 +47,22 @@ def test_p1_a_replica_ends_when_a_copy_takes_the_place_of_its_folder(tmp_path: P
     assert reason.startswith(f"{folder / 'journal'} is no longer the file that this replica writes")
 
 
+def test_a_replica_whose_folder_is_deleted_does_not_blame_its_disk(tmp_path: Path) -> None:
+    """It once ended with a traceback, and said that the disk failed."""
+
+    async def story(cluster: Cluster) -> None:
+        await cluster.start_all()
+        await cluster.propose(b"before")
+        await cluster.same_everywhere()
+        shutil.rmtree((tmp_path / NAMES[0]).rename(tmp_path / "aside"))  # so nothing is written there meanwhile
+        await cluster.propose(b"after")
+        await until(lambda: cluster.fatal, "its end")
+
+    (reason,) = run(tmp_path, story).fatal
+    assert str(tmp_path / NAMES[0]) in reason
+    assert "the disk failed" not in reason
+
+
 @pytest.mark.parametrize("leads", [False, True])
 def test_a_replica_at_rest_finds_that_its_disk_is_dead(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, leads: bool

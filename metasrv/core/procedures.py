@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from groundwork.core.ids import Lane, region_text, table_of
 from groundwork.core.routes import Phase
+from groundwork.core.words import counted
 from metasrv.core.commands import (
     GIVEN_UP,
     CancelMigration,
@@ -227,7 +228,7 @@ class Procedures:
         inventory: Inventory,
     ) -> Decision | None:
         """The region's last position in its lane is unknown, so only the lane's own end can free it."""
-        said = f"({failure.kind}, {failure.times} times)"
+        said = f"({failure.kind}, {counted(failure.times, 'time')})"
         why = f"region {region_text(region_id)} cannot be opened in lane {region.lane} {said}"
         plan = plan_failover(state, inventory, (), [region.lane], why, wall_ms, self._standbys)
         if region.lane.node_id not in plan.relieved:

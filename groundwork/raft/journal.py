@@ -244,7 +244,7 @@ class Journal(LibraryJournal):  # type: ignore[misc]
         return bool(self._records)
 
     def set_standing(self, standing: Membership) -> None:
-        """Durable with the next sync(). The same standing again tries the disk, and takes no room there."""
+        """Durable with the next sync()."""
         self._standing = standing
         self._records.append(self._meta())
 
@@ -293,8 +293,7 @@ class Journal(LibraryJournal):  # type: ignore[misc]
             self._write_receipt()
             raise DiskFull(str(error)) from error
         self._disk.sync(self._descriptor)
-        self._room = max(self._room, end + len(zeros))
-        self._size = self._size if body == self._receipt else end  # a mere receipt is written over by the next frame
+        self._size, self._room = end, max(self._room, end + len(zeros))
         self._records, self._receipt = [], self._meta()
         self._write_receipt()
         return True

@@ -15,6 +15,7 @@ from groundwork.core.errors import BadInput, MetasrvError, NewerFormat, NotLeade
 from groundwork.protos.raft.v1 import raft_pb2 as pb
 from groundwork.raft.config import RaftConfig
 from groundwork.raft.confirm import APART_S
+from groundwork.raft.dead_disk import until_dead
 from groundwork.raft.held import OtherHistory
 from groundwork.raft.journal import Membership
 from groundwork.raft.library import now_s
@@ -30,7 +31,6 @@ from groundwork.runtime.workers import ThreadWorkers
 
 log = structlog.get_logger()
 T = TypeVar("T")
-TRY_DISK_S = 30.0  # else a replica at rest counts with a dead disk, and ends just when an election needs it
 _TICKS_PER_PERIOD = 2
 _LOOK_S = 0.02  # less than a tick: whoever commits one thing after another is not asked each time
 _TIMER_S = 0.001  # a timer may be early by so much, and then finds nothing to do
@@ -84,9 +84,9 @@ class EmbeddedRaft:
         self._syncing: asyncio.Future[None] | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._began_s = self._looked_s = 0.0
-        self._try_disk_s = now_s() + TRY_DISK_S
         self._slow_disk = SlowDisk()
         self._giving_way: asyncio.Task[None] | None = None
+        self._trying_disk: asyncio.Task[None] | None = None
 
     def register(self, server: SharedServer) -> None:
         """Take the streams of the others by the port of this server. Call it before the server starts."""
@@ -105,6 +105,13 @@ class EmbeddedRaft:
         self._network.start(self._replica.history)
         self._tick()
         self._wake()  # the first turn says which term is on disk
+        if self._thread is self._own_thread:  # a simulated process has no threads
+            self._trying_disk = asyncio.create_task(self._end_with_disk(replica))
+
+    async def _end_with_disk(self, replica: Replica) -> None:
+        error = await until_dead(replica.storage)
+        if self._replica is not None:
+            self._end(f"the disk failed: {error!r}")
 
     async def stop(self) -> None:
         """Hand leadership over where there is a follower to take it, then leave."""
@@ -120,6 +127,9 @@ class EmbeddedRaft:
         self._replica = None
         if self._syncing is not None:
             await asyncio.wait({self._syncing})
+        if self._trying_disk is not None:
+            self._trying_disk.cancel()
+            await asyncio.wait({self._trying_disk})
         self._own_thread.close()
         if replica is not None:
             replica.close()
@@ -252,8 +262,6 @@ class EmbeddedRaft:
         self._timer = None
         if self._replica is None:
             return
-        if now_s() >= self._try_disk_s:
-            self._wake()
         rests_s = self._replica.rests_on() if self._rests else 0.0
         if rests_s > 0:
             self._timer = asyncio.get_running_loop().call_later(rests_s + _TIMER_S, self._tick)
@@ -305,13 +313,9 @@ class EmbeddedRaft:
         self._wanted = False
         self._began_s = now_s()
         if self._replica is not None:
-            if self._began_s >= self._try_disk_s:
-                self._try_disk_s = self._began_s + TRY_DISK_S
-                self._replica.journal.set_standing(self._replica.journal.standing)
             self._do(self._replica.begin)
         if self._replica is not None and self._replica.must_sync:
             # The loop goes on meanwhile: followers get the entries, and commands gather that share the next sync.
-            self._try_disk_s = self._began_s + TRY_DISK_S
             self._slow_disk.begin(self._replica.journal.last_index, self._began_s)
             self._syncing = self._thread.start(self._replica.sync)
             self._syncing.add_done_callback(self._synced)

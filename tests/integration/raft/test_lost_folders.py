@@ -2,13 +2,14 @@
 
 import errno
 import shutil
+import threading
 from pathlib import Path
 
 import pytest
 
-from groundwork.raft import journal, node
+from groundwork.raft import dead_disk, journal
 from groundwork.runtime.disk import Disk
-from tests.integration.raft.cluster import CLUSTER, NAMES, Cluster, run, until
+from tests.integration.raft.cluster import NAMES, Cluster, run, until
 
 
 class _DyingDisk(Disk):
@@ -68,7 +69,7 @@ def test_a_replica_at_rest_finds_that_its_disk_is_dead(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, leads: bool
 ) -> None:
     """It passed for well until another one was lost, and then it ended, too: nobody led."""
-    monkeypatch.setattr(node, "TRY_DISK_S", 0.05)
+    monkeypatch.setattr(dead_disk, "TRY_S", 0.05)
 
     async def story(cluster: Cluster) -> None:
         disks = {name: _DyingDisk() for name in NAMES}
@@ -88,21 +89,40 @@ def test_a_replica_at_rest_finds_that_its_disk_is_dead(
     assert reason.startswith("the disk failed")
 
 
-def test_a_journal_does_not_grow_by_trying_its_disk(tmp_path: Path) -> None:
-    """Nothing cuts the journal of a replica at rest. What it takes afterwards is found at the next start."""
-    path, disk, joined = tmp_path / "journal", _DyingDisk(), journal.Membership.JOINED
-    written = journal.Journal.create(path, CLUSTER, "a", joined, disk)
-    size, syncs = written.size_bytes, disk.syncs
-    for _ in range(3):
-        written.set_standing(joined)
-        written.sync()
-    assert (written.size_bytes, disk.syncs) == (size, syncs + 3)
-    written.setCurrentTerm(7, "b")
-    written.sync()
-    written.add(b"\x00later", 2, 7)
-    written.sync()
-    written.close()
-    path.write_bytes(path.read_bytes()[: written.size_bytes])  # a power loss takes the last receipt, which has the vote
-    read = journal.Journal.open(path, CLUSTER, "a", disk)
-    assert (read.getCurrentTerm(), read.getVotedForNodeId(), read.commands(1)) == (7, "b", [b"later"])
-    read.close()
+class _Troubled(Disk):
+    """Its lock files are full or hang, and all else is well."""
+
+    def __init__(self) -> None:
+        self.locks, self.tries, self.goes_on = set[int](), 0, threading.Event()
+
+    def lock(self, path: Path) -> int:
+        self.locks.add(descriptor := super().lock(path))
+        return descriptor
+
+    def sync(self, descriptor: int) -> None:
+        if descriptor in self.locks:
+            self.tries += 1
+            if self.tries == 1:
+                raise OSError(errno.ENOSPC, "No space left on device")
+            self.goes_on.wait()
+        super().sync(descriptor)
+
+
+def test_to_try_a_disk_that_is_full_or_slow_stops_nobody(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """All three may share that fate, and a cluster at rest needs no disk to give leases."""
+    monkeypatch.setattr(dead_disk, "TRY_S", 0.05)
+
+    async def story(cluster: Cluster) -> None:
+        disks = [_Troubled() for _ in NAMES]
+        cluster.listen()
+        try:
+            for name, disk in zip(NAMES, disks, strict=True):
+                await cluster.start(name, disk)
+            await until(lambda: all(disk.tries == 2 for disk in disks), "all of them hang")
+            await cluster.propose(b"meanwhile")
+            await cluster.same_everywhere()
+        finally:
+            for disk in disks:
+                disk.goes_on.set()
+
+    assert not run(tmp_path, story).fatal

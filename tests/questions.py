@@ -186,7 +186,7 @@ def oracle(rows: pa.Table, name: str, questions: Sequence[str], zone: str = "UTC
     """DuckDB's answers over all rows, where text means times of that zone."""
     with duckdb.connect() as connection:
         connection.execute(f"SET TimeZone='{zone}'")
-        begin = "TIMESTAMPTZ '1970-01-01 00:00+00'"
+        begin = "TIMESTAMPTZ '1970-01-01 00:00:00+00'"
         connection.execute(f"CREATE MACRO date_bin(step, t) AS time_bucket(step, CAST(t AS TIMESTAMPTZ), {begin})")
         connection.execute("CREATE MACRO regexp_like(text, pattern) AS regexp_matches(text, pattern)")
         connection.register(name, rows)

@@ -15,5 +15,8 @@ def test_no_library_may_be_older_than_the_one_that_is_tested() -> None:
     locked = dict(reversed(pins))  # of several versions the lock has the oldest first
     for requirement in chain(project["dependencies"], *project["optional-dependencies"].values()):
         if not requirement.startswith("metasrv["):
-            [(name, lowest)] = re.findall(r"^([\w-]+)(?:\[\w+\])?[>=]=([^,]+)", requirement)
-            assert lowest == locked[name], f"write the locked version of {name} into pyproject.toml"
+            [(name, lowest)] = re.findall(r"^([\w-]+)(?:\[\w+\])?[>=]=([^,;]+)", requirement)
+            is_of_newer_pythons = "python_version >=" in requirement and (name, lowest) in pins
+            assert is_of_newer_pythons or lowest == locked[name], (
+                f"write the locked version of {name} into pyproject.toml"
+            )

@@ -1,31 +1,39 @@
 """A replica at rest writes nothing. With a dead disk it would pass for well, and end just when an election needs it.
 
-So one byte is written into its lock file now and then. The log does not wait for that: a slow disk starts no election.
+So one byte is written into its lock file now and then. Nothing waits for that: a slow disk starts no election.
 """
 
 import asyncio
 import errno
-from contextlib import closing
+from pathlib import Path
 
-from groundwork.raft.storage import Storage
+from groundwork.runtime.disk import Disk
+from groundwork.runtime.folder import BROKEN
 from groundwork.runtime.workers import ThreadWorkers
 
 TRY_S = 30.0
-_DEAD = frozenset({errno.EIO, errno.EROFS})
+_DEAD = frozenset({*BROKEN, errno.EROFS})
 
 
-async def until_dead(storage: Storage) -> OSError:
-    """The error of the disk, once it fails. Cancel this, and wait for its end, before the storage is closed."""
+async def until_dead(folder: Path, disk: Disk) -> OSError:
+    """The error of the disk, once it fails. Other errors may pass, as that of a full disk does."""
 
     def attempt() -> None:
-        storage.disk.write(storage.lock, b"\n", 0)
-        storage.disk.sync(storage.lock)
+        descriptor = disk.open(folder / "lock")  # one of its own, since an attempt that hangs outlives the replica
+        try:
+            disk.write(descriptor, b"\n", 0)
+            disk.sync(descriptor)
+        finally:
+            disk.close(descriptor)
 
-    with closing(ThreadWorkers("raft-disk", 1)) as workers:
+    workers = ThreadWorkers("raft-disk", 1)
+    try:
         while True:
             await asyncio.sleep(TRY_S)
             try:
                 await workers.run(attempt)
             except OSError as error:
-                if error.errno in _DEAD:  # others may pass, as a full disk does, and the log tells when it meets them
+                if error.errno in _DEAD:
                     return error
+    finally:
+        workers.close(wait=False)

@@ -11,7 +11,7 @@ from groundwork.runtime.disk import exists
 
 
 class Moved(MetasrvError):
-    """The path of the journal leads elsewhere. What is there now may be the only copy of another log, and must stay."""
+    """The journal still has a name, but its path leads elsewhere."""
 
 
 def is_deleted(descriptor: int, path: Path) -> bool:
@@ -20,6 +20,7 @@ def is_deleted(descriptor: int, path: Path) -> bool:
     if opened.st_nlink and not (exists(path) and os.path.samestat(opened, path.stat())):
         raise Moved(
             f"{path} is no longer the file that this replica writes: its folder was moved, or a disk was mounted or"
-            " unmounted there. Keep the folder that it had: a copy that was made while it ran lacks the last writes"
+            " unmounted there. A copy that was made while it ran lacks the last writes, so do not delete the former"
+            " folder before this replica has caught up with the others"
         )
     return not opened.st_nlink

@@ -106,10 +106,10 @@ class EmbeddedRaft:
         self._tick()
         self._wake()  # the first turn says which term is on disk
         if self._thread is self._own_thread:  # a simulated process has no threads
-            self._trying_disk = asyncio.create_task(self._end_with_disk(replica))
+            self._trying_disk = asyncio.create_task(self._end_with_disk())
 
-    async def _end_with_disk(self, replica: Replica) -> None:
-        error = await until_dead(replica.storage)
+    async def _end_with_disk(self) -> None:
+        error = await until_dead(self.config.data_dir, self._disk or Disk())
         if self._replica is not None:
             self._end(f"the disk failed: {error!r}")
 
@@ -129,7 +129,6 @@ class EmbeddedRaft:
             await asyncio.wait({self._syncing})
         if self._trying_disk is not None:
             self._trying_disk.cancel()
-            await asyncio.wait({self._trying_disk})
         self._own_thread.close()
         if replica is not None:
             replica.close()

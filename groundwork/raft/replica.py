@@ -51,9 +51,9 @@ class Replica:
         self.config = config.check()
         self._machine, self._send, self._metrics = machine, send, metrics
         disk = disk or Disk()
-        self.storage = open_storage(config, disk)
-        self.journal = self.storage.journal
-        snapshot, path = self.storage.snapshot, self.storage.snapshot_path
+        self._storage = open_storage(config, disk)
+        self.journal = self._storage.journal
+        snapshot, path = self._storage.snapshot, self._storage.snapshot_path
         if snapshot is not None:
             machine.restore(slices(path))
         self._ballot = Ballot(config, self.journal)
@@ -66,7 +66,7 @@ class Replica:
         self.signs = Signs(self.core, self.journal, self._filters, self._ballot, send)
         self._compaction = Compaction(config, self.core, self.journal, machine, path, disk, snapshot)
         self._sender = SnapshotSender(config, self.core, self._filters, self._compaction, path, disk)
-        self._receiver = SnapshotReceiver(config, self.core, self._filters, self.storage, machine, self._installed)
+        self._receiver = SnapshotReceiver(config, self.core, self._filters, self._storage, machine, self._installed)
         self.questions = Questions(config.others, config.quorum, config.heartbeat_ms / 1000)
         self._inbox: deque[tuple[str, pb.Message]] = deque()
         self._proposals = Proposals(config.limits, metrics)
@@ -159,7 +159,7 @@ class Replica:
         self._sender.end_all()
         self._receiver.close()
         self._compaction.abort()
-        self.storage.close()
+        self._storage.close()
 
     # ---------------------------------------------------------------- turns
 

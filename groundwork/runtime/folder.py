@@ -17,7 +17,7 @@ WRITE_ANEW = "if the configuration is that of the last start in this folder, del
 OWNER_FILES = ("identity.json", "folder.json")  # that of metasrv and of a store, and that of a datanode
 T = TypeVar("T")
 # These errors come from a disk that fails, or from a mount whose server or program is gone.
-_BROKEN = (errno.EIO, errno.EBADMSG, errno.ESTALE, errno.ENOTCONN, errno.EHOSTDOWN, errno.ETIMEDOUT)
+BROKEN = (errno.EIO, errno.EBADMSG, errno.ESTALE, errno.ENOTCONN, errno.EHOSTDOWN, errno.ETIMEDOUT)
 
 
 class FolderOwner(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -38,7 +38,7 @@ def denied(error: PermissionError) -> BadInput:
 
 def broken(error: OSError) -> str:
     """The line for a file on a disk or a mount that fails. Raises the error where it is any other."""
-    if error.errno not in _BROKEN or not error.filename:  # a connection has some of these errors, too
+    if error.errno not in BROKEN or not error.filename:  # a connection has some of these errors, too
         raise error
     return f"{error.filename}: {error.strerror}: its disk or its mount fails. Look at `dmesg`, mend it, and try again"
 

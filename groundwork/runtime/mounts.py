@@ -25,22 +25,22 @@ def check_mounted(folder: Path, field: str) -> None:
         )
 
 
-def _mount_points(table: bytes) -> set[Path]:
-    """None of them is looked at, since a share may hang."""
-    points = set()
+def _mount_points(table: bytes) -> dict[Path, bool]:
+    """For each: whether it can be told that it is mounted. None of them is looked at, since a share may hang."""
+    points = {}
     for line in table.splitlines():
         source, point, _, options, *_ = *line.split(), b"", b"", b"", b""
-        if point and not source.startswith(b"#") and not _OF_A_FOLDER.search(options):
+        if point and not source.startswith(b"#"):
             plain = re.sub(rb"\\([0-3][0-7]{2})", lambda found: bytes([int(found[1], 8)]), point)  # \040 is a space
-            points.add(Path(os.fsdecode(plain)))
+            points[Path(os.fsdecode(plain))] = not _OF_A_FOLDER.search(options)
     return points
 
 
-def _not_mounted(folder: Path, points: set[Path]) -> Path | None:
+def _not_mounted(folder: Path, points: dict[Path, bool]) -> Path | None:
     """It compares devices. The list of mounts would not do: systemd mounts each folder that a service may write to."""
     for one in (folder, *folder.parents)[:-1]:
         if exists(one) and one.stat().st_dev != one.parent.stat().st_dev:
             return None
         if one in points:
-            return one
+            return one if points[one] else None
     return None

@@ -26,6 +26,7 @@ from datanode_agent.logs import open_kafka
 from datanode_agent.service import Agent
 from groundwork.core.errors import BadInput
 from groundwork.core.words import counted
+from groundwork.owned.log import LOG
 from groundwork.runtime.accounts import check_not_root_in
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import KafkaConfig, ObjectStoreConfig, load_config
@@ -104,10 +105,11 @@ def start(
     users: Path | None, console: Console, yes: bool,
 ) -> int:  # fmt: skip
     """Run it until it is told to end; the exit status. Without a folder, in one that goes with it. Raises BadInput."""
-    if objects is not None and objects.directory:
+    # One that lives there already is not locked out.
+    if objects is not None and objects.directory and not exists(Path(objects.directory) / LOG):
         check_mounted(Path(objects.directory), "--store")
     if folder is not None:
-        if not exists(folder / SETTINGS[0]):  # one that lives there already is not locked out
+        if not exists(folder / SETTINGS[0]):
             check_mounted(folder, "--data")
         return _run(folder, port, objects, kafka, users, console, yes)
     if objects is None:

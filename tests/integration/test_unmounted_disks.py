@@ -1,6 +1,7 @@
 """Nothing is begun in the empty folder that a disk leaves while it is not mounted."""
 
 import asyncio
+import socket
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
@@ -8,9 +9,11 @@ from pathlib import Path
 import pytest
 
 from groundwork.core.errors import BadInput
+from groundwork.runtime.config import ObjectStoreConfig
 from groundwork.runtime.mounts import check_mounted
 from metactl.backups import World
 from tests.integration.cluster.metactl_runner import in_process, metactl
+from tests.integration.cluster.standalones import prepared
 from tests.integration.test_damaged_backups import backup_in
 
 Table = Callable[[str], object]
@@ -52,11 +55,12 @@ def test_a_folder_on_a_disk_that_is_not_mounted(tmp_path: Path, table: Table, li
         ("UUID=1 HERE/disk ext4 defaults", "disk-2"),
         ("UUID=1 HERE/disk/below ext4 defaults", "disk"),
         ("/srv HERE/disk none ro,bind", "disk"),
+        ("UUID=1 HERE/disk ext4 nofail\n/srv HERE/disk/below none bind", "disk/below"),
         ("nonsense", "disk"),
     ],
 )
 def test_other_folders_are_not_refused(tmp_path: Path, table: Table, line: str, folder: str) -> None:
-    """A false refusal would cost a night's backup. The same line for the folder's own disk is refused."""
+    """A false refusal would cost a night's backup. Beside that line, the rest of the table still counts."""
     table(line)
     check_mounted(tmp_path / folder, "PLACE")
     table(f"{line}\nUUID=2 HERE/other ext4 defaults")
@@ -89,3 +93,14 @@ def test_p1_no_standalone_is_begun_there(tmp_path: Path, table: Table, option: s
     done = metactl(tmp_path, "standalone", option, "./disk/metrics", timeout_s=20)
     assert (done.returncode, f"{option}: " in done.stderr, SAID in done.stderr) == (2, True, True), done.stderr
     assert not list((tmp_path / "disk").iterdir())
+
+
+@pytest.mark.slow
+def test_a_standalone_that_lives_there_is_not_locked_out(tmp_path: Path, table: Table) -> None:
+    """The line in the table may be older than the database. It gets as far as its port, which is taken."""
+    store = tmp_path / "disk" / "store"
+    address, _ = prepared(tmp_path / "disk" / "data", ObjectStoreConfig(directory=str(store)))
+    table("UUID=1 HERE/disk ext4 noauto")
+    with socket.create_server(("127.0.0.1", int(address.rpartition(":")[2]))):
+        done = metactl(tmp_path, "standalone", "--data", "disk/data", "--store", str(store), timeout_s=60)
+    assert (done.returncode, address in done.stderr) == (2, True), done.stderr

@@ -225,7 +225,7 @@ async def test_the_audit_says_that_leadership_was_not_taken(tmp_path: Path, monk
         leader, go_on = await leader_of(services), threading.Event()
         await until(lambda: not any(service.waits_for() for service in services), "all are ready")
         other = next(service for service in services if service is not leader)
-        monkeypatch.setattr(other.consensus._replica.storage.disk, "sync", lambda _: go_on.wait(60))
+        monkeypatch.setattr(other.consensus._replica._storage.disk, "sync", lambda _: go_on.wait(60))
         body = f'{{"to": "{other.config.node_id}"}}'
         same = OperateRequest(sender=routes.calls.sender, name="transfer-leader", body=body, request_id="1", who="ann")
         try:

@@ -28,14 +28,18 @@ def _looks_before_each_write(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(journal, "LOOK_S", 0.0)
 
 
+async def _folder_of_a_follower(cluster: Cluster) -> Path:
+    await cluster.start_all()
+    await cluster.propose(b"before")
+    await cluster.same_everywhere()
+    return cluster.folder / (await cluster.leader()).config.others[0]
+
+
 def test_p1_a_replica_ends_when_a_copy_takes_the_place_of_its_folder(tmp_path: Path) -> None:
     """P1: it went on counting as a copy, and its next start lacked all that it had acknowledged since."""
-    folder = tmp_path / NAMES[0]
 
     async def story(cluster: Cluster) -> None:
-        await cluster.start_all()
-        await cluster.propose(b"before")
-        await cluster.same_everywhere()
+        folder = await _folder_of_a_follower(cluster)
         copy = shutil.copytree(folder, tmp_path / "copy")
         copied = (copy / "journal").read_bytes()
         folder.rename(tmp_path / "old")
@@ -43,24 +47,22 @@ def test_p1_a_replica_ends_when_a_copy_takes_the_place_of_its_folder(tmp_path: P
         await cluster.propose(b"after")
         await until(lambda: cluster.fatal, "its end")
         assert (folder / "journal").read_bytes() == copied, "it may be the only copy of another log"
+        assert cluster.fatal[0].startswith(f"{folder / 'journal'} is no longer the file that this replica writes")
 
-    (reason,) = run(tmp_path, story).fatal
-    assert reason.startswith(f"{folder / 'journal'} is no longer the file that this replica writes")
+    assert len(run(tmp_path, story).fatal) == 1
 
 
 def test_a_replica_whose_folder_is_deleted_does_not_blame_its_disk(tmp_path: Path) -> None:
     """It once ended with a traceback, and said that the disk failed."""
 
     async def story(cluster: Cluster) -> None:
-        await cluster.start_all()
-        await cluster.propose(b"before")
-        await cluster.same_everywhere()
-        shutil.rmtree((tmp_path / NAMES[0]).rename(tmp_path / "aside"))  # so nothing is written there meanwhile
+        folder = await _folder_of_a_follower(cluster)
+        shutil.rmtree(folder.rename(tmp_path / "aside"))  # so nothing is written there meanwhile
         await cluster.propose(b"after")
         await until(lambda: cluster.fatal, "its end")
+        assert str(folder) in cluster.fatal[0]
 
     (reason,) = run(tmp_path, story).fatal
-    assert str(tmp_path / NAMES[0]) in reason
     assert "the disk failed" not in reason
 
 
@@ -93,14 +95,10 @@ class _Troubled(Disk):
     """Its lock files are full or hang, and all else is well."""
 
     def __init__(self) -> None:
-        self.locks, self.tries, self.goes_on = set[int](), 0, threading.Event()
-
-    def lock(self, path: Path) -> int:
-        self.locks.add(descriptor := super().lock(path))
-        return descriptor
+        self.tries, self.goes_on = 0, threading.Event()
 
     def sync(self, descriptor: int) -> None:
-        if descriptor in self.locks:
+        if Path(f"/proc/self/fd/{descriptor}").readlink().name == "lock":
             self.tries += 1
             if self.tries == 1:
                 raise OSError(errno.ENOSPC, "No space left on device")
@@ -108,7 +106,7 @@ class _Troubled(Disk):
         super().sync(descriptor)
 
 
-def test_to_try_a_disk_that_is_full_or_slow_stops_nobody(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_to_try_a_disk_that_is_full_or_hangs_holds_up_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """All three may share that fate, and a cluster at rest needs no disk to give leases."""
     monkeypatch.setattr(dead_disk, "TRY_S", 0.05)
 
@@ -121,6 +119,7 @@ def test_to_try_a_disk_that_is_full_or_slow_stops_nobody(tmp_path: Path, monkeyp
             await until(lambda: all(disk.tries == 2 for disk in disks), "all of them hang")
             await cluster.propose(b"meanwhile")
             await cluster.same_everywhere()
+            await cluster.stop_all()
         finally:
             for disk in disks:
                 disk.goes_on.set()

@@ -1,4 +1,4 @@
-"""A replica at rest writes nothing. With a dead disk it would pass for well, and end just when an election needs it.
+"""A replica at rest writes nothing. With a dead disk it would seem healthy, and end when an election needs it.
 
 So one byte is written into its lock file now and then. Nothing waits for that: a slow disk starts no election.
 """
@@ -16,7 +16,7 @@ _DEAD = frozenset({*BROKEN, errno.EROFS})
 
 
 async def until_dead(folder: Path, disk: Disk) -> OSError:
-    """The error of the disk, once it fails. Other errors may pass, as that of a full disk does."""
+    """Wait until the disk is dead, and return its error. A full disk does not count, since it may get room again."""
 
     def attempt() -> None:
         descriptor = disk.open(folder / "lock")  # one of its own, since an attempt that hangs outlives the replica

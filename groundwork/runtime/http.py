@@ -34,7 +34,7 @@ from groundwork.runtime.streams import names_on
 from groundwork.runtime.unsent import Unsent
 
 GRACE_S, CUT_OFF_S = 2.0, 0.2
-LOOK_S = 0.005  # a server that stops looks so often whether its requests have ended
+LOOK_S = 0.005  # a server that stops looks this often whether its requests have ended
 # An idle connection is kept so long. With uvicorn's 5 s it would close just when clients that wait as long use it.
 KEEP_ALIVE_S = 75
 UNREAD_S = 600  # a client that reads nothing of its answer for so long loses it

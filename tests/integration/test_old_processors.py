@@ -19,7 +19,7 @@ print(duckdb.sql("SELECT sum(range) FROM range(1000) GROUP BY range < 0").fetcha
 
 @pytest.mark.long
 @pytest.mark.skipif(QEMU is None or os.uname().machine != "x86_64", reason="it needs x86-64, and Debian's qemu-user")
-@pytest.mark.skipif(sys.version_info >= (3, 15), reason="DuckDB needs AVX2 with this Python")
+@pytest.mark.xfail(sys.version_info >= (3, 15), reason="DuckDB needs AVX2 with this Python", strict=True)
 def test_the_libraries_run_on_a_processor_without_avx() -> None:
     """DuckDB 2.0 did not, so no tool of PostgreSQL could list the tables."""
     command = [str(QEMU), "-cpu", "Westmere", sys.executable, "-c", WORK]

@@ -14,6 +14,7 @@ from rich.console import Console
 
 from groundwork.core.errors import BadInput
 from groundwork.runtime.config import Address, TlsConfig
+from groundwork.runtime.disk import write_synced
 from groundwork.runtime.rpc import check_transport
 from metactl.asking import DEADLINE_S, Metasrv
 
@@ -46,7 +47,7 @@ def write_context(context: SavedContext) -> Path:
     path = context_path()
     path.parent.mkdir(parents=True, exist_ok=True)
     temporary = path.with_suffix(f".{os.getpid()}")
-    temporary.write_bytes(msgspec.json.encode(context))
+    write_synced(temporary, msgspec.json.encode(context))
     temporary.replace(path)
     return path
 

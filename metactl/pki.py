@@ -18,7 +18,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from groundwork.core.errors import BadInput
 from groundwork.runtime.config import NodeId, Role, TlsConfig, role_name
-from groundwork.runtime.disk import exists
+from groundwork.runtime.disk import exists, make_folder, sync_folder, write_synced
 from groundwork.runtime.token_names import ENDS, HOLDER
 from metactl.access_token import packed
 
@@ -64,7 +64,7 @@ class Authority:
     def begin(cls, folder: Path) -> "Authority":
         """Make a new one. Raises BadInput where one is there."""
         _check_free(folder, [AUTHORITY])
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_folder(folder, mode=0o700)
         key = ec.generate_private_key(ec.SECP256R1())
         name, until = _common_name("metasrv authority"), _now() + datetime.timedelta(days=AUTHORITY_DAYS)
         unsigned = _unsigned(name, name, key.public_key(), until, is_authority=True)
@@ -247,11 +247,12 @@ def _pems(key: ec.EllipticCurvePrivateKey, certificate: x509.Certificate) -> tup
 
 
 def _write(folder: Path, name: str, key: ec.EllipticCurvePrivateKey, certificate: x509.Certificate) -> None:
-    """Both are written whole before either is in its place."""
+    """Both are on the disk before either is in its place."""
     bodies = dict(zip((f"{name}.key", f"{name}.pem"), _pems(key, certificate), strict=True))
     for file, body in bodies.items():
         made = folder / f"{file}.new"
         made.touch(0o600)
-        made.write_bytes(body)
+        write_synced(made, body)
     for file in bodies:
         (folder / f"{file}.new").replace(folder / file)
+    sync_folder(folder)

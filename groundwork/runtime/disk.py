@@ -100,6 +100,14 @@ class Disk:
         os.close(descriptor)
 
 
+def write_synced(path: Path, data: bytes) -> None:
+    """Write a file with the usual rights, and wait until its bytes are on the medium. Its name may not be yet."""
+    with path.open("wb") as file:
+        file.write(data)
+        file.flush()
+        os.fdatasync(file.fileno())
+
+
 def sync_folder(folder: Path | str) -> None:
     """Wait until the names in a folder are on the medium."""
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -126,9 +134,9 @@ def is_folder(path: Path) -> bool:
     return exists(path) and stat.S_ISDIR(path.stat().st_mode)
 
 
-def make_folder(path: Path, sync: Callable[[Path], None] = sync_folder) -> None:
+def make_folder(path: Path, sync: Callable[[Path], None] = sync_folder, mode: int = 0o777) -> None:
     """Make a folder, and those above it that are missing, for good."""
     missing = [folder for folder in (path, *path.parents) if not exists(folder)]
-    path.mkdir(parents=True, exist_ok=True)
+    path.mkdir(mode, parents=True, exist_ok=True)
     for folder in missing:
         sync(folder.parent)

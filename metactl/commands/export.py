@@ -12,7 +12,7 @@ import click
 from groundwork.core.errors import BadInput, Refused, Unknown
 from groundwork.core.table import DATABASE
 from groundwork.core.words import counted
-from groundwork.runtime.disk import exists
+from groundwork.runtime.disk import exists, make_folder, sync_folder, write_synced
 from groundwork.runtime.rpc import is_loopback
 from metactl.commands.backup import as_json
 from metactl.context import settings, started_here
@@ -167,7 +167,7 @@ def export(ctx: click.Context, table: str, folder: Path, url: str | None) -> Non
         raise BadInput("FOLDER", f"{folder} is not empty: name a new one")
     url = url or _started_here(settings(ctx).metasrv)
     database, name = _named(url, table)
-    folder.mkdir(parents=True, exist_ok=True)
+    make_folder(folder)
     for left in list(folder.glob(f"*{UNFINISHED}")):
         left.unlink()
     # Who still runs beside this one fails, and mixes in none. Not by the pid: in containers all have the same.
@@ -176,13 +176,14 @@ def export(ctx: click.Context, table: str, folder: Path, url: str | None) -> Non
     try:
         with closing(Frontend(url, database)) as frontend:
             for files, file in enumerate(_files(frontend, name), 1):
-                (folder / f"{files:06}{ending}").write_bytes(file.body)
+                write_synced(folder / f"{files:06}{ending}", file.body)
                 size += len(file.body)
                 line.tell(f"{file.rows:,} of {file.of_rows:,} rows; wrote {bytes_text(size)}")
     finally:
         line.end()
     for number in range(1, files + 1):
         (folder / f"{number:06}{ending}").rename(folder / f"{number:06}.parquet")
+    sync_folder(folder)  # the table may be dropped next
     said = f"{counted(files, 'file')} with {size:,} bytes in {folder}"
     in_json = ctx.find_root().params.get("output") == "json"
     click.echo(as_json({"files": files, "bytes": size, "folder": str(folder)}) if in_json else said)

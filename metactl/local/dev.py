@@ -20,7 +20,7 @@ from rich.console import Console
 from groundwork.core.errors import BadInput, ForeignCluster, Refused
 from groundwork.runtime.config import EtcdConfig, KafkaConfig, ObjectStoreConfig, load_config
 from groundwork.runtime.confirming import confirm
-from groundwork.runtime.disk import exists
+from groundwork.runtime.disk import exists, make_folder, sync_folder, write_synced
 from groundwork.runtime.host_audit import audited
 from metactl.context import SavedContext, called, forget_context, write_context
 from metactl.local.cluster import Cluster, ClusterFailed, is_ready
@@ -99,8 +99,9 @@ def _claim(folder: Path) -> LocalCluster | None:
 
 def _write_state(folder: Path, state: LocalCluster) -> None:
     temporary = folder / f"{DEV_STATE_FILE}.new"
-    temporary.write_bytes(msgspec.json.encode(state))
+    write_synced(temporary, msgspec.json.encode(state))  # without the cluster's id, its data is of no use
     temporary.replace(folder / DEV_STATE_FILE)
+    sync_folder(folder)
 
 
 def _layout(
@@ -195,7 +196,7 @@ def run(folder: Path, timing: LocalTiming, console: Console, objects: ObjectStor
 
     It goes on with what the standalone had whose folder is given. It asks before that, unless `yes`.
     """
-    folder.mkdir(parents=True, exist_ok=True)
+    make_folder(folder)
     ports = PortHolder()
     ended = threading.Event()
     try:
@@ -283,7 +284,7 @@ def process_of(pid: int) -> psutil.Process:
 
 def detach(folder: Path, options: Sequence[str], console: Console) -> None:
     """Run `dev up` with these options as a process of its own, and return when its cluster is ready."""
-    folder.mkdir(parents=True, exist_ok=True)
+    make_folder(folder)
     _claim(folder)
     command = [sys.executable, "-m", "metactl.main", "dev", "up", "--dir", str(folder), *options]
     log_path = folder / UP_LOG

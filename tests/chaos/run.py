@@ -104,7 +104,7 @@ def _drive(
     nemesis.heal()
     _lose_metasrv(cluster, away)
     found = [f"a writer was refused: {load.failure}"] if load.failure else []
-    found += _recover(cluster, client, load)
+    found += recover(cluster, client, load)
     load.stop(60.0)
     nemesis.note_crashes()
     found += nemesis.crashed
@@ -125,7 +125,7 @@ def _lose_metasrv(cluster: Cluster, away: Callable[[], AbstractContextManager[No
         cluster.spawn(name)
 
 
-def _recover(cluster: Cluster, client: Metasrv, load: Workload) -> list[str]:
+def recover(cluster: Cluster, client: Metasrv, load: Workload) -> list[str]:
     """Wait until all is well again; what is not within the deadline."""
     began_s = time.monotonic()
     try:

@@ -8,9 +8,9 @@ from groundwork.core.errors import MetasrvError
 from metactl.asking import Metasrv
 from metactl.local.cluster import Cluster
 
-# Never two of metasrv at once (there are three), always one datanode and one frontend.
-AWAY_MAX = {"metasrv": 1, "datanode": 3, "frontend": 1}
-WEIGHTS = {"metasrv": 3, "datanode": 5, "frontend": 1}
+# Never two of metasrv or two stores at once (there are three of each), always one datanode and one frontend.
+AWAY_MAX = {"store": 1, "metasrv": 1, "datanode": 3, "frontend": 1}
+WEIGHTS = {"store": 4, "metasrv": 3, "datanode": 5, "frontend": 1}
 PAUSE_S_MIN, PAUSE_S_MAX = 0.2, 3.0
 
 

@@ -3,8 +3,8 @@
 One cluster of 3 metasrv, 4 datanodes and 2 frontends on this machine, writers with a ledger, random faults; at last all
 of metasrv is lost. Then everything is brought back: every region must take writes again, nothing acknowledged may be
 missing or wrong, and no process may have ended by itself or logged a defect. The seed gives the order of the faults,
-not their timing. With an odd seed, lanes have warm standbys. It runs on Kafka, S3 and etcd by the options that
-`metactl demo` has for them.
+not their timing. With an odd seed, lanes have warm standbys. It takes the options of `metactl demo` for Kafka, S3
+and etcd. With `--layout=sites` or `pair` the faults also hit the stores of the three sites.
 """
 
 import contextlib
@@ -22,7 +22,7 @@ import click
 
 from groundwork.core.wire import table_from_wire
 from metactl.asking import Metasrv
-from metactl.commands.local import endpoint_option, etcd_of, kafka_of, objects_of, outside, store_option
+from metactl.commands.local import etcd_of, kafka_of, objects_of, outside, store_options
 from metactl.drill.inputs import TABLE, create_table_sql, files_under
 from metactl.drill.lines import LineProtocol
 from metactl.drill.routing import serving, table_serves
@@ -31,7 +31,7 @@ from metactl.drill.verify import check
 from metactl.drill.waiting import DrillFailed, until
 from metactl.drill.workload import Workload
 from metactl.local.cluster import Cluster
-from metactl.local.layout import Layout, LocalTiming, plan_layout, ports_needed
+from metactl.local.layout import Layout, LocalTiming, StoreKind, plan_layout, ports_needed
 from metactl.local.ports import PortHolder
 from tests.chaos.faults import Nemesis
 
@@ -46,31 +46,31 @@ DEFECTS = ("Traceback", "Fatal Python error", "Segmentation", "InvariantViolated
 @click.option("--seconds", type=float, default=60.0)
 @click.option("--seed", type=int, default=1)
 @click.option("--dir", "folder", type=click.Path(path_type=Path), default=None, help="Keep everything there.")
-@store_option
-@endpoint_option
+@store_options("shared")
 @outside
 def main(
-    seconds: float, seed: int, folder: Path | None, store: str, store_endpoint: str, log_store: str, log_brokers: str,
-    state: str, meta_endpoints: str,
+    seconds: float, seed: int, folder: Path | None, stores: StoreKind | None, store: str, store_endpoint: str,
+    log_store: str, log_brokers: str, state: str, meta_endpoints: str,
 ) -> None:  # fmt: skip
     """The program."""
-    objects, kafka = objects_of(None, store, store_endpoint), kafka_of(log_store, log_brokers)
+    objects, kafka = objects_of(stores, store, store_endpoint), kafka_of(log_store, log_brokers)
     with contextlib.ExitStack() as ends:
         folder = folder or Path(ends.enter_context(tempfile.TemporaryDirectory(prefix="chaos-")))
         folder.mkdir(parents=True, exist_ok=True)
-        found = run(folder, seconds, seed, objects=objects, kafka=kafka, etcd=etcd_of(state, meta_endpoints))
+        etcd = etcd_of(state, meta_endpoints)
+        found = run(folder, seconds, seed, stores=stores or "shared", objects=objects, kafka=kafka, etcd=etcd)
         print("clean" if not found else f"{len(found)} findings; logs in {folder}")
     sys.exit(1 if found else 0)
 
 
 def run(
     folder: Path, seconds: float, seed: int, away: Callable[[], AbstractContextManager[None]] = contextlib.nullcontext,
-    **servers: Any,
+    stores: StoreKind = "shared", **servers: Any,
 ) -> list[str]:  # fmt: skip
     """What was found, also printed. `servers` are those of plan_layout, and `away` takes them from everybody."""
     ports = PortHolder()
     timing = replace(TIMING, warm_standby=seed % 2 == 1)
-    layout = plan_layout(folder, ports.take(ports_needed()), timing, **servers)
+    layout = plan_layout(folder, ports.take(ports_needed(stores=stores)), timing, stores=stores, **servers)
     client = Metasrv(layout.metasrv_addresses, layout.cluster_id)
     try:
         with Cluster(layout) as cluster:

@@ -151,6 +151,8 @@ def _changed(node: exp.Expr, session: Mapping[str, str], settings: Mapping[str, 
             return _cast(node)
         case exp.EQ(expression=exp.Any(this=exp.Paren(this=exp.Literal(is_string=True) as listed))):
             return _among(node, listed.name)
+        case exp.EQ(expression=exp.Any(this=exp.Paren(this=exp.Column() as listed))):
+            return exp.func("list_contains", listed, node.this)  # as a subquery, no outer join would take it
         case exp.Literal(parent=exp.Paren(parent=exp.Any())):
             return node
         case exp.Literal() if node.is_string and _ARRAY.fullmatch(node.name):

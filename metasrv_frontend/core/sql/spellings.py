@@ -51,6 +51,8 @@ _PARTS = {
 # Text in quotes, one of those parts, or one that the engine lacks.
 _PART = re.compile(rf'"([^"]*)"|(?!SSSS)({"|".join(_PARTS)})|SSSS|FM|FF\d|TH(?!H)|WW|ID|CC|RM|OF|[DJWY]', re.IGNORECASE)
 
+_ISO_PATTERN = re.compile(r"YYYY-MM-DD(?: HH24:MI:SS(?:\.US)?)?")
+
 
 class _Bracket:
     """One pair: the places of its words, and of the commas right inside."""
@@ -324,6 +326,14 @@ def _to_char(words: Sequence[Token], place: int, inside: _Bracket) -> list[Chang
     return [(form.start, form.end + 1, literal(_PART.sub(_part, form.text)))]
 
 
+def _from_text(words: Sequence[Token], place: int, inside: _Bracket) -> list[Change]:
+    """Superset writes each bound as `to_timestamp('...', 'YYYY-MM-DD HH24:MI:SS.US')`, or with `to_date`.
+
+    Other patterns are left to be refused: the engine reads some of their parts otherwise than PostgreSQL.
+    """
+    return _to_char(words, place, inside) if _ISO_PATTERN.fullmatch(words[inside.end - 1].text) else []
+
+
 def _part(found: re.Match[str]) -> str:
     if found.lastindex is None:
         raise Unsupported(f'{found[0]} in the pattern of to_char is not supported: write extract(), or text in "..."')
@@ -366,5 +376,5 @@ def _value(quoted: str, plain: str) -> str:
 
 _CHANGES: dict[str, Callable[[Sequence[Token], int, _Bracket], list[Change]]] = {
     "time_bucket": _bucket, "exists": _exists, "first": _by_time, "last": _by_time, "to_char": _to_char,
-    "any": _listed, "all": _listed, "from_unixtime": _from_unixtime,
+    "any": _listed, "all": _listed, "from_unixtime": _from_unixtime, "to_timestamp": _from_text, "to_date": _from_text,
 }  # fmt: skip

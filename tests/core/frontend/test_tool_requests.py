@@ -1,0 +1,54 @@
+"""What tools and drivers ask by themselves. What is expected here, PostgreSQL 15 answers."""
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from metasrv_frontend.core.postgres.catalog_sql import is_of_system
+from metasrv_frontend.core.postgres.settings import Settings
+from metasrv_frontend.core.results import QueryFailed
+from metasrv_frontend.core.session import Session
+from metasrv_frontend.core.sql.spellings import with_engine_names
+from metasrv_frontend.core.sql.text import statements
+from metasrv_frontend.query_engine.engine import QueryEngine
+from metasrv_frontend.query_engine.system_tables import SystemTables
+from metasrv_frontend.query_engine.wire import SystemQuestion
+from tests.core.frontend.test_meanings import first_row
+from tests.core.frontend.test_query_engine import query
+from tests.core.frontend.test_system_tables import CPU
+
+Ask = Callable[[str], list[tuple[Any, ...]]]
+
+
+@pytest.fixture(scope="module")
+def ask() -> Ask:
+    """Answers a query of the system tables, which know the table `cpu`."""
+    tables, settings = SystemTables(64 << 20), Settings("ann", "public", {})
+
+    def rows(sql: str) -> list[tuple[Any, ...]]:
+        assert is_of_system(sql)
+        found = tables.run(SystemQuestion(sql, [CPU], [], ["public"], settings.session, settings.all()))
+        return list(zip(*(column.to_pylist() for column in found.columns), strict=True))
+
+    return rows
+
+
+@pytest.mark.parametrize(("zone", "hour"), [("UTC", 22), ("Europe/Berlin", 23)])
+def test_superset_bounds_a_chart_by_times_with_a_pattern(zone: str, hour: int) -> None:
+    """Each chart with a range of time was refused."""
+    bound = f"TO_TIMESTAMP('2023-11-14 {hour}:13:20.000001', 'YYYY-MM-DD HH24:MI:SS.US')"
+    sql = with_engine_names(statements(f"SELECT CAST({bound} AS BIGINT)")[0])
+    found = QueryEngine(1 << 26).run(replace(query(sql), session=Session(zone=zone)), {})
+    assert found.column(0).to_pylist() == [1_700_000_000_000_001_000]
+    assert first_row("SELECT TO_DATE('2023-11-14', 'YYYY-MM-DD') = DATE '2023-11-14'") == [True]
+    with pytest.raises(QueryFailed):  # the engine would pass over the zone
+        first_row("SELECT to_timestamp('2023-11-14 22:00:00 EST', 'YYYY-MM-DD HH24:MI:SS TZ')")
+
+
+def test_superset_describes_a_table(ask: Ask) -> None:
+    """It asks for the indexes as SQLAlchemy 1.4 does."""
+    indexed = """SELECT a.attname FROM pg_class t JOIN pg_index ix ON t.oid = ix.indrelid
+        LEFT OUTER JOIN pg_attribute a ON t.oid = a.attrelid AND a.attnum = ANY(ix.indkey) ORDER BY a.attnum"""
+    assert ask(indexed) == [("host",), ("ts",)]

@@ -38,6 +38,7 @@ pg_function_is_visible(a) AS true
 pg_collation_is_visible(a) AS true
 pg_relation_is_publishable(a) AS false
 has_table_privilege(a, b) AS true, (a, b, c) AS true
+has_any_column_privilege(a, b) AS true, (a, b, c) AS true
 has_schema_privilege(a, b) AS true, (a, b, c) AS true
 has_database_privilege(a, b) AS true, (a, b, c) AS true
 pg_is_in_recovery() AS false

@@ -20,7 +20,7 @@ from metasrv_frontend.core.sql.text import PLANNED, Statement
 
 INFORMATION = "information_schema"
 _PREFIX = re.compile(
-    rf'{HIDDEN}|(?<![\w.])(?:"?pg_catalog"?\s*\.\s*|information_schema\s*\.\s*(?=_pg_))',
+    rf'(?<![\w.])(?:(?:pg_catalog|"pg_catalog")\s*\.\s*|information_schema\s*\.\s*(?=_pg_))|{HIDDEN}',
     re.DOTALL | re.IGNORECASE | re.VERBOSE,
 )
 NAMES = frozenset({"pg_catalog", INFORMATION, *(name for name in LAYOUT if "." not in name)})
@@ -30,6 +30,9 @@ _FUNCTIONS = ("current_setting", "set_config", "current_database", "current_sche
 _ASKED = re.compile(
     rf"{HIDDEN}|(?<![\w.])(?P<word>{'|'.join([*NAMES, *_FUNCTIONS, 'from'])})\b", re.DOTALL | re.IGNORECASE | re.VERBOSE
 )
+# Metabase and Sequel quote each name. Other names in quotes stay those of people's tables, such as "pg_locks".
+_QUOTED_NAMES = frozenset({'"pg_catalog"', f'"{INFORMATION}"', '"pg_class"', '"pg_constraint"'})
+_NAMED_SELECT = re.compile(rf"{HIDDEN}|\bas\s++select(?=\s*+,)", re.DOTALL | re.IGNORECASE | re.VERBOSE)
 # asyncpg looks up each type of list before it uses it. Its own query for that would return a list of another type,
 # which it would look up in turn, without end. So it gets the answer to a simpler query.
 _ASKED_TYPES = re.compile(r"any\((NULL|'\{[\d,]*\}')::oid\[\]\)")
@@ -72,7 +75,8 @@ _SELECT, _ENDS = re.compile(r"\bselect\s+\Z", re.IGNORECASE), re.compile(r"\s*(?
 
 def is_of_system(sql: str) -> bool:
     """Whether a query asks PostgreSQL's system tables, or for nothing but what they and the session know."""
-    found = {match["word"].lower() for match in _ASKED.finditer(sql) if match["word"]}
+    matches = (match for match in _ASKED.finditer(sql) if match["word"] or match[0] in _QUOTED_NAMES)
+    found = {match[0].strip('"').lower() for match in matches if sql[match.start() - 1 : match.start()] != "."}
     return bool(found - {"from"} if "from" not in found else found & {*NAMES, "current_schemas"})
 
 
@@ -99,6 +103,7 @@ def rewritten(sql: str, session: Mapping[str, str], settings: Mapping[str, str])
     """The query for the engine. Raises QueryFailed for what cannot be read, and for a setting that is not known."""
     plain = _PREFIX.sub(lambda found: found["hidden"] or "", sql)
     plain = _TYPE_LISTS.sub(lambda found: found["hidden"] or "::int8[]", plain)
+    plain = _NAMED_SELECT.sub(lambda found: found["hidden"] or 'AS "select"', plain)
     if plain.startswith("WITH RECURSIVE typeinfo_tree") and (asked := _ASKED_TYPES.search(plain)):
         plain = _TYPES_FOR_ASYNCPG.format(asked[1])
     try:
@@ -144,6 +149,8 @@ def _changed(node: exp.Expr, session: Mapping[str, str], settings: Mapping[str, 
             return exp.array(*map(exp.Literal.string, [*implicit, session["schema"]]))
         case exp.EQ() | exp.NEQ() if (function_of(node.this), function_of(node.expression)) in _THINGS.values():
             node.set("this", node.this.expressions[0])  # in `oid::regtype = 'text'::regtype` numbers are compared
+        case exp.Format() if node.this.is_string:
+            return _formatted(node)
         case exp.Collate():
             inner: exp.Expr = node.this
             return inner
@@ -160,6 +167,15 @@ def _changed(node: exp.Expr, session: Mapping[str, str], settings: Mapping[str, 
         case exp.Anonymous():
             return _function(node, session, settings)
     return node
+
+
+def _formatted(call: exp.Expr) -> exp.Expr:
+    """The engine's `format` has other marks, and its `printf` has none for a name."""
+    marks = [mark for mark in re.findall("%.", call.name) if mark != "%%"]
+    given = zip(marks, call.expressions, strict=False)
+    values = (exp.func("quote_ident", one) if mark == "%I" else exp.cast(one, "TEXT") for mark, one in given)
+    pattern = exp.Literal.string(re.sub("%.", lambda mark: mark[0].replace("I", "s"), call.name))
+    return exp.Anonymous(this="printf", expressions=[pattern, *values])
 
 
 def _has_backslash(pattern: exp.Expr) -> bool:
@@ -189,7 +205,7 @@ def _table(table: exp.Table) -> exp.Expr:
 def _cast(cast: exp.Cast) -> exp.Expr:
     kind = cast.to.sql(dialect="postgres").lower().strip('"')
     if kind in _THINGS:
-        named = isinstance(cast.this, exp.Literal) and cast.this.is_string
+        named = cast.this.is_string or function_of(cast.this) == "printf"
         return exp.func(_THINGS[kind][named], cast.this)
     if kind.endswith("[]") and cast.this.is_string and cast.this.name[:1] == "{":
         return exp.cast(exp.Literal.string(f"[{cast.this.name[1:-1]}]"), cast.to)

@@ -130,6 +130,10 @@ information_schema.table_constraints: constraint_catalog, constraint_schema, con
   table_schema, table_name, constraint_type, is_deferrable, initially_deferred, enforced
 information_schema.key_column_usage: constraint_catalog, constraint_schema, constraint_name, table_catalog,
   table_schema, table_name, column_name, ordinal_position int4, position_in_unique_constraint int4
+information_schema.referential_constraints: constraint_catalog, constraint_schema, constraint_name,
+  unique_constraint_catalog, unique_constraint_schema, unique_constraint_name, match_option, update_rule, delete_rule
+information_schema.character_sets: character_set_catalog, character_set_schema, character_set_name,
+  character_repertoire, form_of_use, default_collate_catalog, default_collate_schema, default_collate_name
 information_schema.routines: specific_catalog, specific_schema, specific_name, routine_catalog, routine_schema,
   routine_name, routine_type, data_type
 """

@@ -118,6 +118,7 @@ def system_tables(
             "pronamespace": PG_CATALOG, "proowner": OWNER, "prokind": "f",
         },
         "information_schema.schemata": {"catalog_name": database, "schema_name": names, "schema_owner": user},
+        "information_schema.character_sets": {"character_set_name": ["UTF8"], "form_of_use": "UTF8"},
         **_relations(tables, views, schemas, user),
         **_information(tables, views, database),
     }  # fmt: skip

@@ -52,3 +52,29 @@ def test_superset_describes_a_table(ask: Ask) -> None:
     indexed = """SELECT a.attname FROM pg_class t JOIN pg_index ix ON t.oid = ix.indrelid
         LEFT OUTER JOIN pg_attribute a ON t.oid = a.attrelid AND a.attnum = ANY(ix.indkey) ORDER BY a.attnum"""
     assert ask(indexed) == [("host",), ("ts",)]
+
+
+def test_metabase_finds_tables_and_their_columns(ask: Ask) -> None:
+    """Each step of its search was refused."""
+    allowed = """SELECT tablename as table, pg_catalog.has_any_column_privilege(current_user, tablename, 'select')
+        as select, 'as select,' as delete FROM pg_catalog.pg_tables"""
+    assert ask(allowed) == [("cpu", True, "as select,")]
+    assert ask("""SELECT "c"."relname" FROM "pg_catalog"."pg_class" AS "c" WHERE c.relkind in ('r')""") == [("cpu",)]
+    columns = """SELECT FORMAT('%s', "udt_name"), FORMAT('"%s"."%s"', "udt_schema", "udt_name"), COL_DESCRIPTION(
+            CAST(CAST(FORMAT('%I.%I', CAST("table_schema" AS TEXT), "table_name") AS REGCLASS) AS OID),
+            "ordinal_position")
+        FROM "information_schema"."columns" WHERE "column_name" = 'usage' """
+    assert ask(columns) == [("float8", '"pg_catalog"."float8"', "of one core")]
+    assert ask("""SELECT FORMAT('%I%%I%s', 'A b', 1) FROM "pg_constraint" AS "c" """) == [('"A b"%I1',)]
+
+
+@pytest.mark.parametrize("table", ['"pg_locks"', '"public"."pg_class"', "cpu WHERE host = '\"pg_class\"'"])
+def test_a_table_of_people_may_have_the_name_of_a_system_table(table: str) -> None:
+    """Agents that watch a PostgreSQL name their measurements so."""
+    assert not is_of_system(f"SELECT * FROM {table}")
+
+
+def test_power_bi_asks_for_the_character_set_and_for_foreign_keys(ask: Ask) -> None:
+    """Neither table was there."""
+    assert ask("select character_set_name from INFORMATION_SCHEMA.character_sets") == [("UTF8",)]
+    assert ask("select distinct unique_constraint_name from INFORMATION_SCHEMA.REFERENTIAL_CONSTRAINTS") == []

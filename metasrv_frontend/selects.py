@@ -24,6 +24,7 @@ from metasrv_frontend.core.pushdown import Planned, Read, Split, reads_of, regio
 from metasrv_frontend.core.results import Code, NoSuchTable, QueryFailed, arrow_stream
 from metasrv_frontend.core.session import Session, TableName
 from metasrv_frontend.core.sql.aligned import Aligned
+from metasrv_frontend.core.sql.catalogs import without_catalogs
 from metasrv_frontend.core.sql.errors import Unchecked
 from metasrv_frontend.core.sql.meanings import with_unique_names
 from metasrv_frontend.core.sql.spellings import with_engine_names
@@ -338,7 +339,9 @@ class Selects:
         """The same query as the engine knows it, with what it asks of the session written in."""
         database = asker.session.database
         session = session_words(asker.user.name, database, database)
-        text = await self.beside(statement.size, lambda: with_session(with_engine_names(statement), session))
+        text = await self.beside(
+            statement.size, lambda: without_catalogs(with_session(with_engine_names(statement), session), database)
+        )
         return statement if text == statement.text else (await self.read(text))[0]
 
     async def _with_named(self, query: Query, statement: Statement) -> Query:

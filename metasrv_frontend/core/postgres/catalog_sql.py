@@ -11,6 +11,7 @@ from sqlglot import exp, parse_one
 from sqlglot.errors import SqlglotError
 
 from metasrv_frontend.core.postgres.expression_types import function_of
+from metasrv_frontend.core.postgres.rows import VECTORS
 from metasrv_frontend.core.postgres.system_tables import LAYOUT
 from metasrv_frontend.core.results import Code, QueryFailed
 from metasrv_frontend.core.sql.errors import in_one_line
@@ -112,9 +113,12 @@ def rewritten(sql: str, session: Mapping[str, str], settings: Mapping[str, str])
         raise QueryFailed(Code.INVALID_SYNTAX, in_one_line(error)) from error
     if not isinstance(query, exp.Query):
         raise QueryFailed(Code.UNSUPPORTED, "the system tables can only be read")
-    for column in query.selects:  # knex reads it by its name when it connects
-        if isinstance(column, exp.CurrentVersion):
+    for column in query.selects:
+        if isinstance(column, exp.CurrentVersion):  # knex reads it by its name when it connects
             column.replace(exp.alias_(column.copy(), "version"))
+        elif _is_vector(vector := column.unalias()):
+            text = exp.func("array_to_string", vector.copy(), exp.Literal.string(" "))
+            column.replace(exp.alias_(text, column.args.get("alias") or vector.this))
     lower = {name.lower(): value for name, value in settings.items()}
     for node in reversed(list(query.walk())):  # what is inside comes first
         made = _changed(node, session, lower)
@@ -151,6 +155,8 @@ def _changed(node: exp.Expr, session: Mapping[str, str], settings: Mapping[str, 
             node.set("this", node.this.expressions[0])  # in `oid::regtype = 'text'::regtype` numbers are compared
         case exp.Format() if node.this.is_string:
             return _formatted(node)
+        case exp.Bracket() if _is_vector(node.this):
+            node.set("expressions", [_from_one(one) for one in node.expressions])
         case exp.Collate():
             inner: exp.Expr = node.this
             return inner
@@ -167,6 +173,15 @@ def _changed(node: exp.Expr, session: Mapping[str, str], settings: Mapping[str, 
         case exp.Anonymous():
             return _function(node, session, settings)
     return node
+
+
+def _from_one(place: exp.Expr) -> exp.Expr:
+    return place if isinstance(place, exp.Slice) else exp.paren(place) + 1
+
+
+def _is_vector(value: exp.Expr) -> bool:
+    """PostgreSQL counts these lists from 0, and writes them as `1 2`."""
+    return isinstance(value, exp.Column) and value.name.lower() in VECTORS
 
 
 def _formatted(call: exp.Expr) -> exp.Expr:
@@ -216,6 +231,8 @@ def _cast(cast: exp.Cast) -> exp.Expr:
 
 def _function(call: exp.Anonymous, session: Mapping[str, str], settings: Mapping[str, str]) -> exp.Expr:
     name = call.name.lower()
+    if name in ("generate_subscripts", "array_lower", "array_upper") and any(map(_is_vector, call.expressions)):
+        return exp.paren(call - 1)
     if name == "json_build_object":
         return exp.func("json_object", *call.expressions)
     if name in _WORDS:

@@ -24,7 +24,7 @@ pg_class: oid int8, relname, relnamespace int8, reltype int8, reloftype int8, re
   relisshared bool, relpersistence char, relkind char, relnatts int2, relchecks int2, relhasrules bool, relhastriggers
   bool, relhassubclass bool, relrowsecurity bool, relforcerowsecurity bool, relispopulated bool, relreplident char,
   relispartition bool, relrewrite int8, relfrozenxid int8, relminmxid int8, relacl text[], reloptions text[],
-  relpartbound
+  relpartbound, tableoid int8
 pg_collation: oid int8, collname, collnamespace int8, collowner int8, collprovider char, collisdeterministic bool,
   collencoding int4, collcollate, collctype, colliculocale, collversion
 pg_constraint: oid int8, conname, connamespace int8, contype char, condeferrable bool, condeferred bool, convalidated

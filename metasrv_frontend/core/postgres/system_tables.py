@@ -204,18 +204,9 @@ def _relations(
                         + [len(info.schema.columns) for info in shown],
             "relnamespace": [schemas[info.database] for info in (*tables, *tables, *shown)],
             "relowner": OWNER, "reltuples": -1.0, "relpersistence": "p", "relreplident": "d",
-            "relispopulated": True,
+            "relispopulated": True, "tableoid": PG_CLASS,
         },
-        "pg_attribute": {
-            "attrelid": [table_oid(info) for info, _, _, _ in columns],
-            "attname": [column.name for _, _, column, _ in columns],
-            "attnum": [n for _, n, _, _ in columns],
-            "atttypid": [kind.oid for _, _, _, kind in columns],
-            "attlen": [kind.size for _, _, _, kind in columns],
-            "attnotnull": [_is_not_null(column) for _, _, column, _ in columns],
-            "atttypmod": [_modifier(column.type) for _, _, column, _ in columns],
-            "attstattarget": -1, "attstorage": "p", "attislocal": True,
-        },
+        "pg_attribute": _attributes(tables, columns),
         "pg_index": {
             "indexrelid": [oid + 1 for oid in oids], "indrelid": oids, "indkey": keys,
             "indnatts": [len(key) for key in keys], "indnkeyatts": [len(key) for key in keys],
@@ -239,6 +230,24 @@ def _relations(
             "objoid": [table_oid(info) for info, _, _ in words], "classoid": PG_CLASS,
             "objsubid": [place for _, place, _ in words], "description": [said for _, _, said in words],
         },
+    }  # fmt: skip
+
+
+def _attributes(tables: Sequence[Table], columns: Sequence[tuple[Table, int, Column, Type]]) -> Columns:
+    """Those of tables and views, and those of the index of each table: ODBC finds a key by them."""
+    found = [(table_oid(info), n, column, kind) for info, n, column, kind in columns]
+    for info in tables:
+        key = enumerate(_key(info), 1)
+        found += [(table_oid(info) + 1, place, info.schema.columns[n - 1], _type_of(info, n)) for place, n in key]
+    return {
+        "attrelid": [oid for oid, _, _, _ in found],
+        "attname": [column.name for _, _, column, _ in found],
+        "attnum": [n for _, n, _, _ in found],
+        "atttypid": [kind.oid for _, _, _, kind in found],
+        "attlen": [kind.size for _, _, _, kind in found],
+        "attnotnull": [_is_not_null(column) for _, _, column, _ in found],
+        "atttypmod": [_modifier(column.type) for _, _, column, _ in found],
+        "attstattarget": -1, "attstorage": "p", "attislocal": True,
     }  # fmt: skip
 
 

@@ -3,13 +3,16 @@
 from collections.abc import Callable
 from typing import Any
 
+import pyarrow as pa
 import pytest
 from msgspec.structs import replace
 
 from metasrv_frontend.core.postgres.catalog_sql import is_of_system
+from metasrv_frontend.core.postgres.rows import columns_of
 from metasrv_frontend.core.postgres.settings import Settings
 from metasrv_frontend.core.results import QueryFailed
 from metasrv_frontend.core.session import Session
+from metasrv_frontend.core.sql.catalogs import without_catalogs
 from metasrv_frontend.core.sql.spellings import with_engine_names
 from metasrv_frontend.core.sql.text import statements
 from metasrv_frontend.query_engine.engine import QueryEngine
@@ -78,3 +81,34 @@ def test_power_bi_asks_for_the_character_set_and_for_foreign_keys(ask: Ask) -> N
     """Neither table was there."""
     assert ask("select character_set_name from INFORMATION_SCHEMA.character_sets") == [("UTF8",)]
     assert ask("select distinct unique_constraint_name from INFORMATION_SCHEMA.REFERENTIAL_CONSTRAINTS") == []
+
+
+def test_odbc_and_perl_find_the_key_of_a_table(ask: Ask) -> None:
+    """SQLPrimaryKeys found none, and SQLStatistics crashed the program that called it."""
+    key = """select ta.attname, ia.attnum from pg_catalog.pg_attribute ta, pg_catalog.pg_attribute ia,
+        pg_catalog.pg_index i where ia.attrelid = i.indexrelid AND ta.attrelid = i.indrelid
+        AND ta.attnum = i.indkey[ia.attnum-1] order by ia.attnum"""
+    assert ask(key) == [("host", 1), ("ts", 2)]
+    assert ask("select i.indkey, i.indoption AS o, indkey[0] from pg_catalog.pg_index i") == [("1 2", "0 0", 1)]
+    placed = "SELECT indkey[n] FROM (SELECT indkey, generate_subscripts(indkey, 1) n FROM pg_index) i ORDER BY n"
+    assert ask(placed) == [(1,), (2,)]  # as Active Record asks
+    told = columns_of(pa.schema([("relname", pa.string()), ("indkey", pa.string()), ("indoption", pa.string())]))
+    assert [column.type for column in told] == [25, 22, 22]
+    listed = """SELECT c.relname, d.description FROM pg_catalog.pg_class AS c
+        JOIN pg_catalog.pg_description AS d ON (c.oid = d.objoid AND c.tableoid = d.classoid)"""
+    assert ask(listed) == [("cpu", "of one core")]
+
+
+@pytest.mark.parametrize(
+    ("sql", "expected"),
+    [
+        ('select 1 from "lab"."lab"."cpu" join postgres.a.b on true', 'select 1 from  "lab"."cpu" join  a.b on true'),
+        ('select extract(hour from "lab"."cpu"."ts") from "lab"."cpu"', None),
+        ("select 'from lab.lab.cpu' from other.lab.cpu", None),
+        ("select 1 from lab.lab.f(1), lab..cpu, lab.a.b.c", "select 1 from  lab.f(1), lab..cpu, lab.a.b.c"),
+    ],
+)
+def test_a_name_of_three_parts_may_begin_with_the_database(sql: str, expected: str | None) -> None:
+    """A column of three parts stays, and so does a table of another catalog."""
+    assert without_catalogs(sql, "lab") == (expected or sql)
+    assert without_catalogs("SELECT 1 FROM stored.stored.cpu", "stored") == "SELECT 1 FROM stored.stored.cpu"

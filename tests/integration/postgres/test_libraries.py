@@ -72,6 +72,7 @@ async def test_what_libraries_ask_is_answered(tmp_path: Path) -> None:
         # knex reads this column by its name when it connects, and sends every value as text.
         assert [column.name for column in (await client.execute("select version();")).description or ()] == ["version"]
         assert await rows(client, "SELECT host FROM cpu ORDER BY 1 LIMIT %s OFFSET %s", "1", "1") == [("b",)]
+        assert await rows(client, 'select max("usage") from "public"."public"."cpu"') == [(2.5,)]  # over ODBC
         for value in ("ARRAY['a']", "INTERVAL '1 day'"):  # these ended the connection
             with pytest.raises(psycopg.Error, match="no column takes"):
                 await client.execute(f"INSERT INTO cpu (host) VALUES ({value})")

@@ -139,7 +139,7 @@ def _changed(node: exp.Expr, session: Mapping[str, str], settings: Mapping[str, 
             return node.select("1")
         case exp.Column() if node.name.lower() in _WORDS and not (node.table or node.this.quoted):
             return exp.Literal.string(session[_WORDS[node.name.lower()]])
-        case exp.Column(parent=exp.EQ() | exp.NEQ() as comparison) if node.name.lower() == "typreceive":
+        case exp.Column(parent=exp.EQ() | exp.NEQ() as comparison) if node.name.lower() in ("typreceive", "typinput"):
             by_name = any(literal.is_string for literal in comparison.find_all(exp.Literal))
             return node if by_name else exp.func("to_regproc", node.copy())  # a function has a name and a number
         case exp.Column() if node.db.lower() == INFORMATION:
@@ -224,6 +224,8 @@ def _cast(cast: exp.Cast) -> exp.Expr:
         return exp.func(_THINGS[kind][named], cast.this)
     if kind.endswith("[]") and cast.this.is_string and cast.this.name[:1] == "{":
         return exp.cast(exp.Literal.string(f"[{cast.this.name[1:-1]}]"), cast.to)
+    if kind == "regprocedure" and cast.this.is_string:  # no two functions here have one name
+        return exp.Literal.string(cast.this.name.partition("(")[0])
     if kind == "oid":
         return exp.cast(cast.this, "BIGINT")
     return exp.cast(cast.this, "TEXT") if kind in _TEXTS else cast

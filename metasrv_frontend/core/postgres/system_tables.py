@@ -50,11 +50,13 @@ TYPES = [
     Type(1114, "timestamp", 8, "D", 1115, "timestamp without time zone"),
     Type(1184, "timestamptz", 8, "D", 1185, "timestamp with time zone"),
     Type(1186, "interval", 16, "T", 1187, "interval"), Type(1700, "numeric", -1, "N", 1231, "numeric"),
+    Type(869, "inet", -1, "I", 1041, "inet"),  # no column has it, but Ruby sends no values without it
 ]  # fmt: skip
 _BY_OID = {kind.oid: kind for kind in TYPES}
 # ADBC knows a type by the name of this function, and Npgsql a list.
-_PARTED = ("date", "time", "timestamp", "timestamptz", "interval", "numeric", "json")
+_PARTED = ("date", "time", "timestamp", "timestamptz", "interval", "numeric", "json", "inet")
 _RECEIVERS = [*(f"{kind.name}{'_' * (kind.name in _PARTED)}recv" for kind in TYPES), "array_recv"]
+_INPUTS = [name.replace("recv", "in") for name in _RECEIVERS]  # these read text, and Ruby knows a list by its one
 _DIGITS_OF_SECONDS = {"timestamp_s": 0, "timestamp_ms": 3, "timestamp_us": 6, "timestamp_ns": 6}  # as clients get them
 
 
@@ -114,7 +116,7 @@ def system_tables(
         },
         "pg_type": _types(),
         "pg_proc": {
-            "oid": [RECEIVERS + n for n in range(len(_RECEIVERS))], "proname": _RECEIVERS,
+            "oid": [RECEIVERS + n for n in range(2 * len(_RECEIVERS))], "proname": _RECEIVERS + _INPUTS,
             "pronamespace": PG_CATALOG, "proowner": OWNER, "prokind": "f",
         },
         "information_schema.schemata": {"catalog_name": database, "schema_name": names, "schema_owner": user},
@@ -157,6 +159,7 @@ def _types() -> Columns:
         "typarray": [t.listed for t in TYPES] + [0] * len(lists),
         "typelem": [0] * len(TYPES) + [t.oid for t in lists],
         "typreceive": _RECEIVERS[:-1] + _RECEIVERS[-1:] * len(lists),
+        "typinput": _INPUTS[:-1] + _INPUTS[-1:] * len(lists),
         "typnamespace": PG_CATALOG, "typowner": OWNER, "typtype": "b", "typisdefined": True, "typdelim": ",",
         "typtypmod": -1,
     }  # fmt: skip

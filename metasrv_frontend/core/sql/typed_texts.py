@@ -9,9 +9,9 @@ from groundwork.core.table import Table
 from metasrv_frontend.core.sql.finer_bounds import Change, changed, comparisons, tree_of
 from metasrv_frontend.core.sql.nodes import name_of
 
-_MAY_BE = re.compile(r"'(?:\\\\?x|(?:t|f|true|false)')")
+_MAY_BE = re.compile(r"'(?:\\\\?x|(?:t|f|true|false|1|0)')")
 _HEX = re.compile(r"(?:'|[eE]'\\)\\x((?>[0-9a-fA-F]{2})*+)'")
-_TRUTHS = {"'t'": "TRUE", "'true'": "TRUE", "'f'": "FALSE", "'false'": "FALSE"}
+_TRUTHS = {"'t'": "TRUE", "'true'": "TRUE", "'1'": "TRUE", "'f'": "FALSE", "'false'": "FALSE", "'0'": "FALSE"}
 
 
 def with_typed_texts(sql: str, tables: Collection[Table], has_views: bool) -> str:

@@ -7,6 +7,7 @@ import pyarrow as pa
 import pytest
 from msgspec.structs import replace
 
+from groundwork.core.table import Column, ColumnRole, Schema
 from metasrv_frontend.core.postgres.catalog_sql import is_of_system
 from metasrv_frontend.core.postgres.rows import columns_of
 from metasrv_frontend.core.postgres.settings import Settings
@@ -15,6 +16,7 @@ from metasrv_frontend.core.session import Session
 from metasrv_frontend.core.sql.catalogs import without_catalogs
 from metasrv_frontend.core.sql.spellings import with_engine_names
 from metasrv_frontend.core.sql.text import statements
+from metasrv_frontend.core.sql.typed_texts import with_typed_texts
 from metasrv_frontend.query_engine.engine import QueryEngine
 from metasrv_frontend.query_engine.system_tables import SystemTables
 from metasrv_frontend.query_engine.wire import SystemQuestion
@@ -112,3 +114,18 @@ def test_a_name_of_three_parts_may_begin_with_the_database(sql: str, expected: s
     """A column of three parts stays, and so does a table of another catalog."""
     assert without_catalogs(sql, "lab") == (expected or sql)
     assert without_catalogs("SELECT 1 FROM stored.stored.cpu", "stored") == "SELECT 1 FROM stored.stored.cpu"
+
+
+def test_ruby_learns_the_types(ask: Ask) -> None:
+    """The gem pg found none, and gave each value as text. Active Record could not connect."""
+    known = "SELECT t.typname, ti.proname FROM pg_type as t JOIN pg_proc as ti ON ti.oid = t.typinput"
+    assert {("int8", "int8in"), ("inet", "inet_in"), ("_int8", "array_in")} <= set(ask(known))
+    lists = "SELECT t.typname FROM pg_type as t WHERE t.typinput = 'array_in(cstring,oid,integer)'::regprocedure"
+    assert ask(f"{lists} AND t.oid IN (20, 1016)") == [("_int8",)]
+
+
+def test_php_sends_a_boolean_as_a_digit() -> None:
+    """Beside any other column the digit stays."""
+    table = replace(CPU, schema=Schema(1, (*CPU.schema.columns, Column("ok", "bool", ColumnRole.FIELD))))
+    sql = with_typed_texts("SELECT 1 FROM cpu WHERE ok = '1' OR ok <> '0' OR host = '1'", [table], False)
+    assert " ".join(sql.split()) == "SELECT 1 FROM cpu WHERE ok = TRUE OR ok <> FALSE OR host = '1'"

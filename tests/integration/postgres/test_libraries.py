@@ -95,6 +95,7 @@ SAME_AS_POSTGRES = {
     r"v = E'\\x61'": [1],
     r"v IN ('\x61') AND v = ('\x61')::bytea": [1],
     "b = 'f'": [2],
+    "b = '1'": [1],
     "w = ('1.000000000000000001'::numeric)": [1],
     "d = ('8.2'::double precision)": [1],
     "k = ANY (('{2,3}'))": [2],

@@ -17,7 +17,7 @@ from metasrv_frontend.users import TooManyTries, Users
 FOR_ALL = frozenset({"/health", "/ready", "/ping", "/v1/influxdb/ping", "/v1/influxdb/health"})
 # These look at what each statement does: to read may take a POST.
 BY_STATEMENT = frozenset({"/v1/sql", "/query", "/v1/influxdb/query"})
-READS_BY_POST = frozenset({"/v1/prometheus/read"})
+READS_BY_POST = frozenset({"/v1/prometheus/read", "/api/v2/query", "/v1/influxdb/api/v2/query"})
 
 
 class Guard:

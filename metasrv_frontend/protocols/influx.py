@@ -31,6 +31,7 @@ class WriteApi:
         return [
             *(Route(path, self.write, methods=["POST"]) for path in writes),
             *(Route(path, self.ping, methods=["GET", "HEAD"]) for path in pings),
+            *(Route(path, self.flux, methods=["POST"]) for path in ("/api/v2/query", "/v1/influxdb/api/v2/query")),
             Route("/v1/influxdb/health", self.health, methods=["GET"]),
         ]
 
@@ -41,6 +42,11 @@ class WriteApi:
     async def health(self, _: Request) -> Response:
         """In the form that v2 clients read."""
         return JSONResponse({"name": "metasrv-frontend", "status": "pass", "message": "ready for writes", "checks": []})
+
+    async def flux(self, _: Request) -> Response:
+        """Clients take a 404 for a wrong bucket or token."""
+        said = "queries in Flux are not supported: ask in InfluxQL, as a client of InfluxDB 1, or in SQL"
+        return JSONResponse({"code": "invalid", "message": said, "error": said}, 400, VERSION_HEADERS)
 
     async def write(self, request: Request) -> Response:
         """Write a body of lines: 204 when every region has its rows."""

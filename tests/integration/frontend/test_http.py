@@ -159,6 +159,13 @@ async def test_what_clients_ask_before_they_write(w: World) -> None:
     assert b"frontend_requests_total" in (await w.http.get("/metrics")).content
 
 
+async def test_a_query_in_flux_is_told_what_to_do(w: World) -> None:
+    """The sensor of Home Assistant begins so. After a 404 it blamed the bucket and the token."""
+    answer = await w.http.post("/api/v2/query?org=any", json={"query": "buckets()"})
+    assert answer.status_code == 400
+    assert "ask in InfluxQL" in answer.json()["message"]
+
+
 async def test_schema_conflicts(tmp_path: Path) -> None:
     """A changed type and a tag used as a field are refused by name; new tags and fields widen the table."""
     async with cluster(tmp_path) as (own, _):

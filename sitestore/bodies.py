@@ -312,6 +312,10 @@ class Bodies:
         """The room on their disk."""
         return self._disk.free_bytes(self._folder)
 
+    def may_write_files(self) -> bool:
+        """Whether their folder takes new ones. A folder that is gone is made anew."""
+        return os.access(self._large, os.W_OK | os.X_OK) or not os.access(self._large, os.F_OK)
+
     def has_room(self, size: int = 0) -> bool:
         """Whether another one may come. The reserve is for the log: without that, nothing could be deleted here.
 

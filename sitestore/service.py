@@ -130,6 +130,8 @@ class Service:
             return f"it hears no leader: {self._raft.leadership().why_none or needs}"
         if self._machine.bodies_hang:
             return f"it takes no files: {DISK_HANGS}"
+        if not self._bodies.may_write_files():
+            return "it takes no files: it may not write in bodies/large of its data_dir; look at its owner and rights"
         if not self._raft.counts():
             return "its disk was lost or set back, and it copies everything: until then the store bears no other loss"
         missed = self._neighbours.missed(self._machine.names.revision)

@@ -12,11 +12,15 @@ from groundwork.runtime.folder import BROKEN
 from groundwork.runtime.workers import ThreadWorkers
 
 TRY_S = 30.0
+HANGS_S = 5.0  # one byte may wait behind much that others write
 _DEAD = frozenset({*BROKEN, errno.EROFS})
 
 
-async def until_dead(folder: Path, disk: Disk) -> OSError:
-    """Wait until the disk is dead, and return its error. A full disk does not count, since it may get room again."""
+async def until_dead(folder: Path, disk: Disk, hangs: asyncio.Event) -> OSError:
+    """Wait until the disk is dead, and return its error. A full disk does not count, since it may get room again.
+
+    `hangs` is set for as long as an attempt is overdue.
+    """
 
     def attempt() -> None:
         descriptor = disk.open(folder / "lock")  # one of its own, since an attempt that hangs outlives the replica
@@ -30,10 +34,14 @@ async def until_dead(folder: Path, disk: Disk) -> OSError:
     try:
         while True:
             await asyncio.sleep(TRY_S)
+            overdue = asyncio.get_running_loop().call_later(HANGS_S, hangs.set)
             try:
                 await workers.run(attempt)
             except OSError as error:
                 if error.errno in _DEAD:
                     return error
+            finally:
+                overdue.cancel()
+                hangs.clear()
     finally:
         workers.close(wait=False)

@@ -10,7 +10,7 @@ import structlog
 from prometheus_client import CollectorRegistry
 
 from groundwork.core import probes as marks
-from groundwork.core.consensus import Applied, Leadership, StateMachine
+from groundwork.core.consensus import DISK_HANGS, Applied, Leadership, StateMachine
 from groundwork.core.errors import BadInput, MetasrvError, NewerFormat, NotLeader, Unknown
 from groundwork.protos.raft.v1 import raft_pb2 as pb
 from groundwork.raft.config import RaftConfig
@@ -87,6 +87,8 @@ class EmbeddedRaft:
         self._slow_disk = SlowDisk()
         self._giving_way: asyncio.Task[None] | None = None
         self._trying_disk: asyncio.Task[None] | None = None
+        self._disk_hangs = asyncio.Event()
+        self._metrics.no_vote.set_function(lambda: bool((now := self.leadership()).why_none) or now.leader_id is None)
 
     def register(self, server: SharedServer) -> None:
         """Take the streams of the others by the port of this server. Call it before the server starts."""
@@ -109,7 +111,7 @@ class EmbeddedRaft:
             self._trying_disk = asyncio.create_task(self._end_with_disk())
 
     async def _end_with_disk(self) -> None:
-        error = await until_dead(self.config.data_dir, self._disk or Disk())
+        error = await until_dead(self.config.data_dir, self._disk or Disk(), self._disk_hangs)
         if self._replica is not None:
             self._end(f"the disk failed: {error!r}")
 
@@ -166,6 +168,8 @@ class EmbeddedRaft:
 
     def leadership(self) -> Leadership:
         """Who leads, as known here after the last turn."""
+        if self._disk_hangs.is_set():  # it keeps its role until it has to write
+            return self._leadership._replace(why_none=DISK_HANGS)
         return self._leadership
 
     def counts(self) -> bool:
@@ -374,7 +378,6 @@ class EmbeddedRaft:
     def _notify(self, leadership: Leadership) -> None:
         if leadership != self._leadership:
             self._leadership = leadership
-            self._metrics.no_vote.set(bool(leadership.why_none) or leadership.leader_id is None)
             log.debug("leadership_changed", **leadership._asdict())
             for callback in self._callbacks:
                 callback(leadership)

@@ -31,6 +31,7 @@ log = structlog.get_logger()
 T = TypeVar("T")
 SYNC_BYTES = 256 << 10  # a sync of the log waits for all that the disk has to write, so that is kept little
 WARN_MS = 60_000  # between two lines about the same failure
+_SECTOR_BYTES = 512
 _CLOSE = 4  # bodies lie close together if the space from the first to the last is at most so many times theirs
 _OF_THE_PROCESS = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EACCES)  # these say nothing about the disk
 _SEGMENT = re.compile("[0-9a-f]{8}")
@@ -263,6 +264,18 @@ class Bodies:
                 return False
         # One that found no room may be there from an earlier start. It holds up the log until it is written again.
         return body.is_inline or (body.at not in self._no_room and self._found(body, 0) is not None)
+
+    def is_spoiled(self, body: Body) -> bool:
+        """Whether the disk has damaged it. What is missing, or has a hole, may never have been written to its end."""
+        try:
+            if body.file:
+                return (self._large / body.file).stat().st_size != body.size
+            with self.reads.waiting():
+                found = _part(self._segment(body.at // SEGMENT_BYTES), body.at % SEGMENT_BYTES, body.size)
+        except OSError as error:
+            return error.errno == errno.EIO
+        is_written = all(any(found[at : at + _SECTOR_BYTES]) for at in range(0, body.size, _SECTOR_BYTES))
+        return is_written and not body.piece_is_whole(0, found)
 
     def note_damage(self, body: Body) -> None:
         """So that a restart does not count a large one by its size. The checksum of any other is looked at then."""

@@ -250,12 +250,15 @@ class Copies:
         """A piece could not be read here."""
         here = not self._machine.is_witness and key not in self._machine.unseen
         if here and self._machine.names.find(key) == body:
-            log.warning("body_damaged", key=key, means="this site had it, and copies it anew")
+            self._tell_of_damage(key, to_blame)
             self._damaged.add(body)
             self._bodies.note_damage(body)
             self._machine.look_for({key: body})
-            if to_blame:
-                self.times_damaged, self.last_damaged_ms = self.times_damaged + 1, boottime_ms()
+
+    def _tell_of_damage(self, key: str, to_blame: bool) -> None:
+        log.warning("body_damaged", key=key, means="this site had it, and copies it anew")
+        if to_blame:
+            self.times_damaged, self.last_damaged_ms = self.times_damaged + 1, boottime_ms()
 
     async def _lacks(self, key: str, body: Body, number: int) -> bool:
         """Whether this site certainly lacks a piece of what has this name.
@@ -310,7 +313,10 @@ class Copies:
                 self._machine.has_unseen.set()
 
     async def _find_all(self, wanted: Sequence[tuple[str, Body]]) -> None:
-        seen = await self.in_bulk.look(wanted, self._damaged)
+        seen, spoiled = await self.in_bulk.look(wanted, self._damaged)
+        for key, body in spoiled:
+            self._tell_of_damage(key, to_blame=True)
+            self._damaged.add(body)
         here = {key: body for key, body in seen if body.file not in self._arriving}  # its name may not be durable yet
         for key, body in await self.in_bulk.copy([one for one in wanted if one[0] not in here], self._copying):
             here[key] = body

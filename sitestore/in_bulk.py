@@ -1,7 +1,7 @@
 """A site that starts looks for all bodies, and one with a new disk copies all. Most of them are small.
 
-So many share one turn of a worker, and one call to another site. This only ever finds a body. What it does not find is
-looked for by itself, and only there a body counts as damaged or lost (copies.py).
+So many share one turn of a worker, and one call to another site. What it does not find is looked for by itself, and
+only there a body counts as lost (copies.py).
 """
 
 import asyncio
@@ -32,15 +32,21 @@ class InBulk:
         self._machine, self._bodies, self._workers = machine, bodies, workers
         self._sources, self._cluster_id = sources, cluster_id
 
-    async def look(self, wanted: Sequence[Named], damaged: Set[Body]) -> list[Named]:
-        """Those that are on this disk, and not known to be damaged. They may not be durable yet."""
+    async def look(self, wanted: Sequence[Named], damaged: Set[Body]) -> tuple[list[Named], list[Named]]:
+        """Those that are on this disk and not known to be damaged, and those that are found damaged now.
+
+        The first may not be durable yet.
+        """
+        spoiled = list[Named]()
 
         def here(some: Sequence[Named]) -> list[bool]:
-            return [self._bodies.has(body) and not self._bodies.is_damaged(body) for _, body in some]
+            has = [self._bodies.has(body) and not self._bodies.is_damaged(body) for _, body in some]
+            spoiled.extend(one for one, it in zip(some, has, strict=True) if not it and self._bodies.is_spoiled(one[1]))
+            return has
 
         asked = [(key, body) for key, body in wanted if body not in damaged and self._machine.unseen.get(key) == body]
         turns = (partial(here, asked[at : at + SHARED_MAX]) for at in range(0, len(asked), SHARED_MAX))
-        return list(compress(asked, chain(*await asyncio.gather(*map(self._workers.run, turns)))))
+        return list(compress(asked, chain(*await asyncio.gather(*map(self._workers.run, turns))))), spoiled
 
     async def copy(self, wanted: Sequence[Named], pace: Pace) -> list[Named]:
         """Those without a file of their own that another site has given. They are written, and not durable yet."""

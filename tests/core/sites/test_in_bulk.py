@@ -166,7 +166,22 @@ async def test_a_file_that_is_known_to_be_damaged_is_not_found(tmp_path: Path, n
     if noted:
         site.bodies.note_damage(body)
     site.bodies.close()
-    assert await site.copies.in_bulk.look([("k", body)], set() if noted else {body}) == []
+    assert await site.copies.in_bulk.look([("k", body)], set() if noted else {body}) == ([], [])
+
+
+@pytest.mark.parametrize(
+    ("on_disk", "times"), [(b"y" * 2000, 1), (b"x" * 1024, 0), (bytes(2000), 0), (b"x" * 1536 + bytes(464), 0)],
+    ids=["other bytes", "short", "a hole", "a hole at its end"],
+)  # fmt: skip
+async def test_a_copy_that_the_power_cut_short_is_no_damage(tmp_path: Path, on_disk: bytes, times: int) -> None:
+    """Other bytes are, and count once however often the body is looked for."""
+    site, body = Site(tmp_path), Body(2000, checksum(b"x" * 2000), at=0)
+    (tmp_path / "00000000").write_bytes(on_disk)
+    site.machine.look_for({"k": body})
+    for _ in range(2):
+        await site.copies._find_all([("k", body)])
+    site.bodies.close()
+    assert site.copies.times_damaged == times
 
 
 async def test_a_file_that_still_arrives_is_not_found(tmp_path: Path) -> None:

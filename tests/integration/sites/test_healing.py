@@ -88,6 +88,34 @@ async def test_damage_is_read_from_another_site_and_healed(tmp_path: Path) -> No
 
 
 @pytest.mark.slow
+async def test_damage_that_a_store_finds_at_its_start_is_counted(tmp_path: Path) -> None:
+    """It was healed without a word. What a store has only missed, or lost with its disk, is no damage."""
+    stores = Stores(tmp_path, replace(LIMITS, journal_entries_max=20, journal_tail_entries=2))
+    sites = stores.running
+    try:
+        await stores.start()
+        for key, body in [*BODIES.items(), *((f"other/{number}", b"x") for number in range(30))]:
+            await stores.client().create(key, body)
+        await until(lambda: (tmp_path / "store-1" / "raft" / "snapshot").exists(), "no log brings the small one again")
+        await until(lambda: is_whole(sites["store-1"]), "it has all")
+        damage(stores, "store-1")
+        (file,) = sites["store-1"]._bodies.files()
+        await stores.stop("store-1")
+        (tmp_path / "store-1" / "bodies" / "large" / file).write_bytes(b"cut")
+        for key, body in BODIES.items():
+            await stores.client("store-2").create(f"missed/{key}", body)
+        await stores.start("store-1")
+        await until(lambda: not sites["store-1"].status().lacking and is_whole(sites["store-1"]), "it is healed")
+        await stores.lose("store-3")
+        await stores.start("store-3")
+        await until(lambda: not sites["store-3"].status().lacking, "the new disk is filled")
+        assert [sites[name].status().damaged for name in NAMES] == [2, 0, 0]
+    finally:
+        await stores.hang_up()
+        await stores.stop()
+
+
+@pytest.mark.slow
 async def test_damage_that_nobody_reads_is_healed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """P1: else the copies of an old file would go bad one after the other, and nobody would know."""
     monkeypatch.setattr("sitestore.verifying.VERIFY_S", 0.05)

@@ -18,7 +18,8 @@ def check_mounted(folder: Path, field: str) -> None:
     """Raise BadInput if /etc/fstab puts that folder on a file system that is not mounted."""
     table = Path(os.environ.get("LIBMOUNT_FSTAB", "/etc/fstab"))  # as mount(8) finds it
     try:
-        missing = _not_mounted(Path(os.path.realpath(folder)), _mount_points(table.read_bytes()))
+        real, points = Path(os.path.realpath(folder)), _mount_points(table.read_bytes())
+        missing = _not_mounted(real, {_without_links(point, folder, real): points[point] for point in points})
     except OSError:  # a container may have no fstab. A folder that fails is reported at its first use
         return
     if missing is not None:
@@ -33,10 +34,20 @@ def _mount_points(table: bytes) -> dict[Path, bool]:
     points = {}
     for line in table.splitlines():
         source, point, _, options, *_ = *line.split(), b"", b"", b"", b""
-        if point and not source.startswith(b"#"):
+        if point.startswith(b"/") and not source.startswith(b"#"):
             plain = re.sub(rb"\\([0-3][0-7]{2})", lambda found: bytes([int(found[1], 8)]), point)  # \040 is a space
             points[Path(os.fsdecode(plain))] = not _BIND.search(options)
     return points
+
+
+def _without_links(point: Path, folder: Path, real: Path) -> Path:
+    """Where a mount point is, if the folder may be on it. `real` is the folder without links.
+
+    Another mount point is not touched, since a share may hang.
+    """
+    if folder.absolute().is_relative_to(point):
+        return Path(os.path.realpath(point))
+    return Path(os.path.realpath(point.parent), point.name) if point.name in real.parts else point
 
 
 def _not_mounted(folder: Path, points: dict[Path, bool]) -> Path | None:
@@ -48,5 +59,6 @@ def _not_mounted(folder: Path, points: dict[Path, bool]) -> Path | None:
         if exists(one) and one.stat().st_dev != one.parent.stat().st_dev:
             return None
         if one in points:
-            return one if points[one] else None
+            is_inside_itself = exists(one) and any(map(one.samefile, one.parents))
+            return one if points[one] and not is_inside_itself else None
     return None

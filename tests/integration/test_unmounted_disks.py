@@ -2,8 +2,9 @@
 
 import asyncio
 import socket
+import subprocess
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, nullcontext
 from pathlib import Path
 
 import pytest
@@ -14,6 +15,7 @@ from groundwork.runtime.mounts import check_mounted
 from metactl.backups import World
 from tests.integration.cluster.metactl_runner import in_process, metactl
 from tests.integration.cluster.standalones import prepared
+from tests.integration.small_disk import small_disk
 from tests.integration.test_damaged_backups import backup_in
 
 Table = Callable[[str], object]
@@ -36,6 +38,9 @@ def table(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Table:
         ("UUID=1 HERE/gone ext4 noauto", "gone/backups"),
         ("UUID=1 HERE/my\\040disk ext4 defaults", "my disk"),
         ("UUID=1 HERE/disk ext4 defaults", "link/backups"),
+        ("UUID=1 HERE/link ext4 defaults", "link/backups"),
+        ("UUID=1 HERE/link/gone ext4 defaults", "link/gone/backups"),
+        ("UUID=1 HERE/link/gone ext4 defaults", "disk/gone/backups"),
     ],
 )
 def test_a_folder_on_a_disk_that_is_not_mounted(tmp_path: Path, table: Table, line: str, folder: str) -> None:
@@ -66,6 +71,20 @@ def test_other_folders_are_not_refused(tmp_path: Path, table: Table, line: str, 
     table(f"{line}\nUUID=2 HERE/other ext4 defaults")
     with pytest.raises(BadInput, match=SAID):
         check_mounted(tmp_path / "other", "PLACE")
+
+
+def test_a_file_system_that_is_mounted_inside_itself(tmp_path: Path, table: Table) -> None:
+    """It has the device of the folder above it. So has a folder that systemd has mounted on itself for a service."""
+    with small_disk(tmp_path / "disk", "size=1m") as disk:
+        (point := disk / "again").mkdir()
+        table(f"UUID=1 {point} ext4 defaults")
+        for source, outcome in ((disk, nullcontext()), (point, pytest.raises(BadInput, match=SAID))):
+            subprocess.run(["mount", "--bind", source, point], check=True)
+            try:
+                with outcome:
+                    check_mounted(point / "backups", "PLACE")
+            finally:
+                subprocess.run(["umount", point], check=True)
 
 
 def test_no_backup_is_begun_there(tmp_path: Path, table: Table) -> None:

@@ -11,7 +11,7 @@ import click
 
 from groundwork.core.errors import BadInput, ForeignCluster, MetasrvError
 from groundwork.runtime.config import exit_with
-from groundwork.runtime.extras import brought_by, quick_imports
+from groundwork.runtime.extras import brought_by, quick_imports, warn_of_old_processor
 
 with quick_imports():
     from datanode_agent.agent.folder import DataFolder
@@ -74,6 +74,7 @@ def _load(path: Path | None) -> DatanodeConfig:
 def _serve(config: DatanodeConfig, fast: bool, takeover: bool) -> None:
     folder = DataFolder(Path(config.data_dir), config.cluster_id, config.node_id)
     begin_witness(config, folder)
+    warn_of_old_processor()
     with brought_by("datanode"), quick_imports():  # neither the witness nor a release needs these
         import uvloop
 

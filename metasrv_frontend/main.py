@@ -6,8 +6,9 @@ import click
 
 from groundwork.core.errors import BadInput
 from groundwork.runtime.config import exit_with
-from groundwork.runtime.extras import brought_by, quick_imports
+from groundwork.runtime.extras import brought_by, quick_imports, warn_of_old_processor
 
+warn_of_old_processor()
 with brought_by("frontend"), quick_imports():
     import uvloop
 

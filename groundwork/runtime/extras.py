@@ -7,7 +7,8 @@ import gc
 import os
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from pathlib import Path
 
 from groundwork.runtime.config import exit_with
 
@@ -28,6 +29,17 @@ os.environ.setdefault("MIMALLOC_ARENA_EAGER_COMMIT", "0")  # memory counts when 
 os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # numpy loads it, and nothing here multiplies matrices
 if len(os.sched_getaffinity(0)) > TOKIO_THREADS_MAX:
     os.environ.setdefault("TOKIO_WORKER_THREADS", str(TOKIO_THREADS_MAX))
+
+
+def warn_of_old_processor() -> None:
+    """Call it before Arrow is loaded. It refuses nothing, since the libraries may have been built for this host."""
+    with suppress(OSError), Path("/proc/cpuinfo").open("rb") as lines:
+        flags = next((line.split() for line in lines if line.startswith(b"flags")), [])
+        if b"sse2" in flags and b"sse4_2" not in flags:
+            sys.stderr.write(
+                "warning: this processor is below x86-64-v2, so this program may end with `Illegal instruction`. "
+                "In a virtual machine, choose the processor type `x86-64-v2` or `host`\n"
+            )
 
 
 @contextmanager

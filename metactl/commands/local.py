@@ -14,6 +14,7 @@ from groundwork.core.errors import BadInput
 from groundwork.runtime.config import EtcdConfig, KafkaConfig, ObjectStoreConfig
 from groundwork.runtime.confirming import confirm
 from groundwork.runtime.disk import exists
+from groundwork.runtime.extras import warn_of_old_processor
 from groundwork.runtime.host_audit import audited
 from metactl.context import console, settings
 from metactl.drill.waiting import interrupt
@@ -260,6 +261,7 @@ def down(folder: Path, wipe: bool, yes: bool) -> None:
 def standalone(folder: Path | None, store: str, store_endpoint: str, log_store: str, log_brokers: str,
                port: int | None, users: Path | None, yes: bool) -> None:  # fmt: skip
     """Run the whole database in one process: for one machine, and to begin with. Ctrl-C ends it."""
+    warn_of_old_processor()
     from metactl.local.standalone import check_same_log, start
 
     objects, kafka = objects_of(None, store, store_endpoint), kafka_of(log_store, log_brokers)

@@ -4,6 +4,7 @@ import os
 import shutil
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -25,3 +26,17 @@ def test_the_libraries_run_on_a_processor_without_avx() -> None:
     command = [str(QEMU), "-cpu", "Westmere", sys.executable, "-c", WORK]
     done = subprocess.run(command, env={}, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stdout) == (0, "[499500]\n[(499500,)]\n"), done.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("flags", "warned"), [("fpu sse2 pni cx16", True), ("fpu sse2 sse4_2", False)])
+def test_a_processor_that_is_too_old_is_named(tmp_path: Path, flags: str, warned: bool) -> None:
+    """A frontend ended there with `Illegal instruction`, and nothing else."""
+    (tmp_path / "cpuinfo").write_text(f"processor\t: 0\nflags\t\t: {flags}\n")
+    script = 'mount --bind cpuinfo /proc/cpuinfo && exec "$@"'
+    there = ["/usr/bin/env", "unshare", "--map-root-user", "--mount", "sh", "-c", script, "sh"]
+    if subprocess.run([*there, "true"], cwd=tmp_path, check=False, capture_output=True).returncode:
+        pytest.skip("this account may make no namespaces")
+    command = [*there, sys.executable, "-m", "metasrv_frontend.main", "--help"]
+    done = subprocess.run(command, cwd=tmp_path, check=True, capture_output=True, text=True)
+    assert ("x86-64-v2" in done.stderr) is warned

@@ -46,6 +46,7 @@ class Supervisor:
         self._standbys = standbys
         self._foresight = Foresight(standbys)
         self._shared_down_ms = float("-inf")  # when something that datanodes share was last down
+        self._none_ready_ms = float("-inf")  # when no datanode could take regions, for all that this leader knows
 
     def step(self, now_ms: float, wall_ms: int, state: ClusterState, book: LeaseBook) -> list[Decision]:
         """What to do now. Call every config.tick_ms while leading, and again at once after any proposal was applied."""
@@ -57,7 +58,7 @@ class Supervisor:
             said = f"the leader {self._id} was away for {credit:,.0f} ms: every datanode is credited with it"
             out.append(Decision("credit", said, Note(kind="credit", sentence=said)))
         if not self._asked:
-            self._asked = True
+            self._asked, self._none_ready_ms = True, now_ms
             if book.has_predecessor:  # what the datanodes share may have come back with the majority that elected it
                 self._shared_down_ms = now_ms
             out.append(Decision("ask", "a new leader asks the other replicas what they heard", ask_replicas=True))
@@ -217,18 +218,19 @@ class Supervisor:
             self._said.pop("", None)
             self._stuck = None
             return out
-        made_from = (inventory.changes, ended, unwell, hung, tuple(state.pauses))
+        awaited = self._awaited(now_ms, state, inventory)
+        made_from = (inventory.changes, ended, unwell, hung, tuple(state.pauses), awaited)
         if made_from == self._stuck:
             return out
         why = _why(state, inventory, ended, unwell, hung)
-        plan = plan_failover(state, inventory, [*ended, *unwell], hung, why, wall_ms, self._standbys)
+        plan = plan_failover(state, inventory, [*ended, *unwell], hung, why, wall_ms, self._standbys, awaited)
         # These live: each keeps what nobody else would get.
         if keeping := ({end.node_id for end in unwell} | {lane.node_id for lane in hung}) - plan.relieved:
             out += self._kept(inventory, keeping, plan.why_unplaced)
             unwell = [end for end in unwell if end.node_id not in keeping]
             hung = [lane for lane in hung if lane.node_id not in keeping]
             only = _why(state, inventory, ended, unwell, hung)
-            plan = plan_failover(state, inventory, [*ended, *unwell], hung, only, wall_ms, self._standbys)
+            plan = plan_failover(state, inventory, [*ended, *unwell], hung, only, wall_ms, self._standbys, awaited)
         before, self._waiting = self._waiting, {e.node_id for e in ended} | {n.node_id for n in state.lost_lanes()}
         if self._waiting - before:  # the reason may be the same, but it was not said of these
             self._said.pop("", None)
@@ -244,6 +246,17 @@ class Supervisor:
             said = f"not every lost region has a new owner: {plan.why_unplaced}"
             out.append(self._not("nowhere", "", said))
         return out
+
+    def _awaited(self, now_ms: float, state: ClusterState, inventory: Inventory) -> set[str]:
+        """Datanodes that still open their lanes, where the first one was ready only a moment ago.
+
+        After a power cut all wait for the same store. Without this, the first would get the regions of all (T23).
+        """
+        views = ((node_id, inventory[node_id]) for node_id in inventory.odd if node_id not in state.drains)
+        opening = {node_id for node_id, view in views if view.opening and not view.dubious}
+        if opening and not any(v.known and v.well and v.open_lanes and not v.dubious for v in inventory.values()):
+            self._none_ready_ms = now_ms
+        return opening if now_ms < self._none_ready_ms + state.config.unwell_ms / 2 else set()
 
     def _kept(self, inventory: Inventory, keeping: set[str], why: str) -> list[Decision]:
         """Why each of these datanodes keeps its regions, unless that was said. Without a reason its turn comes next."""

@@ -4,7 +4,7 @@ A region leaves a lane only by that lane's end or by its owner's committed last 
 failover moves regions of lanes that are over, and nothing else.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from msgspec import Struct
 
@@ -112,9 +112,12 @@ class _Group(Struct):
 
 def plan_failover(
     state: ClusterState, inventory: Inventory, ended: Sequence[Ended] = (), lanes: Sequence[Lane] = (), why: str = "",
-    wall_ms: int = 0, standbys: bool = False,
+    wall_ms: int = 0, standbys: bool = False, awaited: Collection[str] = (),
 ) -> Plan:  # fmt: skip
-    """One command for all regions of all lanes that are over, or that `ended` and `lanes` end with it."""
+    """One command for all regions of all lanes that are over, or that `ended` and `lanes` end with it.
+
+    The regions of an `awaited` datanode go to no other, as under a pause.
+    """
     ending = {lane for e in ended for lane in state.open_lanes(e.node_id)} | set(lanes)
     sources = sorted({*state.lost_lanes(), *(lane for lane in ending if state.owned(lane))})
     pool = Capacity(state, inventory, ending, {e.node_id for e in ended})
@@ -123,7 +126,7 @@ def plan_failover(
     reasons: dict[str, int] = {}
     budget, later, held = state.config.failover_regions_max, 0, 0
     short = pool.free() < sum(state.owned(lane) for lane in sources)
-    groups = _groups(state, sources, wall_ms, short)
+    groups = _groups(state, sources, wall_ms, short, awaited)
     homes = set(drained.nodes() if drained and short else ())  # their regions leave scarce room to the others
     for group in sorted(groups, key=lambda g: (g.source.node_id in homes, -g.priority, -g.count, g.source)):
         if group.count > budget:
@@ -176,7 +179,9 @@ def _by_priority(state: ClusterState, source: Lane) -> list[int]:
     return sorted(state.regions_of(source), key=lambda r: (-state.tables[table_of(r)].priority, r))
 
 
-def _groups(state: ClusterState, sources: Sequence[Lane], wall_ms: int, short: bool) -> list[_Group]:
+def _groups(
+    state: ClusterState, sources: Sequence[Lane], wall_ms: int, short: bool, awaited: Collection[str]
+) -> list[_Group]:
     """One group per lane, looked at region by region only where that can matter.
 
     That is where tables are paused, or where they differ in importance; a lane is split by importance only when there
@@ -188,6 +193,8 @@ def _groups(state: ClusterState, sources: Sequence[Lane], wall_ms: int, short: b
     for source in sources:
         pause = pause_of(state, wall_ms, source.node_id)
         scope = f"{pause.scope} is paused" if pause else ""
+        if not scope and source.node_id in awaited:
+            scope = "their datanode has started again, and may be ready in a moment"
         if not paused and not ranked:
             groups.append(_Group(source, state.owned(source), paused=scope))
             continue
@@ -232,6 +239,8 @@ def _why_no_room(pool: Capacity, drained: Capacity | None) -> str:
         return f"only drained datanodes have room (metactl drain {best[0]} --undo)"
     if not pool.nodes():
         return "no other datanode is up and well"
+    if pool.free():
+        return "no datanode that has room has been heard yet"
     return f"the datanodes that are up and well ({len(pool.nodes())}) have no room left"
 
 

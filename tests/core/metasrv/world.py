@@ -38,7 +38,7 @@ class Agent:
         self.lanes, self.capacity = lanes, capacity
         self.incarnation = 0
         self.running = True
-        self.obeys = self.hears = True
+        self.obeys = self.hears = self.lanes_are_open = True
         self.open_ms = 50
         self.refuses_moves = False
         self.refused_regions: set[int] = set()
@@ -74,7 +74,8 @@ class Agent:
 
     def beat(self) -> Heartbeat:
         """Proof of work."""
-        health = tuple(LaneHealth(i, True, self.lane_age_ms.get(i, self.append_age_ms)) for i in range(self.lanes))
+        ages = (self.lane_age_ms.get(i, self.append_age_ms) for i in range(self.lanes))
+        health = tuple(LaneHealth(i, self.lanes_are_open, age_ms) for i, age_ms in enumerate(ages))
         over_ms = int(max(0.0, self.world.now_ms - self.lease_until_ms)) if self.lease_until_ms else 0
         return Heartbeat(self.node_id, self.incarnation, health, self.probe_age_ms, unleased_ms=over_ms)
 

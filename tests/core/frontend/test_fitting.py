@@ -214,3 +214,44 @@ def test_a_line_that_is_refused_for_one_name_gives_no_other_its_role(body: bytes
 def test_a_line_that_is_too_wide_by_itself_takes_no_room() -> None:
     body = f"m {','.join(f'f{n}=1' for n in range(COLUMNS_MAX - 1))} 1\nm,host=a v=1 2"
     assert list(fitting(parse_lines(body.encode())["m"], (TIME, V), Refusals()).lines) == [2]
+
+
+STORAGE = 'm,type=dir type="dir",used=1 1'  # as Proxmox VE sends them
+CONTAINER = 'm type="lxc" 2'
+EXPORTED = "m,type=nfs used=3 3"  # an export of InfluxDB has one field a line
+
+
+@pytest.mark.parametrize(
+    "bodies",
+    [
+        (STORAGE, CONTAINER, EXPORTED),
+        (CONTAINER, STORAGE, EXPORTED),
+        (EXPORTED, STORAGE, CONTAINER),
+        (f"{EXPORTED}\n{CONTAINER}\n{STORAGE}",),
+    ],
+)
+def test_a_text_that_comes_as_a_tag_and_as_a_field_gets_two_columns(bodies: tuple[str, ...]) -> None:
+    """Whichever comes first, no line is refused, and the tag still tells series apart."""
+    columns: tuple[Column, ...] = (TIME,)
+    tag, field = ("type", "type_field") if bodies[0] == EXPORTED else ("type_tag", "type")
+    found: dict[int, dict[str, Any]] = {}
+    for body in bodies:
+        parsed = parse_lines(body.encode())["m"]
+        fitting(parsed, columns, Refusals(partial=False))  # with accept_partial=false, rows are judged twice
+        rows = fitting(parsed, columns, Refusals(partial=False))
+        columns += new_columns(rows, columns)
+        for row, time in enumerate(rows.times_ns):
+            values = {name: texts[rows.row_series[row]] for name, texts in rows.tags.items()}
+            found[time] = {**values, **{one.name: one.values[row] for one in rows.fields.values()}}
+    assert {column.name: column.role for column in columns[1:]} == {
+        tag: ColumnRole.TAG, field: ColumnRole.FIELD, "used": ColumnRole.FIELD,
+    }  # fmt: skip
+    assert {time: {name: value for name, value in row.items() if value} for time, row in found.items()} == {
+        1: {tag: "dir", field: "dir", "used": 1}, 2: {field: "lxc"}, 3: {tag: "nfs", "used": 3},
+    }  # fmt: skip
+
+
+def test_the_second_column_of_a_name_replaces_none_of_the_body() -> None:
+    """Its values would be lost without a word."""
+    found, refused = written(f"{STORAGE}\nm,type_tag=a used=2 2")
+    assert (found, [line for line, _ in refused]) == ([("a", 2.0)], [1])

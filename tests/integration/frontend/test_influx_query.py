@@ -354,3 +354,16 @@ async def test_days_of_a_zone(tmp_path: Path) -> None:
         (series,) = await ask(w, "SELECT sum(kwh) FROM meter GROUP BY time(1d) tz('Europe/Berlin')")
         assert series["values"] == [["2018-10-28T00:00:00+02:00", 25], ["2018-10-29T00:00:00+01:00", 1]]
         assert "'Bonn' is none" in await ask(w, "SELECT v FROM absent tz('Bonn')")
+
+
+async def test_p1_the_containers_and_storages_of_proxmox_share_a_measurement(tmp_path: Path) -> None:
+    """Its storages have `type` as a tag and as a field, and its containers as a field."""
+    async with cluster(tmp_path) as c:
+        for line in (
+            'system,object=lxc,vmid=101,nodename=pve,host=dns cpu=0,type="lxc" 1000000000',
+            'system,object=storages,nodename=pve,host=local,type=dir type="dir",used=100 1000000000',
+        ):
+            answer = await c.world.write(line, "/api/v2/write", params={"org": "proxmox", "bucket": "proxmox"})
+            assert answer.status_code == 204, answer.text
+        asked = "SELECT used, type_tag FROM system WHERE type = 'dir'"
+        assert (await ask(c.world, asked, db="proxmox", epoch="s"))[0]["values"] == [[1, 100, "dir"]]

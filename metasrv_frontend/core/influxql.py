@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from groundwork.core.errors import BadInput
-from groundwork.core.table import COLUMNS_MAX, TIME_MAX, TIME_UNITS_NS, Table
+from groundwork.core.table import COLUMNS_MAX, TIME_MAX, TIME_UNITS_NS, ColumnRole, Table
 from metasrv_frontend.core.influx_conditions import condition_of
 from metasrv_frontend.core.influx_words import UNITS_NS, Token, Words, tokens_of, with_values
 from metasrv_frontend.core.influx_zones import Zone, step_sql
@@ -124,6 +124,7 @@ class Selection:
     def select(self, table: Table, now_ns: int = 0) -> Select:
         """The SQL, over the measurement's table. tz() needs `now_ns`. Raises BadInput for what is not translated."""
         words, schema, zone = self._words, table.schema, Zone(self._zone) if self._zone else None
+        self._spell_out(table)
         where = words.condition() if words.took("WHERE") else Words(())
         tags, step_ns, offset_ns = self._groups(table) if words.took("GROUP", "BY") else ([], 0, 0)
         earlier_ns = step_ns if self._looks_back() else 0
@@ -177,6 +178,18 @@ class Selection:
         filled = fill != "none" if step_ns else grouped and fill not in _FILLS
         frame_sql = self._frame(table, tags, fill, since, until) if filled else ""
         return Select(table, sql, tuple(tags), names, step_ns, fill, down, rows, frame_sql, zone, runs)
+
+    def _spell_out(self, table: Table) -> None:
+        """A lone `count(*)`, `first(*)` or `last(*)` means that function of each field. These take any type."""
+        call, *others = self._items
+        if others or len(call) != 4 or not (call[0].is_word("COUNT", "FIRST", "LAST") and call[2].is_word("*")):
+            return
+        function, named = call[0].text.lower(), Token("word", "AS")
+        if fields := sorted(one.name for one in table.schema.columns if one.role is ColumnRole.FIELD):
+            self._calls = [(function, name) for name in fields]
+            self._items = [
+                [*call[:2], Token("name", name), call[3], named, Token("name", f"{function}_{name}")] for name in fields
+            ]
 
     def _is_grouped(self, step_ns: int) -> bool:
         """Whether a function makes one value of many rows. Raises BadInput where that and the steps do not fit."""

@@ -367,3 +367,13 @@ async def test_p1_the_containers_and_storages_of_proxmox_share_a_measurement(tmp
             assert answer.status_code == 204, answer.text
         asked = "SELECT used, type_tag FROM system WHERE type = 'dir'"
         assert (await ask(c.world, asked, db="proxmox", epoch="s"))[0]["values"] == [[1, 100, "dir"]]
+
+
+async def test_a_star_counts_each_field(tmp_path: Path) -> None:
+    """So people check an import. InfluxDB 1.6 gives the same answers."""
+    async with cluster(tmp_path) as c:
+        await c.world.write(LINES)
+        for function, values in (("count", [1, 1, 4]), ("first", [1, "it's", 5]), ("last", [1, "it's", 7])):
+            (found,) = await ask(c.world, f"SELECT {function.upper()}(*) FROM cpu", epoch="s")
+            assert found["columns"] == ["time", f"{function}_n", f"{function}_note", f"{function}_v"]
+            assert found["values"] == [[0, *values]]

@@ -35,8 +35,10 @@ class WriteApi:
             Route("/v1/influxdb/health", self.health, methods=["GET"]),
         ]
 
-    async def ping(self, _: Request) -> Response:
-        """Whether somebody is there."""
+    async def ping(self, request: Request) -> Response:
+        """Whether somebody is there. The client for Arduino asks with `verbose`, and takes nothing but 200."""
+        if request.query_params.get("verbose", "") not in ("", "0", "false"):
+            return JSONResponse({"version": VERSION_HEADERS["X-Influxdb-Version"]}, headers=VERSION_HEADERS)
         return Response(status_code=204, headers=VERSION_HEADERS)
 
     async def health(self, _: Request) -> Response:

@@ -153,6 +153,9 @@ async def test_what_clients_ask_before_they_write(w: World) -> None:
         answer = await w.http.get(path)
         assert answer.status_code == 204
         assert "x-influxdb-version" in answer.headers
+    verbose = await w.http.get("/ping?verbose=true")  # the client for Arduino takes nothing but 200
+    assert (verbose.status_code, verbose.json()) == (200, {"version": verbose.headers["x-influxdb-version"]})
+    assert (await w.http.get("/ping?verbose=false")).status_code == 204
     assert (await w.http.get("/v1/influxdb/health")).json()["status"] == "pass"
     assert (await w.http.get("/health")).json()["status"] == "pass"
     assert (await w.http.get("/ready")).json()["ready"] is True

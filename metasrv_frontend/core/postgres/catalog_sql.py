@@ -60,7 +60,7 @@ _SESSION: dict[type[exp.Expr], str] = {
     exp.CurrentCatalog: "database",
     exp.CurrentVersion: "version",
 }
-_WORDS = {"user": "user", "current_role": "user", "version": "version", "pg_backend_pid": "process"}
+_WORDS = {"user": "user", "current_role": "user", "version": "version"}
 
 _SESSION_WORDS = {
     "current_user": "user", "session_user": "user", "current_role": "user", "current_database": "database",
@@ -237,6 +237,8 @@ def _function(call: exp.Anonymous, session: Mapping[str, str], settings: Mapping
         return exp.paren(call - 1)
     if name == "json_build_object":
         return exp.func("json_object", *call.expressions)
+    if name == "pg_backend_pid":
+        return exp.cast(exp.Literal.number(0), "int")
     if name in _WORDS:
         return exp.Literal.string(session[_WORDS[name]])
     if name not in ("current_setting", "set_config") or not call.expressions:

@@ -72,7 +72,7 @@ class Done(NamedTuple):
 def session_words(user: str, database: str, schema: str) -> dict[str, str]:
     """What functions such as current_user answer."""
     version = f"PostgreSQL {SERVER_VERSION} (metasrv)"
-    return {"user": user, "database": database, "schema": schema, "process": "0", "version": version}
+    return {"user": user, "database": database, "schema": schema, "version": version}
 
 
 def as_path(*names: str) -> str:

@@ -134,6 +134,8 @@ information_schema.referential_constraints: constraint_catalog, constraint_schem
   unique_constraint_catalog, unique_constraint_schema, unique_constraint_name, match_option, update_rule, delete_rule
 information_schema.character_sets: character_set_catalog, character_set_schema, character_set_name,
   character_repertoire, form_of_use, default_collate_catalog, default_collate_schema, default_collate_name
+information_schema.sequences: sequence_catalog, sequence_schema, sequence_name, data_type, start_value, minimum_value,
+  maximum_value, increment, cycle_option
 information_schema.routines: specific_catalog, specific_schema, specific_name, routine_catalog, routine_schema,
   routine_name, routine_type, data_type
 """

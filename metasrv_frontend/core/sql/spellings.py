@@ -90,7 +90,7 @@ def with_engine_names(statement: Statement) -> str:
         change = _CHANGES.get(word.text.lower()) if word.token_type not in _NAMES else None
         if change is not None and inside is not None and inside.end > 0:
             changes += change(words, place, inside)
-    changes += [*_clock_spans(words), *_series(words, brackets)]
+    changes += [*_clock_spans(words), *_series(words, brackets), *_fetches(words, brackets)]
     changes.sort()
     _check_lists(words, changes)
     sql, at, parts = statement.sql, words[0].start, []
@@ -106,6 +106,17 @@ def _clock_spans(words: Sequence[Token]) -> Iterator[Change]:
             before = [one.text.lower() for one in words[max(0, at - 2) : at]]
             if before[-1:] == ["interval"] or _cast_of(words, at) == "interval" or before in _TAKE_SPANS:
                 yield word.start, word.end + 1, literal(_with_units(word.text))
+
+
+def _fetches(words: Sequence[Token], brackets: dict[int, _Bracket]) -> Iterator[Change]:
+    """`FETCH FIRST 5 ROWS ONLY`, as Hibernate writes it, is `LIMIT 5`. Without a number it is one row."""
+    for at, word in enumerate(words[:-3]):
+        if word.token_type is TokenType.FETCH and words[at + 1].text.lower() in ("first", "next"):
+            last = brackets[at + 2].end if at + 2 in brackets else at + 2
+            for rows, put in ((at + 2, "LIMIT 1"), (last + 1, "LIMIT")):
+                if [one.text.lower() for one in words[rows : rows + 2]] in (["row", "only"], ["rows", "only"]):
+                    yield word.start, words[at + 1].end + 1, put
+                    yield words[rows].start, words[rows + 1].end + 1, " "
 
 
 def _with_units(span: str) -> str:

@@ -129,3 +129,13 @@ def test_php_sends_a_boolean_as_a_digit() -> None:
     table = replace(CPU, schema=Schema(1, (*CPU.schema.columns, Column("ok", "bool", ColumnRole.FIELD))))
     sql = with_typed_texts("SELECT 1 FROM cpu WHERE ok = '1' OR ok <> '0' OR host = '1'", [table], False)
     assert " ".join(sql.split()) == "SELECT 1 FROM cpu WHERE ok = TRUE OR ok <> FALSE OR host = '1'"
+
+
+def test_hibernate_looks_for_sequences_before_it_validates_tables(ask: Ask) -> None:
+    """It could not start."""
+    assert ask("select * from information_schema.sequences") == []
+
+
+def test_the_number_of_the_backend_is_a_number(ask: Ask) -> None:
+    """It was a text."""
+    assert ask("SELECT pg_backend_pid()") == [(0,)]

@@ -117,3 +117,16 @@ async def test_p1_values_of_jdbc_go_and_javascript(tmp_path: Path) -> None:
         assert await rows(client, "SELECT k FROM j WHERE f = %t", Float4(0.1)) == [(1,)]
     # lib/pq and postgres.js ask for the type, and send a time as text.
     assert literal(b"2024-01-01 00:00:00+01:00", DATE, False) == "TIMESTAMP '2024-01-01 00:00:00'"
+
+
+async def test_hibernate_asks_for_a_page_of_rows(tmp_path: Path) -> None:
+    """It writes `setMaxResults` as FETCH FIRST, which was refused."""
+    async with connected(tmp_path) as (_, client, _):
+        hosts = "select c1_0.host from cpu c1_0 order by c1_0.host"
+        assert await rows(client, f"{hosts} fetch first %s rows only", 1) == [("a",)]
+        assert await rows(client, f"{hosts} offset %s rows fetch first %s rows only", 1, 5) == [("b",)]
+        assert await rows(client, f"{hosts} fetch first ('2'::int4) rows only") == [("a",), ("b",)]
+        assert await rows(client, f"{hosts} desc FETCH NEXT ROW ONLY") == [("b",)]
+        for other in ("1 rows with ties", "50 percent rows only"):
+            with pytest.raises(psycopg.Error, match="FETCH"):
+                await rows(client, f"{hosts} fetch first {other}")

@@ -46,7 +46,7 @@ class Supervisor:
         self._standbys = standbys
         self._foresight = Foresight(standbys)
         self._shared_down_ms = float("-inf")  # when something that datanodes share was last down
-        self._none_ready_ms = float("-inf")  # when no datanode could take regions, for all that this leader knows
+        self._none_ready_ms = float("-inf")  # when this leader last saw that no datanode could take regions
 
     def step(self, now_ms: float, wall_ms: int, state: ClusterState, book: LeaseBook) -> list[Decision]:
         """What to do now. Call every config.tick_ms while leading, and again at once after any proposal was applied."""
@@ -58,7 +58,7 @@ class Supervisor:
             said = f"the leader {self._id} was away for {credit:,.0f} ms: every datanode is credited with it"
             out.append(Decision("credit", said, Note(kind="credit", sentence=said)))
         if not self._asked:
-            self._asked, self._none_ready_ms = True, now_ms
+            self._asked = True
             if book.has_predecessor:  # what the datanodes share may have come back with the majority that elected it
                 self._shared_down_ms = now_ms
             out.append(Decision("ask", "a new leader asks the other replicas what they heard", ask_replicas=True))
@@ -251,6 +251,7 @@ class Supervisor:
         """Datanodes that still open their lanes, where the first one was ready only a moment ago.
 
         After a power cut all wait for the same store. Without this, the first would get the regions of all (T23).
+        An election begins no such wait, or changing leaders could put off a failover for ever (T2).
         """
         views = ((node_id, inventory[node_id]) for node_id in inventory.odd if node_id not in state.drains)
         opening = {node_id for node_id, view in views if view.opening and not view.dubious}

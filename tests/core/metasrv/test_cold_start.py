@@ -69,8 +69,9 @@ def test_one_that_falls_silent_is_not_waited_for() -> None:
     assert world.all_serve()
 
 
-def test_a_datanode_that_alone_cannot_open_its_lanes_is_not_waited_for() -> None:
-    """Nothing that all share was down."""
+@pytest.mark.parametrize("leader", ["", "metasrv-3"])
+def test_a_datanode_that_alone_cannot_open_its_lanes_is_not_waited_for(leader: str) -> None:
+    """P5, T2: nothing that all share was down. An election changes nothing about that."""
     world = restarted(30_000)
     opens(world, *NODES)
     world.run(CONFIG.unwell_ms)
@@ -78,6 +79,8 @@ def test_a_datanode_that_alone_cannot_open_its_lanes_is_not_waited_for() -> None
     agent.register()
     agent.lanes_are_open = False
     world.deliver(agent)
+    if leader:
+        world.elect(leader)
     world.run(300)
     assert shares(world)[2] == 0
     assert world.all_serve()

@@ -13,7 +13,7 @@ import structlog
 from prometheus_client import CollectorRegistry
 from starlette.applications import Starlette
 
-from groundwork.core.consensus import DISK_HANGS, Consensus, Leadership, StateMachine
+from groundwork.core.consensus import DISK_IS_LATE, Consensus, Leadership, StateMachine
 from groundwork.core.errors import BadInput, ForeignCluster, NotLeader, StoreUnavailable, Unknown
 from groundwork.core.ports import Clock, ObjectStore
 from groundwork.objects import generations
@@ -133,7 +133,7 @@ class Service:
         if leader_id is None:
             needs = "a majority must be up and reach each other, and all while one has an empty folder"
             return f"it hears no leader: {self.consensus.leadership().why_none or needs}"
-        if (why := self.consensus.leadership().why_none) == DISK_HANGS or (why and self.config.state == "store"):
+        if (why := self.consensus.leadership().why_none) == DISK_IS_LATE or (why and self.config.state == "store"):
             return why
         if not self.machine.state.cluster_id:
             return self._not_begun or f"{leader_id}, which leads, has not begun the cluster yet: see why there"

@@ -128,7 +128,7 @@ class Service:
         if self._raft.leadership().leader_id is None:
             needs = "two of three sites must be up and reach each other, and all three while one has an empty folder"
             return f"it hears no leader: {self._raft.leadership().why_none or needs}"
-        if self._machine.bodies_hang or self._raft.leadership().why_none == DISK_HANGS:
+        if self._machine.bodies_hang:
             return f"it takes no files: {DISK_HANGS}"
         if not self._bodies.may_write_files():
             return "it takes no files: it may not write in bodies/large of its data_dir; look at its owner and rights"

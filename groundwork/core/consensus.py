@@ -11,6 +11,8 @@ from typing import NamedTuple, Protocol
 DISK_FULL = "its disk is full, or its quota is used up; it goes on when there is room in its data_dir"
 REJOINS = "its disk was lost or is an older copy, so it has no vote: both others must be up and reach each other"
 DISK_HANGS = "its disk hangs; it goes on when that disk answers again"
+# It may only be busy. So this is told to operators, and no work is refused for it.
+DISK_IS_LATE = "its disk hangs, or is very slow: a write of one byte has not ended"
 
 
 class Applied(NamedTuple):

@@ -10,7 +10,7 @@ import structlog
 from prometheus_client import CollectorRegistry
 
 from groundwork.core import probes as marks
-from groundwork.core.consensus import DISK_HANGS, Applied, Leadership, StateMachine
+from groundwork.core.consensus import DISK_IS_LATE, Applied, Leadership, StateMachine
 from groundwork.core.errors import BadInput, MetasrvError, NewerFormat, NotLeader, Unknown
 from groundwork.protos.raft.v1 import raft_pb2 as pb
 from groundwork.raft.config import RaftConfig
@@ -169,7 +169,7 @@ class EmbeddedRaft:
     def leadership(self) -> Leadership:
         """Who leads, as known here after the last turn."""
         if self._disk_hangs.is_set():  # it keeps its role until it has to write
-            return self._leadership._replace(why_none=DISK_HANGS)
+            return self._leadership._replace(why_none=DISK_IS_LATE)
         return self._leadership
 
     def counts(self) -> bool:

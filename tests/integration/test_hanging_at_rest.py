@@ -11,9 +11,8 @@ import httpx
 import pytest
 
 from groundwork.client.replica_calls import ReplicaCalls
-from groundwork.core.consensus import DISK_HANGS
+from groundwork.core.consensus import DISK_IS_LATE
 from metasrv.core.findings import findings
-from metasrv.core.stores import told
 from tests.integration.metasrv.world import CLUSTER, leader_of, trio
 from tests.integration.raft.cluster import until
 from tests.sim.admin import AdminClient
@@ -52,30 +51,28 @@ async def test_doctor_names_the_replica_and_it_goes_on_leading(tmp_path: Path) -
         leader = await leader_of(services)
         config, before = leader.config, leader.consensus.leadership()
         with hanging(Path(config.data_dir)):
-            await until(lambda: leader.waits_for() == DISK_HANGS, "it says that its disk hangs")
+            await until(lambda: leader.waits_for() == DISK_IS_LATE, "it says that its disk hangs")
             calls = ReplicaCalls([config.listen], CLUSTER)
             try:
                 found = findings(await AdminClient(calls).status(), None, {}, time.time())
             finally:
                 await calls.close()
-            assert f"{config.node_id} is not ready, so no other one may be lost: {DISK_HANGS}" in [
+            assert f"{config.node_id} is not ready, so no other one may be lost: {DISK_IS_LATE}" in [
                 one.what for one in found
             ]
             assert "\nmetasrv_raft_no_vote 1.0" in (await http.get(f"http://{config.http_listen}/metrics")).text
         await until(lambda: leader.consensus.leadership() == before, "it is well, and leads in the same term")
 
 
-async def test_a_store_says_so_too(tmp_path: Path) -> None:
-    """It is at rest while no datanode runs."""
+async def test_a_store_refuses_nothing_for_it(tmp_path: Path) -> None:
+    """On a slow disk the byte waits behind a large file. The store allows for that size, and goes on taking files."""
     stores = Stores(tmp_path)
     await stores.start()
-
-    def said() -> str:
-        return told({name: store.status() for name, store in stores.running.items()})
-
+    store = stores.running["store-1"]
     try:
         with hanging(tmp_path / "store-1"):
-            await until(lambda: f"store-1: it takes no files: {DISK_HANGS}" in said(), "operators are told")
-        await until(lambda: said().startswith("any one site may be lost"), "it is well")
+            await until(lambda: store._raft.leadership().why_none == DISK_IS_LATE, "its byte is late")
+            store._agreement.check_disk()  # a put begins with this
+            assert store.waits_for() == ""
     finally:
         await stores.stop()

@@ -12,7 +12,7 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from groundwork.core.arrow import arrow_type
-from groundwork.core.table import COLUMNS_MAX, Column, ColumnRole, Table
+from groundwork.core.table import COLUMNS_MAX, NAME_BYTES_MAX, Column, ColumnRole, Table
 from metasrv_frontend.core.decimals import checked_cast
 from metasrv_frontend.core.refusals import Refusals
 from metasrv_frontend.core.sql.values import NOT_OF_TYPE, of_text
@@ -61,45 +61,33 @@ def fits(rows: TableRows, columns: Iterable[Column]) -> bool:
 def fitting(rows: TableRows, columns: Sequence[Column], refusals: Refusals) -> TableRows:
     """The rows that a table of these columns can hold, once it is widened by what is new. The others are refused."""
     known = {c.name: c for c in columns}
-    rows = _with_second_names(rows, known)
+    rows = _with_second_names(rows)
     # Step by step: a row that is refused gives no new column its role, its room or its type.
     for unfit in (_unfit_for_known, _in_both_roles, _in_other_role, _too_wide, _without_room, _unfit_for_new):
         rows = _without(rows, dict(unfit(rows, known)), refusals)
     return rows
 
 
-def _with_second_names(rows: TableRows, known: Known) -> TableRows:
-    """Proxmox VE sends one text as the tag `type` and as the field `type`. Each needs a column.
+def _with_second_names(rows: TableRows) -> TableRows:
+    """Proxmox VE sends one text as the tag `type` and as the field `type`. That tag becomes `type_tag`.
 
-    The field keeps the name, unless the table has that tag. The other becomes `type_tag` or `type_field`. Once the
-    table has that column, it also takes the values of lines that have only one of the two.
+    Neither the table nor another line can get a line's tag renamed. So a series never has two keys.
     """
-    tags: dict[str, str] = {}
-    fields: dict[str, str] = {}
-    for name in [*rows.tags, *rows.fields]:
-        role = known[name].role if name in known else ColumnRole.FIELD
-        other = ColumnRole.FIELD if role is ColumnRole.TAG else ColumnRole.TAG
-        second = f"{name}_tag" if other is ColumnRole.TAG else f"{name}_field"
-        if role is ColumnRole.TIME or second in rows.tags or second in rows.fields:
-            continue
-        if (name in known and second in known and known[second].role is other) or _comes_twice(rows, name):
-            (tags if other is ColumnRole.TAG else fields)[name] = second
-    if not tags and not fields:
+    seconds = {name: f"{name}_tag" for name in rows.tags if name in rows.fields and _always_comes_twice(rows, name)}
+    for name, second in list(seconds.items()):
+        if len(second.encode()) > NAME_BYTES_MAX or second in rows.tags or second in rows.fields:
+            del seconds[name]
+    if not seconds:
         return rows
     named = copy.copy(rows)  # the caller may judge the same rows again
-    named.tags = {tags.get(name, name): values for name, values in rows.tags.items()}
-    named.fields = {fields.get(name, name): copy.copy(field) for name, field in rows.fields.items()}
-    for name, field in named.fields.items():
-        field.name = name
+    named.tags = {seconds.get(name, name): values for name, values in rows.tags.items()}
     return named
 
 
-def _comes_twice(rows: TableRows, name: str) -> bool:
-    """Whether a row has the same text as a tag and as a field of this name."""
-    if name not in rows.tags or name not in rows.fields:
-        return False
-    tag = rows.tags[name]
-    return any(text and text == tag[at] for text, at in zip(rows.fields[name].values, rows.row_series, strict=True))
+def _always_comes_twice(rows: TableRows, name: str) -> bool:
+    """Whether each row that has this tag has the same text as a field of that name."""
+    tag, texts = rows.tags[name], rows.fields[name].values
+    return all(not tag[at] or tag[at] == text for text, at in zip(texts, rows.row_series, strict=True))
 
 
 def _unfit_for_known(rows: TableRows, known: Known) -> Iterator[tuple[int, str]]:

@@ -182,7 +182,7 @@ class Selection:
     def _spell_out(self, table: Table) -> None:
         """A lone `count(*)`, `first(*)` or `last(*)` means that function of each field. These take any type."""
         call, *others = self._items
-        if others or len(call) != 4 or not (call[0].is_word("COUNT", "FIRST", "LAST") and call[2].is_word("*")):
+        if others or [one.text for one in call[1:]] != ["(", "*", ")"] or not call[0].is_word("COUNT", "FIRST", "LAST"):
             return
         function, named = call[0].text.lower(), Token("word", "AS")
         if fields := sorted(one.name for one in table.schema.columns if one.role is ColumnRole.FIELD):

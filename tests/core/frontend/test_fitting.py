@@ -8,7 +8,7 @@ import pyarrow as pa
 import pytest
 
 from groundwork.core.arrow import arrow_schema, check_batch
-from groundwork.core.table import COLUMNS_MAX, Column, ColumnRole, Schema, Table
+from groundwork.core.table import COLUMNS_MAX, NAME_BYTES_MAX, Column, ColumnRole, Schema, Table
 from metasrv_frontend.core.fitting import columns_for, fits, fitting, new_columns, time_column
 from metasrv_frontend.core.line_protocol import parse_lines
 from metasrv_frontend.core.refusals import BadLine, Refusals
@@ -221,34 +221,39 @@ CONTAINER = 'm type="lxc" 2'
 EXPORTED = "m,type=nfs used=3 3"  # an export of InfluxDB has one field a line
 
 
-@pytest.mark.parametrize(
-    "bodies",
-    [
-        (STORAGE, CONTAINER, EXPORTED),
-        (CONTAINER, STORAGE, EXPORTED),
-        (EXPORTED, STORAGE, CONTAINER),
-        (f"{EXPORTED}\n{CONTAINER}\n{STORAGE}",),
-    ],
-)
-def test_a_text_that_comes_as_a_tag_and_as_a_field_gets_two_columns(bodies: tuple[str, ...]) -> None:
-    """Whichever comes first, no line is refused, and the tag still tells series apart."""
+def _stored(*bodies: str) -> dict[int, dict[str, Any]]:
+    """The rows that a new table takes of these bodies, by their times."""
     columns: tuple[Column, ...] = (TIME,)
-    tag, field = ("type", "type_field") if bodies[0] == EXPORTED else ("type_tag", "type")
     found: dict[int, dict[str, Any]] = {}
     for body in bodies:
         parsed = parse_lines(body.encode())["m"]
-        fitting(parsed, columns, Refusals(partial=False))  # with accept_partial=false, rows are judged twice
-        rows = fitting(parsed, columns, Refusals(partial=False))
+        fitting(parsed, columns, Refusals())  # with accept_partial=false, rows are judged twice
+        rows = fitting(parsed, columns, Refusals())
         columns += new_columns(rows, columns)
         for row, time in enumerate(rows.times_ns):
             values = {name: texts[rows.row_series[row]] for name, texts in rows.tags.items()}
-            found[time] = {**values, **{one.name: one.values[row] for one in rows.fields.values()}}
-    assert {column.name: column.role for column in columns[1:]} == {
-        tag: ColumnRole.TAG, field: ColumnRole.FIELD, "used": ColumnRole.FIELD,
-    }  # fmt: skip
-    assert {time: {name: value for name, value in row.items() if value} for time, row in found.items()} == {
-        1: {tag: "dir", field: "dir", "used": 1}, 2: {field: "lxc"}, 3: {tag: "nfs", "used": 3},
-    }  # fmt: skip
+            values |= {one.name: one.values[row] for one in rows.fields.values()}
+            found[time] = {name: value for name, value in values.items() if value}
+    return found
+
+
+@pytest.mark.parametrize("bodies", [(STORAGE, CONTAINER), (CONTAINER, STORAGE), (f"{CONTAINER}\n{STORAGE}",)])
+def test_a_text_that_comes_as_a_tag_and_as_a_field_gets_two_columns(bodies: tuple[str, ...]) -> None:
+    """Whichever comes first, no line is refused, and the tag still tells series apart."""
+    assert _stored(*bodies) == {1: {"type_tag": "dir", "type": "dir", "used": 1}, 2: {"type": "lxc"}}
+
+
+@pytest.mark.parametrize("bodies", [(STORAGE, EXPORTED), (EXPORTED, STORAGE), (f"{STORAGE}\n{EXPORTED}",)])
+def test_a_tag_that_comes_alone_is_never_renamed(bodies: tuple[str, ...]) -> None:
+    """Its series would have two keys, or it could replace the row of another. Rather, one of the lines is refused."""
+    assert list(_stored(*bodies).values()) in (
+        [{"type_tag": "dir", "type": "dir", "used": 1}], [{"type": "nfs", "used": 3}],
+    )  # fmt: skip
+
+
+def test_a_second_name_that_is_too_long_costs_no_other_line() -> None:
+    name = "n" * (NAME_BYTES_MAX - 1)
+    assert _stored(f'm,{name}=a {name}="a" 1\nm used=2 2') == {2: {"used": 2}}
 
 
 def test_the_second_column_of_a_name_replaces_none_of_the_body() -> None:

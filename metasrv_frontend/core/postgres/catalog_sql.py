@@ -116,7 +116,7 @@ def rewritten(sql: str, session: Mapping[str, str], settings: Mapping[str, str])
     for column in query.selects:
         if isinstance(column, exp.CurrentVersion):  # knex reads it by its name when it connects
             column.replace(exp.alias_(column.copy(), "version"))
-        elif _is_vector(vector := column.unalias()):
+        elif isinstance(query, exp.Select) and _is_vector(vector := column.unalias()):
             text = exp.func("array_to_string", vector.copy(), exp.Literal.string(" "))
             column.replace(exp.alias_(text, column.args.get("alias") or vector.this))
     lower = {name.lower(): value for name, value in settings.items()}
@@ -176,7 +176,8 @@ def _changed(node: exp.Expr, session: Mapping[str, str], settings: Mapping[str, 
 
 
 def _from_one(place: exp.Expr) -> exp.Expr:
-    return place if isinstance(place, exp.Slice) else exp.paren(place) + 1
+    """A place that is written or computed counts from 0. One that a function of lists has given counts from 1 here."""
+    return exp.paren(place) + 1 if isinstance(place, exp.Literal | exp.Neg | exp.Sub) else place
 
 
 def _is_vector(value: exp.Expr) -> bool:
@@ -233,8 +234,6 @@ def _cast(cast: exp.Cast) -> exp.Expr:
 
 def _function(call: exp.Anonymous, session: Mapping[str, str], settings: Mapping[str, str]) -> exp.Expr:
     name = call.name.lower()
-    if name in ("generate_subscripts", "array_lower", "array_upper") and any(map(_is_vector, call.expressions)):
-        return exp.paren(call - 1)
     if name == "json_build_object":
         return exp.func("json_object", *call.expressions)
     if name == "pg_backend_pid":

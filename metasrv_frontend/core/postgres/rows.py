@@ -56,8 +56,9 @@ _KINDS = {
     "month_day_nano_interval": Kind(INTERVAL, 16, 1187),
 }
 _TEXT = Kind(TEXT, -1, 1009)
-# Columns of pg_index. ODBC asks for both, and crashes unless they have this type, which asyncpg could not read.
+# Columns of pg_index. ODBC crashes unless they have this type. asyncpg could not read it, so no other answer has it.
 VECTORS, _VECTOR = frozenset({"indkey", "indoption"}), Kind(22, -1, 1006)
+_ASKED_BY_ODBC = VECTORS | {"amname", "relhasrules"}
 _TOLD = {
     16: pa.bool_(), 21: pa.int16(), 23: pa.int32(), INT8: pa.int64(), 700: pa.float32(), 701: pa.float64(),
     1082: pa.date32(), TIMESTAMP: pa.timestamp("us"), TIMESTAMPTZ: pa.timestamp("us", "UTC"),
@@ -86,7 +87,7 @@ def columns_of(schema: pa.Schema, formats: Sequence[int] = ()) -> list[Column]:
     asked = [0] * len(schema) if not formats else list(formats) * (len(schema) if len(formats) == 1 else 1)
     if len(asked) != len(schema):
         raise ValueError(f"{len(asked)} formats for {len(schema)} columns")
-    found, vectors = [], VECTORS if VECTORS.issubset(schema.names) else ()
+    found, vectors = [], VECTORS if _ASKED_BY_ODBC.issubset(schema.names) else ()
     for field, form in zip(schema, asked, strict=True):
         kind = _VECTOR if field.name in vectors and _is_text(field.type) else kind_of(field.type)
         found.append(Column(title(field.name), kind.oid, kind.size, form == 1))

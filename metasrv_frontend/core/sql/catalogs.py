@@ -12,7 +12,7 @@ from metasrv_frontend.core.sql.finer_bounds import changed, tree_of
 from metasrv_frontend.core.sql.nodes import name_of
 
 _PART = r'(?:\w++|"[^"]*+")'
-_THREE_PARTS = re.compile(rf"\b(?:from|join)[\s(]{{0,99}}+{_PART}\.{_PART}\.", re.IGNORECASE)
+_THREE_PARTS = re.compile(rf"(?:\bfrom|\bjoin|,)[\s(]{{0,99}}+{_PART}\.{_PART}\.", re.IGNORECASE)
 
 
 def without_catalogs(sql: str, database: str) -> str:
@@ -20,5 +20,6 @@ def without_catalogs(sql: str, database: str) -> str:
     if database == STORED or not (_THREE_PARTS.search(sql) and (tree := tree_of(sql))):  # a DELETE needs that catalog
         return sql
     named = (table.parts for table in tree.find_all(exp.Table) if table.catalog and len(table.parts) == 3)
-    ours = [(first, second) for first, second, _ in named if name_of(first) in (database, "postgres")]
+    placed = ((first, second) for first, second, _ in named if "start" in first.meta and "start" in second.meta)
+    ours = [(first, second) for first, second in placed if name_of(first) in (database, "postgres")]
     return changed(sql, [(first.meta["start"], second.meta["start"], " ") for first, second in ours])

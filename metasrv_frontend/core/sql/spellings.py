@@ -116,6 +116,8 @@ def _fetches(words: Sequence[Token], brackets: dict[int, _Bracket]) -> Iterator[
             for rows, put in ((at + 2, "LIMIT 1"), (last + 1, "LIMIT")):
                 if [one.text.lower() for one in words[rows : rows + 2]] in (["row", "only"], ["rows", "only"]):
                     yield word.start, words[at + 1].end + 1, put
+                    if _is_count(count := words[at + 2]):
+                        yield count.start, count.end + 1, f" {count.text} "
                     yield words[rows].start, words[rows + 1].end + 1, " "
 
 

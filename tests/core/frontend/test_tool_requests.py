@@ -94,16 +94,33 @@ def test_odbc_and_perl_find_the_key_of_a_table(ask: Ask) -> None:
     assert ask("select i.indkey, i.indoption AS o, indkey[0] from pg_catalog.pg_index i") == [("1 2", "0 0", 1)]
     placed = "SELECT indkey[n] FROM (SELECT indkey, generate_subscripts(indkey, 1) n FROM pg_index) i ORDER BY n"
     assert ask(placed) == [(1,), (2,)]  # as Active Record asks
-    told = columns_of(pa.schema([("relname", pa.string()), ("indkey", pa.string()), ("indoption", pa.string())]))
-    assert [column.type for column in told] == [25, 22, 22]
+    asked = [(name, pa.string()) for name in ("indkey", "indoption", "amname", "relhasrules")]
+    assert [column.type for column in columns_of(pa.schema(asked))] == [22, 22, 25, 25]
+    assert [column.type for column in columns_of(pa.schema(asked[:2]))] == [25, 25]  # asyncpg reads no other
     listed = """SELECT c.relname, d.description FROM pg_catalog.pg_class AS c
         JOIN pg_catalog.pg_description AS d ON (c.oid = d.objoid AND c.tableoid = d.classoid)"""
     assert ask(listed) == [("cpu", "of one core")]
 
 
 @pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT i.indkey[s] FROM pg_index i, generate_subscripts(i.indkey, 1) s ORDER BY 1",
+        "SELECT k[n] FROM (SELECT indkey k, generate_subscripts(indkey, 1) n FROM pg_index) i ORDER BY 1",
+        "SELECT indkey[array_position(indkey, n)] FROM pg_index, (VALUES (1), (2)) v(n) ORDER BY 1",
+    ],
+)
+def test_a_place_in_a_key_may_come_from_a_function(ask: Ask, sql: str) -> None:
+    """The places that ODBC computes count from 0, and that does not shift these."""
+    assert ask(sql) == [(1,), (2,)]
+    assert len(ask("SELECT indkey FROM pg_index UNION ALL SELECT indkey FROM pg_index")) == 2
+
+
+@pytest.mark.parametrize(
     ("sql", "expected"),
     [
+        ("select 1 from lab.lab.cpu, lab.?.cpu", "select 1 from  lab.cpu, lab.?.cpu"),
+        ("select 1 from cpu, lab.lab.cpu", "select 1 from cpu,  lab.cpu"),
         ('select 1 from "lab"."lab"."cpu" join postgres.a.b on true', 'select 1 from  "lab"."cpu" join  a.b on true'),
         ('select extract(hour from "lab"."cpu"."ts") from "lab"."cpu"', None),
         ("select 'from lab.lab.cpu' from other.lab.cpu", None),

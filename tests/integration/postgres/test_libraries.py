@@ -123,7 +123,8 @@ async def test_hibernate_asks_for_a_page_of_rows(tmp_path: Path) -> None:
     """It writes `setMaxResults` as FETCH FIRST, which was refused."""
     async with connected(tmp_path) as (_, client, _):
         hosts = "select c1_0.host from cpu c1_0 order by c1_0.host"
-        assert await rows(client, f"{hosts} fetch first %s rows only", 1) == [("a",)]
+        for one in (1, "1"):
+            assert await rows(client, f"{hosts} fetch first %s rows only", one) == [("a",)]
         assert await rows(client, f"{hosts} offset %s rows fetch first %s rows only", 1, 5) == [("b",)]
         assert await rows(client, f"{hosts} fetch first ('2'::int4) rows only") == [("a",), ("b",)]
         assert await rows(client, f"{hosts} desc FETCH NEXT ROW ONLY") == [("b",)]

@@ -9,6 +9,7 @@ import fcntl
 import os
 import stat
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 FULL = frozenset(
@@ -139,4 +140,5 @@ def make_folder(path: Path, sync: Callable[[Path], None] = sync_folder, mode: in
     missing = [folder for folder in (path, *path.parents) if not exists(folder)]
     path.mkdir(mode, parents=True, exist_ok=True)
     for folder in missing:
-        sync(folder.parent)
+        with suppress(PermissionError):  # a folder that may be written and not read cannot be synced
+            sync(folder.parent)

@@ -63,7 +63,8 @@ class LocalCluster(msgspec.Struct, frozen=True):
         """Whether that very supervisor process is alive (a pid may have been given to another since)."""
         try:
             pid = self.supervisor_pid  # an older release wrote down its start as a time of day
-            return pid > 0 and self.supervisor_since in (_since_boot_s(pid), psutil.Process(pid).create_time())
+            is_it = pid > 0 and self.supervisor_since in (_since_boot_s(pid), psutil.Process(pid).create_time())
+            return is_it and psutil.Process(pid).status() != psutil.STATUS_ZOMBIE
         except psutil.Error:
             return False
 

@@ -19,8 +19,9 @@ _SHUTDOWN, _WITHOUT_FLUSH = 0x8004587D, struct.pack("I", 2)  # ext4 and XFS know
 class LoopDisk:
     """A file system in a file, mounted at `folder`."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, kind: str) -> None:
         self.folder = folder
+        self._options = "loop,nouuid" if kind == "xfs" else "loop"  # else XFS refuses the copy of one that is mounted
         self.image = folder.with_suffix(".img")
 
     def lose_power(self) -> None:
@@ -32,13 +33,19 @@ class LoopDisk:
             os.close(descriptor)
 
     def start_again(self) -> None:
-        """Mount it anew, as the next boot does. Its programs must have been killed."""
+        """Mount it anew, as the next boot does. Its programs must have been killed.
+
+        It goes on with a copy of its file. Another namespace of mounts may keep the dead one in the old file.
+        """
         self.unmount()
+        copy = self.image.with_suffix(".copy")
+        subprocess.run(["cp", "--sparse=always", self.image, copy], check=True)
+        copy.replace(self.image)
         assert self.mount()
 
     def mount(self) -> bool:
         """Whether this process was allowed to."""
-        return subprocess.run(["mount", "-o", "loop", self.image, self.folder], check=False).returncode == 0
+        return subprocess.run(["mount", "-o", self._options, self.image, self.folder], check=False).returncode == 0
 
     def unmount(self) -> None:
         """Wait until the children of killed programs have let go of it."""
@@ -51,7 +58,7 @@ def loop_disk(folder: Path, kind: str) -> Iterator[LoopDisk]:
     """A new one of that kind, `ext4` or `xfs`. The test is skipped where there can be none."""
     if not shutil.which(f"mkfs.{kind}"):
         pytest.skip(f"there is no mkfs.{kind}")
-    disk = LoopDisk(folder)
+    disk = LoopDisk(folder, kind)
     folder.mkdir()
     with disk.image.open("wb") as image:
         image.truncate(4 << 30)

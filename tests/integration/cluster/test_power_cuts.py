@@ -24,6 +24,7 @@ from metactl.drill.verify import check
 from metactl.drill.waiting import until
 from metactl.drill.workload import Workload
 from metactl.local.cluster import Cluster
+from metactl.local.dev import read_state
 from metactl.local.layout import REPLICA_SITES, Layout, StoreKind, plan_layout, ports_needed
 from metactl.local.ports import PortHolder
 from tests.chaos.power import LoopDisk, loop_disk
@@ -151,9 +152,16 @@ def test_a_local_cluster_starts_again_after_it(tmp_path: Path) -> None:
                 sync_folder(disk.folder)  # a sync of anything brings the newest names to the disk, and not their bytes
                 disk.lose_power()
                 disk.start_again()
+                until("its supervisor has ended", lambda: not _runs(disk.folder / ".metasrv-dev"))
                 assert json.loads((disk.folder / "context.json").read_text())["cluster_id"]
         finally:
             _kill_all_in(disk.folder)
+
+
+def _runs(folder: Path) -> bool:
+    state = read_state(folder)
+    assert state is not None
+    return state.runs
 
 
 def _kill_all_in(folder: Path) -> None:

@@ -1,5 +1,6 @@
 """The WHERE of InfluxQL, as SQL."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -11,6 +12,7 @@ from metasrv_frontend.core.influx_zones import Zone
 from metasrv_frontend.core.sql.quoting import as_text, literal, quoted
 
 _COMPARISONS = {"=": "=", "!=": "<>", "<>": "<>", "<": "<", ">": ">", "<=": "<=", ">=": ">=", "=~": "~", "!~": "!~"}
+_CHAIN_MAX = 32
 
 
 class Condition(NamedTuple):
@@ -136,3 +138,10 @@ def _moment(words: Words, zone: Zone | None, now_ns: int) -> tuple[str, int]:
         base += f" {sign} INTERVAL '{by_ns} nanoseconds'"
         time_ns += by_ns if sign == "+" else -by_ns
     return base, time_ns
+
+
+def any_of(conditions: Sequence[str]) -> str:
+    """Their OR, in groups: a chain of hundreds is too deep to be read."""
+    if len(conditions) <= _CHAIN_MAX:
+        return " OR ".join(conditions)
+    return any_of([f"({any_of(conditions[at : at + _CHAIN_MAX])})" for at in range(0, len(conditions), _CHAIN_MAX)])

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from groundwork.core.errors import BadInput
 from groundwork.core.table import COLUMNS_MAX, TIME_MAX, TIME_UNITS_NS, ColumnRole, Table
-from metasrv_frontend.core.influx_conditions import condition_of
+from metasrv_frontend.core.influx_conditions import any_of, condition_of
 from metasrv_frontend.core.influx_words import UNITS_NS, Token, Words, tokens_of, with_values
 from metasrv_frontend.core.influx_zones import Zone, step_sql
 from metasrv_frontend.core.samples import VALUE
@@ -143,7 +143,7 @@ class Selection:
         # A row is there where it has one of the fields.
         of_tags = {quoted(tag.name): as_text(tag) for tag in schema.tags}
         fields = [_column(field, table) for _, field in self._calls] or [sql for _, sql in columns]
-        there = " OR ".join(_has_value(sql, table) for sql in fields if sql not in of_tags) or "FALSE"
+        there = any_of([_has_value(sql, table) for sql in fields if sql not in of_tags]) or "FALSE"
         condition = f"({condition}) AND ({there})" if condition else there
         condition = _within_its_years(condition, table, since, until)
         if step_ns and not until:  # steps end now, whatever is stored of the future
@@ -162,7 +162,7 @@ class Selection:
             if fill not in ("null", "none"):
                 raise BadInput("q", f"fill({fill}) beside {', '.join(self._changes)} is not known here: ask in SQL")
             fill = "none"
-            there = " OR ".join(f"{quoted(name)} IS NOT NULL" for name, _ in columns)
+            there = any_of([f"{quoted(name)} IS NOT NULL" for name, _ in columns])
             sql = f"SELECT {', '.join([*keys, '_time', *named])} FROM ({sql})"  # noqa: S608
             sql = f"SELECT * FROM ({sql}) WHERE {there} OR _time IS NULL"  # noqa: S608 - that step is refused later
         if words.took("ORDER", "BY"):

@@ -70,3 +70,14 @@ async def test_many_measurements(tmp_path: Path) -> None:
             answer = await w.http.get("/query", params=asked, headers={"x-deadline-ms": "300"})
             error = answer.json()["results"][0]["error"]
             assert ("34 measurements" in error and "name one" in error) is told, error
+
+
+@pytest.mark.slow
+async def test_all_fields_of_a_wide_measurement_can_be_asked_for(tmp_path: Path) -> None:
+    """Telegraf makes hundreds of them for MySQL. Their condition was too deep to be read."""
+    async with cluster(tmp_path) as (w, _):
+        fields = ",".join(f"f{number:03}=1" for number in range(900))
+        assert (await w.write(f"wide {fields} 1", "/write")).status_code == 204
+        for asked in ("*", "count(*)", "last(*)"):
+            (found,) = await ask(w, f"SELECT {asked} FROM wide")
+            assert [row[1:] for row in found["values"]] == [[1] * 900], asked

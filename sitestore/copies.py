@@ -236,7 +236,7 @@ class Copies:
         found, to_blame = await self._read_here(key, body, number)
         if found is None and not await self._lacks(key, body, number):
             raise NotFound("this site lacks it, too, or cannot read it now")
-        if found is None and key not in self._machine.lost:  # else the sites would send each other looking for ever
+        if found is None:
             self._heal(key, body, to_blame)
         return pb.Piece(body=found or b"", lacks=found is None)
 
@@ -247,9 +247,8 @@ class Copies:
         return found, had and refused == self._bodies.reads_refused
 
     def _heal(self, key: str, body: Body, to_blame: bool) -> None:
-        """A piece could not be read here."""
-        here = not self._machine.is_witness and key not in self._machine.unseen
-        if here and self._machine.names.find(key) == body:
+        """A piece could not be read here. One that is lost stays so, or the sites would send each other looking."""
+        if not self._machine.is_witness and self._machine.counts_as_here(key, body):
             self._tell_of_damage(key, to_blame)
             self._damaged.add(body)
             self._bodies.note_damage(body)

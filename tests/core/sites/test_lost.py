@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 import pytest
 from grpc import aio
 
+from groundwork.core.errors import StoreUnavailable
 from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import SitesStub, add_SitesServicer_to_server
 from groundwork.runtime.disk import Disk
 from groundwork.runtime.rpc import aio_channel
@@ -112,3 +113,17 @@ async def test_a_body_is_lost_where_each_site_says_so(
         await server.stop(0)
     for site in (asks, second, third):
         site.close()
+
+
+async def test_a_read_that_is_under_way_leaves_a_lost_body_lost(tmp_path: Path) -> None:
+    """It was looked for anew. Meanwhile readers were told to ask again, and the log said that this site had had it."""
+    site = Site(tmp_path)
+    site.lose()
+    body = site.machine.names.find("k")
+    assert body is not None
+    site.machine.look_for({"k": body})
+    site.machine.give_up("k", body, 0)
+    with pytest.raises(StoreUnavailable):
+        await site.copies.piece("k", body, 0)
+    site.bodies.close()
+    assert (list(site.machine.lost), site.machine.unseen) == (["k"], {})

@@ -158,10 +158,11 @@ async def test_a_read_of_a_lost_object_leaves_no_connection_open(tmp_path: Path)
         (tmp_path / name / "bodies" / "large" / file).unlink()
     with pytest.raises((StoreUnavailable, Lost)):  # from now on the stores look for it
         await store.get_part("k", 0, 1)
-    await until(lambda: service.status().lost == 1, "it counts as lost")
-    before, reads = len(service._server._streams), 50
+    sites = stores.running.values()  # the client may have gone on to any of them
+    await until(lambda: all(one.status().lost == 1 for one in sites), "it counts as lost")
+    before, reads = sum(len(one._server._streams) for one in sites), 50
     for _ in range(reads):
         with pytest.raises(Lost):
             await store.get_part("k", 0, 1)
-    assert len(service._server._streams) < before + reads / 2
+    assert sum(len(one._server._streams) for one in sites) < before + reads / 2
     await asyncio.gather(store.close(), stores.stop())

@@ -83,6 +83,22 @@ def test_regions_that_wait_are_given_to_a_datanode_that_is_heard_at_last() -> No
     assert world.all_serve()
 
 
+def test_regions_that_wait_are_given_to_a_datanode_that_is_well_again() -> None:
+    """Nothing changes but what its heartbeats say."""
+    world = World()
+    world.add("dn-1", "site-1/zone-a")
+    world.run(600)
+    world.create_table("cpu", 2)
+    world.run(300)
+    other = world.add("dn-2", "site-2/zone-a")
+    world.agents["dn-1"].running, other.append_age_ms = False, 30_000
+    world.run(5_000)
+    assert world.log[-1].kind == "not_failed_over"
+    other.append_age_ms = 0
+    world.run(1_000)
+    assert world.all_serve()
+
+
 def test_a_standalone_forgets_the_datanodes_of_the_cluster_that_it_was() -> None:
     """They stayed lost for ever, and an alert with them. Another home of the metadata waits for all of them."""
     for alone in (False, True):

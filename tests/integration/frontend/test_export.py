@@ -34,13 +34,14 @@ async def test_a_table_as_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
         def refused(*arguments: str) -> object:
             return CliRunner().invoke(export.export, [*arguments, "--frontend=http://x"]).exception
 
-        def no_room(path: Path, data: bytes) -> None:
-            path.touch()
-            raise OSError(errno.ENOSPC, "No space left on device")
+        def no_room(descriptor: int) -> None:
+            if Path(f"/proc/self/fd/{descriptor}").readlink().parent == folder:
+                raise OSError(errno.ENOSPC, "No space left on device")
+            sync(descriptor)
 
-        folder = tmp_path / "cpu"
+        folder, sync = tmp_path / "cpu", os.fdatasync
         with monkeypatch.context() as full:
-            full.setattr(Path, "write_bytes", no_room)
+            full.setattr(os, "fdatasync", no_room)
             await asyncio.to_thread(exported, "logs/cpu", str(folder))
         assert any(folder.iterdir()) and not any(folder.glob("*.parquet")), "a part of it looks like the table"
         assert " files with " in await asyncio.to_thread(exported, "logs/cpu", str(folder))

@@ -247,7 +247,7 @@ class Copies:
         return found, had and refused == self._bodies.reads_refused
 
     def _heal(self, key: str, body: Body, to_blame: bool) -> None:
-        """A piece could not be read here. One that is lost stays so, or the sites would send each other looking."""
+        """A piece could not be read here. A lost body stays lost, or the sites would search for it for ever."""
         if not self._machine.is_witness and self._machine.counts_as_here(key, body):
             self._tell_of_damage(key, to_blame)
             self._damaged.add(body)

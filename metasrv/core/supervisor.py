@@ -248,7 +248,7 @@ class Supervisor:
         return out
 
     def _awaited(self, now_ms: float, state: ClusterState, inventory: Inventory) -> set[str]:
-        """Datanodes that still open their lanes, where the first one was ready only a moment ago.
+        """The datanodes that still open their lanes, up to a moment after the first one has become ready.
 
         After a power cut all wait for the same store. Without this, the first would get the regions of all (T23).
         An election begins no such wait, or changing leaders could put off a failover for ever (T2).

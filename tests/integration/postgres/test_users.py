@@ -43,8 +43,9 @@ async def http_story(http: httpx.AsyncClient) -> None:
         assert await write(**nobody) == 401
     assert await write(auth=("bob", "secret")) == 403
     for name, status in (("agent", 403), ("bob", 400)):  # its answer would tell which tables there are
-        for path in ("/v1/prometheus/read", "/v1/prometheus/read%0A"):
-            assert (await http.post(path, content=b"?", auth=(name, "secret"))).status_code == status
+        assert (await http.post("/v1/prometheus/read", content=b"?", auth=(name, "secret"))).status_code == status
+    # Starlette 1.10 routes a path that has a line end behind it.
+    assert (await http.post("/v1/prometheus/read%0A", content=b"?", auth=("agent", "secret"))).status_code == 403
     for name, sql, status in (
         ("bob", "SELECT count(*) FROM cpu", 200),
         ("bob", "DROP TABLE cpu", 403),

@@ -47,6 +47,9 @@ from metasrv_frontend.service import Frontend
 PORT = 4000
 SAY_EVERY_S = 1.0
 STUCK_S = 10.0  # a region is tried for as long as the store fails to read its manifest, and that may be for ever
+# The settings are written under these names, and are then renamed in this order. Once one counts, all are whole.
+# That of the datanode comes first for check_same_log().
+DRAFTS = ("datanode.draft", "frontend.draft", "metasrv.draft")
 
 
 class Standalone:
@@ -123,6 +126,8 @@ def _run(
     users: Path | None, console: Console, yes: bool,
 ) -> int:  # fmt: skip
     files = [folder / name for name in SETTINGS]
+    if not exists(files[0]) and not exists(folder / DRAFTS[0]):
+        _rename_drafts(folder)  # the first start may have been cut off between two of them
     missing = [file.name for file in files if not exists(file)]
     if len(missing) == len(files):
         if objects is not None:
@@ -283,11 +288,12 @@ def write_settings(
             "metasrv": [address(port + 1)], **store,
         },
     }  # fmt: skip
-    try:
-        for name, settings in own.items():
-            # Synced: the cluster's id is in them, and rows are acknowledged soon after.
-            Disk().put(folder / f"{name}.toml", to_toml({**common, "node_id": names[name], **settings}).encode())
-    except OSError:
-        for file in SETTINGS:  # with only some of them it would never start
-            (folder / file).unlink(missing_ok=True)
-        raise
+    for draft in (folder / name for name in DRAFTS):
+        # Synced: the cluster's id is in them, and rows are acknowledged soon after.
+        Disk().put(draft, to_toml({**common, "node_id": names[draft.stem], **own[draft.stem]}).encode())
+    _rename_drafts(folder)
+
+
+def _rename_drafts(folder: Path) -> None:
+    for draft in filter(exists, (folder / name for name in DRAFTS)):
+        Disk().replace(draft, draft.with_suffix(".toml"))

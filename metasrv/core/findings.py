@@ -166,7 +166,8 @@ def _frontend_links(status: admin_pb2.StatusReply) -> Iterator[Finding]:
         if cut := sorted(heard.keys() & frontend.unreached):
             yield Finding(
                 f"{frontend.node_id} does not reach {listed(cut)}: its requests for the regions there fail",
-                f"try {heard[cut[0]]} from the host of {frontend.node_id}, and look at routers and firewalls",
+                f"try {heard[cut[0]]} from the host of {frontend.node_id}, and look at routers and firewalls. "
+                "Under TLS, see that both hosts have the other's authority in authority.pem",
                 "down",
             )
 

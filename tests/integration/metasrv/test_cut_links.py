@@ -32,8 +32,8 @@ async def _printed(address: str, *words: str) -> str:
     return " ".join(f"{done.output} {done.exception}".split())
 
 
-async def _is_told_until_mended(address: str, said: str, silent: str) -> None:
-    """The doctor says so until somebody listens at the address `silent`."""
+async def _is_told_until_mended(address: str, said: str, silent: str) -> str:
+    """The doctor says so until somebody listens at the address `silent`. Returns all that it said."""
 
     async def is_told() -> bool:
         return said in await _printed(address, "doctor")
@@ -42,12 +42,14 @@ async def _is_told_until_mended(address: str, said: str, silent: str) -> None:
         return not await is_told()
 
     await eventually(is_told)
+    printed = await _printed(address, "doctor")
     listen(server := aio_server(), silent, None)
     await server.start()
     try:
         await eventually(is_over)
     finally:
         await server.stop(None)
+    return printed
 
 
 async def _run(agent: Agent, stack: AsyncExitStack) -> None:
@@ -70,7 +72,8 @@ async def test_a_frontend_that_does_not_reach_a_datanode(tmp_path: Path, monkeyp
         [region_id] = (await frontend.routes.create_table("cpu", CPU)).region_ids
         assert (route := frontend.routes.route(region_id))
         assert await frontend._nodes.write(route, Piece(region_id, 1, 1, b""), 20_000, retried=False)
-        await _is_told_until_mended(at, "fe-1 does not reach dn-1", silent)
+        printed = await _is_told_until_mended(at, "fe-1 does not reach dn-1", silent)
+        assert "have the other's authority" in printed, "a refused certificate looks the same"
 
 
 async def test_a_datanode_that_does_not_reach_another_store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -92,6 +92,9 @@ parse_ident(a) AS list_transform(regexp_extract_all(a, '"(?:[^"]|"")*"|[^.]+'), 
     if(starts_with(x, '"'), replace(trim(x, '"'), '""', '"'), lower(x)))
 array_lower(a, b) AS if(len(a) > 0, 1, NULL)
 array_upper(a, b) AS if(len(a) > 0, len(a), NULL)
+array_lower_from_zero(a, b) AS array_lower(a, b) - 1
+array_upper_from_zero(a, b) AS array_upper(a, b) - 1
+generate_subscripts_from_zero(a, b) AS generate_subscripts(a, b) - 1
 """  # noqa: S608
 # Of the functions that stand for a table, those that only give rows: others keep things, or turn a log on.
 TABLE_FUNCTIONS = ("generate_series", "range", "unnest", "json_each", "pg_get_keywords", "pg_timezone_names",

@@ -44,6 +44,8 @@ _TYPES_FOR_ASYNCPG = (
 )
 _TYPE_LISTS = re.compile(rf"{HIDDEN}|::regtype\[\]", re.DOTALL | re.IGNORECASE | re.VERBOSE)  # sqlglot cannot read it
 _ARRAY = re.compile(r"\{[\d,]*\}")
+_FROM_ZERO = VECTORS | {"indclass", "indcollation"}
+_OF_PLACES = ("generate_subscripts", "array_lower", "array_upper")
 _TEXTS = frozenset({"name", "char", "bpchar", "regproc", "aclitem", "xid", "inet", "unknown"})
 # Types of things that have a number and a name: the function from a number to a name, and back.
 _THINGS = {
@@ -119,6 +121,7 @@ def rewritten(sql: str, session: Mapping[str, str], settings: Mapping[str, str])
         elif isinstance(query, exp.Select) and _is_vector(vector := column.unalias()):
             text = exp.func("array_to_string", vector.copy(), exp.Literal.string(" "))
             column.replace(exp.alias_(text, column.args.get("alias") or vector.this))
+    _count_from_zero(query)
     lower = {name.lower(): value for name, value in settings.items()}
     for node in reversed(list(query.walk())):  # what is inside comes first
         made = _changed(node, session, lower)
@@ -155,8 +158,6 @@ def _changed(node: exp.Expr, session: Mapping[str, str], settings: Mapping[str, 
             node.set("this", node.this.expressions[0])  # in `oid::regtype = 'text'::regtype` numbers are compared
         case exp.Format() if node.this.is_string:
             return _formatted(node)
-        case exp.Bracket() if _is_vector(node.this):
-            node.set("expressions", [_from_one(one) for one in node.expressions])
         case exp.Collate():
             inner: exp.Expr = node.this
             return inner
@@ -175,13 +176,31 @@ def _changed(node: exp.Expr, session: Mapping[str, str], settings: Mapping[str, 
     return node
 
 
-def _from_one(place: exp.Expr) -> exp.Expr:
-    """A place that is written or computed counts from 0. One that a function of lists has given counts from 1 here."""
-    return exp.paren(place) + 1 if isinstance(place, exp.Literal | exp.Neg | exp.Sub) else place
+def _count_from_zero(query: exp.Query) -> None:
+    """The engine counts each list from 1. A vector counts from 0, also under another name and as `indkey::int2[]`."""
+    names = {*_FROM_ZERO}
+
+    def is_from_zero(value: exp.Expr) -> bool:
+        while isinstance(value, exp.Paren) or (isinstance(value, exp.Cast) and value.is_type("array")):
+            value = value.this
+        return isinstance(value, exp.Column) and value.name.lower() in names
+
+    for alias in reversed(list(query.find_all(exp.Alias))):
+        if is_from_zero(alias.this):
+            names.add(alias.alias.lower())
+    for node in reversed(list(query.walk())):
+        if isinstance(node, exp.Bracket) and is_from_zero(node.this):
+            for place in node.expressions:
+                for end in list(place.iter_expressions()) if isinstance(place, exp.Slice) else [place]:
+                    end.replace(exp.paren(end) + 1)
+        elif isinstance(node, exp.ArrayPosition) and is_from_zero(node.this):
+            node.replace(exp.paren(node - 1))
+        elif function_of(node) in _OF_PLACES and any(map(is_from_zero, node.expressions)):
+            node.set("this", f"{function_of(node)}_from_zero")
 
 
 def _is_vector(value: exp.Expr) -> bool:
-    """PostgreSQL counts these lists from 0, and writes them as `1 2`."""
+    """PostgreSQL writes these lists as `1 2`."""
     return isinstance(value, exp.Column) and value.name.lower() in VECTORS
 
 

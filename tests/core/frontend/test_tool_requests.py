@@ -108,10 +108,20 @@ def test_odbc_and_perl_find_the_key_of_a_table(ask: Ask) -> None:
         "SELECT i.indkey[s] FROM pg_index i, generate_subscripts(i.indkey, 1) s ORDER BY 1",
         "SELECT k[n] FROM (SELECT indkey k, generate_subscripts(indkey, 1) n FROM pg_index) i ORDER BY 1",
         "SELECT indkey[array_position(indkey, n)] FROM pg_index, (VALUES (1), (2)) v(n) ORDER BY 1",
+        "SELECT indkey[n] FROM pg_index, generate_series(0, 1) n ORDER BY n",
+        "SELECT indkey[n + 1] FROM pg_index, generate_series(-1, 0) n ORDER BY n",
+        "SELECT k[n] FROM (SELECT indkey k FROM pg_index) i, generate_series(0, 1) n ORDER BY n",
+        "SELECT (indkey::int2[])[n] FROM pg_index, generate_series(0, 1) n ORDER BY n",
+        "SELECT unnest(indkey[0:1]) FROM pg_index",
+        "SELECT n + 1 FROM pg_index, generate_series(0, 2) n WHERE indclass[n] IS NOT NULL ORDER BY n",
+        "SELECT s + 1 FROM pg_index, generate_subscripts(indkey, 1) s ORDER BY 1",
+        "SELECT array_position(indkey, n::int2) + 1 FROM pg_index, generate_series(1, 2) n ORDER BY 1",
+        "SELECT n + 1 FROM pg_index, generate_series(array_lower(indkey, 1), array_upper(indkey, 1)) n ORDER BY 1",
+        "SELECT conkey[s] FROM pg_constraint, generate_subscripts(conkey, 1) s ORDER BY 1",
     ],
 )
 def test_a_place_in_a_key_may_come_from_a_function(ask: Ask, sql: str) -> None:
-    """The places that ODBC computes count from 0, and that does not shift these."""
+    """Those of an index count from 0, wherever they come from. Those of a constraint count from 1."""
     assert ask(sql) == [(1,), (2,)]
     assert len(ask("SELECT indkey FROM pg_index UNION ALL SELECT indkey FROM pg_index")) == 2
 

@@ -13,6 +13,7 @@ from groundwork.core.arrow import arrow_schema
 from groundwork.core.table import Column, ColumnRole, Table, decimal_digits
 from metasrv_frontend.core.postgres.rows import kind_of
 from metasrv_frontend.core.postgres.system_columns import COLUMNS
+from metasrv_frontend.core.session import UTC, zone_of
 from metasrv_frontend.core.views import ListedView
 
 PG_CATALOG, PG_CLASS, PUBLIC, OWNER, HEAP, BTREE, TABLESPACE = 11, 1259, 2200, 10, 2, 403, 1663
@@ -94,6 +95,7 @@ def system_tables(
 ) -> dict[str, pa.Table]:
     """Those that have rows."""
     database, user = session["database"], session["user"]
+    zone = zone_of(settings["TimeZone"])
     schemas = {name: PUBLIC if name == "public" else FIRST_OID - 1 - n for n, name in enumerate(databases)}
     schemas |= {"pg_catalog": PG_CATALOG, "information_schema": 13_000}
     names = list(schemas)
@@ -121,8 +123,8 @@ def system_tables(
         },
         "information_schema.schemata": {"catalog_name": database, "schema_name": names, "schema_owner": user},
         "information_schema.character_sets": {"character_set_name": ["UTF8"], "form_of_use": "UTF8"},
-        **_relations(tables, views, schemas, user),
-        **_information(tables, views, database),
+        **_relations(tables, views, schemas, user, zone),
+        **_information(tables, views, database, zone),
     }  # fmt: skip
     return {name: filled(name, columns) for name, columns in found.items()}
 
@@ -186,14 +188,14 @@ def _key(info: Table) -> list[int]:
 
 
 def _relations(
-    tables: Sequence[Table], views: Sequence[ListedView], schemas: Mapping[str, int], user: str
+    tables: Sequence[Table], views: Sequence[ListedView], schemas: Mapping[str, int], user: str, zone: str
 ) -> dict[str, Columns]:
     shown = [view.table for view in views]
     oids = [table_oid(info) for info in tables]
     names = [info.name for info in tables]
     databases = [info.database for info in tables]
     keys = [_key(info) for info in tables]
-    columns = _columns([*tables, *shown])  # without their defaults: SQLAlchemy would ask for these by RETURNING
+    columns = _columns([*tables, *shown], zone)  # without their defaults: SQLAlchemy would ask for these by RETURNING
     words = [(info, 0, info.comment) for info in tables if info.comment]
     words += [(info, n, column.comment) for info, n, column, _ in columns if column.comment]
     return {
@@ -209,7 +211,7 @@ def _relations(
             "relowner": OWNER, "reltuples": -1.0, "relpersistence": "p", "relreplident": "d",
             "relispopulated": True, "tableoid": PG_CLASS,
         },
-        "pg_attribute": _attributes(tables, columns),
+        "pg_attribute": _attributes(tables, columns, zone),
         "pg_index": {
             "indexrelid": [oid + 1 for oid in oids], "indrelid": oids, "indkey": keys,
             "indnatts": [len(key) for key in keys], "indnkeyatts": [len(key) for key in keys],
@@ -236,12 +238,12 @@ def _relations(
     }  # fmt: skip
 
 
-def _attributes(tables: Sequence[Table], columns: Sequence[tuple[Table, int, Column, Type]]) -> Columns:
+def _attributes(tables: Sequence[Table], columns: Sequence[tuple[Table, int, Column, Type]], zone: str) -> Columns:
     """Those of tables and views, and those of the index of each table: ODBC finds a key by them."""
     found = [(table_oid(info), n, column, kind) for info, n, column, kind in columns]
     for info in tables:
         key = enumerate(_key(info), 1)
-        found += [(table_oid(info) + 1, place, info.schema.columns[n - 1], _type_of(info, n)) for place, n in key]
+        found += [(table_oid(info) + 1, place, info.schema.columns[n - 1], _type_of(info, n, zone)) for place, n in key]
     return {
         "attrelid": [oid for oid, _, _, _ in found],
         "attname": [column.name for _, _, column, _ in found],
@@ -254,14 +256,14 @@ def _attributes(tables: Sequence[Table], columns: Sequence[tuple[Table, int, Col
     }  # fmt: skip
 
 
-def _columns(tables: Iterable[Table]) -> list[tuple[Table, int, Column, Type]]:
+def _columns(tables: Iterable[Table], zone: str) -> list[tuple[Table, int, Column, Type]]:
     """Of each column its table, its place from 1, itself, and its type."""
-    return [(info, n, c, _type_of(info, n)) for info in tables for n, c in enumerate(info.schema.columns, 1)]
+    return [(info, n, c, _type_of(info, n, zone)) for info in tables for n, c in enumerate(info.schema.columns, 1)]
 
 
-def _information(tables: Sequence[Table], views: Sequence[ListedView], database: str) -> dict[str, Columns]:
+def _information(tables: Sequence[Table], views: Sequence[ListedView], database: str, zone: str) -> dict[str, Columns]:
     shown = [view.table for view in views]
-    columns = _columns([*tables, *shown])
+    columns = _columns([*tables, *shown], zone)
     decimals = [decimal_digits(column.type) for _, _, column, _ in columns]
     keys = [(info, place, info.schema.columns[n - 1].name) for info in tables for place, n in enumerate(_key(info), 1)]
     return {
@@ -314,5 +316,9 @@ def system_columns(database: str, name: str) -> list[tuple[str, int]]:
     return [(column, kind_of(_ARROW[kind]).oid) for column, kind in columns]
 
 
-def _type_of(info: Table, place: int) -> Type:
-    return _BY_OID.get(kind_of(arrow_schema(info.schema).field(place - 1).type).oid, _BY_OID[25])
+def _type_of(info: Table, place: int, zone: str) -> Type:
+    """The one that it has in an answer. Trino cannot read a column that comes with another type than is listed."""
+    kind = arrow_schema(info.schema).field(place - 1).type
+    if isinstance(kind, pa.TimestampType) and zone != UTC:
+        kind = pa.timestamp(kind.unit, zone)
+    return _BY_OID.get(kind_of(kind).oid, _BY_OID[25])

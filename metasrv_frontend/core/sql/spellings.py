@@ -87,6 +87,8 @@ def with_engine_names(statement: Statement) -> str:
         if word.token_type in (TokenType.STRING, TokenType.NUMBER) and _LONG.fullmatch(word.text):
             changes += _with_digits(words, place, _DIGITS_WITH_ROOM if reads else DECIMAL_DIGITS_MAX)
         inside = brackets.get(place + 1)
+        if word.token_type is TokenType.ESCAPE and inside is not None and inside.end == place + 3:  # as Trino writes it
+            changes += [(one.start, one.end + 1, " ") for one in (words[place + 1], words[inside.end])]
         change = _CHANGES.get(word.text.lower()) if word.token_type not in _NAMES else None
         if change is not None and inside is not None and inside.end > 0:
             changes += change(words, place, inside)
@@ -146,9 +148,10 @@ def _is_count(word: Token) -> bool:
 
 
 def _is_by_bytes(words: Sequence[Token], at: int) -> bool:
-    """Whether this is the COLLATE of `'a' COLLATE "C"`, as DuckDB writes it. The engine knows no other order."""
+    """Whether this is the COLLATE of `'a' COLLATE "C"` or `a COLLATE "C"`. The engine knows no other order."""
     kinds = [word.token_type for word in words[max(0, at - 1) : at + 2]]
-    return kinds == [TokenType.STRING, TokenType.COLLATE, TokenType.IDENTIFIER] and words[at + 1].text == "C"
+    follows_a_value = kinds[0] in (TokenType.STRING, TokenType.IDENTIFIER, TokenType.VAR)
+    return follows_a_value and kinds[1:] == [TokenType.COLLATE, TokenType.IDENTIFIER] and words[at + 1].text == "C"
 
 
 def _is_now_in_zone(words: Sequence[Token], at: int) -> bool:

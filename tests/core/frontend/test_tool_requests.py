@@ -19,7 +19,7 @@ from metasrv_frontend.core.sql.text import statements
 from metasrv_frontend.core.sql.typed_texts import with_typed_texts
 from metasrv_frontend.query_engine.engine import QueryEngine
 from metasrv_frontend.query_engine.system_tables import SystemTables
-from metasrv_frontend.query_engine.wire import SystemQuestion
+from metasrv_frontend.query_engine.wire import Query, SystemQuestion
 from tests.core.frontend.test_meanings import first_row
 from tests.core.frontend.test_query_engine import query
 from tests.core.frontend.test_system_tables import CPU
@@ -124,6 +124,25 @@ def test_a_place_in_a_key_may_come_from_a_function(ask: Ask, sql: str) -> None:
     """Those of an index count from 0, wherever they come from. Those of a constraint count from 1."""
     assert ask(sql) == [(1,), (2,)]
     assert len(ask("SELECT indkey FROM pg_index UNION ALL SELECT indkey FROM pg_index")) == 2
+
+
+@pytest.mark.parametrize(("zone", "oid"), [("UTC", 1114), ("Etc/UTC", 1184), ("Europe/Berlin", 1184)])
+def test_a_time_is_listed_with_the_type_that_it_has_in_an_answer(zone: str, oid: int) -> None:
+    """JDBC sets the zone of its host. Trino then failed to read any column of times."""
+    settings = Settings("ann", "public", {})
+    settings.set("TimeZone", zone)
+    sql = """SELECT DISTINCT atttypid FROM pg_attribute WHERE attname = 'ts'
+        UNION SELECT to_regtype(udt_name) FROM information_schema.columns WHERE column_name = 'ts' """
+    listed = SystemTables(64 << 20).run(SystemQuestion(sql, [CPU], [], ["public"], settings.session, settings.all()))
+    answer = QueryEngine(1 << 26).run(Query("SELECT ts FROM cpu", (CPU,), Session(zone=zone)), {CPU.table_id: [[]]})
+    assert listed.column(0).to_pylist() == [column.type for column in columns_of(answer.schema)] == [oid]
+
+
+def test_trino_sorts_and_searches_text() -> None:
+    """Both clauses were refused."""
+    rows = "FROM (VALUES ('a_', 1), ('B_', 2), ('A', 3)) t (s, n)"
+    assert first_row(f"""SELECT s {rows} ORDER BY "s" COLLATE "C" DESC NULLS LAST LIMIT 1""") == ["a_"]
+    assert first_row(rf"SELECT sum(n) {rows} WHERE (s) LIKE ('%\_') ESCAPE ('\')") == [3]
 
 
 @pytest.mark.parametrize(

@@ -10,6 +10,7 @@ from typing import NamedTuple
 from groundwork.core.errors import BadInput
 from groundwork.core.table import COLUMNS_MAX, TIME_MAX, TIME_UNITS_NS, ColumnRole, Table
 from metasrv_frontend.core.influx_conditions import any_of, condition_of
+from metasrv_frontend.core.influx_refusals import check_column
 from metasrv_frontend.core.influx_words import UNITS_NS, Token, Words, tokens_of, with_values
 from metasrv_frontend.core.influx_zones import Zone, step_sql
 from metasrv_frontend.core.samples import VALUE
@@ -115,6 +116,8 @@ class Selection:
         self._changes = [function for function, _ in self._calls if function in _CHANGES]
         self._order, self._unit_ns = "", 0  # of their rows, and the unit of time
         self._first: dict[str, str] = {}  # what is worked out before a row is compared with another, and its name
+        if words.next.is_word("("):
+            raise BadInput("q", "a subquery is not known in InfluxQL here: ask in SQL")
         self.measurement = words.names()
         if words.next.is_word(","):
             raise BadInput("q", "several measurements in one SELECT are not known here: ask for each by itself")
@@ -259,6 +262,7 @@ class Selection:
                 raise BadInput("q", f"a SELECT has at most {COLUMNS_MAX:,} columns: ask for fewer")
             if _is_time(tokens, table):
                 continue  # each answer begins with it
+            check_column(tokens, table, _AGGREGATES, _CHANGES)
             words = Words(tokens)
             if words.took("*"):
                 words.end()
@@ -303,9 +307,6 @@ class Selection:
     def _call(self, function: str, words: Words, table: Table) -> str:
         if function in _CHANGES:
             return self._change(function, words, table)
-        if function not in _AGGREGATES:
-            known = ", ".join([*_AGGREGATES, *_CHANGES])
-            raise BadInput("q", f"{function}() is not known here ({known} are): ask in SQL")
         name = words.name()
         argument = ""
         if function == "percentile":

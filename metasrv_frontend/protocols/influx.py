@@ -32,6 +32,7 @@ class WriteApi:
             *(Route(path, self.write, methods=["POST"]) for path in writes),
             *(Route(path, self.ping, methods=["GET", "HEAD"]) for path in pings),
             *(Route(path, self.flux, methods=["POST"]) for path in ("/api/v2/query", "/v1/influxdb/api/v2/query")),
+            *(Route(path, self.delete, methods=["POST"]) for path in ("/api/v2/delete", "/v1/influxdb/api/v2/delete")),
             Route("/v1/influxdb/health", self.health, methods=["GET"]),
         ]
 
@@ -47,8 +48,14 @@ class WriteApi:
 
     async def flux(self, _: Request) -> Response:
         """Clients take a 404 for a wrong bucket or token."""
-        said = "queries in Flux are not supported: ask in InfluxQL, as a client of InfluxDB 1, or in SQL"
-        return JSONResponse({"code": "invalid", "message": said, "error": said}, 400, VERSION_HEADERS)
+        return _unsupported("queries in Flux are not supported: ask in InfluxQL, as a client of InfluxDB 1, or in SQL")
+
+    async def delete(self, _: Request) -> Response:
+        """A script may take a 404 to mean that there was nothing to delete."""
+        return _unsupported(
+            "deleting by this path is not supported, so nothing was deleted: "
+            "send SQL to /v1/sql?db=BUCKET, as in DELETE FROM cpu WHERE host = 'a'"
+        )
 
     async def write(self, request: Request) -> Response:
         """Write a body of lines: 204 when every region has its rows."""
@@ -57,6 +64,10 @@ class WriteApi:
         refusals = Refusals(partial=asked.get("accept_partial", "true").lower() != "false")
         write = functools.partial(self._ingest.write_lines, precision)
         return await self._receiver.receive(request, refusals, write, _answer)
+
+
+def _unsupported(said: str) -> Response:
+    return JSONResponse({"code": "invalid", "message": said, "error": said}, 400, VERSION_HEADERS)
 
 
 def _answer(outcome: Outcome) -> Response:

@@ -1,5 +1,6 @@
 """SELECTs of InfluxQL, through the engine: the numbers and names are those that InfluxDB 1 gives."""
 
+import re
 from typing import Any
 
 import pyarrow as pa
@@ -214,3 +215,25 @@ def test_what_would_be_answered_wrongly_is_refused(q: str, said: str) -> None:
     """With what to do about it."""
     with pytest.raises(BadInput, match=said):
         ask(q)
+
+
+@pytest.mark.parametrize(
+    ("q", "said"),
+    [
+        ("SELECT derivative(*) FROM m", "derivative() of several fields is not known here: name each"),
+        ("SELECT mean(*) FROM m", "mean() of several fields is not known here: name each"),
+        ("SELECT max(/us/) FROM m", "max() of several fields"),
+        ("SELECT count(*) AS n FROM m", "may stand as the one column, without AS"),
+        ("SELECT /us/ FROM m", "name each field"),
+        ("SELECT DISTINCT used FROM m", "DISTINCT is not known here"),
+        ("SELECT count(distinct(used)) FROM m", "distinct() within count() is not known here: ask in SQL"),
+        ("SELECT cumulative_sum(integral(used)) FROM m GROUP BY time(1h)", "integral() within cumulative_sum()"),
+        ("SELECT mean(host) FROM m", "mean() takes numbers, and 'host' is a string"),
+        ("SELECT difference(up) FROM m", "difference() takes numbers, and 'up' is a bool"),
+        ("SELECT sum(v) FROM (SELECT max(used) AS v FROM m)", "a subquery is not known"),
+    ],
+)
+def test_a_column_that_is_not_translated_is_told_what_to_write(q: str, said: str) -> None:
+    """The first found nothing, without an error. The others got the words of a parser, or of the engine."""
+    with pytest.raises(BadInput, match=re.escape(said)):
+        ask(q, TAGGED, TAGGED_ROWS)

@@ -169,6 +169,14 @@ async def test_a_query_in_flux_is_told_what_to_do(w: World) -> None:
     assert "ask in InfluxQL" in answer.json()["message"]
 
 
+@pytest.mark.parametrize("path", ["/api/v2/delete", "/v1/influxdb/api/v2/delete"])
+async def test_a_delete_of_influxdb_2_is_told_what_to_do(w: World, path: str) -> None:
+    """It got a 404 without a reason."""
+    answer = await w.http.post(f"{path}?org=any&bucket=public", json={"predicate": '_measurement="cpu"'})
+    assert answer.status_code == 400
+    assert "nothing was deleted: send SQL" in answer.json()["message"]
+
+
 async def test_schema_conflicts(tmp_path: Path) -> None:
     """A changed type and a tag used as a field are refused by name; new tags and fields widen the table."""
     async with cluster(tmp_path) as (own, _):

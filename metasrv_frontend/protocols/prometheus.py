@@ -37,6 +37,7 @@ from metasrv_frontend.selects import Asker, Gone, Result
 
 QUERY_BYTES_MAX = 1 << 20
 DECODED_TIMES = 10  # what a body takes once it is read, by its size: messages of few bytes each take more
+BEGINS_VERSION_2 = b"\x22"  # field 4, its list of symbols: 1.0 has no such field
 M = TypeVar("M", wire.ReadRequest, wire.WriteRequest)
 PACKED = {"Content-Type": "application/x-protobuf", "Content-Encoding": "snappy"}
 
@@ -82,6 +83,8 @@ class PrometheusApi:
         return await self._receiver.receive(request, RefusalsOnce(), write, _answer)
 
     async def _write(self, body: bytes, intake: Intake) -> int:
+        if body.startswith(BEGINS_VERSION_2):  # under the content type of 1.0, it would be a request without series
+            return await _refuse_version_2(body, intake)
         intake.share.cover(DECODED_TIMES * len(body))
         tables = await self._ingest.worked(len(body), functools.partial(_rows, body, intake.refusals))
         return await self._ingest.write_tables(tables, intake)

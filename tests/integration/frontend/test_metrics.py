@@ -193,6 +193,17 @@ async def test_what_prometheus_3_may_send_is_refused_with_the_setting_to_change(
         assert await w.rows("SELECT greptime_value FROM up") == [[1.0]]
 
 
+async def test_remote_write_2_is_refused_also_where_its_content_type_does_not_name_it(tmp_path: Path) -> None:
+    """It was read as a request without series, and acknowledged."""
+    symbols = b"\x22\x00\x22\x08__name__\x22\x02up"
+    one_sample = b"\x2a\x08\x0a\x02\x01\x02\x12\x02\x10\x05"
+    async with cluster(tmp_path) as c:
+        body = bytes(cramjam.snappy.compress_raw(symbols + one_sample))
+        answer = await c.world.http.post("/v1/prometheus/write", content=body, headers=SNAPPY)
+        assert answer.status_code == 415
+        assert "nothing was written" in answer.text
+
+
 async def test_bodies_that_are_none(tmp_path: Path) -> None:
     """They are refused by name, and remote write 2.0 is not taken for 1.0, which would read nothing in it."""
     async with cluster(tmp_path) as c:

@@ -177,17 +177,23 @@ def _changed(node: exp.Expr, session: Mapping[str, str], settings: Mapping[str, 
 
 
 def _count_from_zero(query: exp.Query) -> None:
-    """The engine counts each list from 1. A vector counts from 0, also under another name and as `indkey::int2[]`."""
+    """The engine counts each list from 1. A vector counts from 0, also under another name and as `indkey::int2[]`.
+
+    Vectors are known by their names in the whole query. So another list that has such a name counts from 0, too.
+    """
     names = {*_FROM_ZERO}
 
     def is_from_zero(value: exp.Expr) -> bool:
-        while isinstance(value, exp.Paren) or (isinstance(value, exp.Cast) and value.is_type("array")):
+        while isinstance(value, exp.Paren | exp.Coalesce) or (isinstance(value, exp.Cast) and value.is_type("array")):
             value = value.this
         return isinstance(value, exp.Column) and value.name.lower() in names
 
-    for alias in reversed(list(query.find_all(exp.Alias))):
-        if is_from_zero(alias.this):
-            names.add(alias.alias.lower())
+    for named in reversed(list(query.find_all(exp.Alias, exp.CTE, exp.Subquery))):
+        if isinstance(named, exp.Alias):
+            columns = [(named.alias, named.this)]
+        else:
+            columns = list(zip(named.alias_column_names, named.this.expressions, strict=False))  # as in `i(k, n)`
+        names.update(name.lower() for name, value in columns if is_from_zero(value.unalias()))
     for node in reversed(list(query.walk())):
         if isinstance(node, exp.Bracket) and is_from_zero(node.this):
             for place in node.expressions:

@@ -30,6 +30,7 @@ _SERIES_WORDS_MAX = 100
 _ALIASES = (TokenType.VAR, TokenType.IDENTIFIER)
 _TAKE_SPANS = (["time_bucket", "("], ["date_bin", "("])
 _NAMES = frozenset({TokenType.STRING, TokenType.IDENTIFIER})
+_ONE_TEXT = [TokenType.L_PAREN, TokenType.STRING, TokenType.R_PAREN]  # Trino writes ESCAPE so
 _FLOAT = re.compile(r"(?:\d*+\.\d*+|\d{19,}+|\d++(?=[eE]))(?:[eE][+-]?\d\d?)?")
 _DAY = re.compile(r"\d{4}-\d\d-\d\d")
 _HEX = re.compile(r"\\x(?>[0-9a-fA-F]{2})*+")
@@ -87,8 +88,8 @@ def with_engine_names(statement: Statement) -> str:
         if word.token_type in (TokenType.STRING, TokenType.NUMBER) and _LONG.fullmatch(word.text):
             changes += _with_digits(words, place, _DIGITS_WITH_ROOM if reads else DECIMAL_DIGITS_MAX)
         inside = brackets.get(place + 1)
-        if word.token_type is TokenType.ESCAPE and inside is not None and inside.end == place + 3:  # as Trino writes it
-            changes += [(one.start, one.end + 1, " ") for one in (words[place + 1], words[inside.end])]
+        if word.token_type is TokenType.ESCAPE and [w.token_type for w in words[place + 1 : place + 4]] == _ONE_TEXT:
+            changes += [(one.start, one.end + 1, " ") for one in (words[place + 1], words[place + 3])]
         change = _CHANGES.get(word.text.lower()) if word.token_type not in _NAMES else None
         if change is not None and inside is not None and inside.end > 0:
             changes += change(words, place, inside)

@@ -107,6 +107,9 @@ def test_odbc_and_perl_find_the_key_of_a_table(ask: Ask) -> None:
     [
         "SELECT i.indkey[s] FROM pg_index i, generate_subscripts(i.indkey, 1) s ORDER BY 1",
         "SELECT k[n] FROM (SELECT indkey k, generate_subscripts(indkey, 1) n FROM pg_index) i ORDER BY 1",
+        "SELECT k[n] FROM (SELECT indkey, generate_subscripts(indkey, 1) FROM pg_index) i(k, n) ORDER BY n",
+        "WITH i(k, n) AS (SELECT indkey, generate_subscripts(indkey, 1) FROM pg_index) SELECT k[n] FROM i ORDER BY n",
+        "SELECT coalesce(indkey, NULL)[n] FROM pg_index, generate_subscripts(indkey, 1) n ORDER BY n",
         "SELECT indkey[array_position(indkey, n)] FROM pg_index, (VALUES (1), (2)) v(n) ORDER BY 1",
         "SELECT indkey[n] FROM pg_index, generate_series(0, 1) n ORDER BY n",
         "SELECT indkey[n + 1] FROM pg_index, generate_series(-1, 0) n ORDER BY n",
@@ -143,6 +146,7 @@ def test_trino_sorts_and_searches_text() -> None:
     rows = "FROM (VALUES ('a_', 1), ('B_', 2), ('A', 3)) t (s, n)"
     assert first_row(f"""SELECT s {rows} ORDER BY "s" COLLATE "C" DESC NULLS LAST LIMIT 1""") == ["a_"]
     assert first_row(rf"SELECT sum(n) {rows} WHERE (s) LIKE ('%\_') ESCAPE ('\')") == [3]
+    assert first_row("SELECT a FROM (VALUES (1)) AS escape (a)") == [1], "as a name it keeps its brackets"
 
 
 @pytest.mark.parametrize(

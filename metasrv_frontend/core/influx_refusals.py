@@ -3,7 +3,7 @@
 from collections.abc import Collection, Sequence
 
 from groundwork.core.errors import BadInput
-from groundwork.core.table import Table
+from groundwork.core.table import ColumnRole, Table
 from metasrv_frontend.core.influx_words import Token
 
 _OF_ANY_TYPE = ("count", "first", "last", "min", "max", "percentile")
@@ -40,6 +40,6 @@ def _check_field(function: str, given: Token, table: Table) -> None:
         )
     column = table.schema.column(given.text)
     if column and column.type in ("string", "bool") and function not in _OF_ANY_TYPE:
-        raise BadInput(
-            "q", f"{function}() takes numbers, and {given.text!r} is a {column.type}: take count(), first() or last()"
-        )
+        is_tag = column.role is ColumnRole.TAG
+        what = "tag: name a field" if is_tag else f"{column.type}: take count(), first() or last()"
+        raise BadInput("q", f"{function}() takes numbers, and {given.text!r} is a {what}")

@@ -54,7 +54,7 @@ class WriteApi:
         """A script may take a 404 to mean that there was nothing to delete."""
         return _unsupported(
             "deleting by this path is not supported, so nothing was deleted: "
-            "send SQL to /v1/sql?db=BUCKET, as in DELETE FROM cpu WHERE host = 'a'"
+            "send SQL to /v1/sql?db=DATABASE, as in DELETE FROM cpu WHERE host = 'a'"
         )
 
     async def write(self, request: Request) -> Response:

@@ -228,7 +228,7 @@ def test_what_would_be_answered_wrongly_is_refused(q: str, said: str) -> None:
         ("SELECT DISTINCT used FROM m", "DISTINCT is not known here"),
         ("SELECT count(distinct(used)) FROM m", "distinct() within count() is not known here: ask in SQL"),
         ("SELECT cumulative_sum(integral(used)) FROM m GROUP BY time(1h)", "integral() within cumulative_sum()"),
-        ("SELECT mean(host) FROM m", "mean() takes numbers, and 'host' is a string"),
+        ("SELECT mean(host) FROM m", "mean() takes numbers, and 'host' is a tag: name a field"),
         ("SELECT difference(up) FROM m", "difference() takes numbers, and 'up' is a bool"),
         ("SELECT sum(v) FROM (SELECT max(used) AS v FROM m)", "a subquery is not known"),
     ],

@@ -13,11 +13,11 @@ _END = Token("sign", "")
 def check_column(tokens: Sequence[Token], table: Table, aggregates: Collection[str], changes: Collection[str]) -> None:
     """Raises BadInput. Only these functions are known, and only a change may take an aggregate in place of a field."""
     words = [*tokens, _END, _END, _END]
-    if words[0].is_word("/"):
+    if words[0].kind == "pattern":
         raise BadInput("q", "a pattern in place of a field is not known here: name each field, or take all by *")
-    if words[0].is_word("DISTINCT") and words[1].kind in ("name", "word") and not words[1].is_word("AS"):
-        raise BadInput("q", "DISTINCT is not known here: ask in SQL, or by SHOW TAG VALUES for a tag")
     for word, sign, given, after in zip(words, words[1:], words[2:], words[3:], strict=False):
+        if word.is_word("DISTINCT") and sign.kind in ("name", "word") and not sign.is_word("AS"):
+            raise BadInput("q", "DISTINCT is not known here: ask in SQL, or by SHOW TAG VALUES for a tag")
         if word.kind != "word" or not sign.is_word("("):
             continue
         function = word.text.lower()
@@ -32,7 +32,7 @@ def check_column(tokens: Sequence[Token], table: Table, aggregates: Collection[s
 
 
 def _check_field(function: str, given: Token, table: Table) -> None:
-    if given.is_word("*", "/"):
+    if given.is_word("*") or given.kind == "pattern":
         raise BadInput(
             "q",
             f'{function}() of several fields is not known here: name each, as in {function}("a"), {function}("b"). '

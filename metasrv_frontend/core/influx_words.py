@@ -156,7 +156,7 @@ def tokens_of(text: str) -> list[Token]:
             at = comment.end()
             continue
         match = None
-        if found and found[-1].is_word("=~", "!~"):
+        if found and found[-1].is_word("=~", "!~", "SELECT", "(", ","):  # nothing is divided behind these
             match = _PATTERN.match(text, at)
             if match:
                 found.append(Token("pattern", match[1].replace("\\/", "/")))

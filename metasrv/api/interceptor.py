@@ -16,6 +16,8 @@ from metasrv.api.roles import OPERATE, check_role
 from metasrv.core.replicated.state import ClusterState
 
 SET_UP_ANEW = "the cluster was set up anew, and the program that asks knows the tables of the former one: restart that"
+NAMELESS_CHANGE = "A change has to name its cluster: set METASRV_CLUSTER_ID, or give --cluster-id"
+NAMELESS_WATCH = "A watch has to name its cluster: send that id as sender.cluster_id"
 FORWARDED = "x-forwarded"
 WATCH = "/metasrv.v1.Routes/Watch"
 # Heartbeats come over plain streams, and are checked as this. A foreign agent is answered, so that it can say why it
@@ -90,7 +92,7 @@ class Guard(CheckedCalls):
         anonymous = not cluster_id and not node_id and method in READS
         if cluster_id != self._cluster_id and not anonymous and method != HEARTBEATS:
             self._refused("foreign_cluster")
-            named = cluster_id or "none. A change has to name its cluster: set METASRV_CLUSTER_ID, or give --cluster-id"
+            named = cluster_id or f"none. {NAMELESS_WATCH if method == WATCH else NAMELESS_CHANGE}"
             raise ForeignCluster(f"this is cluster {self._cluster_id}, the request names {named}")
         self._check_certificate(method, node_id, request, context)
         if "sender" not in _names(request.DESCRIPTOR):

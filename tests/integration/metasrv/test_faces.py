@@ -13,8 +13,9 @@ from groundwork.core.errors import BadInput, ForeignCluster, Refused
 from groundwork.core.ids import region_text
 from groundwork.objects import generations
 from groundwork.objects.directory import DirectoryStore
-from groundwork.protos.metasrv.v1 import admin_pb2, heartbeat_pb2, nodes_pb2, replica_pb2, types_pb2
+from groundwork.protos.metasrv.v1 import admin_pb2, heartbeat_pb2, nodes_pb2, replica_pb2, routes_pb2, types_pb2
 from groundwork.protos.metasrv.v1.replica_pb2_grpc import ReplicasStub
+from groundwork.protos.metasrv.v1.routes_pb2_grpc import RoutesStub
 from groundwork.runtime.rpc import aio_channel
 from groundwork.runtime.workers import ThreadWorkers
 from metasrv.config import MetasrvConfig
@@ -206,6 +207,16 @@ async def test_a_foreign_cluster_is_refused(tmp_path: Path) -> None:
                 await ReplicasStub(channel).Relay(replica_pb2.RelayRequest(cluster_id=OTHER, replica_id="metasrv-2"))
         await stranger.close()
         assert service.machine.state.nodes == {}
+
+
+async def test_a_watch_without_a_cluster_is_told_which_field_to_fill(tmp_path: Path) -> None:
+    """A program in another language was told to give an option of metactl."""
+    async with solo(tmp_path) as (service, _), aio_channel(service.config.listen, None) as channel:
+        watch = RoutesStub(channel).Watch
+        with pytest.raises(grpc.aio.AioRpcError, match=f"this is cluster {CLUSTER}.* as sender.cluster_id"):
+            await watch(routes_pb2.WatchRequest()).read()
+        first = await watch(routes_pb2.WatchRequest(sender=types_pb2.Sender(cluster_id=CLUSTER))).read()
+        assert first.snapshot
 
 
 async def test_an_object_store_of_another_cluster_is_refused(tmp_path: Path) -> None:

@@ -312,9 +312,17 @@ async def test_small_answers_of_many_calls_do_not_fill_their_stream() -> None:
 @homes
 async def test_p1_no_call_gets_the_answers_that_another_left(home: Any) -> None:
     """P1: a reader would take the pieces of one file for those of another."""
-    async with Served().serve() as (address, _):
+    served = Served()
+    async with served.serve() as (address, _):
         channel = home(address, None)
         many = channel.unary_stream("/Test/Many", bytes, bytes)
+        slow = many(b"1 wait")  # its second answer is yet to come, so its stream looks free
+        assert await slow.read() == b"0"
+        mine = asyncio.create_task(_all(many(b"0 mine")))
+        await asyncio.sleep(0)
+        served.may_answer.set()
+        assert (await mine, await slow.read()) == ([b"mine"], b"wait")
+        slow.cancel()
         left = many(b"3")
         assert await left.read() == b"0"
         assert await _all(many(b"0 mine")) == [b"mine"]

@@ -111,7 +111,12 @@ async def test_the_witness_stands_in_for_a_site_that_hangs(tmp_path: Path, monke
         assert await holders(0.01) == await holders(3_600) == ["store-1", "store-3"]
         three.held.go_on.set()
         await until(lambda: not three.copies._sending, "store-2 has taken both")
-        assert await holders(3_600) == ["store-1", "store-2"]
+        three.held.go_on.clear()  # a witness that was asked at the same time would be the quicker one
+        putting = asyncio.create_task(holders(3_600))
+        await until(lambda: len(three.bodies["store-1"].files()) == 3 and not three.copies._arriving, "it is here")
+        assert len(three.copies._sending) == 1 and not putting.done()
+        three.held.go_on.set()
+        assert await putting == ["store-1", "store-2"]
         await three.servers["store-2"].stop(None)  # P1: a copy that failed is none
         assert await holders(3_600) == ["store-1", "store-3"]
 

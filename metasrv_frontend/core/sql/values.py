@@ -176,8 +176,9 @@ def times_of_text(texts: "pa.Array[Any]", kind: ColumnType, zone: str) -> "pa.Ar
     texts = pc.replace_substring_regex(texts, DAY_WITH_ZONE, r"\1 00:00:00\2")
     texts = pc.replace_substring_regex(texts, r"(?i)\s*(?:utc|z)$", "Z")
     texts = pc.replace_substring_regex(texts, r"\s+([+-]\d\d(?::?\d\d)?)$", r"\1")
-    # What is finer than the column keeps is cut off.
-    texts = pc.replace_substring_regex(texts, rf"(\.\d{{{digits}}})\d+", r"\1" if digits else "")
+    # The digits of a second that the column does not keep are cut off.
+    fraction = rf"(:\d\d:\d\d)(\.\d{{{digits}}})\d+"
+    texts = pc.replace_substring_regex(texts, fraction, r"\1\2" if digits else r"\1")
     zoned = pc.match_substring_regex(texts, _ZONED)
     arrow = cast(pa.TimestampType, arrow_type(kind))
     own = pc.if_else(zoned, texts, None).cast(pa.timestamp(arrow.unit, "UTC")).cast(arrow)

@@ -14,6 +14,7 @@ A body that would become far more than its own size is refused (TooCostly). A ba
 it began is finished, so that all columns stay equally long, and taken out at the end.
 """
 
+from codecs import BOM_UTF8
 from typing import NoReturn
 
 import numpy as np
@@ -55,6 +56,7 @@ def parse_lines(
     """
     if precision not in PRECISION_NS:
         raise BadInput("precision", f"{precision!r} is not one of {', '.join(p for p in PRECISION_NS if p)}")
+    body = body.removeprefix(BOM_UTF8)  # programs of Windows may begin a file with it
     parser = _Parser(body, PRECISION_NS[precision], now_ns, refusals or Refusals(partial=False), columns_max)
     parser.run()
     return parser.good()

@@ -105,7 +105,7 @@ def has_password(user: User, password: str) -> bool:
 def read_users(text: str) -> dict[str, User]:
     """The users of a file. Raises BadInput with the line that is wrong, never with what is in it."""
     found: dict[str, User] = {}
-    for number, line in enumerate(text.splitlines(), 1):
+    for number, line in enumerate(text.removeprefix("\N{BYTE ORDER MARK}").splitlines(), 1):
         if not line.strip() or line.lstrip().startswith("#"):
             continue
         who, _, kept = line.strip().partition("=")

@@ -86,6 +86,7 @@ def statements(sql: str) -> list[Statement]:
     """Cut text at its semicolons. Raises SqlSyntax."""
     if len(sql.encode()) > SQL_BYTES_MAX:
         raise SqlSyntax(f"the text is longer than {SQL_BYTES_MAX} bytes")
+    sql = sql.removeprefix("\N{BYTE ORDER MARK}")
     found = []
     start = 0
     while plain := plain_insert(sql, start):

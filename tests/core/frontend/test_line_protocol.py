@@ -55,6 +55,11 @@ docker_container_status,container_image=a/b\\ c,host=ip-10-0-0-12 oomkilled=fals
 """  # noqa: E501 - what an agent sends is not folded
 
 
+def test_a_byte_order_mark_is_no_part_of_the_first_table() -> None:
+    """PowerShell writes one at the beginning of a file."""
+    assert rows("\ufeffm v=1 1\r\nm v=2 2\r\n") == [("m", {}, {"v": 1.0}, 1), ("m", {}, {"v": 2.0}, 2)]
+
+
 def test_an_agents_payload_verbatim() -> None:
     """A payload as Telegraf writes it: many measurements, fields of one measurement spread over lines."""
     tables = parse_lines(TELEGRAF)
@@ -246,7 +251,7 @@ def test_a_body_of_absent_fields_is_bounded(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 NAMES = st.text(st.characters(exclude_categories=("Cs", "Cc")), min_size=1, max_size=12).filter(
-    lambda s: not s.endswith("\\") and not s.startswith("#") and s.strip() == s
+    lambda s: not s.endswith("\\") and not s.startswith(("#", "\ufeff")) and s.strip() == s
 )
 TEXTS = st.text(st.characters(exclude_categories=("Cs",)), max_size=20)
 VALUES = st.one_of(

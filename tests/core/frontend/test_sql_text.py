@@ -182,6 +182,11 @@ def test_refused(sql: str, reason: str) -> None:
         read(sql)
 
 
+def test_a_byte_order_mark_is_no_part_of_the_first_word() -> None:
+    """It is there where the text was read from a file of Windows."""
+    assert read("\ufeffDROP TABLE t") == DropTable((T,))
+
+
 def test_several_statements() -> None:
     """A text is cut at its semicolons, not at those inside strings; its INSERTs may come first."""
     assert [s.text for s in statements("select ';' ; show tables;")] == ["select ';'", "show tables"]

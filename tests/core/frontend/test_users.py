@@ -36,6 +36,11 @@ def test_a_file_of_users() -> None:
         assert "secret" not in str(told.value)
 
 
+def test_a_byte_order_mark_is_no_part_of_the_first_name() -> None:
+    """Some editors of Windows begin a file with one."""
+    assert list(read_users(f"\ufeffann={ANN}\r\n")) == ["ann"]
+
+
 def test_nobody_has_a_password() -> None:
     """One who is not there gets the same questions each time, and is refused whatever the answer."""
     assert nobody("eve", "cluster") == nobody("eve", "cluster") != nobody("eva", "cluster")

@@ -2,7 +2,7 @@
 
 import shlex
 from collections.abc import Sequence
-from datetime import UTC, datetime
+from datetime import UTC
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from groundwork.core.errors import BadInput, Damaged
+from groundwork.core.iso_times import iso_time
 from groundwork.core.words import counted
 from groundwork.runtime.confirming import confirm
 from metactl import render
@@ -39,7 +40,7 @@ if TYPE_CHECKING:
 def wall_ms(text: str) -> int:
     """`2026-12-17 09:00:00`, and perhaps a zone, in milliseconds. Raises BadInput."""
     try:
-        found = datetime.fromisoformat(text)
+        found = iso_time(text)
     except ValueError as error:
         raise BadInput("--to", f"{text!r} is no moment: write 2026-12-17 09:00:00, or with a zone +01:00") from error
     return int((found if found.tzinfo else found.replace(tzinfo=UTC)).timestamp() * 1000)

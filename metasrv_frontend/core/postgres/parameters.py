@@ -9,6 +9,7 @@ import struct
 from collections.abc import Callable, Iterator, Sequence
 
 from groundwork.core.errors import BadInput
+from groundwork.core.iso_times import iso_time
 from metasrv_frontend.core.postgres.messages import BadMessage, Bind, Parse
 from metasrv_frontend.core.postgres.rows import INT8, INTERVAL, NUMERIC, TEXT, TIMESTAMP, TIMESTAMPTZ
 from metasrv_frontend.core.postgres.system_tables import TYPES
@@ -223,7 +224,7 @@ def _text_literal(text: str, kind: int) -> str:
         day = datetime.datetime.fromisoformat(re.sub(ZONE_OF_DAY, "", text))
         return _time(datetime.datetime.combine(day, datetime.time()))
     if kind in (TIMESTAMP, TIMESTAMPTZ):
-        return _time(datetime.datetime.fromisoformat(re.sub(DAY_WITH_ZONE, r"\1 00:00:00\2", text)))
+        return _time(iso_time(re.sub(DAY_WITH_ZONE, r"\1 00:00:00\2", text)))
     if kind == INTERVAL:
         return f"INTERVAL {_quoted(text)}"
     if kind == BYTEA:

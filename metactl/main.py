@@ -60,9 +60,9 @@ class Metactl(click.Group):
     """The group of all commands: turns our typed errors into one line and an exit code."""
 
     def resolve_command(self, ctx: click.Context, args: list[str]) -> Any:
-        """The command that is named, if none of its options would be left out."""
+        """The command that is named, if none of its values would be left out, and none is empty."""
         if not ctx.resilient_parsing:  # as for a shell that completes
-            _check_once(ctx, self, args)
+            _check_given(ctx, self, args)
         return super().resolve_command(ctx, args)
 
     def invoke(self, ctx: click.Context) -> Any:
@@ -88,17 +88,24 @@ class Metactl(click.Group):
             _end(f"interrupted: {str(error) or 'everything that was started here is ended'}", EXIT_INTERRUPTED)
 
 
-def _check_once(ctx: click.Context, group: click.Group, args: list[str]) -> None:
-    """Of `--database a --database b` click would take the last, without a word. Raises BadInput."""
+def _check_given(ctx: click.Context, group: click.Group, args: list[str]) -> None:
+    """Raises BadInput where a command would do something else than was meant, without a word.
+
+    Of `--database a --database b` click takes the last. An empty value would mean the default, or the current folder.
+    """
     if not args or (command := group.commands.get(args[0])) is None:
         return
     trial = click.Context(command, ctx, resilient_parsing=True)  # without its parent, the command would lose -h
-    _, rest, given = command.make_parser(trial).parse_args(args[1:])
+    values, rest, given = command.make_parser(trial).parse_args(args[1:])
     for one in given:
         if isinstance(one, click.Option) and not (one.multiple or one.is_flag) and given.count(one) > 1:
             raise BadInput(one.opts[-1], "it takes one value, and is given more than once: nothing was done")
+        value = values.get(one.name or "")
+        if "" in (value if isinstance(value, list | tuple) else [value]):
+            name = one.opts[-1] if isinstance(one, click.Option) else one.human_readable_name.rstrip(".")
+            raise BadInput(name, "it is empty, so nothing was done: give it a value, or set the variable that holds it")
     if isinstance(command, click.Group):
-        _check_once(ctx, command, rest)
+        _check_given(ctx, command, rest)
 
 
 def _fit_output(is_json: bool) -> None:

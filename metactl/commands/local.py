@@ -181,19 +181,12 @@ def up(folder: Path, detach: bool, lease_ms: int, stores: StoreKind | None, stor
     etcd = etcd_of(state, meta_endpoints)
     owner = machinery.process_of(pid) if pid is not None else None
     if detach:
-        options = ["--lease-ms", str(lease_ms), "--store", store]
-        options += ["--store-endpoint", store_endpoint] if objects is not None and objects.s3_bucket else []
-        options += [
-            "--log",
-            log_store,
-            "--log-brokers",
-            log_brokers,
-            "--meta",
-            state,
-            "--meta-endpoints",
-            meta_endpoints,
-        ]
-        options += [*(["--layout", stores] if stores else []), *(["--pid", str(pid)] if pid is not None else [])]
+        given = {
+            "--lease-ms": lease_ms, "--layout": stores, "--store": store, "--log": log_store, "--meta": state,
+            "--store-endpoint": store_endpoint if objects is not None and objects.s3_bucket else "",
+            "--log-brokers": log_brokers, "--meta-endpoints": meta_endpoints, "--pid": pid,
+        }  # fmt: skip
+        options = [f"{name}={value}" for name, value in given.items() if value]
         machinery.detach(folder, options, console())
     else:
         timing = LocalTiming(lease_ms=lease_ms, beat_ms=min(500, lease_ms // 6))

@@ -1,5 +1,6 @@
-"""An option of metactl that takes one value is given once."""
+"""An option of metactl that takes one value is given once, and no value is empty."""
 
+import shlex
 from pathlib import Path
 
 import pytest
@@ -21,6 +22,22 @@ def test_no_value_of_an_option_is_left_out(typed: str, refused: bool, tmp_path: 
     """Who names two databases does not get the last one alone, and the word that it is done."""
     ended = CliRunner().invoke(cli, [str(tmp_path) if word == "." else word for word in typed.split()])
     assert ("is given more than once" in ended.output) is refused
+
+
+@pytest.mark.parametrize(
+    ("typed", "name"),
+    [
+        ("user ann --password ''", "--password"),
+        ("backup list ''", "PLACE"),
+        ("restore . --database= --dry-run", "--database"),
+        ("restore . --table a --table '' --dry-run", "--table"),
+        ("migrate 1.0 '' --dry-run", "REGION"),
+    ],
+)
+def test_an_empty_value_is_refused(typed: str, name: str, tmp_path: Path) -> None:
+    """A script gives one for a variable that is not set."""
+    ended = CliRunner().invoke(cli, [str(tmp_path) if word == "." else word for word in shlex.split(typed)])
+    assert (ended.exit_code, f"error: {name}: it is empty" in ended.output) == (2, True), ended.output
 
 
 def test_a_command_takes_the_short_option_for_help(tmp_path: Path) -> None:

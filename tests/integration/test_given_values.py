@@ -44,3 +44,33 @@ def test_a_command_takes_the_short_option_for_help(tmp_path: Path) -> None:
     """Looking for repeated options took `-h` from all commands. Click remembers that, so this needs a new process."""
     ended = metactl(tmp_path, "backup", "create", "-h")
     assert (ended.returncode, "-h, --help" in ended.stdout) == (0, True), ended.stderr
+
+
+@pytest.mark.parametrize(
+    ("typed", "said"),
+    [
+        ("pki authority --folder=~/tls", "--folder: the shell has left ~"),
+        ("backup schedule nightly ~/kept --print", "PLACE: the shell has left ~"),
+        ("backup create s3:bucket", "neither a directory nor"),
+        ("backup create s3//bucket", "neither a directory nor"),
+        ("backup follow ann@nas:kept", "neither a directory nor"),
+        ("backup schedule nightly S3://bucket --print", "neither a directory nor"),
+        ("backup create bucket/kept --endpoint https://far.example.net", "write s3://bucket/kept"),
+    ],
+)
+def test_no_folder_is_made_of_what_means_another_place(
+    typed: str, said: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Data, keys and backups went into a folder of that name, below the current one."""
+    monkeypatch.chdir(tmp_path)
+    ended = CliRunner().invoke(cli, typed.split())
+    assert (ended.exit_code, said in ended.output, [*tmp_path.iterdir()]) == (2, True, []), ended.output
+
+
+@pytest.mark.parametrize("place", ["~/kept", "nas:kept", "./nas:new", "at-02:30"])
+def test_a_folder_with_an_odd_name_may_be_meant(place: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """One that is in use already goes on, and so does a script that names its folders by the time."""
+    monkeypatch.chdir(tmp_path)
+    for there in ("~", "nas:kept"):
+        (tmp_path / there).mkdir()
+    assert CliRunner().invoke(cli, ["backup", "schedule", "nightly", place, "--print"]).exit_code == 0

@@ -101,7 +101,8 @@ class SqlApi:
         A client of HTTP 1.0 could not tell half of these from all, so it gets the whole at once.
         """
         named = asked.get("db") or request.headers.get("x-greptime-db-name", "")
-        if not named and change_something(read) and (meant := asked.keys() & {"db", "database", "bucket"}):
+        meant = [name for name in asked if name.lower() in ("db", "dbname", "database", "bucket")]
+        if not named and meant and change_something(read):
             raise BadInput(min(meant), "it names no database here, so the change would be one of public: write db=NAME")
         if read[-1].verb == "USE":  # the next request would change a table of another database
             raise BadInput("sql", "USE holds only for the statements behind it in the same request: write db=NAME")

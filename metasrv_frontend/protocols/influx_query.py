@@ -155,7 +155,8 @@ class QueryApi:
             case "CREATE DATABASE":
                 name, ttl_ms = new_database(words.name(), self._routes.databases()), _duration_ms(words)
                 words.end(QUOTE_IT)
-                await self._routes.create_database(name, ttl_ms=ttl_ms, if_not_exists=True, deadline_ms=left_ms)
+                _check_not_shorter(self._routes.databases().get(name), ttl_ms)
+                await self._routes.create_database(name, ttl_ms=ttl_ms or 0, if_not_exists=True, deadline_ms=left_ms)
                 return []
             case "DROP DATABASE":
                 name = words.name()
@@ -316,12 +317,12 @@ def _ends_the_request(error: MetasrvError, done: list[Statement]) -> bool:
     return isinstance(error, Gone) or (is_overload and all(statement.what not in CHANGES for statement in done))
 
 
-def _duration_ms(words: Words) -> int:
-    """How long a new database keeps its rows; 0: for ever. Words about copies and shards mean nothing here."""
+def _duration_ms(words: Words) -> int | None:
+    """How long a database keeps its rows, if it says so; 0: for ever. Words about copies and shards mean nothing."""
     if not words.took("WITH"):
-        return 0
-    ttl_ms = words.span_ns() // 10**6 if words.took("DURATION") and not words.took("INF") else 0
-    if 0 < ttl_ms < DURATION_MS_MIN:
+        return None
+    ttl_ms = (0 if words.took("INF") else words.span_ns() // 10**6) if words.took("DURATION") else None
+    if ttl_ms and ttl_ms < DURATION_MS_MIN:
         raise BadInput("q", "DURATION must be at least 1h, and m means minutes: nothing was changed")
     if words.took("REPLICATION"):
         words.whole()
@@ -330,6 +331,13 @@ def _duration_ms(words: Words) -> int:
     if words.took("NAME"):
         words.name()
     return ttl_ms
+
+
+def _check_not_shorter(there: Database | None, ttl_ms: int | None) -> None:
+    """Raises BadInput where rows would go sooner than the statement says. Clients send it at each of their starts."""
+    if there is not None and ttl_ms is not None and 0 < there.ttl_ms < (ttl_ms or float("inf")):
+        cure = f"in SQL, write ALTER DATABASE {quoted(there.name)} SET ttl = '...'"
+        raise BadInput("q", f"it is there with a DURATION of only {_policy(there)[1]}, and nothing was changed: {cure}")
 
 
 def _policy(database: Database) -> list[Any]:

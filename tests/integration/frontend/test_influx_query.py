@@ -377,3 +377,12 @@ async def test_a_star_counts_each_field(tmp_path: Path) -> None:
             (found,) = await ask(c.world, f"SELECT {function.upper()}(*) FROM cpu", epoch="s")
             assert found["columns"] == ["time", f"{function}_n", f"{function}_note", f"{function}_v"]
             assert found["values"] == [[0, *values]]
+
+
+async def test_a_longer_duration_of_a_database_that_is_there_is_refused(tmp_path: Path) -> None:
+    """Who corrected 1d to 30d heard no error, and lost the rows after a day. A client may repeat what it sent."""
+    async with cluster(tmp_path) as c:
+        for duration, refused in [("1d", False), ("30d", True), ("INF", True), ("24h", False), ("", False)]:
+            q = f"CREATE DATABASE prod WITH DURATION {duration}" if duration else "CREATE DATABASE prod"
+            (result,) = (await c.world.http.post("/query", data={"q": q})).json()["results"]
+            assert "ALTER DATABASE" in result["error"] if refused else "error" not in result, q

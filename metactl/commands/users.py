@@ -32,7 +32,7 @@ def _asked() -> str:
         try:
             password: str = click.prompt("Password", hide_input=True, confirmation_prompt=True)
         except GetPassWarning:
-            password = sys.stdin.readline().rstrip("\n")
+            password = sys.stdin.readline().rstrip("\r\n")
     if not password:
         raise BadInput("--password", "there is no terminal to ask for it: send it as the standard input, or give it")
     return password

@@ -11,6 +11,7 @@ from metactl.commands import operate
 from metactl.local.dev import LocalCluster
 from metactl.local.layout import LocalTiming, StoreKind
 from metasrv.core.cures import DEV_STATE_FILE
+from metasrv_frontend.core.users import has_password, read_users
 from tests.integration.cluster.metactl_runner import METACTL, environment, in_process
 
 
@@ -54,6 +55,15 @@ def test_a_password_without_a_terminal(tmp_path: Path, sent: str, said: str) -> 
         stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False,
     )  # fmt: skip
     assert (done.stdout.startswith(said), done.stdout.count("\n")) == (True, 1), done.stdout
+
+
+def test_a_password_from_a_file_of_windows(tmp_path: Path) -> None:
+    """Its byte order mark and its carriage return became a part of the password, so nobody could log in."""
+    done = subprocess.run(
+        [METACTL, "user", "ann"], env=environment(tmp_path), input="\N{BYTE ORDER MARK}s3cret\r\n".encode(),
+        start_new_session=True, capture_output=True, check=True,
+    )  # fmt: skip
+    assert has_password(read_users(done.stdout.decode())["ann"], "s3cret")
 
 
 def test_no_cluster_named_is_exit_2(tmp_path: Path) -> None:

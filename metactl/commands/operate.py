@@ -132,7 +132,10 @@ def command_for(name: str) -> click.Command:
         ]
 
     def change(dry_run: bool, yes: bool, wait: bool = False, timeout: int = 0, **typed: Any) -> None:
-        _change(click.get_current_context(), name, typed, dry_run, yes, max(timeout, 1) if wait else 0)
+        ctx = click.get_current_context()
+        if not wait and ctx.get_parameter_source("timeout") is click.core.ParameterSource.COMMANDLINE:
+            raise BadInput("--timeout", "it counts only with --wait, so nothing was done: give both, or neither")
+        _change(ctx, name, typed, dry_run, yes, max(timeout, 1) if wait else 0)
 
     return click.Command(name, params=params, callback=change, help=kind.__doc__)
 

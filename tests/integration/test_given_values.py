@@ -74,3 +74,9 @@ def test_a_folder_with_an_odd_name_may_be_meant(place: str, tmp_path: Path, monk
     for there in ("~", "nas:kept"):
         (tmp_path / there).mkdir()
     assert CliRunner().invoke(cli, ["backup", "schedule", "nightly", place, "--print"]).exit_code == 0
+
+
+def test_a_timeout_without_waiting_is_refused() -> None:
+    """A script that stopped the host after `drain --timeout 5m` did so at once."""
+    ended = CliRunner().invoke(cli, ["drain", "dn-1", "--yes", "--timeout", "5m"])
+    assert (ended.exit_code, "--timeout: it counts only with --wait" in ended.output) == (2, True), ended.output

@@ -6,21 +6,19 @@ Exit codes: 0 done, 1 the drill found a loss or the operator said no, 2 bad inpu
 import errno
 import io
 import os
-import re
 import sys
-from pathlib import Path
 from typing import Any, NoReturn
 
 import click
 
 from groundwork.core.errors import BadInput, ForeignCluster, MetasrvError, Refused
 from groundwork.runtime.config import TlsConfig
-from groundwork.runtime.disk import exists
 from groundwork.runtime.extras import brought_by
 from groundwork.runtime.folder import broken
 from groundwork.runtime.names import keep_look_ups_short
 from metactl import access_token
 from metactl.asking import DEADLINE_S, Unreachable
+from metactl.slips import check_given
 
 with brought_by("metactl"):
     from metactl.commands import (
@@ -48,7 +46,6 @@ EXIT_FAILED = 1
 EXIT_BAD_INPUT = 2
 EXIT_UNREACHABLE = 3
 EXIT_INTERRUPTED = 130
-_ELSEWHERE = re.compile(r"s3//|[\w.@-]+:[A-Za-z/~]")  # s3:BUCKET, HOST:FOLDER or a URL, but no time of day
 OF_FILES = {  # what is wrong with a file or a folder that somebody named, and what helps
     errno.EACCES: "name a place where this account may write, or use the account that owns this one",
     errno.EPERM: "name a place where this account may write, or use the account that owns this one",
@@ -64,9 +61,9 @@ class Metactl(click.Group):
     """The group of all commands: turns our typed errors into one line and an exit code."""
 
     def resolve_command(self, ctx: click.Context, args: list[str]) -> Any:
-        """The command that is named, if none of its values would be left out, and none is empty."""
+        """The command that is named, unless there is a slip in what follows it."""
         if not ctx.resilient_parsing:  # as for a shell that completes
-            _check_given(ctx, self, args)
+            check_given(ctx, self, args)
         return super().resolve_command(ctx, args)
 
     def invoke(self, ctx: click.Context) -> Any:
@@ -90,41 +87,6 @@ class Metactl(click.Group):
             _end("an argument or a variable of the environment is not UTF-8: write it in that encoding", EXIT_BAD_INPUT)
         except KeyboardInterrupt as error:
             _end(f"interrupted: {str(error) or 'everything that was started here is ended'}", EXIT_INTERRUPTED)
-
-
-def _check_given(ctx: click.Context, group: click.Group, args: list[str]) -> None:
-    """Raises BadInput where a command would do something else than was meant, without a word.
-
-    Of `--database a --database b` click takes the last. An empty value would mean the default, or the current folder.
-    """
-    if not args or (command := group.commands.get(args[0])) is None:
-        return
-    trial = click.Context(command, ctx, resilient_parsing=True)  # without its parent, the command would lose -h
-    values, rest, given = command.make_parser(trial).parse_args(args[1:])
-    for one in given:
-        if isinstance(one, click.Option) and not (one.multiple or one.is_flag) and given.count(one) > 1:
-            raise BadInput(one.opts[-1], "it takes one value, and is given more than once: nothing was done")
-        value = values.get(one.name or "")
-        name = one.opts[-1] if isinstance(one, click.Option) else one.human_readable_name.strip("[].")
-        if "" in (value if isinstance(value, list | tuple) else [value]):
-            raise BadInput(name, "it is empty, so nothing was done: give it a value, or set the variable that holds it")
-        is_path = isinstance(one.type, click.Path) or one.name == "place"
-        if is_path and str(value).partition("/")[0] == "~" and not exists(Path("~")):
-            raise BadInput(name, "the shell has left ~ as it is, so it would be a folder of that name: write $HOME")
-        if one.name == "place" and isinstance(value, str):
-            _check_place(value, has_endpoint=isinstance(values.get("endpoint"), str))
-    if isinstance(command, click.Group):
-        _check_given(ctx, command, rest)
-
-
-def _check_place(place: str, has_endpoint: bool) -> None:
-    """Raises BadInput where backups that are meant to leave this machine would go into a new folder on it."""
-    if place.startswith(("s3://", "/", ".")) or exists(Path(place)):
-        return
-    if _ELSEWHERE.match(place):
-        raise BadInput("PLACE", f"{place!r} is neither a directory nor of the form s3://BUCKET/PREFIX")
-    if has_endpoint:
-        raise BadInput("--endpoint", f"it is the server of a bucket, and PLACE is a folder here: write s3://{place}")
 
 
 def _fit_output(is_json: bool) -> None:

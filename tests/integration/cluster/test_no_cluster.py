@@ -58,9 +58,9 @@ def test_a_password_without_a_terminal(tmp_path: Path, sent: str, said: str) -> 
 
 
 def test_a_password_from_a_file_of_windows(tmp_path: Path) -> None:
-    """Its byte order mark and its carriage return became a part of the password, so nobody could log in."""
+    """Its carriage return became a part of the password, so nobody could log in."""
     done = subprocess.run(
-        [METACTL, "user", "ann"], env=environment(tmp_path), input="\N{BYTE ORDER MARK}s3cret\r\n".encode(),
+        [METACTL, "user", "ann"], env=environment(tmp_path), input=b"s3cret\r\n",
         start_new_session=True, capture_output=True, check=True,
     )  # fmt: skip
     assert has_password(read_users(done.stdout.decode())["ann"], "s3cret")

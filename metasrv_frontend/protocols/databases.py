@@ -1,6 +1,7 @@
 """Which database a client means."""
 
 import re
+from collections.abc import Iterable
 
 from starlette.datastructures import Headers
 from starlette.requests import Request
@@ -14,13 +15,18 @@ _COUNTS = re.compile(rb"(?:db|bucket|precision)=")  # other parameters may come 
 _HEADERS = ("database", "x-greptime-db-name", "db", "bucket", "bucket-name")
 
 
+def meant_as_database(parameters: Iterable[str]) -> list[str]:
+    """Those of these names by which a client may have tried to name a database."""
+    return [name for name in parameters if name.lower() in ("db", "dbname", "database", "bucket", "bucketid")]
+
+
 def database_of(request: Request, writes: bool = False) -> str:
     """`db`, or the `bucket` of v2 without a retention policy behind it, or GreptimeDB's header. Raises BadInput."""
     asked = fields_of(b"&".join(filter(_COUNTS.match, request.scope["query_string"].split(b"&"))))
     named = (
         asked.get("db") or asked.get("bucket", "").partition("/")[0] or request.headers.get("x-greptime-db-name", "")
     )
-    if writes and not named and (meant := request.query_params.keys() & {"db", "database", "bucket", "bucketID"}):
+    if writes and not named and (meant := meant_as_database(request.query_params)):
         raise BadInput(min(meant), "it is empty, or not read here, so the rows would go to public: write db=NAME")
     name = database_named(named)
     if len(name.encode()) > NAME_BYTES_MAX:

@@ -32,6 +32,7 @@ from metasrv_frontend.flow import Flow
 from metasrv_frontend.ingest import NotWritten
 from metasrv_frontend.metrics import Metrics
 from metasrv_frontend.places import Busy
+from metasrv_frontend.protocols.databases import meant_as_database
 from metasrv_frontend.protocols.deadlines import deadline_of, left
 from metasrv_frontend.query import IN_PART, Queries
 from metasrv_frontend.regions.owners import RegionUnreachable
@@ -101,8 +102,7 @@ class SqlApi:
         A client of HTTP 1.0 could not tell half of these from all, so it gets the whole at once.
         """
         named = asked.get("db") or request.headers.get("x-greptime-db-name", "")
-        meant = [name for name in asked if name.lower() in ("db", "dbname", "database", "bucket")]
-        if not named and meant and change_something(read):
+        if not named and change_something(read) and (meant := meant_as_database(asked)):
             raise BadInput(min(meant), "it names no database here, so the change would be one of public: write db=NAME")
         if read[-1].verb == "USE":  # the next request would change a table of another database
             raise BadInput("sql", "USE holds only for the statements behind it in the same request: write db=NAME")

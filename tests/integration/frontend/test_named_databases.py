@@ -9,7 +9,7 @@ async def test_a_write_that_names_no_database_by_mistake_is_refused(tmp_path: Pa
     """With `db=$UNSET` its rows replaced those of `public`."""
     async with cluster(tmp_path) as (one, _):
         assert (await one.write("cpu v=1 1")).status_code == 204
-        for asked in ("db=", "bucket=", "bucket=/autogen", "database=prod", "bucketID=1"):
+        for asked in ("db=", "bucket=", "bucket=/autogen", "database=prod", "bucketID=1", "DB=prod", "dbname=prod"):
             for path in ("/write", "/v1/prometheus/write", "/v1/metrics"):
                 answer = await one.write("cpu v=2 1", f"{path}?{asked}")
                 assert answer.status_code == 400 and "would go to public" in answer.text

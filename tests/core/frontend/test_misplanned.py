@@ -1,0 +1,31 @@
+"""Queries that the engine would get wrong by itself. They have DuckDB's answer, whoever computes."""
+
+import pytest
+from msgspec.structs import replace
+
+from metasrv_frontend.query_engine.engine import QueryEngine
+from metasrv_frontend.query_engine.rewriting import for_the_engine
+from metasrv_frontend.query_engine.wire import ViewText
+from tests.core.frontend.test_query_engine import ask, in_parts, oracle, query
+from tests.questions import plain
+
+
+def check(sql: str) -> None:
+    """Over the rows, and in parts."""
+    right, written = sorted(oracle(sql), key=repr), for_the_engine(query(sql)).sql
+    for found in (ask(written), in_parts(written)):
+        assert found is None or plain(found) == right
+
+
+@pytest.mark.parametrize("clause", ["OFFSET 590", "LIMIT ALL OFFSET (590)", "OFFSET 590 LIMIT NULL"])
+def test_an_offset_without_a_limit_keeps_the_order_of_its_subquery(clause: str) -> None:
+    """A DELETE of all but the newest rows would else take other ones."""
+    check(f"SELECT n FROM cpu WHERE big IN (SELECT big FROM cpu ORDER BY ts DESC {clause})")
+
+
+def test_an_offset_without_a_limit_keeps_the_order_of_its_view() -> None:
+    """Its text has no brackets. That of the outermost query stays, since a sort with a LIMIT has to fit into memory."""
+    oldest = "SELECT value + 0 AS n FROM generate_series(1, 5) ORDER BY value DESC OFFSET 3"
+    asked = replace(query("SELECT sum(n) FROM oldest"), views=(ViewText("public", "oldest", oldest),))
+    assert plain(QueryEngine(1 << 26).run(for_the_engine(asked), {})) == [(3,)]
+    assert for_the_engine(query(oldest)).sql == oldest

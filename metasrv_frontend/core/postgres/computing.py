@@ -24,6 +24,7 @@ _APRIL = "TIMESTAMP '1970-04-01'"  # PostgreSQL compares a month as 30 days
 _TIMES_SPAN = re.compile(r"\*[\s(]*+(?:interval\b|cast\b|')|(?:'|interval)\s*+(?:\w++)?[\s)]*+\*", re.IGNORECASE)
 _NAMES = re.compile(r"\b(?:mod|sign)\s*+\(", re.IGNORECASE)
 _SPREAD = re.compile(r"\bstddev", re.IGNORECASE)
+_RANK = re.compile(r"\b(?:row_number|rank|dense_rank|ntile)\b", re.IGNORECASE)
 _CHOICE = re.compile(r"\b(?:least|greatest)\s*+\(", re.IGNORECASE)
 _WHOLE_DAYS = re.compile(r"'\s*+(?:day|week|month|year)s?'", re.IGNORECASE)
 _DAY = re.compile(r"date\b|today", re.IGNORECASE)
@@ -36,6 +37,7 @@ def with_usual_arithmetic(sql: str, relations: Relations, may_read_days: bool) -
     rules: list[tuple[object, Callable[[exp.Expr], Iterator[Change]]]] = [
         (_NAMES.search(sql), _renamed),
         ("over" in lower and _SPREAD.search(sql), _spreads),
+        ("over" in lower and _RANK.search(sql), _ranks),
         (has_spans and _TIMES_SPAN.search(sql), _products),
         (has_spans and _CHOICE.search(sql), lambda tree: _choices(Expressions(tree, relations), tree)),
         (has_spans and (may_read_days or _DAY.search(sql)), lambda tree: _days(Expressions(tree, relations), tree)),
@@ -79,6 +81,13 @@ def _spreads(tree: exp.Expr) -> Iterator[Change]:
             if isinstance(window.parent, exp.Select) and window.index is not None:  # its title would be `sqrt`
                 name = f' AS "{function_of(call)}():{window.index + 1}"'
             yield from _around(window.meta["call"], "sqrt(abs(", f")){name}")
+
+
+def _ranks(tree: exp.Expr) -> Iterator[Change]:
+    """To the engine these have no sign: a difference of two wraps around, and half of one is a decimal."""
+    for window in tree.find_all(exp.Window):
+        if _RANK.fullmatch(function_of(window.this)) and "call" in window.meta:
+            yield from _around(window.meta["call"], "CAST(", " AS BIGINT)")
 
 
 def _products(tree: exp.Expr) -> Iterator[Change]:

@@ -29,3 +29,10 @@ def test_an_offset_without_a_limit_keeps_the_order_of_its_view() -> None:
     asked = replace(query("SELECT sum(n) FROM oldest"), views=(ViewText("public", "oldest", oldest),))
     assert plain(QueryEngine(1 << 26).run(for_the_engine(asked), {})) == [(3,)]
     assert for_the_engine(query(oldest)).sql == oldest
+
+
+def test_ranks_are_whole_numbers_with_a_sign() -> None:
+    """A rank that fell gave a number of twenty digits, and each row had a bucket of its own."""
+    check("SELECT rank() OVER (ORDER BY n) - dense_rank() OVER w FROM cpu WINDOW w AS (ORDER BY ts)")
+    halves = "SELECT (row_number() OVER () - 1) / 2 FROM generate_series(1, 3)"
+    assert ask(for_the_engine(query(halves)).sql).column(0).to_pylist() == [0, 0, 1]

@@ -10,6 +10,7 @@ memory, not even for what they need to go to the disk.
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from itertools import chain
 
 import pyarrow as pa
@@ -37,6 +38,7 @@ from metasrv_frontend.core.spelled_out import spelled_bytes
 from metasrv_frontend.core.sql.quoting import quoted
 from metasrv_frontend.query_engine.answering import BESIDE_BYTES, begin, data_bytes, make_own_folder
 from metasrv_frontend.query_engine.present import hold_the_present
+from metasrv_frontend.query_engine.right_joins import may_mistake_sides, with_sides_apart
 from metasrv_frontend.query_engine.splitting import frame_of, register, split
 from metasrv_frontend.query_engine.wire import Answer, Query, Question, Wire
 
@@ -116,7 +118,10 @@ class QueryEngine:
             raise _typed(error, query.session) from error
 
     def _whole(self, query: Query, data: Regions) -> DataFrame:
-        return self._session(query, data).sql_with_options(query.sql, self._options)
+        session = self._session(query, data)
+        planned = partial(session.sql_with_options, query.sql, self._options)
+        frame = planned()
+        return with_sides_apart(session, planned) if may_mistake_sides(query, frame) else frame
 
     def _finishing(self, query: Query, data: Regions, parts: Split) -> DataFrame:
         """The rest of a query, over the results of its parts."""

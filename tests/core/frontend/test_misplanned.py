@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from metasrv_frontend.core.results import QueryFailed
 from metasrv_frontend.query_engine.engine import QueryEngine
 from metasrv_frontend.query_engine.rewriting import for_the_engine
 from metasrv_frontend.query_engine.wire import ViewText
@@ -36,3 +37,22 @@ def test_ranks_are_whole_numbers_with_a_sign() -> None:
     check("SELECT rank() OVER (ORDER BY n) - dense_rank() OVER w FROM cpu WINDOW w AS (ORDER BY ts)")
     halves = "SELECT (row_number() OVER () - 1) / 2 FROM generate_series(1, 3)"
     assert ask(for_the_engine(query(halves)).sql).column(0).to_pylist() == [0, 0, 1]
+
+
+@pytest.mark.parametrize(
+    "rest",
+    [
+        "FULL JOIN cpu b ON a.host = b.host AND a.ts = b.ts WHERE a.host IS NULL AND b.n > 0",
+        "RIGHT JOIN cpu b ON a.ts = b.ts WHERE (upper(b.host) = 'H1' OR upper(b.host) > upper(a.host)) AND b.n > 0",
+    ],
+)
+def test_a_condition_stays_on_its_side_of_a_right_join(rest: str) -> None:
+    """Both sides have a column of that name."""
+    check(f'SELECT b.host, b.ts FROM "Odd events" a {rest}')
+
+
+def test_a_right_join_by_an_expression_is_refused_between_two_filters() -> None:
+    """No setting of the engine keeps its sides apart."""
+    sql = 'SELECT b.ts FROM "Odd events" a RIGHT JOIN cpu b ON a.level = b.n + 1 WHERE a.host IS NULL AND b.v > 0'
+    with pytest.raises(QueryFailed, match="write LEFT JOIN"):
+        ask(sql)

@@ -149,17 +149,36 @@ def _plain_spans(words: Sequence[Token]) -> Iterator[Change]:
 
 def _with_brackets(sql: str) -> str:
     if tree := tree_of(sql):
-        return changed(sql, [put for one in tree.find_all(exp.NullSafeEQ, exp.NullSafeNEQ) for put in _apart(one)])
+        mixed = {id(select) for select in tree.find_all(exp.Select) if _joins_by_equal(select)}
+        found = tree.find_all(exp.NullSafeEQ, exp.NullSafeNEQ)
+        return changed(sql, [put for one in found for put in _apart(one, id(one.parent_select) in mixed)])
     if (TokenType.DISTINCT, TokenType.FROM) in pairwise(word.token_type for word in statements(sql)[0].words):
         raise Unsupported("IS DISTINCT FROM is not supported in this query: write (a = b) IS NOT TRUE, and IS NULL")
     return sql
 
 
-def _apart(compared: exp.Expr) -> Iterator[Change]:
-    """Brackets around IS DISTINCT FROM: the engine takes an AND or OR behind it for a part of its right side."""
+def _joins_by_equal(select: exp.Select) -> bool:
+    """Whether it may have a key to join by, in which null is not equal to null."""
+    joins = select.args.get("joins") or []
+    return any(join.args.get("using") or join.method for join in joins) or (
+        bool(joins) and any(map(_has_columns, select.find_all(exp.EQ)))
+    )
+
+
+def _has_columns(compared: exp.Expr) -> bool:
+    return all(side.find(exp.Column) for side in compared.iter_expressions())
+
+
+def _apart(compared: exp.Expr, beside_keys: bool) -> Iterator[Change]:
+    """Brackets around IS DISTINCT FROM: the engine takes an AND or OR behind it for a part of its right side.
+
+    It also treats null alike in all keys of the joins of one SELECT. So IS TRUE keeps it from being one beside others.
+    """
     left, right = compared.this.meta.get("place"), compared.expression.meta.get("place")
     if left and right:
-        yield from ((left[0], left[0], " ("), (right[1], right[1], ") "))
+        is_key = beside_keys and _has_columns(compared) and compared.find_ancestor(exp.Join, exp.Where)
+        before, behind = (" ((", ") IS TRUE) ") if is_key else (" (", ") ")
+        yield from ((left[0], left[0], before), (right[1], right[1], behind))
     elif isinstance(compared.find_ancestor(exp.Func, exp.Connector, exp.Paren, exp.Select), exp.Connector):
         raise Unsupported("IS DISTINCT FROM beside another comparison is not supported: write that in brackets")
 

@@ -56,3 +56,16 @@ def test_a_right_join_by_an_expression_is_refused_between_two_filters() -> None:
     sql = 'SELECT b.ts FROM "Odd events" a RIGHT JOIN cpu b ON a.level = b.n + 1 WHERE a.host IS NULL AND b.v > 0'
     with pytest.raises(QueryFailed, match="write LEFT JOIN"):
         ask(sql)
+
+
+@pytest.mark.parametrize(
+    "rest",
+    [
+        "ON a.ok IS NOT DISTINCT FROM b.ok JOIN few c ON c.msg = b.msg",
+        "USING (ok) JOIN few c ON c.msg IS NOT DISTINCT FROM b.msg",
+        "ON a.ok IS NOT DISTINCT FROM b.ok WHERE a.msg = b.msg",
+    ],
+)
+def test_null_is_equal_to_null_only_in_the_key_that_says_so(rest: str) -> None:
+    """The engine would treat it alike in all keys."""
+    check(f"WITH few AS (SELECT ok, msg FROM cpu WHERE n > 30) SELECT count(*) FROM few a JOIN few b {rest}")

@@ -69,3 +69,9 @@ def test_a_right_join_by_an_expression_is_refused_between_two_filters() -> None:
 def test_null_is_equal_to_null_only_in_the_key_that_says_so(rest: str) -> None:
     """The engine would treat it alike in all keys."""
     check(f"WITH few AS (SELECT ok, msg FROM cpu WHERE n > 30) SELECT count(*) FROM few a JOIN few b {rest}")
+
+
+@pytest.mark.xfail(strict=True, reason="DataFusion 55 loses as many rows as the OFFSET says")
+def test_a_page_that_is_sorted_further() -> None:
+    """The engine's own fault, told in docs/postgres.md."""
+    check("SELECT * FROM (SELECT ts, n FROM cpu ORDER BY ts LIMIT 10 OFFSET 3) ORDER BY ts, n")

@@ -1,7 +1,7 @@
 """A fragment: the part of a query's plan that each datanode runs over its own region, so that answers travel, not rows.
 
 It is a Substrait plan in its JSON form: a chain of relations over one table, ROWS. Behind that name is the zone of its
-times, where it is not UTC: an older datanode refuses such a table. What may be in a fragment costs no more than
+times, where it is not UTC. What may be in a fragment costs no more than
 to look at each row once or twice, whatever the values are, or for patterns a bounded number of times. No function of
 text makes it much longer. Frontends cut it out of a plan (metasrv_frontend/core/cutting.py), and datanodes take nothing
 else.
@@ -15,7 +15,9 @@ from groundwork.core.errors import BadInput
 from groundwork.core.patterns import steps_of_pattern
 
 Json = dict[str, Any]
-ROWS = "rows"
+# The number is DataFusion's major release. Another one may misread a plan, as 55 would take the ILIKE of 56 for LIKE.
+# So a datanode with another engine refuses the table, and sends its rows.
+ROWS = "rows_56"
 FRAGMENT_BYTES_MAX = 64 << 10  # about a thousand expressions; the more it has, the fewer rows it is given at once
 LITERAL_BYTES_MAX = 1 << 10  # of one value in it: each row may get it, and functions then look at all of it
 REPEATS_MAX = 8  # columns that it has once more under another name: a sort copies each of them, all rows at once
@@ -29,13 +31,13 @@ SCALARS = frozenset((
 ))  # fmt: skip
 # What these cost for a byte of text depends on their second argument, so that must be written in the plan.
 MATCHES = frozenset(("regex_match", "regex_not_match", "regex_imatch", "regex_not_imatch"))
-LIKES = frozenset(("like", "ilike"))  # their third argument is the character that escapes
+LIKES = frozenset(("like",))  # ILIKE is the same function with an option
 TRIMS = frozenset(("btrim", "ltrim", "rtrim"))
 SEARCHES = frozenset(("strpos",))  # it compares all of its second argument at each byte
 STEPS_MAX = 256  # of one of them (groundwork/core/patterns.py); a character of LIKE is a step
 FRAGMENT_STEPS_MAX = 4 * STEPS_MAX  # of all together; a plan has the keys of its groups twice
 _WALKS = TRIMS | {  # through a text, character by character
-    "lower", "upper", "reverse", "substring", "left", "right", "split_part", "contains", "ilike",
+    "lower", "upper", "reverse", "substring", "left", "right", "split_part", "contains",
 }  # fmt: skip
 WALK_STEPS, LOOK_STEPS = 2, 1 / 8  # for a byte: of one of these, and of whatever else is done with a value
 _LOOKS = frozenset(("selection", "cast", "then", "measure", "scalarFunction"))
@@ -73,7 +75,7 @@ def _steps(function: Json, functions: dict[int, str]) -> float:
     name, arguments = functions[function.get("functionReference", 0)], arguments_of(function)
     if name in SCALARS or (name in TRIMS and len(arguments) == 1):
         return 0
-    written = arguments[1].get("literal", {}).get("string") if len(arguments) == 2 + (name in LIKES) else None
+    written = arguments[1].get("literal", {}).get("string") if len(arguments) == 2 else None
     if written is None:
         return math.inf
     if name in MATCHES:
@@ -133,7 +135,8 @@ def work_of(plan: Any, functions: dict[int, str]) -> float:
         return sum(work_of(part, functions) for part in plan) if isinstance(plan, list) else 0
     own = LOOK_STEPS * len(_LOOKS & plan.keys())
     if call := plan.get("scalarFunction"):
-        own += _steps(call, functions) + WALK_STEPS * (functions[call.get("functionReference", 0)] in _WALKS)
+        walks = functions[call.get("functionReference", 0)] in _WALKS or "options" in call
+        own += _steps(call, functions) + WALK_STEPS * walks
     options = plan.get("singularOrList", {}).get("options", [])
     if not all("literal" in option for option in options):  # otherwise they are looked up
         own += LOOK_STEPS * len(options)
@@ -186,7 +189,7 @@ def check_fragment(plan: Json) -> bool:
             raise BadInput("fragment", f"it has a value of more than about {LITERAL_BYTES_MAX:,} bytes")
         name, *zone = body["namedTable"]["names"]
         if name != ROWS or len(zone) > 1:
-            raise BadInput("fragment", f"it reads another table than {ROWS!r}")
+            raise BadInput("fragment", f"it reads another table than {ROWS!r}, as a plan of another release does")
         return "projection" in body and not body["projection"]["select"].get("structItems")
     except (KeyError, TypeError, ValueError) as error:
         raise BadInput("fragment", f"it is no plan that datanodes know: {error!r}") from error

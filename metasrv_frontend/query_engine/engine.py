@@ -10,7 +10,6 @@ memory, not even for what they need to go to the disk.
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from functools import partial
 from itertools import chain
 
 import pyarrow as pa
@@ -38,7 +37,6 @@ from metasrv_frontend.core.spelled_out import spelled_bytes
 from metasrv_frontend.core.sql.quoting import quoted
 from metasrv_frontend.query_engine.answering import BESIDE_BYTES, begin, data_bytes, make_own_folder
 from metasrv_frontend.query_engine.present import hold_the_present
-from metasrv_frontend.query_engine.right_joins import may_mistake_sides, with_sides_apart
 from metasrv_frontend.query_engine.splitting import frame_of, register, split
 from metasrv_frontend.query_engine.wire import Answer, Query, Question, Wire
 
@@ -118,10 +116,7 @@ class QueryEngine:
             raise _typed(error, query.session) from error
 
     def _whole(self, query: Query, data: Regions) -> DataFrame:
-        session = self._session(query, data)
-        planned = partial(session.sql_with_options, query.sql, self._options)
-        frame = planned()
-        return with_sides_apart(session, planned) if may_mistake_sides(query, frame) else frame
+        return self._session(query, data).sql_with_options(query.sql, self._options)
 
     def _finishing(self, query: Query, data: Regions, parts: Split) -> DataFrame:
         """The rest of a query, over the results of its parts."""
@@ -253,8 +248,11 @@ def _typed(error: BaseException, session: Session) -> QueryFailed:
     if "can't spawn worker thread" in text:
         code = Code.RESOURCES_EXHAUSTED
         text = "the engine got no thread for the query: the machine lacks memory, or may have no more; try again"
+    elif "failed to allocate memory" in text:
+        kind, code = TooBig, Code.RESOURCES_EXHAUSTED
+        text = "the query needs far more memory than query_bytes_max, or the host had none left for it: narrow it"
     elif not isinstance(error, Exception):
-        text = f"the engine has a defect with this query ({text}): where an ORDER BY has a column twice, name it once"
+        text = f"the engine has a defect with this query ({text}): write it in another way"
     elif _NO_COLUMN.search(text):
         code, text = Code.TABLE_COLUMN_NOT_FOUND, _IN_STORED.sub("", text)
     elif "ParserError" in text:

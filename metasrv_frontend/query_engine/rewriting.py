@@ -10,7 +10,6 @@ from metasrv_frontend.core.postgres.expression_types import Relations
 from metasrv_frontend.core.postgres.quoted_numbers import with_plain_numbers
 from metasrv_frontend.core.session import UTC
 from metasrv_frontend.core.sql.decimal_bounds import with_exact_numbers
-from metasrv_frontend.core.sql.finer_bounds import with_exact_bounds
 from metasrv_frontend.core.sql.meanings import with_usual_meanings
 from metasrv_frontend.core.sql.offsets import with_limits_at_offsets
 from metasrv_frontend.core.sql.scopes import Readable
@@ -32,7 +31,7 @@ def for_the_engine(query: Query, views: Sequence[Table] = ()) -> Query:
         sql = with_typed_texts(sql, query.tables, bool(query.views))
         sql = with_usual_meanings(sql, query.tables, readable)  # first: it makes a time of a day with hours added
         sql = with_days_as_written(sql, query.tables, (view.sql for view in query.views))
-        sql = with_exact_numbers(with_exact_bounds(sql, query.tables), query.tables)
+        sql = with_exact_numbers(sql, query.tables)
         sql = with_limits_at_offsets(sql, is_view)
         return sql if query.session.zone == UTC else with_times_of_the_zone(sql, kinds)
 

@@ -20,7 +20,6 @@ from metasrv_frontend.core.cutting import Cut, cut
 from metasrv_frontend.core.pushdown import Part, Split
 from metasrv_frontend.core.rows import padded
 from metasrv_frontend.core.session import UTC
-from metasrv_frontend.query_engine.right_joins import may_mistake_sides
 from metasrv_frontend.query_engine.wire import Query
 
 WHY_MAX = 200
@@ -79,9 +78,7 @@ def _split(session: SessionContext, plan: LogicalPlan, query: Query, here: Sessi
         return Split(why=f"a part of it has more than {FRAGMENT_BYTES_MAX} bytes")
     apart = len(cuts) == 1 and not cuts[0].merge and "read" in rest["relations"][0]["root"]["input"]
     found = Split(encoded(rest), parts, apart=apart)
-    if may_mistake_sides(query, frame := frame_of(here, found.rest)):
-        return Split(why="the engine could mistake the sides of a right join")
-    types, whole = frame.schema(), session.create_dataframe_from_logical_plan(plan).schema()
+    types, whole = frame_of(here, found.rest).schema(), session.create_dataframe_from_logical_plan(plan).schema()
     return found if types.equals(whole) else Split(why=f"the parts would come to {types}, not {whole}")
 
 

@@ -13,8 +13,8 @@ from sqlglot import exp
 from metasrv_frontend.core.postgres.expression_types import GUESS, WHOLE, Expressions, Relations, function_of
 from metasrv_frontend.core.postgres.parameters import DATE, INT2, INT4
 from metasrv_frontend.core.postgres.rows import INT8, INTERVAL, TIMESTAMP
-from metasrv_frontend.core.sql.finer_bounds import Change, changed, tree_of
 from metasrv_frontend.core.sql.meanings import PART_OF_DAY, is_span, may_subtract_times
+from metasrv_frontend.core.sql.rewrites import Change, changed, tree_of
 
 _PART = re.compile(r"\s*+([+-]?\d{1,18}+(?:\.\d{1,9}+)?)\s*+([a-z]++)\s*+", re.ASCII)
 _UNITS_US = {"hour": 3_600 * 10**6, "minute": 60 * 10**6, "second": 10**6, "millisecond": 1_000, "microsecond": 1}

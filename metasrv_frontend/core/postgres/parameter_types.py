@@ -34,8 +34,8 @@ from metasrv_frontend.core.postgres.expression_types import (
 from metasrv_frontend.core.postgres.parameters import BOOL, BYTEA, DATE, FLOAT4, FLOAT8, INT2, INT4, LISTS, OID, UNKNOWN
 from metasrv_frontend.core.postgres.rows import INT8, INTERVAL, NUMERIC, TEXT, TIMESTAMP, TIMESTAMPTZ
 from metasrv_frontend.core.sql.errors import SqlSyntax, Unsupported
-from metasrv_frontend.core.sql.finer_bounds import tree_of
 from metasrv_frontend.core.sql.quantified import is_quantifier
+from metasrv_frontend.core.sql.rewrites import tree_of
 from metasrv_frontend.core.sql.statements import CopyOut, CopyTo, CreateAs, Delete, Insert, InsertQuery, Parsed
 from metasrv_frontend.core.sql.text import QUERIES, Statement, parse, statements
 from metasrv_frontend.core.sql.written import select_of

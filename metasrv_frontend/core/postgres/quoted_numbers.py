@@ -28,7 +28,7 @@ from metasrv_frontend.core.postgres.expression_types import (
 )
 from metasrv_frontend.core.postgres.parameters import FLOAT4, FLOAT8, UNKNOWN, literal
 from metasrv_frontend.core.postgres.rows import NUMERIC, TEXT
-from metasrv_frontend.core.sql.finer_bounds import Change, changed, tree_of
+from metasrv_frontend.core.sql.rewrites import Change, changed, tree_of
 
 _DIGITS = r"[+-]?(?:\d{1,40}+(?:\.\d{0,40}+)?|\.\d{1,40}+)(?:[eE][+-]?\d{1,3})?"
 _NUMBER = re.compile(rf"'(?:{_DIGITS}|NaN|-?Infinity)'", re.ASCII)

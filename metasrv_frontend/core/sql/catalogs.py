@@ -8,8 +8,8 @@ import re
 from sqlglot import exp
 
 from metasrv_frontend.core.session import STORED
-from metasrv_frontend.core.sql.finer_bounds import changed, tree_of
 from metasrv_frontend.core.sql.nodes import name_of
+from metasrv_frontend.core.sql.rewrites import changed, tree_of
 
 _PART = r'(?:\w++|"[^"]*+")'
 _THREE_PARTS = re.compile(rf"(?:\bfrom|\bjoin|,)[\s(]{{0,99}}+{_PART}\.{_PART}\.", re.IGNORECASE)

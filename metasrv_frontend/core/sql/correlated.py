@@ -11,8 +11,8 @@ from collections.abc import Mapping, Sequence
 from sqlglot import TokenType, exp
 
 from metasrv_frontend.core.sql.errors import Unchecked, Unsupported
-from metasrv_frontend.core.sql.finer_bounds import changed, tree_of
 from metasrv_frontend.core.sql.quantified import is_quantifier
+from metasrv_frontend.core.sql.rewrites import changed, tree_of
 from metasrv_frontend.core.sql.scopes import SOURCES, Place, Placed, Readable, Resolved, Scopes, placed
 from metasrv_frontend.core.sql.text import statements
 

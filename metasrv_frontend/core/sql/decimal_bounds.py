@@ -16,7 +16,7 @@ from itertools import compress
 from sqlglot import exp
 
 from groundwork.core.table import DECIMAL_DIGITS_MAX, Table, decimal_digits
-from metasrv_frontend.core.sql.finer_bounds import changed, comparisons, tree_of, with_comparisons
+from metasrv_frontend.core.sql.rewrites import changed, comparisons, tree_of, with_comparisons
 
 _MAY_BE_FLOAT = re.compile(r"\d[.eE]|\.\d|\d{20}")
 _DOUBLE_DIGITS_MAX = 18  # behind the point. With more, the column may have no room before it

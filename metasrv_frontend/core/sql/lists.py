@@ -11,7 +11,7 @@ from itertools import pairwise
 
 from sqlglot import exp
 
-from metasrv_frontend.core.sql.finer_bounds import Change, changed, tree_of
+from metasrv_frontend.core.sql.rewrites import Change, changed, tree_of
 
 _IN = re.compile(r"\bin\b", re.IGNORECASE)
 _WORD = re.compile(r'\b\w++(?!["`]?\.)|=')  # of `t.n`, the last part

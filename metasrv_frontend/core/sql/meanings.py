@@ -14,13 +14,13 @@ from sqlglot import Token, TokenType, exp
 from groundwork.core.table import Column, Table
 from metasrv_frontend.core.sql.correlated import with_safe_subqueries
 from metasrv_frontend.core.sql.errors import Unsupported
-from metasrv_frontend.core.sql.finer_bounds import Change, changed, tree_of, with_comparisons
 from metasrv_frontend.core.sql.lists import with_lists_apart
 from metasrv_frontend.core.sql.misread import check_conditions
 from metasrv_frontend.core.sql.nodes import name_of
 from metasrv_frontend.core.sql.passed_over import check_clauses
 from metasrv_frontend.core.sql.quantified import with_subqueries_apart
 from metasrv_frontend.core.sql.quoting import HIDDEN, quoted
+from metasrv_frontend.core.sql.rewrites import Change, changed, tree_of, with_comparisons
 from metasrv_frontend.core.sql.scopes import Readable
 from metasrv_frontend.core.sql.text import Statement, as_name, statements
 

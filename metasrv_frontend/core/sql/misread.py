@@ -5,8 +5,8 @@ import re
 from sqlglot import exp
 
 from metasrv_frontend.core.sql.errors import Unsupported
-from metasrv_frontend.core.sql.finer_bounds import tree_of
 from metasrv_frontend.core.sql.quoting import HIDDEN
+from metasrv_frontend.core.sql.rewrites import tree_of
 
 _BIT_RANKS = {exp.BitwiseOr: 0, exp.BitwiseLeftShift: 1, exp.BitwiseRightShift: 1, exp.BitwiseAnd: 2}  # in the engine
 _TEXTS = re.compile(HIDDEN, re.DOTALL | re.VERBOSE)

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 
 from sqlglot import Token, TokenType
 
-from metasrv_frontend.core.sql.finer_bounds import Change, changed
+from metasrv_frontend.core.sql.rewrites import Change, changed
 from metasrv_frontend.core.sql.text import statements
 
 _ALL = f" {10**18} "

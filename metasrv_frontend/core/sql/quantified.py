@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from sqlglot import TokenType, exp
 
 from metasrv_frontend.core.sql.errors import Unsupported
-from metasrv_frontend.core.sql.finer_bounds import Change, changed, tree_of
+from metasrv_frontend.core.sql.rewrites import Change, changed, tree_of
 from metasrv_frontend.core.sql.scopes import AFTER_RESULT
 from metasrv_frontend.core.sql.text import statements
 

@@ -8,8 +8,8 @@ import pyarrow as pa
 from sqlglot import exp
 
 from groundwork.core.table import DATABASE, Table
-from metasrv_frontend.core.sql.finer_bounds import tree_of
 from metasrv_frontend.core.sql.nodes import name_of
+from metasrv_frontend.core.sql.rewrites import tree_of
 
 SOURCES = ("from_", "joins", "with_")  # a subquery in these clauses does not see the tables beside it
 AFTER_RESULT = ("distinct", "group", "having", "qualify", "order")  # these may name a column of the result

@@ -12,9 +12,9 @@ from sqlglot import Token, TokenType
 
 from groundwork.core.table import DECIMAL_DIGITS_MAX
 from metasrv_frontend.core.sql.errors import Unsupported
-from metasrv_frontend.core.sql.finer_bounds import Change
 from metasrv_frontend.core.sql.meanings import check_words
 from metasrv_frontend.core.sql.quoting import literal, quoted
+from metasrv_frontend.core.sql.rewrites import Change
 from metasrv_frontend.core.sql.text import Statement, as_name
 from metasrv_frontend.core.sql.values import TIME_WITH_ZONE
 

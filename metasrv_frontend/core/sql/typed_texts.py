@@ -6,8 +6,8 @@ from collections.abc import Collection, Iterator
 from sqlglot import exp
 
 from groundwork.core.table import Table
-from metasrv_frontend.core.sql.finer_bounds import Change, changed, comparisons, tree_of
 from metasrv_frontend.core.sql.nodes import name_of
+from metasrv_frontend.core.sql.rewrites import Change, changed, comparisons, tree_of
 
 _MAY_BE = re.compile(r"'(?:\\\\?x|(?:t|f|true|false|1|0)')")
 _HEX = re.compile(r"(?:'|[eE]'\\)\\x((?>[0-9a-fA-F]{2})*+)'")

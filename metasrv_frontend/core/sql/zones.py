@@ -12,9 +12,9 @@ from typing import Literal
 from sqlglot import exp
 
 from groundwork.core.table import TIME_UNITS_NS, Table
-from metasrv_frontend.core.sql.finer_bounds import Change, changed, comparisons, tree_of
 from metasrv_frontend.core.sql.meanings import is_span
 from metasrv_frontend.core.sql.nodes import name_of
+from metasrv_frontend.core.sql.rewrites import Change, changed, comparisons, tree_of
 from metasrv_frontend.core.sql.values import TIME_WITH_ZONE
 
 Kind = Literal["day", "time", "whole", "float", ""]

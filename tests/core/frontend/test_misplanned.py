@@ -1,9 +1,8 @@
-"""Queries that the engine would get wrong by itself. They have DuckDB's answer, whoever computes."""
+"""Queries that the engine would get wrong by itself, or once did. They have DuckDB's answer, whoever computes."""
 
 import pytest
 from msgspec.structs import replace
 
-from metasrv_frontend.core.results import QueryFailed
 from metasrv_frontend.query_engine.engine import QueryEngine
 from metasrv_frontend.query_engine.rewriting import for_the_engine
 from metasrv_frontend.query_engine.wire import ViewText
@@ -44,18 +43,12 @@ def test_ranks_are_whole_numbers_with_a_sign() -> None:
     [
         "FULL JOIN cpu b ON a.host = b.host AND a.ts = b.ts WHERE a.host IS NULL AND b.n > 0",
         "RIGHT JOIN cpu b ON a.ts = b.ts WHERE (upper(b.host) = 'H1' OR upper(b.host) > upper(a.host)) AND b.n > 0",
+        "RIGHT JOIN cpu b ON a.level = b.n + 1 WHERE a.host IS NULL AND b.v > 0",
     ],
 )
 def test_a_condition_stays_on_its_side_of_a_right_join(rest: str) -> None:
-    """Both sides have a column of that name."""
+    """Both sides have a column of that name, and DataFusion 55 took one for the other."""
     check(f'SELECT b.host, b.ts FROM "Odd events" a {rest}')
-
-
-def test_a_right_join_by_an_expression_is_refused_between_two_filters() -> None:
-    """No setting of the engine keeps its sides apart."""
-    sql = 'SELECT b.ts FROM "Odd events" a RIGHT JOIN cpu b ON a.level = b.n + 1 WHERE a.host IS NULL AND b.v > 0'
-    with pytest.raises(QueryFailed, match="write LEFT JOIN"):
-        ask(sql)
 
 
 @pytest.mark.parametrize(
@@ -71,7 +64,6 @@ def test_null_is_equal_to_null_only_in_the_key_that_says_so(rest: str) -> None:
     check(f"WITH few AS (SELECT ok, msg FROM cpu WHERE n > 30) SELECT count(*) FROM few a JOIN few b {rest}")
 
 
-@pytest.mark.xfail(strict=True, reason="DataFusion 55 loses as many rows as the OFFSET says")
 def test_a_page_that_is_sorted_further() -> None:
-    """The engine's own fault, told in docs/postgres.md."""
+    """DataFusion 55 lost as many rows as the OFFSET says."""
     check("SELECT * FROM (SELECT ts, n FROM cpu ORDER BY ts LIMIT 10 OFFSET 3) ORDER BY ts, n")

@@ -7,28 +7,20 @@ import pytest
 from tests.core.frontend.test_query_engine import ask
 
 
-@pytest.mark.xfail(strict=True, raises=AssertionError, reason="DataFusion 55 tells the two zeros apart in nullif()")
+@pytest.mark.xfail(strict=True, raises=AssertionError, reason="DataFusion 56 tells the two zeros apart in nullif()")
 def test_nullif_of_the_other_zero() -> None:
     """The engine's own fault, told in docs/frontend.md: they are equal, as `=` and GROUP BY have it."""
     assert ask("SELECT nullif(v, 0.0) AS v FROM (VALUES (0.0), (-0.0)) AS t (v)")["v"].null_count == 2
 
 
-@pytest.mark.xfail(
-    strict=True,
-    raises=AssertionError,
-    reason="DataFusion 55 forgets what came before NaN in min() and max() of a group",
-)
 def test_nan_in_a_group() -> None:
-    """The engine's own fault, told in docs/frontend.md: NaN is greater than all others."""
+    """NaN is greater than all others. DataFusion 55 forgot what came before it."""
     rows = "(VALUES ('a', 5.0), ('a', -7.0), ('a', CAST('nan' AS DOUBLE)), ('a', 1.0)) AS t (host, v)"
     [found] = ask(f"SELECT min(v) AS low, max(v) AS high FROM {rows} GROUP BY host").to_pylist()
     assert found["low"] == -7 and math.isnan(found["high"])
 
 
-@pytest.mark.xfail(
-    strict=True, raises=AssertionError, reason="DataFusion 55 begins min() of a group with the greatest finite float"
-)
 def test_a_group_that_has_only_infinity() -> None:
-    """The engine's own fault, told in docs/frontend.md."""
+    """DataFusion 55 gave the greatest finite float."""
     rows = "(VALUES ('a', CAST('inf' AS DOUBLE)), ('b', 1.0)) AS t (host, v)"
     assert max(ask(f"SELECT min(v) AS low FROM {rows} GROUP BY host")["low"].to_pylist()) == math.inf

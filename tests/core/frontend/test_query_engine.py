@@ -2,7 +2,6 @@
 
 import functools
 import math
-import re
 from collections.abc import Sequence
 from typing import Any
 
@@ -12,7 +11,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 import pytest
-from hypothesis import assume, given, settings
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from datanode_agent.engine.scanning import answer_of
@@ -319,14 +318,11 @@ PREDICATES = st.recursive(
 @pytest.mark.slow
 def test_any_predicate(predicate: str) -> None:
     """Whatever the predicate, what is pushed down never loses a row."""
-    first = re.findall(r"('[^']+') (?:<|<=|>|>=|=) ts", predicate)
-    assume(len(set(first)) == len(first))  # two bounds that are equal and come first: the next test
     same(f"SELECT host, ts, n FROM cpu WHERE {predicate}")
 
 
-@pytest.mark.xfail(strict=True, reason="DataFusion 55 keeps the wrong one of two equal bounds that come first")
 def test_equal_bounds_that_come_first() -> None:
-    """The engine's own fault, told in docs/frontend.md: with the column first the same predicate is right."""
+    """DataFusion 55 kept the wrong one."""
     same("SELECT ts FROM cpu WHERE ts <= '2024-01-01 00:00:01' AND ts < '2024-01-01 00:00:01'")
     same("SELECT ts FROM cpu WHERE '2024-01-01 00:00:01' >= ts AND '2024-01-01 00:00:01' > ts")
 

@@ -160,7 +160,7 @@ def _parts(sql: str, session: Session | None = None) -> tuple[Part, ...]:
 
 
 def test_a_panic_of_the_engine_is_told_as_what_it_is() -> None:
-    """It ended the process, and the query was said to be too deep or too large. DataFusion 55 panics at this one."""
-    with pytest.raises(QueryFailed, match="has a column twice") as refused:
-        ask("SELECT DISTINCT ON (host) host, n FROM cpu ORDER BY host, n, n")
+    """It ended the process, and the query was said to be too deep or too large. DataFusion 56 panics at this one."""
+    with pytest.raises(QueryFailed, match="has a defect") as refused:
+        ask(f"SELECT lpad(host, n * 0 + {-(1 << 63)}) FROM cpu")
     assert refused.value.code is Code.ENGINE_EXECUTE_QUERY

@@ -15,8 +15,8 @@ def test_a_sort_over_many_regions_goes_to_the_disk() -> None:
         "SELECT count(*), max(n) FROM (SELECT msg, row_number() OVER (ORDER BY v) AS n FROM cpu) WHERE msg <> ''"
     )
     rows = pa.Table.from_batches([ROWS["cpu"]] * 40).combine_chunks().to_batches()
-    regions = [rows * 3 for _ in range(8)]
+    regions = [rows * 3 for _ in range(16)]
     with pytest.raises(QueryFailed, match="query_bytes_max"):
         engine.run(asked, {CPU.table_id: regions})
     found = engine.run(asked, {CPU.table_id: regions}, disk_max=1 << 30)
-    assert found.column(0).to_pylist()[0] == 8 * 3 * 40 * 480
+    assert found.column(0).to_pylist()[0] == 16 * 3 * 40 * 480

@@ -49,7 +49,7 @@ def fragment(sql: str) -> bytes:
     """A question for which the newest or the oldest rows are enough, as it travels."""
     session, rows = SessionContext(), pa.schema([arrow_schema(V2).field(name) for name in ASKED])
     session.register_record_batches(ROWS, [[pa.RecordBatch.from_pylist([], schema=rows)]])
-    plan = Producer.to_substrait_plan(session.sql(sql).optimized_logical_plan(), session)
+    plan = Producer.to_substrait_plan(session.sql(sql.replace("rows", ROWS)).optimized_logical_plan(), session)
     assert decisive(json.loads(plan.to_json())) is not None
     return plan.encode()
 

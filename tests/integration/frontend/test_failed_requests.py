@@ -37,7 +37,7 @@ def held_bytes(module: ModuleType) -> int:
     ("sql", "why"),
     [
         (f"SELECT 1 / (size - size) FROM ({READS})", "Divide by zero"),
-        (f"SELECT length(repeat('x', size * 2000000)) FROM ({READS})", "ended the engine"),
+        (f"SELECT length(repeat('x', size * 2000000)) FROM ({READS})", "far more memory"),
     ],
 )
 async def test_a_failed_query_keeps_no_rows(tmp_path: Path, request: pytest.FixtureRequest, sql: str, why: str) -> None:

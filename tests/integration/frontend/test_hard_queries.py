@@ -69,7 +69,7 @@ async def test_a_query_that_ends_the_engine_ends_nothing_else() -> None:
     async with world(query_bytes_max=1 << 20) as w:
         for refused in await asyncio.gather(w.sql(chain), w.sql("SELECT length(repeat('x', 2000000000))")):
             assert (refused.status_code, refused.json()["code"]) == (400, 6000), refused.text[:500]
-            assert "ended the engine" in refused.json()["error"]
+            assert "far more memory than query_bytes_max" in refused.json()["error"]
         assert await w.rows("SELECT 1") == [[1]]
 
 

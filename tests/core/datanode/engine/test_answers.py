@@ -2,7 +2,9 @@
 
 import itertools
 import json
+import re
 import weakref
+from importlib.metadata import version
 
 import numpy as np
 import pyarrow as pa
@@ -14,7 +16,7 @@ from datanode_agent.engine.answers import POOL_BYTES, NotComputed
 from datanode_agent.engine.computing import RUN_STEPS
 from datanode_agent.engine.scanning import answer_of
 from groundwork.core.errors import BadInput
-from groundwork.core.fragments import ROWS, Json, values_of
+from groundwork.core.fragments import ROWS, Json, read_below, values_of
 
 NUMBERS = pa.table({"n": range(500_000)})
 
@@ -23,7 +25,8 @@ def plan_of(sql: str, rows: pa.Table = NUMBERS) -> Json:
     """A query of the rows as it travels."""
     session = SessionContext()
     session.register_record_batches(ROWS, [[pa.RecordBatch.from_pylist([], rows.schema)]])
-    plan: Json = json.loads(Producer.to_substrait_plan(session.sql(sql).optimized_logical_plan(), session).to_json())
+    frame = session.sql(re.sub(r"\brows\b", ROWS, sql))
+    plan: Json = json.loads(Producer.to_substrait_plan(frame.optimized_logical_plan(), session).to_json())
     return plan
 
 
@@ -131,10 +134,10 @@ def test_only_what_is_made_of_a_row_takes_memory_beside_it(sql: str, values: int
     assert values_of(plan_of(sql)["relations"]) == values
 
 
-def test_a_panic_of_the_engine_is_a_refusal() -> None:
-    """Else the frontend asks again until its deadline. DataFusion 55 panics at an order that has a column twice."""
-    rows = pa.table({"host": ["a", "a"], "n": [1, 2]})
-    plan = plan_of("SELECT host, first_value(n ORDER BY n, n DESC) FROM rows GROUP BY host", rows)
-    answer = answer_of(encoded(plan), rows.schema)
-    with pytest.raises(NotComputed, match="assertion"):
-        [*answer.take(rows), *answer.rest()]
+def test_a_plan_of_another_engine_is_refused() -> None:
+    """It may mean something else here. Release 0.5 calls the table `rows`, and takes no other name."""
+    assert f"rows_{version('datafusion').partition('.')[0]}" == ROWS
+    plan = plan_of("SELECT max(n) FROM rows")
+    read_below(plan["relations"][0]["root"]["input"])["namedTable"]["names"] = ["rows"]
+    with pytest.raises(BadInput, match="another release"):
+        answer_of(encoded(plan), NUMBERS.schema)

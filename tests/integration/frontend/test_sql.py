@@ -169,6 +169,7 @@ async def test_databases_deletes_and_milliseconds(tmp_path: Path) -> None:
         ]
         finer = "ts >= '2023-11-14 22:13:20.0015'"  # half a millisecond behind the last row
         assert (await w.sql(f"DELETE FROM t WHERE {finer}")).json()["output"] == [{"affectedrows": 0}]
+        assert await w.rows("SELECT (row_number() OVER () - 2) / 2 FROM t LIMIT 1") == [[0]]  # it is rewritten
         whole = "SELECT v FROM late WHERE v <= (SELECT max(v) FROM t)"  # which is not cut into parts
         assert await w.rows(f"CREATE VIEW late AS SELECT v FROM t WHERE {finer}; {whole}") == []
         assert finer in (await w.rows("SHOW CREATE VIEW late"))[0][1]

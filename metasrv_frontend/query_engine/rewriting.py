@@ -14,7 +14,12 @@ from metasrv_frontend.core.sql.meanings import with_usual_meanings
 from metasrv_frontend.core.sql.offsets import with_limits_at_offsets
 from metasrv_frontend.core.sql.scopes import Readable
 from metasrv_frontend.core.sql.typed_texts import with_typed_texts
-from metasrv_frontend.core.sql.zones import kinds_of_columns, with_days_as_written, with_times_of_the_zone
+from metasrv_frontend.core.sql.zones import (
+    kinds_of_columns,
+    with_days_as_written,
+    with_moments_at_zones,
+    with_times_of_the_zone,
+)
 from metasrv_frontend.query_engine.wire import Query
 
 
@@ -33,6 +38,7 @@ def for_the_engine(query: Query, views: Sequence[Table] = ()) -> Query:
         sql = with_days_as_written(sql, query.tables, (view.sql for view in query.views))
         sql = with_exact_numbers(sql, query.tables)
         sql = with_limits_at_offsets(sql, is_view)
+        sql = with_moments_at_zones(sql, query.session.zone)
         return sql if query.session.zone == UTC else with_times_of_the_zone(sql, kinds)
 
     sql = exact(query.sql)

@@ -73,8 +73,6 @@ def with_engine_names(statement: Statement) -> str:
     for place, word in enumerate(words[:-1]):
         if word.token_type is TokenType.SELECT and words[place + 1].token_type is TokenType.FROM:
             changes.append((word.end + 1, word.end + 1, " 1"))
-        if word.text.lower() == "at" and _is_now_in_zone(words, place):  # else it is taken for that zone's time of day
-            changes.append((word.start, word.start, " AT TIME ZONE 'UTC' "))
         if word.token_type in (TokenType.LIMIT, TokenType.OFFSET) and _is_count(count := words[place + 1]):
             changes.append((count.start, count.end + 1, f" {count.text} "))
         if word.token_type is TokenType.COLLATE and _is_by_bytes(words, place):
@@ -153,12 +151,6 @@ def _is_by_bytes(words: Sequence[Token], at: int) -> bool:
     kinds = [word.token_type for word in words[max(0, at - 1) : at + 2]]
     follows_a_value = kinds[0] in (TokenType.STRING, TokenType.IDENTIFIER, TokenType.VAR)
     return follows_a_value and kinds[1:] == [TokenType.COLLATE, TokenType.IDENTIFIER] and words[at + 1].text == "C"
-
-
-def _is_now_in_zone(words: Sequence[Token], at: int) -> bool:
-    """Whether this is the AT of `now() AT TIME ZONE`."""
-    around = " ".join(word.text.lower() for word in words[max(0, at - 3) : at + 3])
-    return around.endswith(("now ( ) at time zone", "current_timestamp at time zone"))
 
 
 def _as_text(words: Sequence[Token], at: int) -> list[Change]:

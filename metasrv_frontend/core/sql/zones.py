@@ -2,6 +2,7 @@
 
 It takes a day that is compared with a time for midnight in UTC. And of `to_timestamp` of a whole number it makes the
 time of day in UTC, which it then takes for one of the session's zone. What has a type that is not plain to see stays.
+In a session in UTC its times have no zone at all, which matters before and behind AT TIME ZONE.
 """
 
 import re
@@ -12,6 +13,7 @@ from typing import Literal
 from sqlglot import exp
 
 from groundwork.core.table import TIME_UNITS_NS, Table
+from metasrv_frontend.core.session import UTC
 from metasrv_frontend.core.sql.meanings import is_span
 from metasrv_frontend.core.sql.nodes import name_of
 from metasrv_frontend.core.sql.rewrites import Change, changed, comparisons, tree_of
@@ -22,6 +24,8 @@ ALIASES_DEEP = 3  # a name for a name for a name
 _MAY_HAVE_DAY = re.compile(r"date\b|today", re.IGNORECASE)
 _ZONED_TEXT = re.compile(f"'{TIME_WITH_ZONE}'")
 _TO_TIMESTAMP = re.compile(r"\bto_timestamp\s*+\(", re.IGNORECASE)
+_AT_ZONE = re.compile(r"\bzone\b", re.IGNORECASE)
+_IN_UTC = " AT TIME ZONE 'UTC'"
 _MAKE: dict[str, Kind] = dict.fromkeys(("make_date", "to_date", "today", "current_date"), "day")
 _MAKE |= dict.fromkeys(("now", "from_unixtime"), "time")
 _CHOOSE = frozenset({"min", "max", "coalesce", "least", "greatest"})  # one of what they are given
@@ -67,6 +71,38 @@ def with_days_as_written(sql: str, tables: Iterable[Table], views: Iterable[str]
                 (*one.meta["place"], f"'{one.name[:10]}'") for one in texts if _ZONED_TEXT.match(f"'{one.name}'")
             ]
     return changed(sql, changes)
+
+
+def with_moments_at_zones(sql: str, zone: str) -> str:
+    """The same query for a session of this zone, in which AT TIME ZONE takes and gives moments as such."""
+    if not _AT_ZONE.search(sql) or not (tree := tree_of(sql)):
+        return sql
+    return changed(sql, [change for one in tree.find_all(exp.AtTimeZone) for change in _at_zone(sql, one, zone)])
+
+
+def _at_zone(sql: str, at: exp.AtTimeZone, zone: str) -> Iterator[Change]:
+    there = at.args["zone"]
+    if there is None or "operand" not in there.meta:
+        return
+    start, stop = there.meta["operand"]
+    is_utc = there.is_string and there.name.upper() == UTC
+    told = "'UTC'" if is_utc else sql[start:stop]  # the engine knows it only in capitals
+    if zone == UTC and (at.this.is_string or _kind(at.this, {}) == "time"):  # else it is taken for a time of day there
+        told = f"'UTC' AT TIME ZONE {told}"
+    elif zone == UTC and _is_bound(at):  # only a time without a zone bounds what is read
+        told += _IN_UTC
+    elif zone == UTC and not is_utc and not isinstance(at.parent, exp.AtTimeZone):
+        # Beside a moment of another zone, the engine takes the session's times for times of day there.
+        told += _IN_UTC * 2  # this brings a moment to UTC, and leaves a time of day as it is
+    yield start, stop, told
+
+
+def _is_bound(time: exp.Expr) -> bool:
+    """Whether it is the same for all rows, and only compared."""
+    above = time.parent
+    while isinstance(above, exp.Paren | exp.Add | exp.Sub):
+        above = above.parent
+    return isinstance(above, exp.Predicate) and not time.find(exp.Column)
 
 
 def _of_type(name: str) -> Kind:

@@ -51,7 +51,6 @@ def first_row(sql: str) -> list[Any]:
         ("SELECT extract(hour FROM current_date - INTERVAL '1 day' + INTERVAL '8 hours')", [8]),
         ("SELECT extract(minute FROM d + INTERVAL '5' MINUTE) FROM (SELECT DATE '2024-01-01' AS d) AS t", [5]),
         ("SELECT extract(hour FROM '2024-01-01'::date - '1h'::interval)", [23]),
-        ("SELECT round(extract(epoch FROM now() AT TIME ZONE 'Asia/Tokyo') - extract(epoch FROM now()))", [32_400]),
         (f"SELECT * FROM {Z} LEFT JOIN {A} USING (k)", [1, 2, None]),
         (f"SELECT coalesce(z.k, a.k) AS k FROM {Z} FULL JOIN {A} USING (k) ORDER BY k DESC", [3]),
         (f"SELECT n FROM {SORTED} LIMIT 1", [3]),

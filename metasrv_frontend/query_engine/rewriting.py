@@ -11,7 +11,6 @@ from metasrv_frontend.core.postgres.quoted_numbers import with_plain_numbers
 from metasrv_frontend.core.session import UTC
 from metasrv_frontend.core.sql.decimal_bounds import with_exact_numbers
 from metasrv_frontend.core.sql.meanings import with_usual_meanings
-from metasrv_frontend.core.sql.offsets import with_limits_at_offsets
 from metasrv_frontend.core.sql.scopes import Readable
 from metasrv_frontend.core.sql.typed_texts import with_typed_texts
 from metasrv_frontend.core.sql.zones import (
@@ -30,16 +29,14 @@ def for_the_engine(query: Query, views: Sequence[Table] = ()) -> Query:
     relations = Relations(query.tables, views, query.session)
     has_days = any(column.type == "date" for table in (*query.tables, *views) for column in table.schema.columns)
 
-    def exact(sql: str, is_view: bool = False) -> str:
+    def exact(sql: str) -> str:
         sql = with_usual_arithmetic(sql, relations, has_days)
         sql = with_plain_numbers(sql, relations)
         sql = with_typed_texts(sql, query.tables, bool(query.views))
         sql = with_usual_meanings(sql, query.tables, readable)  # first: it makes a time of a day with hours added
         sql = with_days_as_written(sql, query.tables, (view.sql for view in query.views))
         sql = with_exact_numbers(sql, query.tables)
-        sql = with_limits_at_offsets(sql, is_view)
         sql = with_moments_at_zones(sql, query.session.zone)
         return sql if query.session.zone == UTC else with_times_of_the_zone(sql, kinds)
 
-    sql = exact(query.sql)
-    return replace(query, sql=sql, views=tuple(view._replace(sql=exact(view.sql, True)) for view in query.views))
+    return replace(query, sql=exact(query.sql), views=tuple(view._replace(sql=exact(view.sql)) for view in query.views))

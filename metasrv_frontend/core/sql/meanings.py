@@ -14,7 +14,6 @@ from sqlglot import Token, TokenType, exp
 from groundwork.core.table import Column, Table
 from metasrv_frontend.core.sql.correlated import with_safe_subqueries
 from metasrv_frontend.core.sql.errors import Unsupported
-from metasrv_frontend.core.sql.lists import with_lists_apart
 from metasrv_frontend.core.sql.misread import check_conditions
 from metasrv_frontend.core.sql.nodes import name_of
 from metasrv_frontend.core.sql.passed_over import check_clauses
@@ -88,7 +87,6 @@ def with_usual_meanings(sql: str, tables: Collection[Table], readable: Readable 
     check_conditions(sql)
     sql = with_safe_subqueries(sql, readable or Readable(tables))
     sql = with_subqueries_apart(sql)
-    sql = with_lists_apart(sql)
     if _ODD_SPAN.search(sql):
         sql = changed(sql, _plain_spans(statements(sql)[0].words))
     if _DISTINCT_FROM.search(sql):

@@ -5,7 +5,6 @@ from collections.abc import Iterator
 
 import pytest
 
-from metasrv_frontend.core.sql.lists import with_lists_apart
 from tests.core.frontend.test_subqueries import outcome
 
 FIRST = ("v IN (1, 2)", "v NOT IN (1, 2)", "NOT v IN (1, 2, 8, 9)", "v IN (1, NULL)", "v NOT IN (1, 5, 6, 7, NULL)")
@@ -25,7 +24,7 @@ def queries() -> Iterator[str]:
 
 @pytest.mark.parametrize("one_of", [13, pytest.param(3, marks=pytest.mark.slow)])
 def test_nulls_count_in_both_lists(one_of: int) -> None:
-    """As the condition of a DELETE, merged lists would remove rows that they do not name."""
+    """As the condition of a DELETE, the lists that DataFusion 55 merged removed rows that they did not name."""
     assert [sql for sql in itertools.islice(queries(), 0, None, one_of) if outcome(sql) != "right"] == []
 
 
@@ -50,18 +49,3 @@ def test_having() -> None:
     """It may have an aggregate in a list, or repeat a list of the result."""
     assert outcome("SELECT v FROM t GROUP BY v HAVING v IN (1, 3) AND v IN (count(*), 2)") == "right"
     assert outcome("SELECT v IN (1, 3) OR n > 5 AS b FROM t GROUP BY 1 HAVING v IN (1, 3) OR n > 5") == "right"
-
-
-@pytest.mark.parametrize(
-    "rest",
-    [
-        "WHERE (h IN ('a') OR h IN ('b')) AND v > 1",
-        "WHERE h NOT IN ('a') AND v NOT IN (1)",
-        "JOIN u ON t.h = u.h AND t.h IN ('a', 'b') AND u.h IN ('a', 'b')",
-        "JOIN u ON t.h = u.h AND t.h NOT IN ('a', 'b') WHERE t.v > 1 OR u.v > 1",
-    ],
-)
-def test_other_lists_stay_as_they_are(rest: str) -> None:
-    """They choose the regions and the files that are read."""
-    sql = f"SELECT t.h FROM t {rest}"
-    assert with_lists_apart(sql) == sql

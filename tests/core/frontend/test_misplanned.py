@@ -19,16 +19,15 @@ def check(sql: str) -> None:
 
 @pytest.mark.parametrize("clause", ["OFFSET 590", "LIMIT ALL OFFSET (590)", "OFFSET 590 LIMIT NULL"])
 def test_an_offset_without_a_limit_keeps_the_order_of_its_subquery(clause: str) -> None:
-    """A DELETE of all but the newest rows would else take other ones."""
+    """With DataFusion 55, a DELETE of all but the newest rows took other ones."""
     check(f"SELECT n FROM cpu WHERE big IN (SELECT big FROM cpu ORDER BY ts DESC {clause})")
 
 
 def test_an_offset_without_a_limit_keeps_the_order_of_its_view() -> None:
-    """Its text has no brackets. That of the outermost query stays, since a sort with a LIMIT has to fit into memory."""
+    """To the engine that is a subquery, too."""
     oldest = "SELECT value + 0 AS n FROM generate_series(1, 5) ORDER BY value DESC OFFSET 3"
     asked = replace(query("SELECT sum(n) FROM oldest"), views=(ViewText("public", "oldest", oldest),))
     assert plain(QueryEngine(1 << 26).run(for_the_engine(asked), {})) == [(3,)]
-    assert for_the_engine(query(oldest)).sql == oldest
 
 
 def test_ranks_are_whole_numbers_with_a_sign() -> None:

@@ -115,7 +115,7 @@ def outcome(sql: str) -> str:
 
 @pytest.mark.parametrize("one_of", [199, pytest.param(1, marks=[pytest.mark.long, pytest.mark.timeout(1_200)])])
 def test_none_is_answered_wrongly(one_of: int) -> None:
-    """The engine by itself gets more than a fifth of those wrong that it answers. To refuse all would be no cure."""
+    """The engine by itself gets some of them wrong. To refuse all would be no cure."""
     found = {sql: outcome(sql) for sql in itertools.islice(queries(), 0, None, one_of)}
     assert [sql for sql, how in found.items() if how == "wrong"] == []
     assert Counter(found.values())["right"] > len(found) / 10
@@ -207,7 +207,9 @@ def test_a_refusal_says_what_is_in_the_way(condition: str, why: str) -> None:
 )
 def test_no_outer_column_is_overlooked(source: str) -> None:
     """P1: also beside a source whose columns are not plain to see, and where only the engine can parse the query."""
-    assert outcome(f"SELECT h FROM t WHERE 0 IN (SELECT count(*) FROM {source})") == "refused"
+    sql = f"SELECT h FROM t WHERE 0 IN (SELECT count(*) FROM {source})"
+    with pytest.raises(Unsupported):  # by the frontend: the engine refuses these too, but not all of their kind
+        for_the_engine(Query(sql, TABLES, Session(), views=VIEWS))
 
 
 def test_a_table_of_another_database_hides_no_outer_one() -> None:

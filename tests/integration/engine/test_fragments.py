@@ -131,7 +131,7 @@ def changed(old: str, new: str) -> bytes:
     ("fragment", "words"),
     [
         (changed('"abs"', '"repeat"'), "a function that datanodes do not compute"),
-        (changed('"rows"', '"others"'), "another table than 'rows'"),
+        (changed('"rows_56"', '"rows"'), "another table than 'rows_56'"),
         (b"no plan", "cannot run it"),
         (bytes(FRAGMENT_BYTES_MAX + 1), f"at most {FRAGMENT_BYTES_MAX:,}"),
     ],

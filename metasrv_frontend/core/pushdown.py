@@ -154,7 +154,7 @@ def _need_of_scan(scan: Any, predicates: list[Any], table: Table) -> Need:
     chosen: dict[str, frozenset[str]] = {}
     compared = []
     for predicate in predicates:
-        for part in _conjuncts(predicate):
+        for part in _operands(predicate, "AND"):
             low, high = _time_range(part, time)
             from_ns, to_ns = max(from_ns, low), min(to_ns, high)
             compared.append(_comparison(part))
@@ -185,12 +185,13 @@ def _partitions(
     return frozenset(table.partition_of(key) for key in product(*(choices[name] for name in names)))
 
 
-def _conjuncts(expression: Any) -> Iterator[Any]:
+def _operands(expression: Any, operator: str) -> Iterator[Any]:
+    """Of a chain of AND, or of OR. It may have more of them than calls can be within each other."""
     pending = [expression]
     while pending:
         part = pending.pop()
         variant = _variant(part)
-        if type(variant).__name__ == "BinaryExpr" and variant.op() == "AND":
+        if type(variant).__name__ == "BinaryExpr" and variant.op() == operator:
             pending += [variant.left(), variant.right()]
         else:
             yield part
@@ -223,8 +224,9 @@ def _choice(expression: Any) -> dict[str, frozenset[str]]:
     """The column that must have one of some texts to satisfy one conjunct, and these; or nothing."""
     variant = _variant(expression)
     if type(variant).__name__ == "BinaryExpr" and variant.op() == "OR":
-        left, right = _choice(variant.left()), _choice(variant.right())
-        return {name: left[name] | right[name] for name in left.keys() & right.keys()}
+        first, *others = map(_choice, _operands(expression, "OR"))
+        shared = (name for name in first if all(name in other for other in others))
+        return {name: first[name].union(*(other[name] for other in others)) for name in shared}
     if type(variant).__name__ == "InList" and not variant.negated():
         column, values = _variant(variant.expr()), [_text(_value(value)) for value in variant.list()]
         known = type(column).__name__ == "Column" and None not in values
@@ -253,7 +255,7 @@ def _time_range(expression: Any, time: str) -> tuple[int, int]:
     everything = (TIME_MIN, TIME_MAX)
     binary = _variant(expression)
     if type(binary).__name__ == "BinaryExpr" and binary.op() == "OR":
-        sides = [_conjunction_range(side, time) for side in (binary.left(), binary.right())]
+        sides = [_conjunction_range(side, time) for side in _operands(expression, "OR")]
         return min(s[0] for s in sides), max(s[1] for s in sides)
     compared = _comparison(expression)
     if compared is None or compared[0] != time or not isinstance(compared[2], pa.TimestampScalar):
@@ -274,7 +276,7 @@ def _time_range(expression: Any, time: str) -> tuple[int, int]:
 
 def _conjunction_range(expression: Any, time: str) -> tuple[int, int]:
     low, high = TIME_MIN, TIME_MAX
-    for part in _conjuncts(expression):
+    for part in _operands(expression, "AND"):
         part_low, part_high = _time_range(part, time)
         low, high = max(low, part_low), min(high, part_high)
     return low, max(low, high)

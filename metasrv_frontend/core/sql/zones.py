@@ -30,10 +30,7 @@ _MAKE: dict[str, Kind] = dict.fromkeys(("make_date", "to_date", "today", "curren
 _MAKE |= dict.fromkeys(("now", "from_unixtime"), "time")
 _CHOOSE = frozenset({"min", "max", "coalesce", "least", "greatest"})  # one of what they are given
 # Where clocks change at midnight, that is no moment, or two. The day begins a second after the one before ends.
-_MIDNIGHT = (
-    " coalesce(TRY_CAST({day} AS TIMESTAMPTZ), "
-    "TRY_CAST(CAST({day} AS TIMESTAMP) - INTERVAL '1 second' AS TIMESTAMPTZ) + INTERVAL '1 second') "
-)
+_MIDNIGHT = " (TRY_CAST(CAST({day} AS TIMESTAMP) - INTERVAL '1 second' AS TIMESTAMPTZ) + INTERVAL '1 second') "
 
 
 def kinds_of_columns(tables: Iterable[Table], views: Iterable[str]) -> list[tuple[str, Kind]]:

@@ -307,7 +307,7 @@ async def test_tag_values_of_many_tables(tmp_path: Path) -> None:
         assert (await w.sql(made)).status_code == 200
         expected = [(name, [["host", "a"], ["host", name]]) for name in names]
         expected.append(("n", [["host", "0"], ["host", "7"], ["dc", "x"]]))
-        for where, queries in (("", 2), ("WHERE v > 0", 2), ("WHERE v > 0 AND v < 2 AND v != 3 AND v != 4", 3)):
+        for where, queries in (("", 2), ("WHERE v > 0", 2), ("WHERE v > 0 AND v < 2 AND v != 0.3 AND v != 0.4", 3)):
             scans.clear()
             found = await ask(w, f"SHOW TAG VALUES WITH KEY IN (host, dc) {where}")
             assert [(one["name"], one["values"]) for one in found] == expected

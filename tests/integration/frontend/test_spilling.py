@@ -86,7 +86,8 @@ async def test_nothing_stays_on_the_disk_behind_a_frontend_that_was_killed() -> 
 @pytest.mark.slow
 async def test_a_sort_of_several_regions_goes_to_the_disk(tmp_path: Path) -> None:
     """Each was sorted by a thread of its own, and one left the other no memory: so it was refused."""
-    sorts = "SELECT sum(n) FROM (SELECT row_number() OVER (PARTITION BY t ORDER BY repeat(t, 200), v) AS n FROM m)"
+    wide = "(SELECT t, repeat(t, 200) AS long, v FROM m)"
+    sorts = f"SELECT sum(n) FROM (SELECT row_number() OVER (PARTITION BY t ORDER BY long, v) AS n FROM {wide})"
     async with cluster(tmp_path, query_bytes_max=64 << 20, auto_partitions=4) as c:
         lines = "\n".join(f"m,t=a{i % 8} v={i} {i}" for i in range(240_000))
         assert (await c.world.write(lines)).status_code == 204

@@ -97,7 +97,7 @@ async def test_what_is_there_can_be_asked(tmp_path: Path) -> None:
         assert "output_rows=1" in explained[1][1]
         explained = await w.rows("EXPLAIN SELECT host, avg(v) FROM cpu GROUP BY host")
         assert "in each region: Aggregate: groupBy=[[rows_56.host" in explained[0][1]
-        assert "sum(rows.v)" in explained[0][1] and "count(rows.v)" in explained[0][1]
+        assert "sum(rows_56.v)" in explained[0][1] and "count(rows_56.v)" in explained[0][1]
         assert (await w.sql("USE nowhere")).status_code == 400
         ranged = "SELECT host, count(v) RANGE '1d' AS n FROM cpu ALIGN '1d' ORDER BY host"
         assert await w.rows(ranged) == await w.rows("SELECT host, count(v) FROM cpu GROUP BY host ORDER BY host")

@@ -1,7 +1,7 @@
 """Comparisons with ANY, SOME or ALL of a subquery, written so that the engine gets them right.
 
-Where both sides have one name, as in `v >= ALL (SELECT v FROM t)` over t, it compares the inner value with itself. So
-the column of the subquery gets a name that nothing else has.
+Where both sides have one name, as in `max(v) >= ALL (SELECT max(v) FROM t)` over t, it may not tell them apart. So the
+column of the subquery gets a name that nothing else has.
 """
 
 import re

@@ -1,4 +1,4 @@
-"""Slips in a command line that would have the command do something else than was meant, without a word."""
+"""Refuses mistakes in a command line that would silently make the command do the wrong thing."""
 
 import re
 from pathlib import Path
@@ -18,7 +18,7 @@ def check_given(ctx: click.Context, group: click.Group, args: list[str]) -> None
     trial = click.Context(command, ctx, resilient_parsing=True)  # without its parent, the command would lose -h
     values, rest, given = command.make_parser(trial).parse_args(args[1:])
     for one in given:
-        # Of `--database a --database b` click would take the last.
+        # With `--database a --database b`, click would keep only the last value.
         if isinstance(one, click.Option) and not (one.multiple or one.is_flag) and given.count(one) > 1:
             raise BadInput(one.opts[-1], "it takes one value, and is given more than once: nothing was done")
         _check_value(one, values.get(one.name or ""))

@@ -11,7 +11,7 @@ _FORM = re.compile(rf"{_DAY}(?:[Tt _]{_TIME_OF_DAY}(?: ?(?:Z|[+-][\d:.]+))?)?", 
 def iso_time(text: str) -> datetime:
     """A day, perhaps with a time of day and a zone. Raises ValueError.
 
-    Python alone takes more, and misreads it: `09.30` as a moment after nine, and the zone of a day as its time.
+    Python takes more forms, and misreads some. It reads `09.30` as 09:00:00.3, and `2026-12-17+01:00` as one o'clock.
     """
     if not _FORM.fullmatch(text):
         raise ValueError("not a time like 2026-12-17 09:30:00+01:00")

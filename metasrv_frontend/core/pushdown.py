@@ -186,7 +186,7 @@ def _partitions(
 
 
 def _operands(expression: Any, operator: str) -> Iterator[Any]:
-    """Of a chain of AND, or of OR. It may have more of them than calls can be within each other."""
+    """The operands of a chain of AND, or of OR. A chain may be too long for recursion."""
     pending = [expression]
     while pending:
         part = pending.pop()

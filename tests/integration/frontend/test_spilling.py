@@ -23,6 +23,10 @@ GROUPS = 1_000_000
 MANY = f"SELECT count(*) FROM (SELECT value % {GROUPS} AS v, count(*) FROM generate_series(1, {GROUPS + 5}) GROUP BY v)"
 ROOTS = "SELECT round(sum(cbrt(v))) FROM m"  # which datanodes do not compute: all rows are read
 
+REFUSED_FOR_ITS_KEY = pytest.mark.xfail(
+    strict=True, raises=AssertionError, reason="DataFusion 56 runs out of memory where a long key is an expression"
+)
+
 
 def _on_disk(w: World) -> list[str]:
     folder = w.frontend._engines.folder
@@ -84,10 +88,11 @@ async def test_nothing_stays_on_the_disk_behind_a_frontend_that_was_killed() -> 
 
 
 @pytest.mark.slow
-async def test_a_sort_of_several_regions_goes_to_the_disk(tmp_path: Path) -> None:
+@pytest.mark.parametrize("key", ["long", pytest.param("repeat(t, 200)", marks=REFUSED_FOR_ITS_KEY)])
+async def test_a_sort_of_several_regions_goes_to_the_disk(tmp_path: Path, key: str) -> None:
     """Each was sorted by a thread of its own, and one left the other no memory: so it was refused."""
     wide = "(SELECT t, repeat(t, 200) AS long, v FROM m)"
-    sorts = f"SELECT sum(n) FROM (SELECT row_number() OVER (PARTITION BY t ORDER BY long, v) AS n FROM {wide})"
+    sorts = f"SELECT sum(n) FROM (SELECT row_number() OVER (PARTITION BY t ORDER BY {key}, v) AS n FROM {wide})"
     async with cluster(tmp_path, query_bytes_max=64 << 20, auto_partitions=4) as c:
         lines = "\n".join(f"m,t=a{i % 8} v={i} {i}" for i in range(240_000))
         assert (await c.world.write(lines)).status_code == 204

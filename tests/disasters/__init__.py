@@ -12,6 +12,8 @@ DISASTERS: Mapping[str, str] = {
 OF_A_PAIR = {
     "site 1 burns, then site 2": "burn 1, writes, start 1, well, burn 2, writes, start 2",
     "site 2 burns, then site 1": "burn 2, writes, start 2, well, burn 1, writes, start 1",
+    "site 1 burns, then the witness": "burn 1, writes, start 1, well, burn 3, writes, start 3",
+    "site 2 burns, then the witness": "burn 2, writes, start 2, well, burn 3, writes, start 3",
     "the witness burns, then site 1": "burn 3, writes, start 3, well, burn 1, writes, start 1",
     "the witness burns, then site 2": "burn 3, writes, start 3, well, burn 2, writes, start 2",
     "site 1 and the witness are away": "kill 1, kill 3, refused, start 3, writes, start 1",

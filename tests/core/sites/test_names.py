@@ -112,3 +112,12 @@ def test_a_store_stops_at_what_only_a_newer_release_can_apply(newer: list[object
     assert decode(msgspec.msgpack.encode([3, 7])) == RaiseFloor(7)
     with pytest.raises(NewerFormat, match="run the release that wrote it"):
         decode(msgspec.msgpack.encode(newer))
+
+
+def test_a_snapshot_has_no_large_bodies() -> None:
+    """It grows with the number of names. The bodies are on the disk already, and are not written again."""
+    names, count = Names(), 100
+    for revision in range(1, count + 1):
+        names.apply(revision, Create(f"a/{revision}", bytes(LOGGED_BYTES)))
+    assert len(list(names.bodies())) == count
+    assert sum(map(len, names.snapshot())) < 100 * count

@@ -57,6 +57,8 @@ OF_WHO_GIVES = {
 PAIR_DRILLS = {
     "site 1 is lost, then site 2": "lose 1, writes, start 1, well, lose 2, writes, start 2",
     "site 2 is lost, then site 1": "lose 2, writes, start 2, well, lose 1, writes, start 1",
+    "site 1 is lost, then the witness": "lose 1, writes, start 1, well, lose 3, writes, start 3",
+    "site 2 is lost, then the witness": "lose 2, writes, start 2, well, lose 3, writes, start 3",
     "the witness is lost, then site 1": "lose 3, writes, start 3, well, lose 1, writes, start 1",
     "the witness is lost, then site 2": "lose 3, writes, start 3, well, lose 2, writes, start 2",
     "site 2 hangs": "stop 2, writes, wake 2",
@@ -71,7 +73,15 @@ PAIR_DRILLS = {
     "site 1 goes while site 2 copies": (
         "files, given_up 3, lose 2, writes, start 2, copies 2, kill 1, unread, start 1, writes"
     ),
+    "site 2 goes while site 1 copies": (
+        "files, given_up 3, lose 1, writes, start 1, copies 1, kill 2, unread, start 2, writes"
+    ),
 }
+# These are the same for a pair as for three sites.
+ALSO_OF_A_PAIR = [
+    "slow", "full", "restored from an old copy", "the link is cut on the way to the leader",
+    "the link is cut on the way from the leader", "the link comes and goes", "all lose power",
+]  # fmt: skip
 CASES = [
     *(pytest.param("", steps, id=name) for name, steps in DRILLS.items()),
     *(pytest.param("", f"{COPYING}, {DRILLS[name]}", id=f"while files are copied: {name}") for name in WHILE_COPYING),
@@ -83,6 +93,7 @@ CASES = [
         "", f"copy 2, well, {COPYING}, restore 2, writes", id="while files are copied: their source goes back"
     ),
     *(pytest.param("store-3", steps, id=f"pair: {name}") for name, steps in PAIR_DRILLS.items()),
+    *(pytest.param("store-3", DRILLS[name], id=f"pair: {name}") for name in ALSO_OF_A_PAIR),
 ]
 
 

@@ -9,6 +9,7 @@ from typing import TypeVar
 import pytest
 
 from groundwork.objects.sites import SitesStore
+from tests.disasters import play
 from tests.integration.sites.stage import FILES, Writer, body_of
 from tests.sim.history import STORES_S
 from tests.sim.stores import StoreHost, nearest
@@ -25,6 +26,12 @@ SEEDS = (1, 2, 3)
 # These come only while any one site may be lost. That is never so while one of a pair copies.
 BURNING = ("burns", "burn_in_turn", "site_burns")
 OTHERS = ("all_lose_power", "full", "hangs", "fails", "unlinked", "cut_off", "killed", "stopped", "slow")
+OF_THE_LINK = {
+    "is cut": "cut 1-2, writes, mend",
+    "is cut from 1 to 2": "cut 1>2, writes, mend",
+    "is cut from 2 to 1": "cut 2>1, writes, mend",
+    "comes and goes": "flap 1-2",
+}
 
 
 async def _in_site(stage: Stage, site: int, work: Callable[[Writer], Awaitable[T]]) -> T:
@@ -111,18 +118,39 @@ async def _a_fault_comes(stage: Stage, kind: str) -> None:
     await _all_is_there(stage)
 
 
-async def _the_other_site_goes(stage: Stage) -> None:
+async def _the_other_site_goes(stage: Stage, goes: int, copying: int) -> None:
     """The order that a pair does not bear: old files are refused in words, and are there when that site is back."""
     steps = Simulated(stage)
     await _files_exist(stage)
-    await _is_refilled(stage, stage.stores[1])
-    await steps.kill("1")
+    await _is_refilled(stage, stage.stores[copying - 1])
+    await steps.kill(str(goes))
     stage.befalls("away", *stage.datanodes, silent_s=60.0)
     for _ in range(3):  # it stays so: nobody takes them for lost
         await stage.passes(STORES_S)
         for key in OLD:
-            assert await _in_site(stage, 2, partial(Writer.is_refused, key=key))
-    await steps.start("1")
+            assert await _in_site(stage, copying, partial(Writer.is_refused, key=key))
+    await steps.start(str(goes))
+    await _all_is_there(stage)
+
+
+async def _the_witness_burns(stage: Stage, copying: int) -> None:
+    """P1: the witness loses its disk while one site of a pair copies files from the other."""
+    store, witness = stage.stores[copying - 1], stage.stores[2]
+    await _files_exist(stage)
+    await _is_refilled(stage, store)
+    stage.power_off(witness)
+    stage.stored.loses_its_disk(witness)
+    assert _copies(store)
+    await Simulated(stage).writes()
+    witness.start()
+    await _all_is_there(stage)
+
+
+async def _the_link_fails(stage: Stage, steps: str) -> None:
+    """P1: the link between sites 1 and 2 fails in that way while store 2 copies files. Site 3 reaches both."""
+    await _files_exist(stage)
+    await _is_refilled(stage, stage.stores[1])
+    await play(Simulated(stage), steps)
     await _all_is_there(stage)
 
 
@@ -152,8 +180,13 @@ _add = partial(add_long_test, datanodes=(1, 1, 2, 2))
 for _layout, _kinds in {"sites": (*BURNING, *OTHERS), "pair": OTHERS}.items():
     for _kind, _seed in product(_kinds, SEEDS):
         _add(f"{_layout}: {_kind} {_seed}", partial(_a_fault_comes, kind=_kind), layout=_layout, seed=_seed)
-for _seed in SEEDS:
-    _add(f"pair: site 1 goes while site 2 copies {_seed}", partial(_the_other_site_goes), layout="pair", seed=_seed)
+for (_goes, _copying), _seed in product(((1, 2), (2, 1)), SEEDS):
+    _story = partial(_the_other_site_goes, goes=_goes, copying=_copying)
+    _add(f"pair: site {_goes} goes while site {_copying} copies {_seed}", _story, layout="pair", seed=_seed)
+    _story = partial(_the_witness_burns, copying=_copying)
+    _add(f"pair: the witness burns while site {_copying} copies {_seed}", _story, layout="pair", seed=_seed)
+for _layout, (_name, _steps) in product(("sites", "pair"), OF_THE_LINK.items()):
+    _add(f"{_layout}: the link {_name}", partial(_the_link_fails, steps=_steps), layout=_layout)
 for _site in (1, 2, 3):
     for _layout in ("sites", "pair"):
         _add(f"{_layout}: store {_site} goes back", partial(_goes_back, site=_site, copying=0), layout=_layout)

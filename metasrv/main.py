@@ -72,6 +72,7 @@ class Replica(Serving):
         check_not_interrupted(config)
         self._folder = DataFolder(Path(config.data_dir), config.cluster_id, config.node_id)
         if config.state == "replicas":
+            self._folder.check_disk()
             self._folder.open(clear_unused)
             self._folder.check_peers(config.generation, config.peers)
         else:  # the state is elsewhere, so the folder does not show whether it was used

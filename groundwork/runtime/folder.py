@@ -11,6 +11,7 @@ import msgspec
 from groundwork.core.errors import BadInput
 from groundwork.runtime.accounts import check_not_root_in
 from groundwork.runtime.disk import Disk, exists, make_folder
+from groundwork.runtime.mounts import check_mounted
 
 VERSION = 1
 WRITE_ANEW = "if the configuration is that of the last start in this folder, delete this file, and it is written anew"
@@ -57,6 +58,11 @@ class LockedFolder:
         self._cure = cure
         self._disk = Disk()
         self._descriptor = -1
+
+    def check_disk(self) -> None:
+        """Raises BadInput for a new folder on a disk that is not mounted. One that is in use is never locked out."""
+        if not os.access(self._file, os.F_OK):
+            check_mounted(self.path, "data_dir")
 
     def open(self, clear: Callable[[Path], bool] = lambda _: False) -> None:
         """Make, lock and check the folder. Raises BadInput that says what to do.

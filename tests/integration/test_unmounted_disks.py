@@ -3,20 +3,28 @@
 import asyncio
 import socket
 import subprocess
+import sys
 from collections.abc import Callable
 from contextlib import closing, nullcontext
 from pathlib import Path
 
+import msgspec
 import pytest
+from msgspec.structs import replace
 
 from groundwork.core.errors import BadInput
 from groundwork.runtime.config import ObjectStoreConfig
 from groundwork.runtime.mounts import check_mounted
 from metactl.backups import World
+from metactl.local.layout import to_toml
+from metasrv.main import Replica
+from sitestore.config import data_folder
 from tests.integration.cluster.metactl_runner import in_process, metactl
 from tests.integration.cluster.standalones import prepared
+from tests.integration.metasrv.world import configs
 from tests.integration.small_disk import small_disk
 from tests.integration.test_damaged_backups import backup_in
+from tests.stores import Stores
 
 Table = Callable[[str], object]
 SAID = "and none is mounted there"
@@ -123,3 +131,36 @@ def test_a_standalone_that_lives_there_is_not_locked_out(tmp_path: Path, table: 
     with socket.create_server(("127.0.0.1", int(address.rpartition(":")[2]))):
         done = metactl(tmp_path, "standalone", "--data", "disk/data", "--store", str(store), timeout_s=60)
     assert (done.returncode, address in done.stderr) == (2, True), done.stderr
+
+
+def test_p1_no_store_is_begun_there(tmp_path: Path, table: Table) -> None:
+    """Three empty folders would be a new cluster, and the next mount would hide what it had acknowledged."""
+    table("UUID=1 HERE/disk ext4 nofail")
+    config = replace(Stores(tmp_path).configs["store-1"], data_dir=str(tmp_path / "disk" / "store"))
+    needed = ("cluster_id", "node_id", "data_dir", "listen", "http_listen", "peers")
+    (tmp_path / "sitestore.toml").write_text(to_toml({name: msgspec.to_builtins(config)[name] for name in needed}))
+    typed = [sys.executable, "-m", "sitestore.main", "--config", str(tmp_path / "sitestore.toml")]
+    done = subprocess.run(typed, capture_output=True, text=True, timeout=30, check=False)
+    (line,) = done.stderr.splitlines()
+    assert (done.returncode, line.startswith("error: data_dir: "), SAID in line) == (2, True, True), line
+    assert not list((tmp_path / "disk").iterdir())
+
+
+def test_p1_no_replica_is_begun_there(tmp_path: Path, table: Table) -> None:
+    """The same holds for metasrv."""
+    table("UUID=1 HERE/disk ext4 nofail")
+    with pytest.raises(BadInput, match=SAID):
+        Replica(replace(configs(tmp_path, 3)[0], data_dir=str(tmp_path / "disk")))
+    assert not list((tmp_path / "disk").iterdir())
+
+
+def test_a_store_that_lives_there_is_not_locked_out(tmp_path: Path, table: Table) -> None:
+    """The line in the table may be older than the store. Only the folder that is in use is spared."""
+    config = Stores(tmp_path).configs["store-1"]
+    used, new = (data_folder(replace(config, data_dir=str(tmp_path / "disk" / name))) for name in ("used", "new"))
+    used.open()
+    used.close()
+    table("UUID=1 HERE/disk ext4 noauto")
+    used.check_disk()
+    with pytest.raises(BadInput, match=SAID):
+        new.check_disk()

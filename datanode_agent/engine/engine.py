@@ -4,6 +4,7 @@ Everything runs on one event loop; heavy work goes through the Workers port. See
 """
 
 import asyncio
+import math
 import operator
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 
@@ -277,7 +278,8 @@ class Engine:
             context.node_id, context.incarnation, lanes, age_ms(self._upkeep.probe_ok_ms),
             context.memory.unflushed_bytes, int(self._upkeep.replay_ms), int(context.config.replay_objective_ms),
             hindrance=context.hindrance(now_ms), flush_age_ms=int(self._upkeep.flush_age_ms),
-            stores_unreached=self.stores_unreached, store_is_full=context.room_bytes <= 0,
+            stores_unreached=self.stores_unreached,
+            directory_room_bytes=int(room) if (room := context.room_bytes) < math.inf else None,
         )  # fmt: skip
 
     def note_time(self, wall_ms: int) -> None:

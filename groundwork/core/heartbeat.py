@@ -38,7 +38,7 @@ class Heartbeat(Struct, frozen=True):
     hindrance: str = ""  # for people: why it has to try a request to its stores again
     flush_age_ms: int = 0  # for how long its slowest region has tried to flush
     stores_unreached: tuple[str, ...] = ()  # the addresses of stores to which it has had no connection for long
-    store_is_full: bool = False  # it is a directory, and has only its reserve left
+    directory_room_bytes: int | None = None  # where the object store is a directory: beyond its reserve
 
     @property
     def open_lanes(self) -> frozenset[int]:

@@ -173,7 +173,7 @@ def heartbeat_to_wire(cluster_id: str, number: int, heartbeat: Heartbeat) -> hea
         replay_ms=heartbeat.replay_ms,
         replay_objective_ms=heartbeat.replay_objective_ms,
         flush_age_ms=heartbeat.flush_age_ms,
-        store_is_full=heartbeat.store_is_full,
+        directory_room_bytes=heartbeat.directory_room_bytes,
         stores_unreached=[address[:ADDRESS_MAX] for address in heartbeat.stores_unreached[:STORES_MAX]],
         hindrance=heartbeat.hindrance.encode(errors="replace")[:HINDRANCE_BYTES_MAX].decode(errors="ignore"),
     )
@@ -196,7 +196,7 @@ def heartbeat_from_wire(beat: heartbeat_pb2.BeatRequest) -> Heartbeat:
         beat.hindrance[:HINDRANCE_BYTES_MAX],
         beat.flush_age_ms,
         tuple(address[:ADDRESS_MAX] for address in beat.stores_unreached[:STORES_MAX]),
-        beat.store_is_full,
+        beat.directory_room_bytes if beat.HasField("directory_room_bytes") else None,
     )
 
 

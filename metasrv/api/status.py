@@ -58,6 +58,7 @@ class StatusFace:
         self._refusals: dict[str, str] = {}  # the last answers of those that are of another cluster
         self._unreached: list[str] = []  # they have missed the last two looks
         self._unheard: list[str] = []  # the same, of datanodes
+        self._peers_answer_ms: dict[str, int] = {}  # in the quicker of the last two looks: one may have met a pause
         self._metrics, self._parts = parts.metrics, parts
         self._generation = f"{parts.config.generation}-"  # one that was given up may still run, with the same names
         self._process = self._generation + secrets.token_hex(8)
@@ -76,7 +77,7 @@ class StatusFace:
 
         The links of a follower are needed only once the leader is lost. A lost replica cannot say where it was.
         """
-        missed, silent = set[str](), set[str]()
+        missed, silent, took_ms = set[str](), set[str](), dict[str, int]()
         while others := self._peers.others:
             await self._clock.sleep(WATCH_MS if len(self._localities) == len(others) and not missed else LEARN_MS)
             answers = await asyncio.gather(*(self._ask(node_id, PLAN_TIMEOUT_S) for node_id in others))
@@ -87,6 +88,10 @@ class StatusFace:
             before, missed = missed, {one.node_id for one in answers if not one.reachable}
             self._unreached = sorted(before & missed)
             self._metrics.unreached.set(len(self._unreached))
+            before_ms, took_ms = took_ms, {one.node_id: one.answer_ms for one in answers if one.reachable}
+            self._peers_answer_ms = {
+                name: min(ms, before_ms[name]) for name, ms in took_ms.items() if name in before_ms
+            }
             all_say = all(one.HasField("frontends_connected") for one in answers if one.reachable)  # 0.5 does not
             elsewhere = sum(one.frontends_connected for one in answers)
             self._metrics.frontends_elsewhere.set(elsewhere if all_say else math.nan)
@@ -236,6 +241,7 @@ class StatusFace:
             frontends_connected=self._frontends.connected,
             had_frontend=self._frontends.had_any,
             unreached=self._unreached,
+            peers_answer_ms=self._peers_answer_ms,
             unheard=filter(self._is_unheard, self._unheard),
             has_another_store=self._parts.probes_missed > 1,  # one may have been deleted before it looked
             by_dev_up=self._by_dev_up,
@@ -264,7 +270,7 @@ class StatusFace:
             release=beat.release,
             flush_age_ms=beat.flush_age_ms,
             stores_unreached=beat.stores_unreached,
-            store_is_full=beat.store_is_full,
+            directory_room_bytes=beat.directory_room_bytes,
             drain_began_wall_ms=drain.started_wall_ms if drain else 0,
         )
 

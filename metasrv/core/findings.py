@@ -14,7 +14,7 @@ from groundwork.core.words import counted
 from groundwork.protos.metasrv.v1 import admin_pb2
 from metasrv.core import chores
 from metasrv.core.cures import Finding, Level, dev_start, for_a_leader, is_here, pasted
-from metasrv.core.links import of_leader_links, of_links
+from metasrv.core.links import of_distances, of_leader_links, of_links
 from metasrv.core.replicated.audit import listed, regions_said
 from metasrv.core.silence import of_silence
 from metasrv.core.sites import (
@@ -32,8 +32,8 @@ from metasrv.core.stores import Risk
 
 DRAIN_S = 15 * 60  # far more than moves take
 FLUSH_MS = 120_000  # two attempts; the alert has the same
-FAR_MS = 100  # promises are measured with sites up to 20 ms apart, where an answer takes 40
 DISK_BYTES_MIN = 1 << 30
+DIRECTORY_BYTES_MIN = 2 << 30  # the alert has the same
 
 CLUSTER_GIVEN_UP = "this cluster was given up (`metactl meta export`): it takes no writes"
 
@@ -82,7 +82,7 @@ def findings(
         *chores.of_configured(status),
         *(one for one in of_certificates if one.level != "down"),
         *chores.of_backups(status, now_s),
-        *_far(status),
+        *of_distances(status),
         *chores.of_releases(status),
         *chores.of_level(status),
     ]
@@ -256,32 +256,15 @@ def _clocks(status: admin_pb2.StatusReply) -> Iterator[Finding]:
         )
 
 
-def _far(status: admin_pb2.StatusReply) -> Iterator[Finding]:
-    """Sites where even the fastest answer of the leader took long."""
-    took_ms: dict[str, int] = {}
-    for node in status.nodes:
-        if node.answer_ms and node.status not in AWAY:
-            site = site_of(node.locality)
-            took_ms[site] = min(node.answer_ms, took_ms.get(site, node.answer_ms))
-    here = next((site_of(r.locality) for r in status.replicas if r.node_id == status.leader_id), "")
-    for site, ms in sorted(took_ms.items()):
-        if ms > FAR_MS and here not in ("", site):
-            yield Finding(
-                f"{site} waits {ms:,} ms for each answer of the leader in {here}: "
-                "failovers, and writes from one to the other, take longer, too",
-                f"`ping` from a host there to one in {here}: where that is much faster, the hosts are too busy. "
-                "Where it is as slow only now, the line is full",
-                "later",
-            )
-
-
 def _disks(status: admin_pb2.StatusReply) -> Iterator[Finding]:
-    if any(node.store_is_full and node.status not in AWAY for node in status.nodes):
-        yield Finding(
-            "the disk of `object_store.directory` is full, so rows are refused",
-            "enlarge it, drop a table, or lower a time to live: room comes back within some minutes",
-            "down",
-        )
+    measured = (n for n in status.nodes if n.status not in AWAY and n.HasField("directory_room_bytes"))
+    room_bytes = min((node.directory_room_bytes for node in measured), default=DIRECTORY_BYTES_MIN)
+    disk = "the disk of `object_store.directory`"
+    cure = "enlarge it, drop a table, or lower a time to live: room comes back within some minutes"
+    if not room_bytes:
+        yield Finding(f"{disk} is full, so rows are refused", cure, "down")
+    elif room_bytes < DIRECTORY_BYTES_MIN:
+        yield Finding(f"{disk} has room for {room_bytes / 2**20:,.0f} MiB: once it is full, rows are refused", cure)
     for replica in status.replicas:
         if 0 < replica.free_bytes < DISK_BYTES_MIN:
             left = f"{replica.free_bytes / 2**20:,.0f} MiB"

@@ -1,12 +1,15 @@
-"""Links of replicas that are cut, although both ends run."""
+"""Links between sites that are slow, or are cut although both ends run."""
 
+from collections import defaultdict
 from collections.abc import Iterator
 from itertools import permutations
 
 from groundwork.protos.metasrv.v1 import admin_pb2
 from metasrv.core.cures import Finding
 from metasrv.core.replicated.audit import listed
-from metasrv.core.sites import cut_from, has_started
+from metasrv.core.sites import AWAY, cut_from, has_started, site_of
+
+FAR_MS = 100  # promises are measured with sites up to 20 ms apart, where an answer takes 40
 
 
 def of_leader_links(status: admin_pb2.StatusReply) -> Iterator[Finding]:
@@ -44,4 +47,27 @@ def of_links(status: admin_pb2.StatusReply) -> Iterator[Finding]:
             yield Finding(
                 f"{one.node_id} does not reach {other.node_id}, and needs to once the leader is lost",
                 f"see that its [peers] has {other.address} for {other.node_id}, and that no firewall is in between",
+            )
+
+
+def of_distances(status: admin_pb2.StatusReply) -> Iterator[Finding]:
+    """Pairs of sites between which even the fastest answer took long, whichever of the two asked."""
+    sites = {replica.node_id: site_of(replica.locality) for replica in status.replicas}
+    here = sites.get(status.leader_id, "")
+    asked = [(site_of(n.locality), here, n.answer_ms) for n in status.nodes if n.answer_ms and n.status not in AWAY]
+    for replica in status.replicas:
+        asked += [(sites[replica.node_id], sites.get(name, ""), ms) for name, ms in replica.peers_answer_ms.items()]
+    took_ms = defaultdict[tuple[str, str], list[int]](list)
+    for one, other, ms in asked:
+        if one and other and one != other:
+            took_ms[min(one, other), max(one, other)].append(ms)
+    for (one, other), times_ms in sorted(took_ms.items()):
+        if min(times_ms) > FAR_MS:
+            when = "" if here in (one, other) else ", once one of the two leads"
+            yield Finding(
+                f"an answer between {one} and {other} takes {min(times_ms):,} ms: "
+                f"failovers and writes take longer, too{when}",
+                f"`ping` from a host in {one} to one in {other}: where that is much faster, the hosts are too busy. "
+                "Where it is as slow only now, the line is full",
+                "later",
             )

@@ -116,7 +116,7 @@ def test_a_cluster_in_which_all_is_well() -> None:
         ),
         (
             {"nodes": [_program(1, answer_ms=140), _program(2, answer_ms=30), _program(3, answer_ms=170)]},
-            ["site-3 waits 170 ms for each answer of the leader in site-1"],
+            ["an answer between site-1 and site-3 takes 170 ms"],
         ),
         (
             {

@@ -54,14 +54,19 @@ def test_a_drop_makes_room_in_a_full_directory(tmp_path: Path) -> None:
             for table in ("t", "kept"):
                 run_sql(frontend, f"CREATE TABLE {table} (ts TIMESTAMP TIME INDEX, s STRING)")
             assert _write(frontend, "kept", 1, 10_000).status_code == 204
+            until("doctor warns", lambda: any("directory` has room for 14 MiB" in what for what in _found(client)))
             _write_until_refused_for_long(frontend, client)
-            assert "is full, so rows are refused" in findings(client.status(), None, {}, time.time())[0].what
+            assert "is full, so rows are refused" in _found(client)[0]
             assert "the object store is full" in _write(frontend, "kept", 2, 1_000).text
             run_sql(frontend, "DROP TABLE t")
             assert run_sql(frontend, "SELECT count(*) FROM kept") == [[1]]
             until("there is room", lambda: shutil.disk_usage(disk).free > 12 << 20)
             assert run_sql(frontend, "SELECT count(*) FROM kept") == [[1]], "what was refused has come after all"
             assert _write(frontend, "kept", 2, 10_000).status_code == 204
+
+
+def _found(client: Metasrv) -> list[str]:
+    return [one.what for one in findings(client.status(), None, {}, time.time())]
 
 
 def _write(frontend: str, table: str, at: int, within_ms: int) -> httpx.Response:

@@ -177,8 +177,8 @@ class Datanode:
         self.sender.incarnation = reply.incarnation
         return reply
 
-    async def beat(self) -> heartbeat_pb2.BeatReply:
-        """One heartbeat and its answer."""
+    async def beat(self, **fields: Any) -> heartbeat_pb2.BeatReply:
+        """One heartbeat, which also has these fields, and its answer."""
         if self._beats is None:
             self._answers = asyncio.Queue()
             self._beats = await connect(self.address, self.tls, None, STREAMS, self._answers.put_nowait)
@@ -188,6 +188,7 @@ class Datanode:
         )
         beat.store_probe_age_ms, beat.lanes[0].append_age_ms = self.probe_age_ms, self.first_lane_age_ms
         beat.hindrance, beat.unflushed_bytes = self.hindrance, self.unflushed_bytes
+        beat.MergeFrom(heartbeat_pb2.BeatRequest(**fields))
         self._beats.send(beat.SerializeToString())
         async with asyncio.timeout(20):
             answer = await self._answers.get()

@@ -67,6 +67,26 @@ class Replica(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class PeersAnswerMsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     NODE_ID_FIELD_NUMBER: _builtins.int
     ADDRESS_FIELD_NUMBER: _builtins.int
     LOCALITY_FIELD_NUMBER: _builtins.int
@@ -93,6 +113,7 @@ class Replica(_message.Message):
     HAS_ANOTHER_STORE_FIELD_NUMBER: _builtins.int
     PROCESS_FIELD_NUMBER: _builtins.int
     CUT_FROM_FIELD_NUMBER: _builtins.int
+    PEERS_ANSWER_MS_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     address: _builtins.str
     locality: _builtins.str
@@ -147,6 +168,10 @@ class Replica(_message.Message):
     def unheard(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """datanodes that are up, and whose heartbeats do not come to it: the first 100"""
 
+    @_builtins.property
+    def peers_answer_ms(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """how soon each other replica answered it, in the quicker of its last two looks"""
+
     def __init__(
         self,
         *,
@@ -176,10 +201,11 @@ class Replica(_message.Message):
         has_another_store: _builtins.bool = ...,
         process: _builtins.str = ...,
         cut_from: _builtins.str = ...,
+        peers_answer_ms: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_frontends_connected", b"_frontends_connected", "frontends_connected", b"frontends_connected"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_frontends_connected", b"_frontends_connected", "address", b"address", "answer_ms", b"answer_ms", "applied_revision", b"applied_revision", "by_dev_up", b"by_dev_up", "certificate_end_s", b"certificate_end_s", "configured", b"configured", "cut_from", b"cut_from", "feature_level", b"feature_level", "free_bytes", b"free_bytes", "frontends", b"frontends", "frontends_connected", b"frontends_connected", "had_frontend", b"had_frontend", "has_another_store", b"has_another_store", "leader", b"leader", "locality", b"locality", "node_id", b"node_id", "process", b"process", "reachable", b"reachable", "release", b"release", "store", b"store", "unheard", b"unheard", "unreached", b"unreached", "up_s", b"up_s", "waits_for", b"waits_for", "wall_ms", b"wall_ms", "why_no_leader", b"why_no_leader"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_frontends_connected", b"_frontends_connected", "address", b"address", "answer_ms", b"answer_ms", "applied_revision", b"applied_revision", "by_dev_up", b"by_dev_up", "certificate_end_s", b"certificate_end_s", "configured", b"configured", "cut_from", b"cut_from", "feature_level", b"feature_level", "free_bytes", b"free_bytes", "frontends", b"frontends", "frontends_connected", b"frontends_connected", "had_frontend", b"had_frontend", "has_another_store", b"has_another_store", "leader", b"leader", "locality", b"locality", "node_id", b"node_id", "peers_answer_ms", b"peers_answer_ms", "process", b"process", "reachable", b"reachable", "release", b"release", "store", b"store", "unheard", b"unheard", "unreached", b"unreached", "up_s", b"up_s", "waits_for", b"waits_for", "wall_ms", b"wall_ms", "why_no_leader", b"why_no_leader"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__frontends_connected: _TypeAlias = _typing.Literal["frontends_connected"]  # noqa: Y015
     _WhichOneofArgType__frontends_connected: _TypeAlias = _typing.Literal["_frontends_connected", b"_frontends_connected"]  # noqa: Y015
@@ -244,7 +270,7 @@ class Node(_message.Message):
     DRAIN_BEGAN_WALL_MS_FIELD_NUMBER: _builtins.int
     FLUSH_AGE_MS_FIELD_NUMBER: _builtins.int
     STORES_UNREACHED_FIELD_NUMBER: _builtins.int
-    STORE_IS_FULL_FIELD_NUMBER: _builtins.int
+    DIRECTORY_ROOM_BYTES_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     incarnation: _builtins.int
     address: _builtins.str
@@ -268,8 +294,8 @@ class Node(_message.Message):
     """0: it has no drain"""
     flush_age_ms: _builtins.int
     """for how long its slowest region has tried to flush"""
-    store_is_full: _builtins.bool
-    """it is a directory, and has only its reserve left"""
+    directory_room_bytes: _builtins.int
+    """where its object store is a directory: beyond its reserve"""
     @_builtins.property
     def lanes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -296,13 +322,15 @@ class Node(_message.Message):
         drain_began_wall_ms: _builtins.int = ...,
         flush_age_ms: _builtins.int = ...,
         stores_unreached: _abc.Iterable[_builtins.str] | None = ...,
-        store_is_full: _builtins.bool = ...,
+        directory_room_bytes: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_directory_room_bytes", b"_directory_room_bytes", "directory_room_bytes", b"directory_room_bytes"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "answer_ms", b"answer_ms", "capacity_regions", b"capacity_regions", "clock_ahead_ms", b"clock_ahead_ms", "drain_began_wall_ms", b"drain_began_wall_ms", "flush_age_ms", b"flush_age_ms", "incarnation", b"incarnation", "lanes", b"lanes", "locality", b"locality", "node_id", b"node_id", "regions", b"regions", "release", b"release", "silent_ms", b"silent_ms", "status", b"status", "store_is_full", b"store_is_full", "stores_unreached", b"stores_unreached", "unflushed_bytes", b"unflushed_bytes", "why", b"why"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_directory_room_bytes", b"_directory_room_bytes", "address", b"address", "answer_ms", b"answer_ms", "capacity_regions", b"capacity_regions", "clock_ahead_ms", b"clock_ahead_ms", "directory_room_bytes", b"directory_room_bytes", "drain_began_wall_ms", b"drain_began_wall_ms", "flush_age_ms", b"flush_age_ms", "incarnation", b"incarnation", "lanes", b"lanes", "locality", b"locality", "node_id", b"node_id", "regions", b"regions", "release", b"release", "silent_ms", b"silent_ms", "status", b"status", "stores_unreached", b"stores_unreached", "unflushed_bytes", b"unflushed_bytes", "why", b"why"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__directory_room_bytes: _TypeAlias = _typing.Literal["directory_room_bytes"]  # noqa: Y015
+    _WhichOneofArgType__directory_room_bytes: _TypeAlias = _typing.Literal["_directory_room_bytes", b"_directory_room_bytes"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__directory_room_bytes) -> _WhichOneofReturnType__directory_room_bytes | None: ...
 
 Global___Node: _TypeAlias = Node  # noqa: Y015
 

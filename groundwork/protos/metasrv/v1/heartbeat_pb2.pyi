@@ -101,7 +101,7 @@ class BeatRequest(_message.Message):
     HINDRANCE_FIELD_NUMBER: _builtins.int
     FLUSH_AGE_MS_FIELD_NUMBER: _builtins.int
     STORES_UNREACHED_FIELD_NUMBER: _builtins.int
-    STORE_IS_FULL_FIELD_NUMBER: _builtins.int
+    DIRECTORY_ROOM_BYTES_FIELD_NUMBER: _builtins.int
     beat: _builtins.int
     """counts up in one process life"""
     store_probe_age_ms: _builtins.int
@@ -124,8 +124,8 @@ class BeatRequest(_message.Message):
     """for people: why it has to try a file, a manifest, a seal, a replay or a probe again"""
     flush_age_ms: _builtins.int
     """for how long its slowest region has tried to flush"""
-    store_is_full: _builtins.bool
-    """it is a directory, and has only its reserve left"""
+    directory_room_bytes: _builtins.int
+    """where the object store is a directory: beyond its reserve"""
     @_builtins.property
     def sender(self) -> _types_pb2.Sender: ...
     @_builtins.property
@@ -152,13 +152,15 @@ class BeatRequest(_message.Message):
         hindrance: _builtins.str = ...,
         flush_age_ms: _builtins.int = ...,
         stores_unreached: _abc.Iterable[_builtins.str] | None = ...,
-        store_is_full: _builtins.bool = ...,
+        directory_room_bytes: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["sender", b"sender"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_directory_room_bytes", b"_directory_room_bytes", "directory_room_bytes", b"directory_room_bytes", "sender", b"sender"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["answer_ms", b"answer_ms", "beat", b"beat", "clock_ahead_ms", b"clock_ahead_ms", "flush_age_ms", b"flush_age_ms", "hindrance", b"hindrance", "lanes", b"lanes", "led", b"led", "release", b"release", "replay_ms", b"replay_ms", "replay_objective_ms", b"replay_objective_ms", "sender", b"sender", "store_is_full", b"store_is_full", "store_probe_age_ms", b"store_probe_age_ms", "stores_unreached", b"stores_unreached", "unflushed_bytes", b"unflushed_bytes", "unleased_ms", b"unleased_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_directory_room_bytes", b"_directory_room_bytes", "answer_ms", b"answer_ms", "beat", b"beat", "clock_ahead_ms", b"clock_ahead_ms", "directory_room_bytes", b"directory_room_bytes", "flush_age_ms", b"flush_age_ms", "hindrance", b"hindrance", "lanes", b"lanes", "led", b"led", "release", b"release", "replay_ms", b"replay_ms", "replay_objective_ms", b"replay_objective_ms", "sender", b"sender", "store_probe_age_ms", b"store_probe_age_ms", "stores_unreached", b"stores_unreached", "unflushed_bytes", b"unflushed_bytes", "unleased_ms", b"unleased_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__directory_room_bytes: _TypeAlias = _typing.Literal["directory_room_bytes"]  # noqa: Y015
+    _WhichOneofArgType__directory_room_bytes: _TypeAlias = _typing.Literal["_directory_room_bytes", b"_directory_room_bytes"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__directory_room_bytes) -> _WhichOneofReturnType__directory_room_bytes | None: ...
 
 Global___BeatRequest: _TypeAlias = BeatRequest  # noqa: Y015
 

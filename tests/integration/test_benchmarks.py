@@ -18,6 +18,7 @@ SMALL = {
     "open_regions": "--megabytes 1 --regions 10 20 --busy 1",
     "replay": "--megabytes 1 --regions 4 --repeat 1",
     "rto": "--regions 4 --megabytes 1 --fault witnessed",
+    "rto --standby": "--regions 4 --megabytes 1 --fault witnessed",
     "scan": "--rows 20000 --files 2",
     "sites": "--only appends --between-ms 0 --seconds 1 --tls",
     "sites_files": "--seconds 0.3 --megabytes 16 --tls",

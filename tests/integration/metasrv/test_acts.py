@@ -7,6 +7,7 @@ import os
 import subprocess
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 
@@ -131,9 +132,11 @@ async def test_at_a_terminal_only_a_yes_makes_an_act(tmp_path: Path) -> None:
             assert (done.returncode, "nothing was changed" in done.stderr) == (1, True), done
             assert done.stdout.index("plan: ") < done.stdout.index("do it?")
             assert not state.acts and not state.drains
+        before_ms = service.clock.wall_ms()
         done = await asyncio.to_thread(_answered, tmp_path, b"y\n", *cluster, "drain", "dn-1")
         assert done.returncode == 0, done
         [act] = await _audit(tmp_path, *cluster)
+        assert before_ms <= datetime.fromisoformat(act["at"]).timestamp() * 1000 <= service.clock.wall_ms()
         assert (act["what"], act["procedure"]) == ("drain", f"{state.drains['dn-1'].procedure_id:#x}")
 
 

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -253,6 +254,15 @@ def test_a_receiver_cannot_command_the_terminal(
     answers = iter([(503, "\x1b]0;title\x07"), (410, "\x1b]0;title\x07")])
     assert not webhook.convince("ops", "an event", lambda: next(answers))
     assert capsys.readouterr().err.count(r"\x1b]0;title\x07") == 2
+
+
+def test_the_pauses_between_attempts_have_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A receiver that is back after a night hears of its event within a minute."""
+    pauses_s: list[float] = []
+    monkeypatch.setattr(webhook, "time", SimpleNamespace(sleep=pauses_s.append))
+    answers = iter([*[(503, "")] * 9, (204, "")])
+    assert webhook.convince("ops", "an event", lambda: next(answers))
+    assert pauses_s == [1, 2, 4, 8, 16, 32, 60, 60, 60]
 
 
 def test_an_answer_that_is_no_http_is_none(tmp_path: Path) -> None:

@@ -15,6 +15,7 @@ from typing import Any
 
 ANSWER_S = 30.0
 AS_ROOT = ["--no-sandbox"] if os.geteuid() == 0 else []  # else it does not start
+DOCS = Path(__file__).parents[2] / "docs"  # the pictures there are made by the tests
 HEADLINE = "(document.querySelector('h1')?.innerText ?? '')"
 # Each text with its relative luminance and that of what is behind it, as WCAG 2 defines it. A canvas mixes the layers.
 LUMINANCES = """(() => {

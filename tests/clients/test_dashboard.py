@@ -13,14 +13,13 @@ from groundwork.runtime.clock import SystemClock
 from metactl.drill.sql import run_sql
 from metactl.local.cluster import Cluster
 from metactl.local.layout import LocalTiming, plan_layout, ports_needed
-from tests.clients.browser import HEADLINE, Browser, browser
+from tests.clients.browser import DOCS, HEADLINE, Browser, browser
 from tests.integration.metasrv.world import CPU, beating, configs, datanode, replica, solo
 from tests.ports import free_ports
 from tests.services import ASKED_FOR
 from tests.sim.solo import SoloConsensus
 
 pytestmark = pytest.mark.skipif("chromium" not in ASKED_FOR, reason="make test-clients runs this, with chromium")
-PICTURE = Path(__file__).parents[2] / "docs" / "dashboard.webp"
 LEASE_MS = 20_000  # its second half is told, and must be seen: also behind an election, and on a busy machine
 MARKUP = "<img src=x onerror=alert(1)>"
 COLUMNS = "(host STRING, ts TIMESTAMP(9) TIME INDEX, usage DOUBLE, PRIMARY KEY (host)) PARTITION BY HASH (host)"
@@ -67,7 +66,7 @@ def test_somebody_watches_a_site_being_lost(cluster: Cluster, tmp_path: Path) ->
         assert "dn-1 (site-1/zone-a) silent for" in page.text()
         assert "Next: bring its machines or its network back" in page.text()
         page.wait("!!document.querySelector('.facts .lost')")  # its store
-        page.picture(PICTURE)
+        page.picture(DOCS / "dashboard.webp")
         page.check_colours(dark=False)
         run_sql(cluster.layout.member("fe-2").http, f'CREATE TABLE "{MARKUP}" {COLUMNS} PARTITIONS 4')
         page.wait(f"document.querySelector('.tables').innerText.includes('{MARKUP}')")  # and not taken for markup
@@ -76,6 +75,7 @@ def test_somebody_watches_a_site_being_lost(cluster: Cluster, tmp_path: Path) ->
         page.wait(f"{HEADLINE}.startsWith('site-1 is lost')")
         assert _fits(page)
         page.check_colours(dark=True)
+        page.picture(DOCS / "dashboard-phone.webp")
         assert not page.complaints
         cluster.kill(("metasrv-3",))
         page.wait(

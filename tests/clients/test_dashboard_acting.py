@@ -12,7 +12,7 @@ from groundwork.runtime.http import HttpServer
 from metactl.commands.dashboard_server import Dashboard
 from metasrv.core.commands.bootstrap import TABLES_BEHIND_A_BACKUP_MAX
 from metasrv.core.replicated.state import ClusterState
-from tests.clients.browser import HEADLINE, Browser, browser
+from tests.clients.browser import DOCS, HEADLINE, Browser, browser
 from tests.integration.metasrv.world import CPU, beating, datanode, solo
 from tests.ports import free_ports
 from tests.services import ASKED_FOR
@@ -75,7 +75,7 @@ async def test_a_datanode_is_drained_by_clicks(tmp_path: Path) -> None:
 
     def look(address: str, state: ClusterState) -> None:
         with browser(tmp_path) as page:
-            page.open(address)
+            page.open(address, 900, 480)
             page.wait("!!document.querySelector('#sites')")
             assert "secret" not in page.run("location.href")
             page.run("location.hash = 'dn-1'")
@@ -87,6 +87,7 @@ async def test_a_datanode_is_drained_by_clicks(tmp_path: Path) -> None:
                 if last == "Leave it":
                     page.press("Enter")
                     page.wait("!document.querySelector('dialog[open]')")
+            page.picture(DOCS / "dashboard-plan.webp")
             _choose(page, "Do it")
             _reads(page, "Committed: dn-1 is drained")
             assert list(state.drains) == ["dn-1"]

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from tests.guide import bucket, growing, sites
+from tests.guide import bucket, growing, pair, sites
 from tests.guide.machines import HOSTS, Host, Machine, leave_the_network, memory
 from tests.guide.text import GROWING, GUIDE, IN_A_BUCKET, S3_HOST, S3_PORT, Block, read_page
 from tests.guide.walk import Walk
@@ -51,6 +51,11 @@ class Reader:
             sites.follow(guide, lambda name: new.enter_context(Host(folder / "new", name, self._programs)))
             assert not guide.blocks, f"never carried out: {guide.blocks}"
 
+    def pair(self) -> None:
+        """The guide with a witness."""
+        with hosts_in(self._folder / "pair", self._programs) as hosts:
+            pair.follow(Walk(list(self._blocks), self._yours, hosts))
+
     def bucket(self) -> None:
         """The second way."""
         folder = self._folder / "bucket"
@@ -69,7 +74,7 @@ class Reader:
 
 def main(*pages: str) -> int:
     """The program."""
-    pages = pages or ("sites", "bucket", "growing")
+    pages = pages or ("sites", "pair", "bucket", "growing")
     if shutil.which("systemd-nspawn") is None:
         sys.exit("there is no systemd-nspawn, which starts the three hosts: install systemd-container")
     with ExitStack() as ends:

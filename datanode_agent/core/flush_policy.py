@@ -16,8 +16,11 @@ from groundwork.core.manifest import Sst
 OBJECTIVE_SHARE = 0.7
 
 
-class RegionLoad(Struct, frozen=True):
-    """One serving region. Positions are those of its lane."""
+class RegionLoad(Struct, frozen=True, gc=False):
+    """One serving region. Positions are those of its lane.
+
+    Each look makes one for every region. If the collector of garbage counted them, it would stop the loop more often.
+    """
 
     region_id: int
     lane_index: int

@@ -11,12 +11,13 @@ from msgspec.structs import replace
 
 from datanode_agent.core import flush_policy
 from datanode_agent.core.region_state import RegionState
-from datanode_agent.engine.cleaning import clean, deletable, deletes
+from datanode_agent.engine.cleaning import clean, deletable
 from datanode_agent.engine.context import Context
 from datanode_agent.engine.flushing import FILE_MS_MAX, Flusher, NotOwned
 from datanode_agent.engine.lanes import OwnLane
+from datanode_agent.engine.loads import Loads
 from datanode_agent.engine.manifests import Fenced
-from datanode_agent.engine.region import TAKES_WRITES, Region
+from datanode_agent.engine.region import Region
 from datanode_agent.engine.sst import Undecodable
 from datanode_agent.engine.trims import Trims
 from datanode_agent.engine.waiting import Changed
@@ -110,55 +111,46 @@ class Upkeep:
             if self.rests:
                 wait_ms = self._rest_ms(REST_TICKS * wait_ms)
             await self._nudged.within(self._context.clock, wait_ms)
-            began_ms = self._context.clock.now_ms()
-            self.consider()
+            took_ms = await self.consider()
             self._looked_ms = self._context.clock.now_ms()
             # With very many regions, looking at all of them must not become the main work.
-            wait_ms = max(self._context.config.tick_ms, CONSIDER_REST * (self._looked_ms - began_ms))
+            wait_ms = max(self._context.config.tick_ms, CONSIDER_REST * took_ms)
 
     def nudge(self) -> None:
         """Do not wait for the next tick, unless the last look was a moment ago and there are many regions."""
         if self._context.clock.now_ms() - self._looked_ms >= len(self._regions) // REGIONS_A_MS:
             self._nudged.notify()
 
-    def consider(self) -> None:
-        """Start what is due now."""
+    async def consider(self) -> float:
+        """Start what is due now. Returns for how many ms that kept the loop busy."""
         context, now_ms = self._context, self._context.clock.now_ms()
-        owned = [
-            r for r in self._regions.values() if r.lane is not None and (r.state in TAKES_WRITES or r.frees_its_lane)
-        ]
         lanes = [lane.load(context.pace, context.room_bytes <= 0) for lane in context.lanes.values() if lane.is_open]
-        loads = [_load(r, now_ms, bool(self._flusher.expired(r))) for r in owned]
+        loads = Loads(self._flusher, now_ms)
+        await loads.look_at(self._regions.values(), context.clock)
         self.replay_ms = 0.0
         for lane in lanes:
-            lowest = min((r.covered for r in loads if r.lane_index == lane.lane_index), default=lane.end)
+            lowest = loads.lowest.get(lane.lane_index, lane.end)
             context.lanes[lane.lane_index].forget_below(lowest)
             self.replay_ms += lane.replay_ms(lowest)
         limits = flush_policy.FlushLimits(
             context.config.flush_bytes, context.config.flush_age_ms, context.config.settle_ms,
             context.config.replay_objective_ms, context.memory.pressed, context.config.idle_lag_max,
         )  # fmt: skip
-        # One that commits just now is flushed later, if at all; until it has committed, a replay needs what it needed.
-        free = [
-            load
-            for region, load in zip(owned, loads, strict=True)
-            if region.state is not RegionState.REPLAYING and not region.committing.locked()
-            if not (region.flushing.locked() and region.flush_began_ms < now_ms)  # it failed, and may free no memory
-        ]
         stuck = self._stuck(now_ms)
-        for due in flush_policy.choose(lanes, free, limits):
+        for due in flush_policy.choose(lanes, loads.free, limits):
             if len(self._busy) - stuck >= context.config.flushes_queued_max:
                 break
             if due.region_id not in self._busy:
                 self._busy.add(due.region_id)
                 self._queued_ms[due.region_id] = now_ms
-                self.spawn(self._maintain(self._regions[due.region_id], due.reason), f"flush {due.region_id}")
+                self.spawn(self._maintain(loads.owned[due.region_id], due.reason), f"flush {due.region_id}")
         self._go_on(now_ms, loads)
-        trying = (r for r in owned if r.flush_began_ms < now_ms and (r.region_id in self._busy or r.flushing.locked()))
-        self.flush_age_ms = now_ms - min((r.flush_began_ms for r in trying), default=now_ms)
-        self._tell_failures(now_ms)
+        trying = (r for r in loads.flushing if r.region_id in self._busy or r.flushing.locked())
+        self.flush_age_ms = now_ms - min([now_ms, *(r.flush_began_ms for r in trying)])
+        self._tell_failures(now_ms, loads.failed)
         if not self._makes_files and context.memory.emptied():
             self.freed_much()
+        return context.clock.now_ms() - now_ms - loads.paused_ms
 
     def _stuck(self, now_ms: float) -> int:
         """How many regions have waited long for the store. That may last for good, so the queue ignores them."""
@@ -167,12 +159,12 @@ class Upkeep:
         old = (r for r, at_ms in queued if now_ms - min(at_ms, r.flush_began_ms if r else at_ms) > FILE_MS_MAX)
         return sum(r is None or r.flush_began_ms < now_ms or r.committing.locked() for r in old)
 
-    def _go_on(self, now_ms: float, loads: Sequence[flush_policy.RegionLoad]) -> None:
+    def _go_on(self, now_ms: float, loads: Loads) -> None:
         """Delete files beside work that waits for room in a full store, and resume merges that were put off."""
         queued_max = self._context.config.flushes_queued_max
-        for load in loads:
-            if (load.deletes or load.expired or load.new_ttl) and load.region_id not in self._clearing:
-                region = self._regions[load.region_id]
+        for load in loads.untidy:
+            if load.region_id not in self._clearing:
+                region = loads.owned[load.region_id]
                 passed_over = load.region_id not in self._busy and len(self._clearing) < queued_max <= len(self._busy)
                 if load.deletes if region.committing.locked() else passed_over:
                     self._clearing.add(region.region_id)
@@ -210,9 +202,9 @@ class Upkeep:
     def _makes_files(self) -> bool:
         return bool(self._busy or self._merging or self._flusher.flushes)
 
-    def _tell_failures(self, now_ms: float) -> None:
+    def _tell_failures(self, now_ms: float, failed: Sequence[Region]) -> None:
         """Again: an older report that came late may have made metasrv believe that such a region serves."""
-        for region in self._regions.values():
+        for region in failed:
             if region.failure is None:
                 continue
             due = now_ms - region.failure_told_ms >= self._context.config.tell_again_ms
@@ -376,18 +368,3 @@ class Upkeep:
         context = self._context
         lately_ms = now_ms - 2 * context.config.canary_ms  # so often the lanes are looked at
         return context.logs.in_store and any(lane.proven_ms >= lately_ms for lane in context.lanes.values())
-
-
-def _load(region: Region, now_ms: float, expired: bool) -> flush_policy.RegionLoad:
-    assert region.lane is not None and region.manifest is not None
-    first_ms = region.memtable.first_ms
-    load = flush_policy.RegionLoad(
-        region.region_id, region.lane.index, region.unflushed_bytes, now_ms - first_ms if first_ms is not None else 0.0,
-        region.stay.covered, len(region.manifest.stays) > 1,  # only its own stay is open
-        now_ms - max(region.committed_ms, region.claimed_ms), expired, deletes(region, now_ms),
-        region.table.ttl_ms != region.manifest.table.ttl_ms,
-    )  # fmt: skip
-    if region.state is not RegionState.READ_ONLY:
-        return load
-    load = replace(load, deletes=False, new_ttl=False)
-    return load if region.can_flush else replace(load, unflushed_bytes=0, closed_stays=False)

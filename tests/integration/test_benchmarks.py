@@ -14,7 +14,7 @@ SMALL = {
     "endurance": "--minutes 0.3",
     "handshakes": "20",
     "leader": "10000",
-    "migration": "--migrations 2",
+    "migration": "--migrations 2 --idle-regions 600",
     "open_regions": "--megabytes 1 --regions 10 20 --busy 1",
     "replay": "--megabytes 1 --regions 4 --repeat 1",
     "rto": "--regions 4 --megabytes 1 --fault witnessed",

@@ -238,7 +238,7 @@ async def test_free_memory_goes_back_when_nothing_is_flushed_any_more(bucket: Bu
     held.open.clear()
     flushing = asyncio.create_task(a.engine.flush([]))
     await held.reached.wait()
-    a.engine._upkeep.consider()
+    await a.engine._upkeep.consider()
     assert memory.emptied(), "it has been given back already"
     held.open.set()
     await flushing
@@ -259,7 +259,7 @@ async def test_writes_under_pressure_do_not_each_look_at_all_regions(bucket: Buc
         for number in range(100):
             await a.put(1, [("h", number, 1.0)], R + 1)
             await asyncio.sleep(0.001)
-    looks = pstats.Stats(profile).get_stats_profile().func_profiles["consider"].ncalls
+    looks = pstats.Stats(profile).get_stats_profile().func_profiles["choose"].ncalls
     assert int(looks) <= 1 + (a.clock.now_ms() - began_ms) / 20 < 50
     hold.open.set()
     await a.kill()

@@ -23,7 +23,7 @@ HEALTHY = region_id(2, 0)
 async def _flush_what_is_due(node: Node) -> None:
     """Once all rows are old enough for that."""
     await asyncio.sleep(QUIET.flush_age_ms / 1000 + 1)
-    node.engine._upkeep.consider()
+    await node.engine._upkeep.consider()
     await asyncio.sleep(1)
 
 

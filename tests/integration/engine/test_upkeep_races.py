@@ -157,14 +157,14 @@ async def test_what_a_flush_has_not_committed_yet_still_counts_for_a_replay(buck
     await node.open(10)
     for n in range(20):
         await node.put(10, [("h1", n, 1.0)])
-    node.engine._upkeep.consider()
+    await node.engine._upkeep.consider()
     before_ms = node.engine._upkeep.replay_ms
     flushing.append(asyncio.create_task(node.engine.flush([R])))
     await asked.wait()
-    node.engine._upkeep.consider()
+    await node.engine._upkeep.consider()
     assert node.engine._upkeep.replay_ms == before_ms > 0
     held.set()
     await flushing[0]
-    node.engine._upkeep.consider()
+    await node.engine._upkeep.consider()
     assert node.engine._upkeep.replay_ms < before_ms
     await node.kill()

@@ -1,0 +1,54 @@
+"""A datanode looks at its regions in slices to find what is due. Its other work goes on between them."""
+
+import asyncio
+
+import pytest
+from msgspec.structs import replace
+
+from datanode_agent.engine.loads import SLICE_REGIONS
+from groundwork.core.orders import OrderKind
+from tests.integration.engine.cluster import QUIET, Node, R, order
+from tests.sim.objects import Bucket
+
+EAGER = replace(QUIET, flush_age_ms=1_000)
+AGED_S = 2
+
+
+async def _with_regions(bucket: Bucket, count: int) -> Node:
+    """The first and the last of them have a row that is old enough for a flush."""
+    node = await Node(bucket, "dn-1", 1, EAGER).start()
+    node.tell(*(order(OrderKind.OPEN, 1, R + number) for number in range(count)), regions=count)
+    await node.until(lambda: node.engine.serving() == count)
+    for region in (R, R + count - 1):
+        await node.put(1, [("h", 1, 1.0)], region)
+    await asyncio.sleep(AGED_S)
+    return node
+
+
+async def test_p4_a_write_does_not_wait_for_a_look_at_all_regions(bucket: Bucket) -> None:
+    """With 8,000 regions, every write and every hand-over had to wait a tenth of a second now and then."""
+    count = 3 * SLICE_REGIONS
+    node = await _with_regions(bucket, count)
+    looking = asyncio.create_task(node.engine._upkeep.consider())
+    await node.put(1, [("h", 2, 1.0)], R + 1)
+    assert not looking.done()
+    assert await looking == 0, "its pauses count as work, and would put off the next look"
+    await node.until(lambda: node.info(R).sst_files == node.info(R + count - 1).sst_files == 1)
+    await node.kill()
+
+
+async def test_a_region_may_leave_during_a_look(
+    bucket: Bucket, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It was due when it was looked at, and is not flushed. The one that stays is."""
+    monkeypatch.setattr("datanode_agent.engine.loads.SLICE_REGIONS", 1)
+    monkeypatch.setattr("datanode_agent.engine.loads.PAUSE_MS", 10_000)
+    node = await _with_regions(bucket, 2)
+    looking = asyncio.create_task(node.engine._upkeep.consider())
+    await asyncio.sleep(1)
+    node.tell(order(OrderKind.CLOSE, 2), regions=2)
+    await looking
+    await node.until(lambda: node.info(R + 1).sst_files == 1)
+    assert len([key for key in await node.store.list("regions/") if key.endswith(".parquet")]) == 1
+    assert not node.engine._context.hindrance(node.clock.now_ms())
+    await node.kill()

@@ -9,6 +9,8 @@ from groundwork.core.errors import BadInput
 from groundwork.runtime.disk import exists
 
 _ELSEWHERE = re.compile(r"s3//|[\w.@-]+:[A-Za-z/~]")  # s3:BUCKET, HOST:FOLDER or a URL, but no time of day
+# The addresses of a server say nothing by themselves: another option has to choose that server.
+_ONLY_WITH = {"log_brokers": ("log_store", "--log", "kafka"), "meta_endpoints": ("state", "--meta", "etcd")}
 
 
 def check_given(ctx: click.Context, group: click.Group, args: list[str]) -> None:
@@ -22,6 +24,10 @@ def check_given(ctx: click.Context, group: click.Group, args: list[str]) -> None
         if isinstance(one, click.Option) and not (one.multiple or one.is_flag) and given.count(one) > 1:
             raise BadInput(one.opts[-1], "it takes one value, and is given more than once: nothing was done")
         _check_value(one, values.get(one.name or ""))
+        if one.name in _ONLY_WITH:
+            name, option, server = _ONLY_WITH[one.name]
+            if values.get(name) != server:
+                raise BadInput(one.opts[-1], f"it counts only with {option}={server}: add that, or leave it out")
     if isinstance(place := values.get("place"), str):
         _check_place(place, has_endpoint=isinstance(values.get("endpoint"), str))
     if isinstance(command, click.Group):

@@ -184,7 +184,7 @@ def up(folder: Path, detach: bool, lease_ms: int, stores: StoreKind | None, stor
         given = {
             "--lease-ms": lease_ms, "--layout": stores, "--store": store, "--log": log_store, "--meta": state,
             "--store-endpoint": store_endpoint if objects is not None and objects.s3_bucket else "",
-            "--log-brokers": log_brokers, "--meta-endpoints": meta_endpoints, "--pid": pid,
+            "--log-brokers": kafka and log_brokers, "--meta-endpoints": etcd and meta_endpoints, "--pid": pid,
         }  # fmt: skip
         options = [f"{name}={value}" for name, value in given.items() if value]
         machinery.detach(folder, options, console())

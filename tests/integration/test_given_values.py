@@ -40,6 +40,21 @@ def test_an_empty_value_is_refused(typed: str, name: str, tmp_path: Path) -> Non
     assert (ended.exit_code, f"error: {name}: it is empty" in ended.output) == (2, True), ended.output
 
 
+@pytest.mark.parametrize(
+    ("typed", "said"),
+    [
+        ("standalone --log-brokers k1:9092", "--log-brokers: it counts only with --log=kafka"),
+        ("dev up --log=objects --log-brokers=k1:9092", "--log-brokers: it counts only with --log=kafka"),
+        ("demo --meta-endpoints e1:2379", "--meta-endpoints: it counts only with --meta=etcd"),
+        ("standalone --log-brokers k1 --log kafka", "--log-brokers: 'k1' is not of the form"),
+    ],
+)
+def test_the_address_of_a_server_is_not_passed_over(typed: str, said: str) -> None:
+    """Whoever had named brokers believed the log to be in Kafka, and it was beside the objects."""
+    ended = CliRunner().invoke(cli, typed.split())
+    assert (ended.exit_code, said in ended.output) == (2, True), ended.output
+
+
 def test_a_command_takes_the_short_option_for_help(tmp_path: Path) -> None:
     """Looking for repeated options took `-h` from all commands. Click remembers that, so this needs a new process."""
     ended = metactl(tmp_path, "backup", "create", "-h")

@@ -13,6 +13,7 @@ from groundwork.runtime.config import (
     Access,
     Address,
     ClusterId,
+    Folder,
     KafkaConfig,
     LogLevel,
     NodeId,
@@ -52,7 +53,7 @@ class DatanodeConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     node_id: NodeId
     # The failure domain, as site/zone: "site-1/zone-a". Regions of a lost site go to the others.
     locality: SiteAndZone
-    data_dir: str  # the folder of its identity and its lock; all data is in the object store
+    data_dir: Folder  # the folder of its identity and its lock; all data is in the object store
     listen: Address  # where it listens for gRPC, as host:port: rows come and go there
     # Where /health, /ready and /metrics are, as host:port. On loopback that is plain HTTP; elsewhere it is HTTPS,
     # for those who have a certificate of the cluster.

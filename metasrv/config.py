@@ -12,6 +12,7 @@ from groundwork.runtime.config import (
     Address,
     ClusterId,
     EtcdConfig,
+    Folder,
     Generation,
     LogLevel,
     NodeId,
@@ -69,7 +70,7 @@ class MetasrvConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     node_id: NodeId
     # The failure domain, as site/zone: "site-1/zone-a". One replica in each of three sites survives any one.
     locality: SiteAndZone
-    data_dir: str  # the folder of the replicated state; no two processes can use it at once
+    data_dir: Folder  # the folder of the replicated state; no two processes can use it at once
     listen: Address  # where it listens for gRPC, as host:port: the API, and Raft
     # Where /health, /ready, /metrics and /v1 are, as host:port. On loopback that is plain HTTP; elsewhere it is
     # HTTPS, for those who have a certificate of the cluster.

@@ -10,6 +10,7 @@ from groundwork.runtime.config import (
     Access,
     Address,
     ClusterId,
+    Folder,
     Generation,
     LogLevel,
     NodeId,
@@ -29,7 +30,7 @@ class SitestoreConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     cluster_id: ClusterId
     # The name of this process in the cluster: a-z, 0-9 and "-". It never changes, whatever host it runs on.
     node_id: NodeId
-    data_dir: str  # the folder of everything that this site holds: on a disk that no other site uses
+    data_dir: Folder  # the folder of everything that this site holds: on a disk that no other site uses
     listen: Address  # where it listens for gRPC, as host:port: datanodes, metasrv, and the other sites
     # Where /health, /ready and /metrics are, as host:port. On loopback that is plain HTTP; elsewhere it is HTTPS,
     # for those who have a certificate of the cluster.

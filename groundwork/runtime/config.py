@@ -30,6 +30,7 @@ SiteAndZone = Annotated[str, _text(f"{_NAME}/{_NAME}", "of the form site/zone, a
 Address = Annotated[
     str, _text(rf"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9._-]+):{_PORT}", "of the form host:port with a port from 1 to 65535")
 ]
+Folder = Annotated[str, _text("(?s:.+)", "the path of a folder")]  # an empty one would mean the current folder
 Generation = Annotated[int, msgspec.Meta(ge=1, le=1 << 20)]
 LogLevel = Literal["debug", "info", "warning", "error"]
 

@@ -12,6 +12,7 @@ import pytest
 import datanode_agent.config
 import metasrv.config
 import sitestore.config
+from groundwork.core.errors import BadInput
 from groundwork.runtime.config import load_config
 from groundwork.runtime.systemd import ALIVE_S, STARTING_S
 from metactl.backup_units import units
@@ -38,6 +39,16 @@ def test_example_is_accepted(path: Path) -> None:
         sitestore.config.load(path)
     else:
         check_config(load_config(path, FrontendConfig))
+
+
+@pytest.mark.parametrize("name", ["metasrv.toml", "sitestore.toml", "datanode.toml"])
+def test_an_empty_data_dir_is_refused(tmp_path: Path, name: str) -> None:
+    """A template leaves one for a variable that is not set. It meant whichever folder the program was started in."""
+    text = (DEPLOY / "example" / "site-1" / name).read_text()
+    (tmp_path / name).write_text(re.sub(r'(?m)^data_dir = "[^"]*"', 'data_dir = ""', text))
+    program = {"metasrv.toml": metasrv, "sitestore.toml": sitestore, "datanode.toml": datanode_agent}[name]
+    with pytest.raises(BadInput, match="data_dir: '' is not the path of a folder"):
+        program.config.load(tmp_path / name)
 
 
 def test_examples_agree() -> None:

@@ -37,9 +37,7 @@ async def test_p4_a_write_does_not_wait_for_a_look_at_all_regions(bucket: Bucket
     await node.kill()
 
 
-async def test_a_region_may_leave_during_a_look(
-    bucket: Bucket, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_region_may_leave_during_a_look(bucket: Bucket, monkeypatch: pytest.MonkeyPatch) -> None:
     """It was due when it was looked at, and is not flushed. The one that stays is."""
     monkeypatch.setattr("datanode_agent.engine.loads.SLICE_REGIONS", 1)
     monkeypatch.setattr("datanode_agent.engine.loads.PAUSE_MS", 10_000)

@@ -44,6 +44,10 @@ class Loads:
             if region.lane is not None and (region.state in TAKES_WRITES or region.frees_its_lane):
                 self._add(region)
 
+    def is_outdated(self, region_id: int) -> bool:
+        """Whether that region has committed a manifest since the look began. What was due may be done by now."""
+        return self.owned[region_id].committed_ms > self._now_ms
+
     def _add(self, region: Region) -> None:
         load = _load(region, self._now_ms, bool(self._flusher.expired(region)))
         self.owned[region.region_id] = region

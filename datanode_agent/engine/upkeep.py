@@ -140,7 +140,7 @@ class Upkeep:
         for due in flush_policy.choose(lanes, loads.free, limits):
             if len(self._busy) - stuck >= context.config.flushes_queued_max:
                 break
-            if due.region_id not in self._busy:
+            if due.region_id not in self._busy and not loads.is_outdated(due.region_id):
                 self._busy.add(due.region_id)
                 self._queued_ms[due.region_id] = now_ms
                 self.spawn(self._maintain(loads.owned[due.region_id], due.reason), f"flush {due.region_id}")

@@ -37,10 +37,16 @@ async def test_p4_a_write_does_not_wait_for_a_look_at_all_regions(bucket: Bucket
     await node.kill()
 
 
-async def test_a_region_may_leave_during_a_look(bucket: Bucket, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It was due when it was looked at, and is not flushed. The one that stays is."""
+@pytest.fixture
+def long_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Ten seconds pass between the looks at two regions."""
     monkeypatch.setattr("datanode_agent.engine.loads.SLICE_REGIONS", 1)
     monkeypatch.setattr("datanode_agent.engine.loads.PAUSE_MS", 10_000)
+
+
+@pytest.mark.usefixtures("long_pauses")
+async def test_a_region_may_leave_during_a_look(bucket: Bucket) -> None:
+    """It was due when it was looked at, and is not flushed. The one that stays is."""
     node = await _with_regions(bucket, 2)
     looking = asyncio.create_task(node.engine._upkeep.consider())
     await asyncio.sleep(1)
@@ -49,4 +55,19 @@ async def test_a_region_may_leave_during_a_look(bucket: Bucket, monkeypatch: pyt
     await node.until(lambda: node.info(R + 1).sst_files == 1)
     assert len([key for key in await node.store.list("regions/") if key.endswith(".parquet")]) == 1
     assert not node.engine._context.hindrance(node.clock.now_ms())
+    await node.kill()
+
+
+@pytest.mark.usefixtures("long_pauses")
+async def test_a_flush_that_ends_during_a_look_is_not_repeated(bucket: Bucket) -> None:
+    """The look saw the rows of that flush. Another one would make a needless file of the row that came since."""
+    node = await _with_regions(bucket, 2)
+    looking = asyncio.create_task(node.engine._upkeep.consider())
+    await asyncio.sleep(9.9)
+    await node.engine.flush([R])
+    await node.put(1, [("h", 2, 1.0)])
+    assert not looking.done()
+    await looking
+    await asyncio.sleep(1)
+    assert node.info(R).memtable_bytes and not node.info(R + 1).memtable_bytes
     await node.kill()

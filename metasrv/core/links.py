@@ -1,7 +1,7 @@
 """Links between sites that are slow, or are cut although both ends run."""
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import permutations
 
 from groundwork.protos.metasrv.v1 import admin_pb2
@@ -51,23 +51,32 @@ def of_links(status: admin_pb2.StatusReply) -> Iterator[Finding]:
 
 
 def of_distances(status: admin_pb2.StatusReply) -> Iterator[Finding]:
-    """Pairs of sites between which even the fastest answer took long, whichever of the two asked."""
+    """Pairs of sites between which answers take long.
+
+    Datanodes and replicas are judged apart: the answer to a heartbeat also waits for a majority of the replicas.
+    """
     sites = {replica.node_id: site_of(replica.locality) for replica in status.replicas}
     here = sites.get(status.leader_id, "")
-    asked = [(site_of(n.locality), here, n.answer_ms) for n in status.nodes if n.answer_ms and n.status not in AWAY]
-    for replica in status.replicas:
-        asked += [(sites[replica.node_id], sites.get(name, ""), ms) for name, ms in replica.peers_answer_ms.items()]
+    of_datanodes = [
+        (site_of(n.locality), here, n.answer_ms) for n in status.nodes if n.answer_ms and n.status not in AWAY
+    ]
+    of_replicas = [
+        (sites[r.node_id], sites.get(name, ""), ms) for r in status.replicas for name, ms in r.peers_answer_ms.items()
+    ]
+    for (one, other), ms in sorted((_slow(of_datanodes) | _slow(of_replicas)).items()):
+        when = "" if here in (one, other) else ", once one of the two leads"
+        yield Finding(
+            f"an answer between {one} and {other} takes {ms:,} ms: failovers and writes take longer, too{when}",
+            f"`ping` from a host in {one} to one in {other}: where that is much faster, the hosts are too busy. "
+            "Where it is as slow only now, the line is full",
+            "later",
+        )
+
+
+def _slow(answers: Iterable[tuple[str, str, int]]) -> dict[tuple[str, str], int]:
+    """The pairs of sites whose quickest answer took long, whichever of the two asked."""
     took_ms = defaultdict[tuple[str, str], list[int]](list)
-    for one, other, ms in asked:
+    for one, other, ms in answers:
         if one and other and one != other:
             took_ms[min(one, other), max(one, other)].append(ms)
-    for (one, other), times_ms in sorted(took_ms.items()):
-        if min(times_ms) > FAR_MS:
-            when = "" if here in (one, other) else ", once one of the two leads"
-            yield Finding(
-                f"an answer between {one} and {other} takes {min(times_ms):,} ms: "
-                f"failovers and writes take longer, too{when}",
-                f"`ping` from a host in {one} to one in {other}: where that is much faster, the hosts are too busy. "
-                "Where it is as slow only now, the line is full",
-                "later",
-            )
+    return {pair: min(times_ms) for pair, times_ms in took_ms.items() if min(times_ms) > FAR_MS}

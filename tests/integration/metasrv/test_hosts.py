@@ -52,8 +52,8 @@ async def test_a_slow_line_between_two_sites_that_do_not_lead(tmp_path: Path, mo
     [
         ({"m-1": {"m-2": 150}, "m-2": {"m-1": 170}}, 0, ["site-1 and site-2 takes 150 ms"]),
         ({"m-1": {"m-2": 150}, "m-2": {"m-1": 3}}, 0, []),
-        ({"m-1": {"m-2": 150}}, 20, []),
-        ({"m-1": {"m-2": 0}}, 400, []),
+        ({"m-1": {"m-2": 150}}, 300, ["site-1 and site-2 takes 150 ms"]),
+        ({"m-1": {"m-2": 80}}, 160, ["site-1 and site-2 takes 160 ms"]),
         ({"m-1": {"m-3": 100, "unknown": 900}}, 0, []),
         ({"m-3": {"m-1": 200, "m-2": 300}}, 0, ["site-1 and site-3 takes 200 ms", "site-2 and site-3 takes 300 ms"]),
     ],
@@ -61,7 +61,7 @@ async def test_a_slow_line_between_two_sites_that_do_not_lead(tmp_path: Path, mo
 def test_the_quickest_answer_between_two_sites_counts(
     of_replicas: dict[str, dict[str, int]], of_datanode: int, found: list[str]
 ) -> None:
-    """One busy program does not make its line slow. Each line is named once, though both of its ends measure it."""
+    """One busy replica does not make its line slow. Each line is named once, however many measure it."""
     replicas = [
         Replica(node_id=f"m-{n}", locality=f"site-{n}/a", peers_answer_ms=of_replicas.get(f"m-{n}")) for n in (1, 2, 3)
     ]

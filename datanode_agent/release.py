@@ -55,7 +55,7 @@ async def release(config: DatanodeConfig) -> str:
     Raises BadInput, and Unknown when no replica took it.
     """
     folder = DataFolder(Path(config.data_dir), config.cluster_id, config.node_id)
-    folder.open()
+    folder.open(holds_data=False)
     try:
         token = folder.incarnation()
         if token is None:

@@ -100,7 +100,7 @@ class Agent:
         """Serve until it is stopped, or its registration ends for good; the exit status. Raises BadInput."""
         check_says_role(self._config.tls, self._config.access)
         check_free(self._config.listen)
-        self._folder.open()
+        self._folder.open(holds_data=False)
         workers = ThreadWorkers("work", self._config.worker_threads)
         # Apart from the work: its threads only wait for the disk, and a takeover claims many regions at a time.
         syncs = ThreadWorkers("object-store", STORE_THREADS)

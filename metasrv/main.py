@@ -72,11 +72,10 @@ class Replica(Serving):
         check_not_interrupted(config)
         self._folder = DataFolder(Path(config.data_dir), config.cluster_id, config.node_id)
         if config.state == "replicas":
-            self._folder.check_disk()
             self._folder.open(clear_unused)
             self._folder.check_peers(config.generation, config.peers)
         else:  # the state is elsewhere, so the folder does not show whether it was used
-            self._folder.open()
+            self._folder.open(holds_data=False)
         check_free(config.listen)
         self._workers, clock = ThreadWorkers("object-store", STORE_THREADS), SystemClock()
         objects = open_object_store(config.object_store, self._workers, config.tls, cluster_id=config.cluster_id)

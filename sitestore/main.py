@@ -70,7 +70,6 @@ def _opened(path: Path | None, as_owner: bool = False) -> Iterator[SitestoreConf
         raise BadInput("--config", "name the sitestore.toml of this site")
     config = load(path)
     folder = data_folder(config)
-    folder.check_disk()
     with as_owner_of(folder.path) if as_owner else nullcontext():
         folder.open(clear_unused)
         try:

@@ -59,16 +59,14 @@ class LockedFolder:
         self._disk = Disk()
         self._descriptor = -1
 
-    def check_disk(self) -> None:
-        """Raises BadInput for a new folder on a disk that is not mounted. One that is in use is never locked out."""
-        if not os.access(self._file, os.F_OK):
-            check_mounted(self.path, "data_dir")
-
-    def open(self, clear: Callable[[Path], bool] = lambda _: False) -> None:
+    def open(self, clear: Callable[[Path], bool] = lambda _: False, holds_data: bool = True) -> None:
         """Make, lock and check the folder. Raises BadInput that says what to do.
 
         A folder of another cluster is taken as a new one where `clear` finds that it was never used, and empties it.
+        One that `holds_data` is not begun on a disk that is not mounted. One that is in use there is not locked out.
         """
+        if holds_data and not os.access(self._file, os.F_OK):
+            check_mounted(self.path, "data_dir")
         try:
             check_not_root_in(self._file, "data_dir")
             make_folder(self.path)

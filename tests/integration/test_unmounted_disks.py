@@ -161,6 +161,7 @@ def test_a_store_that_lives_there_is_not_locked_out(tmp_path: Path, table: Table
     used.open()
     used.close()
     table("UUID=1 HERE/disk ext4 noauto")
-    used.check_disk()
+    used.open()
+    used.close()
     with pytest.raises(BadInput, match=SAID):
-        new.check_disk()
+        new.open()

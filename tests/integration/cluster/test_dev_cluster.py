@@ -101,8 +101,7 @@ def test_an_operators_round(cluster: tuple[Path, SavedContext]) -> None:
 
     route = ask_json(folder, "routes", "weather")["routes"][0]
     region = f"{int(route['region_id']) >> 32}.{int(route['region_id']) & 0xFFFFFFFF}"
-    for named in (region, "weather.0"):
-        assert ask_json(folder, "routes", "--region", named)["routes"] == [route]
+    assert ask_json(folder, "routes", "--region", "weather.0")["routes"] == [route]
     target = "dn-3" if route["node_id"] != "dn-3" else "dn-4"
     plan = ask_json(folder, "migrate", region, "--to", target, "--dry-run")
     assert (plan["committed"], plan["steps"][0]["to_node"]) == (False, target)

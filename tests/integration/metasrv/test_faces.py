@@ -106,9 +106,10 @@ async def test_documents_match_the_openapi(tmp_path: Path) -> None:
     """/openapi.json names every path, and the documents have exactly the fields that it says."""
     async with (
         solo(tmp_path) as (service, _),
-        datanode(service.config.listen, "dn-1"),
+        datanode(service.config.listen, "dn-1") as node,
         _http(service.config) as http,
     ):
+        await node.beat(directory_room_bytes=8 << 30)  # a datanode on another kind of store has no such field
         openapi = (await http.get("/openapi.json")).json()
         schemas = openapi["components"]["schemas"]
         cluster = (await http.get("/v1/cluster")).json()

@@ -39,6 +39,7 @@ from metasrv.core.commands import (
 )
 from metasrv.core.explain import explain_node, explain_region
 from metasrv.core.replicated.audit import listed
+from metasrv.core.replicated.records import NodeStatus
 from metasrv.core.verdicts import NO_LEADER
 
 log = structlog.get_logger()
@@ -166,7 +167,7 @@ class Admin(AdminServicer):
                 shown = plan_to_wire(plan, committed=False)
                 if not (plan.command or plan.transfer_to):
                     return shown  # the next plan may have something to do, about which nobody was asked
-                if not (isinstance(plan.command, Undrain) and self._machine.state.lost):  # a failover may wait for it
+                if not (isinstance(plan.command, Undrain) and self._failover_may_wait()):
                     await self._veto.ask(request, shown.summary)
         acts = asked.is_act and not request.dry_run
         async with self._turns.of(asked) if acts else nullcontext():
@@ -180,6 +181,13 @@ class Admin(AdminServicer):
         if plan.command is None:
             await self._transfer(request, plan.transfer_to)
         return done
+
+    def _failover_may_wait(self) -> bool:
+        """Whether regions need another owner. A silent or unwell datanode keeps its regions until another has room."""
+        state = self._machine.state
+        views = self._book.inventory(state, self._proposer.clock.now_ms())
+        failing = (name for name in views.odd if state.nodes[name].status is NodeStatus.SUSPECT or views[name].trouble)
+        return bool(state.lost) or any(map(state.node_region_count, failing))
 
     async def _transfer(self, request: admin_pb2.OperateRequest, to: str) -> None:
         """Hand over leadership. The audit has the act already, so add a record if it fails."""

@@ -31,6 +31,7 @@ from tests.integration.agent.harness import hung_server
 from tests.integration.metasrv.world import (
     CLUSTER,
     CPU,
+    LEASE_MS,
     beating,
     client,
     configs,
@@ -347,19 +348,24 @@ async def test_a_change_that_has_nothing_to_do_at_first_passes_no_veto(receiver:
         assert len(receiver.taken) >= len(service.machine.state.acts) > 5
 
 
-async def test_a_failover_does_not_wait_for_a_veto_that_is_gone(tmp_path: Path) -> None:
+@pytest.mark.parametrize("how", ["released", "silent", "unwell"])
+async def test_a_failover_does_not_wait_for_a_veto_that_is_gone(tmp_path: Path, how: str) -> None:
     """Only a drained datanode is left, and the receiver was lost with the other one. The drain could not be ended."""
     veto = VetoConfig("http://127.0.0.1:1/", str(_secret(tmp_path)))
-    config = msgspec.structs.replace(configs(tmp_path, 1)[0], veto=veto)
+    config = msgspec.structs.replace(configs(tmp_path, 1, 2_000 if how == "silent" else LEASE_MS)[0], veto=veto)
     async with replica(config) as service, client([config.listen]) as routes:
         await routes.ready(20_000)
         state, undo = service.machine.state, {"node_id": "dn-2", "undo": True}
         async with datanode(config.listen, "dn-1") as lost, datanode(config.listen, "dn-2") as left, beating(left):
-            await service.consensus.propose(encode(Drain(node_id="dn-2")), 20_000)
-            await routes.create_table("cpu", CPU)
-            with pytest.raises(Refused, match="veto"):
+            async with beating(lost):
+                await service.consensus.propose(encode(Drain(node_id="dn-2")), 20_000)
+                await routes.create_table("cpu", CPU)
+                with pytest.raises(Refused, match="veto"):
+                    await routes.calls.operate("drain", undo, "on-call", 20_000)
+            if how == "released":
+                await lost.nodes.Release(nodes_pb2.ReleaseRequest(sender=lost.sender, witness="its host"))
+            lost.probe_age_ms = 3_600_000
+            async with beating(*[lost] if how == "unwell" else []):
+                await until(lambda: any("--undo" in one.sentence for one in state.audit), "metasrv asks for the undo")
                 await routes.calls.operate("drain", undo, "on-call", 20_000)
-            await lost.nodes.Release(nodes_pb2.ReleaseRequest(sender=lost.sender, witness="its host"))
-            await until(lambda: bool(state.lost), "a region has no owner")
-            await routes.calls.operate("drain", undo, "on-call", 20_000)
-            await until(lambda: not state.lost, "it has one")
+                await until(lambda: state.node_region_count("dn-2"), "the region has another owner")

@@ -287,8 +287,11 @@ def audit(ctx: click.Context, since: int, generation: int, follow: bool) -> None
     with connected(ctx) as client:
         _tell_if_alone(client)
         _tell_if_gone(client, since, acts=True)
-        if since and not generation and any(act.generation > 1 for act in client.events(acts=True)):
-            click.echo("the cluster has begun again, and uses revisions twice: give --generation, too", err=True)
+        if since and not generation:
+            if any(act.generation > 1 for act in client.events(acts=True)):
+                click.echo("the cluster has begun again, and uses revisions twice: give --generation, too", err=True)
+            else:
+                generation = 1  # the cluster may begin again before the next act tells which generation this is
         for act in client.events(since, follow, acts=True, generation=generation):
             said = dict(act.fields)
             at = datetime.fromtimestamp(act.wall_ms / 1000, UTC).isoformat(timespec="milliseconds")

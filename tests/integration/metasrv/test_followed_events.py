@@ -2,8 +2,12 @@
 
 import asyncio
 import json
+import sys
+from asyncio.subprocess import PIPE
 from collections import deque
+from collections.abc import AsyncIterator
 from pathlib import Path
+from typing import Any
 
 import httpx
 import pytest
@@ -12,10 +16,13 @@ from click.testing import CliRunner
 from groundwork.client.replica_calls import ReplicaCalls
 from groundwork.core.consensus import StateMachine
 from groundwork.core.errors import Unknown
+from groundwork.protos.metasrv.v1.admin_pb2 import Event
 from metactl.main import cli
+from metasrv.api.operations import Admin
 from metasrv.core.commands import Bootstrap, Note, encode
 from metasrv.service import Service
 from tests.integration.metasrv.world import CLUSTER, configs, replica, solo
+from tests.integration.raft.cluster import until
 from tests.sim.solo import SoloConsensus
 
 
@@ -127,3 +134,30 @@ async def test_a_replica_that_stops_does_not_say_that_nothing_happened(tmp_path:
         await service._faces.stop()
         with pytest.raises(Unknown, match="stopping"):
             await anext(routes.calls.events())
+
+
+async def test_an_export_that_was_taken_up_again_follows_into_the_next_generation(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It had heard no act that would have told it its generation, and so passed over those of the recovery."""
+    followed, events = list[bool](), Admin.events
+
+    def noted(admin: Admin, from_revision: int, follow: bool, *more: Any) -> AsyncIterator[Event]:
+        followed.append(follow)
+        return events(admin, from_revision, follow, *more)
+
+    monkeypatch.setattr(Admin, "events", noted)
+    async with solo(tmp_path) as (service, routes), asyncio.timeout(60):
+        exported = service.machine.state.revision + 50
+        typed = [f"--metasrv={service.config.listen}", "audit", "--follow", f"--since={exported}"]
+        export = await asyncio.create_subprocess_exec(Path(sys.executable).with_name("metactl"), *typed, stdout=PIPE)
+        try:
+            await until(lambda: any(followed), "it follows")
+            await service.consensus.propose(encode(Bootstrap(cluster_id=CLUSTER, generation=2)), 20_000)
+            await routes.calls.operate("set", {"setting": "moves_max", "value": "3"}, "ann", 20_000)
+            assert export.stdout is not None
+            act = json.loads(await export.stdout.readline())
+        finally:
+            export.terminate()
+            await export.wait()
+        assert (act["what"], act["generation"]) == ("set", 2)

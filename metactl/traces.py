@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from groundwork.core.spans import Span, span
 from groundwork.protos.metasrv.v1 import admin_pb2
+from metasrv.core.replicated.audit import regions_said
 
 PHASES = ("seal", "claim", "replay")  # of the slowest region of a datanode, one after the other
 SUSPECTS_MAX = OPEN_MAX = 1_000
@@ -23,7 +24,9 @@ class _Failover(Struct):
     heard_ms: int
     suspected_ms: int
     left: int
-    serving: list[admin_pb2.Event]
+    epochs: set[str]  # its own, and those under which its regions were opened again
+    serving: list[admin_pb2.Event] = []
+    failed: set[str] = set()  # the ids of its regions that did not open at once
 
 
 class Failovers:
@@ -31,33 +34,58 @@ class Failovers:
 
     def __init__(self, cluster_id: str) -> None:
         self._cluster_id = cluster_id
-        self._suspected: dict[str, tuple[int, int]] = {}  # datanode -> when it was last heard, and suspected
+        self._suspected: dict[str, tuple[int, int]] = {}  # datanode -> when last heard, and suspected or released
         self._open: dict[str, _Failover] = {}  # by the epoch that its regions have
 
     def take(self, event: admin_pb2.Event) -> list[Span]:
-        """The spans of the failover that ended with this event; mostly none did."""
+        """The spans of the failovers that ended with this event; mostly none did."""
         token, nodes = event.fields.get("token", ""), event.fields.get("node_ids", "").split(",")
+        regions = event.fields.get("region_ids", "").split(",")
         if event.kind == "suspect":
-            silent_ms = int(event.fields.get("silent_ms", "0"))
-            self._suspected[nodes[0]] = event.wall_ms - silent_ms, event.wall_ms
-            while len(self._suspected) > SUSPECTS_MAX:
-                del self._suspected[next(iter(self._suspected))]
+            self._suspect(nodes[0], event.wall_ms - int(event.fields.get("silent_ms", "0")), event.wall_ms)
+        elif event.kind == "release" and event.sentence.endswith(f"owned {regions_said(0)}"):
+            self._suspected.pop(nodes[0], None)  # no failover follows
+        elif event.kind == "release" and nodes[0] not in self._suspected:
+            self._suspect(nodes[0], event.wall_ms, event.wall_ms)  # its failover may wait for a pause, or for room
         elif event.kind == "clear":
             self._suspected.pop(nodes[0], None)
         elif event.kind == "failover":
-            times = [self._suspected.pop(node) for node in dict.fromkeys(nodes) if node in self._suspected]
-            heard_ms, suspected_ms = min(times, default=(event.wall_ms, event.wall_ms))
-            moved = int(event.fields.get("moved", "0"))
-            self._open[token] = _Failover(event, heard_ms, suspected_ms, moved, [])
-            while len(self._open) > OPEN_MAX:  # their regions went on to others before they served
-                del self._open[next(iter(self._open))]
-        elif event.kind == "serving" and token in self._open:
-            found = self._open[token]
-            found.serving.append(event)
-            found.left -= int(event.fields.get("count", "0"))
-            if found.left <= 0:
-                return list(self._spans(self._open.pop(token)))
+            self._begin(event, token, nodes)
+        elif event.kind == "region_failed":
+            for found in (one for one in self._open.values() if token in one.epochs):
+                found.failed.update(regions)
+        elif event.kind == "reopen":
+            for found in (one for one in self._open.values() if not one.failed.isdisjoint(regions)):
+                found.epochs.add(token)
+        elif event.kind == "serving":
+            return self._serve(event, token)
         return []
+
+    def _suspect(self, node_id: str, heard_ms: int, suspected_ms: int) -> None:
+        self._suspected[node_id] = heard_ms, suspected_ms
+        while len(self._suspected) > SUSPECTS_MAX:
+            del self._suspected[next(iter(self._suspected))]
+
+    def _begin(self, event: admin_pb2.Event, token: str, nodes: list[str]) -> None:
+        times = [self._suspected.pop(node) for node in dict.fromkeys(nodes) if node in self._suspected]
+        heard_ms, suspected_ms = min(times, default=(event.wall_ms, event.wall_ms))
+        if moved := int(event.fields.get("moved", "0")):
+            self._open[token] = _Failover(event, heard_ms, suspected_ms, moved, {token})
+        while len(self._open) > OPEN_MAX:  # their regions went on to others before they served
+            del self._open[next(iter(self._open))]
+
+    def _serve(self, event: admin_pb2.Event, token: str) -> list[Span]:
+        """One event may count the regions of several epochs, and so end several failovers."""
+        told = event.fields.get("by_epoch") or f"{token}:{event.fields.get('count', '0')}"
+        counts = [pair.split(":") for pair in told.split(",")]
+        spans: list[Span] = []
+        for key, found in list(self._open.items()):
+            if count := sum(int(count) for epoch, count in counts if epoch in found.epochs):
+                found.serving.append(event)
+                found.left -= count
+                if found.left <= 0:
+                    spans += self._spans(self._open.pop(key))
+        return spans
 
     def _spans(self, found: _Failover) -> Iterable[Span]:
         decided_ms, ended_ms = found.event.wall_ms, found.serving[-1].wall_ms

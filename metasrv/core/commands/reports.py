@@ -4,6 +4,7 @@ So each report is held against the state by its own token: the epoch, the attemp
 very stay that it speaks of.
 """
 
+from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
@@ -14,7 +15,7 @@ from groundwork.core.orders import StayEnd
 from groundwork.core.reports import Closed, Covered, Prepared, RegionFailed, Report, Serving, Stopped
 from groundwork.core.routes import Phase
 from metasrv.core.commands.command import Command
-from metasrv.core.replicated.audit import regions_said
+from metasrv.core.replicated.audit import EVENT_REGIONS_MAX, regions_said
 from metasrv.core.replicated.records import Failure, RegionRecord, StayRecord
 from metasrv.core.replicated.transaction import Transaction
 
@@ -56,10 +57,13 @@ def _tell(tx: Transaction, batch: _Batch) -> None:
             f"{slowest.claim_ms:,} ms to claim, {slowest.replay_ms:,} ms to replay {slowest.replayed_entries:,} entries"
         )
         regions = [s.region_id for s in mine]
+        # A failover is told from other openings by its epoch. The oldest ones have waited longest.
+        counts = sorted(Counter(s.epoch for s in mine).items())[:EVENT_REGIONS_MAX]
+        by_epoch = {"by_epoch": ",".join(f"{epoch}:{count}" for epoch, count in counts)} if len(counts) > 1 else {}
         tx.event(
             "serving", said, (node_id,), regions, token=max(s.epoch for s in mine), count=len(mine),
             replayed_entries=sum(s.replayed_entries for s in mine),
-            seal_ms=slowest.seal_ms, claim_ms=slowest.claim_ms, replay_ms=slowest.replay_ms,
+            seal_ms=slowest.seal_ms, claim_ms=slowest.claim_ms, replay_ms=slowest.replay_ms, **by_epoch,
         )  # fmt: skip
     for source, target, attempt in sorted({(source, target, attempt) for _, source, target, attempt in batch.moved}):
         regions = [region_id for region_id, *move in batch.moved if move == [source, target, attempt]]

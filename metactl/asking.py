@@ -17,6 +17,7 @@ import grpc.aio
 
 from groundwork.client.replica_calls import KNOWS_NO_LEADER, ReplicaCalls
 from groundwork.core.errors import MetasrvError, Unknown
+from groundwork.core.routes import REGIONS_ASKED_MAX
 from groundwork.protos.metasrv.v1 import (
     admin_pb2,
     admin_pb2_grpc,
@@ -113,9 +114,13 @@ class Metasrv:
         return self.ask(lambda r: r.admin.Explain, request)
 
     def routes(self, table: str = "", region_ids: Sequence[int] = (), database: str = "") -> routes_pb2.RoutesReply:
-        """Where the regions of a table, or these regions, are."""
-        request = routes_pb2.RoutesRequest(sender=self.sender, table=table, region_ids=region_ids, database=database)
-        return self.ask(lambda r: r.routes.Get, request)
+        """Where the regions of a table, or these regions, are. Many regions take several requests."""
+        first, others = region_ids[:REGIONS_ASKED_MAX], region_ids[REGIONS_ASKED_MAX:]
+        request = routes_pb2.RoutesRequest(sender=self.sender, table=table, region_ids=first, database=database)
+        reply = self.ask(lambda r: r.routes.Get, request)
+        if others:
+            reply.MergeFrom(self.routes(region_ids=others))
+        return reply
 
     def events(
         self, from_revision: int = 0, follow: bool = False, acts: bool = False, generation: int = 0

@@ -31,6 +31,14 @@ def _procedures(client: Metasrv, done: admin_pb2.PlanReply, ended: bool = False)
     return [procedure for procedure in found if procedure.procedure_id == done.procedure_id]
 
 
+def _routes(client: Metasrv, region_ids: Sequence[int]) -> Sequence[types_pb2.Route]:
+    """Those of regions that have not all arrived. Raises NotDone where some never will."""
+    routes = client.routes(region_ids=region_ids).routes
+    if dropped := len(region_ids) - len(routes):
+        raise NotDone(f"{regions_said(dropped)} cannot arrive, since a table was dropped: see `{called()} events`")
+    return routes
+
+
 def _to_open(client: Metasrv, done: admin_pb2.PlanReply) -> str:
     routes = client.routes(region_ids=[step.region_id for step in done.steps]).routes
     left = sum(route.phase != types_pb2.SERVING for route in routes)
@@ -60,7 +68,7 @@ def _to_move(client: Metasrv, done: admin_pb2.PlanReply) -> str:
     # Each hand-over begins with how many regions it had. Those that were handed over may have moved on since.
     if sum(int(p.why.split()[0].replace(",", "")) for p in ended) < len(done.steps):
         targets = {step.region_id: step.to_node for step in done.steps}
-        if astray := sum(one.node_id != targets[one.region_id] for one in client.routes(region_ids=[*targets]).routes):
+        if astray := sum(one.node_id != targets[one.region_id] for one in _routes(client, [*targets])):
             raise NotDone(f"{regions_said(astray)} did not arrive: `{called()} events` says which datanode has ended")
     return _to_open(client, done)
 
@@ -69,7 +77,7 @@ def _to_arrive(client: Metasrv, region_ids: set[int], to: str) -> str:
     """Of regions that were there already, or that an earlier command has sent on their way."""
     procedures = client.ask(lambda r: r.admin.Procedures, admin_pb2.ProceduresRequest(sender=client.sender)).procedures
     moving = {procedure.region_id for procedure in procedures if procedure.to_node == to}
-    routes = client.routes(region_ids=[*region_ids]).routes
+    routes = _routes(client, [*region_ids])
     if astray := sum(route.node_id != to and route.region_id not in moving for route in routes):
         why = f"`{called()} events` says whether a move has failed, or rebalancing has undone it"
         raise NotDone(f"{to} lacks {regions_said(astray)} of those: {why}")

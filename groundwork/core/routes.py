@@ -4,6 +4,8 @@ import enum
 
 from msgspec import Struct
 
+REGIONS_ASKED_MAX = 10_000  # in one request for routes
+
 
 class Phase(enum.IntEnum):
     """Of a region, with the values of the wire. LOST is never stored: it is any region whose owner's lane is over."""

@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 from groundwork.core.errors import BadInput, Refused, Unknown
+from groundwork.core.routes import REGIONS_ASKED_MAX
 from groundwork.core.table import DATABASE
 from groundwork.core.wire import route_to_wire, table_to_wire
 from groundwork.protos.metasrv.v1 import routes_pb2, types_pb2
@@ -15,7 +16,6 @@ from metasrv.api.route_news import TOLD_IN_A_TURN
 from metasrv.core.replicated.records import TableRecord
 from metasrv.core.replicated.routes import route_of_key, routes_of, table_routes
 
-REGIONS_ASKED_MAX = 10_000
 BEHIND_S = 1.0
 NEVER_MS = 1 << 32  # of a replica that has not heard a leader since it began
 

@@ -20,6 +20,7 @@ from metactl.asking import Metasrv
 from metactl.commands import backup
 from metactl.following import NotDone, follow
 from metactl.main import cli
+from metasrv.core.commands import DropTable, encode
 from metasrv.service import Service
 from tests.integration.metasrv.world import (
     CLUSTER,
@@ -193,6 +194,30 @@ async def test_a_move_whose_target_starts_again_is_not_called_done(tmp_path: Pat
             await target.register()
             waited = await waiting
         assert (waited.exit_code, said in waited.output) == (1, True), waited.output
+
+
+async def test_a_move_whose_table_is_dropped_is_not_called_done(tmp_path: Path) -> None:
+    """Its regions have no route any more, so none of them seemed to be in the wrong place."""
+    async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1") as owner, beating(owner):
+        (region_id,) = (await routes.create_table("cpu", CPU, partitions=1)).region_ids
+        await owner.serve(region_id, epoch=service.machine.state.regions[region_id].epoch)
+        async with datanode(service.config.listen, "dn-2") as target, beating(target):
+            waiting = asyncio.create_task(_metactl(service, "migrate", "1.0", "--to=dn-2", "--yes", "--wait"))
+            await until(lambda: service.machine.state.migrations, "it moves")
+            await service.consensus.propose(encode(DropTable(name="cpu")), 20_000)
+            waited = await waiting
+        assert (waited.exit_code, "since a table was dropped" in waited.output) == (1, True), waited.output
+
+
+async def test_routes_of_more_regions_than_one_request_takes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """`migrate --wait` moved them all, and then ended as if nothing had been changed."""
+    for module in ("metactl.asking", "metasrv.api.routes"):
+        monkeypatch.setattr(f"{module}.REGIONS_ASKED_MAX", 2)
+    async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1"):
+        region_ids = [*(await routes.create_table("cpu", CPU, partitions=5)).region_ids]
+        with closing(Metasrv([service.config.listen], CLUSTER, None)) as metasrv:
+            reply = await asyncio.to_thread(metasrv.routes, region_ids=region_ids)
+        assert [route.region_id for route in reply.routes] == region_ids
 
 
 async def test_a_move_that_is_typed_again_is_waited_for(tmp_path: Path) -> None:

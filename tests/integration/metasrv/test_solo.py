@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from groundwork.core.errors import BadInput, Refused
-from groundwork.core.routes import Phase
+from groundwork.core.routes import REGIONS_ASKED_MAX, Phase
 from groundwork.core.table import Column, ColumnRole
 from groundwork.protos.metasrv.v1 import catalog_pb2, heartbeat_pb2, nodes_pb2, replica_pb2, routes_pb2
 from groundwork.protos.metasrv.v1.catalog_pb2_grpc import CatalogStub
@@ -17,7 +17,6 @@ from groundwork.protos.metasrv.v1.replica_pb2_grpc import ReplicasStub
 from groundwork.protos.metasrv.v1.routes_pb2_grpc import RoutesStub
 from groundwork.runtime.streams import TcpStream
 from metasrv.api import heartbeat
-from metasrv.api.routes import REGIONS_ASKED_MAX
 from metasrv.config import Timing
 from metasrv.core.replicated.records import LANES_MAX
 from tests.integration.metasrv.world import CPU, LEASE_MS, Datanode, datanode, eventually, next_orders, solo

@@ -360,6 +360,8 @@ def _configured(config: MetasrvConfig) -> dict[str, float]:
         "election_ms_min": config.timing.election_ms_min,
         "election_ms_max": config.timing.election_ms_max,
         "veto.within_ms (0 without a veto)": config.veto.within_ms if config.veto else 0,
+        "the checksum of veto.url": crc32(config.veto.url.encode()) if config.veto else 0,
+        "warm_standby (1 is true)": config.warm_standby,
         "the checksum of [access]": crc32(msgspec.json.encode(access)),
     }
 

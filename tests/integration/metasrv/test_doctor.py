@@ -224,18 +224,21 @@ async def test_the_site_of_a_replica_that_is_away_is_named(tmp_path: Path, monke
         assert any(one.what.startswith("metasrv-2 and metasrv-3 (site-3) of 3") for one in await _found(first.listen))
 
 
-async def test_a_veto_or_roles_that_one_file_lacks_are_found(tmp_path: Path) -> None:
-    """While that replica leads, nobody would be asked, and others would be let in."""
+async def test_a_veto_roles_or_standbys_that_one_file_lacks_are_found(tmp_path: Path) -> None:
+    """While that replica leads, nobody would be asked, others would be let in, and no lane would be followed."""
     first, second, _ = configs(tmp_path, 3)
     (tmp_path / "secret").write_text("s" * 32)
     veto = VetoConfig("http://127.0.0.1:1/", str(tmp_path / "secret"))
-    async with replica(first), replica(replace(second, veto=veto, access=Access(operators=("on-call",)))):
+    second = replace(second, veto=veto, access=Access(operators=("on-call",)), warm_standby=True)
+    async with replica(first), replica(second):
 
         async def differences() -> list[str]:
             return [one.what for one in await _found(first.listen) if "is not the same" in one.what]
 
-        of_access, of_veto = await eventually(differences)
+        of_access, of_url, of_veto, of_standby = await eventually(differences)
     assert "[access]" in of_access
+    assert "veto.url" in of_url
+    assert of_standby.startswith("warm_standby") and of_standby.endswith("0 for metasrv-1, 1 for metasrv-2")
     assert of_veto.startswith("veto.within_ms") and of_veto.endswith("0 for metasrv-1, 2000 for metasrv-2")
 
 

@@ -64,7 +64,7 @@ def _judged(found: Found, replicas: Sequence[Replica] = ()) -> tuple[Literal["do
     reasons = [*away, *unheard, *full, *waiting, *copying]
     why = "; ".join([*reasons, *_lost(answered)])
     if len(away) > 1:
-        return "down", f"{STOPPED} until two sites answer: {why}{FOR_GOOD if answered else ''}"
+        return "down", f"{STOPPED} until two sites answer: {why}{_for_the_last(answered)}"
     if answered and all(reply.waits_for and not reply.leader_id for reply in answered):
         empty = "; if two have lost their disks, stop all three and see `metactl begin-again --help`"
         return "down", f"{STOPPED} until the stores have a leader: {why}{'' if away or full else empty}"
@@ -82,6 +82,16 @@ def _judged(found: Found, replicas: Sequence[Replica] = ()) -> tuple[Literal["do
         few = f"`object_store.sites` of metasrv names only {len(found)} of the three stores"
         return "weak", f"whether a site may be lost is not known: {'; '.join(filter(None, (few, why)))}"
     return "well", f"{ANY_ONE}{f'; {why}' if why else f': every object is in {both}'}"
+
+
+def _for_the_last(answered: Sequence[pb.StatusReply]) -> str:
+    """What to do where one store answers at most. It hears a leader for a second or two after the others are gone."""
+    if not any(reply.leader_id for reply in answered):
+        return FOR_GOOD if answered else ""
+    return (
+        f"; but {answered[0].node_id} still hears a leader. If that lasts, the stores work, and two are only not "
+        "reached from here: look at their addresses and at the network"
+    )
 
 
 def _for_strangers(answered: Sequence[pb.StatusReply]) -> str:

@@ -261,6 +261,8 @@ def test_operators_read_which_store_is_away_since_when_and_what_one_site_alone_h
         "nothing can be written or read until two sites answer: s1 does not answer; s2 does not answer;"
         " store-3: it hears no leader; if both are lost for good, see `metactl begin-again --help`"
     )
+    through_a_tunnel = told({"s1": None, "s2": None, "s3": StatusReply(node_id="store-3", leader_id="store-2")})
+    assert ("still hears a leader" in through_a_tunnel, "begin-again" in through_a_tunnel) == (True, False)
 
 
 def test_a_restart_does_not_make_an_old_outage_look_new() -> None:

@@ -75,7 +75,9 @@ class Objects(ObjectsServicer):
         if not first.size:
             raise BadInput("size", "an empty body is created, and not put in pieces")
         self._neighbours.check_room()
-        await self._agreement.is_led()
+        # A file is named after this site's place in the log. Far behind the others, it would be too old from the start.
+        is_behind = self._neighbours.missed(self._machine.names.revision) != 0
+        await (self._agreement.caught_up() if is_behind else self._agreement.is_led())
 
         async def pieces() -> AsyncIterator[bytes]:
             yield first.piece

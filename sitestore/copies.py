@@ -13,7 +13,7 @@ import grpc.aio
 import msgspec
 import structlog
 
-from groundwork.core.consensus import DISK_FULL, Consensus
+from groundwork.core.consensus import Consensus
 from groundwork.core.errors import NotFound, Refused, StoreUnavailable
 from groundwork.core.ports import Workers
 from groundwork.objects.link import Link
@@ -21,7 +21,6 @@ from groundwork.objects.sites import NO_BODY
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1 import sitestore_pb2_grpc as pb_grpc
 from groundwork.runtime.clock import boottime_ms
-from groundwork.runtime.disk import FULL
 from groundwork.runtime.uploads import WithPiece, upload
 from sitestore.agreement import Agreement
 from sitestore.arriving import Arriving
@@ -30,12 +29,12 @@ from sitestore.core.body import PIECE_BYTES, Body, check_file, file_name
 from sitestore.in_bulk import InBulk
 from sitestore.machine import Machine
 from sitestore.pace import Pace
+from sitestore.retries import RETRY_S, Retries
 from sitestore.second_look import SecondLook
 from sitestore.sources import Sources
 
 log = structlog.get_logger()
 COPIES_MIN = 2
-RETRY_S, WARN_S = 1.0, 60.0
 STALLED_S = 0.5  # the witness stands in for a site that has taken no piece for so long
 PATIENCE_S = 0.25  # a reader waits so long for one site, before the other one is asked, too
 PUTS_AT_ONCE = 32  # large bodies from this site's clients; each has some MiB in memory
@@ -77,7 +76,7 @@ class Copies:
         self._sending: set[asyncio.Task[None]] = set()
         self._puts = asyncio.Semaphore(PUTS_AT_ONCE)
         self._stalled = False  # the other site of a pair was, and has taken no body since
-        self._warn_at_s = 0.0
+        self.retries = Retries()
         self._damaged: set[Body] = set()
         self.times_damaged, self.last_damaged_ms = 0, 0.0  # for the operator: healing hides a disk that fails
         self._copied = Counter[str]()  # in this round of fill()
@@ -164,13 +163,10 @@ class Copies:
                     await self._workers.run(lambda piece=piece: large.add(piece, gently))  # type: ignore[misc]
                 await self._workers.run(large.finish)
                 self._machine.note_new(file)
+                self.retries.written()
                 return Body(large.size, large.sums, file=file)
         except OSError as error:
-            why = DISK_FULL if error.errno in FULL else error.strerror
-            if asyncio.get_running_loop().time() >= self._warn_at_s:
-                self._warn_at_s = asyncio.get_running_loop().time() + WARN_S
-                log.warning("body_not_written", reason=why, means="it is tried again: look at the disk")
-            raise StoreUnavailable(f"this site could not write it: {why}") from error
+            raise StoreUnavailable(f"this site could not write it: {self.retries.not_written(error)}") from error
         finally:
             self._arriving.discard(file)
 
@@ -297,9 +293,8 @@ class Copies:
                 continue
             self._machine.has_unseen.clear()
             self._sources.spare(self._consensus.leadership().leader_id)
-            wanted = list((self._machine.unseen if self._bodies.has_room() else self._machine.due).items())
-            # Manifests and logs first: should the other sites be lost now, no region could be opened without its own.
-            wanted.sort(key=lambda one: bool(one[1].file))
+            lacking = dict(self._machine.unseen if self._bodies.has_room() else self._machine.due)
+            wanted = self.retries.due(lacking)
             for at in range(0, len(wanted), SYNCED_AT_ONCE):
                 await self._find_all(wanted[at : at + SYNCED_AT_ONCE])
             if self._copied:
@@ -307,7 +302,7 @@ class Copies:
                 self._copied.clear()
             waits_for_room = len(self._machine.due) < len(self._machine.unseen)
             # What came meanwhile does not wait: a witness keeps everything for as long as this site lacks anything.
-            if waits_for_room or any(self._machine.unseen.get(key) == body for key, body in wanted):
+            if waits_for_room or any(self._machine.unseen.get(key) == body for key, body in lacking.items()):
                 await asyncio.sleep(RETRY_S)
                 self._machine.has_unseen.set()
 
@@ -355,6 +350,7 @@ class Copies:
             return await self._copy(key, body)
         except StoreUnavailable as error:
             log.debug("body_not_copied", key=key, reason=str(error))
+            self.retries.failed(key, body)
         except Refused:
             if key in self._machine.due:
                 await self._copying.spend(min(PIECE_BYTES, body.size))  # who has it answers with a piece
@@ -370,16 +366,21 @@ class Copies:
     async def _copy(self, key: str, body: Body) -> bool:
         """Whether it is here now: the disk may be full. Raises StoreUnavailable; Refused where a file must wait."""
 
+        async def fetch(number: int) -> bytes:
+            await self._copying.spend(min(PIECE_BYTES, body.size))
+            try:
+                return await self.piece(key, body, number, patience_s=None)  # a slow link carries it once
+            except StoreUnavailable:
+                self.retries.missing[body] = number
+                await self._give_up_if_lost(key, body, number)
+                raise
+
         async def pieces() -> AsyncIterator[bytes]:
             for number in range(body.pieces):
-                await self._copying.spend(min(PIECE_BYTES, body.size))
-                try:
-                    piece = await self.piece(key, body, number, patience_s=None)  # a slow link carries it once
-                except StoreUnavailable:
-                    await self._give_up_if_lost(key, body, number)
-                    raise
-                yield piece
+                yield await fetch(number)
 
+        if missing := self.retries.missing.pop(body, 0):
+            await fetch(missing)  # else all pieces before it would be written in vain again
         if body.file and body in self._damaged:
             await self.keep(body.file, pieces(), gently=True)  # it takes the place of the damaged one
         elif body.file:

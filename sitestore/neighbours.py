@@ -29,6 +29,7 @@ class Neighbours:
 
     A witness is told by `both_have` up to where both others have everything. `catch_up` returns when this site has
     applied what it missed. `restarted` is called when another site has a new process, and so perhaps another disk.
+    `is_back` is called then, too, and when one answers again.
     `looked` gets the status of this site and the answers of each look, also those of strangers.
     """
 
@@ -41,8 +42,9 @@ class Neighbours:
         catch_up: Callable[[], Awaitable[None]],
         restarted: Callable[[], None] = lambda: None,
         looked: Callable[[pb.StatusReply, Mapping[str, pb.StatusReply]], None] = lambda *_: None,
+        is_back: Callable[[], None] = lambda: None,
     ) -> None:
-        self._looked = looked
+        self._looked, self._is_back = looked, is_back
         self._restarted, self._processes = restarted, dict[str, str]()
         self._status, self._others, self._reserve_bytes = status, others, reserve_bytes
         self._both_have, self._catch_up = both_have, catch_up
@@ -157,10 +159,13 @@ class Neighbours:
         except grpc.aio.AioRpcError:
             self.heard[name] = None
             return None
-        if self._processes.setdefault(name, reply.process) != reply.process:
+        before, is_new = self.heard[name], self._processes.setdefault(name, reply.process) != reply.process
+        if is_new:
             self._processes[name] = reply.process
             self._restarted()
         # What another cluster's store has is no reason for a witness to give up anything.
         # Nor is what one store says under two names.
         self.heard[name] = reply if (reply.cluster_id, reply.node_id) == (self._status().cluster_id, name) else None
+        if self.heard[name] is not None and (before is None or is_new):
+            self._is_back()
         return reply

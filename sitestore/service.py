@@ -78,14 +78,9 @@ class Service:
             peer: pb_grpc.OperatorsStub(channel) for peer, channel in self._channels.items()
         }
         self._neighbours = Neighbours(
-            self.status,
-            operators,
-            config.reserve_bytes,
-            self._both_have,
-            agreement.caught_up,
-            self._machine.look_for_lost,
-            Differences(config).look,
-        )
+            self.status, operators, config.reserve_bytes, self._both_have, agreement.caught_up,
+            self._machine.look_for_lost, Differences(config).look, self._copies.retries.hurry,
+        )  # fmt: skip
         complete = self._neighbours.complete
         self._witness = Witness(self._machine, self._bodies, self._workers, sites, complete, self._group_id)
         self._sweeper = Sweeper(self._machine, self._bodies, self._workers, agreement, self._raft)
@@ -132,6 +127,8 @@ class Service:
             return f"it takes no files: {DISK_HANGS}"
         if not self._bodies.may_write_files():
             return "it takes no files: it may not write in bodies/large of its data_dir; look at its owner and rights"
+        if self._machine.unseen and (why := self._copies.retries.unwritten):  # it goes on trying while it lacks one
+            return f"it takes no files: the last one could not be written ({why}); look at its disk"
         if not self._raft.counts():
             return "its disk was lost or set back, and it copies everything: until then the store bears no other loss"
         missed = self._neighbours.missed(self._machine.names.revision)

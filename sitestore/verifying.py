@@ -5,12 +5,13 @@ import contextlib
 
 from groundwork.core.errors import StoreUnavailable
 from sitestore.copies import Copies
-from sitestore.core.body import PIECE_BYTES
+from sitestore.core.body import PIECE_BYTES, Body
 from sitestore.machine import Machine
 from sitestore.pace import Pace
 
 VERIFIED_BYTES_A_SECOND = 4 << 20
 VERIFY_S = 3600.0
+NAMES_A_TURN = 1_000
 
 
 class Verifier:
@@ -35,11 +36,18 @@ class Verifier:
 
     async def verify_once(self) -> None:
         """One round. It may take days, so it begins anywhere: a store that restarts often gets to all in time."""
-        bodies = list(self._machine.names.bodies())
-        first = self._machine.names.revision * 2_654_435_761 % max(1, len(bodies))  # a prime, which scatters it
-        for key, body in (*bodies[first:], *bodies[:first]):
-            for number in range(0 if body.is_inline else body.pieces):
-                await self._verifying.spend(min(PIECE_BYTES, body.size))
-                if self._machine.names.find(key) == body and key not in self._machine.unseen:
-                    with contextlib.suppress(StoreUnavailable):  # it is looked for from now on
-                        await self._copies.piece(key, body, number)
+        keys = self._machine.names.all_keys()
+        first = self._machine.names.revision * 2_654_435_761 % max(1, len(keys))  # a prime, which scatters it
+        for at in range(len(keys)):
+            if at % NAMES_A_TURN == 0:
+                await asyncio.sleep(0)  # a body that is kept with its name has nothing to wait for
+            key = keys[at + first - len(keys)]
+            if (body := self._machine.names.find(key)) is not None and not body.is_inline:
+                await self._verify(key, body)
+
+    async def _verify(self, key: str, body: Body) -> None:
+        for number in range(body.pieces):
+            await self._verifying.spend(min(PIECE_BYTES, body.size))
+            if self._machine.names.find(key) == body and key not in self._machine.unseen:
+                with contextlib.suppress(StoreUnavailable):  # it is looked for from now on
+                    await self._copies.piece(key, body, number)

@@ -15,10 +15,11 @@ from groundwork.core.ports import Workers
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1 import sitestore_pb2_grpc as pb_grpc
 from sitestore.bodies import Bodies
-from sitestore.copies import COPIED_BYTES_A_SECOND, COPIES_AT_ONCE, DEADLINE_S, RETRY_S
+from sitestore.copies import COPIED_BYTES_A_SECOND, COPIES_AT_ONCE, DEADLINE_S
 from sitestore.core.body import PIECE_BYTES, Body
 from sitestore.machine import Machine
 from sitestore.pace import Pace
+from sitestore.retries import RETRY_S
 
 RETRY_S_MAX = 600.0  # a file that is damaged in all three sites stays, and is asked about ever more rarely
 

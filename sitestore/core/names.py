@@ -125,6 +125,10 @@ class Names:
         """Whether the file of a large body has no name and will never get one."""
         return file not in self.files and begun(file) < self.floor
 
+    def all_keys(self) -> list[str]:
+        """All names as of this call. That is far quicker than a copy of bodies()."""
+        return list(self._bodies)
+
     def bodies(self) -> Iterable[tuple[str, Body]]:
         """All names with their bodies."""
         return self._bodies.items()

@@ -20,10 +20,11 @@ from sitestore.agreement import Agreement
 from sitestore.api import Sites
 from sitestore.arriving import Arriving
 from sitestore.bodies import Bodies
-from sitestore.copies import RETRY_S, Copies
+from sitestore.copies import Copies
 from sitestore.core.body import PIECE_BYTES, Body, checksum, file_name
 from sitestore.core.commands import Name, encode
 from sitestore.machine import Machine
+from sitestore.retries import RETRY_S
 from tests.sim.clock import run_sim
 from tests.sim.solo import SoloConsensus
 from tests.stores import FaultyDisk

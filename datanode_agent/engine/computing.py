@@ -1,7 +1,7 @@
 """What a fragment of a query makes of rows (groundwork/core/fragments.py): the only door to DataFusion here."""
 
 import json
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from typing import Any, NamedTuple
 
 import pyarrow as pa
@@ -113,15 +113,19 @@ class Computed:
             raise BadInput("fragment", f"{len(fragment):,} bytes; at most {FRAGMENT_BYTES_MAX:,}")
         checked = _checked(fragment, rows)
         self._plan, self.counts, self._values, self._value_bytes = checked[:4]
-        decides, self.schema, self._runs, self._rows, config, by_key, self._run_bytes = checked[4:]
+        decides, self.schema, self._runs, self._rows, self._config, by_key, self._run_bytes = checked[4:]
         self.found = Found(decides, rows.names) if decides else None
         self._by_key = decides if by_key else None
-        runtime = RuntimeEnvBuilder().with_disk_manager_disabled().with_greedy_memory_pool(POOL_BYTES)
-        self._session = SessionContext(config, runtime)
         self._joins_rows = BATCH_ROWS
         self._held: list[pa.Table] = []
         self._added: list[pa.Table] = []  # up already: a row for each run
         self._held_bytes = self._work_bytes = 0
+
+    @cached_property
+    def _session(self) -> SessionContext:
+        """Made for the first run. A region may have no rows for the engine, and then it needs none."""
+        runtime = RuntimeEnvBuilder().with_disk_manager_disabled().with_greedy_memory_pool(POOL_BYTES)
+        return SessionContext(self._config, runtime)
 
     def portions(self, rows: pa.Table) -> list[pa.Table]:
         """See Answer."""

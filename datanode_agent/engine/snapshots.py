@@ -140,6 +140,8 @@ async def pieces(
     """
     left = limit or sys.maxsize
     groups = _groups(snapshot, plan)
+    if not groups and not snapshot.parts:
+        return
     memory = await workers.run(lambda: _memory(snapshot.parts, plan, groups))
     skipping = Skipping(answer, plan.schema, plan.columns, open_file)
     for at in reversed(range(len(memory))) if skipping.newest_first else range(len(memory)):

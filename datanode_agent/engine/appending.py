@@ -148,7 +148,7 @@ class Appender:
                 "the region cannot flush until it has read its log, and the rest of the memory budget is kept for"
                 " that and for other regions; try again"
             )
-        flushing_ms = came_ms - region.flush_began_ms
+        flushing_ms = came_ms - min(region.flush_began_ms, region.commit_began_ms)
         if len(self._admission.regions) > 1 and context.memory.crowds_out(region.unflushed_bytes, flushing_ms):
             return 100, (
                 f"the region has not finished a flush for {flushing_ms / 1000:.0f} s, and the rest of the memory budget"

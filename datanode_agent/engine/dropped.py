@@ -59,6 +59,7 @@ class Dropped:
             try:
                 await self.look()
             except StoreUnavailable as error:
+                self._context.failed("upkeep", str(error))
                 log.warning("drops_not_cleaned", why=str(error))
 
     async def look(self) -> None:
@@ -75,6 +76,7 @@ class Dropped:
                 try:
                     await self._clean(region_id)
                 except StoreUnavailable as error:  # the listing worked, so the fault may be this region's alone
+                    self._context.failed("upkeep", str(error))
                     log.warning("drops_not_cleaned", region_id=region_id, why=str(error))
 
     async def _find_own(self, regions: list[int]) -> None:
@@ -92,6 +94,7 @@ class Dropped:
         try:
             newest = await newest_manifest(self._context.store, region_id)  # once: other regions wait for this
         except Damaged as error:
+            self._context.failed("upkeep", str(error))
             log.exception("drop_not_cleaned", region_id=region_id, why=str(error))
             return
         if newest is None or not newest.tombstone:

@@ -102,6 +102,7 @@ class Flusher:
 
     async def _commit(self, region: Region, manifest: Manifest, following: Manifest) -> Manifest:
         """Raises Fenced, and then the region is closed; NotOwned when it left `manifest` itself meanwhile."""
+        region.commit_began_ms = self._context.clock.now_ms()
         try:
             return await self._manifests.commit(following)
         except Fenced as error:
@@ -109,6 +110,8 @@ class Flusher:
                 raise NotOwned(f"region {region.region_id} was taken away during its flush: {error}") from error
             self._on_fenced(region, "fenced", str(error))
             raise
+        finally:
+            region.commit_began_ms = math.inf
 
     @asynccontextmanager
     async def _turn(self, region: Region) -> AsyncIterator[Slot]:

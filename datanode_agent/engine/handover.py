@@ -27,6 +27,17 @@ log = structlog.get_logger()
 LOOK_AGAIN_MS = 30_000.0  # at what is followed for long: its owner may have flushed the rows that are held here
 
 
+def _check_whole(manifest: Manifest, warm: dict[StayKey, Warm]) -> None:
+    """Raise OpenFailed where the log is damaged. The owner has those rows in memory, and a move would drop them."""
+    for stay in (stay for stay in manifest.stays if stay.key in warm):
+        if damage := [one for one in warm[stay.key].damage if one.position >= stay.covered]:
+            raise OpenFailed(
+                "log_needs_flush",
+                f"lane {stay.lane} is damaged at position {damage[0].position}, so only the owner may have some rows;"
+                " the region can move once that has flushed it, which `ADMIN flush_table` does at once",
+            )
+
+
 class Handover:
     """Of one incarnation."""
 
@@ -91,6 +102,8 @@ class Handover:
                 if own.end_at_manifest is None:
                     own.end_at_manifest = own.until
                 if not reported:
+                    if not lag_ms:
+                        _check_whole(manifest, warm)
                     reported = True
                     caught_up(warm[stay.key])
                 if await tail.broke.within(self._context.clock, due_ms - self._context.clock.now_ms()):

@@ -29,6 +29,7 @@ class Loads:
         self.untidy: list[RegionLoad] = []  # of those that have files to delete, or a new time to live
         self.lowest: dict[int, int] = {}  # by the index of a lane: from where on its regions need it
         self.flushing: list[Region] = []  # they have begun a flush, which has not succeeded yet
+        self.commit_began_ms = now_ms  # of the manifest that has waited longest for the store
         self.failed: list[Region] = []
         self.paused_ms = 0.0
 
@@ -54,6 +55,7 @@ class Loads:
         self.lowest[load.lane_index] = min(load.covered, self.lowest.get(load.lane_index, load.covered))
         if load.deletes or load.expired or load.new_ttl:
             self.untidy.append(load)
+        self.commit_began_ms = min(self.commit_began_ms, region.commit_began_ms)
         if region.flush_began_ms < self._now_ms:
             self.flushing.append(region)
             if region.flushing.locked():  # another flush would only wait for this one, which may free no memory

@@ -140,8 +140,10 @@ class ReadAhead:
                 await self._handover.follow(region, lane, self._warm.of(region.region_id), _say_nothing, LAG_MS)
             except (OpenFailed, MetasrvError) as error:
                 log.info("read_ahead_ended", region_id=region.region_id, lane=str(lane), reason=str(error))
-                self._let_go(region.region_id)
-                region.prepared = None  # nobody sees any more whether its owner flushes
+            except Exception:  # as for lack of memory: a standby that had ended would still seem to be warm
+                log.exception("read_ahead_failed", region_id=region.region_id, lane=str(lane))
+            self._let_go(region.region_id)
+            region.prepared = None  # nobody sees any more whether its owner flushes
             await self._context.clock.sleep(AGAIN_MS)
 
     def _let_go(self, region_id: int) -> None:

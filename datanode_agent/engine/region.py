@@ -74,6 +74,7 @@ class Region:
         self.merging = asyncio.Lock()
         self.flushing = asyncio.Lock()  # a second flush waits here, and not in one of the few slots
         self.flush_began_ms = math.inf  # when the first flush began since the last one that succeeded
+        self.commit_began_ms = math.inf  # of the manifest that is put now, for whatever reason: flushes wait for it
         self.committed_ms = self.claimed_ms = now_ms = context.clock.now_ms()
         self.widths: dict[str, int] = {}  # SSTs of a merge that was given up, or made of such: its columns
         self.readers: dict[str, int] = {}  # SSTs that scans are reading

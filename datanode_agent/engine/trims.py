@@ -19,31 +19,39 @@ class Trims:
     def __init__(self, context: Context, spawn: Callable[[Coroutine[Any, Any, None], str], object]) -> None:
         self._context, self._spawn = context, spawn
         self._trims: dict[Lane, int] = {}
+        self._trimming: set[Lane] = set()
 
     def trim(self, lane: Lane, below: int) -> None:
-        """Carry a trim order out: its position was computed by the leader, and a trim point only grows."""
+        """Carry a trim order out: its position was computed by the leader, and a trim point only grows.
+
+        A lane has one trim at a time. Where deletes are refused, each lists all that the lane has gathered.
+        """
         if below > self._trims.get(lane, 0):
             self._trims[lane] = below
-            self._spawn(self._trim(lane, below), f"trim {lane}")
+            if lane not in self._trimming:
+                self._trimming.add(lane)
+                self._spawn(self._trim(lane), f"trim {lane}")
 
-    async def _trim(self, lane: Lane, below: int) -> None:
-        config = self._context.config
+    async def _trim(self, lane: Lane) -> None:
+        clock, config, done = self._context.clock, self._context.config, 0
 
-        async def attempt() -> bool:
-            last = self._trims[lane] == below  # a later order does more
-            if last:
-                await self._context.logs.trim(lane, below)
-            return last
+        async def attempt() -> int:
+            below = self._trims[lane]
+            await self._context.logs.trim(lane, below)
+            return below
 
         def note(why: str) -> None:
             self._context.failed("trim", why)
-            log.warning("trim_waits", lane=str(lane), below=below, why=why)
+            log.warning("trim_waits", lane=str(lane), below=self._trims[lane], why=why)
 
         try:
-            if await while_unavailable(self._context.clock, config.retry_ms, config.retry_ms_max, attempt, note):
-                log.info("lane_trimmed", lane=str(lane), below=below)
+            while done < self._trims[lane]:
+                done = await while_unavailable(clock, config.retry_ms, config.retry_ms_max, attempt, note)
+                log.info("lane_trimmed", lane=str(lane), below=done)
         except LaneError as error:
-            log.exception("trim_failed", lane=str(lane), below=below, why=str(error))
+            log.exception("trim_failed", lane=str(lane), below=self._trims[lane], why=str(error))
+        finally:
+            self._trimming.discard(lane)
 
     def forget(self, lanes: Sequence[Lane]) -> None:
         """Nobody needs these lanes any more."""

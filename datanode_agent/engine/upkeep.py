@@ -21,7 +21,7 @@ from datanode_agent.engine.region import Region
 from datanode_agent.engine.sst import Undecodable
 from datanode_agent.engine.trims import Trims
 from datanode_agent.engine.waiting import Changed
-from groundwork.core.errors import Damaged, Lost, NotFound, StoreError, StoreUnavailable
+from groundwork.core.errors import Damaged, Lost, NotFound, StoreError, StoreUnavailable, Unreadable
 from groundwork.runtime.clock import rest
 from groundwork.runtime.free_memory import give_back_memory
 from groundwork.runtime.outcomes import outcome_of
@@ -35,6 +35,7 @@ PAUSE_MS_MAX = 1_000  # heartbeats count at most this much of a pause between tw
 LATELY_MS = 10_000.0  # who used the object store so recently may do so again
 DEMANDED_MAX = 8  # files that flushes on demand may leave in a region before they are merged
 MERGE_AGAIN_MS = 600_000.0  # unless a flush or a clean-up comes first
+READ_AGAIN_MS = 180_000.0  # a file that a disk cannot read: no sooner, and often enough for the alert StoreRequestsFail
 Crashed = Callable[[BaseException], None]
 
 
@@ -59,13 +60,14 @@ class Upkeep:
         self._queued_ms: dict[int, float] = {}  # when each of these was queued
         self._merging: set[int] = set()  # apart: a merge takes many seconds, and flushes are due meanwhile
         self._merges_put_off: dict[Region, float] = {}  # until when, since the store did not let them
+        self._unreadable: set[Region] = set()  # those of them that a flush does not help
         self._clearing: set[int] = set()  # apart: their flush may wait for the room that this makes
         self.trims = Trims(context, self.spawn)
         self._nudged, self._looked_ms = Changed(), -math.inf
         self.rests = False  # nobody has used it lately: it looks less often what is due
         self.probe_ok_ms = context.clock.now_ms()
         self.replay_ms = 0.0  # what a replay of this node's lanes would take, were it lost now
-        self.flush_age_ms = 0.0  # for how long the slowest region has tried to flush
+        self.flush_age_ms = 0.0  # for how long the slowest region has tried to flush, or to commit a manifest
 
     def start(self) -> None:
         """Begin. The store has answered just now: the lanes were opened. How long nobody asked it proves nothing."""
@@ -146,7 +148,7 @@ class Upkeep:
                 self.spawn(self._maintain(loads.owned[due.region_id], due.reason), f"flush {due.region_id}")
         self._go_on(now_ms, loads)
         trying = (r for r in loads.flushing if r.region_id in self._busy or r.flushing.locked())
-        self.flush_age_ms = now_ms - min([now_ms, *(r.flush_began_ms for r in trying)])
+        self.flush_age_ms = now_ms - min([loads.commit_began_ms, *(r.flush_began_ms for r in trying)])
         self._tell_failures(now_ms, loads.failed)
         if not self._makes_files and context.memory.emptied():
             self.freed_much()
@@ -171,6 +173,7 @@ class Upkeep:
                     self.spawn(self._clear(region), f"clean {region.region_id}")
         for region in [region for region, until_ms in self._merges_put_off.items() if until_ms <= now_ms]:
             del self._merges_put_off[region]
+            self._unreadable.discard(region)
             self._merge_soon(region)
 
     async def _clear(self, region: Region) -> None:
@@ -235,7 +238,7 @@ class Upkeep:
                 self._merge_soon(region)
 
     def _merge_soon(self, region: Region) -> None:
-        if region.region_id not in self._merging:
+        if region.region_id not in self._merging and region not in self._unreadable:
             self._merging.add(region.region_id)
             self.spawn(self._merge(region), f"merge {region.region_id}")
 
@@ -244,6 +247,10 @@ class Upkeep:
             try:
                 while await self._flusher.compact(region):
                     pass
+            except Unreadable:
+                self._merges_put_off[region] = self._context.clock.now_ms() + READ_AGAIN_MS
+                self._unreadable.add(region)
+                raise
             except StoreUnavailable:
                 self._merges_put_off[region] = self._context.clock.now_ms() + MERGE_AGAIN_MS
                 raise

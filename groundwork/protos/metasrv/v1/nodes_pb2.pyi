@@ -540,7 +540,9 @@ class RegionReport(_message.Message):
         STAY_EPOCH_FIELD_NUMBER: _builtins.int
         CLOSED_POSITION_FIELD_NUMBER: _builtins.int
         kind: _builtins.str
-        """fenced, lane_over, lane_not_over, newer_epoch, trimmed, damaged, store_unavailable; memory_budget: a target that gave up"""
+        """fenced, lane_over, lane_not_over, newer_epoch, trimmed, damaged, store_unavailable;
+        memory_budget, log_needs_flush: a target that gave up
+        """
         message: _builtins.str
         read_only: _builtins.bool
         """it stays open for reads"""

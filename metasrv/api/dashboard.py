@@ -17,7 +17,7 @@ from groundwork.core.errors import BadInput, MetasrvError
 from groundwork.protos.metasrv.v1 import admin_pb2
 from groundwork.runtime.certificates import shown_ends_s
 from metasrv.api.parts import Parts
-from metasrv.api.status import StatusFace
+from metasrv.api.status import PLAN_TIMEOUT_S, StatusFace
 from metasrv.core.overview import overview
 from metasrv.core.sites import AWAY
 from metasrv.core.spread import Spread
@@ -36,7 +36,7 @@ HEADERS = {
 FRESH_MS = 1_000
 NODE_MS = 5  # a datanode costs some 50 microseconds: with many it is made less often, for a hundredth of the time
 ENDS_MS, ENDS_AGAIN_MS = 300_000, 2_000  # until certificates are looked at again; where somebody did not answer
-LEADER_S = 1.5  # it asks the other replicas itself, and waits half a second for those that are away
+LEADER_S = PLAN_TIMEOUT_S + 1.0  # it asks the other replicas itself, and may wait that long for one that is away
 
 
 @cache

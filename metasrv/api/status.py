@@ -195,8 +195,11 @@ class StatusFace:
 
     async def replicas(self, timeout_s: float) -> list[admin_pb2.Replica]:
         """All replicas, by node id, as each says of itself now."""
+        wall_ms = self._clock.wall_ms()  # the others read their clocks now, however long a silent one is waited for
         others = await asyncio.gather(*(self._ask(node_id, timeout_s) for node_id in self._peers.others))
-        return sorted([self._myself(), *others], key=lambda r: r.node_id)
+        myself = self._myself()
+        myself.wall_ms = wall_ms
+        return sorted([myself, *others], key=lambda r: r.node_id)
 
     async def stores(self) -> dict[str, sitestore_pb2.StatusReply | None]:
         """What each store of the sites says of itself. Nothing, where one of them says that to operators only."""

@@ -23,6 +23,7 @@ from metactl.context import connected, console, settings
 from metactl.regions import by_name, named
 from metasrv.core.commands import cut
 from metasrv.core.cures import NO_STATE
+from metasrv.core.findings import directory_room_bytes
 from metasrv.core.replicated.audit import regions_said
 from metasrv.core.replicated.state import ACTS_MAX, AUDIT_MAX
 from metasrv.core.sites import AWAY
@@ -169,7 +170,7 @@ def _explained(client: Metasrv, subject: str, tls: TlsConfig | None) -> admin_pb
             is_away = any(node.node_id == subject and node.status in AWAY for node in now.nodes)
             found = _of_stores(now, tls)
             reply.sentences.extend([*_of_replica(subject, now), *explained(subject, found)])
-            return reply if is_away else _stores_first(reply, found)
+            return reply if is_away else _stores_first(reply, found, now)
         except Refused as error:
             if error.kind != "not_found":
                 raise
@@ -177,7 +178,7 @@ def _explained(client: Metasrv, subject: str, tls: TlsConfig | None) -> admin_pb
                 if not (sentences := _of_namesakes(subject, now, tls)):
                     raise
                 return admin_pb2.ExplainReply(sentences=sentences)
-    return _stores_first(_of_regions(client, subject, now), _of_stores(now, tls))
+    return _stores_first(_of_regions(client, subject, now), _of_stores(now, tls), now)
 
 
 def _of_stores(now: admin_pb2.StatusReply, tls: TlsConfig | None) -> Found:
@@ -188,10 +189,12 @@ def _of_stores(now: admin_pb2.StatusReply, tls: TlsConfig | None) -> Found:
     return {}
 
 
-def _stores_first(reply: admin_pb2.ExplainReply, found: Found) -> admin_pb2.ExplainReply:
-    """Where the stores are in the way, that comes before all that metasrv says."""
+def _stores_first(reply: admin_pb2.ExplainReply, found: Found, now: admin_pb2.StatusReply) -> admin_pb2.ExplainReply:
+    """Where the stores, or a full directory, are in the way, that comes before all that metasrv says."""
     if found and (said := hindrance(found)):
         reply.sentences.insert(0, said)
+    if directory_room_bytes(now) == 0:
+        reply.sentences.insert(0, "Rows are refused, since the disk of `object_store.directory` is full.")
     return reply
 
 

@@ -13,6 +13,7 @@ from metasrv.core.placement import pause_of
 from metasrv.core.replicated.audit import AuditEvent, regions_said
 from metasrv.core.replicated.records import NodeStatus
 from metasrv.core.replicated.state import ClusterState
+from metasrv.core.supervisor import unwell_at_once
 
 SENTENCES_MAX = 100
 _FOR_ALL = ("leader", "breaker", "transfer", "credit", "bootstrap")
@@ -49,6 +50,7 @@ def explain_node(
         if inventory and inventory[node_id].why_unwell and node.status <= NodeStatus.SUSPECT:
             now.append(f"It is unwell: {inventory[node_id].why_unwell}.")
         if node.status <= NodeStatus.SUSPECT:
+            now += _shared(state, inventory) if inventory and regions and inventory[node_id].trouble else ()
             now += _hindered(beat)
         drain = state.drains.get(node_id)
         if drain:
@@ -58,6 +60,14 @@ def explain_node(
         if lost:
             now.append(f"{regions_said(lost)} of its ended lanes without a new owner yet.")
     return now + [_told(e) for e in _history(state, node_id)[-SENTENCES_MAX:]]
+
+
+def _shared(state: ClusterState, inventory: Inventory) -> list[str]:
+    """Why an unwell datanode keeps its regions, where too many are unwell. The event that says so names none."""
+    unwell, up = unwell_at_once(state, inventory)
+    if unwell <= state.config.breaker_fraction * up:
+        return []
+    return [f"It keeps its regions: {unwell} of {up} datanodes are unwell or doubtful, so what they share is down."]
 
 
 def _history(state: ClusterState, node_id: str) -> list[AuditEvent]:

@@ -256,9 +256,14 @@ def _clocks(status: admin_pb2.StatusReply) -> Iterator[Finding]:
         )
 
 
-def _disks(status: admin_pb2.StatusReply) -> Iterator[Finding]:
+def directory_room_bytes(status: admin_pb2.StatusReply) -> int:
+    """The least room that a datanode sees on the disk of `object_store.directory`; enough where none has one."""
     measured = (n for n in status.nodes if n.status not in AWAY and n.HasField("directory_room_bytes"))
-    room_bytes = min((node.directory_room_bytes for node in measured), default=DIRECTORY_BYTES_MIN)
+    return min((node.directory_room_bytes for node in measured), default=DIRECTORY_BYTES_MIN)
+
+
+def _disks(status: admin_pb2.StatusReply) -> Iterator[Finding]:
+    room_bytes = directory_room_bytes(status)
     disk = "the disk of `object_store.directory`"
     cure = "enlarge it, drop a table, or lower a time to live: room comes back within some minutes"
     if not room_bytes:

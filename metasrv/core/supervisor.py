@@ -38,7 +38,7 @@ class Supervisor:
         self._doubted: frozenset[str] = frozenset()  # losses that were put to the other replicas, and stood
         self._asking: frozenset[str] = frozenset()
         self._said: dict[str, str] = {}
-        self._keeping: set[str] = set()  # unwell datanodes of which it has said why they keep their regions
+        self._keeping: dict[str, str] = {}  # why it has said that unwell datanodes keep their regions, figures aside
         self._waiting: set[str] = set()  # datanodes whose regions the last plan was about
         self._stuck: object = None  # what the last plan that changed nothing was made from
         self._config = Config()
@@ -261,8 +261,9 @@ class Supervisor:
 
     def _kept(self, inventory: Inventory, keeping: set[str], why: str) -> list[Decision]:
         """Why each of these datanodes keeps its regions, unless that was said. Without a reason its turn comes next."""
-        names = sorted(keeping - self._keeping) if why else []
-        self._keeping.update(names)
+        gist = _FIGURE.sub("", why)
+        names = sorted(name for name in keeping if self._keeping.get(name) != gist) if why else []
+        self._keeping |= dict.fromkeys(names, gist)
         said = f"it keeps its regions, since they would have no owner ({why})"
         return [self._not("kept", name, f"{name} is unwell: {inventory[name].trouble}; {said}") for name in names]
 
@@ -287,12 +288,11 @@ class Supervisor:
         ]
         if not sick and not hung:
             self._said.pop("unwell", None)
-        self._keeping &= {n.node_id for n in sick} | {lane.node_id for lane in hung}
+        still = {n.node_id for n in sick} | {lane.node_id for lane in hung}
+        self._keeping = {name: gist for name, gist in self._keeping.items() if name in still}
         if not ill:
             return [], [], []
-        up = sum(_is_counted(n, state, inventory) for n in state.nodes.values())
-        views = [inventory[n.node_id] for n in ill]
-        all_sick = sum(view.doubtful or (up > 1 and bool(view.hung_lanes)) for view in views)
+        all_sick, up = unwell_at_once(state, inventory)
         limit = state.config.breaker_fraction * up
         if all_sick > limit:
             self._shared_down_ms = now_ms
@@ -343,6 +343,12 @@ def _why(
         else:
             parts.append(f"{node_id} was {node_now.why or node_now.status.name.lower()}")
     return listed(parts)
+
+
+def unwell_at_once(state: ClusterState, inventory: Inventory) -> tuple[int, int]:
+    """How many datanodes are unwell or soon will be, and of how many. Beyond `breaker_fraction` nothing is moved."""
+    views = [inventory[n.node_id] for n in state.nodes.values() if _is_counted(n, state, inventory)]
+    return sum(view.doubtful or (len(views) > 1 and bool(view.hung_lanes)) for view in views), len(views)
 
 
 def _is_counted(node: NodeRecord, state: ClusterState, inventory: Inventory) -> bool:

@@ -86,6 +86,32 @@ def test_p6_it_is_said_once_why_it_keeps_its_regions() -> None:
     assert said in explain_node(world.machine.state, "dn-1")[-1]
 
 
+def test_p6_a_new_reason_why_it_keeps_its_regions_is_said_too() -> None:
+    """P6: after the resume, the only advice was still that of the pause."""
+    world = _cluster(capacity=4)
+    _pause(world, "table/cpu")
+    _pause(world, "table/mem")
+    world.agents["dn-1"].append_age_ms = 60_000
+    world.run(5_000)
+    for table in ("cpu", "mem"):
+        world.propose(c.Resume(scope=f"table/{table}", who="ops", wall_ms=world.wall))
+    world.run(5_000)
+    first, last = [event.sentence for event in world.log if event.kind == "not_failed_over"]
+    assert ("is paused" in first, "is paused" in last, "have no room left" in last) == (True, False, True)
+
+
+@pytest.mark.parametrize("unwell", [1, 2])
+def test_p6_a_datanode_tells_that_what_they_share_is_down(unwell: int) -> None:
+    """P6: the alert sends operators there, and only the list of all events had it."""
+    world = _cluster(capacity=4)
+    for agent in list(world.agents.values())[:unwell]:
+        agent.probe_age_ms = 60_000
+    world.run(5_000)
+    state = world.machine.state
+    said = " ".join(explain_node(state, "dn-1", world.book.inventory(state, world.now_ms)))
+    assert ("what they share is down" in said) is (unwell == 2)
+
+
 def test_who_falls_ill_from_each_share_waits_longer_for_the_next() -> None:
     """It got its regions back every minute, and each time they stood still until it was found unwell."""
     world = World(config=Config(settle_ms=2_000))

@@ -94,6 +94,17 @@ async def test_a_table_on_a_dead_datanode_is_not_said_to_take_writes(tmp_path: P
         ]
 
 
+async def test_explain_says_first_that_the_directory_is_full(tmp_path: Path) -> None:
+    """It said that all regions take writes, while each row was refused."""
+    async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1") as one:
+        await routes.create_table("cpu", CPU, partitions=2)
+        for room_bytes in (1, 0):
+            await one.beat(directory_room_bytes=room_bytes)
+            for subject in ("cpu", "cpu.0", "dn-1"):
+                said = (await _metactl(service, "explain", subject)).output
+                assert said.startswith("Rows are refused") is (not room_bytes), said
+
+
 async def test_who_waits_for_no_time_is_not_told_that_it_is_done(tmp_path: Path) -> None:
     """A script goes on to stop the datanode where the drain ends with 0."""
     async with (

@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from groundwork.core.errors import StoreUnavailable
 from sitestore.environment import of_this_machine
 from sitestore.service import Service
@@ -9,6 +11,7 @@ from tests.integration.raft.cluster import until
 from tests.stores import FaultyDisk, Stores
 
 
+@pytest.mark.slow
 async def test_a_store_that_is_behind_takes_no_file_that_could_never_get_its_name(tmp_path: Path) -> None:
     """The file was named after a place in the log that was swept already. Its client sent it there again and again."""
     stores = Stores(tmp_path)

@@ -77,6 +77,12 @@ class Compaction:
             self.abort()
             self._not_before_s = self._cut_not_before_s = now_s() + _RETRY_S
 
+    def make_room(self) -> None:
+        """The journal has found no room. A snapshot that is half written may hold it, and would never end."""
+        if self._writer is not None:
+            self.abort()
+            self._not_before_s = now_s() + _RETRY_S
+
     def installed(self, info: SnapshotInfo) -> None:
         """A leader's snapshot took the place of ours, and of the one being written."""
         self.abort()
@@ -96,6 +102,8 @@ class Compaction:
         journal, limits = self._journal, self._limits
         if self._is_in_doubt:
             return now_s() >= self._not_before_s
+        if self._cut_wanted and self._is_patient():  # a follower holds up the cut, and would do so for the next one
+            return False
         applied = self._core.raftLastApplied
         since = applied - (self.snapshot.index if self.snapshot else 1)
         if since <= 0 or applied <= journal.first_index:
@@ -113,7 +121,7 @@ class Compaction:
         self.snapshot = SnapshotInfo(writer.index, writer.term, self._path.stat().st_size)
         self._cut_wanted, self._is_in_doubt = True, False
         if self._journal.payload_bytes > self._limits.journal_bytes_max:
-            self._not_before_s = now_s() + _BYTES_AGAIN_S  # while a follower keeps the journal from being cut
+            self._not_before_s = now_s() + _BYTES_AGAIN_S  # the cut may leave more than the limit
         log.info("snapshot_taken", index=writer.index, size_bytes=self.snapshot.size_bytes)
 
     def _cut(self, in_transfer: int | None) -> None:
@@ -121,7 +129,8 @@ class Compaction:
             return
         wanted = self._tail_start(self.snapshot.index)
         below = wanted
-        if in_transfer is not None and self._is_patient():
+        # Once the journal was cut beyond a snapshot under way, keeping the rest is of no use to its follower.
+        if in_transfer is not None and in_transfer >= self._journal.first_index and self._is_patient():
             below = min(wanted, in_transfer)
         if below > self._journal.first_index:
             self._journal.cut_front(below)

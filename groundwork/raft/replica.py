@@ -371,8 +371,8 @@ class Replica:
         if self._full_until_s is None:
             log.warning("disk_full", reason=str(error), path=str(self.config.data_dir), effect="stopped leading")
             self._metrics.disk_full.set(1)
-        self._no_space, self._ballot.hears_leader = None, False
-        self._full_until_s = now_s() + _FULL_RETRY_S
+        self._no_space, self._ballot.hears_leader, self._full_until_s = None, False, now_s() + _FULL_RETRY_S
+        self._compaction.make_room()
         self._filters.out.clear()
         self._inbox.clear()
         self.core.step_down()

@@ -31,6 +31,7 @@ from groundwork.runtime.disk import FULL, Disk
 
 log = structlog.get_logger()
 PATIENCE_MAX = 16
+PAUSE_S_MIN, PAUSE_S_MAX = 0.5, 10.0
 
 
 class _Outgoing:
@@ -43,6 +44,7 @@ class _Outgoing:
         self.sent = self.acknowledged = 0
         self.sent_s = self.progress_s = now_s()
         self.patience = 1  # times the usual wait before a window is sent again: on a slow link that only holds it up
+        self.paused_until_s = self.next_pause_s = 0.0  # a follower without room for it begins anew again and again
 
     def next_chunk(self, size: int) -> bytes:
         """What comes behind `sent`. Raises Damaged, ForeignCluster, OSError."""
@@ -122,8 +124,10 @@ class SnapshotSender:
             return
         if ack.offset < transfer.acknowledged:
             transfer.sent = ack.offset
+            transfer.paused_until_s = now_s() + transfer.next_pause_s
+            transfer.next_pause_s = min(PAUSE_S_MAX, max(PAUSE_S_MIN, 2 * transfer.next_pause_s))
         if ack.offset != transfer.acknowledged:
-            transfer.progress_s = now_s()
+            transfer.progress_s = max(now_s(), transfer.paused_until_s)
         transfer.acknowledged = ack.offset
         transfer.sent = max(transfer.sent, ack.offset)
 
@@ -139,7 +143,7 @@ class SnapshotSender:
             if now - transfer.progress_s > transfer.patience * self._restart_s:
                 transfer.sent, transfer.progress_s = transfer.acknowledged, now
                 transfer.patience = min(PATIENCE_MAX, 2 * transfer.patience)
-            if transfer.descriptor >= 0:
+            if transfer.descriptor >= 0 and now >= transfer.paused_until_s:
                 self._fill_window(peer, transfer)
             if now - transfer.sent_s >= self._again_s:
                 self._post(peer, transfer, transfer.acknowledged, b"")

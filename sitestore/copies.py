@@ -337,7 +337,7 @@ class Copies:
 
     async def _find(self, key: str, body: Body) -> bool:
         """Whether it is here now."""
-        if body.file in self._arriving or self._machine.unseen.get(key) != body:
+        if body.file in self._arriving or self._machine.unseen.get(key) != body or self.retries.is_in_vain(body):
             return False
         if body not in self._damaged:
             has, damaged = await self._workers.run(lambda: (self._bodies.has(body), self._bodies.is_damaged(body)))

@@ -131,7 +131,9 @@ class Neighbours:
         if mine.witness:
             self._both_have(self.complete())
         there = [site.revision for site in self.heard.values() if site is not None]
-        if there:
+        if not there:
+            self._have = -1  # whatever they do until they answer again, this site misses
+        else:
             # Who is told of a change a moment later than others has not missed it, but for one that has just begun.
             self._had, self._have = max(there) if self._have < 0 else self._have, max(there)
             if not self._has_caught_up or self._status().revision < self._have:

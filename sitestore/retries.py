@@ -16,7 +16,7 @@ from sitestore.core.body import Body
 
 log = structlog.get_logger()
 RETRY_S, RETRY_S_MAX = 1.0, 60.0
-WARN_S = 60.0
+UNWRITTEN_S, WARN_S = 10.0, 60.0
 
 
 class _Failure(NamedTuple):
@@ -32,18 +32,21 @@ class Retries:
         self.unwritten = ""  # why the last file could not be written, unless that was for lack of room
         self.missing: dict[Body, int] = {}  # the piece at which the last attempt ended, since no site gave it
         self._failures: dict[str, _Failure] = {}
-        self._warn_at_s = 0.0
+        self._unwritten_s = self._warn_at_s = 0.0
 
     def due(self, wanted: Mapping[str, Body]) -> list[tuple[str, Body]]:
-        """Those to look for now. While files cannot be written, one of them finds out whether that is over."""
+        """Those to look for now."""
         now_s = asyncio.get_running_loop().time()
         self._failures = {key: one for key, one in self._failures.items() if wanted.get(key) == one.body}
         self.missing = {one.body: self.missing[one.body] for one in self._failures.values() if one.body in self.missing}
         waiting = {key for key, one in self._failures.items() if now_s < one.until_s}
-        due = [one for one in wanted.items() if one[0] not in waiting]
-        files = [one for one in due if one[1].file]
         # Manifests and logs first: should the other sites be lost now, no region could be opened without its own.
-        return [*(one for one in due if not one[1].file), *(files[:1] if self.unwritten else files)]
+        return sorted((one for one in wanted.items() if one[0] not in waiting), key=lambda one: bool(one[1].file))
+
+    def is_in_vain(self, body: Body) -> bool:
+        """Whether it needs a file, and one could not be written a moment ago."""
+        now_s = asyncio.get_running_loop().time()
+        return bool(body.file and self.unwritten) and now_s < self._unwritten_s + UNWRITTEN_S
 
     def failed(self, key: str, body: Body) -> None:
         """It could not be copied. The first time, it is tried again in the next round."""
@@ -65,7 +68,8 @@ class Retries:
         """Note that a file could not be written, and return why."""
         why = DISK_FULL if error.errno in FULL else error.strerror or repr(error)
         self.unwritten = "" if error.errno in FULL else why
-        if (now_s := asyncio.get_running_loop().time()) >= self._warn_at_s:
+        self._unwritten_s = now_s = asyncio.get_running_loop().time()
+        if now_s >= self._warn_at_s:
             self._warn_at_s = now_s + WARN_S
             log.warning("body_not_written", reason=why, means="it is tried again: look at the disk")
         return why

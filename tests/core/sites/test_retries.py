@@ -15,12 +15,12 @@ from groundwork.runtime.called_server import error_of
 from groundwork.runtime.disk import Disk
 from sitestore.agreement import Agreement
 from sitestore.bodies import Bodies
-from sitestore.copies import Copies
+from sitestore.copies import COPIES_AT_ONCE, Copies
 from sitestore.core.body import PIECE_BYTES, Body, checksum, file_name
 from sitestore.core.commands import Create, Name, encode
 from sitestore.machine import Machine
 from sitestore.neighbours import Neighbours
-from sitestore.retries import RETRY_S, RETRY_S_MAX
+from sitestore.retries import RETRY_S, RETRY_S_MAX, UNWRITTEN_S
 from sitestore.verifying import NAMES_A_TURN, Verifier
 from tests.core.sites.test_in_bulk import CountingWorkers
 from tests.sim.clock import run_sim
@@ -47,11 +47,12 @@ class OtherSite:
 
     def __init__(self, has_below: int) -> None:
         self.has_below, self.asked, self.answers = has_below, list[int](), False
+        self.has_only, self.revision = "", 0
 
     async def Copy(self, request: pb.CopyRequest, timeout: float) -> pb.Piece:
         """As a stub has it."""
         self.asked.append(request.piece)
-        if request.piece >= self.has_below:
+        if request.piece >= self.has_below or self.has_only not in ("", request.key):
             raise error_of(StatusCode.UNAVAILABLE, "away")
         return pb.Piece(body=PIECE[: msgspec.msgpack.decode(request.body, type=Body).size])
 
@@ -59,7 +60,7 @@ class OtherSite:
         """As a stub has it."""
         if not self.answers:
             raise error_of(StatusCode.UNAVAILABLE, "away")
-        return pb.StatusReply(node_id="store-2")
+        return pb.StatusReply(node_id="store-2", revision=self.revision)
 
 
 @asynccontextmanager
@@ -129,13 +130,42 @@ def test_a_site_that_can_write_no_file_fetches_few(tmp_path: Path) -> None:
         disk, other = CountingDisk(), OtherSite(has_below=1)
         disk.fails = True
         async with lacking(tmp_path, disk, other, files=40, pieces=1) as (machine, _):
-            await asyncio.sleep(10 * RETRY_S)
-            assert len(other.asked) <= 40 + 10
+            await asyncio.sleep(2.5 * UNWRITTEN_S)
+            assert len(other.asked) <= 3 * COPIES_AT_ONCE
             disk.fails = False
-            await asyncio.sleep(5 * RETRY_S)
+            await asyncio.sleep(UNWRITTEN_S + 5 * RETRY_S)
             assert not machine.unseen
 
     run_sim(story())
+
+
+def test_files_that_nobody_gives_keep_no_other_from_being_tried(tmp_path: Path) -> None:
+    """Only a file that is written shows that the disk is well again."""
+
+    async def story() -> None:
+        disk, other = CountingDisk(), OtherSite(has_below=1)
+        disk.fails, other.has_only = True, "k/80"
+        async with lacking(tmp_path, disk, other, files=81, pieces=1) as (machine, copies):
+            await asyncio.sleep(RETRY_S_MAX)
+            assert copies.retries.unwritten
+            disk.fails = False
+            await asyncio.sleep(RETRY_S_MAX + UNWRITTEN_S)
+            assert (len(machine.unseen), copies.retries.unwritten) == (80, "")
+
+    run_sim(story())
+
+
+async def test_a_site_that_was_cut_off_knows_at_its_first_look_what_it_missed() -> None:
+    """It compared itself with what the others had before the cut, and passed for ready."""
+
+    async def caught_up() -> None:
+        """It takes longer than this look."""
+
+    other = OtherSite(has_below=0)
+    neighbours = Neighbours(pb.StatusReply, {"store-2": other}, 0, lambda _: None, caught_up)  # type: ignore[dict-item]
+    for other.answers, other.revision in ((True, 0), (False, 0), (True, 500)):
+        await neighbours.look()
+    assert neighbours.missed(0) == 500
 
 
 def test_a_round_of_verifying_lets_others_work(tmp_path: Path) -> None:

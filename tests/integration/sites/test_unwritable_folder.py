@@ -50,6 +50,7 @@ async def test_an_operator_is_told_of_a_store_whose_files_fail(tmp_path: Path, m
             raise OSError(errno.EIO, "Input/output error")
         write(disk, descriptor, data, offset)
 
+    monkeypatch.setattr("sitestore.retries.UNWRITTEN_S", 0.0)
     await stores.start()
     try:
         store = stores.running["store-1"]

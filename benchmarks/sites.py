@@ -2,6 +2,7 @@
 
     .venv/bin/python -m benchmarks.sites                  0, 5 and 20 ms between sites, there and back
     .venv/bin/python -m benchmarks.sites --only calls     what a call between two stores costs, with gRPC and without
+    .venv/bin/python -m benchmarks.sites --sync-ms 1      as on a disk whose syncs take so much longer (needs `cc`)
 
 Appends are of 1 KB to a lane. A directory on the same disk takes turns with the stores, so that all meet the same
 machine. So do two processes that only write, sync and answer: less than they take is not possible here. The lost site
@@ -12,8 +13,11 @@ delayed. All sites are on one disk here.
 import argparse
 import asyncio
 import itertools
+import os
 import secrets
 import struct
+import subprocess
+import sys
 import time
 import urllib.request
 from collections import defaultdict
@@ -42,6 +46,7 @@ from groundwork.runtime.rpc import aio_channel, aio_server
 from groundwork.runtime.workers import ThreadWorkers
 from metactl.drill.demo import Drill, Options
 from tests.authority import Authority
+from tests.disasters import processes
 
 ENTRY, SMALL = bytes(1_000), bytes(300)
 CALLERS, ROUNDS = 32, 4
@@ -263,6 +268,14 @@ def _write(writer: asyncio.StreamWriter, body: bytes) -> None:
 # ---------------------------------------------------------------- all of it
 
 
+def again_with_slower_syncs(folder: Path, sync_ms: float) -> int:
+    """Run this command once more, and return its exit code. Each sync waits first, in all of its processes."""
+    library = processes.built(Path(processes.__file__).with_name("disk.c"), folder)
+    slower = {"LD_PRELOAD": library, "DISK_IS_SLOW": library, "DISK_SLOWER_US": str(round(1_000 * sync_ms))}
+    console.print(f"Each sync takes {sync_ms:g} ms longer than on this disk.")
+    return subprocess.call([sys.executable, *sys.orig_argv[1:], "--sync-ms=0"], env=os.environ | slower)
+
+
 def main() -> None:
     options = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     options.add_argument("--only", choices=("appends", "loss", "calls"))
@@ -270,8 +283,11 @@ def main() -> None:
     options.add_argument("--seconds", type=float, default=3)
     options.add_argument("--regions", type=int, default=100)
     options.add_argument("--tls", action="store_true", help="appends with mutual TLS, as real sites have it")
+    options.add_argument("--sync-ms", type=float, default=0, help="so much longer each sync takes, the directory's too")
     given = options.parse_args()
     with fresh_folder() as folder:
+        if given.sync_ms > 0:
+            sys.exit(again_with_slower_syncs(folder, given.sync_ms))
         for number, between_ms in enumerate(given.between_ms if given.only != "calls" else ()):
             if given.only != "loss":
                 uvloop.run(measure_appends(folder / f"{number}", between_ms, given.seconds, given.tls))

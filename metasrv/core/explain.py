@@ -8,12 +8,11 @@ from groundwork.core.manifest import sst_folder
 from groundwork.core.routes import Phase
 from groundwork.core.words import counted
 from metasrv.core import verdicts
-from metasrv.core.inventory import Inventory
+from metasrv.core.inventory import Inventory, unwell_at_once
 from metasrv.core.placement import pause_of
 from metasrv.core.replicated.audit import AuditEvent, regions_said
 from metasrv.core.replicated.records import NodeStatus
 from metasrv.core.replicated.state import ClusterState
-from metasrv.core.supervisor import unwell_at_once
 
 SENTENCES_MAX = 100
 _FOR_ALL = ("leader", "breaker", "transfer", "credit", "bootstrap")

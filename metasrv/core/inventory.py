@@ -208,3 +208,19 @@ def _deaf(memory: Memory, now_ms: float, config: Config) -> str:
 
 def _hung(beat: Heartbeat, config: Config) -> tuple[int, ...]:
     return tuple(h.index for h in beat.lanes if h.open and h.append_age_ms >= config.unwell_ms)
+
+
+def unwell_at_once(state: ClusterState, inventory: Inventory) -> tuple[int, int]:
+    """How many datanodes are unwell or soon will be, and of how many. Beyond `breaker_fraction` nothing is moved."""
+    views = [inventory[n.node_id] for n in state.nodes.values() if is_counted(n, state, inventory)]
+    return sum(view.doubtful or (len(views) > 1 and bool(view.hung_lanes)) for view in views), len(views)
+
+
+def is_counted(node: NodeRecord, state: ClusterState, inventory: Inventory) -> bool:
+    """Whether its health says something about the store that all datanodes share.
+
+    A silent one stays up under a pause, with its last heartbeat. A drained one that ails may be under repair.
+    """
+    view = inventory[node.node_id]
+    is_under_repair = view.ails and node.node_id in state.drains and not state.node_region_count(node.node_id)
+    return node.status is NodeStatus.UP and not view.dubious and not is_under_repair

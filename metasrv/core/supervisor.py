@@ -17,7 +17,7 @@ from groundwork.core.ids import Lane, Locality, token_text
 from metasrv.core.commands import Clear, Ended, Note, Reports, SetConfig, Suspect, plan_failover
 from metasrv.core.decisions import Decision
 from metasrv.core.foresight import Foresight
-from metasrv.core.inventory import Inventory
+from metasrv.core.inventory import Inventory, is_counted, unwell_at_once
 from metasrv.core.leases import LeaseBook
 from metasrv.core.placement import Capacity, pause_of
 from metasrv.core.replicated.audit import listed
@@ -277,7 +277,7 @@ class Supervisor:
         work, none is given up alone.
         """
         ailing = [state.nodes[node_id] for node_id in sorted(inventory.odd) if inventory[node_id].ails]
-        ill = [n for n in ailing if _is_counted(n, state, inventory)]
+        ill = [n for n in ailing if is_counted(n, state, inventory)]
         busy = [n for n in ill if state.node_region_count(n.node_id)]
         sick = [n for n in busy if not inventory[n.node_id].well and not pause_of(state, wall_ms, n.node_id)]
         hung = [
@@ -343,19 +343,3 @@ def _why(
         else:
             parts.append(f"{node_id} was {node_now.why or node_now.status.name.lower()}")
     return listed(parts)
-
-
-def unwell_at_once(state: ClusterState, inventory: Inventory) -> tuple[int, int]:
-    """How many datanodes are unwell or soon will be, and of how many. Beyond `breaker_fraction` nothing is moved."""
-    views = [inventory[n.node_id] for n in state.nodes.values() if _is_counted(n, state, inventory)]
-    return sum(view.doubtful or (len(views) > 1 and bool(view.hung_lanes)) for view in views), len(views)
-
-
-def _is_counted(node: NodeRecord, state: ClusterState, inventory: Inventory) -> bool:
-    """Whether its health says something about the store that all datanodes share.
-
-    A silent one stays up under a pause, with its last heartbeat. A drained one that ails may be under repair.
-    """
-    view = inventory[node.node_id]
-    is_under_repair = view.ails and node.node_id in state.drains and not state.node_region_count(node.node_id)
-    return node.status is NodeStatus.UP and not view.dubious and not is_under_repair

@@ -9,14 +9,14 @@ import structlog
 
 from datanode_agent.engine.manifests import Manifests
 from datanode_agent.engine.region import HAS_STAY, OWNS, Region
-from groundwork.core.errors import StoreUnavailable
+from groundwork.core.errors import NotFound, StoreUnavailable
 from groundwork.core.manifest import Manifest, sst_folder, ssts_below
 
 log = structlog.get_logger()
 
 
 async def clean(region: Region) -> None:
-    """Delete what may be deleted now. Raises StoreUnavailable: the next round goes on."""
+    """Delete what may be deleted now. Raises StoreUnavailable: the next round goes on. Raises NotFound as _sweep()."""
     if region.manifest is None or region.state not in HAS_STAY:
         return
     stay, now_ms = region.stay.key, region.context.clock.now_ms()
@@ -53,10 +53,16 @@ async def _delete_orphans(region: Region, manifest: Manifest, now_ms: float) -> 
 
 
 async def _sweep(region: Region, manifest: Manifest, claim_epoch: int) -> None:
-    """Delete the unreferenced files of earlier epochs, once per claim. No manifest can name them again."""
+    """Delete the unreferenced files of earlier epochs, once per claim. No manifest can name them again.
+
+    Raises NotFound where a file of the manifest is gone. A merge whose manifest was lost may have its rows.
+    """
     named = {s.key for s in manifest.ssts} | {key for _, key in region.doomed} | set(region.readers)
     keys = await region.context.store.list(sst_folder(region.region_id))
     old = [key for key in ssts_below(keys, claim_epoch) if key not in named]
+    if old and (gone := {s.key for s in manifest.ssts}.difference(keys)):
+        log.warning("orphans_kept", region_id=region.region_id, files=len(old), first=old[0])
+        raise NotFound(f"{min(gone)} is gone, so the files that no manifest names are kept: they may have its rows")
     if old:
         await region.context.store.delete(old)
         log.info("orphans_deleted", region_id=region.region_id, files=len(old))

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from groundwork.core.errors import StoreRefused, Unreadable
 from groundwork.core.heartbeat import Expected
 from groundwork.core.ids import region_id
-from groundwork.core.manifest import is_sst, manifest_folder
+from groundwork.core.manifest import is_manifest, is_sst, manifest_folder
 from groundwork.core.orders import OrderKind
 from groundwork.core.reports import Prepared, RegionFailed, Stopped
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
@@ -51,6 +51,28 @@ def test_p1_a_region_is_not_moved_while_only_its_owner_has_some_rows(how: str) -
         await b.open(13, ends=[(a.lane, 10, a.last(Stopped).position)])
         assert len(await b.rows(13)) == 3
         await asyncio.gather(a.kill(), b.kill())
+
+    simulate(main)
+
+
+def test_p1_a_merged_file_stays_where_its_manifest_is_gone() -> None:
+    """P1: the next owner went on from the version before, whose files were merged away, and swept the only good one."""
+
+    async def main(bucket: Bucket) -> None:
+        config = replace(QUIET, tick_ms=1_000)
+        a, b = await Node(bucket, "a", 1, config).start(), await Node(bucket, "b", 2, config).start()
+        await a.open(10)
+        for ts in range(2):
+            await a.put(10, [("h", ts, 1.0)])
+            await a.engine.flush([R], merge=ts == 1)
+        await asyncio.sleep(120)
+        [merged] = filter(is_sst, bucket.objects)
+        await a.kill()
+        del bucket.objects[max(filter(is_manifest, bucket.objects))]
+        await b.open(12, over=[a.lane])
+        await asyncio.sleep(120)
+        assert (merged in bucket.objects, b.state()) == (True, "read_only")
+        await b.kill()
 
     simulate(main)
 

@@ -55,8 +55,8 @@ class Compaction:
         """Why the journal, which is all in memory, must grow no more; "" while it may."""
         return "" if self._is_patient() else self._try_machine()
 
-    def step(self, in_transfer: Callable[[], int | None]) -> None:
-        """A slice of work. `in_transfer` gives the lowest snapshot that a follower is receiving.
+    def step(self, in_transfer: Callable[[int], int | None]) -> None:
+        """A slice of work. `in_transfer` gives the index above which followers with a snapshot need the journal.
 
         A full disk postpones it: the journal still holds everything.
         """
@@ -67,7 +67,7 @@ class Compaction:
         try:
             # The cut comes a turn after its snapshot. Each waits for two syncs, and a leader must be heard in between.
             if self._cut_wanted and now_s() >= self._cut_not_before_s:
-                self._cut(in_transfer())
+                self._cut(in_transfer(self._journal.first_index))
             if self._writer is None and self._due():
                 self._begin()
             elif self._writer is not None and self._writer.step(self._limits.snapshot_turn_ms / 1000):
@@ -129,8 +129,7 @@ class Compaction:
             return
         wanted = self._tail_start(self.snapshot.index)
         below = wanted
-        # Once the journal was cut beyond a snapshot under way, keeping the rest is of no use to its follower.
-        if in_transfer is not None and in_transfer >= self._journal.first_index and self._is_patient():
+        if in_transfer is not None and self._is_patient():
             below = min(wanted, in_transfer)
         if below > self._journal.first_index:
             self._journal.cut_front(below)

@@ -69,6 +69,7 @@ class SnapshotSender:
         self._again_s = config.append_period_ms / 1000
         self._restart_s = config.election_ms_max / 1000
         self._outgoing: dict[str, _Outgoing] = {}
+        self._behind: set[str] = set()  # who was sent one, until it has the entries up to the newest, too
 
     @property
     def sends(self) -> bool:
@@ -78,6 +79,7 @@ class SnapshotSender:
     def begin(self, peer: str, info: SnapshotInfo) -> None:
         """The core cannot serve `peer` from its journal."""
         self._filters.hide(peer)
+        self._behind.add(peer)
         transfer = self._outgoing[peer] = _Outgoing(info, verified(self._path, self._cluster_id))
         log.info("snapshot_transfer_began", peer=peer, index=info.index, size_bytes=info.size_bytes)
         try:
@@ -107,10 +109,18 @@ class SnapshotSender:
         """Leadership is over."""
         for peer in list(self._outgoing):
             self.end(peer)
+        self._behind.clear()
 
-    def lowest_index(self) -> int | None:
-        """The lowest snapshot under way: entries above it will be needed."""
-        return min((transfer.info.index for transfer in self._outgoing.values()), default=None)
+    def lowest_index(self, first_index: int) -> int | None:
+        """Entries above it will be needed, behind a snapshot that is under way or was just installed.
+
+        A follower that needs some below `first_index`, where the journal begins, has no use for the rest.
+        """
+        linked = self._behind & self._filters.linked
+        has = {peer: self.index_for(peer) or self._core.match_index(peer) for peer in linked}
+        newest = self._compaction.snapshot.index if self._compaction.snapshot else 0
+        self._behind = {peer for peer, index in has.items() if index < newest or peer in self._outgoing}
+        return min((has[peer] for peer in self._behind if has[peer] >= first_index), default=None)
 
     def index_for(self, peer: str) -> int:
         """Where the snapshot ends that `peer` is being sent, or 0."""

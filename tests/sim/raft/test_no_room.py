@@ -55,6 +55,20 @@ def test_the_leader_takes_no_more_snapshots_than_without_that_follower(short: Tr
     assert max(lengths[:50]) > 3 * 40 > max(lengths[50:]), "the journal is kept for the transfer only once"
 
 
+def test_a_follower_with_room_catches_up_though_its_snapshot_takes_long(
+    short: Trio, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The entries behind it were cut as soon as it was installed. Under steady writes it needed the next, for ever."""
+    monkeypatch.undo()
+    with capture_logs() as logs:
+        for _ in range(100):
+            short.propose(A, *(b"more" for _ in range(4)))
+            short.pump(seconds=0.05)
+    assert sum(line["event"] == "snapshot_installed" for line in logs) == 1
+    assert len(short.machines[C].commands) >= len(short.machines[A].commands) - 4
+    assert len(short.replicas[A].journal) < 2 * 40, "nothing is kept for it any more"
+
+
 def test_a_snapshot_that_is_half_written_gives_its_room_to_the_journal(tmp_path: Path) -> None:
     """A replica whose journal finds no room does not go on with the snapshot, so that kept the disk full for good."""
     trio = Trio(tmp_path, journal_entries_max=20)

@@ -29,10 +29,16 @@ class Retries:
     """Of one site."""
 
     def __init__(self) -> None:
-        self.unwritten = ""  # why the last file could not be written, unless that was for lack of room
+        self._unwritten = ""  # why the last file could not be written, unless that was for lack of room
         self.missing: dict[Body, int] = {}  # the piece at which the last attempt ended, since no site gave it
         self._failures: dict[str, _Failure] = {}
         self._unwritten_s = self._warn_at_s = 0.0
+
+    @property
+    def unwritten(self) -> str:
+        """Why files cannot be written; "" where none was tried lately, as while no other site gives any."""
+        is_news = self._unwritten and asyncio.get_running_loop().time() < self._unwritten_s + 2 * RETRY_S_MAX
+        return self._unwritten if is_news else ""
 
     def due(self, wanted: Mapping[str, Body]) -> list[tuple[str, Body]]:
         """Those to look for now."""
@@ -60,14 +66,14 @@ class Retries:
 
     def written(self) -> None:
         """A file was written. If the last one was not, those that have failed are worth another attempt."""
-        if self.unwritten:
-            self.unwritten = ""
+        if self._unwritten:
+            self._unwritten = ""
             self.hurry()
 
     def not_written(self, error: OSError) -> str:
         """Note that a file could not be written, and return why."""
         why = DISK_FULL if error.errno in FULL else error.strerror or repr(error)
-        self.unwritten = "" if error.errno in FULL else why
+        self._unwritten = "" if error.errno in FULL else why
         self._unwritten_s = now_s = asyncio.get_running_loop().time()
         if now_s >= self._warn_at_s:
             self._warn_at_s = now_s + WARN_S

@@ -127,7 +127,7 @@ class Service:
             return f"it takes no files: {DISK_HANGS}"
         if not self._bodies.may_write_files():
             return "it takes no files: it may not write in bodies/large of its data_dir; look at its owner and rights"
-        if self._machine.unseen and (why := self._copies.retries.unwritten):  # it goes on trying while it lacks one
+        if self._machine.unseen and (why := self._copies.retries.unwritten):
             return f"it takes no files: the last one could not be written ({why}); look at its disk"
         if not self._raft.counts():
             return "its disk was lost or set back, and it copies everything: until then the store bears no other loss"

@@ -155,6 +155,18 @@ def test_files_that_nobody_gives_keep_no_other_from_being_tried(tmp_path: Path) 
     run_sim(story())
 
 
+def test_one_error_of_the_disk_is_not_told_for_ever(tmp_path: Path) -> None:
+    """No site gave the file that it lacked, so nothing showed that the disk was well, and it was never ready."""
+
+    async def story() -> None:
+        async with lacking(tmp_path, Disk(), OtherSite(has_below=0), files=1, pieces=1) as (_, copies):
+            copies.retries.not_written(OSError(errno.EMFILE, "Too many open files"))
+            await asyncio.sleep(LONG_S)
+            assert not copies.retries.unwritten
+
+    run_sim(story())
+
+
 async def test_a_site_that_was_cut_off_knows_at_its_first_look_what_it_missed() -> None:
     """It compared itself with what the others had before the cut, and passed for ready."""
 

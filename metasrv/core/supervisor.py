@@ -38,7 +38,7 @@ class Supervisor:
         self._doubted: frozenset[str] = frozenset()  # losses that were put to the other replicas, and stood
         self._asking: frozenset[str] = frozenset()
         self._said: dict[str, str] = {}
-        self._keeping: dict[str, str] = {}  # why it has said that unwell datanodes keep their regions, figures aside
+        self._keeping: set[tuple[str, str]] = set()  # unwell datanodes, each with a reason given to keep its regions
         self._waiting: set[str] = set()  # datanodes whose regions the last plan was about
         self._stuck: object = None  # what the last plan that changed nothing was made from
         self._config = Config()
@@ -262,8 +262,8 @@ class Supervisor:
     def _kept(self, inventory: Inventory, keeping: set[str], why: str) -> list[Decision]:
         """Why each of these datanodes keeps its regions, unless that was said. Without a reason its turn comes next."""
         gist = _FIGURE.sub("", why)
-        names = sorted(name for name in keeping if self._keeping.get(name) != gist) if why else []
-        self._keeping |= dict.fromkeys(names, gist)
+        names = sorted(name for name in keeping if (name, gist) not in self._keeping) if why else []
+        self._keeping.update((name, gist) for name in names)
         said = f"it keeps its regions, since they would have no owner ({why})"
         return [self._not("kept", name, f"{name} is unwell: {inventory[name].trouble}; {said}") for name in names]
 
@@ -289,7 +289,7 @@ class Supervisor:
         if not sick and not hung:
             self._said.pop("unwell", None)
         still = {n.node_id for n in sick} | {lane.node_id for lane in hung}
-        self._keeping = {name: gist for name, gist in self._keeping.items() if name in still}
+        self._keeping = {(name, gist) for name, gist in self._keeping if name in still}
         if not ill:
             return [], [], []
         all_sick, up = unwell_at_once(state, inventory)

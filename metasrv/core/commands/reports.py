@@ -181,6 +181,7 @@ def _failed(tx: Transaction, batch: _Batch, item: RegionFailed) -> str:
         tx.end_migration(item.region_id)
         region_name = region_text(item.region_id)
         said = f"the move of region {region_name} was cancelled: {item.node_id} could not take it ({item.kind})"
+        said += f": {item.message[:MESSAGE_CHARS_MAX]}" if item.message else ""
         tx.event("cancel", said, (item.node_id, source), (item.region_id,), attempt=migration.attempt)
         return ""
     region = _owner(tx, item)

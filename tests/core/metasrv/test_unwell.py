@@ -96,6 +96,9 @@ def test_p6_a_new_reason_why_it_keeps_its_regions_is_said_too() -> None:
     for table in ("cpu", "mem"):
         world.propose(c.Resume(scope=f"table/{table}", who="ops", wall_ms=world.wall))
     world.run(5_000)
+    _pause(world, "table/cpu")  # reasons that come and go must not fill the audit trail
+    _pause(world, "table/mem")
+    world.run(5_000)
     first, last = [event.sentence for event in world.log if event.kind == "not_failed_over"]
     assert ("is paused" in first, "is paused" in last, "have no room left" in last) == (True, False, True)
 

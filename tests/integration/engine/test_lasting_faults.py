@@ -55,6 +55,26 @@ def test_p1_a_region_is_not_moved_while_only_its_owner_has_some_rows(how: str) -
     simulate(main)
 
 
+def test_p1_damage_counts_that_is_found_while_a_region_waits_for_its_round() -> None:
+    """P1: in a large drain it has caught up long before its owner is stopped."""
+
+    async def main(bucket: Bucket) -> None:
+        a = await Node(bucket, "a", 1).start()
+        b = await Node(bucket, "b", 2, replace(QUIET, handovers_parallel_max=1)).start()
+        await a.open(10, OTHER)
+        await a.open(10)
+        for region in (OTHER, R):  # the round of the first never ends by itself: nobody stops its owner
+            b.tell(order(OrderKind.PREPARE, 10, region, attempt=11, from_lane=a.lane))
+            await asyncio.sleep(0.3)
+        bucket.lost.add(f"lanes/{a.lane}/{1:020d}")
+        await a.put(10, [("h", 1, 1.0)])
+        await asyncio.sleep(10)
+        assert [one.region_id for one in b.reports if isinstance(one, Prepared)] == [OTHER]
+        await asyncio.gather(a.kill(), b.kill())
+
+    simulate(main)
+
+
 def test_p1_a_merged_file_stays_where_its_manifest_is_gone() -> None:
     """P1: the next owner went on from the version before, whose files were merged away, and swept the only good one."""
 

@@ -60,6 +60,7 @@ groups:
           do: |-
             metactl doctor                        # how many there are, and what else is wrong
             metactl explain TABLE                 # one that does not open, and why; the dashboard lists their tables first
+            systemctl stop datanode-agent         # where all fail on one datanode, on its host: a drain does not move them
           runbook_url: http://localhost:8000/docs/alerts.html#regionsdonotopen
       - alert: RegionsDamaged
         expr: max(metasrv_regions_stuck and on(instance) topk(1, metasrv_leader)) > 0

@@ -16,6 +16,7 @@ from metasrv.core.replicated.state import ClusterState
 GRANTS_IN_VAIN = 2  # so many beats after which a datanode still has no lease hears nothing
 RELAPSES_MAX = 6  # that double the time to settle
 LASTED = 10  # times settle_ms: who stays well for so long after it has settled begins anew
+FALSE_STARTS_MAX = 3  # after so many, a datanode gets its regions back only once it has opened a lane
 OVERDUE = 1.5  # so many beats after the last one, the next is missing
 
 
@@ -30,8 +31,14 @@ class Memory(Struct):
     beat: Heartbeat | None = None
     beat_at_ms: float = 0.0
     beat_number: int = 0
-    relapses: int = 0  # how often it fell ill soon after it had settled
+    relapses: int = 0  # how often it fell ill, or was lost, soon after it had settled
+    false_starts: int = 0  # the incarnations right before this one that ended without an open lane
     in_vain_since_ms: float | None = None  # it says that it has no lease, however often the leader grants one
+
+    @property
+    def has_open_lanes(self) -> bool:
+        """Whether the last beat of this incarnation had one."""
+        return self.beat is not None and self.beat.incarnation == self.incarnation and bool(self.beat.open_lanes)
 
 
 class NodeView(Struct, frozen=True):
@@ -117,8 +124,12 @@ def view_of(state: ClusterState, node: NodeRecord, memory: Memory, silent_ms: fl
     opened = beat.open_lanes if beat else frozenset()
     # Where no beat came here yet, regions in its lanes say that they are open.
     opening = up and not opened.issuperset(lanes) and (beat is not None or not state.node_region_count(node.node_id))
+    if memory.false_starts >= FALSE_STARTS_MAX and not memory.has_open_lanes:
+        opening, lanes = up, []  # each start would add a stay to each of its regions, and a lane to seal
     if not up or why or opening:
-        count_relapse(config, memory, bool(why), now_ms)
+        # A datanode that stops in order has no regions left, and one under a pause is being worked on.
+        has_fallen = not up and bool(state.node_region_count(node.node_id)) and not state.pauses
+        count_relapse(config, memory, bool(why) or has_fallen, now_ms)
         memory.well_since_ms = None
     elif memory.well_since_ms is None:
         memory.well_since_ms = now_ms

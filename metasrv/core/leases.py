@@ -98,7 +98,10 @@ class LeaseBook:
             if memory:
                 count_relapse(self._inventory.config, memory, False, now_ms)
             relapses = memory.relapses if memory else 0
-            memory = self._nodes[node_id] = Memory(incarnation, at_ms, True, now_ms, beat=last, relapses=relapses)
+            false_starts = memory.false_starts + 1 if memory and not memory.has_open_lanes else 0
+            memory = self._nodes[node_id] = Memory(
+                incarnation, at_ms, True, now_ms, beat=last, relapses=relapses, false_starts=false_starts
+            )
         elif memory.incarnation > incarnation:
             return None
         memory.heard_at_ms = max(memory.heard_at_ms, at_ms) if memory.known else at_ms

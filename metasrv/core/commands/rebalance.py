@@ -47,7 +47,7 @@ class RebalanceRequest(Request, frozen=True):
         if state.migrations:
             return _behind_moves(state)
         pool = Capacity(state, inventory)
-        takers = {n for n in pool.nodes() if not inventory[n].doubtful}
+        takers = {n for n in pool.nodes() if not inventory[n].doubtful} - _failing_to_open(state)
         wanted = list(_wanted(state, pool, takers))
         given = Counter[str]()
         for source, _, count in wanted:
@@ -69,6 +69,12 @@ def _behind_moves(state: ClusterState) -> Plan:
     steps = [PlanStep(r, m.source.node_id, m.target.node_id, m.why) for r, m in sorted(state.migrations.items())]
     said = f"{regions_said(len(steps))} on the move already; what is uneven after that is moved next"
     return Plan(said, Rebalance(sentence=said), tuple(steps))
+
+
+def _failing_to_open(state: ClusterState) -> set[str]:
+    """Datanodes that could not open a region, and try again. The cause may be theirs, and hit each that they get."""
+    failed = (state.regions[r] for r in state.failures if not state.is_undecided(r))
+    return {region.lane.node_id for region in failed if region.phase is Phase.OPENING}
 
 
 def _passed_over(state: ClusterState, inventory: Inventory, takers: Collection[str]) -> str:
@@ -121,7 +127,7 @@ def plan_rebalance(
         return None
     pool = Capacity(state, inventory)
     by_hand = cache(lambda: epochs_by_hand(state))  # the audit trail is read only if something is to move
-    for source, target, count in _wanted(state, pool, settled.intersection(pool.nodes())):
+    for source, target, count in _wanted(state, pool, settled.intersection(pool.nodes()) - _failing_to_open(state)):
         regions = _movable(state, source, min(count, state.config.rebalance_moves_max), by_hand(), tried)
         placements = [Placement(r, lane) for r in regions if (lane := pool.take(1, only=[target]))]
         if placements:

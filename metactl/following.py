@@ -32,7 +32,7 @@ def _procedures(client: Metasrv, done: admin_pb2.PlanReply, ended: bool = False)
 
 
 def _routes(client: Metasrv, region_ids: Sequence[int]) -> Sequence[types_pb2.Route]:
-    """Those of regions that have not all arrived. Raises NotDone where some never will."""
+    """The routes of these regions. Raises NotDone where one has none, since its table was dropped."""
     routes = client.routes(region_ids=region_ids).routes
     if dropped := len(region_ids) - len(routes):
         raise NotDone(f"{regions_said(dropped)} cannot arrive, since a table was dropped: see `{called()} events`")

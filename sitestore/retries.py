@@ -26,7 +26,7 @@ class _Failure(NamedTuple):
 
 
 class Retries:
-    """Of one site."""
+    """When one site tries again to copy each body that it could not copy."""
 
     def __init__(self) -> None:
         self._unwritten = ""  # why the last file could not be written, unless that was for lack of room
@@ -41,7 +41,7 @@ class Retries:
         return self._unwritten if is_news else ""
 
     def due(self, wanted: Mapping[str, Body]) -> list[tuple[str, Body]]:
-        """Those to look for now."""
+        """The wanted bodies whose wait is over, in the order in which to look for them."""
         now_s = asyncio.get_running_loop().time()
         self._failures = {key: one for key, one in self._failures.items() if wanted.get(key) == one.body}
         self.missing = {one.body: self.missing[one.body] for one in self._failures.values() if one.body in self.missing}
@@ -50,12 +50,12 @@ class Retries:
         return sorted((one for one in wanted.items() if one[0] not in waiting), key=lambda one: bool(one[1].file))
 
     def is_in_vain(self, body: Body) -> bool:
-        """Whether it needs a file, and one could not be written a moment ago."""
+        """Whether this body needs a file, and the disk has failed to write one a moment ago."""
         now_s = asyncio.get_running_loop().time()
         return bool(body.file and self.unwritten) and now_s < self._unwritten_s + UNWRITTEN_S
 
     def failed(self, key: str, body: Body) -> None:
-        """It could not be copied. The first time, it is tried again in the next round."""
+        """Note that a body could not be copied. The first time, it is tried again in the next round."""
         wait_s = self._failures[key].next_wait_s if key in self._failures else 0.0
         until_s = asyncio.get_running_loop().time() + wait_s
         self._failures[key] = _Failure(body, until_s, min(2 * wait_s + RETRY_S, RETRY_S_MAX))

@@ -55,7 +55,7 @@ async def _delete_orphans(region: Region, manifest: Manifest, now_ms: float) -> 
 async def _sweep(region: Region, manifest: Manifest, claim_epoch: int) -> None:
     """Delete the unreferenced files of earlier epochs, once per claim. No manifest can name them again.
 
-    Raises NotFound where a file of the manifest is gone. A merge whose manifest was lost may have its rows.
+    Raises NotFound where a file of the manifest is gone. An unreferenced file may then have its rows.
     """
     named = {s.key for s in manifest.ssts} | {key for _, key in region.doomed} | set(region.readers)
     keys = await region.context.store.list(sst_folder(region.region_id))

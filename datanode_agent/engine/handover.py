@@ -34,7 +34,7 @@ def _check_whole(manifest: Manifest, warm: dict[StayKey, Warm]) -> None:
             raise OpenFailed(
                 "log_needs_flush",
                 f"lane {stay.lane} is damaged at position {damage[0].position}, so only the owner may have some rows;"
-                " the region can move once that has flushed it, which `ADMIN flush_table` does at once",
+                " the region can move once it is flushed, which `ADMIN flush_table` does at once",
             )
 
 

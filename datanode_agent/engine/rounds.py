@@ -55,7 +55,8 @@ class Rounds:
         moves = list[tuple[Region, Order]]()
         while self._waiting and len(moves) < self._context.config.handovers_parallel_max:
             region, order, warm = self._waiting.popleft()
-            is_whole = all(one.position < warm.start for one in warm.damage)  # else its next attempt says why not
+            # A move with new damage is not reported. It runs out of time, and the next attempt tells of the damage.
+            is_whole = all(one.position < warm.start for one in warm.damage)
             if is_whole and _prepares(region, order):
                 log.info("region_prepared", region_id=region.region_id, attempt=order.attempt, position=warm.until)
                 self._context.report(Prepared(*region.who, order.epoch, order.attempt))

@@ -35,7 +35,8 @@ PAUSE_MS_MAX = 1_000  # heartbeats count at most this much of a pause between tw
 LATELY_MS = 10_000.0  # who used the object store so recently may do so again
 DEMANDED_MAX = 8  # files that flushes on demand may leave in a region before they are merged
 MERGE_AGAIN_MS = 600_000.0  # unless a flush or a clean-up comes first
-READ_AGAIN_MS = 180_000.0  # a file that a disk cannot read: no sooner, and often enough for the alert StoreRequestsFail
+# A merge waits this long after a disk could not read one of its files. That is often enough to raise StoreRequestsFail.
+READ_AGAIN_MS = 180_000.0
 Crashed = Callable[[BaseException], None]
 
 
@@ -60,7 +61,7 @@ class Upkeep:
         self._queued_ms: dict[int, float] = {}  # when each of these was queued
         self._merging: set[int] = set()  # apart: a merge takes many seconds, and flushes are due meanwhile
         self._merges_put_off: dict[Region, float] = {}  # until when, since the store did not let them
-        self._unreadable: set[Region] = set()  # those of them that a flush does not help
+        self._unreadable: set[Region] = set()  # put off for an unreadable file: a flush does not end their wait
         self._clearing: set[int] = set()  # apart: their flush may wait for the room that this makes
         self.trims = Trims(context, self.spawn)
         self._nudged, self._looked_ms = Changed(), -math.inf

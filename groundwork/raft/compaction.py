@@ -78,7 +78,7 @@ class Compaction:
             self._not_before_s = self._cut_not_before_s = now_s() + _RETRY_S
 
     def make_room(self) -> None:
-        """The journal has found no room. A snapshot that is half written may hold it, and would never end."""
+        """Delete a snapshot that is half written. The journal needs its room, and it would not go on meanwhile."""
         if self._writer is not None:
             self.abort()
             self._not_before_s = now_s() + _RETRY_S

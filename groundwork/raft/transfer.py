@@ -69,7 +69,7 @@ class SnapshotSender:
         self._again_s = config.append_period_ms / 1000
         self._restart_s = config.election_ms_max / 1000
         self._outgoing: dict[str, _Outgoing] = {}
-        self._behind: set[str] = set()  # who was sent one, until it has the entries up to the newest, too
+        self._behind: set[str] = set()  # followers that were sent a snapshot, until they have reached the newest one
 
     @property
     def sends(self) -> bool:
@@ -112,9 +112,9 @@ class SnapshotSender:
         self._behind.clear()
 
     def lowest_index(self, first_index: int) -> int | None:
-        """Entries above it will be needed, behind a snapshot that is under way or was just installed.
+        """The index above which entries are needed by followers that get a snapshot, or have just installed one.
 
-        A follower that needs some below `first_index`, where the journal begins, has no use for the rest.
+        The journal begins at `first_index`. A follower that needs earlier entries has no use for the later ones.
         """
         linked = self._behind & self._filters.linked
         has = {peer: self.index_for(peer) or self._core.match_index(peer) for peer in linked}

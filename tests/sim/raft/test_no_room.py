@@ -1,6 +1,7 @@
 """A follower has too little room for a snapshot, for days. That must cost its leader, and the line, little."""
 
 import errno
+import itertools
 import os
 from collections.abc import Iterator
 from pathlib import Path
@@ -69,11 +70,14 @@ def test_a_follower_with_room_catches_up_though_its_snapshot_takes_long(
     assert len(short.replicas[A].journal) < 2 * 40, "nothing is kept for it any more"
 
 
-def test_a_snapshot_that_is_half_written_gives_its_room_to_the_journal(tmp_path: Path) -> None:
+def test_a_snapshot_that_is_half_written_gives_its_room_to_the_journal(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A replica whose journal finds no room does not go on with the snapshot, so that kept the disk full for good."""
     trio = Trio(tmp_path, journal_entries_max=20)
     trio.elect(A)
-    follower, trio.machines[B].snapshot = trio.replicas[B], lambda: iter(lambda: b"", None)  # type: ignore[method-assign]
+    follower = trio.replicas[B]
+    monkeypatch.setattr(trio.machines[B], "snapshot", lambda: itertools.repeat(b""))  # a snapshot that never ends
     trio.propose(A, *(b"%d" % number for number in range(30)))
     trio.pump()
     assert (tmp_path / B / "snapshot.new").exists()

@@ -154,6 +154,7 @@ class LaneTail:
             else:
                 if lowest < self._position:
                     await self._read(joining, self._position)
+            await self._read_past_gaps(joining)
             for region_id, warm in joining.items():
                 if self._joining.get(region_id) is warm:
                     del self._joining[region_id]
@@ -165,6 +166,12 @@ class LaneTail:
         before = self._position
         await self._read(self._members, None)
         return self._position > before
+
+    async def _read_past_gaps(self, joining: dict[int, Warm]) -> None:
+        """Raise Trimmed where a deleted object looked like the end. A move must not leave those rows behind."""
+        moving = {region_id: warm for region_id, warm in joining.items() if self._lags_ms.get(region_id) == 0}
+        if moving and (end := await self._context.logs.end_behind(self.lane, self._position)):
+            await self._read(moving, end)
 
     async def _read(self, into: dict[int, Warm], end: int | None) -> None:
         """Add the entries from the members' own places on, piece by piece: what was read stays if it breaks off."""

@@ -172,6 +172,13 @@ class LogStore(LogReader, Protocol):
         """
         ...
 
+    async def end_behind(self, lane: Lane, position: int) -> int | None:
+        """Where the lane ends, if it may go on behind a position at which a read stopped. Raises StoreUnavailable.
+
+        A read without an end takes a deleted object for the end of the lane. A read up to this end finds the gap.
+        """
+        ...
+
     async def trim(self, lane: Lane, below: int) -> None:
         """Delete entries below a position. OPEN and SEAL stay. The trim point only grows."""
         ...

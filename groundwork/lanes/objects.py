@@ -88,6 +88,12 @@ class ObjectsLog:
         """Chunks in [start, end), in order. Raises Trimmed, StoreUnavailable."""
         return read_lane(self._places, lane, start, end)
 
+    async def end_behind(self, lane: Lane, position: int) -> int | None:
+        """As the port has it. It takes one listing where nothing lies behind."""
+        places = self._places
+        highest = await places.patiently(lambda: places.highest(lane, position), places.deadline_ms())
+        return await self.end_of(lane) if highest is not None and highest > position else None
+
     async def trim(self, lane: Lane, below: int) -> None:
         """Delete data below a position: the marker first, durably. Never beyond what exists, never OPEN or SEAL."""
         places, until_ms = self._places, self._places.deadline_ms()

@@ -159,6 +159,10 @@ class KafkaLog:
                     yield Chunk(position, chunk.body, chunk.damage, chunk.wall_ms)
         _check_no_hole(lane, partition, range(behind or start, until))
 
+    async def end_behind(self, lane: Lane, position: int) -> int | None:
+        """None, since every read goes on to the end of the partition, and finds a gap by itself."""
+        return None
+
     async def trim(self, lane: Lane, below: int) -> None:
         """Delete data below a position, never beyond what exists. The SEAL stays: a late writer must find it."""
         async with self._tidying:

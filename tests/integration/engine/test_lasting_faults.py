@@ -55,6 +55,31 @@ def test_p1_a_region_is_not_moved_while_only_its_owner_has_some_rows(how: str) -
     simulate(main)
 
 
+@pytest.mark.parametrize("deleted", [1, 2, 19])
+def test_p1_a_deleted_object_is_not_taken_for_the_end_of_the_lane(deleted: int) -> None:
+    """P1: the target reported that it had caught up, and the owner dropped the last copy of those rows."""
+
+    async def main(bucket: Bucket) -> None:
+        a, b = await Node(bucket, "a", 1).start(), await Node(bucket, "b", 2).start()
+        await a.open(10)
+        for ts in range(20):
+            await a.put(10, [("h", ts, 1.0)])
+        del bucket.objects[f"lanes/{a.lane}/{deleted:020d}"]
+        b.tell(order(OrderKind.PREPARE, 10, attempt=11, from_lane=a.lane))
+        await asyncio.sleep(10)
+        assert not b.reports
+
+        await a.engine.flush([R])
+        await b.until(lambda: any(isinstance(one, Prepared) for one in b.reports))
+        a.tell(order(OrderKind.STOP, 10, attempt=11))
+        await a.until(lambda: isinstance(a.reports[-1], Stopped))
+        await b.open(13, ends=[(a.lane, 10, a.last(Stopped).position)])
+        assert len(await b.rows(13)) == 20
+        await asyncio.gather(a.kill(), b.kill())
+
+    simulate(main)
+
+
 def test_p1_damage_counts_that_is_found_while_a_region_waits_for_its_round() -> None:
     """P1: in a large drain it has caught up long before its owner is stopped."""
 

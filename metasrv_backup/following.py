@@ -11,7 +11,7 @@ from metasrv_backup.archive import Archive, Placement
 from metasrv_backup.core.documents import PINNED, Record
 from metasrv_backup.core.keeping import Rule, staying
 from metasrv_backup.core.ports import Cluster
-from metasrv_backup.pruning import prune
+from metasrv_backup.pruning import going_of, prune
 from metasrv_backup.shelf import Shelf
 from metasrv_backup.taking import Taking
 from metasrv_backup.traffic import together
@@ -116,7 +116,7 @@ class Following:
             # Those with checksums or a pin are of `backup create`. Whoever took them may keep them by another rule.
             numbers = staying(records, rule, now_ms) | {one.number for one in records if one.summed or one.pin in pins}
             if records:
-                await prune(self._shelf, [record for record in records if record.number not in numbers], now_ms)
+                await prune(self._shelf, await going_of(self._shelf, records, numbers, self._told), now_ms)
         except MetasrvError as error:
             self._told(f"old backups are still there, and go later: {error}")
 
@@ -168,7 +168,7 @@ class Following:
         while True:
             await self._clock.sleep(NOTE_MS)
             behind, copied_ms = self._archive.behind, self._archive.copied_ms
-            if behind is not None and copied_ms > noted_ms:
+            if behind is not None and copied_ms != noted_ms:  # a clock may have been set back
                 await self._cluster.note_log(behind, copied_ms)
                 noted_ms = copied_ms
 

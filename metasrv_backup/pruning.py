@@ -4,12 +4,13 @@ First a list says which ones stay, then it is looked which files these need, and
 is interrupted in between leaves what nobody needs: the next time it goes.
 """
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from itertools import groupby
 
 from groundwork.core.errors import Damaged, NewerFormat, Refused, StoreUnavailable
+from groundwork.core.words import counted
 from metasrv_backup.core.behind import LOG, piece_of
-from metasrv_backup.core.documents import CONTENTS, COPIED, MOVES, PINNED, RECORDS, Record, number_of
+from metasrv_backup.core.documents import CONTENTS, COPIED, MOVES, PINNED, RECORDS, File, Record, file_of, number_of
 from metasrv_backup.core.keeping import HOUR_MS, Needs, before_last_hour, believed
 from metasrv_backup.patience import Hangs
 from metasrv_backup.shelf import Shelf
@@ -17,9 +18,51 @@ from metasrv_backup.shelf import Shelf
 KEYS_AT_ONCE = 1_000
 
 
-async def needs_of(shelf: Shelf, records: Iterable[Record]) -> Needs:
-    """Raises Damaged where one of them cannot be read. It names all of these: hundreds may build on one document."""
-    needs, first, numbers = Needs(), "", list[int]()
+async def going_of(
+    shelf: Shelf, records: Sequence[Record], staying: Collection[int], say: Callable[[str], None]
+) -> list[Record]:
+    """The others. A file is copied once, so all that stay may lack the same one: then the last whole one stays, too."""
+    going = [record for record in records if record.number not in staying]
+    if not going:
+        return going
+    good = await shelf.good_files()
+    for record in sorted(records, key=lambda one: (one.number in staying, one.number), reverse=True):
+        if await _is_whole(shelf, record, good):
+            if record.number not in staying:
+                say(f"backup {record.number} stays, too: each of the others that stay lacks files")
+                going.remove(record)
+            break
+    return going
+
+
+async def _is_whole(shelf: Shelf, record: Record, good: Collection[str]) -> bool:
+    try:
+        return all(File(*pair).key in good for pair in (await shelf.contents(record)).copies())
+    except Damaged:  # prune() refuses where such a one is to stay
+        return False
+
+
+async def bytes_freed(
+    shelf: Shelf, records: Sequence[Record], going: Collection[Record], say: Callable[[str], None]
+) -> int:
+    """For a plan. Raises Damaged as prune() does."""
+    gone, numbers, newest = Needs(), {record.number for record in going}, records[-1].number
+    for record in going:
+        try:
+            gone.add(record.contents, await shelf.contents(record))
+        except Damaged:
+            say(f"backup {record.number} cannot be read: it can go all the same")
+    if unfinished := sum(file_of(key).copy.backup == newest + 1 for key in await shelf.files()):
+        say(
+            f"backup {newest + 1} is not finished, and keeps {counted(unfinished, 'file')}. If it lacks room, end all"
+            f" that takes backups, and delete the files below files/ that have .{newest + 1:010d}. in their name"
+        )
+    return gone.beyond(await needs_of(shelf, (record for record in records if record.number not in numbers), Needs()))
+
+
+async def needs_of(shelf: Shelf, records: Iterable[Record], needs: Needs) -> Needs:
+    """Add what these need. Raises Damaged, and names all that cannot be read: hundreds may build on one document."""
+    first, numbers = "", list[int]()
     for record in records:
         try:
             needs.add(record.contents, await shelf.contents(record))
@@ -41,10 +84,14 @@ def _runs(numbers: Sequence[int]) -> str:
 
 async def prune(shelf: Shelf, going: Collection[Record], now_ms: int) -> int:
     """How many files went. Raises Damaged where a remaining backup cannot be read: what it needs is not known then."""
-    lists = await shelf.give_up({record.number for record in going})
+    given_up = {record.number for record in going}
+    # First these are read: the others must not be given up for one that is of no use.
+    read = {one.number: one for one in await shelf.some_records() if one.number not in given_up}
+    needs = await needs_of(shelf, read.values(), Needs())
+    lists = await shelf.give_up(given_up)
     remaining = await shelf.some_records()
     newest = remaining[-1].number
-    needs = await needs_of(shelf, remaining)
+    await needs_of(shelf, (one for one in remaining if one.number not in read), needs)
     files = needs.unneeded(await shelf.files(), newest)
     contents = [
         key for key in await shelf.keys(CONTENTS)

@@ -2,11 +2,12 @@
 
 import re
 import secrets
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
+from contextlib import suppress
 
 from msgspec.structs import replace
 
-from groundwork.core.errors import BadInput, Damaged, NewerFormat, NotFound, Refused, StoreUnavailable
+from groundwork.core.errors import BadInput, Damaged, NewerFormat, NotFound, Refused, StoreUnavailable, Unreadable
 from metasrv_backup.core.behind import LOG
 from metasrv_backup.core.documents import (
     CONTENTS,
@@ -55,6 +56,7 @@ class Shelf:
         self.store, self.name = store, name
         self._spares = SPARES if on_a_disk else ()
         self._last = self._base = _NOTHING  # contents that were read or written last, by name
+        self._unreadable = set[str]()  # documents that were waited for in vain
         self.has_unreadable = False  # a proof or a restore has waited for one of its copies in vain
 
     def forget(self) -> None:
@@ -137,15 +139,36 @@ class Shelf:
     async def _document(self, name: str, record: Record) -> Contents:
         key = f"{CONTENTS}{name}"
         try:
-            return decode(await self.store.get(key), Contents, key, self._advice(record.number))
+            return decode(await self._get(key, record.number), Contents, key, self._advice(record.number))
         except NotFound as error:
             raise Damaged(f"{key} is gone. {self._advice(record.number)}") from error
+
+    async def _get(self, key: str, number: int) -> bytes:
+        """A document of that backup. A bad sector is waited for once, and then counts as damage. Raises NotFound."""
+        try:
+            return await (self.store.hasty() if key in self._unreadable else self.store).get(key)
+        except Unreadable as error:
+            self._unreadable.add(key)
+            raise Damaged(f"{error}. {self._advice(number)}") from error
+
+    async def _get_records(self, keys: list[str]) -> Sequence[bytes | None]:
+        """None for one that is gone."""
+        with suppress(Unreadable):  # then each is read by itself, to see which one it is
+            return await self.store.hasty().get_many(keys)
+        found = list[bytes | None]()
+        for key in keys:
+            try:
+                found.append(await self._get(key, number_of(key)))
+            except NotFound:
+                found.append(None)
+        return found
 
     def _advice(self, number: int) -> str:
         """The newest record has to stay, or its number would be given again."""
         return (
-            f"So backup {number} cannot be read; others come back by their numbers. To give it up, see that there is a"
-            f" newer one, and then delete {record_key(number)} from {self.name}"
+            f"So backup {number} cannot be read; others come back by their numbers, and with --to the log behind them"
+            f" does, too. To give it up, see that there is a newer one,"
+            f" and then delete {record_key(number)} from {self.name}"
         )
 
     async def files(self) -> set[str]:
@@ -258,7 +281,7 @@ class Shelf:
         found: list[Record] = []
         for at in range(0, len(keys), AT_ONCE):
             some = keys[at : at + AT_ONCE]
-            for key, body in zip(some, await self.store.get_many(some), strict=True):
+            for key, body in zip(some, await self._get_records(some), strict=True):
                 if body is not None:
                     found.append(decode(body, Record, key, self._advice(number_of(key))))
         return found

@@ -6,6 +6,7 @@ import re
 import signal
 import threading
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -331,24 +332,19 @@ def prune(ctx: click.Context, place: str, last: int, days: int, weeks: int, mont
     """Give up old backups by a rule, with the files that no other one needs."""
 
     async def work(world: "World") -> None:
-        from metasrv_backup.core.keeping import Needs, Rule, staying
-        from metasrv_backup.pruning import needs_of, prune
+        from metasrv_backup.core.keeping import Rule, staying
+        from metasrv_backup.pruning import bytes_freed, going_of, prune
 
         shelf = await world.shelf(place, endpoint, changes=not dry_run)
         records = await shelf.records()
         if not records:
             raise BadInput("backup", f"there is none in {place}")
         numbers = staying(records, Rule(last, days, weeks, months, recent), world.clock.wall_ms())
-        going = [record for record in records if record.number not in numbers]
-        gone = Needs()
-        for record in going:
-            try:
-                gone.add(record.contents, await shelf.contents(record))
-            except Damaged:
-                click.echo(f"backup {record.number} cannot be read: it can go all the same", err=True)
-        size = gone.beyond(await needs_of(shelf, (record for record in records if record.number in numbers)))
+        say = partial(click.echo, err=True)
+        going = await going_of(shelf, records, numbers, say)
+        size = await bytes_freed(shelf, records, going, say)
         said = ", ".join(str(record.number) for record in going) or "none"
-        plan = f"backups that go: {said}; {len(numbers)} stay; {render.bytes_text(size)} become free"
+        plan = f"backups that go: {said}; {len(records) - len(going)} stay; {render.bytes_text(size)} become free"
         in_json = settings(ctx).output == "json"
         click.echo(f"plan: {plan}", err=in_json)
         click.echo("also to go: files that no backup needs, and log that no moment of the last hour needs", err=in_json)

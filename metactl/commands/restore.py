@@ -50,7 +50,8 @@ def wall_ms(text: str) -> int:
 @place
 @number
 @click.option("--to", "to_ms", type=Form("MOMENT", wall_ms), default=None,
-              help="As it was then: '2026-12-17 09:00:00', in UTC unless a zone follows.")  # fmt: skip
+              help="As it was then: '2026-12-17 09:00:00', in UTC unless a zone follows. With a NUMBER, the log"
+              " behind that backup comes back up to then.")  # fmt: skip
 @click.option("--table", "tables", multiple=True, metavar="NAME",
               help="That one alone, beside those that are there. May be repeated.")  # fmt: skip
 @click.option("--database", default="", metavar="NAME", help="All tables of that one, beside those that are there.")
@@ -67,8 +68,6 @@ def restore(ctx: click.Context, place: str, number: int | None, to_ms: int | Non
     """Bring a backup back, the last one unless told: all of it into an empty cluster, or some tables, or a database."""
     bytes_a_second, in_json = speed(rate), settings(ctx).output == "json"
     _check_choice(tables, database, new_name)
-    if number and to_ms:
-        raise BadInput("--to", "says which backup, and so does its number: give one of them")
 
     async def work(world: "World") -> None:
         from metasrv_backup.core.returning import expired, incomplete, of_database, returns
@@ -117,8 +116,9 @@ def restore(ctx: click.Context, place: str, number: int | None, to_ms: int | Non
         line.end()
         took_s = (world.clock.now_ms() - began_ms) / 1000
         click.echo(f"done in {took_s:,.1f} s: {_came_back(len(wanted), restoring.earlier)}", err=in_json)
-        say_incomplete([*aside, *restoring.lacking], err=in_json)
-        return _answer(in_json, {**plan, "done": True}, [*aside, *restoring.lacking])
+        missing = list(dict.fromkeys([*aside, *incomplete(wanted), *restoring.lacking]))
+        say_incomplete(missing, err=in_json)
+        return _answer(in_json, {**plan, "done": True}, missing)
 
     run(work, "type the same again, and it goes on")
 
@@ -215,7 +215,8 @@ async def _check_files(shelf: "Shelf", record: "Record", wanted: "Sequence[Retur
     if gone:
         raise Damaged(
             f"backup {record.number} lacks files of {', '.join(gone)}, such as {next(iter(gone.values()))[0]}:"
-            " nothing was restored. Restore the other tables, each by --table, or an older backup"
+            " nothing was restored. Restore the other tables, each by --table, or an older backup. With its number and"
+            " --to, the log behind it comes back, too"
         )
 
 
@@ -224,18 +225,17 @@ async def _chosen(
 ) -> "tuple[Record, int, int, KeptLogs | None, list[str]]":
     """A backup, the moment up to which everything comes back, that of the last write that does, and the log behind it.
 
-    Last comes what is known to be missing of that log. One that was named by its number has no log.
+    Last comes what is known to be missing of that log. One that is named by its number alone has no log.
     """
     from metactl.backups import KeptLogs
     from metasrv_backup.core.returning import complete_at
     from metasrv_backup.kept_log import KeptLog
 
-    if number is not None:
-        record = await shelf.record(number)
-        return record, record.began_ms, 0, None, []
-    record = await shelf.record()
+    record = await shelf.record(number)
     if to_ms is not None:
-        record = complete_at(await shelf.records(), to_ms, world.clock.wall_ms())
+        record = complete_at([record] if number else await shelf.records(), to_ms, world.clock.wall_ms())
+    elif number is not None:
+        return record, record.began_ms, 0, None, []
     log = KeptLog(shelf, to_ms, partial(_ways_around, shelf.name, record.number))
     kept_ms = await log.kept_ms(record, world.clock)
     newest_ms = await log.newest_ms(record)

@@ -104,7 +104,16 @@ def complete_at(records: Sequence[Record], moment_ms: int, now_ms: int) -> Recor
     if not found:
         raise BadInput(
             "--to",
-            f"no backup is so old: the first that there is was complete at {moment(records[0].complete_ms)} UTC",
+            f"no backup is so old: the first that there is was complete at {moment(records[0].complete_ms)} UTC"
+            if records[1:] else f"backup {records[0].number} was complete only at {moment(records[0].complete_ms)} UTC",
+        )  # fmt: skip
+    later = [one for one in records if one.number < found[-1].number and moment_ms < one.complete_ms <= now_ms]
+    if later:
+        raise BadInput(
+            "--to",
+            f"a clock was wrong: backup {found[-1].number} came after backup {later[-1].number}, and has an earlier"
+            " time. So it may have rows from after that moment. See `metactl backup list`, and give the number of a"
+            " backup together with --to",
         )
     return found[-1]
 

@@ -2,9 +2,10 @@
 
 import asyncio
 
+import pytest
 from msgspec.structs import replace
 
-from groundwork.core.errors import StoreRefused
+from groundwork.core.errors import BadInput, StoreRefused
 from groundwork.core.ids import Lane
 from groundwork.lanes.format import NONCE_BYTES, ObjectKind, encode_object
 from metactl.commands.restore import _as_of, _chosen
@@ -265,5 +266,47 @@ def test_a_follower_says_once_why_the_log_is_not_copied() -> None:
         await world.append(BUSY)
         work.cancel()
         assert len([line for line in world.told if "403 AccessDenied" in str(line)]) == 1
+
+    run_sim(main())
+
+
+def test_p1_the_log_comes_back_behind_an_older_backup() -> None:
+    """P1: where the last record was damaged, the advice threw away all that the log had since the one before."""
+
+    async def main() -> None:
+        world = await Lanes().start()
+        work = await world.follow()
+        await world.append(BUSY)
+        await asyncio.sleep(3_600)
+        await world.append(BUSY)
+        work.cancel()
+        now_ms, last = world.clock.wall_ms(), (await world.shelf().record()).number
+        world.backups.objects[record_key(last)] = b""
+        record, as_of_ms, _, logs, _ = await _chosen(world, world.shelf(), last - 1, now_ms)
+        assert (record.number, logs is not None) == (last - 1, True)
+        assert now_ms - as_of_ms < 10_000
+        with pytest.raises(BadInput, match=f"backup {last - 1} was complete only at"):
+            await _chosen(world, world.shelf(), last - 1, record.complete_ms - 1)
+
+    run_sim(main())
+
+
+def test_metasrv_hears_of_the_log_after_a_clock_was_set_back(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It heard nothing for as long as the clock had been ahead, and the alert said that the log was not copied."""
+
+    async def main() -> None:
+        world, noted = await Lanes().start(), list[int]()
+
+        async def note_log(_: object, copied_ms: int) -> None:
+            noted.append(copied_ms)
+
+        monkeypatch.setattr(world, "note_log", note_log)
+        work, right_ms = await world.follow(), world.clock.wall_ms()
+        world.clock.set_wall(right_ms + 24 * HOUR_MS)
+        await asyncio.sleep(20)
+        world.clock.set_wall(right_ms)
+        await asyncio.sleep(20)
+        assert 0 <= world.clock.wall_ms() - noted[-1] < 10_000
+        work.cancel()
 
     run_sim(main())

@@ -336,6 +336,15 @@ def test_a_backup_has_nothing_later_than_the_moment() -> None:
         complete_at([first, ahead], 9_999, 99_000)
 
 
+def test_a_moment_is_not_taken_from_a_backup_whose_clock_was_behind() -> None:
+    """It had the deletion that was to be undone. One whose time is still to come is in nobody's way."""
+    first = Record(1, "c", "x", 9_000, 10_000, 0, 0, 0, 0, 0, 0, 0)
+    second, wrong = replace(first, number=2, ended_ms=20_000), replace(first, number=3, ended_ms=5_000)
+    with pytest.raises(BadInput, match="backup 3 came after backup 2, and has an earlier time"):
+        complete_at([first, second, wrong], 15_000, 99_000)
+    assert complete_at([first, replace(second, ended_ms=100_000), wrong], 15_000, 99_000) == wrong
+
+
 @pytest.mark.parametrize("ttl_ms", [0, 9_000])
 def test_a_time_to_live_is_neither_overwritten_nor_hidden(ttl_ms: int) -> None:
     """The database that is there keeps the one that somebody gave it. Tables that differ show theirs."""

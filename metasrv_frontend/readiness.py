@@ -53,12 +53,15 @@ class Readiness:
 
     def _look(self, now_ms: float) -> tuple[list[str], list[str]]:
         """The datanodes that have been away for long, and all that are needed."""
+        self._nodes.forget_unused(self._leads_there)
         needed = {route.node_id: there for route, there in self._nodes.connections() if self._leads_there(route)}
         self._away_ms = {node: self._away_ms.get(node, now_ms) for node, there in needed.items() if not there}
         away = [node for node, since_ms in self._away_ms.items() if now_ms - since_ms > DATANODES_AWAY_MS_MAX]
         return away, list(needed)
 
     def _leads_there(self, route: Route) -> bool:
-        """Whether its region is still at that datanode, as far as metasrv has told."""
+        """Whether its region is still at that datanode, and metasrv hears that one, as far as it has told."""
+        if route.node_id in self._routes.suspects:  # then other frontends do not reach it, either
+            return False
         now = self._routes.route(route.region_id)
         return now is not None and now.owned and (now.node_id, now.incarnation) == (route.node_id, route.incarnation)

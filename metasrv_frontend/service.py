@@ -93,6 +93,8 @@ class Frontend:
         copies = Copies(store, clock, config.query_bytes_max)
         administration = Administration(catalog, self.routes, owners, self._nodes, clock)
         self._queries = Queries(config, catalog, scanner, ingest, clock, self._engines, administration, copies)
+        writer.outages.is_crowded = lambda: 2 * ingest.memory.held > config.in_flight_bytes_max
+        owners.outages.is_crowded = lambda: 2 * self._queries.running > config.in_flight_queries_max
         self.metrics.queries_waiting.set_function(lambda: self._queries.waiting)
         self._traces = Traces(config.traces, clock, self.metrics)
         receiver = Receiver(config, ingest, clock, self._workers, self.metrics, self._traces)

@@ -76,6 +76,7 @@ class RouteClient(CatalogClient):
         self._current_ms = float("-inf")  # when the last whole event came from such a replica
         self._catch_up_ms: float | None = None  # until when the end of the present silence is waited for
         self.closed = False  # the cluster was given up, and goes on elsewhere: no region gets an owner here
+        self.suspects = frozenset[str]()  # datanodes that the leader does not hear, though routes may name them
         self._ahead_ms = Least()  # of the clock of the replica that is watched
         self._ends_s = ends_s
         self._said_ahead_ms = self._said_end_s = 0  # which was told that
@@ -310,8 +311,8 @@ class RouteClient(CatalogClient):
                 self._reasons.clear()
                 self.calls.sender.first_token = self.calls.sender.first_token or event.first_token
                 now_ms = self._clock.now_ms()
-                self.led_ms = max(self.led_ms, now_ms - event.led_ago_ms)
                 self._tell(self.cache.apply_event(event))
+                self.led_ms, self.suspects = max(self.led_ms, now_ms - event.led_ago_ms), frozenset(event.suspects)
                 if not event.more:
                     self.closed, self._why_foreign = event.closed, ""
                     # Only an empty event says that nothing is missing: behind any other, newer changes may wait.
@@ -337,6 +338,7 @@ class RouteClient(CatalogClient):
                 self._met_stranger(address, str(why))
             self._note_failure(address, error, heard)
         except MetasrvError as error:
+            heard, self.last_failure = False, f"; what {address} sent cannot be read: {error}"
             log.warning("routes_watch_unreadable", address=address, reason=str(error))
         finally:
             stream.cancel()

@@ -13,8 +13,10 @@ from groundwork.protos.metasrv.v1.routes_pb2_grpc import RoutesServicer, RoutesS
 from metasrv.api.feeds import Slices
 from metasrv.api.parts import Parts
 from metasrv.api.route_news import TOLD_IN_A_TURN
-from metasrv.core.replicated.records import TableRecord
+from metasrv.core.replicated.records import NodeStatus, TableRecord
 from metasrv.core.replicated.routes import route_of_key, routes_of, table_routes
+
+SUSPECTS_TOLD_MAX = 100
 
 BEHIND_S = 1.0
 NEVER_MS = 1 << 32  # of a replica that has not heard a leader since it began
@@ -29,6 +31,7 @@ class Routes(RoutesServicer):
         self._clock, self._frontends = parts.clock, parts.frontends
         self._require_state = parts.require_state
         self._arrivals = Slices(TOLD_IN_A_TURN)  # all watchers of a replica that was lost come at once
+        self._suspects_of = (0, 0), list[str]()  # by generation and revision
 
     async def Get(self, request: routes_pb2.RoutesRequest, context: Any) -> routes_pb2.RoutesReply:
         """By table, by key, or by region."""
@@ -111,7 +114,16 @@ class Routes(RoutesServicer):
             generation=generation,
             first_token=self._machine.state.first_token,
             more=more,
+            suspects=self._suspects(),
         )
+
+    def _suspects(self) -> list[str]:
+        """They are looked for once in a revision, however many watch."""
+        state = self._machine.state
+        if self._suspects_of[0] != (at := (state.generation, state.revision)):
+            found = sorted(name for name, node in state.nodes.items() if node.status is NodeStatus.SUSPECT)
+            self._suspects_of = at, found[:SUSPECTS_TOLD_MAX]
+        return self._suspects_of[1]
 
     def _led_ago_ms(self) -> int:
         """A replica that is cut off answers from its state as ever: so its watchers learn that nothing new can come."""

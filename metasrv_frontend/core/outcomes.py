@@ -45,6 +45,7 @@ class FailedAttempt(NamedTuple):
     moved_to: types_pb2.Route | None = None  # where the node says that the region is now
 
 
+NO_OWNER = FailedAttempt("NO_ROUTE", Then.NEWER_ROUTE, "the region has no owner now")
 GIVEN_UP = FailedAttempt(
     "NO_ROUTE", Then.GIVE_UP, "this cluster was given up (`metactl meta export`), and goes on elsewhere"
 )

@@ -10,7 +10,7 @@ import asyncio
 import math
 import secrets
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
@@ -38,6 +38,8 @@ APART_REGIONS_MAX = 100  # of such a request: it is answered while the regions o
 ALIKE = 0.1  # writes share such a request only if their time limits differ by at most this fraction
 SCHEMAS_MAX = 100_000  # regions of one node of which it is remembered in which schema they were written
 DIAL_AGAIN_MS = 1_000  # at most so often while another datanode answers at an address
+REFUSED_MS = 60_000  # so long a datanode counts as out of reach after it has refused this frontend
+UNUSED_MS = 600_000  # no request is on its way for so long
 Who = tuple[str, str, int]  # address, node id, incarnation
 
 
@@ -148,7 +150,8 @@ class _Link:
         self._timed_out = False  # a request of this round did, and may still arrive
         self._schemas: dict[int, int] = {}  # by region: the newest version in which it has taken a write
         self.calls = 0  # under way, beside writes
-        self.route = route  # the last that led here
+        self.route, self.used_ms = route, _now_ms()  # the last that led here, and when
+        self.denied_ms = -math.inf  # when it refused the certificate of this frontend, unless it has answered since
 
     def use(self, channel: grpc.aio.Channel) -> None:
         """For all calls from now on."""
@@ -226,6 +229,8 @@ class _Link:
         try:
             reply = await self._write(_encoded(request, items), timeout=within_ms / 1000)
         except grpc.aio.AioRpcError as error:
+            if error.code() is grpc.StatusCode.PERMISSION_DENIED:
+                self.denied_ms = _now_ms()
             if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
                 self._timed_out = True  # a new round now would refuse the other requests on a slow line
             else:
@@ -233,6 +238,7 @@ class _Link:
                 self._round = max(self._round, request.round + 1)
             refusal = unreachable(self.target.node_id, error)
             return [refusal] * len(items)
+        self.denied_ms = -math.inf
         is_newest = (request.sender, request.round) == (self._sender, self._round)
         if is_newest and any(o.message == LATER_ROUND for o in reply.outcomes):
             # This machine was set back with its memory, and has forgotten rounds: it goes on as another sender.
@@ -295,13 +301,18 @@ class Datanodes:
             link.refused(refusal)
 
     def connections(self) -> Iterator[tuple[Route, bool]]:
-        """The last route to each datanode that was asked for something, and whether its channel is connected.
+        """The last route to each datanode that was asked for something, and whether it is connected and lets us in.
 
         Channels notice by themselves that a peer is gone; they connect again when somebody wants it, as here.
         """
         for who, link in self._links.items():
             state = self._channels[who[:2]].get_state(try_to_connect=True)
-            yield link.route, state is grpc.ChannelConnectivity.READY
+            yield link.route, state is grpc.ChannelConnectivity.READY and _now_ms() - link.denied_ms > REFUSED_MS
+
+    def forget_unused(self, is_needed: Callable[[Route], bool]) -> None:
+        """Close the channels to datanodes that are gone. Else they would be dialled for ever."""
+        old = {who: link for who, link in self._links.items() if _now_ms() - link.used_ms > UNUSED_MS}
+        self._forget([who for who, link in old.items() if link.idle and not is_needed(link.route)])
 
     async def stop(self) -> None:
         """Cancel what is under way and close the channels."""
@@ -325,7 +336,7 @@ class Datanodes:
             link = self._links[who] = _Link(channel, target, route)
         elif link.is_astray and _now_ms() - link.dialled_ms >= DIAL_AGAIN_MS and not self._is_in_use(who[:2]):
             self._dial(route)
-        link.route = route
+        link.route, link.used_ms = route, _now_ms()
         return link
 
     def _is_in_use(self, where: tuple[str, str]) -> bool:
@@ -348,7 +359,7 @@ class Datanodes:
         return channel
 
     def _forget(self, idle: Iterable[Who]) -> None:
-        """Earlier incarnations of a node: their channels stay only where another link uses the address."""
+        """Their channels stay only where another link uses the address."""
         for who in idle:
             del self._links[who]
             if not any(w[:2] == who[:2] for w in self._links):

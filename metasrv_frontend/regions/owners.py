@@ -11,8 +11,9 @@ from groundwork.core.errors import MetasrvError
 from groundwork.core.ids import region_text
 from groundwork.core.ports import Clock
 from groundwork.core.routes import Route
-from metasrv_frontend.core.outcomes import GIVEN_UP, FailedAttempt, Then, pause_ms, telling
+from metasrv_frontend.core.outcomes import GIVEN_UP, NO_OWNER, FailedAttempt, Then, pause_ms, telling
 from metasrv_frontend.metrics import Metrics
+from metasrv_frontend.regions.outages import Outages
 from metasrv_frontend.regions.route_waits import RouteWaits
 
 log = structlog.get_logger()
@@ -35,6 +36,7 @@ class Owners:
         self._waits = waits
         self.clock = clock
         self._metrics = metrics
+        self.outages = Outages(clock)
 
     async def ask(self, regions: Iterable[int], until_ms: float, attempt: Attempt[T]) -> list[T]:
         """What each owner gives, in the order of the regions. Raises RegionUnreachable, and what an attempt raises."""
@@ -72,13 +74,15 @@ class Owners:
             raise RegionUnreachable(
                 f"the deadline came before region {region_text(region_id)} was asked: {MORE_TIME}, or read fewer tables"
             )
-        tries = 0
-        refusal = FailedAttempt("NO_ROUTE", Then.NEWER_ROUTE, "the region has no owner now")
+        tries, refusal = 0, NO_OWNER
         while (left_ms := until_ms - self.clock.now_ms()) > 0:
             route = self._routes.route(region_id)
             if route is None or not route.owned:
                 if self._routes.closed:
                     refusal = GIVEN_UP
+                    break
+                if (ended := self.outages.failed(region_id, NO_OWNER)).then is Then.GIVE_UP:
+                    refusal = ended
                     break
                 await self._waits.newer(region_id, 0 if route is None else route.epoch, left_ms)
                 if self._routes.route(region_id) is None:
@@ -86,8 +90,9 @@ class Owners:
                 continue
             answer = await attempt(route, left_ms)
             if not isinstance(answer, FailedAttempt):
+                self.outages.served(region_id)
                 return answer
-            refusal = telling(refusal, answer, tries, until_ms - self.clock.now_ms())
+            refusal = self.outages.failed(region_id, telling(refusal, answer, tries, until_ms - self.clock.now_ms()))
             self._metrics.retries.labels(refusal.code).inc()
             if refusal.then is Then.GIVE_UP:
                 break

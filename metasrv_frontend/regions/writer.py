@@ -15,10 +15,11 @@ from groundwork.client.routes import RouteClient
 from groundwork.core.ids import region_text
 from groundwork.core.ports import Clock
 from groundwork.core.routes import Route
-from metasrv_frontend.core.outcomes import GIVEN_UP, FailedAttempt, Then, pause_ms, telling
+from metasrv_frontend.core.outcomes import GIVEN_UP, NO_OWNER, FailedAttempt, Then, pause_ms, telling
 from metasrv_frontend.core.rows import Piece
 from metasrv_frontend.metrics import Metrics
 from metasrv_frontend.regions.datanodes import Datanodes
+from metasrv_frontend.regions.outages import Outages
 from metasrv_frontend.regions.pauses import Pauses
 from metasrv_frontend.regions.route_waits import RouteWaits
 from metasrv_frontend.traces import step
@@ -26,7 +27,6 @@ from metasrv_frontend.traces import step
 log = structlog.get_logger()
 REGIONS_A_TURN = 500  # of the loop: a body may touch thousands, and others wait meanwhile
 PATIENCE_MS = 300  # an answer that takes longer races with news of a newer route
-NO_OWNER = FailedAttempt("NO_ROUTE", Then.NEWER_ROUTE, "the region has no owner now")
 TOO_LATE = FailedAttempt("NO_ANSWER", Then.NEWER_ROUTE, "its time ran out in the frontend")
 
 
@@ -49,6 +49,7 @@ class RegionWriter:
         self._clock = clock
         self._metrics = metrics
         self._pauses = Pauses(waits)
+        self.outages = Outages(clock)
 
     async def write(self, pieces: Mapping[int, Sequence[Piece]], until_ms: float) -> list[Undone]:
         """Write until every region has its rows or the deadline is over; the regions that have not."""
@@ -83,6 +84,8 @@ class RegionWriter:
             if route is None or not route.owned:
                 if self._routes.closed:
                     return GIVEN_UP
+                if (ended := self.outages.failed(region_id, NO_OWNER)).then is Then.GIVE_UP:
+                    return ended
                 with _waiting(region_id):
                     await self._waits.newer(region_id, 0 if route is None else route.epoch, left_ms)
                 if self._routes.route(region_id) is None:
@@ -93,8 +96,9 @@ class RegionWriter:
             answer = await self._attempt(route, piece, left_ms, refusal if attempt else None)
             if answer is None:
                 self._pauses.served(route)
+                self.outages.served(region_id)
                 return None
-            refusal = telling(refusal, answer, attempt, until_ms - self._clock.now_ms())
+            refusal = self.outages.failed(region_id, telling(refusal, answer, attempt, until_ms - self._clock.now_ms()))
             self._metrics.retries.labels(refusal.code).inc()
             if refusal.then is Then.GIVE_UP:
                 return refusal
@@ -122,7 +126,8 @@ class RegionWriter:
         moves = before is not None and (before.code == "STOPPED" or before.moved_to is not None)
         with step(f"write region {region_text(route.region_id)} on {route.node_id}") as told:
             was_cut = before is not None and before.code == "NO_ANSWER"
-            sent = self._nodes.write(route, piece, left_ms, before is not None, moves, was_cut)
+            retried = before is not None or route.region_id in self.outages  # so it holds up no other region
+            sent = self._nodes.write(route, piece, left_ms, retried, moves, was_cut)
             late = sent.get_loop().call_later(min(PATIENCE_MS, left_ms) / 1000, self._race, sent, route, left_ms)
             try:
                 answer = await sent

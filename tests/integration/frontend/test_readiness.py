@@ -130,3 +130,25 @@ async def test_a_frontend_that_is_cut_off_says_so_until_it_is_not() -> None:
     await routes.stop()
     for one in (server, *servers):
         await one.stop(0)
+
+
+async def test_a_frontend_that_cannot_read_its_routes_is_not_ready() -> None:
+    """It counted such an event as news, went on with frozen routes, and asked again without a pause."""
+    replica, server, clock = Metasrv(), shared_server((), None), Later()
+    routes_pb2_grpc.add_RoutesServicer_to_server(replica, server)
+    port, *ports = free_ports(4)
+    server.add_insecure_port(f"127.0.0.1:{port}")
+    await server.start()
+    routes = RouteClient([f"127.0.0.1:{port}"], CLUSTER_ID, None, clock, "fe-1")
+    replica.event = _event(1, ports)
+    await routes.start()
+    await routes.ready()
+    replica.event = _event(2, ports)
+    replica.event.tables.add(table_id=5, name="t", schema_version=1, partitions=1).columns.add(name="x", role=99)
+    await until(lambda: "cannot be read" in routes.last_failure, clock, "it has met that event")
+    clock.ahead_ms += METASRV_SILENT_MS_MAX + 1
+    routes.last_failure = ""
+    await until(lambda: "cannot be read" in routes.last_failure, clock, "it has met it again")
+    assert "cannot be read" in Readiness(routes, Datanodes(CLUSTER_ID, None), clock).why_not()
+    await routes.stop()
+    await server.stop(0)

@@ -19,6 +19,7 @@ from metasrv_frontend.core.rows import Piece
 from metasrv_frontend.metrics import Metrics
 from metasrv_frontend.regions import route_waits
 from metasrv_frontend.regions.datanodes import APART_FEW, APART_REGIONS_MAX, TOGETHER_MAX, WAITING_MAX, Datanodes
+from metasrv_frontend.regions.outages import LONG_MS
 from metasrv_frontend.regions.writer import RegionWriter, Undone
 from tests.integration.agent.harness import CLUSTER_ID
 from tests.sim.clock import SimClock, run_sim
@@ -71,11 +72,11 @@ class Frontend:
             1, [table_to_wire(TABLE)], routes_to("dn-1", REGIONS, 1) + routes_to("dn-2", [OTHER], 1)
         )
         self.waits = route_waits.RouteWaits(self.routes, self.clock)
-        self._writer = RegionWriter(self.routes, self.waits, Datanodes(CLUSTER_ID, None), self.clock, Metrics())
+        self.writer = RegionWriter(self.routes, self.waits, Datanodes(CLUSTER_ID, None), self.clock, Metrics())
 
     def write(self, regions: Sequence[int], within_ms: float = 30_000) -> "asyncio.Task[list[Undone]]":
         pieces = {region: [Piece(region, 1, 1, b"row")] for region in regions}
-        return asyncio.create_task(self._writer.write(pieces, self.clock.now_ms() + within_ms))
+        return asyncio.create_task(self.writer.write(pieces, self.clock.now_ms() + within_ms))
 
     def fail_over(self) -> None:
         for route in routes_to("dn-2", REGIONS, 2, Phase.OPENING):
@@ -198,3 +199,41 @@ async def test_p1_a_write_whose_time_ran_out_in_the_queue_is_not_sent() -> None:
         *_, late, patient = await asyncio.gather(*answers)
         assert late is not None and patient is None
         assert len(f.channels["dn-1"].last) == 1
+
+
+@pytest.mark.parametrize("is_owned", [True, False])
+async def test_writes_for_a_region_that_stays_down_leave_room_for_others(is_owned: bool) -> None:
+    """They held all memory until their deadline, and came again. Through a failover they wait all the same."""
+    async with frontend() as f:
+        region, crowded = REGIONS[:1], [True]
+        f.writer.outages.is_crowded = lambda: crowded[0]
+        f.channels["dn-1"].outcome = None
+        if not is_owned:
+            f.routes.told(routes_to("dn-1", region, 2, Phase.LOST)[0])
+        first = f.write(region, 20_000)
+        await asyncio.sleep(LONG_MS / 1000 - 0.1)
+        assert not first.done()
+        await asyncio.sleep(1)
+        [undone] = await undone_after(f.write(region), 0.01)
+        assert "other requests need the room" in undone.refusal.message
+        crowded[0] = False
+        waits = f.write(region)
+        await asyncio.sleep(15)
+        f.routes.told(routes_to("dn-2", region, 3)[0])
+        assert await undone_after(waits, 0.01) == []
+        assert region[0] not in f.writer.outages
+
+
+async def test_writes_for_a_region_that_does_not_answer_travel_apart() -> None:
+    """They filled all requests that may be under way together, and the other tables of that datanode waited."""
+    async with frontend() as f:
+        f.channels["dn-1"].outcome = None
+        assert await f.write(REGIONS[:1], 100)
+        f.channels["dn-1"].outcome, f.channels["dn-1"].takes_s = pb.DONE, 4
+        stuck = []
+        for _ in range(2 * TOGETHER_MAX):
+            stuck.append(f.write(REGIONS[:1]))
+            await asyncio.sleep(0.01)
+        f.channels["dn-1"].takes_s = 0.001
+        assert await undone_after(f.write(REGIONS[1:2]), 0.01) == []
+        await asyncio.gather(*stuck)

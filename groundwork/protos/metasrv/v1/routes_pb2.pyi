@@ -177,6 +177,7 @@ class RoutesEvent(_message.Message):
     CLOSED_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
     FIRST_TOKEN_FIELD_NUMBER: _builtins.int
+    SUSPECTS_FIELD_NUMBER: _builtins.int
     revision: _builtins.int
     snapshot: _builtins.bool
     """a slice of everything: tables that are in none of its slices are gone"""
@@ -206,6 +207,10 @@ class RoutesEvent(_message.Message):
     def databases(self) -> _containers.RepeatedCompositeFieldContainer[_types_pb2.Database]:
         """all of them, where one is new, changed or gone; else none"""
 
+    @_builtins.property
+    def suspects(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """the first datanodes that the leader does not hear; routes may still name them"""
+
     def __init__(
         self,
         *,
@@ -221,10 +226,11 @@ class RoutesEvent(_message.Message):
         closed: _builtins.bool = ...,
         generation: _builtins.int = ...,
         first_token: _builtins.int = ...,
+        suspects: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["closed", b"closed", "databases", b"databases", "dropped_table_ids", b"dropped_table_ids", "first_token", b"first_token", "generation", b"generation", "led_ago_ms", b"led_ago_ms", "more", b"more", "revision", b"revision", "routes", b"routes", "snapshot", b"snapshot", "tables", b"tables", "wall_ms", b"wall_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["closed", b"closed", "databases", b"databases", "dropped_table_ids", b"dropped_table_ids", "first_token", b"first_token", "generation", b"generation", "led_ago_ms", b"led_ago_ms", "more", b"more", "revision", b"revision", "routes", b"routes", "snapshot", b"snapshot", "suspects", b"suspects", "tables", b"tables", "wall_ms", b"wall_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -91,7 +91,8 @@ def begin_again(files: Path, folder: Path, ask: Callable[[str], None], incomplet
     of_metasrv.check_may_begin(told)
     with store.locked(), metasrv.locked():
         with metasrv.as_its_account():
-            number = metasrv.generation.number = of_metasrv.next_generation(told, incomplete)
+            number, first = of_metasrv.next_generation(told, incomplete)
+            metasrv.generation.number = number
         if not store.generation.has_begun:
             with store.as_its_account():
                 # Whoever begins metasrv's generation is written down in the store, which has no other site to ask.
@@ -101,7 +102,7 @@ def begin_again(files: Path, folder: Path, ask: Callable[[str], None], incomplet
         elif not metasrv.generation.has_begun:
             raise BadInput("data_dir", "the store has begun again alone: start it, then type `metasrv begin-again`")
         with metasrv.as_its_account():
-            metasrv.generation.prepare([of_metasrv.first_command(told, number)])
+            metasrv.generation.prepare(first)
         ask(f"{of_stores.LOST}\n{of_metasrv.LOST}")
         for last in (metasrv, store):
             with last.as_its_account():

@@ -12,6 +12,9 @@ from groundwork.core.ports import Clock, ObjectStore
 from groundwork.core.table import Table
 from groundwork.objects import generations
 from groundwork.objects.manifests import newest_manifest
+from groundwork.owned import OwnedLog
+from groundwork.owned.ended import is_elsewhere
+from groundwork.owned.log import LOG, listed_in
 from groundwork.raft.again import NextGeneration
 from groundwork.runtime.accounts import who
 from groundwork.runtime.clock import SystemClock
@@ -44,11 +47,11 @@ def check_may_begin(config: MetasrvConfig) -> None:
         raise BadInput("state", "it is not on disks of replicas, and none of it is lost: start metasrv on any machine")
 
 
-def check_not_over(config: MetasrvConfig, begun: int) -> None:
-    """Raises BadInput where a later generation has begun. Who began it may have the only metadata."""
+def check_not_over(config: MetasrvConfig, begun: int, by: str) -> None:
+    """Raises BadInput where a later generation has begun. The replica `by` may have the only metadata."""
     following = NextGeneration(config)
     following.number = begun
-    if begun > config.generation and exists(following.folder):
+    if begun > config.generation and by == config.node_id and exists(following.folder):
         raise BadInput(
             "generation",
             f"this replica is of {config.generation}, and `begin-again` was typed here for {begun}: keep its data_dir, "
@@ -85,6 +88,8 @@ class GenerationWatch:
         self._asked_ms = self._clock.now_ms()
         try:
             begun = await generations.newest(self._store, self._config.cluster_id)
+            is_later = begun > self._config.generation
+            by = await generations.begun_by(self._store, self._config.cluster_id, begun) if is_later else ""
         except StoreUnavailable as error:
             if not self._told:
                 log.warning("object_store_unavailable", reason=str(error), means="it is asked until it answers")
@@ -93,7 +98,7 @@ class GenerationWatch:
             return
         self._told = False
         if self._config.state != "store":  # there the log says who goes on
-            check_not_over(self._config, begun)
+            check_not_over(self._config, begun, by)
 
     async def run(self) -> None:
         """Returns never. Raises BadInput, ForeignCluster."""
@@ -106,8 +111,8 @@ class GenerationWatch:
             await self._clock.sleep(ASK_AGAIN_MS)
 
 
-def next_generation(config: MetasrvConfig, incomplete: bool = False) -> int:
-    """The one after the state on this replica's disk. Raises BadInput, Damaged."""
+def next_generation(config: MetasrvConfig, incomplete: bool = False) -> tuple[int, list[bytes]]:
+    """The one after the state on this replica's disk, and its first commands. Raises BadInput, Damaged."""
     slices, behind = NextGeneration(config, incomplete).state()
     machine = Machine()
     if slices:
@@ -116,7 +121,10 @@ def next_generation(config: MetasrvConfig, incomplete: bool = False) -> int:
         machine.apply(machine.state.revision + 1, command)
     if incomplete and not machine.state.cluster_id:  # it would give out the ids of tables from the first one on
         raise BadInput("data_dir", "it has no metadata yet: use another host, or restore a backup")
-    return generation_after(config, machine)
+    generation, first = generation_after(config, machine), []
+    if machine.state.closed:  # by an export that never came into the store: take_generation() refuses any other
+        first.append(commands.encode(commands.Close(closed=False, wall_ms=SystemClock().wall_ms())))
+    return generation, [*first, first_command(config, generation)]
 
 
 def generation_after(config: MetasrvConfig, machine: Machine) -> int:
@@ -132,9 +140,30 @@ async def take_generation(store: generations.Store, config: MetasrvConfig, gener
 
     It takes those that it leaves out, too: another replica may know of no restore, and begin one of them.
     """
+    if await listed_in(store, LOG) and not await is_elsewhere(store):  # else two would give out the same regions
+        raise BadInput(
+            "object_store",
+            "the metadata are there, exported or of a standalone, so nothing of them is lost: start the standalone, or "
+            "see `metactl meta import`. Where two stores of the sites are lost, first type `sitestore begin-again`",
+        )
     begun = min(generation, await generations.newest(store, config.cluster_id))
     for number in range(max(begun, config.generation + 1), generation + 1):
         await generations.begin(store, config.cluster_id, number, config.node_id)
+
+
+async def export(store: ObjectStore, clock: Clock, config: MetasrvConfig, machine: Machine) -> None:
+    """Put the closed state into the store, unless it is there or has gone on from there. Raises as OwnedLog does."""
+    found, state, closed = Machine(), machine.state, machine.state.closed
+
+    def opened(into: Machine) -> OwnedLog:
+        return OwnedLog(store, clock, into, config.cluster_id, config.node_id)
+
+    await (before := opened(found)).read()
+    if 0 < found.state.generation < state.generation:  # it may be of another history, whose revisions say nothing
+        if before.ended_by is None:
+            await opened(Machine()).finish()
+        closed = max(closed, found.state.revision + 1)
+    await opened(Machine()).go_on(closed, state.revision, list(machine.snapshot()))
 
 
 def first_command(config: MetasrvConfig, generation: int, plan: str = "") -> bytes:

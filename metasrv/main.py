@@ -38,7 +38,7 @@ with quick_imports():
     from groundwork.runtime.rpc import check_free
     from groundwork.runtime.shared_port import SharedServer
     from groundwork.runtime.workers import ThreadWorkers
-    from metasrv.again import LOST, check_may_begin, first_command, next_generation, take_generation
+    from metasrv.again import LOST, check_may_begin, next_generation, take_generation
     from metasrv.api.folder import DataFolder
     from metasrv.config import MetasrvConfig, load
     from metasrv.core.machine import Machine
@@ -160,8 +160,8 @@ def _begin_again(config: MetasrvConfig, generation: int, incomplete: bool, yes: 
 
     ask = partial(confirm, yes, f"give up the two other replicas for good. {LOST}")
     take = partial(_take, config, generation)
-    lowest = next_generation(config, incomplete)
-    print(begin_again(config, generation, [first_command(config, generation)], take, lowest, incomplete, ask))
+    lowest, first = next_generation(config, incomplete)
+    print(begin_again(config, generation, first, take, lowest, incomplete, ask))
     print(LOST)
 
 

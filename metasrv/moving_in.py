@@ -77,6 +77,8 @@ class Import:
             raise BadInput("object_store", "no metadata were exported into it: see `metactl meta export`")
         await self._log.read()
         self._check()
+        by = ETCD if config.state == ETCD else ""
+        await generations.check_free(self._store, config.cluster_id, config.generation, by)
         if config.etcd is not None:
             await answering(config.etcd)  # behind the end of the log no standalone goes on with them
         self._left = UNFINISHED

@@ -17,7 +17,6 @@ from groundwork.core.consensus import DISK_IS_LATE, Consensus, Leadership, State
 from groundwork.core.errors import BadInput, ForeignCluster, NotLeader, StoreUnavailable, Unknown
 from groundwork.core.ports import Clock, ObjectStore
 from groundwork.objects import generations
-from groundwork.owned import OwnedLog
 from groundwork.owned.waiting import MOVING
 from groundwork.protos.metasrv.v1 import replica_pb2
 from groundwork.protos.metasrv.v1.replica_pb2_grpc import ReplicasStub
@@ -27,7 +26,7 @@ from groundwork.runtime.http import HttpListener
 from groundwork.runtime.pages import served_under
 from groundwork.runtime.rpc import listen
 from groundwork.runtime.shared_port import SharedServer, shared_server
-from metasrv.again import GenerationWatch, make_lost_changes
+from metasrv.again import GenerationWatch, export, make_lost_changes
 from metasrv.api.gauges import count_outcomes
 from metasrv.api.interceptor import CHANGES, READS, Guard
 from metasrv.api.metrics import Metrics
@@ -316,9 +315,7 @@ class Service:
                 log.warning("export_waits", reason=str(error), means="the object store must say whose it is first")
                 await self.clock.sleep(STORE_RETRY_MS)
                 return
-            standalone = OwnedLog(self._store, self.clock, Machine(), self.config.cluster_id, self.config.node_id)
-            state = self.machine.state
-            await standalone.go_on(state.closed, state.revision, list(self.machine.snapshot()))
+            await export(self._store, self.clock, self.config, self.machine)
             self._given_up.set()
         await self.clock.sleep(STORE_RETRY_MS)
 

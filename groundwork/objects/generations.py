@@ -78,9 +78,7 @@ async def begin(store: Store, cluster_id: str, generation: int, by: str = "", ho
         await store.create(key, msgspec.json.encode(msgspec.structs.replace(marker, crc=marker.checksum())))
     except AlreadyExists:
         other = await _read(store, key, cluster_id)
-        if other.by != by:
-            who = other.by or "a metasrv that keeps its state elsewhere"
-            raise BadInput("--generation", f"{who} has begun generation {generation}: go on there") from None
+        _check_same(other, by)
         if generation == 1 and (await store.list("regions/") or await store.list("lanes/")):
             # From an empty state it would give out the same ids and tokens once more, over rows that are there.
             raise BadInput(
@@ -96,6 +94,25 @@ async def begin(store: Store, cluster_id: str, generation: int, by: str = "", ho
                 "replicas the same settings. If the first beginning was the mistake, begin anew: with empty "
                 "folders for all replicas, and an empty object store",
             ) from None
+
+
+def _check_same(marker: Marker, by: str) -> None:
+    if marker.by != by:
+        who = marker.by or "a metasrv that keeps its state elsewhere"
+        raise BadInput("--generation", f"{who} has begun generation {marker.generation}: go on there") from None
+
+
+async def check_free(store: Readable, cluster_id: str, generation: int, by: str) -> None:
+    """Raise BadInput where another has begun this generation, or anybody a later one. It changes nothing."""
+    begun = await newest(store, cluster_id)
+    check_not_over(begun, generation)
+    if begun == generation:
+        _check_same(await _read(store, key_of(begun), cluster_id), by)
+
+
+async def begun_by(store: Readable, cluster_id: str, generation: int) -> str:
+    """As its marker has it, which must be there."""
+    return (await _read(store, key_of(generation), cluster_id)).by
 
 
 def check_not_over(begun: int, generation: int) -> None:

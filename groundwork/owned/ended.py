@@ -1,11 +1,12 @@
 """Where a standalone went whose log has ended."""
 
 from groundwork.core.ports import ObjectStore
+from groundwork.objects.manifests import Readable
 from groundwork.owned.format import Kind, Record, decode
 from groundwork.owned.log import LOG, SNAPSHOTS, listed_in
 
 
-async def is_elsewhere(store: ObjectStore) -> bool:
+async def is_elsewhere(store: Readable) -> bool:
     """Whether a cluster went on with the state of a standalone, and has not put its own here since."""
     records, snapshots = await listed_in(store, LOG), await listed_in(store, SNAPSHOTS)
     if not records or (snapshots and snapshots[-1].removeprefix(SNAPSHOTS) > records[-1].removeprefix(LOG)):

@@ -34,6 +34,7 @@ from groundwork.core.errors import AlreadyExists, BadInput, Damaged, ForeignClus
 from groundwork.core.ids import numbered
 from groundwork.core.ports import Clock, ObjectStore
 from groundwork.objects import generations
+from groundwork.objects.manifests import Readable
 from groundwork.owned.format import Kind, Record, Snapshot, decode, encode
 from groundwork.owned.sweeping import delete_commands, try_to_delete
 from groundwork.owned.waiting import COME, COME_MS, come, patiently, read_own
@@ -52,7 +53,7 @@ SLICE_WAIT_MS = 10.0
 SET_BACK = "this machine was set back to a snapshot with its memory: start it again, and it reads what it forgot"
 
 
-async def listed_in(store: ObjectStore, folder: str, start_after: str = "") -> list[str]:
+async def listed_in(store: Readable, folder: str, start_after: str = "") -> list[str]:
     """The records, or the snapshots. Raises StoreUnavailable."""
     return numbered(await store.list(folder, start_after), folder)
 

@@ -3,8 +3,9 @@
 All that the one that is left has counts as committed, in a new generation. That is a part of the replicas' common id,
 which keeps the lost ones out, should they come back: they may have acknowledged what this one never got.
 
-Two replicas may each be taken for the last one. Their generations have one number, and other entries under the same
-terms, which Raft would take for the same. So each folder names its origin, and replicas of two origins stay apart.
+Two replicas, or two copies of one, may each be taken for the last one. Their generations have one number, and other
+entries under the same terms, which Raft would take for the same. So each folder names its origin, and replicas of two
+origins stay apart.
 """
 
 import shutil
@@ -20,7 +21,7 @@ from groundwork.raft.core import COMMAND
 from groundwork.raft.history import GROWN, HISTORY
 from groundwork.raft.journal import DiskFull, Journal, Membership
 from groundwork.raft.snapshot import SnapshotWriter, slices
-from groundwork.raft.storage import ORIGIN, Storage, open_storage
+from groundwork.raft.storage import ORIGIN, Storage, new_origin, open_storage
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.disk import Disk, exists, make_folder, sync_folder
 
@@ -197,10 +198,11 @@ def _write(storage: Storage, first: Sequence[bytes], group: str, folder: Path, c
     journal, disk = storage.journal, storage.disk
     for command in first:  # in memory only: the old file stays as it is
         journal.add(bytes((COMMAND,)) + command, journal.last_index + 1, journal.getCurrentTerm())
+    origin = new_origin(config.node_id)
     for node_id in config.peers:
         place = folder / node_id / "raft"
         make_folder(place)
-        disk.put(place / ORIGIN, config.node_id.encode())
+        disk.put(place / ORIGIN, origin.encode())
         if exists(history := storage.snapshot_path.with_name(HISTORY)):
             disk.put(place / HISTORY, history.read_bytes())
         if storage.snapshot is not None:

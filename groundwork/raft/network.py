@@ -14,7 +14,7 @@ from groundwork.protos.raft.v1 import raft_pb2 as pb
 from groundwork.raft import codec
 from groundwork.raft.config import RaftConfig
 from groundwork.raft.history import History
-from groundwork.raft.storage import ORIGIN
+from groundwork.raft.storage import ORIGIN, is_origin
 from groundwork.runtime.certificates import why_refused
 from groundwork.runtime.disk import exists
 from groundwork.runtime.rpc import MESSAGE_BYTES_MAX
@@ -55,7 +55,7 @@ class Network:
         self._running, self._history = True, history
         if exists(path := self._config.data_dir / ORIGIN):
             origin = path.read_text(errors="replace")
-            self._origin = origin if origin in self._config.peers else ""  # a damaged one must keep nobody out
+            self._origin = origin if is_origin(origin, self._config.peers) else ""  # a damaged one keeps nobody out
         for peer in self._config.others:
             task = asyncio.create_task(self._dial(peer), name=f"raft-{peer}")
             task.add_done_callback(self._ended)
@@ -195,8 +195,8 @@ class Network:
         theirs = first.messages[0].hello.origin if first.messages else ""
         if theirs and self._origin and theirs != self._origin:
             raise ForeignCluster(
-                f"`begin-again` was typed on two hosts: {first.from_id} began with the state of {theirs}, and "
-                f"{self._config.node_id} with that of {self._origin}. Keep the state that has more rows. "
+                f"`begin-again` was typed on two hosts, or twice: {first.from_id} began with the state of {theirs}, "
+                f"and {self._config.node_id} with that of {self._origin}. Keep the state that has more rows. "
                 "Move the other data_dir aside, and start it with the folder that the kept host made for it"
             )
 

@@ -1,9 +1,12 @@
 """One replica's folder: journal and snapshot, opened together, brought in line, and locked against a second process."""
 
+import secrets
+from collections.abc import Collection
 from dataclasses import dataclass
 from pathlib import Path
 
 import structlog
+from zlib_ng.zlib_ng import crc32
 
 from groundwork.core.errors import BadInput, Damaged, NewerFormat, StoreUnavailable
 from groundwork.raft.config import RaftConfig
@@ -15,6 +18,18 @@ from groundwork.runtime.disk import Disk, exists, make_folder
 log = structlog.get_logger()
 BEGINS = "begins"  # the file of a replica that is given the state of another home, until there is a log beside it
 ORIGIN = "origin"  # the file that names the replica from whose state `begin-again` made this folder
+
+
+def new_origin(node_id: str) -> str:
+    """Such as "store-1 5f0c19aa 0b37e2d1": the replica, a number for this run of the command, and a checksum."""
+    said = f"{node_id} {secrets.token_hex(4)}"
+    return f"{said} {crc32(said.encode()):08x}"
+
+
+def is_origin(text: str, replicas: Collection[str]) -> bool:
+    """False for a damaged one. Earlier releases wrote only the name."""
+    said, _, checksum = text.rpartition(" ")
+    return text in replicas or (bool(said) and checksum == f"{crc32(said.encode()):08x}")
 
 
 @dataclass

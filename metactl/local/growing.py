@@ -79,7 +79,8 @@ def grow(
     whole("--config", _move(replica, its_datanode, owner, site, objects, say, may_start, _kept_out(here)))
     name_store(files, objects)
     say(
-        f"delete {replica.object_store.directory} now: what the cluster deletes keeps its room as long as that is there"
+        f"delete {replica.object_store.directory} once `metactl stores` says that any one site may be lost: what the "
+        "cluster deletes keeps its room as long as that is there"
     )
 
 

@@ -225,6 +225,8 @@ class Move:
             away = f"from its end on it is away for {await self._rehearse():.1f} s, and {then}"
             async with self._stopped(f"stop the standalone that runs on this folder: {away}"):
                 await self._finish()
+        elif self._mark in await self.target.list(MOVING):  # else others have begun there, and it is theirs
+            await self._mend()
         await self.target.delete([self._mark])
         self.say("everything is in the store")
 
@@ -258,6 +260,12 @@ class Move:
         wanted = [key for key in held if not key.startswith(LAST)]
         await _each(self.put, [key for key in wanted if key not in there])
         return len(wanted)
+
+    async def _mend(self) -> None:
+        """Copy anew what the target has lost since the end. The END stays here, and nothing else is deleted there."""
+        await self._delete_wrong()
+        end, there = (await listed_in(self._from, LOG))[-1], set(await self.target.list(""))
+        await _each(self.put, [key for key in await self.source.list("") if key not in there and key != end])
 
     async def _delete_wrong(self) -> None:
         """Copies that are lost, or of other bytes: a standalone that was set back gives the same names again."""

@@ -327,3 +327,14 @@ def test_a_store_that_fails_once_while_it_is_tried_is_waited_for(tmp_path: Path)
     moving(tmp_path, source, target, fails_once)
     assert not failures
     asyncio.run(standalone.live(target))
+
+
+def test_p1_a_move_that_was_killed_behind_its_end_copies_anew_what_is_lost(tmp_path: Path) -> None:
+    """P1: it said that everything was there, and the operator deleted the last copy."""
+    source, target, standalone = Bucket(), Bucket(), Standalone()
+    asyncio.run(standalone.live(source))
+    moving(tmp_path, source, target)
+    target.objects[f"{MOVING}{CLUSTER}"] = b""  # as before its last step
+    del target.objects[min(standalone.rows)]
+    moving(tmp_path, source, target)
+    asyncio.run(standalone.live(target))

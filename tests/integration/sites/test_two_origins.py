@@ -8,7 +8,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from groundwork.raft.again import begin_again
-from groundwork.raft.storage import ORIGIN
+from groundwork.raft.storage import ORIGIN, is_origin, new_origin
 from sitestore.environment import of_this_machine
 from sitestore.service import Service
 from tests.integration.raft.cluster import until
@@ -59,3 +59,11 @@ async def test_a_damaged_origin_keeps_nobody_out(tmp_path: Path) -> None:
         await ledger.check(stores.client("store-1"))
     finally:
         await stores.stop()
+
+
+def test_p1_each_run_of_the_command_has_an_origin_of_its_own() -> None:
+    """P1: it was typed on two copies of one host's disk, and the logs of both mixed without a word."""
+    first, second = new_origin("store-1"), new_origin("store-1")
+    assert first != second
+    assert is_origin(first, ["store-1"])
+    assert not is_origin(first.replace("-1 ", "-2 "), ["store-1", "store-2"])

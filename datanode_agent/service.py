@@ -11,11 +11,11 @@ import math
 import structlog
 
 from datanode_agent.agent.beating import HeartbeatResult
+from datanode_agent.agent.draining import drain
 from datanode_agent.agent.incarnation import CurrentLease, Incarnation
 from datanode_agent.agent.metasrv_link import MetasrvLink
 from datanode_agent.callers import Callers
 from datanode_agent.config import DatanodeConfig
-from datanode_agent.core.region_state import RegionState
 from datanode_agent.engine.engine import Engine
 from datanode_agent.environment import Environment, of_this_machine
 from datanode_agent.logs import check_same_log, open_logs
@@ -24,7 +24,7 @@ from datanode_agent.own_address import check_no_clone
 from datanode_agent.server import DatanodeServicer, ExpectedTarget
 from datanode_agent.stores import check_access, try_store, watch_store
 from groundwork.client.same_store import check_same_store
-from groundwork.core.errors import BadInput, ForeignCluster, MetasrvError, Refused
+from groundwork.core.errors import BadInput, ForeignCluster, MetasrvError, PermissionDenied, Refused
 from groundwork.core.levels import FEATURE_LEVEL
 from groundwork.core.ports import LogStore, ObjectStore, Workers
 from groundwork.core.reports import Report
@@ -50,8 +50,6 @@ REGISTER_PAUSE_MS_MAX = 5_000.0
 SERVED_WELL_MS = 10_000.0
 RELEASE_MS = 5_000.0
 REPORTS_MS = 3_000.0
-DRAIN_LOOK_MS, DRAIN_ASK_MS = 50.0, 1_000.0
-ALONE_ANSWERS = 3  # in a row end a drain: a new leader may not have heard of the other datanodes yet
 NO_LEASE_MS = 10_000.0  # then a stop waits no longer: all hosts may be going down, and the log has the rows
 STORE_THREADS = 32
 _SERVER_ENDED = "the gRPC server ended by itself. The datanode ends too, so that others get its regions: start it again"
@@ -212,12 +210,13 @@ class Agent:
     async def _live(self) -> int:
         """Register and serve, again and again; an exit status when that has an end."""
         pause_ms = REGISTER_PAUSE_MS_FIRST
-        while True:
+        self._engine.note_time(0)
+        while not self._stop.is_set():  # else it would release one incarnation, and leave the next one behind
             began_ms = self._clock.now_ms()
             try:
                 reply = await self._register()
             except Refused as error:
-                if self._registered_before:
+                if self._registered_before and not isinstance(error, PermissionDenied):  # which may be mended
                     log.error("taken_over", why=str(error))  # noqa: TRY400 (one line, no traceback: an operator's act)
                     return EXIT_TAKEN_OVER
                 raise BadInput("node_id", str(error)) from error
@@ -239,6 +238,7 @@ class Agent:
             served_well = self._clock.now_ms() - began_ms > SERVED_WELL_MS
             pause_ms = REGISTER_PAUSE_MS_FIRST if served_well else min(2 * pause_ms, REGISTER_PAUSE_MS_MAX)
             await self._clock.sleep(pause_ms)
+        return EXIT_OK
 
     async def _check_store(self) -> None:
         """Before a lane is opened: nobody else would ever read what it acknowledges in another store."""
@@ -281,7 +281,6 @@ class Agent:
         self._metrics.beats_answered.labels("grant" if heard.refusal is None else heard.refusal.name.lower()).inc()
         if heard.refusal is None:
             self._metrics.beat_round_trip_seconds.observe(heard.round_trip_ms / 1000)
-        if heard.wall_ms:
             self._engine.note_time(heard.wall_ms)
         if self._incarnation is not None:
             self._incarnation.heard(heard)
@@ -339,7 +338,10 @@ class Agent:
             return
         self._leased_ms = self._clock.now_ms()
         if not self._fast:
-            await self._drain(incarnation.token)
+            await drain(
+                self._link, self._engine, self._clock, incarnation.token, self._around.random_id(),
+                self._config.stop_deadline_ms, lambda: self._hurry.is_set() or self._is_long_without_lease(),
+            )  # fmt: skip
         try:
             async with asyncio.timeout(self._config.stop_deadline_ms / 1000):
                 await self._flush()
@@ -375,25 +377,3 @@ class Agent:
         finally:
             flush.cancel()
             await asyncio.wait({flush})
-
-    async def _drain(self, incarnation: int) -> None:
-        """Have all regions moved away, within the deadline; what is left is flushed."""
-        until_ms = self._clock.now_ms() + self._config.stop_deadline_ms
-        before = self._engine.regions()
-        try:
-            plan = await self._link.drain(incarnation, self._around.random_id(), RELEASE_MS)
-        except MetasrvError as error:
-            log.warning("not_drained", why=str(error))
-            return
-        log.info("draining", regions=len(before), moves=len(plan.steps), plan=plan.summary)
-        owned = {region.region_id for region in before if region.state != RegionState.PREPARING}
-        staying = owned - {step.region_id for step in plan.steps}  # what is on its way here has to leave again, too
-        ask_ms, alone = self._clock.now_ms() + DRAIN_ASK_MS, 0
-        while not self._hurry.is_set() and self._clock.now_ms() < until_ms and alone < ALONE_ANSWERS:
-            if self._is_long_without_lease() or staying >= {region.region_id for region in self._engine.regions()}:
-                break
-            if self._clock.now_ms() > ask_ms:  # the others may be stopping, too
-                alone = alone + 1 if await self._link.none_can_leave(DRAIN_ASK_MS) else 0
-                ask_ms = self._clock.now_ms() + DRAIN_ASK_MS
-            await self._clock.sleep(DRAIN_LOOK_MS)
-        log.info("drained", regions_left=len(self._engine.regions()))

@@ -101,7 +101,9 @@ class Replica(Serving):
         homes = {"replicas": embedded, "store": owned, "etcd": in_etcd}
         service = Service(config, clock, store, homes[config.state])
         store.metrics.register(service.metrics.registry)
-        ProcessMetrics(service.metrics.registry, config.tls, config.etcd.shown if config.etcd else None)
+        ProcessMetrics(
+            service.metrics.registry, config.tls or config.object_store.tls, config.etcd.shown if config.etcd else None
+        )
         self._machine = service.machine
         super().__init__(service)
 

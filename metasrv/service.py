@@ -86,7 +86,7 @@ class Service:
         self.consensus = consensus(self.machine, self._server, self.metrics.registry)
         parts = Parts(config, clock, self.machine, self.consensus, self.metrics)
         self.book, self._peers, self._proposer, self._poke = parts.book, parts.peers, parts.proposer, parts.poke
-        self._stores = parts.stores
+        self._stores, self._clocks = parts.stores, parts.clocks
         count_outcomes(self.metrics, self.machine, self.consensus, clock)
         self._faces = Services(parts, self.waits_for, store)
         self._http = (http or served_under(config.tls))(self._faces.http_app(), config.http_listen)
@@ -119,6 +119,7 @@ class Service:
             asyncio.create_task(self._stay_awake(), name="awake"),
             asyncio.create_task(self._generation.run(), name="generation"),
             asyncio.create_task(self._faces.watch_peers(), name="peers"),
+            asyncio.create_task(self._clocks.follow(), name="clocks"),
         ]
         if self.config.state == "replicas":
             self._tasks.append(asyncio.create_task(self._set_back.run(), name="set-back"))

@@ -35,7 +35,7 @@ class HeartbeatResult(NamedTuple):
     expected: tuple[Expected, ...]  # regions that it would be given if others that are quiet now were lost
     prove: bool  # it is asked to prove that it works
     led: bool  # the replica granted the lease itself: it leads
-    wall_ms: int = 0  # its time of day; 0 where it did not say
+    wall_ms: int = 0  # the time of day by which rows may be deleted; 0 where it did not say
 
 
 class Lease:
@@ -173,5 +173,6 @@ class Beating:
                 replica, reply.leader_address, reply.term, keeper.incarnation, keeper.standing, keeper.admitted,
                 keeper.awaited_revision, verdict if isinstance(verdict, LeaseRefusal) else None,
                 round_trip_ms, granted.expected if granted else (),
-                granted is not None and granted.prove, granted is not None and not reply.relayed, reply.wall_ms,
+                granted is not None and granted.prove, granted is not None and not reply.relayed,
+                reply.sure_wall_ms if reply.HasField("sure_wall_ms") else reply.wall_ms,
             )  # fmt: skip

@@ -51,6 +51,7 @@ class _Link:
         self._stream: Stream | None = None
         self._backoff_s = BACKOFF_S_FIRST
         self._why = ""  # the replica hangs up
+        self._refusal = self._told = ""  # why it last refused this datanode; what was last logged
         self._is_away = False
         self.is_foreign = False  # another cluster answered, and nobody else since
 
@@ -73,8 +74,8 @@ class _Link:
                 await self._hold()
             except (OSError, MetasrvError) as error:
                 self._why = str(error) or "no answer"
-            if not self._is_away:
-                self._is_away = True
+            if not self._is_away or self._told != self._why == self._refusal:  # a refusal may follow a restart
+                self._is_away, self._told = True, self._why
                 log.warning("replica_away", replica=self._address, why=self._why)
             await asyncio.sleep(self._backoff_s)
             self._backoff_s = min(2 * self._backoff_s, BACKOFF_S_MAX)
@@ -102,7 +103,7 @@ class _Link:
 
     def _heard(self, reply: heartbeat_pb2.BeatReply) -> None:
         if reply.refused:
-            self._why = reply.refused
+            self._why = self._refusal = reply.refused
             return
         self.is_foreign = _is_foreign(reply)
         if self.is_foreign:

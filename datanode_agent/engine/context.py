@@ -49,6 +49,7 @@ class Context:
     tables_changed: Changed = field(default_factory=Changed)
     pace: ReplayPace = field(default_factory=ReplayPace)
     time: CautiousTime = field(default_factory=CautiousTime)
+    doubts_time: bool = False  # no other host has said what time it is
     used_ms: float = 0.0  # when somebody last wrote, read, or had something opened here
     doubted_ms: float = -math.inf  # when metasrv last asked for proofs
     full_ms: float = -math.inf  # when the object store last refused an object for lack of room
@@ -72,7 +73,7 @@ class Context:
         """Which rows may be deleted. Without a lease none: the time to live may have been raised meanwhile."""
         # The time is read before the lease is checked, since the process may be frozen between the two.
         wall_ms = self.time.wall_ms(self.clock.wall_ms(), self.clock.now_ms())
-        return table.expires_below(wall_ms) if self.lease.valid() else TIME_MIN
+        return table.expires_below(wall_ms) if self.lease.valid() and not self.doubts_time else TIME_MIN
 
     def hindered(self, why: str) -> None:
         """An append, a file, a manifest, a seal, a replay or a probe has to be tried again."""

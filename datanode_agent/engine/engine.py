@@ -283,9 +283,10 @@ class Engine:
         )  # fmt: skip
 
     def note_time(self, wall_ms: int) -> None:
-        """A replica of metasrv has just had this time of day."""
-        clock = self._context.clock
-        self._context.time.told(min(wall_ms, clock.wall_ms()), clock.now_ms())
+        """A replica of metasrv has just had this time of day. After a 0 nothing expires, until a time is told."""
+        clock, self._context.doubts_time = self._context.clock, not wall_ms
+        if wall_ms:
+            self._context.time.told(min(wall_ms, clock.wall_ms()), clock.now_ms())
 
     def found_full(self) -> None:
         """The object store has just refused an object for lack of room."""

@@ -277,6 +277,9 @@ class OrderExecutor:
         region.step(Trigger.DROPPED)
         self._regions.pop(region.region_id, None)
         self._departed.remember(region.region_id, order.epoch)
+        table = self._context.table(region.region_id)
+        if table is not None and not any(one in self._regions for one in table.region_ids):
+            del self._context.tables[table.table_id]
         self._context.report(Closed(*region.who, region.epoch))
 
     def _keep(self, work: Coroutine[Any, Any, None], name: str) -> "asyncio.Task[None]":

@@ -184,8 +184,8 @@ def used_end_s(section: Certified) -> float:
 
 
 def first_end_s(*sections: Certified | None) -> float:
-    """When the first of a program's own certificates ends; 0 where it has none, or one that cannot be read."""
-    return min((used_end_s(section) for section in sections if section is not None), default=0.0)
+    """When the first of a program's own certificates ends; 0 where it has none that can be read."""
+    return min(filter(None, (used_end_s(section) for section in sections if section is not None)), default=0.0)
 
 
 async def shown_ends_s(addresses: Mapping[str, str], tls: TlsConfig) -> dict[str, float | str]:
@@ -276,12 +276,11 @@ class Files:
             times = [path.stat().st_ctime_ns for path in self._paths]  # which chown and chmod change, too
             if times == self._times:
                 return False
-            self._times = times
             pems = [path.read_bytes() for path in self._paths]
         except OSError as error:
             raise BadInput("tls", f"cannot read {error.filename}: {error.strerror}") from error
         context(self.tls, is_server=True)  # half of a new pair would end every connection
-        changed = pems != self.pems
+        changed, self._times = pems != self.pems, times  # only now: what kept them from being read may pass
         self.pems = _last_pems[self.tls] = pems
         return changed
 

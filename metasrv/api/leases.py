@@ -25,6 +25,7 @@ class Leases:
     def __init__(self, parts: Parts) -> None:
         self._clock, self._consensus, self._machine = parts.clock, parts.consensus, parts.machine
         self._book, self._metrics, self._poke = parts.book, parts.metrics, parts.poke
+        self._clocks = parts.clocks
         self._address = parts.config.peers[parts.config.node_id]
 
     def note(self, request: heartbeat_pb2.BeatRequest, age_ms: float = 0.0) -> Beat:
@@ -43,10 +44,10 @@ class Leases:
             raise NotLeader(leadership.leader_id)
         term = await self._consensus.confirm()
         verdicts = [self._book.decide(self._machine.state, beat.heartbeat) for beat in beats]
-        replies, wall_ms = [], self._clock.wall_ms()
+        replies, wall_ms, sure_ms = [], self._clock.wall_ms(), self._clocks.sure_wall_ms()
         for beat, verdict in zip(beats, verdicts, strict=True):
             replies.append(verdict_to_wire(beat.request.beat, verdict, term, self._address))
-            replies[-1].wall_ms = wall_ms
+            replies[-1].wall_ms, replies[-1].sure_wall_ms = wall_ms, sure_ms
         refusals = [verdict for verdict in verdicts if not isinstance(verdict, Grant)]
         self._metrics.grants.inc(len(verdicts) - len(refusals))
         for refusal in refusals:

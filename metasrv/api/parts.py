@@ -6,6 +6,7 @@ from collections.abc import Callable
 from groundwork.core.consensus import Consensus
 from groundwork.core.errors import Unknown
 from groundwork.core.ports import Clock
+from metasrv.api.clocks import OtherClocks
 from metasrv.api.forward import Forwarder, Peers
 from metasrv.api.frontends import Frontends
 from metasrv.api.metrics import Metrics
@@ -26,6 +27,7 @@ class Parts:
         self.config, self.clock, self.machine, self.consensus, self.metrics = config, clock, machine, consensus, metrics
         self.book = LeaseBook(config.node_id, config.peers, config.timing.lease_ms)
         self.peers = Peers(config.node_id, config.peers, config.tls)
+        self.clocks = OtherClocks(config.cluster_id, self.peers, clock)
         objects = config.object_store
         self.stores = Peers("", {address: address for address in objects.sites}, objects.tls or config.tls)
         self.proposer = Proposer(consensus, machine, clock, metrics)

@@ -24,6 +24,8 @@ class Replicas(ReplicasServicer):
 
     async def Heard(self, request: replica_pb2.HeardRequest, context: Any) -> replica_pb2.HeardReply:
         """What did you hear, and how long ago?"""
+        if request.only_clock:
+            return replica_pb2.HeardReply(wall_ms=self._clock.wall_ms())
         now_ms, past = self._clock.now_ms(), self.past()
         self._book.awake(now_ms)  # the question may be what woke it
         heard = (

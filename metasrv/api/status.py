@@ -238,7 +238,7 @@ class StatusFace:
             configured=self._configured,
             release=release(),
             frontends=self._frontends.odd(wall_ms / 1000),
-            certificate_end_s=int(first_end_s(self._config.tls)),
+            certificate_end_s=int(first_end_s(self._config.tls, self._config.object_store.tls)),
             waits_for=self._waits_for(),
             why_no_leader=self._consensus.leadership().why_none,
             frontends_connected=self._frontends.connected,

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import resource
 import shutil
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -199,3 +200,19 @@ def test_the_log_tells_once_of_a_key_that_is_gone(tmp_path: Path) -> None:
         assert [line["event"] for line in said] == ["certificate_not_renewed"]
         aside.rename(key)
         assert not files.renewed()
+
+
+def test_a_renewal_is_found_after_a_read_that_failed(tmp_path: Path) -> None:
+    """The process had no descriptor left for a moment, and then used the old certificate until that ended."""
+    authority = Authority(tmp_path)
+    here, new = authority.issue("here"), authority.issue("new")
+    files, limits = Files(here), resource.getrlimit(resource.RLIMIT_NOFILE)
+    shutil.copy(new.certificate, here.certificate)
+    shutil.copy(new.key, here.key)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (0, limits[1]))
+    try:
+        is_renewed = files.renewed()
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+    assert not is_renewed
+    assert files.renewed()

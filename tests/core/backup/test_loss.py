@@ -275,9 +275,9 @@ def test_p1_the_log_comes_back_behind_an_older_backup() -> None:
 
     async def main() -> None:
         world = await Lanes().start()
-        work = await world.follow()
+        work = await world.follow(every_ms=300_000)
         await world.append(BUSY)
-        await asyncio.sleep(3_600)
+        await asyncio.sleep(300)
         await world.append(BUSY)
         work.cancel()
         now_ms, last = world.clock.wall_ms(), (await world.shelf().record()).number

@@ -250,6 +250,7 @@ class BeatReply(_message.Message):
     RELAYED_FIELD_NUMBER: _builtins.int
     REFUSED_FIELD_NUMBER: _builtins.int
     WALL_MS_FIELD_NUMBER: _builtins.int
+    SURE_WALL_MS_FIELD_NUMBER: _builtins.int
     beat: _builtins.int
     term: _builtins.int
     leader_address: _builtins.str
@@ -261,6 +262,8 @@ class BeatReply(_message.Message):
     """why this sender is not listened to, instead of all the others: the replica hangs up"""
     wall_ms: _builtins.int
     """the clock of the leader"""
+    sure_wall_ms: _builtins.int
+    """a time that another replica has reached, too; 0 while none has said so"""
     @_builtins.property
     def grant(self) -> Global___Grant:
         """set, or refusal is"""
@@ -276,11 +279,14 @@ class BeatReply(_message.Message):
         relayed: _builtins.bool = ...,
         refused: _builtins.str = ...,
         wall_ms: _builtins.int = ...,
+        sure_wall_ms: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["grant", b"grant"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_sure_wall_ms", b"_sure_wall_ms", "grant", b"grant", "sure_wall_ms", b"sure_wall_ms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["beat", b"beat", "grant", b"grant", "leader_address", b"leader_address", "refusal", b"refusal", "refused", b"refused", "relayed", b"relayed", "term", b"term", "wall_ms", b"wall_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_sure_wall_ms", b"_sure_wall_ms", "beat", b"beat", "grant", b"grant", "leader_address", b"leader_address", "refusal", b"refusal", "refused", b"refused", "relayed", b"relayed", "sure_wall_ms", b"sure_wall_ms", "term", b"term", "wall_ms", b"wall_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__sure_wall_ms: _TypeAlias = _typing.Literal["sure_wall_ms"]  # noqa: Y015
+    _WhichOneofArgType__sure_wall_ms: _TypeAlias = _typing.Literal["_sure_wall_ms", b"_sure_wall_ms"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__sure_wall_ms) -> _WhichOneofReturnType__sure_wall_ms | None: ...
 
 Global___BeatReply: _TypeAlias = BeatReply  # noqa: Y015

@@ -119,15 +119,19 @@ class HeardRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
+    ONLY_CLOCK_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
+    only_clock: _builtins.bool
+    """the reply needs only its wall_ms"""
     def __init__(
         self,
         *,
         cluster_id: _builtins.str = ...,
+        only_clock: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "only_clock", b"only_clock"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -190,10 +194,13 @@ class HeardReply(_message.Message):
     LISTENING_MS_FIELD_NUMBER: _builtins.int
     TERM_FIELD_NUMBER: _builtins.int
     LEADERS_FIELD_NUMBER: _builtins.int
+    WALL_MS_FIELD_NUMBER: _builtins.int
     listening_ms: _builtins.int
     """how long this replica has been listening"""
     term: _builtins.int
     """as this replica knows it: it answers no leader of an older one any more"""
+    wall_ms: _builtins.int
+    """the clock of this replica, where only that was asked for"""
     @_builtins.property
     def nodes(self) -> _containers.RepeatedCompositeFieldContainer[Global___HeardNode]: ...
     @_builtins.property
@@ -205,10 +212,11 @@ class HeardReply(_message.Message):
         listening_ms: _builtins.int = ...,
         term: _builtins.int = ...,
         leaders: _abc.Iterable[Global___HeardLeader] | None = ...,
+        wall_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["leaders", b"leaders", "listening_ms", b"listening_ms", "nodes", b"nodes", "term", b"term"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["leaders", b"leaders", "listening_ms", b"listening_ms", "nodes", b"nodes", "term", b"term", "wall_ms", b"wall_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -13,8 +13,7 @@ from groundwork.core.table import Table
 from groundwork.objects import generations
 from groundwork.objects.manifests import newest_manifest
 from groundwork.owned import OwnedLog
-from groundwork.owned.ended import is_elsewhere
-from groundwork.owned.log import LOG, listed_in
+from groundwork.owned.ended import has_metadata
 from groundwork.raft.again import NextGeneration
 from groundwork.runtime.accounts import who
 from groundwork.runtime.clock import SystemClock
@@ -140,7 +139,7 @@ async def take_generation(store: generations.Store, config: MetasrvConfig, gener
 
     It takes those that it leaves out, too: another replica may know of no restore, and begin one of them.
     """
-    if await listed_in(store, LOG) and not await is_elsewhere(store):  # else two would give out the same regions
+    if await has_metadata(store):  # else two would give out the same regions
         raise BadInput(
             "object_store",
             "the metadata are there, exported or of a standalone, so nothing of them is lost: start the standalone, or "

@@ -54,8 +54,9 @@ async def bytes_freed(
             say(f"backup {record.number} cannot be read: it can go all the same")
     if unfinished := sum(file_of(key).copy.backup == newest + 1 for key in await shelf.files()):
         say(
-            f"backup {newest + 1} is not finished, and keeps {counted(unfinished, 'file')}. If it lacks room, end all"
-            f" that takes backups, and delete the files below files/ that have .{newest + 1:010d}. in their name"
+            f"backup {newest + 1} is not finished, and keeps {counted(unfinished, 'file')}. If they take needed room, "
+            "end all that takes backups, and type this again. Only if it then says the same of the same backup, delete "
+            f"the files below files/ that have .{newest + 1:010d}. in their name"
         )
     return gone.beyond(await needs_of(shelf, (record for record in records if record.number not in numbers), Needs()))
 

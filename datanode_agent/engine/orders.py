@@ -7,6 +7,7 @@ task of the region. When that ends, the standing order is looked at again.
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
+from itertools import chain
 from typing import Any
 
 import structlog
@@ -32,6 +33,7 @@ from datanode_agent.engine.waiting import Changed, within
 from datanode_agent.engine.warm import WarmRegions
 from groundwork.core.entry import Entry, EntryKind
 from groundwork.core.errors import Damaged, LaneError, StoreUnavailable
+from groundwork.core.ids import partition_of
 from groundwork.core.manifest import StayKey
 from groundwork.core.orders import Order, OrderKind, Orders
 from groundwork.core.reports import Closed, Covered, RegionFailed, Serving
@@ -277,10 +279,15 @@ class OrderExecutor:
         region.step(Trigger.DROPPED)
         self._regions.pop(region.region_id, None)
         self._departed.remember(region.region_id, order.epoch)
-        table = self._context.table(region.region_id)
-        if table is not None and not any(one in self._regions for one in table.region_ids):
-            del self._context.tables[table.table_id]
+        self._forget_table(region.region_id)
         self._context.report(Closed(*region.who, region.epoch))
+
+    def _forget_table(self, region_id: int) -> None:
+        """Once none of its regions is left. Drops end about in their order, so the next one is looked for first."""
+        if (table := self._context.table(region_id)) is not None:
+            regions, at = table.region_ids, partition_of(region_id)
+            if not any(one in self._regions for one in chain(regions[at:], regions[:at])):
+                del self._context.tables[table.table_id]
 
     def _keep(self, work: Coroutine[Any, Any, None], name: str) -> "asyncio.Task[None]":
         task = asyncio.get_running_loop().create_task(work, name=name)

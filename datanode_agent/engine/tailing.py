@@ -168,10 +168,22 @@ class LaneTail:
         return self._position > before
 
     async def _read_past_gaps(self, joining: dict[int, Warm]) -> None:
-        """Raise Trimmed where a deleted object looked like the end. A move must not leave those rows behind."""
+        """A deleted object looks like the end. A move that needs it is lost, so that it leaves no rows behind."""
         moving = {region_id: warm for region_id, warm in joining.items() if self._lags_ms.get(region_id) == 0}
-        if moving and (end := await self._context.logs.end_behind(self.lane, self._position)):
-            await self._read(moving, end)
+        end = await self._context.logs.end_behind(self.lane, self._position) if moving else None
+        while moving and end:
+            try:
+                await self._read(moving, end)
+            except Trimmed as error:
+                log.warning("move_needs_flush", lane=str(self.lane), why=str(error))
+                gap = error.gone.start if error.gone else end
+                for region_id in [r for r, warm in moving.items() if max(warm.start, warm.until) <= gap]:
+                    if self._joining.get(region_id) is moving.pop(region_id):
+                        del self._joining[region_id]
+                        self._lost.add(region_id)
+                self._tell_lost()
+            else:
+                return
 
     async def _read(self, into: dict[int, Warm], end: int | None) -> None:
         """Add the entries from the members' own places on, piece by piece: what was read stays if it breaks off."""

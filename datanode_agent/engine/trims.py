@@ -20,6 +20,7 @@ class Trims:
         self._context, self._spawn = context, spawn
         self._trims: dict[Lane, int] = {}
         self._trimming: set[Lane] = set()
+        self._unneeded: set[Lane] = set()  # a task runs while there are any
 
     def trim(self, lane: Lane, below: int) -> None:
         """Carry a trim order out: its position was computed by the leader, and a trim point only grows.
@@ -54,16 +55,26 @@ class Trims:
             self._trimming.discard(lane)
 
     def forget(self, lanes: Sequence[Lane]) -> None:
-        """Nobody needs these lanes any more."""
-        if lanes:
-            self._spawn(self._forget(lanes), f"forget {len(lanes)} lanes")
+        """Nobody needs these lanes any more. One task is for all, since the store may refuse for months."""
+        is_idle = not self._unneeded
+        self._unneeded.update(lanes)
+        if lanes and is_idle:
+            self._spawn(self._forget(), "forget lanes")
 
-    async def _forget(self, lanes: Sequence[Lane]) -> None:
-        config = self._context.config
+    async def _forget(self) -> None:
+        clock, config = self._context.clock, self._context.config
+
+        async def attempt() -> None:
+            lanes = sorted(self._unneeded)
+            await self._context.logs.forget(lanes)
+            self._unneeded.difference_update(lanes)
 
         def note(why: str) -> None:
-            log.warning("forget_waits", lanes=len(lanes), why=why)
+            self._context.failed("trim", why)
+            log.warning("forget_waits", lanes=len(self._unneeded), why=why)
 
-        await while_unavailable(
-            self._context.clock, config.retry_ms, config.retry_ms_max, lambda: self._context.logs.forget(lanes), note
-        )
+        try:
+            while self._unneeded:
+                await while_unavailable(clock, config.retry_ms, config.retry_ms_max, attempt, note)
+        finally:
+            self._unneeded.clear()  # after a defect, the next order begins anew

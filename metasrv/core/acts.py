@@ -18,8 +18,11 @@ WEEK_MS = 7 * 24 * 3_600_000
 
 
 def has_room(acts: Sequence[AuditEvent], wall_ms: int) -> bool:
-    """Whether one more may be recorded: not while the acts of the last week fill half of the record."""
-    return len(acts) < A_WEEK_MAX or wall_ms - acts[-A_WEEK_MAX].wall_ms > WEEK_MS
+    """Whether one more may be recorded: not while the acts of the last week fill half of the record.
+
+    An act whose time is far in the future counts as old: the leader's clock was wrong.
+    """
+    return len(acts) < A_WEEK_MAX or abs(wall_ms - acts[-A_WEEK_MAX].wall_ms) > WEEK_MS
 
 
 def as_asked(command: Command) -> Asked:

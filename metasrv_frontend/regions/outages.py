@@ -9,7 +9,7 @@ from collections.abc import Callable
 from groundwork.core.ports import Clock
 from metasrv_frontend.core.outcomes import FailedAttempt, Then
 
-LONG_MS = 10_000  # a failover is over by then
+LONG_MS = 10_000  # with the usual lease, a failover is over by then
 FORGET_MS = 60_000  # what fails after so long without a failure begins another outage
 REGIONS_MAX = 100_000
 
@@ -31,6 +31,8 @@ class Outages:
 
     def failed(self, region_id: int, refusal: FailedAttempt) -> FailedAttempt:
         """Note an attempt that failed, or found no owner. The same refusal, or one that ends the request."""
+        if refusal.then is Then.GIVE_UP:  # that is an answer, and no outage
+            return refusal
         now_ms = self._clock.now_ms()
         first_ms, last_ms = self._failed_ms.get(region_id, (now_ms, now_ms))
         if now_ms - last_ms > FORGET_MS:
@@ -38,7 +40,7 @@ class Outages:
         if len(self._failed_ms) >= REGIONS_MAX and region_id not in self._failed_ms:
             self._failed_ms.clear()
         self._failed_ms[region_id] = first_ms, now_ms
-        if now_ms - first_ms <= LONG_MS or refusal.then is Then.GIVE_UP or not self.is_crowded():
+        if now_ms - first_ms <= LONG_MS or not self.is_crowded():
             return refusal
         down = f"it has been so for {(now_ms - first_ms) / 1000:,.0f} s, and other requests need the room"
         return FailedAttempt(refusal.code, Then.GIVE_UP, f"{refusal.message}; {down}, so this one does not wait")

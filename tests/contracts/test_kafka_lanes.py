@@ -99,7 +99,11 @@ def test_a_writer_in_a_tight_loop_is_out(kafka: KafkaConfig, monkeypatch: pytest
 
 
 def test_a_lane_that_was_long_unused_takes_its_first_write(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Brokers end a transaction that takes long, and its writer with it. The first one has only the OPEN mark."""
+    """Brokers end a transaction that takes long, and its writer with it. The first one has only the OPEN mark.
+
+    They also forget a writer that commits nothing for long.
+    """
+    monkeypatch.setattr(writing, "IDLE_MS", 1_000.0)
     monkeypatch.setattr("groundwork.lanes.kafka.brokers.TRANSACTION_MS", 5_000)
     monkeypatch.setattr(writing, "COMMIT_MS", 200.0)
 
@@ -113,7 +117,11 @@ def test_a_lane_that_was_long_unused_takes_its_first_write(tmp_path: Path, monke
         finally:
             await writer.close()
 
-    with kafka_broker(tmp_path, more="transaction.abort.timed.out.transaction.cleanup.interval.ms=500") as address:
+    more = (
+        "transaction.abort.timed.out.transaction.cleanup.interval.ms=500\ntransactional.id.expiration.ms=5000\n"
+        "transaction.remove.expired.transaction.cleanup.interval.ms=500"
+    )
+    with kafka_broker(tmp_path, more=more) as address:
         run_with_client(main(address))
 
 

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Mapping
 from typing import Any
 
 import aiokafka.client
-from aiokafka import AIOKafkaProducer
+from aiokafka import AIOKafkaProducer, TopicPartition
 from aiokafka.admin import AIOKafkaAdminClient
 from aiokafka.errors import (
     AuthenticationFailedError,
@@ -205,6 +205,12 @@ async def begin(producer: AIOKafkaProducer) -> None:
     """Begin a transaction. Where it ends by a fence the next send says so; asyncio need not print it as well."""
     await producer.begin_transaction()
     producer._txn_manager.wait_for_transaction_end().add_done_callback(outcome_seen)
+
+
+def include(producer: AIOKafkaProducer, topic: str) -> None:
+    """Make the topic a part of the open transaction, also without a record. The client commits no empty one."""
+    if producer._txn_manager.is_in_transaction():  # else the commit says what has ended it
+        producer._txn_manager.maybe_add_partition_to_txn(TopicPartition(topic, 0))
 
 
 async def stop(producer: AIOKafkaProducer) -> None:

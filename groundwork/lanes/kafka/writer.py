@@ -18,11 +18,12 @@ from groundwork.core.ids import Lane
 from groundwork.core.ports import Clock, Sink
 from groundwork.lanes.appends import Appends, Batch
 from groundwork.lanes.format import ObjectKind, encode_object
-from groundwork.lanes.kafka.brokers import begin, said
+from groundwork.lanes.kafka.brokers import begin, include, said
 from groundwork.lanes.places import LaneLimits
 
 log = structlog.get_logger()
 COMMIT_MS = 30_000.0
+IDLE_MS = 6 * 3_600_000.0  # brokers forget a writer that has committed nothing for a week
 STUCK_MS = 3_000.0  # between two looks at whether records get through
 
 
@@ -103,13 +104,15 @@ class KafkaWriter:
 
     async def _commit_now_and_then(self) -> None:
         committed = -1  # the OPEN mark is in the first transaction, also where no record follows
+        committed_ms = self._clock.now_ms()
         while True:
             await self._clock.sleep(COMMIT_MS)
-            if self._records == committed:
+            if self._records == committed and self._clock.now_ms() - committed_ms < IDLE_MS:
                 continue
             async with self._turn:
-                committed = self._records
+                committed, committed_ms = self._records, self._clock.now_ms()
                 try:
+                    include(self._producer, self._topic)
                     await self._producer.commit_transaction()
                     await begin(self._producer)
                 except KafkaError as error:

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from groundwork.core.errors import StoreRefused, Unreadable
 from groundwork.core.heartbeat import Expected
-from groundwork.core.ids import region_id
+from groundwork.core.ids import Lane, region_id
 from groundwork.core.manifest import is_manifest, is_sst, manifest_folder
 from groundwork.core.orders import OrderKind
 from groundwork.core.reports import Prepared, RegionFailed, Stopped
@@ -61,16 +61,18 @@ def test_p1_a_deleted_object_is_not_taken_for_the_end_of_the_lane(deleted: int) 
 
     async def main(bucket: Bucket) -> None:
         a, b = await Node(bucket, "a", 1).start(), await Node(bucket, "b", 2).start()
+        await a.open(10, OTHER)
         await a.open(10)
         for ts in range(20):
             await a.put(10, [("h", ts, 1.0)])
         del bucket.objects[f"lanes/{a.lane}/{deleted:020d}"]
-        b.tell(order(OrderKind.PREPARE, 10, attempt=11, from_lane=a.lane))
+        b.tell(*(order(OrderKind.PREPARE, 10, one, attempt=11, from_lane=a.lane) for one in (R, OTHER)))
         await asyncio.sleep(10)
         assert not b.reports
 
         await a.engine.flush([R])
         await b.until(lambda: any(isinstance(one, Prepared) for one in b.reports))
+        assert [one.region_id for one in b.reports] == [R], "the other one is not flushed, and holds up nobody"
         a.tell(order(OrderKind.STOP, 10, attempt=11))
         await a.until(lambda: isinstance(a.reports[-1], Stopped))
         await b.open(13, ends=[(a.lane, 10, a.last(Stopped).position)])
@@ -251,5 +253,26 @@ def test_a_standby_goes_on_after_an_error_that_nobody_foresaw() -> None:
         await follow(120)
         assert (once, b.memory_bytes) == ([], 2 * held)
         await asyncio.gather(a.kill(), b.kill())
+
+    simulate(main)
+
+
+def test_lanes_that_cannot_be_forgotten_share_one_task(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each order began another one that tried for ever, and no alert counted them."""
+
+    async def main(bucket: Bucket) -> None:
+        a, asked = await Node(bucket, "a", 1).start(), list[int]()
+
+        async def refuse(lanes: Sequence[Lane]) -> None:
+            asked.append(len(lanes))
+            raise StoreRefused("topics may not be deleted")
+
+        monkeypatch.setattr(a.logs, "forget", refuse)
+        for incarnation in range(1, 51):
+            a.engine._upkeep.trims.forget([Lane("gone", incarnation, 0)])
+        await asyncio.sleep(1)
+        assert set(asked) == {50}
+        assert _failures(a) == len(asked) < 50
+        await a.kill()
 
     simulate(main)

@@ -161,6 +161,7 @@ async def test_who_drops_a_database_is_told_and_pushes_out_no_act(tmp_path: Path
         await AdminClient(calls).pause("cluster", 60_000, "new disk")
         assert [act.kind for act in list(acts)[A_WEEK_MAX:]] == ["pause"]
         assert has_room(acts, acts[-1].wall_ms + WEEK_MS + 1)
+        assert has_room(acts, acts[0].wall_ms - WEEK_MS - 1), "they were recorded under a clock that was far ahead"
         await routes.calls.close()
         await calls.close()
 

@@ -9,6 +9,7 @@ import pytest
 from groundwork.core.errors import BadInput
 from groundwork.objects import generations, open_object_store
 from groundwork.owned import OwnedLog
+from groundwork.owned.log import LOG
 from groundwork.raft.again import begin_with
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.workers import ThreadWorkers
@@ -30,7 +31,7 @@ def _after(*history: c.Command) -> Machine:
 
 async def test_p2_nobody_begins_again_while_the_store_has_the_metadata(tmp_path: Path) -> None:
     """P2: a host that had been down during the export took the regions of the standalone, and both acknowledged."""
-    store, config = SimObjectStore(Bucket()), configured(tmp_path, "metasrv-3", 1)
+    store, config = SimObjectStore(bucket := Bucket()), configured(tmp_path, "metasrv-3", 1)
     await generations.begin(store, CLUSTER, 1)
     await again.export(store, SystemClock(), config, _after(c.Close(closed=True)))
     standalone = OwnedLog(store, SystemClock(), Machine(), CLUSTER, "a standalone")
@@ -39,7 +40,13 @@ async def test_p2_nobody_begins_again_while_the_store_has_the_metadata(tmp_path:
             await again.take_generation(store, config, 2)
         assert await generations.newest(store, CLUSTER) == 1
         await step()
-    await again.take_generation(store, config, 2)  # it has grown into a cluster again
+    last = max(key for key in bucket.objects if key.startswith(LOG))
+    end, bucket.objects[last] = bucket.objects[last], b""  # as the last store of three sites gives a large record
+    with pytest.raises(BadInput, match="nothing of them is lost"):
+        await again.take_generation(store, config, 2)
+    for body in (end, b"damaged"):  # it has grown into a cluster again
+        bucket.objects[last] = body
+        await again.take_generation(store, config, 2)
 
 
 async def test_p1_an_export_replaces_that_of_an_older_generation(tmp_path: Path) -> None:

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from structlog.testing import capture_logs
 
-from groundwork.raft.again import begin_again
-from groundwork.raft.storage import ORIGIN, is_origin, new_origin
+from groundwork.raft.again import NextGeneration, begin_again
+from groundwork.raft.storage import ORIGIN, is_origin
 from sitestore.environment import of_this_machine
 from sitestore.service import Service
 from tests.integration.raft.cluster import until
@@ -61,9 +61,19 @@ async def test_a_damaged_origin_keeps_nobody_out(tmp_path: Path) -> None:
         await stores.stop()
 
 
-def test_p1_each_run_of_the_command_has_an_origin_of_its_own() -> None:
+async def test_p1_each_run_of_the_command_has_an_origin_of_its_own(tmp_path: Path) -> None:
     """P1: it was typed on two copies of one host's disk, and the logs of both mixed without a word."""
-    first, second = new_origin("store-1"), new_origin("store-1")
-    assert first != second
-    assert is_origin(first, ["store-1"])
-    assert not is_origin(first.replace("-1 ", "-2 "), ["store-1", "store-2"])
+    stores, runs = Stores(tmp_path), list[str]()
+    await stores.start()
+    try:
+        await Ledger().write(stores.client(), "x", 2)
+    finally:
+        await stores.stop()
+    for _ in range(2):
+        following = NextGeneration(stores.configs["store-1"])
+        await asyncio.to_thread(following.prepare)
+        [origin] = {(following.folder / name / "raft" / ORIGIN).read_text() for name in stores.configs}
+        runs.append(origin)
+    assert runs[0] != runs[1]
+    assert is_origin(runs[0], stores.configs)
+    assert not is_origin(runs[0].replace("-1 ", "-2 "), stores.configs)

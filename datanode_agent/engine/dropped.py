@@ -65,9 +65,11 @@ class Dropped:
     async def look(self) -> None:
         """One round. Raises StoreUnavailable: the next round goes on."""
         now_ms, grace_ms = self._context.clock.now_ms(), self._context.config.delete_grace_ms
+        before = set(self._since_ms)  # one that is noted meanwhile may be missing in the listing
         known = [r for key in await self._context.store.list(DROPS_FOLDER) if (r := _region_of(key)) is not None]
-        self._since_ms = {region: self._since_ms.get(region, now_ms) for region in known}
-        self._mine &= set(known)
+        kept = (*known, *(self._since_ms.keys() - before))
+        self._since_ms = {region: self._since_ms.get(region, now_ms) for region in kept}
+        self._mine &= set(kept)
         if not self._has_looked:
             self._has_looked = True
             await self._find_own([region for region in known if region not in self._mine])

@@ -1,7 +1,7 @@
 """The moves of a migration on either side, and a drop: prepare, stop, and the tombstone."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 import structlog
 from msgspec.structs import replace
@@ -36,6 +36,11 @@ def _check_whole(manifest: Manifest, warm: dict[StayKey, Warm]) -> None:
                 f"lane {stay.lane} is damaged at position {damage[0].position}, so only the owner may have some rows;"
                 " the region can move once it is flushed, which `ADMIN flush_table` does at once",
             )
+
+
+def _whole(lanes: Iterable[Lane], order: Order) -> tuple[Stay, ...]:
+    """Stays for a region that is dropped, and may have rows anywhere in these lanes."""
+    return tuple(Stay(lane, order.epoch, 0, None, 0) for lane in sorted(lanes))
 
 
 class Handover:
@@ -186,16 +191,19 @@ class Handover:
         table = self._context.table(region.region_id) or Table(table_of(region.region_id), "", Schema(0, ()))
         for _ in range(CLAIM_ATTEMPTS_MAX):
             current = await self._to_drop(order, table)
+            # Who wrote the tombstone may have died before it said where the lanes end. They would keep the rows.
+            stays = current.stays if current and not current.tombstone else _whole(order.over, order)
+            ends = [(stay, await self._end_of(stay, order)) for stay in stays]
+            ended = tuple(replace(stay, end=end, covered=end) for stay, end in ends if end > stay.covered)
             if current is not None and current.tombstone:
-                return ()
-            ended = [(stay, await self._end_of(stay, order)) for stay in (current.stays if current else ())]
+                return ended
             following = drop(current, order.epoch, self._context.node_id, nonce, region.region_id, table)
             if isinstance(following, Stop):
                 raise OpenFailed(following.kind, following.reason, following.stay)
             written = await self._manifests.put(following)
             if written is not None and await self._manifests.counts(written):
                 log.info("region_dropped", region_id=region.region_id, epoch=order.epoch, state=RegionState.DROPPING)
-                return tuple(replace(stay, end=end, covered=end) for stay, end in ended if end > stay.covered)
+                return ended
         raise OpenFailed("store_unavailable", f"the drop was overtaken {CLAIM_ATTEMPTS_MAX} times")
 
     async def _to_drop(self, order: Order, table: Table) -> Manifest | None:
@@ -206,8 +214,7 @@ class Handover:
             raise
         except Damaged as error:
             log.warning("damaged_manifest_dropped", region_id=order.region_id, why=str(error))
-        lanes = sorted({*order.over, *filter(None, [order.from_lane])})  # it may have rows in any of them
-        stays = tuple(Stay(lane, order.epoch, 0, None, 0) for lane in lanes)
+        stays = _whole({*order.over, *filter(None, [order.from_lane])}, order)
         version = await self._manifests.newest_version(order.region_id)
         return Manifest(region=order.region_id, version=version, epoch=0, owner="", nonce="", table=table, stays=stays)
 

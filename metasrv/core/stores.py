@@ -12,6 +12,12 @@ STORES = 3
 ANY_ONE = "any one site may be lost"
 STOPPED, REFUSED = "nothing can be written or read", "new objects are refused"
 FOR_GOOD = "; if both are lost for good, see `metactl begin-again --help`"
+ONLY_WITNESS = "; only the witness is left, so keep the disks of both others and bring one back, or restore a backup"
+KEEP_DISK = "; keep the disk of the store that is away: it may have the only copy"
+EMPTY = (
+    "; if two have lost their disks, stop all three stores and see `sitestore begin-again --help`,"
+    " or `metactl begin-again --help` where their replicas of metasrv are lost, too"
+)
 FOR_OPERATORS = "what each store has is for operators"
 ROOM_BYTES_MIN = 4 << 30  # below it a store soon takes no more objects; the alert has the same
 UNHEARD_MS = 3_000  # a store that has not answered another one for less may be busy, or have just begun
@@ -38,7 +44,7 @@ def _judged(found: Found, replicas: Sequence[Replica] = ()) -> tuple[Literal["do
     copying = [
         f"{r.node_id} {'lacks' if _is_full(r) else 'copies'} {counted(r.lacking, 'body', 'bodies')}"
         for r in answered
-        if r.lacking
+        if r.lacking and knows_its_objects(r)
     ]
     waiting = [f"{reply.node_id}: {reply.waits_for}" for reply in answered if reply.waits_for]
     witnesses = [reply.node_id for reply in answered if reply.witness]
@@ -66,8 +72,7 @@ def _judged(found: Found, replicas: Sequence[Replica] = ()) -> tuple[Literal["do
     if len(away) > 1:
         return "down", f"{STOPPED} until two sites answer: {why}{_for_the_last(answered)}"
     if answered and all(reply.waits_for and not reply.leader_id for reply in answered):
-        empty = "; if two have lost their disks, stop all three and see `metactl begin-again --help`"
-        return "down", f"{STOPPED} until the stores have a leader: {why}{'' if away or full else empty}"
+        return "down", f"{STOPPED} until the stores have a leader: {why}{KEEP_DISK if away else '' if full else EMPTY}"
     if full and len(away) + sum(_is_full(reply) or bool(reply.waits_for) for reply in answered) > 1:
         return "down", f"{REFUSED} until two sites have room: {why}"
     # A file gets its name when two sites have it. That holds for as long as no store has lost anything.
@@ -87,7 +92,7 @@ def _judged(found: Found, replicas: Sequence[Replica] = ()) -> tuple[Literal["do
 def _for_the_last(answered: Sequence[pb.StatusReply]) -> str:
     """What to do where one store answers at most. It hears a leader for a second or two after the others are gone."""
     if not any(reply.leader_id for reply in answered):
-        return FOR_GOOD if answered else ""
+        return "" if not answered else ONLY_WITNESS if answered[0].witness else FOR_GOOD
     return (
         f"; but {answered[0].node_id} still hears a leader. If that lasts, the stores work, and two are only not "
         "reached from here: look at their addresses and at the network"
@@ -164,7 +169,7 @@ def _present(reply: pb.StatusReply) -> list[str]:
         said.append("It is the witness: it keeps objects only while one of the two other sites lacks them.")
     if reply.waits_for:
         said.append(f"It is not ready: {reply.waits_for}.")
-    if reply.lacking:
+    if reply.lacking and knows_its_objects(reply):
         lacking = f"{reply.lacking:,} of them ({_size(reply.lacking_bytes)})"
         when = ", the large ones when it has room again" if _is_full(reply) else ""
         said.append(f"It lacks {lacking}, and copies them from the other sites{when}.")

@@ -87,6 +87,9 @@ def of_region(
     match state.phase_of(region):
         case Phase.LOST:
             return f"{name} takes no reads and no writes: {owner} is gone, and no other datanode has it yet."
+        case Phase.OPENING if state.is_undecided(region_id) and state.failures[region_id].kind == "damaged":
+            cure = f"put that back and restart {owner}, or restore a backup"
+            return f"{name} stays closed, since a part of it is damaged or gone: {cure}."
         case Phase.OPENING if state.is_undecided(region_id):
             return f"{name} stays closed, since a part of it is damaged or gone: an operator has to decide."
         case Phase.OPENING if _has_failed(state, region_id):
@@ -97,6 +100,8 @@ def of_region(
             return f"{name} takes no writes yet: {owner} opens it."
         case Phase.STOPPING:
             return f"{name} is handed over from {owner}, and takes writes again in a moment."
+        case Phase.DROPPING if (failure := state.failures.get(region_id)) and failure.kind == "lane_not_over":
+            return f"{name} is not dropped yet: {failure.message}. If that lasts, restart the datanode of that lane."
         case Phase.DROPPING:
             return f"{name} is dropped with its table."
     if node is not None and (node.status is NodeStatus.SUSPECT or (inventory and inventory[owner].silent)):

@@ -92,6 +92,11 @@ def _why_not(state: ClusterState, region_id: int) -> str:
     """Why no loss can be accepted there; "" where it can."""
     failure, name = state.failures.get(region_id), region_text(region_id)
     has_loss = (failure.read_only or failure.kind == "trimmed") if failure else region_id in state.losses
+    if not has_loss and failure and failure.kind == "damaged":
+        return (
+            f"region {name} is closed for a loss that cannot be accepted. If the object comes back, restart "
+            f"{state.regions[region_id].lane.node_id}, which looks again. Else restore its table from a backup"
+        )
     if not has_loss:
         return f"region {name} is neither read-only nor misses a part of its log: there is no loss to accept"
     stays = state.phase_of(state.regions[region_id]) in (Phase.OPENING, Phase.SERVING)

@@ -9,6 +9,7 @@ from msgspec import Meta
 
 from groundwork.core.errors import BadInput, Refused
 from groundwork.core.ids import Name, region_text, table_of
+from groundwork.core.routes import Phase
 from metasrv.core.commands.command import Caller, Command, Plan, PlanStep, Request, operation, targets_said
 from metasrv.core.inventory import Inventory
 from metasrv.core.placement import Capacity, pause_of, paused_tables
@@ -42,7 +43,8 @@ class DrainRequest(Request, frozen=True):
         pool = Capacity(state, inventory, without_nodes=[node_id])
         here = [region_id for lane in state.open_lanes(node_id) for region_id in state.regions_of(lane)]
         stuck = [region_id for region_id in here if state.is_undecided(region_id)]
-        here = [region_id for region_id in here if not state.is_undecided(region_id)]
+        failing = {r for r in here if r in state.failures and state.regions[r].phase is Phase.OPENING}.difference(stuck)
+        here = [region_id for region_id in here if not state.is_undecided(region_id) and region_id not in failing]
         pause, paused = pause_of(state, by.wall_ms, node_id), paused_tables(state, by.wall_ms)
         leaving = [] if pause else [region_id for region_id in here if table_of(region_id) not in paused]
         targets = pool.spread(len(leaving))
@@ -59,6 +61,10 @@ class DrainRequest(Request, frozen=True):
             unplaced, why = unplaced + held, f"{why}; {stay}" if why else stay
         if stuck:
             unplaced, why = unplaced + len(stuck), "; ".join(filter(None, (why, stuck_said(stuck))))
+        if failing:
+            cure = f"see `metactl explain {region_text(min(failing))}`, or stop {node_id}"
+            stay = f"it keeps {regions_said(len(failing))} that it fails to open: {cure}"
+            unplaced, why = unplaced + len(failing), f"{why}; {stay}" if why else stay
         to = f", to {targets_said(steps)}" if steps else ""
         sentence = f"{node_id} is drained of {regions_said(len(leaving))}{to}"
         return Plan(sentence, Drain(node_id=node_id, by_node=by.node_id == node_id), tuple(steps), unplaced, why)

@@ -4,6 +4,7 @@ A region leaves a lane only by that lane's end or by its owner's committed last 
 failover moves regions of lanes that are over, and nothing else.
 """
 
+import sys
 from collections.abc import Collection, Sequence
 
 from msgspec import Struct
@@ -175,8 +176,14 @@ def _failover_sentence(state: ClusterState, why: str, moves: list[Move], placed:
     return (f"{why}: " if why else "") + "; ".join(parts)
 
 
+def _priority(state: ClusterState, region_id: int) -> int:
+    """A region that is being dropped comes first: it needs an owner for that, and gives its room back at once."""
+    table = state.tables[table_of(region_id)]
+    return sys.maxsize if table.dropping else table.priority
+
+
 def _by_priority(state: ClusterState, source: Lane) -> list[int]:
-    return sorted(state.regions_of(source), key=lambda r: (-state.tables[table_of(r)].priority, r))
+    return sorted(state.regions_of(source), key=lambda r: (-_priority(state, r), r))
 
 
 def _groups(
@@ -188,7 +195,7 @@ def _groups(
     is not room for all (`short`).
     """
     paused = paused_tables(state, wall_ms)
-    ranked = any(t.priority for t in state.tables.values())
+    ranked = any(t.priority or (short and t.dropping) for t in state.tables.values())
     groups = []
     for source in sources:
         pause = pause_of(state, wall_ms, source.node_id)
@@ -200,10 +207,10 @@ def _groups(
             continue
         parts: dict[tuple[int, str], list[int]] = {}
         for region_id in _by_priority(state, source):
-            priority = state.tables[table_of(region_id)].priority if short else 0
+            priority = _priority(state, region_id) if short else 0
             parts.setdefault((priority, scope or paused.get(table_of(region_id), "")), []).append(region_id)
         for (_, reason), ids in parts.items():
-            highest = state.tables[table_of(ids[0])].priority
+            highest = _priority(state, ids[0])
             groups.append(_Group(source, len(ids), ids if len(parts) > 1 else None, highest, reason))
     return groups
 

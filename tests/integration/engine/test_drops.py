@@ -199,3 +199,33 @@ async def test_on_a_full_disk_no_region_keeps_dropped_rows_in_the_lane(bucket: B
     await asyncio.sleep(300)
     assert of(bucket, OTHER) == flushed
     await a.kill()
+
+
+async def test_who_finds_the_tombstone_says_where_the_lane_ends(bucket: Bucket) -> None:
+    """Its writer died before it had said so, and the lane kept the dropped rows for ever."""
+    a = await dropped(bucket)
+    await a.kill()
+    b = await Node(bucket, "b", 2, GRACE).start()
+    b.tell(order(OrderKind.DROP, 12, over=[a.lane]))
+    await b.until(lambda: any(isinstance(report, Closed) for report in b.reports))
+    assert [(stay.lane, stay.covered) for stay in b.last(Covered).stays] == [(a.lane, await b.logs.seal(a.lane))]
+    await b.kill()
+
+
+async def test_a_drop_that_comes_during_a_look_is_not_put_off(bucket: Bucket) -> None:
+    """The listing was older than its marker, so its files stayed for more than an hour."""
+    listed = asyncio.Event()
+
+    async def gate(operation: str, key: str, when: str) -> None:
+        if (operation, key, when) == ("list", DROPS_FOLDER, "after"):
+            listed.set()
+            await asyncio.sleep(0.5)
+
+    a = await Node(bucket, "a", 1, GRACE, gate).start()
+    await a.open(10)
+    await listed.wait()
+    a.tell(order(OrderKind.DROP, 11))
+    await a.until(lambda: drop_marker_key(R) in bucket.objects)
+    await asyncio.sleep(3 * GRACE.delete_grace_ms / 1_000)
+    assert drop_marker_key(R) not in bucket.objects
+    await a.kill()

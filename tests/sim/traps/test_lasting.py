@@ -69,3 +69,19 @@ async def test_a_datanode_forgets_a_table_that_was_dropped(stage: Stage) -> None
     assert [len(host.agent._engine._context.tables) for host in stage.datanodes] == [1, 1, 1]
     stage.kill(stage.an_owner(), again=True)  # the table that is left still fails over
     await stage.writes_go_on(8.0)
+
+
+@pytest.mark.slow
+@told(capacity=3, regions=3)
+async def test_a_drop_ends_in_a_cluster_that_is_full(stage: Stage) -> None:
+    """The room that it freed went to other lost regions. Its own lost region found none, and its name stayed taken."""
+    frontend, columns, tables = stage.frontends[0], stage.clients.table.schema.columns, []
+    for name, priority in (("logs", 0), ("kept", 5)):
+        made = frontend.routes.create_table(name, columns, partitions=3, partition_columns=["key"], priority=priority)
+        tables.append(await frontend.process.spawn(made))
+    await stage.passes(1)
+    lost = stage.node(stage.state.regions[tables[0].region_ids[0]].lane.node_id)
+    stage.power_off(lost)
+    await stage.passes(6)
+    await frontend.process.spawn(frontend.routes.drop_table("logs"))
+    await stage.until(lambda: tables[0].table_id not in stage.state.tables, 10, "the drop ends")

@@ -389,14 +389,3 @@ def test_who_ends_or_pauses_a_drain_is_told_of_the_regions_that_leave_all_the_sa
     world.propose(c.Undrain(node_id="dn-1"))
     world.run(1_000)
     assert _left(world, "dn-1") == 0
-
-
-def test_the_plan_of_a_drain_knows_that_a_region_fails_to_open() -> None:
-    """It named a move that never came."""
-    world = _three_nodes("cpu")
-    region_id, region = next((r, x) for r, x in world.machine.state.regions.items() if x.lane.node_id == "dn-1")
-    failed = RegionFailed("dn-1", region.lane.incarnation, region_id, region.epoch, "internal", "a defect")
-    assert not world.propose(c.Reports(items=(failed,))).rejected
-    plan = world.plan(c.DrainRequest("dn-1"))
-    assert (len(plan.steps), plan.unplaced) == (1, 1)
-    assert "it keeps 1 region that it fails to open" in plan.why_unplaced

@@ -83,3 +83,16 @@ def test_p6_a_serving_region_is_explained_with_its_own_unreadable_file() -> None
         why = f"get {sst_folder(of_region)}a.parquet: Input/output error"
         said = explain_region(state, region_id, beat=Heartbeat("dn-1", region.lane.incarnation, hindrance=why))
         assert any(why in sentence for sentence in said) is (of_region == region_id)
+
+
+def test_the_plan_of_a_drain_knows_that_a_region_fails_to_open() -> None:
+    """It named a move that never came."""
+    world = three_nodes()
+    world.create_table("more", 6)
+    world.run(300)
+    region_id, region = next((r, x) for r, x in world.machine.state.regions.items() if x.lane.node_id == "dn-1")
+    failed = RegionFailed("dn-1", region.lane.incarnation, region_id, region.epoch, "internal", "a defect")
+    assert not world.propose(c.Reports(items=(failed,))).rejected
+    plan = world.plan(c.DrainRequest("dn-1"))
+    assert (plan.unplaced, region_id in [step.region_id for step in plan.steps]) == (1, False)
+    assert "it keeps 1 region that it fails to open" in plan.why_unplaced

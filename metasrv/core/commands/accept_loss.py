@@ -94,7 +94,7 @@ def _why_not(state: ClusterState, region_id: int) -> str:
     has_loss = (failure.read_only or failure.kind == "trimmed") if failure else region_id in state.losses
     if not has_loss and failure and failure.kind == "damaged":
         return (
-            f"region {name} is closed for a loss that cannot be accepted. If the object comes back, restart "
+            f"region {name} cannot open at all, so there is no loss to accept. If what it lacks comes back, restart "
             f"{state.regions[region_id].lane.node_id}, which looks again. Else restore its table from a backup"
         )
     if not has_loss:

@@ -210,7 +210,8 @@ async def test_only_a_loss_that_was_reported_can_be_accepted(bucket: Bucket, acc
     assert refused in (world.propose(accept(region_id=region_id)).refused or "")
     item = RegionFailed("a", a.token, region_id, region.epoch, "damaged", "its manifest is damaged")
     world.propose(c.Reports(items=(item,)))
-    assert f"{refused}. If what it lacks comes back, restart a," in world.propose(accept(region_id=region_id)).refused
+    assert refused in (world.propose(accept(region_id=region_id)).refused or "")
+    assert "comes back, restart a," in world.propose(c.AcceptReportedLoss(region_id=region_id, lost="")).refused
     assert refused in (world.propose(accept(region_id=99)).refused or "")
     await a.kill()
 

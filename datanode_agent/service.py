@@ -210,7 +210,7 @@ class Agent:
     async def _live(self) -> int:
         """Register and serve, again and again; an exit status when that has an end."""
         pause_ms = REGISTER_PAUSE_MS_FIRST
-        self._engine.note_time(0)
+        self._engine.note_time(None)
         while not self._stop.is_set():  # else it would release one incarnation, and leave the next one behind
             began_ms = self._clock.now_ms()
             try:
@@ -281,7 +281,7 @@ class Agent:
         self._metrics.beats_answered.labels("grant" if heard.refusal is None else heard.refusal.name.lower()).inc()
         if heard.refusal is None:
             self._metrics.beat_round_trip_seconds.observe(heard.round_trip_ms / 1000)
-            self._engine.note_time(heard.wall_ms)
+            self._engine.note_time(heard.wall_ms or None)
         if self._incarnation is not None:
             self._incarnation.heard(heard)
 

@@ -282,10 +282,10 @@ class Engine:
             directory_room_bytes=int(room) if (room := context.room_bytes) < math.inf else None,
         )  # fmt: skip
 
-    def note_time(self, wall_ms: int) -> None:
-        """A replica of metasrv has just had this time of day. After a 0 nothing expires, until a time is told."""
-        clock, self._context.doubts_time = self._context.clock, not wall_ms
-        if wall_ms:
+    def note_time(self, wall_ms: int | None) -> None:
+        """A replica of metasrv has just had this time of day. After None nothing expires, until a time is told."""
+        clock, self._context.doubts_time = self._context.clock, wall_ms is None
+        if wall_ms is not None:
             self._context.time.told(min(wall_ms, clock.wall_ms()), clock.now_ms())
 
     def found_full(self) -> None:

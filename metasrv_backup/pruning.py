@@ -21,7 +21,7 @@ KEYS_AT_ONCE = 1_000
 async def going_of(
     shelf: Shelf, records: Sequence[Record], staying: Collection[int], say: Callable[[str], None]
 ) -> list[Record]:
-    """The others. A file is copied once, so all that stay may lack the same one: then the last whole one stays, too."""
+    """The backups that may go. Where each of those in `staying` lacks a file, the last whole one stays, too."""
     going = [record for record in records if record.number not in staying]
     if not going:
         return going
@@ -45,7 +45,7 @@ async def _is_whole(shelf: Shelf, record: Record, good: Collection[str]) -> bool
 async def bytes_freed(
     shelf: Shelf, records: Sequence[Record], going: Collection[Record], say: Callable[[str], None]
 ) -> int:
-    """For a plan. Raises Damaged as prune() does."""
+    """How many bytes become free when these backups go. Raises Damaged as prune() does."""
     gone, numbers, newest = Needs(), {record.number for record in going}, records[-1].number
     for record in going:
         try:

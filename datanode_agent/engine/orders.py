@@ -283,7 +283,7 @@ class OrderExecutor:
         self._context.report(Closed(*region.who, region.epoch))
 
     def _forget_table(self, region_id: int) -> None:
-        """Once none of its regions is left. Drops end about in their order, so the next one is looked for first."""
+        """Forget the table once none of its regions is left here. The next partition is the likeliest to be left."""
         if (table := self._context.table(region_id)) is not None:
             regions, at = table.region_ids, partition_of(region_id)
             if not any(one in self._regions for one in chain(regions[at:], regions[:at])):

@@ -168,7 +168,7 @@ class LaneTail:
         return self._position > before
 
     async def _read_past_gaps(self, joining: dict[int, Warm]) -> None:
-        """A deleted object looks like the end. A move that needs it is lost, so that it leaves no rows behind."""
+        """A deleted object looks like the end. A move that needs it starts again, and so waits for a flush."""
         moving = {region_id: warm for region_id, warm in joining.items() if self._lags_ms.get(region_id) == 0}
         end = await self._context.logs.end_behind(self.lane, self._position) if moving else None
         while moving and end:

@@ -13,7 +13,8 @@ from groundwork.protos.metasrv.v1 import replica_pb2
 from groundwork.protos.metasrv.v1.replica_pb2_grpc import ReplicasStub
 from metasrv.api.forward import Peers
 
-ASK_MS, ASK_FIRST_MS = 60_000, 2_000  # between two rounds; and while no other replica has ever answered
+ASK_MS = 60_000  # between two rounds
+ASK_FIRST_MS = 2_000  # between two rounds, until another replica has answered
 ANSWER_S = 2.0
 
 
@@ -22,10 +23,10 @@ class OtherClocks:
 
     def __init__(self, cluster_id: str, peers: Peers, clock: Clock) -> None:
         self._cluster_id, self._peers, self._clock = cluster_id, peers, clock
-        self._offset_ms: float | None = None  # of the fastest one that last answered, from the monotonic clock here
+        self._offset_ms: float | None = None  # the latest time of day that was told, less the monotonic clock here
 
     def sure_wall_ms(self) -> int:
-        """No later than the clock of this replica, and than that of another one. It is 0 while none has answered."""
+        """A time that both this replica and another one have reached. It is 0 until another one has answered."""
         if not self._peers.others:
             return self._clock.wall_ms()
         if self._offset_ms is None:
@@ -40,7 +41,7 @@ class OtherClocks:
             await self._clock.sleep(ASK_FIRST_MS if offsets_ms and self._offset_ms is None else ASK_MS)
 
     async def _ask(self, node_id: str) -> float | None:
-        """None where it is away, which others tell of, or of a release that does not say its time."""
+        """The offset of its clock. It is None where that replica is away, or its release does not say the time."""
         request = replica_pb2.HeardRequest(cluster_id=self._cluster_id, only_clock=True)
         try:
             reply = await ReplicasStub(self._peers.channel(node_id)).Heard(request, timeout=ANSWER_S)

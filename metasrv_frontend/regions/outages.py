@@ -10,12 +10,12 @@ from groundwork.core.ports import Clock
 from metasrv_frontend.core.outcomes import FailedAttempt, Then
 
 LONG_MS = 10_000  # with the usual lease, a failover is over by then
-FORGET_MS = 60_000  # what fails after so long without a failure begins another outage
+FORGET_MS = 60_000  # a failure that comes this long after the last one begins a new outage
 REGIONS_MAX = 100_000
 
 
 class Outages:
-    """Of writes, or of queries."""
+    """A frontend keeps one of these for its writes, and one for its queries."""
 
     def __init__(self, clock: Clock) -> None:
         self.is_crowded: Callable[[], bool] = lambda: False  # whether more than half of their room is taken
@@ -26,11 +26,11 @@ class Outages:
         return region_id in self._failed_ms
 
     def served(self, region_id: int) -> None:
-        """Its outage is over."""
+        """The region has answered, so its outage is over."""
         self._failed_ms.pop(region_id, None)
 
     def failed(self, region_id: int, refusal: FailedAttempt) -> FailedAttempt:
-        """Note an attempt that failed, or found no owner. The same refusal, or one that ends the request."""
+        """Note a failed attempt. Return its refusal, or one that ends the request where others need its room."""
         if refusal.then is Then.GIVE_UP:  # that is an answer, and no outage
             return refusal
         now_ms = self._clock.now_ms()

@@ -23,7 +23,7 @@ DISASTERS = $(shell $(ALONE) sh -c 'ip link set lo up && test -w /dev/net/tun' 2
 	$(PYTEST) tests/disasters
 
 .DEFAULT_GOAL := help
-.PHONY: help setup install demo test test-slow services test-services test-clients test-long test-pythons guide mutants soak check types house format docs release protos lock clean
+.PHONY: help setup install demo test test-slow services test-services test-disasters test-kafka test-s3-etcd test-clients test-long test-pythons guide mutants soak check types house format docs release protos lock clean
 
 help: ## list the commands
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -60,15 +60,23 @@ test-slow: $(STAMP) ## the tests that take several seconds each: wide searches, 
 	@$(PYTEST) -n $(WORKERS) --ignore=tests/house -m slow $(ARGS)
 
 services: ## get the servers that some tests run against: S3, a proxy that delays, Kafka, etcd (needs Go, Java and Maven)
-	@$(PYTHON) -m tests.services.provision
+	@nice -n 19 $(PYTHON) -m tests.services.provision
 
-test-services: $(STAMP) services ## hold real servers (S3, Kafka, etcd) to the contracts of what they stand in for; play the disasters of three sites
-	@METASRV_SERVICES_ASKED=s3 $(PYTEST) -n $(WORKERS) tests/contracts -k s3 $(ARGS)
-	@# On a machine that is busy a broker takes minutes to start.
-	@METASRV_SERVICES_ASKED=kafka $(PYTEST) --timeout=400 tests/contracts -k kafka $(ARGS)
-	@METASRV_SERVICES_ASKED=etcd $(PYTEST) tests/contracts -k etcd $(ARGS)
-	@METASRV_SERVICES_ASKED="s3 kafka etcd" $(PYTEST) tests/contracts -k together $(ARGS)
+# Its parts mostly wait, so they run side by side. Each prints its lines when it has ended.
+test-services: $(STAMP) ## hold real servers (S3, Kafka, etcd) to the contracts of what they stand in for; play the disasters of three sites
+	@$(MAKE) --no-print-directory --jobs=3 --output-sync --keep-going test-disasters test-kafka test-s3-etcd
+
+test-disasters: $(STAMP)
 	@$(DISASTERS) $(ARGS)
+
+# On a machine that is busy a broker takes minutes to start.
+test-kafka: $(STAMP) services
+	@METASRV_SERVICES_ASKED=kafka $(PYTEST) --timeout=400 tests/contracts -k kafka $(ARGS)
+
+test-s3-etcd: $(STAMP) services
+	@METASRV_SERVICES_ASKED=s3 $(PYTEST) -n $(WORKERS) tests/contracts -k s3 $(ARGS)
+	@METASRV_SERVICES_ASKED=etcd $(PYTEST) tests/contracts -k etcd $(ARGS)
+	@METASRV_SERVICES_ASKED="s3 kafka etcd" $(PYTEST) --timeout=400 tests/contracts -k together $(ARGS)
 
 test-clients: $(STAMP) ## real clients; needs Go, Java, Maven, Debian's prometheus, chromium and haproxy; writes docs/clients.md
 	@$(BIN)/python -m tests.services.provision telegraf

@@ -10,7 +10,7 @@ import grpc
 from groundwork.core.consensus import DISK_HANGS, Consensus
 from groundwork.core.errors import BadInput, NotFound, StoreUnavailable
 from groundwork.core.manifest import is_manifest
-from groundwork.objects.keys import check_key, check_prefix
+from groundwork.objects.keys import METADATA, check_key, check_prefix
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import ObjectsServicer, OperatorsServicer, SitesServicer
 from groundwork.runtime.uploads import field_head
@@ -65,7 +65,7 @@ class Objects(ObjectsServicer):
         if len(body) > LOGGED_BYTES:
             raise BadInput("body", f"it has {len(body)} bytes: above {LOGGED_BYTES} it must be put in pieces")
         if len(body) > INLINE_BYTES:
-            self._neighbours.check_room(is_manifest(key))
+            self._neighbours.check_room(makes_room=is_manifest(key) or key.startswith(METADATA))
         return Create(key, body)
 
     async def Put(self, requests: AsyncIterator[pb.PutRequest], context: Any) -> AsyncIterator[pb.CreateReply]:

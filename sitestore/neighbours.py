@@ -20,7 +20,7 @@ from groundwork.protos.sitestore.v1 import sitestore_pb2_grpc as pb_grpc
 LOOK_S = 1.0
 FIRST_LOOK_S = 0.25  # until this site has caught up
 COPIES_MIN = 2
-KEPT_FROM_MANIFESTS = 0.25  # of the reserve; the last large body may leave only half of it
+KEPT_FOR_THE_LOG = 0.25  # of the reserve; the last large body may leave only half of it
 AWAY_S = 5.0  # one that is silent, or not ready, for less may be slow, and is not full for that
 
 
@@ -97,9 +97,9 @@ class Neighbours:
             status.away.add(node_id=name, address=addresses[name], ms=int(1000 * (now_s - since_s)))
         return status
 
-    def check_room(self, is_manifest: bool = False) -> None:
+    def check_room(self, makes_room: bool = False) -> None:
         """Raise StoreUnavailable while no new object may come."""
-        part = KEPT_FROM_MANIFESTS if is_manifest else 1
+        part = KEPT_FOR_THE_LOG if makes_room else 1
         full = {name for name, (free, reserve) in self._room.items() if free < reserve * part}
         if not full:
             return  # where two are away, that is the reason, and the log tells it

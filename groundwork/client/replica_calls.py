@@ -57,6 +57,10 @@ def _is_turned_away(reason: MetasrvError) -> bool:
     return isinstance(reason, ForeignCluster | PermissionDenied)
 
 
+def _names_a_leader(status: admin_pb2.StatusReply) -> bool:
+    return bool(status.leader_id)
+
+
 class ReplicaCalls:
     """Channels to every replica, opened when first used, and the replica that answered last."""
 
@@ -190,27 +194,29 @@ class ReplicaCalls:
         return await self.call(lambda c: admin_pb2_grpc.AdminStub(c).Operate, request, deadline_ms, hedged=hedged)
 
     async def status(self, deadline_ms: float) -> admin_pb2.StatusReply:
-        """The cluster at a glance. Raises as call() does.
+        """The cluster at a glance. Raises as call() does."""
+        request = admin_pb2.StatusRequest(sender=self.sender)
+        return await self.look(lambda c: admin_pb2_grpc.AdminStub(c).Status, request, deadline_ms, _names_a_leader)
+
+    async def look(self, method: Method[R], request: Any, deadline_ms: float, has_leader: Callable[[R], bool]) -> R:
+        """Ask for what a replica also tells without a leader. Raises as call() does.
 
         A replica that hears no leader may only be cut off. So the others are asked before it is believed.
         """
-        request, until = admin_pb2.StatusRequest(sender=self.sender), self.clock.now_ms() + deadline_ms
+        until = self.clock.now_ms() + deadline_ms
 
-        def method(channel: grpc.aio.Channel) -> Callable[..., Awaitable[admin_pb2.StatusReply]]:
-            return admin_pb2_grpc.AdminStub(channel).Status
-
-        async def led(index: int) -> admin_pb2.StatusReply | None:
+        async def led(index: int) -> R | None:
             try:
                 other = await self._ask(method, request, index, min(until, self.clock.now_ms() + OTHERS_MS), True)
             except grpc.aio.AioRpcError:
                 return None
-            if not other.leader_id:
+            if not has_leader(other):
                 return None
             self._preferred = index
             return other
 
         first = await self.call(method, request, deadline_ms)
-        if first.leader_id:
+        if has_leader(first):
             return first
         others = await asyncio.gather(*(led(at) for at in range(len(self.addresses)) if at != self._preferred))
         return next(filter(None, others), first)

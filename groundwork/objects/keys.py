@@ -5,6 +5,7 @@ import re
 from groundwork.core.errors import BadInput
 
 KEY_BYTES_MAX = 900
+METADATA = "metadata/"  # where a standalone keeps its metadata: without a new record it has no lease, and drops nothing
 _PART = r"[A-Za-z0-9_-][A-Za-z0-9._=-]{0,199}"
 _KEY = re.compile(f"{_PART}(?:/{_PART})*")
 

@@ -1,12 +1,15 @@
 """The room that a directory keeps free on its disk. Even a drop has to write before it frees anything."""
 
 import errno
+import os
 import shutil
 
 from groundwork.core.manifest import is_manifest, is_sst
 
 RESERVE_BYTES = 512 << 20
 DISK_PART_MAX = 10  # a small disk keeps a tenth of itself
+RESERVE_INODES = 4_096
+PLENTY_INODES = 16 * RESERVE_INODES
 MARK_BYTES_MAX = 256  # a seal, a marker or a canary is smaller, and an entry with a row is larger
 LANES = "lanes/"
 PLENTY_BYTES = 8 << 30  # more than lanes write in the few seconds between two looks of their datanode
@@ -24,6 +27,10 @@ class Reserve:
         """How much room there is beyond the reserve; below 0 where that is being used. Raises OSError."""
         total, _, free = shutil.disk_usage(self._folder)
         self._reserve_bytes = min(RESERVE_BYTES, total // DISK_PART_MAX)
+        inodes = os.statvfs(self._folder)
+        if inodes.f_files and inodes.f_favail < PLENTY_INODES:  # the last ones count as bytes; btrfs counts none
+            reserve_inodes = max(1, min(RESERVE_INODES, inodes.f_files // DISK_PART_MAX))
+            free = min(free, self._reserve_bytes * inodes.f_favail // reserve_inodes)
         self.room_bytes = room = free - self._reserve_bytes if total else PLENTY_BYTES  # some file systems tell no size
         return room
 

@@ -31,6 +31,15 @@ class Change(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     arguments: dict[str, str | bool | list[str]]
     dry_run: bool
     request_id: str
+    shown: str = ""  # the plan that it must still have
+
+
+class _Told(msgspec.Struct):
+    as_leader: bool
+
+
+def _is_of_leader(reply: admin_pb2.OverviewReply) -> bool:
+    return msgspec.json.decode(reply.document, type=_Told).as_leader
 
 
 class Dashboard:
@@ -61,7 +70,7 @@ class Dashboard:
 
     async def _overview(self, _: Request) -> Response:
         request = admin_pb2.OverviewRequest(sender=self._calls.sender)
-        reply = await self._calls.call(lambda c: AdminStub(c).Overview, request, LOOK_MS)
+        reply = await self._calls.look(lambda c: AdminStub(c).Overview, request, LOOK_MS, _is_of_leader)
         headers = {"cache-control": "no-store", "age-ms": str(reply.age_ms)}
         return Response(reply.document, media_type="application/json", headers=headers)
 
@@ -82,6 +91,6 @@ class Dashboard:
         tables = (await self._calls.tables(DEADLINE_MS)).tables
         reply = await self._calls.operate(
             change.name, arguments(change.name, change.arguments, lambda: tables), self._who, DEADLINE_MS,
-            dry_run=change.dry_run, request_id=change.request_id,
+            dry_run=change.dry_run, request_id=change.request_id, shown=change.shown,
         )  # fmt: skip
         return as_json(document(reply))

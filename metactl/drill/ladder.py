@@ -180,9 +180,10 @@ def from_a_backup(folder: Path) -> Fall:
             watch.end()
         last = written.result()
         shutil.rmtree(folder / "a")
+        began_ms = boottime_ms()  # until now the drill has waited for its own writers to give up
         single.start("--data", str(folder / "b"), *port)
         single.command("restore", str(kept), "--yes")
-        away_ms = boottime_ms() - lost_ms
+        away_ms = boottime_ms() - began_ms
         report = watch.judge(last)
         if missing := _missing(single.address, loaded):
             raise DrillFailed(f"the restore lacks {missing:,} rows that were written before the first backup")

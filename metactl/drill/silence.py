@@ -1,6 +1,6 @@
 """When writers heard nothing from a database. Pure."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 import msgspec
 
@@ -36,15 +36,20 @@ class News:
 
 
 def gaps(
-    acks: Iterable[Ack], connections: Iterable[int], began_ms: float, ended_ms: float
-) -> list[tuple[float, float, int]]:
-    """Every time between two acknowledgements of one connection, from the start to the end of the drill."""
+    acks: Iterable[Ack], connections: Iterable[int], began_ms: float, ended_ms: float,
+    waited_ms: Mapping[int, float] | None = None,
+) -> list[tuple[float, float, int]]:  # fmt: skip
+    """Every time between two acknowledgements of one connection, from the start to the end of the drill.
+
+    `waited_ms` says until when some connections waited in vain, which may be behind that end.
+    """
     last = dict.fromkeys(connections, began_ms)
     found = []
     for ack in sorted(acks, key=lambda ack: ack.at_ms):
         found.append((last[ack.region_id], ack.at_ms, ack.region_id))
         last[ack.region_id] = ack.at_ms
-    return found + [(at_ms, ended_ms, connection) for connection, at_ms in last.items() if at_ms < ended_ms]
+    ends_ms = {one: max(ended_ms, (waited_ms or {}).get(one, ended_ms)) for one in last}
+    return found + [(at_ms, ends_ms[one], one) for one, at_ms in last.items() if at_ms < ends_ms[one]]
 
 
 def silences(found: Iterable[tuple[float, float, int]], began_ms: float) -> list[Silence]:

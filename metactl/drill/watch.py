@@ -62,7 +62,7 @@ class Written(NamedTuple):
     began: datetime.datetime
     began_ms: float
     ended_ms: float
-    silent: int  # connections that were not answered again
+    silent: dict[int, float]  # the connections that were not answered again, and until when they were waited for
 
 
 class Watch:
@@ -110,7 +110,8 @@ class Watch:
         if load.failure is not None:
             self._narrator.line("refused", load.failure)
         answered = {ack.region_id for ack in load.acks if ack.at_ms > ended_ms - SHORT_MS}
-        silent = self._options.connections - len(answered)
+        silent = dict.fromkeys(set(self._table.region_ids) - answered, ended_ms)
+        silent |= {one: boottime_ms() for one in self._table.region_ids if load.sender(one).unanswered}
         return Written(load, began, began_ms, max(ended_ms, load.acks[-1].at_ms), silent)
 
     def _wait_for_all(self, load: Workload) -> None:
@@ -131,7 +132,7 @@ class Watch:
         load, began, began_ms, ended_ms, silent = written
         verdict = check(load.ledger, self._read_back(load.ledger), EXAMPLES_MAX)
         acks = [ack for ack in load.acks if ack.at_ms >= began_ms]
-        waits = gaps(acks, self._table.region_ids, began_ms, ended_ms)
+        waits = gaps(acks, self._table.region_ids, began_ms, ended_ms, silent)
         return Report(
             target=self._said,
             table=self._table.name,
@@ -148,7 +149,7 @@ class Watch:
             rows_a_second=rows_a_second(acks, began_ms, ended_ms),
             findings=verdict.examples,
             refused=load.failure or "",
-            silent_at_end=silent,
+            silent_at_end=len(silent),
         )
 
     def _over(self, load: Workload, began_ms: float) -> bool:

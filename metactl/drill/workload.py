@@ -44,6 +44,7 @@ class Sender:
     def __init__(self, ledger: RegionLedger, connection: Connection, load: "Workload", seed: int) -> None:
         self.ledger = ledger
         self.queue: queue.Queue[list[Row] | None] = queue.Queue(maxsize=2)  # None wakes it where it shall stop
+        self.unanswered = False  # its last batch
         self._connection = connection
         self._load = load
         self._random = random.Random(seed)  # noqa: S311 - which rows to overwrite is no secret
@@ -77,7 +78,7 @@ class Sender:
     def send(self, batch: list[Row]) -> None:
         """Attempt a batch until it is acknowledged, or until the workload stops (then its outcome is unknown)."""
         self.ledger.attempt(batch)
-        tries = 0
+        self.unanswered, tries = True, 0
         while not self._load.stopped.is_set():
             sent_ms = boottime_ms()
             tries += 1
@@ -92,6 +93,7 @@ class Sender:
             if self._load.stopped.is_set():
                 return  # the books are closed: what comes now counts as unknown
             self.ledger.acknowledge(batch)
+            self.unanswered = False
             self._load.acks.append(Ack(sent_ms, boottime_ms(), self.ledger.region_id, len(batch)))
             if tries == 1:  # else an attempt may still be under way, and would undo a newer value
                 self._recent.extend(batch[1:3])

@@ -60,10 +60,9 @@ class Summary:
     async def latest(self) -> tuple[bytes, int]:
         """As JSON, and how many milliseconds ago it was true."""
         async with self._making:
-            now_ms = self._clock.now_ms()
-            if now_ms >= self._until_ms:
+            if self._clock.now_ms() >= self._until_ms:
                 self._made = await self.make()
-                self._until_ms = now_ms + max(FRESH_MS, NODE_MS * len(self._machine.state.nodes))
+                self._until_ms = self._made_ms + max(FRESH_MS, NODE_MS * len(self._machine.state.nodes))
             return self._made, int(self._clock.now_ms() - self._made_ms)
 
     async def make(self) -> bytes:

@@ -28,7 +28,7 @@ export function carryOut({ label, name, given, asks }, ask) {
   const mine = ++turn;
   let id = crypto.randomUUID(); // however often it is sent, it is done once
   let sent = false; // then it may be done already, and its plan is gone
-  const send = (dryRun) => ask("/v1/operate", { name, arguments: given, dry_run: dryRun, request_id: id });
+  const send = (dryRun, shown = "") => ask("/v1/operate", { name, arguments: given, dry_run: dryRun, request_id: id, shown });
   const stays = () => dialog.open && turn === mine;
 
   /** A button for the next step. What is refused is told beside it. */
@@ -51,8 +51,9 @@ export function carryOut({ label, name, given, asks }, ask) {
     dialog.querySelector(".choices button").textContent = "Close"; // it cannot be left undone any more
     const now = sent ? shown : await send(true);
     if (lasting(now) !== lasting(shown)) return offer(now, "The plan has changed meanwhile, and nothing was done.");
+    const again = sent;
     sent = true;
-    const done = await send(false);
+    const done = await send(false, again ? shown.summary : ""); // then metasrv compares the plans, unless it is done
     if (stays()) show(label, [h("p", null, `${done.committed ? "Committed" : "Nothing to do"}: ${done.summary}`)], "Close");
   };
   const plan = async () => {

@@ -20,6 +20,7 @@ from metasrv_frontend.core.postgres.parameters import (
     Use,
     bound,
     has_typed_year,
+    is_empty,
     literal,
     numbered,
     parameters,
@@ -37,6 +38,7 @@ VALUES_AT_ONCE = 8_192  # that are taken out of Arrow together
 # A setting is short. Without a limit, matching a long one would take much memory for each of its characters.
 _SETTING = rf"(?i:USE|SET)\b (?>(?:{HIDDEN}|[^;$]){{0,1000}}) ;"
 _SETTINGS = re.compile(rf"(?> \s++ | --[^\r\n]*+ | /\*(?>.*?\*/) | {_SETTING} )*+", re.DOTALL | re.VERBOSE)
+_ENDS = re.compile(rf"{HIDDEN}|;", re.DOTALL | re.VERBOSE)
 
 
 def settings_apart(sql: str) -> tuple[str, str]:
@@ -56,8 +58,9 @@ class Prepared(msgspec.Struct, frozen=True):
         """What to run: one INSERT for many rows, else a statement for each."""
         settings, rest = settings_apart(self.sql)
         head = len(settings) + head_of(rest)
-        values = self.sql[head:].rstrip(" \r\n\t;")
-        if head == len(settings) or len(self.rows) < 2 or ";" in values:
+        end = next((found.start() for found in _ENDS.finditer(self.sql, head) if not found["hidden"]), len(self.sql))
+        values = self.sql[head:end]
+        if head == len(settings) or len(self.rows) < 2 or not is_empty(self.sql[end:]):
             yield from (bound(self.sql, row) for row in self.rows or [[]])
             return
         found, size = [], 0

@@ -157,7 +157,7 @@ class PostgresServer:
             if isinstance(first, Cancel):
                 session = self._sessions.get(first.process)
                 if session is not None and secrets.compare_digest(str(session.secret), str(first.secret)):
-                    session.cancel()
+                    session.cancel.ask()
                 return None
             if first == messages.TLS and self._tls is not None and not stream.encrypted:
                 await stream.encrypt(self._tls)

@@ -14,6 +14,7 @@ from metasrv_frontend.protocols.postgres_outcomes import Outcome
 KEPT_MAX = 1_000  # statements of one connection, and as many portals
 KEPT_BYTES_MAX = 16 << 20  # their text, with the values
 TYPE_BYTES = 4  # what the type of a parameter takes in memory
+FORMAT_BYTES = 40  # and the format of a column, at most
 
 
 class Described(NamedTuple):
@@ -57,6 +58,10 @@ class Kept:
         texts = sum(len(name) + len(one.sql) for kept in named for name, one in kept.items())
         typed = (*self.statements.values(), *(portal.statement for portal in self.portals.values()))
         held = texts + TYPE_BYTES * sum(len(statement.types) for statement in typed)
+        for portal in self.portals.values():
+            held += FORMAT_BYTES * len(portal.formats)
+            if self.statements.get(portal.statement.name) is not portal.statement:  # only the portal keeps it
+                held += len(portal.statement.name) + len(portal.statement.sql)
         if count >= KEPT_MAX or held + size > KEPT_BYTES_MAX:
             raise BadInput("statement", f"a connection keeps at most {KEPT_MAX} statements, of {KEPT_BYTES_MAX} bytes")
 

@@ -1,6 +1,5 @@
 """One PostgreSQL connection from statement to statement, in the simple protocol and in the extended one."""
 
-import asyncio
 import functools
 from array import array
 from collections.abc import Callable, Coroutine
@@ -57,6 +56,7 @@ from metasrv_frontend.core.sql.text import QUERIES, READS, SHOWS, Statement
 from metasrv_frontend.core.users import NotLetIn, User
 from metasrv_frontend.flow import Flow
 from metasrv_frontend.metrics import Metrics
+from metasrv_frontend.protocols.postgres_cancel import Cancel
 from metasrv_frontend.protocols.postgres_copy import ROWS_AT_ONCE, give_rows, take_rows
 from metasrv_frontend.protocols.postgres_drops import WaitingDrop
 from metasrv_frontend.protocols.postgres_errors import OtherColumns, Stopping, counted, refusal, warning
@@ -64,7 +64,7 @@ from metasrv_frontend.protocols.postgres_kept import Described, Kept, Portal
 from metasrv_frontend.protocols.postgres_outcomes import Outcome, outcome_of, tag_of
 from metasrv_frontend.protocols.postgres_stream import Left, Stream
 from metasrv_frontend.query import Queries
-from metasrv_frontend.selects import Affected, Asker, Gone, Output
+from metasrv_frontend.selects import Affected, Asker, Output
 
 T = TypeVar("T")
 
@@ -88,22 +88,17 @@ class Session:
         self._block = Block()
         self._drop = WaitingDrop(queries, self._block, self._within)
         self._kept = Kept()
-        self._stop: asyncio.Future[None] | None = None  # of the statement that runs
+        self.cancel = Cancel()
         self._told: dict[str, str] = {}  # the settings that the client knows of
 
     @property
     def busy(self) -> bool:
         """Whether a statement runs, or a block has made some of its changes."""
-        return self._stop is not None or (self._block.status == "T" and (self._block.changed or self._drop.waits))
-
-    def cancel(self) -> None:
-        """End the statement that runs, if one does."""
-        if self._stop is not None and not self._stop.done():
-            self._stop.set_result(None)
+        return self.cancel.runs or (self._block.status == "T" and (self._block.changed or self._drop.waits))
 
     async def run(self) -> None:
         """Until the client leaves. Raises Left, BadMessage, NotLetIn, Stopping."""
-        self._stream.gone.add_done_callback(lambda _: self.cancel())
+        self._stream.gone.add_done_callback(lambda _: self.cancel.ask())
         try:
             await self._converse()
         finally:
@@ -122,6 +117,7 @@ class Session:
                 skipping = False
             elif skipping or isinstance(message, CopyPart):
                 continue
+            self.cancel.begin_message()
             try:
                 await self._answer(message)
             except MetasrvError as error:
@@ -130,7 +126,7 @@ class Session:
                 self._fail(error)
                 skipping = not isinstance(message, Query)
             finally:
-                self._stop = None
+                self.cancel.end_message(is_answered=isinstance(message, Query | Sync | Flush))
             if isinstance(message, Query | Sync):
                 if self._block.status == "I":
                     self._kept.close_portals()
@@ -163,7 +159,7 @@ class Session:
             case Describe(kind, name):
                 await self._describe(kind, name)
             case Execute(name, rows):
-                await self._execute(self._kept.portal(name), rows, describes)
+                await self._execute(name, rows, describes)
             case Close(kind, name):
                 self._kept.forget(kind, name)
                 self._stream.write(messages.CLOSED)
@@ -230,7 +226,8 @@ class Session:
         given = [*kept.types, *[0] * (count - len(kept.types))]
         return kept._replace(types=array("I", (own or found for own, found in zip(given, told, strict=True))))
 
-    async def _execute(self, portal: Portal, rows: int, describes: bool) -> None:
+    async def _execute(self, name: str, rows: int, describes: bool) -> None:
+        portal = self._kept.portal(name)
         if is_empty(portal.sql):
             if describes:
                 self._tell_of(portal, None)
@@ -245,6 +242,9 @@ class Session:
                         raise OtherColumns
                     outcome.schema = told.schema  # it is the values that made them others
                 await self._send(outcome, portal.formats, rows)
+            except MetasrvError:  # it may have lost rows, and must not go on behind them after ROLLBACK TO
+                self._kept.forget("P", name)
+                raise
             finally:
                 if rows <= 0:
                     outcome.close()
@@ -258,7 +258,7 @@ class Session:
                 raise BadInput("statement", "only one can be prepared at a time")
             portal.outcome = await self._run(read[0], flows) if read else Outcome("")
         else:
-            self._block.check("FETCH")  # it may be the one that failed in the middle of its rows
+            self._block.check("FETCH")
         return portal.outcome
 
     async def _columns(self, sql: str) -> pa.Schema | None:
@@ -345,15 +345,13 @@ class Session:
     async def _within(self, ask: Callable[[Asker], Coroutine[Any, Any, T]]) -> T:
         """Ask for this client: until its deadline, until it cancels, and until it has gone."""
         start_ms = self._clock.now_ms()
-        self._stop = self._stop or asyncio.get_running_loop().create_future()
         if self._stream.gone.done():
             raise Left
-        if self._stop.done():  # an earlier statement of the same message ran to its end all the same
-            raise Gone
+        stop = self.cancel.begin_statement()
         within_ms = min(self._settings.timeout_ms or self._config.deadline_ms, self._config.deadline_ms_max)
         asking = Asking(self._settings.schema, zone_of(self._settings.get("TimeZone")))
         try:
-            found = await ask(Asker(asking, False, True, start_ms + within_ms, self._stop, self._user()))
+            found = await ask(Asker(asking, False, True, start_ms + within_ms, stop, self._user()))
             self._stream.write(b"".join(map(warning, asking.warnings())))
             if asking.database != self._settings.schema:  # by USE
                 self._settings.set("search_path", as_path(asking.database))

@@ -5,7 +5,7 @@ import ssl
 from collections.abc import Callable
 
 from groundwork.runtime.http import UNREAD_S
-from metasrv_frontend.core.postgres.messages import BadMessage, Message, read_message
+from metasrv_frontend.core.postgres.messages import BadMessage, CopyPart, Message, read_message
 
 MESSAGE_BYTES_MAX = 8 << 20  # a statement of 1 MiB, and its values
 MESSAGES_A_TURN = 64
@@ -53,6 +53,7 @@ class Stream:
         self._taken = 0
         self._ahead: list[Message] = []  # at most one
         self._unsent = self._messages = 0
+        self._copy_bytes = 0  # that are still to come of a large message with rows
         self.gone = protocol.gone  # done when the client has gone
         self.address = str((writer.get_extra_info("peername") or [""])[0])
         self.encrypted = self.let_in = False
@@ -64,7 +65,7 @@ class Stream:
 
     async def first(self, bytes_max: int) -> bytes:
         """The first message, which has no letter. Raises Left, BadMessage."""
-        return await self._body(bytes_max)
+        return await self._body(await self._size(), bytes_max)
 
     async def next(self, bytes_max: int = MESSAGE_BYTES_MAX) -> Message:
         """The next message. Raises Left, BadMessage.
@@ -77,7 +78,14 @@ class Stream:
         if self._unsent >= UNSENT_BYTES or self._messages % MESSAGES_A_TURN == 0:
             await self.pace()
             await asyncio.sleep(0)
-        return read_message(await self._exactly(1), await self._body(bytes_max))
+        if not self._copy_bytes:
+            kind, size = await self._exactly(1), await self._size()
+            if size <= bytes_max or kind != b"d" or not self.let_in:
+                return read_message(kind, await self._body(size, bytes_max))
+            self._copy_bytes = size  # asyncpg sends a whole buffer as one
+        size = min(self._copy_bytes, bytes_max)
+        self._copy_bytes -= size
+        return CopyPart("d", await self._exactly(size))
 
     async def peek(self) -> Message:
         """What next() will return. Raises as it does."""
@@ -132,8 +140,10 @@ class Stream:
         if self._writer.transport.get_write_buffer_size():
             self._writer.transport.abort()
 
-    async def _body(self, bytes_max: int) -> bytes:
-        size = int.from_bytes(await self._exactly(4), "big") - 4
+    async def _size(self) -> int:
+        return int.from_bytes(await self._exactly(4), "big") - 4
+
+    async def _body(self, size: int, bytes_max: int) -> bytes:
         if not 0 <= size <= bytes_max:
             raise BadMessage(f"a message of {size} bytes, of at most {bytes_max}")
         return await self._exactly(size)

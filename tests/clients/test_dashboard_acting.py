@@ -18,6 +18,11 @@ from tests.ports import free_ports
 from tests.services import ASKED_FOR
 
 pytestmark = pytest.mark.skipif("chromium" not in ASKED_FOR, reason="make test-clients runs this, with chromium")
+LOSE_A_CHANGE = """((real) => void (window.fetch = async (to, how) => {
+  if (!how?.body?.includes('"dry_run":false')) return real(to, how);
+  window.fetch = real;
+  throw new Error("it was lost");
+}))(window.fetch)"""
 
 
 @contextmanager
@@ -116,7 +121,8 @@ async def test_what_was_sent_cannot_be_left_any_more(tmp_path: Path) -> None:
         await asyncio.to_thread(look, address)
 
 
-async def test_a_plan_that_has_changed_is_shown_again(tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_lost", [False, True], ids=["while he reads", "after a click that was lost"])
+async def test_a_plan_that_has_changed_is_shown_again(tmp_path: Path, is_lost: bool) -> None:
     """Somebody else drains the target while he reads. His click moved the region to a datanode that he never saw."""
     loop = asyncio.get_running_loop()
 
@@ -124,8 +130,15 @@ async def test_a_plan_that_has_changed_is_shown_again(tmp_path: Path) -> None:
         with _showing(tmp_path, f"http://{address}/#key=secret", "1.0") as page:
             _choose(page, "Move it")
             _reads(page, "dn-1 → dn-2")
+            if is_lost:
+                page.run(LOSE_A_CHANGE)
+                _choose(page, "Do it")
+                _reads(page, "it was lost")
             drain = routes.calls.operate("drain", {"node_id": "dn-2"}, "somebody else", 20_000)
             asyncio.run_coroutine_threadsafe(drain, loop).result()
+            if is_lost:
+                _choose(page, "Do it")
+                _reads(page, "the plan has changed, so nothing was done")
             _choose(page, "Do it")
             _reads(page, "The plan has changed")
             _reads(page, "dn-1 → dn-3")

@@ -143,3 +143,11 @@ def test_views_count_by_the_text_that_they_stand_for() -> None:
     assert rows_of(sent(pa.record_batch({"v": views})), 10_000).num_rows == 10
     with pytest.raises(BadInput, match="request_bytes_max"):
         rows_of(sent(pa.record_batch({"v": views})), 9_999)
+
+
+@pytest.mark.parametrize("end", ["); -- of today", ") -- one; two", ", ';')", ") /* ; */ ;;"])
+def test_rows_of_flight_are_one_insert_whatever_a_comment_says(end: str) -> None:
+    """Else rows without a time replace one another, and nobody refuses that."""
+    (text,) = with_values(prepared(f"INSERT INTO t VALUES (?{end}"), pa.table({"v": [7, 8, 9]})).texts()
+    (insert,) = map(parse, statements(text))
+    assert isinstance(insert, Insert) and list(insert.values[0]) == ["7", "8", "9"]

@@ -13,6 +13,7 @@ from groundwork.core.manifest import manifest_key, sst_key
 from groundwork.lanes.format import HEADER_BYTES
 from groundwork.objects.directory import DirectoryStore
 from groundwork.objects.reserve import RESERVE_BYTES
+from tests.integration.small_disk import small_disk
 from tests.sim.workers import InlineWorkers
 
 LARGE_DISK = 1 << 40
@@ -59,3 +60,14 @@ async def test_a_file_does_not_go_by_an_old_look(tmp_path: Path, monkeypatch: py
         await store.create(sst_key(1, 1, "a"), bytes(1_000))
     assert store.is_full
     assert await store.room_bytes() == 0
+
+
+async def test_the_last_inodes_are_kept_too(tmp_path: Path) -> None:
+    """Rows took them all. Then nothing could be read or dropped, and the metric told of gigabytes of room."""
+    with small_disk(tmp_path, "size=8g,nr_inodes=200"):
+        store = DirectoryStore(tmp_path, InlineWorkers(), keeps_reserve=True)
+        with pytest.raises(StoreUnavailable, match="kept for making room"):
+            for number in range(200):
+                await store.create(f"lanes/a/{number}", bytes(1_000))
+        assert await store.room_bytes() == 0
+        await store.create(manifest_key(1, 1), bytes(1_000))

@@ -182,6 +182,21 @@ def test_a_database_that_is_gone_has_lost_everything(tmp_path: Path, monkeypatch
     assert (done.returncode, found["lost"]) == (1, found["acked"])
 
 
+@pytest.mark.slow
+def test_an_outage_that_begins_at_the_end_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Somebody pulls the plug, and presses Ctrl-C at once. The report said that there was no gap."""
+    with Store(honest=True) as down, ThreadPoolExecutor(1) as pool:
+        threading.Thread(target=down.serve_forever, daemon=True).start()
+        watch = Watch(Options(f"http://127.0.0.1:{down.server_port}/?db=x", connections=1), Console(quiet=True))
+        found = pool.submit(watch.run)
+        until("it writes", lambda: watch.heard >= 2 or found.done())
+        monkeypatch.setattr(down, "write", lambda _: watch.end() or 503)
+        report = found.result(60)
+        down.shutdown()
+    assert (report.silent_at_end, report.lost) == (1, 0)
+    assert report.longest_gap_ms >= 5_000
+
+
 def test_the_demo_leaves_a_folder_with_files_alone(tmp_path: Path) -> None:
     """It wrote over the configuration of a cluster that ran there."""
     (tmp_path / "here").mkdir()

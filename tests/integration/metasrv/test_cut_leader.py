@@ -1,16 +1,20 @@
-"""Only the link between the leader and one follower is cut. `metactl doctor` blames no replica for that."""
+"""Links between replicas are cut. `metactl doctor` blames no replica for that, and the dashboard finds the leader."""
 
 import asyncio
 import time
 from contextlib import AsyncExitStack, closing
+from functools import partial
 from pathlib import Path
 
+import httpx
 import pytest
 from msgspec.structs import replace
 
+from groundwork.client.replica_calls import ReplicaCalls
 from metactl.asking import Metasrv
+from metactl.commands.dashboard_server import Dashboard
 from metasrv.core.findings import findings
-from tests.integration.metasrv.world import configs, embedded, eventually, leader_of, replica
+from tests.integration.metasrv.world import CLUSTER, configs, embedded, eventually, leader_of, replica
 from tests.links import Links
 
 
@@ -59,3 +63,31 @@ async def test_a_follower_has_a_wrong_address_of_the_leader(tmp_path: Path, monk
         async with replica(wrong, embedded(wrong)):
             for asked in (first, third):
                 await _is_told(asked.listen, "metasrv-3 does not reach metasrv-1")
+
+
+@pytest.mark.slow
+async def test_the_dashboard_does_not_believe_a_replica_that_is_cut_off(tmp_path: Path) -> None:
+    """It has the first address. The page said for good that no replica leads."""
+    with Links() as links:
+        async with AsyncExitStack() as stack:
+            services = []
+            for here, config in enumerate(configs(tmp_path, 3), 1):
+                peers = {name: links.relay(here, int(name[-1]), at) for name, at in config.peers.items()}
+                mine = replace(config, peers={**peers, config.node_id: config.listen})
+                services.append(await stack.enter_async_context(replica(mine, embedded(mine))))
+            await leader_of(services)
+            links.cut((1, 2), (2, 1), (1, 3), (3, 1))
+            await leader_of(services[1:])
+
+            async def page_of(asked: list[str]) -> httpx.AsyncClient:
+                calls = ReplicaCalls(asked, CLUSTER)
+                stack.push_async_callback(calls.close)
+                transport = httpx.ASGITransport(Dashboard(calls, "somebody", "secret").app())
+                return httpx.AsyncClient(transport=transport, base_url="http://page", headers={"x-key": "secret"})
+
+            async def says(page: httpx.AsyncClient, has_leader: bool) -> bool:
+                return (await page.get("/v1/overview")).json().get("as_leader") is has_leader
+
+            addresses = [service.config.listen for service in services]
+            for asked, has_leader in ((addresses[:1], False), (addresses, True)):
+                await eventually(partial(says, await page_of(asked), has_leader), 30)

@@ -46,6 +46,21 @@ async def test_cancel_ends_a_script_between_two_writes(tmp_path: Path) -> None:
                 await running
 
 
+async def test_cancel_ends_the_writes_that_were_sent_together(tmp_path: Path) -> None:
+    """An `executemany` went on to its end. A cancel that comes when all is answered ends nothing."""
+    async with connected(tmp_path) as (_, client, address):
+        insert = "INSERT INTO cpu (host, greptime_timestamp) VALUES ('c', %s)"
+        async with await psycopg.AsyncConnection.connect(address, autocommit=True) as other:
+            running = asyncio.create_task(other.cursor().executemany(insert, [(n,) for n in range(2_000)]))
+            while await rows(client, "SELECT count(*) FROM cpu") == [(2,)]:
+                assert not running.done()
+            await other.cancel_safe()
+            with pytest.raises(psycopg.errors.QueryCanceled):
+                await running
+            await other.cancel_safe()
+            assert await rows(other, "SELECT count(*) < 2002 FROM cpu") == [(True,)]
+
+
 async def test_an_insert_is_not_described_before_its_table_is_there(tmp_path: Path) -> None:
     """All its values were text. The client kept that, and refused its own numbers once the table was made."""
     async with connected(tmp_path) as (_, client, _):

@@ -11,6 +11,7 @@ import pytest
 from metasrv_frontend.core import rows as core_rows
 from metasrv_frontend.core.line_values import STRING_BYTES_MAX
 from metasrv_frontend.core.postgres import copying
+from metasrv_frontend.protocols.postgres_stream import MESSAGE_BYTES_MAX
 from tests.clients.works import REQUESTS, works
 from tests.integration.postgres.harness import Connection, connected, rows
 
@@ -212,3 +213,16 @@ async def test_a_copy_ends_where_a_rename_gives_a_name_to_another_column(tmp_pat
                 assert (await c.world.sql(change)).is_success
                 await copy.write_row((1, 7))
         assert await rows(client, "SELECT count(*) FROM t") == [(0,)]
+
+
+@pytest.mark.slow
+async def test_rows_in_one_large_message(tmp_path: Path) -> None:
+    """asyncpg sends a buffer so, and lost its connection."""
+    count = MESSAGE_BYTES_MAX // 50_000 + 9
+    text = "".join(f"{n}\t{'x' * 50_000}\n" for n in range(count))
+    async with connected(tmp_path) as (_, client, _):
+        await client.execute("CREATE TABLE t (ts TIMESTAMP TIME INDEX, note STRING)")
+        other = await asyncpg.connect(host="127.0.0.1", port=client.info.port, user="ann")
+        assert await other.copy_to_table("t", source=bytearray(text.encode())) == f"COPY {count}"
+        assert await other.fetchval("SELECT sum(length(note)) FROM t") == count * 50_000
+        await other.close()

@@ -72,3 +72,18 @@ def test_each_rest_has_the_whole_time() -> None:
             await outcome.next(1)
 
     run_sim(story())
+
+
+async def test_a_cursor_that_has_failed_does_not_go_on() -> None:
+    """Its block went back to a savepoint. Then it gave the rows behind those that it could not send."""
+    [port] = free_ports(1)
+    far = "arrow_cast((value = 3)::bigint * 1700000000000000, 'Timestamp(Second, None)')"
+    async with world(postgres_listen=f"127.0.0.1:{port}"):
+        client = await asyncpg.connect(f"postgresql://ann@127.0.0.1:{port}/public")
+        async with client.transaction():
+            steps = await client.cursor(f"SELECT value, {far} AS ts FROM generate_series(1, 6)")
+            for why in ("too far from 1970", "there is no portal"):
+                with pytest.raises(asyncpg.PostgresError, match=why):
+                    async with client.transaction():
+                        await steps.fetch(4)
+        await client.close()

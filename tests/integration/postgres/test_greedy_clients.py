@@ -9,7 +9,9 @@ from pathlib import Path
 import psycopg
 import pytest
 
+from groundwork.core.errors import BadInput
 from metasrv_frontend.config import ServerTls
+from metasrv_frontend.core.postgres.messages import Bind, Parse
 from metasrv_frontend.core.postgres.parameters import numeric_text
 from metasrv_frontend.protocols import postgres_kept
 from tests.authority import Authority
@@ -52,6 +54,17 @@ async def test_what_a_connection_keeps_is_bounded(tmp_path: Path, monkeypatch: p
         writer.write(b"".join(said(b"P", b"s%d\0\0" % n + types) for n in range(20)) + said(b"S", b""))
         assert b"E" in await kinds(reader)
         writer.close()
+
+
+@pytest.mark.parametrize(("name", "formats"), [("s" * 100_000, 0), ("s", 60_000)], ids=["name", "formats"])
+def test_what_only_a_portal_keeps_is_counted(name: str, formats: int) -> None:
+    """Its statement is closed. One connection could hold gigabytes."""
+    kept = postgres_kept.Kept()
+    with pytest.raises(BadInput, match="a connection keeps at most"):
+        for number in range(200):
+            kept.keep(Parse(name, "", ()))
+            kept.bind(Bind(str(number), name, (), (), (1,) * formats), "")
+            kept.forget("S", name)
 
 
 def test_a_number_with_more_digits_than_any_column_takes() -> None:

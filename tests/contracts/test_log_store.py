@@ -311,3 +311,21 @@ def test_a_closed_writer_says_so(run: Run) -> None:
             await writer.append(b"y")
 
     run(scenario)
+
+
+def test_what_lies_behind_a_position_can_be_read_to_its_end(run: Run) -> None:
+    """A log that names no end must give it all to a read without one. Behind the last entry lies nothing."""
+
+    async def scenario(view: Callable[[], LogStore]) -> None:
+        writer = await view().open_writer(LANE, _Sink())
+        writer.admit()
+        first, *_ = [await writer.append(body) for body in (b"a", b"b", b"c")]
+        end = writer.next_position
+        await writer.close()
+        log = view()
+        told = await log.end_behind(LANE, first)
+        assert told == (None if isinstance(log, KafkaLog) else end)
+        assert b"".join(bytes(chunk.body) for chunk in await _all(log.read(LANE, first, told))) == b"abc"
+        assert await log.end_behind(LANE, end) is None
+
+    run(scenario)

@@ -1,6 +1,7 @@
 # Rules for Prometheus: name this file under `rule_files`, as prometheus.yml beside it does. docs/alerts.md is made from it.
 # Where its links lead, and how to change that, is on that page, too.
 # `topk(1, metasrv_leader)` is the leader, or any replica while there is none. A follower that is cut off has old figures.
+# Alerts that wait for days look an hour back: else each restart of a standalone would begin their wait anew.
 groups:
   - name: metasrv
     rules:
@@ -170,9 +171,9 @@ groups:
             journalctl -u datanode-agent -n 50    # on its host
           runbook_url: http://localhost:8000/docs/alerts.html#storerequestsfail
       - alert: MemoryNearlyFull
-        # Where a flush is slow, writes are put off from two thirds of the budget on.
+        # Where a flush is slow, writes are put off from two thirds of the budget on. What is read ahead gives way to them.
         expr: >-
-          datanode_memory_bytes > 0.9 * datanode_memory_budget_bytes
+          datanode_memory_bytes - datanode_read_ahead_bytes > 0.9 * datanode_memory_budget_bytes
           or (max_over_time(datanode_memory_bytes[1m]) > 0.5 * datanode_memory_budget_bytes
           and ignoring(outcome) datanode_writes_total{outcome="OVERLOADED"} > datanode_writes_total offset 45s)
         for: 1m
@@ -238,7 +239,7 @@ groups:
             metactl doctor                        # who is away, or which link is cut
           runbook_url: http://localhost:8000/docs/alerts.html#replicanotreached
       - alert: PauseForgotten
-        expr: max(metasrv_pauses and on(instance) topk(1, metasrv_leader)) > 0
+        expr: last_over_time(max(metasrv_pauses and on(instance) topk(1, metasrv_leader))[1h:1m]) > 0
         for: 1d
         labels: {severity: warning}
         annotations:
@@ -249,7 +250,7 @@ groups:
             metactl resume SCOPE
           runbook_url: http://localhost:8000/docs/alerts.html#pauseforgotten
       - alert: SettingForgotten
-        expr: max(metasrv_settings_by_hand and on(instance) topk(1, metasrv_leader)) > 0
+        expr: last_over_time(max(metasrv_settings_by_hand and on(instance) topk(1, metasrv_leader))[1h:1m]) > 0
         for: 3d
         labels: {severity: warning}
         annotations:
@@ -321,7 +322,9 @@ groups:
             journalctl -k --grep 'Out of memory'
           runbook_url: http://localhost:8000/docs/alerts.html#processrestartsoften
       - alert: NoBackupYet
-        expr: max(metasrv_regions{phase="serving"} and on(instance) topk(1, metasrv_leader)) > 0 unless count(metasrv_backup_age_seconds{kind="backup"})
+        expr: >-
+          max_over_time(max(metasrv_regions{phase="serving"} and on(instance) topk(1, metasrv_leader))[1h:1m]) > 0
+          unless count(last_over_time(metasrv_backup_age_seconds{kind="backup"}[1h]))
         for: 2d
         labels: {severity: warning}
         annotations:
@@ -390,7 +393,9 @@ groups:
             metactl explain REGION                # what may be done about it
           runbook_url: http://localhost:8000/docs/alerts.html#backupincomplete
       - alert: NoProofYet
-        expr: count(metasrv_backup_age_seconds{kind="backup"}) unless count(metasrv_backup_age_seconds{kind="proof"})
+        expr: >-
+          count(last_over_time(metasrv_backup_age_seconds{kind="backup"}[1h]))
+          unless count(last_over_time(metasrv_backup_age_seconds{kind="proof"}[1h]))
         for: 8d
         labels: {severity: warning}
         annotations:
@@ -448,7 +453,8 @@ groups:
             systemctl start sitestore             # on its host; it copies by itself what it missed
           runbook_url: http://localhost:8000/docs/alerts.html#storeaway
       - alert: OneCopyOnly
-        expr: min(sitestore_one_copy_objects) > 0
+        # A store that is new and cut off knows of no objects.
+        expr: min(sitestore_one_copy_objects unless sitestore_objects == 0) > 0
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -1,7 +1,6 @@
 """Answers of metasrv as tables that fit 80 columns: on a laptop in the night there is no more."""
 
 from collections import Counter
-from collections.abc import Sequence
 from datetime import UTC, datetime
 
 from rich.console import Group
@@ -131,7 +130,7 @@ def _what(p: admin_pb2.Procedure, regions: int) -> str:
     return f"{' '.join(filter(None, (p.kind, region, way, ended)))}\n{p.why}".rstrip()
 
 
-def of_stores(found: Found, replicas: Sequence[admin_pb2.Replica] = ()) -> Group:
+def of_stores(found: Found, cluster: admin_pb2.StatusReply | None = None) -> Group:
     """What each store of the sites has, by its address."""
     names = {site.address: site.node_id for r in found.values() if r is not None for site in r.away}
     rows = [
@@ -146,7 +145,7 @@ def of_stores(found: Found, replicas: Sequence[admin_pb2.Replica] = ()) -> Group
     reserves = {reply.reserve_bytes for reply in found.values() if reply is not None}
     kept = f"{'up to ' if len(reserves) > 1 else ''}{bytes_text(max(reserves, default=0))}"
     room = f"room is for new objects; beside it each store keeps {kept} free, to be able to delete"
-    return grid(f"{summary(found, replicas)}\n{room}", columns, rows, ["objects", "size", "room"])
+    return grid(f"{summary(found, cluster)}\n{room}", columns, rows, ["objects", "size", "room"])
 
 
 def age(seconds: float) -> str:

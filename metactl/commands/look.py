@@ -77,7 +77,7 @@ def status(ctx: click.Context, watch: bool) -> None:
 
 def _told_of_stores(status: admin_pb2.StatusReply, tls: TlsConfig | None) -> str:
     try:
-        return summary(stores.statuses(status.stores, tls), status.replicas)
+        return summary(stores.statuses(status.stores, tls), status)
     except BadInput:  # a reader's certificate
         return FOR_OPERATORS
 
@@ -169,7 +169,7 @@ def _explained(client: Metasrv, subject: str, tls: TlsConfig | None) -> admin_pb
             reply = client.explain(node_id=subject)
             is_away = any(node.node_id == subject and node.status in AWAY for node in now.nodes)
             found = _of_stores(now, tls)
-            reply.sentences.extend([*_of_replica(subject, now), *explained(subject, found)])
+            reply.sentences.extend([*_of_replica(subject, now), *explained(subject, found, now)])
             return reply if is_away else _stores_first(reply, found, now)
         except Refused as error:
             if error.kind != "not_found":
@@ -234,8 +234,8 @@ def _of_replica(subject: str, now: admin_pb2.StatusReply) -> list[str]:
 def _of_namesakes(subject: str, now: admin_pb2.StatusReply, tls: TlsConfig | None) -> list[str]:
     """Of the replica and the store that have that name. A reader is refused only where it can mean nothing else."""
     if of_replica := _of_replica(subject, now):
-        return [*of_replica, *explained(subject, _of_stores(now, tls))]
-    return explained(subject, stores.statuses(list(now.stores), tls)) if now.stores else []
+        return [*of_replica, *explained(subject, _of_stores(now, tls), now)]
+    return explained(subject, stores.statuses(list(now.stores), tls), now) if now.stores else []
 
 
 @click.command()
@@ -340,9 +340,9 @@ def stores_(ctx: click.Context, leader: str, yes: bool) -> None:
     found = stores.statuses(addresses, tls)
     if settings(ctx).output == "json":
         answers = {address: document(reply) if reply is not None else None for address, reply in found.items()}
-        click.echo(json.dumps({"summary": summary(found, cluster.replicas), "stores": answers}, indent=2))
+        click.echo(json.dumps({"summary": summary(found, cluster), "stores": answers}, indent=2))
         return
-    console().print(views.of_stores(found, cluster.replicas))
+    console().print(views.of_stores(found, cluster))
 
 
 def _lead(client: Metasrv, addresses: list[str], tls: TlsConfig | None, leader: str) -> None:

@@ -22,11 +22,9 @@ from metasrv.core.sites import (
     GONE,
     cut_from,
     lost_sites,
-    regions_in,
     replicas_needed,
     site_of,
-    takers,
-    without_room,
+    without_heirs,
 )
 from metasrv.core.stores import Risk
 
@@ -328,21 +326,7 @@ def _drains(status: admin_pb2.StatusReply, now_s: float) -> Iterator[Finding]:
 
 
 def _room(status: admin_pb2.StatusReply) -> Iterator[Finding]:
-    """Whether the regions of each site would fit into the others."""
-    able = takers(status)
-    sites = {site_of(node.locality) for node in able}
-    cure = "bring one back or end its drain, or start a new one"
-    if len(able) == 1 and len(status.replicas) > 1:
-        yield Finding(f"{able[0].node_id} is the only datanode that can have regions", f"beside it, {cure}")
-    elif len(sites) == 1 and len(status.replicas) > 1:
-        what = f"only datanodes in {sites.pop()} can have regions: without that site nobody serves the data"
-        yield Finding(what, f"in another site, {cure}")
-    for site in sorted({site_of(node.locality) for node in status.nodes}) if len(sites) > 1 else ():
-        if homeless := without_room(status, site):
-            yield Finding(
-                f"were {site} lost, {homeless:,} of its {regions_in(status, site):,} regions would fit nowhere",
-                "start another datanode, or raise `capacity_regions`",
-            )
+    return (Finding(what, cure) for what, cure in without_heirs(status))
 
 
 def _pauses(status: admin_pb2.StatusReply, now_s: float) -> Iterator[Finding]:

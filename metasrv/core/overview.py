@@ -197,7 +197,7 @@ def overview(
             for r in status.replicas
         ],
         sites=_sites(status, state, decided),
-        stores_told=told(stores, status.replicas) if stores else FOR_OPERATORS if status.stores else "",
+        stores_told=told(stores, status) if stores else FOR_OPERATORS if status.stores else "",
         stores_hidden=bool(stores) and not status.stores,
         stores=[_store(address, reply) for address, reply in stores.items()],
         backups=[SeenBackup(b.kind, b.number, b.ended_wall_ms, b.took_ms, b.incomplete) for b in status.backups],

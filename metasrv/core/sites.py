@@ -1,5 +1,7 @@
 """What the status of a cluster says of its sites: which are lost, and whether the others have room for one more."""
 
+from collections.abc import Iterator
+
 from groundwork.protos.metasrv.v1 import admin_pb2
 
 GONE = frozenset({"lost", "released"})
@@ -53,6 +55,22 @@ def without_room(status: admin_pb2.StatusReply, site: str) -> int:
     """How many regions of a site would fit nowhere, were it lost."""
     room = sum(max(0, n.capacity_regions - n.regions) for n in takers(status) if site_of(n.locality) != site)
     return max(0, regions_in(status, site) - room)
+
+
+def without_heirs(status: admin_pb2.StatusReply) -> Iterator[tuple[str, str]]:
+    """Why the regions of some site would not fit into the others, and what to do."""
+    able = takers(status)
+    sites = {site_of(node.locality) for node in able}
+    cure = "bring one back or end its drain, or start a new one"
+    if len(able) == 1 and len(status.replicas) > 1:
+        yield f"{able[0].node_id} is the only datanode that can have regions", f"beside it, {cure}"
+    elif len(sites) == 1 and len(status.replicas) > 1:
+        what = f"only datanodes in {sites.pop()} can have regions: without that site nobody serves the data"
+        yield what, f"in another site, {cure}"
+    for site in sorted({site_of(node.locality) for node in status.nodes}) if len(sites) > 1 else ():
+        if homeless := without_room(status, site):
+            what = f"were {site} lost, {homeless:,} of its {regions_in(status, site):,} regions would fit nowhere"
+            yield what, "start another datanode, or raise `capacity_regions`"
 
 
 def replicas_needed(status: admin_pb2.StatusReply) -> int:

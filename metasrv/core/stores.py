@@ -4,9 +4,9 @@ from collections.abc import Mapping, Sequence
 from typing import Literal, NamedTuple
 
 from groundwork.core.words import counted
-from groundwork.protos.metasrv.v1.admin_pb2 import Replica
+from groundwork.protos.metasrv.v1.admin_pb2 import StatusReply
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
-from metasrv.core.sites import cut_from
+from metasrv.core.sites import cut_from, takers, without_heirs
 
 STORES = 3
 ANY_ONE = "any one site may be lost"
@@ -33,12 +33,12 @@ class Risk(NamedTuple):
     are_well: bool = False
 
 
-def told(found: Found, replicas: Sequence[Replica] = ()) -> str:
-    """What another loss would cost. A site takes its replica of metasrv with it, so `replicas` count, too."""
-    return _judged(found, replicas)[1]
+def told(found: Found, cluster: StatusReply | None = None) -> str:
+    """What another loss would cost. A site takes its metasrv and its datanodes with it, so `cluster` counts, too."""
+    return _judged(found, cluster)[1]
 
 
-def _judged(found: Found, replicas: Sequence[Replica] = ()) -> tuple[Literal["down", "weak", "well"], str]:
+def _judged(found: Found, cluster: StatusReply | None = None) -> tuple[Literal["down", "weak", "well"], str]:
     answered = [reply for reply in found.values() if reply is not None]
     away = _away(found, answered)
     copying = [
@@ -81,7 +81,7 @@ def _judged(found: Found, replicas: Sequence[Replica] = ()) -> tuple[Literal["do
     if away or unheard or full or waiting or (not is_routine and len(copying) > (0 if pair else 1)):
         why = "; ".join([*reasons, *(_only_away(answered) if away else ()), *_one_copy(answered), *_lost(answered)])
         return "weak", f"no other site may be lost now: {why}"
-    if unready := _unready(replicas):
+    if unready := _unready(cluster or StatusReply()):
         return "weak", f"no other site may be lost now: {'; '.join(filter(None, (*unready, why)))}"
     if len(found) < STORES:
         few = f"`object_store.sites` of metasrv names only {len(found)} of the three stores"
@@ -121,9 +121,9 @@ def at_risk(found: Found) -> Risk | None:
     return Risk(what, how == "down", how == "well") if what else None
 
 
-def summary(found: Found, replicas: Sequence[Replica] = ()) -> str:
+def summary(found: Found, cluster: StatusReply | None = None) -> str:
     """As told(), and whose disk is nearly full, or fails."""
-    return "; ".join([told(found, replicas), *_full(found), *_failing(found)])
+    return "; ".join([told(found, cluster), *_full(found), *_failing(found)])
 
 
 def hindrance(found: Found) -> str:
@@ -139,12 +139,12 @@ def hindrance(found: Found) -> str:
     return ""
 
 
-def explained(name: str, found: Found) -> list[str]:
+def explained(name: str, found: Found, cluster: StatusReply | None = None) -> list[str]:
     """How the store of that name is, in sentences; none where no store has it."""
     answered = [reply for reply in found.values() if reply is not None]
     for reply in answered:
         if reply.node_id == name:
-            return [*_present(reply), f"Of all stores: {summary(found)}."]
+            return [*_present(reply), f"Of all stores: {summary(found, cluster)}."]
     silent = {site.node_id: site for site in _silent(answered)}
     if name not in silent:
         return []
@@ -152,7 +152,7 @@ def explained(name: str, found: Found) -> list[str]:
     return [
         f"{name} ({silent[name].address}) has not answered {by} for {lasting(silent[name].ms)}.",
         "It gets by itself what it missed, once it is back: look at its host, its disk and its network.",
-        f"Of all stores: {summary(found)}.",
+        f"Of all stores: {summary(found, cluster)}.",
     ]
 
 
@@ -209,17 +209,19 @@ def _away(found: Found, answered: Sequence[pb.StatusReply]) -> list[str]:
     return said
 
 
-def _unready(replicas: Sequence[Replica]) -> list[str]:
-    """The replicas of metasrv that would be no part of a majority now."""
+def _unready(cluster: StatusReply) -> list[str]:
+    """The replicas of metasrv that would be no part of a majority now, and the datanodes that are missing."""
     said = []
-    for replica in replicas:
+    for replica in cluster.replicas:
         if other := cut_from(replica):
             said.append(f"{other} does not reach {replica.node_id}")
         elif not replica.reachable:
             said.append(f"{replica.node_id} does not answer")
         elif replica.waits_for:
             said.append(f"{replica.node_id}: {replica.waits_for}")
-    return said
+    if cluster.nodes and not takers(cluster):
+        said.append("no datanode can have regions")
+    return [*said, *(what for what, _ in without_heirs(cluster))]
 
 
 def _unheard(answered: Sequence[pb.StatusReply]) -> list[str]:

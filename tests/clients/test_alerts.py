@@ -15,6 +15,7 @@ pytestmark = pytest.mark.skipif("prometheus" not in ASKED_FOR, reason="make test
 RULES = HERE.parent / "deploy" / "alerts.yml"
 DAY = 24 * 60
 WELL = {"metasrv_leader": 1}
+FULL_MEMORY = {"datanode_memory_bytes": 95, "datanode_memory_budget_bytes": 100}
 # What is wrong, and for how many minutes.
 WRONG = {
     "MetasrvHasNoLeader": ({}, 1),
@@ -34,7 +35,7 @@ WRONG = {
     "ObjectStoreAway": ({"datanode_store_probe_age_seconds": 6}, 1),
     "FlushesFail": ({"datanode_flush_age_seconds": 121}, 2),
     "StoreRequestsFail": ({"datanode_failures_total": "0+1"}, 35),
-    "MemoryNearlyFull": ({"datanode_memory_bytes": 95, "datanode_memory_budget_bytes": 100}, 2),
+    "MemoryNearlyFull": (FULL_MEMORY | {"datanode_read_ahead_bytes": 0}, 2),
     "MetasrvDiskFull": ({"metasrv_raft_disk_full": 1}, 1),
     "ReplicaHasNoVote": ({"metasrv_raft_no_vote": 1, "metasrv_raft_disk_full": 0, "metasrv_leader_known": 0}, 6),
     "ReplicaWithoutEtcd": ({"metasrv_leader_known": 0}, 6),
@@ -69,6 +70,7 @@ WRONG = {
     "StoreDiskNearlyFull": ({"sitestore_free_bytes": 1_000_000}, 2),
     "DirectoryNearlyFull": ({'datanode_directory_room_bytes{directory="/data"}': 0}, 2),
 }
+NEW_STORE = {'sitestore_one_copy_objects{instance="b"}': 0, 'sitestore_objects{instance="b"}': 0}
 # A datanode whose death was witnessed stays `released` when it is failed over.
 ALSO_WRONG = {
     "LogNotCopied": (
@@ -79,6 +81,7 @@ ALSO_WRONG = {
         9,
     ),
     "DatanodeAway": ({'metasrv_nodes{status="released"}': 1}, 11),
+    "OneCopyOnly": ({'sitestore_one_copy_objects{instance="a"}': 1} | NEW_STORE, 11),
     "StoreDiskNearlyFull": ({"sitestore_free_bytes": 9 << 30, "sitestore_reserve_bytes": 10 << 30}, 2),
 }
 SMALL_WITNESS = {"sitestore_free_bytes": 2 << 30, "sitestore_reserve_bytes": 1 << 30, "sitestore_witness": 1}
@@ -100,6 +103,7 @@ NOTHING_WRONG = (
     NOW_AND_THEN | HALF_UPGRADED | SMALL_WITNESS | {"sitestore_sites_away": 0} | CUT_OFF_FOLLOWER | SLOW_BACKUPS,
     40,
 )
+STANDBY = (FULL_MEMORY | {"datanode_read_ahead_bytes": 90}, 2)
 # With the log in Kafka, its age counts from the beginning of the last backup.
 SLOW_WITH_KAFKA = {
     'metasrv_backup_age_seconds{kind="backup"}': "0+60x9 0+60",
@@ -120,7 +124,7 @@ def test_each_alert_is_raised(tmp_path: Path) -> None:
     causes = [(rule, WRONG[rule["alert"]]) for rule in every]
     causes += [(rule, ALSO_WRONG[rule["alert"]]) for rule in every if rule["alert"] in ALSO_WRONG]
     none: dict[str, Any] = {"alert": "none", "labels": {}, "annotations": {}}
-    for rule, (wrong, minutes) in [*causes, (none, NOTHING_WRONG), (none, (SLOW_WITH_KAFKA, 18))]:
+    for rule, (wrong, minutes) in [*causes, (none, NOTHING_WRONG), (none, (SLOW_WITH_KAFKA, 18)), (none, STANDBY)]:
         series = (WELL if wrong else {}) | wrong
         expected = {
             "exp_labels": rule["labels"] | CARRIED.get(rule["alert"], {}),
@@ -213,8 +217,16 @@ def test_writes_are_put_off_before_the_memory_is_full(tmp_path: Path, memory: st
     _check_one(tmp_path, "MemoryNearlyFull", series, dict.fromkeys((3, 4, 5), comes))
 
 
-def _check_one(folder: Path, name: str, series: dict[str, str], comes: dict[int, bool]) -> None:
-    """`comes` says for some minutes whether the alert is raised then."""
+@pytest.mark.parametrize("name", ["PauseForgotten", "SettingForgotten", "NoBackupYet", "NoProofYet"])
+def test_a_restart_does_not_begin_a_wait_of_days_anew(tmp_path: Path, name: str) -> None:
+    """A standalone that was restarted every week never heard that no backup was proven."""
+    wrong, minutes = WRONG[name]
+    series = {one: f"{value}x119 stale _x3 {value}x{minutes}" for one, value in wrong.items()}
+    _check_one(tmp_path, name, series, {minutes: True}, every="30m")
+
+
+def _check_one(folder: Path, name: str, series: dict[str, str], comes: dict[int, bool], every: str = "1m") -> None:
+    """`comes` says for some minutes whether the alert is raised then. It is computed `every` so often."""
     [rule] = [one for one in rules() if one["alert"] == name]
     raised = [{"exp_labels": rule["labels"], "exp_annotations": rule["annotations"]}]
     series = series | {"metasrv_leader": f"1x{max(comes)}"}
@@ -226,7 +238,8 @@ def _check_one(folder: Path, name: str, series: dict[str, str], comes: dict[int,
         ],
     }
     (alone := folder / "rule.yml").write_text(yaml.safe_dump({"groups": [{"name": name, "rules": [rule]}]}))
-    (file := folder / "test.yml").write_text(yaml.safe_dump({"rule_files": [str(alone)], "tests": [test]}))
+    found = {"rule_files": [str(alone)], "evaluation_interval": every, "tests": [test]}
+    (file := folder / "test.yml").write_text(yaml.safe_dump(found))
     _check(file)
 
 

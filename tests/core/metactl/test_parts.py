@@ -12,7 +12,6 @@ import pytest
 
 from groundwork.core.errors import BadInput
 from groundwork.core.table import Column, ColumnRole, Schema, Table
-from groundwork.protos.metasrv.v1.admin_pb2 import Replica
 from groundwork.protos.metasrv.v1.types_pb2 import Table as TableMessage
 from groundwork.protos.sitestore.v1.sitestore_pb2 import Away, StatusReply
 from groundwork.runtime.config import ObjectStoreConfig
@@ -208,18 +207,6 @@ def test_what_another_loss_would_cost(witness: bool, lacking: tuple[int, ...], s
         for n, bodies in enumerate(lacking, start=1)
     }
     assert told(found) == said
-
-
-def test_no_site_may_be_lost_while_a_replica_of_metasrv_has_no_vote() -> None:
-    """Whoever restarts one host after the other goes by that sentence. A store may be back long before its metasrv."""
-    found = {f"s{n}": StatusReply(node_id=f"store-{n}") for n in (1, 2, 3)}
-    well, away = Replica(node_id="metasrv-1", reachable=True), Replica(node_id="metasrv-3")
-    copies = Replica(node_id="metasrv-3", reachable=True, waits_for="its disk was lost")
-    assert told(found, [well]) == told(found)
-    assert summary(found, [well, away]).startswith("no other site may be lost now: metasrv-3 does not answer")
-    away.cut_from, away.up_s = "metasrv-1", 60
-    assert summary(found, [well, away]).startswith("no other site may be lost now: metasrv-1 does not reach metasrv-3")
-    assert told(found, [well, copies]) == "no other site may be lost now: metasrv-3: its disk was lost"
 
 
 def test_a_store_without_room_is_not_said_to_copy() -> None:

@@ -35,6 +35,7 @@ class Failovers:
     def __init__(self, cluster_id: str) -> None:
         self._cluster_id = cluster_id
         self._suspected: dict[str, tuple[int, int]] = {}  # datanode -> when last heard, and suspected or released
+        self._waiting: dict[str, tuple[int, int]] = {}  # the same of those whose failover has left regions behind
         self._open: dict[str, _Failover] = {}  # by the epoch that its regions have
 
     def take(self, event: admin_pb2.Event) -> list[Span]:
@@ -51,6 +52,8 @@ class Failovers:
             self._suspected.pop(nodes[0], None)
         elif event.kind == "failover":
             self._begin(event, token, nodes)
+        elif event.kind == "drop_table":  # perhaps nothing waits any more
+            self._waiting.clear()
         elif event.kind == "region_failed":
             for found in (one for one in self._open.values() if token in one.epochs):
                 found.failed.update(regions)
@@ -67,8 +70,9 @@ class Failovers:
             del self._suspected[next(iter(self._suspected))]
 
     def _begin(self, event: admin_pb2.Event, token: str, nodes: list[str]) -> None:
-        times = [self._suspected.pop(node) for node in dict.fromkeys(nodes) if node in self._suspected]
-        heard_ms, suspected_ms = min(times, default=(event.wall_ms, event.wall_ms))
+        times = {node: of.pop(node) for of in (self._waiting, self._suspected) for node in nodes if node in of}
+        heard_ms, suspected_ms = min(times.values(), default=(event.wall_ms, event.wall_ms))
+        self._waiting |= {node: times[node] for node in event.fields.get("waiting", "").split(",") if node in times}
         if moved := int(event.fields.get("moved", "0")):
             self._open[token] = _Failover(event, heard_ms, suspected_ms, moved, {token})
         while len(self._open) > OPEN_MAX:  # their regions went on to others before they served

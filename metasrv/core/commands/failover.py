@@ -6,6 +6,7 @@ failover moves regions of lanes that are over, and nothing else.
 
 import sys
 from collections.abc import Collection, Sequence
+from typing import Any
 
 from msgspec import Struct
 
@@ -79,9 +80,10 @@ class Failover(Command, frozen=True, kw_only=True):
             + [m.source.node_id for m in self.moves]
             + [m.target.node_id for m in self.moves]
         )
-        tx.event(
-            "failover", self.sentence or f"{regions_said(moved)} failed over", nodes, token=tx.epoch(), moved=moved
-        )
+        sentence = self.sentence or f"{regions_said(moved)} failed over"
+        waiting = sorted({lane.node_id for lane in state.lost}.intersection(nodes))  # who has regions left behind
+        more: dict[str, Any] = {"waiting": ",".join(waiting)} if waiting else {}
+        tx.event("failover", sentence, nodes, token=tx.epoch(), moved=moved, **more)
         return tx.epoch()
 
     def _ending(self, tx: Transaction) -> set[Lane]:

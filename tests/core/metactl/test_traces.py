@@ -90,6 +90,18 @@ def test_a_trace_begins_when_the_death_was_seen() -> None:
     assert 5_000 <= took_ms < 5_500
 
 
+def test_the_second_step_of_a_failover_has_the_whole_wait() -> None:
+    """One table was paused. No trace showed for how long its regions were away."""
+    world = _two_datanodes()
+    world.create_table("mem", 4)
+    world.run(300)
+    world.propose(Pause(scope="table/cpu", for_ms=5_000, wall_ms=world.wall))
+    _dies(world, "dn-1")
+    world.run(6_000)
+    first_ms, second_ms = _traced_ms(world)
+    assert first_ms < 500 and 5_000 <= second_ms < 5_500
+
+
 def test_an_earlier_stop_of_a_target_is_no_part_of_a_trace() -> None:
     """It had no regions then, so no failover followed."""
     world = _two_datanodes()

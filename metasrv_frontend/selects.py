@@ -382,6 +382,8 @@ def _check_same(table: Table, query: Query) -> None:
     now = next(one.schema for one in query.tables if one.table_id == table.table_id)
     if any(tag.name != later.name for tag, later in zip(table.schema.tags, now.tags, strict=False)):
         raise QueryFailed(Code.PLAN_QUERY, f"a tag of {table.name!r} was renamed meanwhile, so nothing was deleted")
+    if now.time.name != table.schema.time.name:
+        raise QueryFailed(Code.PLAN_QUERY, f"the time of {table.name!r} was renamed meanwhile, so nothing was deleted")
 
 
 async def _give(flow: Flow, budget: Share, piece: bytes) -> None:

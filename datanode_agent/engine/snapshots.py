@@ -96,6 +96,9 @@ def plan_scan(request: pb.ScanRequest, table: Table, now_ms: int) -> ScanPlan | 
     if unknown:
         return f"schema version {told.version} has no column {unknown[0]!r}, or it was dropped since"
     columns = list(dict.fromkeys(request.columns)) or [c.name for c in told.columns if schema.column(c.name)]
+    doubles = {column.name for column in schema.columns if column.type == "float64"}
+    if widened := [c.name for c in told.columns if c.type == "float32" and c.name in doubles and c.name in columns]:
+        return f"{widened[0]!r} was widened since schema version {told.version}, in which its values would be rounded"
     if request.names and len(request.names) != len(columns):
         return f"{len(request.names)} names for {len(columns)} columns"
     start, end = TIME_MIN, TIME_MAX

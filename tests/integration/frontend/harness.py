@@ -91,6 +91,14 @@ async def world(**settings: Any) -> AsyncIterator[World]:
             yield found
 
 
+async def deafen(w: World) -> None:
+    """Its frontend hears no more news from metasrv, until its routes are started again."""
+    watch = w.frontend.routes._task
+    assert watch is not None
+    watch.cancel()
+    await asyncio.wait([watch])
+
+
 class Wire(datanode_pb2_grpc.DatanodeServicer):
     """The network before one datanode: passes requests on, and breaks when a test says so."""
 

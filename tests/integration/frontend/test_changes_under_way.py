@@ -13,19 +13,11 @@ from groundwork.core.consensus import Applied
 from groundwork.core.table import Column, ColumnRole
 from tests.integration.agent.harness import CLUSTER_ID
 from tests.integration.agent.replica import until
-from tests.integration.frontend.harness import World, cluster, world
+from tests.integration.frontend.harness import cluster, deafen, world
 from tests.integration.metasrv.world import CPU
 from tests.sim.objects import Bucket, SimObjectStore
 
 DEADLINE_MS = 500
-
-
-async def _deafen(w: World) -> None:
-    """Its frontend hears no more news from metasrv, until its routes are started again."""
-    watch = w.frontend.routes._task
-    assert watch is not None
-    watch.cancel()
-    await asyncio.wait([watch])
 
 
 async def test_a_wider_type_while_queries_run(tmp_path: Path) -> None:
@@ -60,7 +52,7 @@ async def test_a_frontend_that_is_behind_deletes_in_the_table_that_has_the_name(
     async with cluster(tmp_path) as c:
         w = c.world
         assert (await w.write("cpu v=1 1")).status_code == 204
-        await _deafen(w)
+        await deafen(w)
         other = RouteClient([w.replica.address], CLUSTER_ID)
         async with AsyncExitStack() as stack:
             stack.push_async_callback(other.stop)
@@ -84,7 +76,7 @@ async def test_a_frontend_that_wakes_hears_the_news_before_it_writes(tmp_path: P
         assert column is not None
         insert = "INSERT INTO cpu (greptime_timestamp, v) VALUES (1, 3)"
         for value, write in ((2, lambda: w.write("cpu v=2 1")), (3, lambda: w.sql(insert))):
-            await _deafen(w)
+            await deafen(w)
             await other.create_table(f"t{value}", routes.tables()[0].schema.columns)
             made = w.replica.machine.state.revision
             await until(lambda n=made: other.revision >= n, routes.calls.clock, "others were told the first news")
@@ -157,7 +149,7 @@ async def test_a_delete_finds_its_keys_by_the_names_of_now(tmp_path: Path, swapp
         other = RouteClient([w.replica.address], CLUSTER_ID)
         stack.push_async_callback(other.stop)
         assert (await w.write("t v=1 1\nt v=2 2\ndoomed v=1 1\nnew v=2 1\nnew v=1 2")).is_success
-        await _deafen(w)
+        await deafen(w)
         await other.rename_table("new", "next")
         deleting = asyncio.create_task(w.sql("DELETE FROM t WHERE v = (SELECT max(v) FROM doomed)"))
         await until(lambda: routes.leader_revision >= other.leader_revision, routes.calls.clock, "it has its table")
@@ -195,7 +187,7 @@ async def test_a_frontend_that_is_behind_drops_a_column_that_it_has_not_heard_of
         other = RouteClient([w.replica.address], CLUSTER_ID)
         stack.push_async_callback(other.stop)
         await w.frontend.routes.create_table("cpu", CPU)
-        await _deafen(w)
+        await deafen(w)
         await other.widen_table("cpu", [Column("late", "float64", ColumnRole.FIELD)])
         assert (await w.sql("ALTER TABLE cpu DROP COLUMN IF EXISTS late")).is_success
         now = await other.refresh("cpu")
@@ -241,7 +233,7 @@ async def test_p1_a_frontend_that_is_behind_drops_no_schema_with_tables(tmp_path
     async with cluster(tmp_path) as c, AsyncExitStack() as stack:
         w = c.world
         assert (await w.sql("CREATE SCHEMA lab")).status_code == 200
-        await _deafen(w)
+        await deafen(w)
         other = RouteClient([w.replica.address], CLUSTER_ID)
         stack.push_async_callback(other.stop)
         await other.create_table("cpu", CPU, database="lab")
@@ -293,7 +285,7 @@ async def test_a_frontend_that_is_behind_knows_that_it_has_freed_a_name(change: 
         other = RouteClient([w.replica.address], CLUSTER_ID)
         stack.push_async_callback(other.stop)
         await w.frontend.routes.create_table("cpu", CPU)
-        await _deafen(w)
+        await deafen(w)
         await other.rename_table("cpu", "aside")
         await other.create_table("cpu", CPU)
         assert (await w.sql(change)).is_success
@@ -307,7 +299,7 @@ async def test_a_frontend_that_is_behind_makes_a_table_by_what_the_leader_knows(
         stack.push_async_callback(other.stop)
         for name in ("cpu", "report"):
             await w.frontend.routes.create_table(name, CPU)
-        await _deafen(w)
+        await deafen(w)
         await other.set_options("cpu", ttl_ms=10**9)
         await other.rename_table("report", "aside")
         assert (await w.sql("CREATE TABLE alike LIKE cpu")).is_success
@@ -323,7 +315,7 @@ async def test_p1_two_names_of_one_body_may_come_to_one_table(tmp_path: Path) ->
         assert (await w.write("old v=1 1")).status_code == 204
         other = RouteClient([w.replica.address], CLUSTER_ID)
         stack.push_async_callback(other.stop)
-        await _deafen(w)
+        await deafen(w)
         await other.rename_table("old", "new")
         assert (await w.write("old v=2 2\nnew v=3 3")).status_code == 204
         assert await w.rows("SELECT v FROM new ORDER BY v") == [[1], [2], [3]]

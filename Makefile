@@ -66,7 +66,7 @@ services: ## get the servers that some tests run against: S3, a proxy that delay
 test-services: $(STAMP) ## hold real servers (S3, Kafka, etcd) to the contracts of what they stand in for; play the disasters of three sites
 	@$(MAKE) --no-print-directory --jobs=3 --output-sync --keep-going test-disasters test-kafka test-s3-etcd
 
-test-disasters: $(STAMP)
+test-disasters: $(STAMP) ## play the disasters of three sites on processes, each site in a network of its own
 	@$(DISASTERS) $(ARGS)
 
 # On a machine that is busy a broker takes minutes to start.

@@ -106,7 +106,9 @@ class Agent:
         lanes = ThreadWorkers("lanes", self._config.worker_threads)
         try:
             own = self._config
-            self._objects = open_object_store(own.object_store, syncs, own.tls, True, cluster_id=own.cluster_id)
+            self._objects = open_object_store(
+                own.object_store, syncs, own.tls, True, cluster_id=own.cluster_id, appends=True
+            )
             store, self._is_store_new = CountedStore(self._objects), True
             store.metrics.register(self._metrics.registry)
             ProcessMetrics(self._metrics.registry, own.tls, own.kafka.shown if own.kafka else None)

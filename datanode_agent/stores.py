@@ -9,9 +9,10 @@ import structlog
 
 from datanode_agent.engine.engine import Engine
 from datanode_agent.metrics import Metrics
-from groundwork.core.errors import AlreadyExists, BadInput, StoreRefused, StoreUnavailable
+from groundwork.core.errors import AlreadyExists, BadInput, ForeignCluster, StoreRefused, StoreUnavailable
 from groundwork.core.ports import Clock, ObjectStore
 from groundwork.objects.directory import DirectoryStore
+from groundwork.objects.site import BEGUN_AGAIN
 from groundwork.objects.sites import SitesStore
 from groundwork.runtime.clock import rest
 
@@ -81,7 +82,10 @@ async def _both_win(store: ObjectStore, key: str) -> bool:
 
 
 async def watch_store(store: ObjectStore | None, engine: Engine, metrics: Metrics, clock: Clock) -> None:
-    """Until cancelled: tell the engine how the stores of the sites are, or the disk of the directory."""
+    """Until cancelled: tell the engine how the stores of the sites are, or the disk of the directory.
+
+    Raises ForeignCluster where those stores have begun again: only a new process reads what they really have.
+    """
     refusals, measured_ms = 0, -math.inf
     while isinstance(store, SitesStore | DirectoryStore):
         now_ms = clock.now_ms()
@@ -90,6 +94,8 @@ async def watch_store(store: ObjectStore | None, engine: Engine, metrics: Metric
             engine.found_full()
         if isinstance(store, SitesStore):
             engine.stores_unreached = store.unreached()
+            if store.have_begun_again():
+                raise ForeignCluster(BEGUN_AGAIN)
         elif store.is_full or now_ms - measured_ms >= MEASURE_MS:
             measured_ms = now_ms
             await _measure(store, engine, metrics)

@@ -20,6 +20,8 @@ from sitestore import again as of_stores
 from sitestore.config import data_folder
 from sitestore.config import load as load_store
 
+OF_A_STANDALONE = "Where a standalone uses the stores, `sitestore begin-again` is the command"
+
 
 class _Last:
     """A store, or a replica of metasrv, whose group has lost the two others."""
@@ -32,7 +34,9 @@ class _Last:
     def locked(self) -> Iterator[None]:
         """While its process does not run. Raises BadInput."""
         if not exists(self._data.path):
-            raise BadInput("data_dir", f"there is no {self._data.path}: type this on the host that is left")
+            raise BadInput(
+                "data_dir", f"there is no {self._data.path}: type this on the host that is left. {OF_A_STANDALONE}"
+            )
         with self.as_its_account():
             self._data.open()
         with closing(self._data):

@@ -78,7 +78,13 @@ class Replica(Serving):
             self._folder.open(holds_data=False)
         check_free(config.listen)
         self._workers, clock = ThreadWorkers("object-store", STORE_THREADS), SystemClock()
-        objects = open_object_store(config.object_store, self._workers, config.tls, cluster_id=config.cluster_id)
+        objects = open_object_store(
+            config.object_store,
+            self._workers,
+            config.tls,
+            cluster_id=config.cluster_id,
+            appends=config.state == "store",
+        )
         store = CountedStore(objects)
 
         def embedded(machine: StateMachine, server: SharedServer, registry: CollectorRegistry) -> Consensus:

@@ -8,6 +8,7 @@ from typing import Any
 
 from groundwork.core.errors import ForeignCluster, PermissionDenied
 from groundwork.core.manifest import COPIES_FOLDER
+from groundwork.objects.site import BEGUN_AGAIN
 from groundwork.raft.again import group_id
 from groundwork.runtime.config import Access
 from groundwork.runtime.rpc_checks import CheckedCalls, certificate_names
@@ -24,7 +25,7 @@ class Callers(CheckedCalls):
     """
 
     def __init__(self, cluster_id: str, generation: int, peers: Collection[str], access: Access) -> None:
-        """Other stores must be of this generation. Clients may also name an earlier one."""
+        """Other stores must be of this generation. Clients that append to no log may name an earlier one."""
         self._cluster_id, self._generation, self._group_id = cluster_id, generation, group_id(cluster_id, generation)
         self._peers, self._nodes = frozenset(peers), frozenset(access.nodes)
         self._frontends = frozenset(access.frontends)
@@ -46,6 +47,8 @@ class Callers(CheckedCalls):
                 f"it is a store of generation {self._generation}, which was given up for {request.generation}: stop it."
                 " If you have gone back to its generation on purpose, restart this program"
             )
+        if method.startswith(_OF_CLIENTS) and request.no_later and 0 < request.generation < self._generation:
+            raise ForeignCluster(BEGUN_AGAIN)
         names = certificate_names(context.auth_context())
         if names is None or names & self._peers:
             return

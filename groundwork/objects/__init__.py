@@ -11,18 +11,18 @@ from groundwork.runtime.config import ObjectStoreConfig, TlsConfig
 
 def open_object_store(
     config: ObjectStoreConfig, workers: Workers, tls: TlsConfig | None = None, keeps_reserve: bool = False,
-    slowness: int = 1, cluster_id: str = "",
+    slowness: int = 1, cluster_id: str = "", appends: bool = False,
 ) -> ObjectStore:  # fmt: skip
     """The store that `[object_store]` names. Raises BadInput when it names none, several, or one that cannot be used.
 
     `tls` is the certificate of this process: the stores of the sites ask for one. `keeps_reserve` is for a directory.
     `slowness` is for S3: a put has so many times as long for its size. A single store of a site whose id is not
-    `cluster_id` is passed over.
+    `cluster_id` is passed over. Who `appends` to a log is refused by stores of the sites that have begun again.
     """
     if [bool(config.sites), bool(config.directory), bool(config.s3_bucket)].count(True) != 1:
         raise BadInput("object_store", "name one of `sites`, `directory` and `s3_bucket`")
     if config.sites:
-        return SitesStore(config.sites, config.tls or tls, cluster_id=cluster_id)
+        return SitesStore(config.sites, config.tls or tls, cluster_id=cluster_id, appends=appends)
     if config.directory:
         return DirectoryStore(Path(config.directory), workers, keeps_reserve=keeps_reserve)
     from groundwork.objects.s3 import open_s3  # its library takes memory from those who do not use it

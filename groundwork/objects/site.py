@@ -20,13 +20,15 @@ log = structlog.get_logger()
 TIMEOUT_S = 10.0
 UNREACHED_S = 60.0  # far more than a restart of a store takes
 CUT_OFF_S, CUT_OFF_S_MAX = 2.0, 32.0  # a store that failed is not asked for so long; twice that the next time
+BEGUN_AGAIN = "the stores have begun again, and may lack what this program wrote before: it has to start anew"
 
 
 class Meant(TypedDict):
-    """The stores that a request is for: those of this cluster, and of this generation or a later one."""
+    """The stores that a request is for: of this cluster and generation, or of a later one unless `no_later`."""
 
     cluster_id: str
     generation: int
+    no_later: bool
 
 
 class Site:
@@ -42,6 +44,7 @@ class Site:
         self._connected_s: float | None = None  # when is_unreached() last found it so, or first looked
         self.is_in_doubt = False  # it failed, and has not shown since that it works
         self.is_foreign = False  # it last failed as a store of another cluster or generation
+        self.has_begun_again = False  # it last failed as one of a later generation
         self.waiting: dict[asyncio.Timeout, None] = {}  # the calls that are under way
         self.heard_s = 0.0  # when it last answered, or the first of them began
         self.watch: asyncio.Task[None] | None = None
@@ -92,12 +95,13 @@ class Site:
     def answered(self) -> None:
         """It did what it was asked for."""
         self._pause_s, self.heard_s = CUT_OFF_S, asyncio.get_running_loop().time()
-        self.is_in_doubt = False
+        self.is_in_doubt = self.has_begun_again = False
 
     def failed(self, error: grpc.aio.AioRpcError | None = None) -> bool:
         """It did not: it may be cut off from the others, and each call would find that out. Whether that is news."""
         now_s, self.is_in_doubt = asyncio.get_running_loop().time(), True
         self.is_foreign = error is not None and isinstance(typed(error), ForeignCluster)
+        self.has_begun_again = error is not None and BEGUN_AGAIN in (error.details() or "")
         if now_s <= self._again_s:
             return False
         if error is not None and is_denied(error):

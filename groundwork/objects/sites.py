@@ -10,6 +10,9 @@ The first listing tells which cluster the stores belong to, and each later reque
 another cluster, at a mistyped address, refuses writes that nobody would read. Datanodes and metasrv begin with a
 listing (generations.py). Requests also name the highest generation that a listing has told of. So the stores that
 were given up by `begin-again` refuse them, when they turn up again.
+
+A later generation may lack the newest objects. Who appends to a log must not go on behind that hole: it names its
+generation as the last one that may answer.
 """
 
 import asyncio
@@ -49,15 +52,15 @@ class SitesStore:
 
     With `without`, the address of another store, reads find what there would be if that one were lost. Where more
     than `alone_max` small calls of one kind are under way, the others share messages. With `cluster_id`, not even the
-    first listing is believed of a single store of another cluster.
+    first listing is believed of a single store of another cluster. With `appends`, stores that begin again refuse it.
     """
 
     def __init__(
         self, addresses: Sequence[str], tls: TlsConfig | None, logged_bytes: int = MESSAGE_BODY_MAX, without: str = "",
-        alone_max: int = ALONE_MAX, cluster_id: str = "",
+        alone_max: int = ALONE_MAX, cluster_id: str = "", appends: bool = False,
     ) -> None:  # fmt: skip
         self._addresses, self._tls, self._logged_bytes = addresses, tls, logged_bytes
-        self._without, self._meant = without, Meant(cluster_id=cluster_id, generation=0)
+        self._without, self._meant = without, Meant(cluster_id=cluster_id, generation=0, no_later=appends)
         self._sites: list[Site] = []
         self._has_listed = False
         self.refusals_for_room = 0  # each store would have said the same, to anybody
@@ -75,6 +78,10 @@ class SitesStore:
     def unreached(self) -> tuple[str, ...]:
         """The addresses to which there has been no connection for long. Ask every second or so."""
         return tuple(site.address for site in self._sites if site.is_unreached())
+
+    def have_begun_again(self) -> bool:
+        """Whether most stores refuse it for that. One alone may have begun by mistake, while the others work."""
+        return 2 * sum(site.has_begun_again for site in self._sites) > len(self._sites)
 
     async def create(self, key: str, body: bytes | memoryview) -> None:
         check_key(key)
@@ -186,11 +193,11 @@ class SitesStore:
             )
         except StoreUnavailable:
             if not self._has_listed and 2 * sum(site.is_foreign for site in self._sites) > len(self._sites):
-                self._meant = Meant(cluster_id="", generation=0)
+                self._meant = self._meant | {"cluster_id": "", "generation": 0}
             raise
         self._has_listed = True
         if self._meant["cluster_id"] in ("", reply.cluster_id) and reply.generation >= self._meant["generation"]:
-            self._meant = Meant(cluster_id=reply.cluster_id, generation=reply.generation)
+            self._meant = self._meant | {"cluster_id": reply.cluster_id, "generation": reply.generation}
         return reply
 
     async def _list_many(self, requests: Sequence[pb.ListRequest]) -> Sequence[pb.ListReply]:

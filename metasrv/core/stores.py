@@ -221,7 +221,7 @@ def _unready(cluster: StatusReply) -> list[str]:
             said.append(f"{replica.node_id}: {replica.waits_for}")
     if cluster.nodes and not takers(cluster):
         said.append("no datanode can have regions")
-    return [*said, *(what for what, _ in without_heirs(cluster))]
+    return [*said, *(f"{what} ({cure})" for what, cure in without_heirs(cluster))]
 
 
 def _unheard(answered: Sequence[pb.StatusReply]) -> list[str]:

@@ -246,7 +246,7 @@ class Session:
                 self._kept.forget("P", name)
                 raise
             finally:
-                if rows <= 0:
+                if rows <= 0 or name not in self._kept.portals:
                     outcome.close()
                 else:
                     outcome.rest(self._config.postgres_cursor_rest_ms_max)

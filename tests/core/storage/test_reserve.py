@@ -1,6 +1,7 @@
 """A directory keeps room for making room."""
 
 import asyncio
+import os
 import shutil
 from pathlib import Path
 
@@ -12,7 +13,7 @@ from groundwork.core.ids import Lane
 from groundwork.core.manifest import manifest_key, sst_key
 from groundwork.lanes.format import HEADER_BYTES
 from groundwork.objects.directory import DirectoryStore
-from groundwork.objects.reserve import RESERVE_BYTES
+from groundwork.objects.reserve import RESERVE_BYTES, Reserve
 from tests.integration.small_disk import small_disk
 from tests.sim.workers import InlineWorkers
 
@@ -71,3 +72,12 @@ async def test_the_last_inodes_are_kept_too(tmp_path: Path) -> None:
                 await store.create(f"lanes/a/{number}", bytes(1_000))
         assert await store.room_bytes() == 0
         await store.create(manifest_key(1, 1), bytes(1_000))
+
+
+@pytest.mark.parametrize("free", [0, -1])
+def test_a_disk_that_counts_no_free_inodes_has_room(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, free: int) -> None:
+    """CephFS tells how many files it has, and has no limit."""
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: (LARGE_DISK, 0, LARGE_DISK))
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "statvfs", lambda _: os.statvfs_result((4096, 4096, 1, 1, 1, 900, free, free, 0, 255)))
+        assert Reserve(str(tmp_path)).look() == LARGE_DISK - RESERVE_BYTES

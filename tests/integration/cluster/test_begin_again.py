@@ -11,6 +11,7 @@ from typing import NamedTuple
 import pytest
 
 from groundwork.core.wire import table_from_wire
+from groundwork.objects.site import BEGUN_AGAIN
 from metactl.asking import Metasrv
 from metactl.drill.inputs import TABLE, create_table_sql, files_under
 from metactl.drill.ledger import Row
@@ -75,7 +76,12 @@ def _lose_two_sites(now: Running, spoil: Callable[[Path], None] = lambda _: None
     for name in lost:
         shutil.rmtree(folder / name)
     spoil(folder / f"store-{LEFT}")
+    still_runs = cluster.running(datanode := f"dn-{LEFT}")
     _begin_again(cluster)
+    if still_runs:  # it must not append behind what the new stores lack; systemd starts it again
+        until("the datanode ends", lambda: not cluster.running(datanode))
+        assert BEGUN_AGAIN in cluster.layout.log_path(datanode).read_text().splitlines()[-1]
+        cluster.spawn(datanode)
     for name in ("dn-1", "fe-1"):
         cluster.spawn(name)
 

@@ -1,6 +1,7 @@
-"""Stores that were given up for a new generation turn up again, at an address that a datanode uses."""
+"""Stores of another generation answer at the addresses that a datanode uses."""
 
 import asyncio
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
@@ -32,3 +33,29 @@ async def test_p1_the_stores_of_an_earlier_generation_take_no_write(tmp_path: Pa
         assert await other.list("") == []
     finally:
         await asyncio.gather(store.close(), other.close(), old.stop(), new.stop())
+
+
+@pytest.mark.slow
+async def test_p1_who_appends_is_refused_by_stores_that_have_begun_again(tmp_path: Path) -> None:
+    """P1: a datanode wrote on behind the objects that they lacked. After its next crash those rows were gone."""
+    stores = Stores(tmp_path)
+    addresses = [config.listen for config in stores.configs.values()]
+    appender, other = SitesStore(addresses, None, appends=True), SitesStore(addresses, None)
+    await stores.start()
+    try:
+        assert await appender.list("") == await other.list("") == []
+        await stores.stop()
+        for name, config in stores.configs.items():
+            stores.configs[name] = msgspec.structs.replace(config, generation=2, data_dir=f"{config.data_dir}-new")
+        await stores.start()
+        while not appender.have_begun_again():
+            with pytest.raises(StoreUnavailable):
+                await appender.create("lane", b"rows")
+            await asyncio.sleep(0.01)
+        while True:
+            with suppress(StoreUnavailable):  # its connections may not be back yet
+                assert await other.list("") == []
+                break
+            await asyncio.sleep(0.01)
+    finally:
+        await asyncio.gather(appender.close(), other.close(), stores.stop())

@@ -27,12 +27,15 @@ class CreateRequest(_message.Message):
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     ALSO_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
+    NO_LATER_FIELD_NUMBER: _builtins.int
     key: _builtins.str
     body: _builtins.bytes
     cluster_id: _builtins.str
     """here and below: as the first ListReply had it. Another cluster's store must not answer"""
     generation: _builtins.int
     """here and below: the highest that a ListReply had. A store of a lower one must not answer"""
+    no_later: _builtins.bool
+    """here and below: neither must a store of a higher one, unless `generation` is 0"""
     @_builtins.property
     def also(self) -> _containers.RepeatedCompositeFieldContainer[Global___CreateRequest]:
         """more of them, each as if it came by itself; only `key` and `body` count"""
@@ -45,10 +48,11 @@ class CreateRequest(_message.Message):
         cluster_id: _builtins.str = ...,
         also: _abc.Iterable[Global___CreateRequest] | None = ...,
         generation: _builtins.int = ...,
+        no_later: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "body", b"body", "cluster_id", b"cluster_id", "generation", b"generation", "key", b"key"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "body", b"body", "cluster_id", b"cluster_id", "generation", b"generation", "key", b"key", "no_later", b"no_later"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -91,12 +95,14 @@ class PutRequest(_message.Message):
     SIZE_FIELD_NUMBER: _builtins.int
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
+    NO_LATER_FIELD_NUMBER: _builtins.int
     key: _builtins.str
     piece: _builtins.bytes
     size: _builtins.int
     """of the whole: when fewer bytes come, the connection broke, and it gets no name"""
     cluster_id: _builtins.str
     generation: _builtins.int
+    no_later: _builtins.bool
     def __init__(
         self,
         *,
@@ -105,10 +111,11 @@ class PutRequest(_message.Message):
         size: _builtins.int = ...,
         cluster_id: _builtins.str = ...,
         generation: _builtins.int = ...,
+        no_later: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "generation", b"generation", "key", b"key", "piece", b"piece", "size", b"size"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "generation", b"generation", "key", b"key", "no_later", b"no_later", "piece", b"piece", "size", b"size"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -123,12 +130,14 @@ class GetRequest(_message.Message):
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     PING_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
+    NO_LATER_FIELD_NUMBER: _builtins.int
     without: _builtins.str
     """the address of a store that is not asked for what this one lacks: as if it were lost"""
     cluster_id: _builtins.str
     ping: _builtins.bool
     """only whether this process answers and its disk does not hang: the leader is not asked"""
     generation: _builtins.int
+    no_later: _builtins.bool
     @_builtins.property
     def keys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
@@ -139,10 +148,11 @@ class GetRequest(_message.Message):
         cluster_id: _builtins.str = ...,
         ping: _builtins.bool = ...,
         generation: _builtins.int = ...,
+        no_later: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "generation", b"generation", "keys", b"keys", "ping", b"ping", "without", b"without"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "generation", b"generation", "keys", b"keys", "no_later", b"no_later", "ping", b"ping", "without", b"without"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -210,6 +220,7 @@ class ReadRequest(_message.Message):
     WITHOUT_FIELD_NUMBER: _builtins.int
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
+    NO_LATER_FIELD_NUMBER: _builtins.int
     key: _builtins.str
     start: _builtins.int
     end: _builtins.int
@@ -218,6 +229,7 @@ class ReadRequest(_message.Message):
     """as in GetRequest"""
     cluster_id: _builtins.str
     generation: _builtins.int
+    no_later: _builtins.bool
     def __init__(
         self,
         *,
@@ -227,10 +239,11 @@ class ReadRequest(_message.Message):
         without: _builtins.str = ...,
         cluster_id: _builtins.str = ...,
         generation: _builtins.int = ...,
+        no_later: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "end", b"end", "generation", b"generation", "key", b"key", "start", b"start", "without", b"without"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "end", b"end", "generation", b"generation", "key", b"key", "no_later", b"no_later", "start", b"start", "without", b"without"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -274,11 +287,13 @@ class ListRequest(_message.Message):
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     ALSO_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
+    NO_LATER_FIELD_NUMBER: _builtins.int
     prefix: _builtins.str
     """a folder, with its '/'"""
     start_after: _builtins.str
     cluster_id: _builtins.str
     generation: _builtins.int
+    no_later: _builtins.bool
     @_builtins.property
     def also(self) -> _containers.RepeatedCompositeFieldContainer[Global___ListRequest]:
         """more of them; only `prefix` and `start_after` count"""
@@ -291,10 +306,11 @@ class ListRequest(_message.Message):
         cluster_id: _builtins.str = ...,
         also: _abc.Iterable[Global___ListRequest] | None = ...,
         generation: _builtins.int = ...,
+        no_later: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "cluster_id", b"cluster_id", "generation", b"generation", "prefix", b"prefix", "start_after", b"start_after"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "cluster_id", b"cluster_id", "generation", b"generation", "no_later", b"no_later", "prefix", b"prefix", "start_after", b"start_after"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -347,8 +363,10 @@ class DeleteRequest(_message.Message):
     KEYS_FIELD_NUMBER: _builtins.int
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
+    NO_LATER_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     generation: _builtins.int
+    no_later: _builtins.bool
     @_builtins.property
     def keys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
@@ -357,10 +375,11 @@ class DeleteRequest(_message.Message):
         keys: _abc.Iterable[_builtins.str] | None = ...,
         cluster_id: _builtins.str = ...,
         generation: _builtins.int = ...,
+        no_later: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "generation", b"generation", "keys", b"keys"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "generation", b"generation", "keys", b"keys", "no_later", b"no_later"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -57,6 +57,7 @@ class Site:
             self.failed(error)
             return False
         self.is_in_doubt &= request.ping
+        self.has_begun_again &= request.ping
         return True
 
     @property

@@ -13,7 +13,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # the upgrade test starts with the release before
-      - run: .ci/run
+      - run: .ci/run --whole
       - run: make test-long
       - run: make release TAG="$GITHUB_REF_NAME"
       - run: gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file dist/notes.md dist/*.whl

@@ -44,6 +44,7 @@ async def _writes_until_it_is_told(config: KafkaConfig, folder: Path) -> None:
 
 
 @pytest.mark.timeout(200)
+@pytest.mark.heavy
 def test_a_write_that_waits_for_a_changed_password_says_so(tmp_path: Path) -> None:
     """Else the operator looks for a slow broker."""
     own, port = Authority(tmp_path).issue("broker"), free_ports(1)[0]

@@ -14,6 +14,7 @@ pytestmark = pytest.mark.skipif("kafka" not in ASKED_FOR, reason="make test-serv
 
 
 @pytest.mark.timeout(300)
+@pytest.mark.heavy
 def test_a_log_that_it_cannot_read_fails_no_proof(tmp_path: Path) -> None:
     """Its alert would never end."""
     (tmp_path / "broker").mkdir()

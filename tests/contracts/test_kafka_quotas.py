@@ -32,6 +32,7 @@ async def _replay(address: str, sizes: list[int]) -> int:
 
 
 @pytest.mark.timeout(200)
+@pytest.mark.heavy
 def test_a_replay_waits_for_a_quota_and_names_it(tmp_path: Path) -> None:
     """The broker then answers a read without any topic in it."""
 

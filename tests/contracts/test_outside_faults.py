@@ -37,6 +37,7 @@ def needs(*services: str) -> pytest.MarkDecorator:
 
 
 @needs("kafka")
+@pytest.mark.heavy
 def test_p1_kafka_loses_a_broker(tmp_path: Path) -> None:
     """One of three is killed, then a datanode: the other one seals and reads its lanes with what is left of Kafka.
 
@@ -85,6 +86,7 @@ async def brokers_named_by(address: str) -> int:
 
 
 @needs("kafka")
+@pytest.mark.heavy
 def test_p3_a_broker_of_kafka_falls_silent_in_a_failover(tmp_path: Path) -> None:
     """P3: it is the one that leads the lanes of the datanode that is lost. With -s it says whose the time was."""
     with kafka_brokers(tmp_path) as brokers, loaded(tmp_path, kafka=KafkaConfig(tuple(brokers))) as running:

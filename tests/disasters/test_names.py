@@ -109,6 +109,7 @@ class Named(Processes):
 
 
 @pytest.mark.parametrize("in_hosts", [False, True], ids=["a second name server", "the names are in hosts"])
+@pytest.mark.heavy
 def test_a_site_is_lost_with_its_name_server(network: Network, tmp_path: Path, in_hosts: bool) -> None:
     """Each look-up took longer than a connection may, so nothing was written until that site was back."""
     with ExitStack() as stack:

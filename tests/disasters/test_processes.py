@@ -86,6 +86,7 @@ def _doctor_says(layout: Layout, *beginnings: str) -> None:
     print(f"{time.monotonic() - began_s:6.1f} s  {found}")
 
 
+@pytest.mark.heavy
 def test_doctor_finds_links_that_drop_packets(network: Network, tmp_path: Path) -> None:
     """No connection is refused or closed, and no client asks meanwhile. The findings end once packets pass again."""
     layout = plan_layout(tmp_path, free_ports(ports_needed(stores="sites")), LocalTiming(), stores="sites")

@@ -86,6 +86,7 @@ def cluster(network: Network, tmp_path_factory: pytest.TempPathFactory) -> Itera
 
 
 @pytest.mark.parametrize("steps", ["imports 1 4000 2", "imports 8 1000 1"])
+@pytest.mark.heavy
 def test_an_import_is_slowed_down_and_loses_nothing(cluster: Importing, steps: str) -> None:
     """Small writes go on beside it. Time and failovers are printed, since machines are noisy."""
     asyncio.run(cluster.befalls(steps))

@@ -26,6 +26,7 @@ PACKAGES: Mapping[str, str] = {
 }
 S3 = ("versitygw", "toxiproxy")
 SERVERS = (*S3, "kafka", "etcd")
+NO_SYMBOLS = ("-gcflags=all=-dwarf=false", "-ldflags=-s -w")  # Go builds sooner without what debuggers need
 TOOLS = {"kafka": ("java", "mvn")}  # what must be on PATH; for all others it is Go
 # Of Telegraf's 300 plugins, those of its stock configuration and those that write here: all take half an hour.
 _INPUTS = ("cpu", "disk", "diskio", "kernel", "mem", "net", "processes", "swap", "system")
@@ -56,7 +57,7 @@ def _build(name: str) -> None:
             _install_etcd(Path(place) / name)
         else:
             subprocess.run(
-                ["go", "install", "-ldflags=-s -w", f"-tags={TAGS.get(name, '')}", PACKAGES[name]],
+                ["go", "install", *NO_SYMBOLS, f"-tags={TAGS.get(name, '')}", PACKAGES[name]],
                 check=True,
                 env={**os.environ, "GOBIN": place},
             )
@@ -83,7 +84,7 @@ def _install_etcd(built: Path) -> None:
     package, _, version = PACKAGES["etcd"].rpartition("@")
     with tempfile.TemporaryDirectory(dir=FOLDER, prefix="module-") as module:
         for command in (("mod", "init", "services/etcd"), ("get", f"{package}@{version}"),
-                        ("build", "-mod=mod", "-ldflags=-s -w", "-o", str(built), package)):  # fmt: skip
+                        ("build", "-mod=mod", *NO_SYMBOLS, "-o", str(built), package)):  # fmt: skip
             subprocess.run(["go", *command], check=True, cwd=module)
 
 

@@ -62,7 +62,7 @@ test-slow: $(STAMP) ## the tests that take several seconds each: wide searches, 
 services: ## get the servers that some tests run against: S3, a proxy that delays, Kafka, etcd (needs Go, Java and Maven)
 	@nice -n 19 $(PYTHON) -m tests.services.provision
 
-# Its parts mostly wait, so they run side by side. Each prints its lines when it has ended.
+# Its parts often wait, so they run side by side. Each prints its lines when it has ended.
 test-services: $(STAMP) ## hold real servers (S3, Kafka, etcd) to the contracts of what they stand in for; play the disasters of three sites
 	@$(MAKE) --no-print-directory --jobs=3 --output-sync --keep-going test-disasters test-kafka test-s3-etcd
 
@@ -76,7 +76,7 @@ test-kafka: $(STAMP) services
 test-s3-etcd: $(STAMP) services
 	@METASRV_SERVICES_ASKED=s3 $(PYTEST) -n $(WORKERS) tests/contracts -k s3 $(ARGS)
 	@METASRV_SERVICES_ASKED=etcd $(PYTEST) tests/contracts -k etcd $(ARGS)
-	@METASRV_SERVICES_ASKED="s3 kafka etcd" $(PYTEST) --timeout=400 tests/contracts -k together $(ARGS)
+	@METASRV_SERVICES_ASKED="s3 kafka etcd" $(PYTEST) tests/contracts -k together $(ARGS)
 
 test-clients: $(STAMP) ## real clients; needs Go, Java, Maven, Debian's prometheus, chromium and haproxy; writes docs/clients.md
 	@$(BIN)/python -m tests.services.provision telegraf

@@ -96,8 +96,7 @@ def plan_scan(request: pb.ScanRequest, table: Table, now_ms: int) -> ScanPlan | 
     if unknown:
         return f"schema version {told.version} has no column {unknown[0]!r}, or it was dropped since"
     columns = list(dict.fromkeys(request.columns)) or [c.name for c in told.columns if schema.column(c.name)]
-    doubles = {column.name for column in schema.columns if column.type == "float64"}
-    if widened := [c.name for c in told.columns if c.type == "float32" and c.name in doubles and c.name in columns]:
+    if told.version != schema.version and (widened := sorted(_widened_floats(told, schema) & set(columns))):
         return f"{widened[0]!r} was widened since schema version {told.version}, in which its values would be rounded"
     if request.names and len(request.names) != len(columns):
         return f"{len(request.names)} names for {len(columns)} columns"
@@ -112,6 +111,12 @@ def plan_scan(request: pb.ScanRequest, table: Table, now_ms: int) -> ScanPlan | 
         return f"{others[0]!r} is no tag that is text"
     tags = {told.column: sorted(told.values) for told in request.tags}
     return ScanPlan(schema, columns, start if request.expired else max(start, table.expires_below(now_ms)), end, tags)
+
+
+def _widened_floats(told: Schema, schema: Schema) -> set[str]:
+    """The columns that were FLOAT in the older schema, and are DOUBLE now."""
+    doubles = {column.name for column in schema.columns if column.type == "float64"}
+    return {c.name for c in told.columns if c.type == "float32" and c.name in doubles}
 
 
 def _groups(snapshot: Snapshot, plan: ScanPlan) -> list[Group]:

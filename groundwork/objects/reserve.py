@@ -28,7 +28,8 @@ class Reserve:
         total, _, free = shutil.disk_usage(self._folder)
         self._reserve_bytes = min(RESERVE_BYTES, total // DISK_PART_MAX)
         inodes = os.statvfs(self._folder)
-        if 0 < inodes.f_favail < PLENTY_INODES:  # the last ones count as bytes; btrfs and CephFS say 0 or -1
+        # Scarce inodes are converted to bytes, so that one reserve covers both. btrfs and CephFS report 0 or -1.
+        if 0 < inodes.f_favail < PLENTY_INODES:
             reserve_inodes = max(1, min(RESERVE_INODES, inodes.f_files // DISK_PART_MAX))
             free = min(free, self._reserve_bytes * inodes.f_favail // reserve_inodes)
         self.room_bytes = room = free - self._reserve_bytes if total else PLENTY_BYTES  # some file systems tell no size

@@ -11,8 +11,8 @@ another cluster, at a mistyped address, refuses writes that nobody would read. D
 listing (generations.py). Requests also name the highest generation that a listing has told of. So the stores that
 were given up by `begin-again` refuse them, when they turn up again.
 
-A later generation may lack the newest objects. Who appends to a log must not go on behind that hole: it names its
-generation as the last one that may answer.
+A later generation may lack the newest objects. A client that appends to a log must not write behind that hole. So its
+requests say that no later generation may answer them.
 """
 
 import asyncio
@@ -80,7 +80,7 @@ class SitesStore:
         return tuple(site.address for site in self._sites if site.is_unreached())
 
     def have_begun_again(self) -> bool:
-        """Whether most stores refuse it for that. One alone may have begun by mistake, while the others work."""
+        """Whether most stores refuse this client because they have begun again. One alone may have, by mistake."""
         return 2 * sum(site.has_begun_again for site in self._sites) > len(self._sites)
 
     async def create(self, key: str, body: bytes | memoryview) -> None:

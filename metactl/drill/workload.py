@@ -44,7 +44,7 @@ class Sender:
     def __init__(self, ledger: RegionLedger, connection: Connection, load: "Workload", seed: int) -> None:
         self.ledger = ledger
         self.queue: queue.Queue[list[Row] | None] = queue.Queue(maxsize=2)  # None wakes it where it shall stop
-        self.unanswered = False  # its last batch
+        self.unanswered = False  # whether its last batch was not acknowledged
         self._connection = connection
         self._load = load
         self._random = random.Random(seed)  # noqa: S311 - which rows to overwrite is no secret

@@ -8,6 +8,7 @@ from groundwork.protos.sitestore.v1.sitestore_pb2 import StatusReply
 from metasrv.core.stores import explained, summary, told
 
 WELL = {f"s{n}": StatusReply(node_id=f"store-{n}") for n in (1, 2, 3)}
+CURE = "beside it, bring one back or end its drain, or start a new one"
 NO_OTHER = "no other site may be lost now: "
 
 
@@ -48,11 +49,11 @@ def test_no_site_may_be_lost_while_a_replica_of_metasrv_has_no_vote() -> None:
     ("statuses", "said"),
     [
         (("up", "up"), "any one site may be lost: every object is in all three"),
-        (("released", "up"), f"{NO_OTHER}dn-2 is the only datanode that can have regions (beside it, bring one back"),
+        (("released", "up"), f"{NO_OTHER}dn-2 is the only datanode that can have regions ({CURE})"),
         (("lost", "lost"), f"{NO_OTHER}no datanode can have regions"),
     ],
 )
 def test_no_site_may_be_lost_while_its_regions_have_nowhere_to_go(statuses: tuple[str, str], said: str) -> None:
     """A datanode did not come back from an upgrade. The operator was told to go on, and stopped the last one."""
     nodes = [Node(node_id=f"dn-{n}", locality=f"site-{n}/a", status=one) for n, one in enumerate(statuses, 1)]
-    assert told(WELL, Cluster(replicas=[Replica(reachable=True)] * 3, nodes=nodes)).startswith(said)
+    assert told(WELL, Cluster(replicas=[Replica(reachable=True)] * 3, nodes=nodes)) == said

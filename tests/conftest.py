@@ -28,6 +28,9 @@ from hypothesis import HealthCheck, find, settings, strategies
 from tests.effort import LONG, TIMED_OUT
 
 AGAIN_S = 5.0
+# Whoever runs the tests may have a real cluster, and these name it.
+OF_A_REAL_CLUSTER = ("METASRV_ADDR", "METASRV_CLUSTER_ID", "METASRV_ACCESS_TOKEN", "METASRV_TLS_", "METASRV_FRONTEND",
+                     "METACTL_", "BACKUP_")  # fmt: skip
 os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 # As the programs do it. A shell allows 1,024 open files, and a test process keeps one for each port that it was given.
 resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
@@ -130,6 +133,21 @@ def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.Tes
         return (yield)
     finally:
         gc.enable()
+
+
+@pytest.fixture(scope="session", autouse=True)
+def own_context(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """No test finds the cluster of whoever runs it, by his environment or by what his `metactl dev up` wrote down."""
+    for name in [name for name in os.environ if name.startswith(OF_A_REAL_CLUSTER)]:
+        del os.environ[name]
+    context = tmp_path_factory.getbasetemp() / "context.json"
+    os.environ["METACTL_CONTEXT"] = str(context)
+    return context
+
+
+@pytest.fixture(autouse=True)
+def _no_earlier_context(own_context: Path) -> None:
+    own_context.unlink(missing_ok=True)
 
 
 @pytest.fixture

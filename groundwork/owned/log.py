@@ -34,6 +34,7 @@ from groundwork.core.errors import AlreadyExists, BadInput, Damaged, ForeignClus
 from groundwork.core.ids import numbered
 from groundwork.core.ports import Clock, ObjectStore
 from groundwork.objects import generations
+from groundwork.objects.keys import METADATA
 from groundwork.objects.manifests import Readable
 from groundwork.owned.format import Kind, Record, Snapshot, decode, encode
 from groundwork.owned.sweeping import delete_commands, try_to_delete
@@ -44,7 +45,7 @@ from groundwork.runtime.turns import Replaced
 log = structlog.get_logger()
 T = TypeVar("T")
 
-LOG, SNAPSHOTS, BEGUN = "metadata/log/", "metadata/snapshots/", "metadata/begun/"
+LOG, SNAPSHOTS, BEGUN = f"{METADATA}log/", f"{METADATA}snapshots/", f"{METADATA}begun/"
 FIRST = f"{LOG}{0:020d}"
 MOVER = "who moved it into another store"  # as the old log names him
 RECORDS_MAX = 500  # since the last snapshot; then there is a new one

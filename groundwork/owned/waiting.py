@@ -9,11 +9,12 @@ import structlog
 
 from groundwork.core.errors import AlreadyExists, Damaged, StoreUnavailable
 from groundwork.core.ports import Clock, ObjectStore
+from groundwork.objects.keys import METADATA
 from groundwork.runtime.retry import while_unavailable
 
 log = structlog.get_logger()
 T = TypeVar("T")
-COME, MOVING = "metadata/come/", "moving/"
+COME, MOVING = f"{METADATA}come/", "moving/"
 BACKOFF_MS, BACKOFF_MS_MAX = 20.0, 1_000.0
 COME_MS = 500.0
 UNREADABLE_TRIES = 5  # in a row, each followed by a read of another object that works

@@ -40,6 +40,14 @@ def _cut_after(connected: socket.socket, seconds: float) -> Iterator[None]:
                 raise TimeoutError("timed out")
 
 
+class _Answer(http.client.HTTPResponse):
+    """The final one. Python passes over a status 100 before it, but not over 102 and 103."""
+
+    def _read_status(self) -> tuple[str, int, str]:
+        version, status, reason = super()._read_status()  # type: ignore[misc]
+        return version, http.client.CONTINUE if status in (102, 103) else status, reason
+
+
 class Endpoint:
     """Who is told, under one URL. Raises BadInput for one that cannot be used."""
 
@@ -61,6 +69,7 @@ class Endpoint:
         """Send JSON once, and wait; the status of the answer and how it begins, or 0 and why there is none."""
         kind = http.client.HTTPSConnection if self._secure else http.client.HTTPConnection
         connection = kind(self.host, self._port, timeout=self._within_s)
+        connection.response_class = _Answer
         try:
             connection.connect()
             with _cut_after(connection.sock, self._within_s):

@@ -246,11 +246,15 @@ def _only_away(answered: Sequence[pb.StatusReply]) -> list[str]:
 
 
 def _one_copy(answered: Sequence[pb.StatusReply]) -> list[str]:
-    """What one site alone has: the least that any of them knows of, since one that is cut off knows little."""
-    least = min(answered, key=lambda reply: (reply.one_copy, reply.one_copy_ms), default=None)
+    """What one site alone has: the least that any of them knows of, since one that is cut off knows little.
+
+    One that is new and cut off knows of no objects at all, and has no say.
+    """
+    knowing = [reply for reply in answered if reply.objects]
+    least = min(knowing, key=lambda reply: (reply.one_copy, reply.one_copy_ms), default=None)
     if least is None or not least.one_copy:
         return []
-    having = [reply.node_id for reply in answered if not reply.lacking and not reply.witness]
+    having = [reply.node_id for reply in knowing if not reply.lacking and not reply.witness]
     where = f"in {having[0]}" if len(having) == 1 else "in one site"
     many = _objects(least.one_copy, least.one_copy_bytes)
     return [

@@ -252,6 +252,16 @@ def test_operators_read_which_store_is_away_since_when_and_what_one_site_alone_h
     assert ("still hears a leader" in through_a_tunnel, "begin-again" in through_a_tunnel) == (True, False)
 
 
+def test_an_empty_store_does_not_hide_what_one_site_alone_has() -> None:
+    """It has a new disk and is cut off, so it knows of no objects, and lacks none."""
+    found = {
+        "s1": StatusReply(node_id="store-1", waits_for="it hears no leader"),
+        "s2": StatusReply(node_id="store-2", leader_id="store-2", objects=80, one_copy=9),
+        "s3": StatusReply(node_id="store-3", leader_id="store-2", objects=80, one_copy=9, lacking=9),
+    }
+    assert "up to 9 objects (0.0 MiB) have been in store-2 only" in told(found)
+
+
 def test_a_restart_does_not_make_an_old_outage_look_new() -> None:
     """Each store counts from its own start."""
     found: dict[str, StatusReply | None] = {"s1": None}

@@ -266,19 +266,24 @@ def test_the_pauses_between_attempts_have_a_limit(monkeypatch: pytest.MonkeyPatc
     assert pauses_s == [1, 2, 4, 8, 16, 32, 60, 60, 60]
 
 
-def test_an_answer_that_is_no_http_is_none(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("sent", "status"), [
+    (b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n-5\r\n", 0),
+    (b"HTTP/1.1 102 Processing\r\n\r\nHTTP/1.1 103 Early Hints\r\nlink: </>\r\n\r\nHTTP/1.1 204 OK\r\n\r\n", 204),
+])  # fmt: skip
+def test_only_a_final_answer_in_http_counts(tmp_path: Path, sent: bytes, status: int) -> None:
     """For a piece of a negative size, Python raises ValueError."""
 
     def answer() -> None:
         with server.accept()[0] as connection:
-            connection.sendall(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n-5\r\n")
+            connection.sendall(sent)
             while connection.recv(1 << 16):
                 pass
 
     with socket.create_server(("127.0.0.1", 0)) as server:
         sender = threading.Thread(target=answer, daemon=True)
         sender.start()
-        assert Receiver(f"http://127.0.0.1:{server.getsockname()[1]}/", _secret(tmp_path), 5).tell("1", 0, b"")[0] == 0
+        receiver = Receiver(f"http://127.0.0.1:{server.getsockname()[1]}/", _secret(tmp_path), 5)
+        assert receiver.tell("1", 0, b"")[0] == status
         sender.join()
 
 

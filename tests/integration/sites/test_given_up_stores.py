@@ -8,8 +8,20 @@ import msgspec
 import pytest
 
 from groundwork.core.errors import StoreUnavailable
+from groundwork.objects.site import BEGUN_AGAIN
 from groundwork.objects.sites import SitesStore
+from groundwork.runtime.config import ObjectStoreConfig
+from metactl.drill.waiting import until
+from metactl.local.cluster import is_ready
+from tests.integration.cluster.standalones import prepared
 from tests.stores import Stores
+
+
+async def _begin_again(stores: Stores) -> None:
+    await stores.stop()
+    for name, config in stores.configs.items():
+        stores.configs[name] = msgspec.structs.replace(config, generation=2, data_dir=f"{config.data_dir}-new")
+    await stores.start()
 
 
 @pytest.mark.slow
@@ -44,10 +56,7 @@ async def test_p1_who_appends_is_refused_by_stores_that_have_begun_again(tmp_pat
     await stores.start()
     try:
         assert await appender.list("") == await other.list("") == []
-        await stores.stop()
-        for name, config in stores.configs.items():
-            stores.configs[name] = msgspec.structs.replace(config, generation=2, data_dir=f"{config.data_dir}-new")
-        await stores.start()
+        await _begin_again(stores)
         while not appender.have_begun_again():
             with pytest.raises(StoreUnavailable):
                 await appender.create("lane", b"rows")
@@ -59,3 +68,23 @@ async def test_p1_who_appends_is_refused_by_stores_that_have_begun_again(tmp_pat
             await asyncio.sleep(0.01)
     finally:
         await asyncio.gather(appender.close(), other.close(), stores.stop())
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)  # an idle one notices it after a minute
+async def test_p1_a_standalone_ends_when_its_stores_have_begun_again(tmp_path: Path) -> None:
+    """P1: its last line says why, and it has put nothing behind the hole in its log."""
+    stores = Stores(tmp_path / "stores")
+    sites = ObjectStoreConfig(sites=tuple(config.listen for config in stores.configs.values()))
+    await stores.start()
+    try:
+        address, start = await asyncio.to_thread(prepared, tmp_path / "data", sites)
+        with start() as standalone:
+            await asyncio.to_thread(until, "it is ready", lambda: is_ready(address))
+            await _begin_again(stores)
+            _, said = await asyncio.to_thread(standalone.communicate)
+        assert (standalone.returncode, BEGUN_AGAIN in said.splitlines()[-1]) == (2, True), said
+        assert await stores.client().list("") == []
+    finally:
+        await stores.hang_up()
+        await stores.stop()

@@ -19,10 +19,10 @@ Look = Callable[[Mapping[int, Table]], Awaitable[Mapping[int, KeptRegion]]]
 async def catalog_after_drops(
     cluster: Cluster, clock: Clock, before: Catalog, regions: dict[int, KeptRegion], look: Look
 ) -> Catalog:
-    """As catalog_behind(). Any table may have taken the rows of a dropped one, so `regions` are renewed then."""
+    """As catalog_behind(). The values of a dropped table or column may be in any other, so `regions` are renewed."""
     catalog = await catalog_behind(cluster, clock, regions)
     for _ in range(LOOKS_MAX):
-        if before.tables.keys() <= catalog.tables.keys():
+        if _columns(before) <= _columns(catalog):
             break
         for region_id, found in (await look(catalog.tables)).items():
             had = regions.get(region_id, found)
@@ -30,6 +30,11 @@ async def catalog_after_drops(
             regions[region_id] = replace(had, lacks=found.lacks) if has_less else found
         before, catalog = catalog, await catalog_behind(cluster, clock, regions)
     return catalog
+
+
+def _columns(catalog: Catalog) -> set[tuple[int, int]]:
+    """Each by its table and its number, which it keeps under another name."""
+    return {(table_id, column.number) for table_id, table in catalog.tables.items() for column in table.schema.columns}
 
 
 async def catalog_behind(cluster: Cluster, clock: Clock, regions: Mapping[int, KeptRegion]) -> Catalog:

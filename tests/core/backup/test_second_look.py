@@ -1,8 +1,10 @@
-"""A table was dropped under a backup, so that it looks at all others once more."""
+"""A table or a column was dropped under a backup, so that it looks at all regions once more."""
 
 import pytest
+from msgspec.structs import replace
 
 from groundwork.core.ids import region_id
+from groundwork.core.table import Column, ColumnRole
 from metasrv_backup.core.ports import Catalog
 from tests.core.backup.world import Region, World, table
 from tests.sim.clock import run_sim
@@ -32,6 +34,29 @@ def test_p1_another_table_is_copied_and_dropped_during_the_second_look(monkeypat
         monkeypatch.setattr(world, "catalog", catalog)
         record = await world.taking(world.shelf()).run()
         assert (record.tables, record.rows, record.incomplete) == (2, 1, 0)
+
+    run_sim(main())
+
+
+def test_p1_a_column_is_copied_and_dropped_under_a_backup(monkeypatch: pytest.MonkeyPatch) -> None:
+    """P1: so a column gets another type. The backup had the new column of its end, and the files from before it."""
+
+    async def main() -> None:
+        world = World(1, regions=1)
+        for region in world.regions.values():
+            await region.move()
+        lasting, looks, known = world.regions[region_id(1, 0)], iter(range(100)), world.tables[1]
+
+        async def catalog() -> Catalog:
+            if (look := next(looks)) == 1:
+                lasting.write()  # the copy
+            column = Column("v", "int64", ColumnRole.FIELD, number=11 if look else 10)
+            schema = replace(known.schema, columns=(*known.schema.columns, column))
+            return Catalog(world.tables | {1: replace(known, schema=schema)}, {})
+
+        monkeypatch.setattr(world, "catalog", catalog)
+        record = await world.taking(world.shelf()).run()
+        assert (record.rows, record.incomplete) == (1, 0)
 
     run_sim(main())
 

@@ -2,14 +2,13 @@
 
 import functools
 import re
-from collections import Counter
 from collections.abc import AsyncIterator, Callable
 
 import pyarrow as pa
 
 from groundwork.client.catalog import USER
 from groundwork.core.arrow import check_times, layout_of
-from groundwork.core.database import VIEW_CHARS_MAX, View
+from groundwork.core.database import View
 from groundwork.core.errors import MetasrvError, Unknown
 from groundwork.core.ports import Clock
 from groundwork.core.table import Column, Schema, Table
@@ -72,7 +71,7 @@ from metasrv_frontend.core.sql.statements import (
 )  # fmt: skip
 from metasrv_frontend.core.sql.text import QUERIES, READS, Statement, parse
 from metasrv_frontend.core.sql.types import columns_of_result, columns_of_view
-from metasrv_frontend.core.sql.views import with_columns, with_databases
+from metasrv_frontend.core.sql.views import check_view, with_columns, with_databases
 from metasrv_frontend.core.sql.written import create_statement, database_statement, keys_query, view_statement
 from metasrv_frontend.core.users import ANYBODY
 from metasrv_frontend.ingest import Ingest
@@ -268,15 +267,14 @@ class Queries(Selects):
         """Keep a query that can run, under its name."""
         session = asker.session
         sql = with_columns(create.sql, create.columns)
-        text = await self.beside(len(sql), functools.partial(with_databases, sql, session.database))
+        (written,) = await self.read(sql)
+        tables = self._catalog.named(await self.beside(written.size, written.names), session)
+        text = await self.beside(len(sql), functools.partial(with_databases, sql, session.database, tables))
         (statement,) = await self.read(text)
         query, schema = await self.planned(statement, asker)
         if any(view[:2] == (create.view.database or session.database, create.view.name) for view in query.views):
             raise BadValue(f"the view {create.view} would read itself")
-        if len(query.sql) > VIEW_CHARS_MAX:
-            raise BadValue(f"the query of the view has {len(query.sql):,} characters, of at most {VIEW_CHARS_MAX:,}")
-        if twice := next((name for name, count in Counter(schema.names).items() if count > 1), None):
-            raise BadValue(f"the view would have two columns named {twice!r}: give one another name with AS")
+        check_view(query.sql, schema.names)
         view = View(create.view.name, query.sql, columns_of_view(schema))
         await self._catalog.create_view(create, view, session, asker.until_ms)
 

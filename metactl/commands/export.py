@@ -1,5 +1,6 @@
 """`metactl export`: a table as Parquet files, for DuckDB, Polars, Spark, and whatever else reads them."""
 
+import re
 import secrets
 import time
 from collections.abc import Iterator
@@ -24,6 +25,7 @@ DEADLINE_S = 600
 TRIES_MAX = 60
 UNFINISHED = ".exporting"  # ends the name of each file until all are there: nobody takes a part for the table
 TOO_MUCH = "6000"  # the code of a limit: of the query itself with 400, of all that run now with 503
+_LESS_TIME = re.compile(r"x-deadline-ms: '\d+' is not 1 to (\d+)")  # from a frontend with a lower deadline_ms_max
 PROXIES = ". The environment names a proxy: if that does not reach the frontend, put its host into no_proxy"
 
 
@@ -64,6 +66,9 @@ class Frontend:
                 raise Unknown(f"the frontend did not answer: {error or type(error).__name__}{self._hint}") from error
             if answer.status_code == 200:
                 return answer.content
+            if answer.status_code == 400 and (most := _LESS_TIME.search(answer.text)):
+                self._http.headers["x-deadline-ms"] = most[1]
+                continue
             if answer.status_code != 503:
                 if answer.headers.get("x-greptime-err-code") == TOO_MUCH:
                     return None

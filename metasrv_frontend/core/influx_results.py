@@ -99,7 +99,7 @@ def as_json(series: Iterable[dict[str, Any]], bytes_max: int) -> msgspec.Raw | N
 
     Each has rows. Raises TooMuchData. It looks after each row, since `fill` may repeat one long text a million times.
     """
-    text, encoder = bytearray(), msgspec.json.Encoder()
+    text, encoder = bytearray(), msgspec.json.Encoder(decimal_format="number")  # as of `unsigned * 8`
     for one in series:
         text += b"," if text else b"["
         rows = one.pop("values")

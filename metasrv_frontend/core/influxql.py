@@ -375,8 +375,8 @@ def _column(name: str, table: Table) -> str:
 
 def _has_value(sql: str, table: Table) -> str:
     """Prometheus ends a series with a NaN. InfluxDB stores none, and one would spoil its whole step."""
-    column = table.schema.column(VALUE) if sql == quoted(VALUE) else None
-    return f"NOT isnan({sql})" if column and column.type == "float64" else f"{sql} IS NOT NULL"
+    samples = (c for c in table.schema.columns if c.type == "float64" and VALUE in (c.name, c.stored_name))
+    return f"NOT isnan({sql})" if any(sql == quoted(c.name) for c in samples) else f"{sql} IS NOT NULL"
 
 
 def _within_its_years(condition: str, table: Table, since: str, until: str) -> str:

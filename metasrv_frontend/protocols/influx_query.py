@@ -25,6 +25,7 @@ from metasrv_frontend.core.budget import Overloaded, Share, TooMuchData
 from metasrv_frontend.core.forms import fields_of
 from metasrv_frontend.core.influx_conditions import condition_of
 from metasrv_frontend.core.influx_results import EPOCHS_NS, Room, as_json, series_of
+from metasrv_frontend.core.influx_retention import check_not_shorter, duration_ms, policy
 from metasrv_frontend.core.influx_words import Words
 from metasrv_frontend.core.influxql import Select, Selection, Statement, statements
 from metasrv_frontend.core.results import QueryFailed, TooBig
@@ -53,7 +54,6 @@ QUOTE_IT = 'nothing was changed; a name with other signs than letters, digits an
 VALUE_BYTES = 128  # what a listed value takes in Python, beside its text
 NOT_RUN = "not executed, since a statement before it has failed"
 CHANGES = ("CREATE DATABASE", "DROP DATABASE")
-DURATION_MS_MIN = 3_600_000  # as in InfluxDB: who writes 6m may mean months
 Series = list[dict[str, Any]] | msgspec.Raw  # the second is such a list as JSON
 
 
@@ -149,13 +149,14 @@ class QueryApi:
         share.take(size)
 
     async def _series(self, statement: Statement, epoch_ns: int, asker: Asker, room: Room, share: Share) -> Series:
-        words, left_ms = statement.rest, max(1.0, asker.until_ms - self._clock.now_ms())
-        await self._routes.ready(left_ms)
+        await self._routes.ready(self._left_ms(asker))
+        await self._routes.catch_up(asker.until_ms)
+        words, left_ms = statement.rest, self._left_ms(asker)
         match statement.what:
             case "CREATE DATABASE":
-                name, ttl_ms = new_database(words.name(), self._routes.databases()), _duration_ms(words)
+                name, ttl_ms = new_database(words.name(), self._routes.databases()), duration_ms(words)
                 words.end(QUOTE_IT)
-                _check_not_shorter(self._routes.databases().get(name), ttl_ms)
+                check_not_shorter(self._routes.databases().get(name), ttl_ms)
                 await self._routes.create_database(name, ttl_ms=ttl_ms or 0, if_not_exists=True, deadline_ms=left_ms)
                 return []
             case "DROP DATABASE":
@@ -173,12 +174,12 @@ class QueryApi:
         database = words.name() if words.took("ON") else asker.session.database
         if statement.what == "SHOW RETENTION POLICIES":
             columns = ["name", "duration", "shardGroupDuration", "replicaN", "default"]
-            return [_listing("", columns, [_policy(self._database(database))][words.last_words()])]
+            return [_listing("", columns, [policy(self._database(database))][words.last_words()])]
         tables = self._routes.tables(database)
         if statement.what == "SHOW MEASUREMENTS":
             return await self._measurements(words, tables, asker)
         if words.took("FROM"):
-            table = self._table(words.names(), database)
+            table = await self._table(words.names(), database, asker)
             tables = [table] if table else []
         with self._advising_from(tables, asker):
             if statement.what == "SHOW TAG VALUES":
@@ -206,15 +207,25 @@ class QueryApi:
             raise BadInput("q", f"database not found: {name}: correct the name, or write to it first")
         return found
 
-    def _table(self, measurement: list[str], database: str) -> Table | None:
-        """InfluxDB finds nothing in a measurement that there is not. Raises BadInput where its database is not."""
+    def _left_ms(self, asker: Asker) -> float:
+        return max(1.0, asker.until_ms - self._clock.now_ms())
+
+    async def _table(self, measurement: list[str], database: str, asker: Asker) -> Table | None:
+        """InfluxDB finds nothing in a measurement that there is not, so metasrv is asked for one that is not known.
+
+        Raises BadInput for a view, and where its database is not. Raises Unknown.
+        """
         *before, name = measurement
         database = before[0] if len(before) == 2 else database
-        self._database(database)
-        return self._routes.table(name, database)
+        table = self._routes.table(name, database)
+        if table is None and name:
+            table = await self._routes.refresh(name, deadline_ms=self._left_ms(asker), database=database)
+        if table is None and self._database(database).view(name):
+            raise BadInput("q", f"{name} is a view, and InfluxQL reads only tables: ask in SQL")
+        return table
 
     async def _select(self, words: Words, epoch_ns: int, asker: Asker, room: Room, share: Share) -> Series:
-        table = self._table(Selection(copy.copy(words)).measurement, asker.session.database)
+        table = await self._table(Selection(copy.copy(words)).measurement, asker.session.database, asker)
         if table is None:
             return []
 
@@ -315,36 +326,6 @@ def _ends_the_request(error: MetasrvError, done: list[Statement]) -> bool:
     """Whether it takes the place of all results. Balancers repeat what gets 503, so nothing may have been changed."""
     is_overload = isinstance(error, Busy | Overloaded)
     return isinstance(error, Gone) or (is_overload and all(statement.what not in CHANGES for statement in done))
-
-
-def _duration_ms(words: Words) -> int | None:
-    """How long a database keeps its rows, if it says so; 0: for ever. Words about copies and shards mean nothing."""
-    if not words.took("WITH"):
-        return None
-    ttl_ms = (0 if words.took("INF") else words.span_ns() // 10**6) if words.took("DURATION") else None
-    if ttl_ms and ttl_ms < DURATION_MS_MIN:
-        raise BadInput("q", "DURATION must be at least 1h, and m means minutes: nothing was changed")
-    if words.took("REPLICATION"):
-        words.whole()
-    if words.took("SHARD", "DURATION") and not words.took("INF"):
-        words.span_ns()
-    if words.took("NAME"):
-        words.name()
-    return ttl_ms
-
-
-def _check_not_shorter(there: Database | None, ttl_ms: int | None) -> None:
-    """Raises BadInput where rows would go sooner than the statement says. Clients send it at each of their starts."""
-    if there is not None and ttl_ms is not None and 0 < there.ttl_ms < (ttl_ms or float("inf")):
-        cure = f"in SQL, write ALTER DATABASE {quoted(there.name)} SET ttl = '...'"
-        raise BadInput("q", f"it is there with a DURATION of only {_policy(there)[1]}, and nothing was changed: {cure}")
-
-
-def _policy(database: Database) -> list[Any]:
-    """Clients look for a retention policy. Of one, a database has only the time to live."""
-    minutes, seconds = divmod(database.ttl_ms // 1000, 60)
-    duration = f"{minutes // 60}h{minutes % 60}m{seconds}s" if minutes else f"{seconds}s"
-    return ["autogen", duration, "168h0m0s", 1, True]
 
 
 def _where(words: Words) -> Words | None:

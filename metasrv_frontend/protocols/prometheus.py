@@ -116,6 +116,7 @@ class PrometheusApi:
     async def _results(self, request: wire.ReadRequest, asker: Asker, plain: bool) -> list[wire.QueryResult]:
         """The rows of all its metrics together may have as many bytes as those of one query. Raises BadInput."""
         await self._routes.ready(asker.until_ms - self._clock.now_ms())
+        await self._routes.catch_up(asker.until_ms)
         results, size = [wire.QueryResult() for _ in request.queries], 0
         for query, result in zip(request.queries, results, strict=True):
             for metric in metrics_of(self._routes.tables(asker.session.database), query.matchers, plain):

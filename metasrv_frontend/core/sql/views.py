@@ -1,5 +1,7 @@
 """The query of a view, as it is kept: its names mean the same whoever reads the view, and from wherever."""
 
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
 from typing import ClassVar
 
 from sqlglot import exp, parse_one
@@ -9,9 +11,13 @@ from sqlglot.optimizer.normalize_identifiers import normalize_identifiers
 from sqlglot.optimizer.scope import Scope, traverse_scope
 from sqlglot.parsers.postgres import PostgresParser
 
-from metasrv_frontend.core.sql.errors import SqlSyntax, Unsupported, in_one_line
+from groundwork.core.database import VIEW_CHARS_MAX
+from groundwork.core.table import Table
+from metasrv_frontend.core.sql.errors import BadValue, SqlSyntax, Unsupported, in_one_line
 from metasrv_frontend.core.sql.parts import BoundedParser
 from metasrv_frontend.core.sql.quoting import quoted
+
+Known = Mapping[tuple[str, str], Table]  # by database and name
 
 
 class _Queries(Postgres):
@@ -24,24 +30,71 @@ class _Queries(Postgres):
         """PostgreSQL's, which gives up after too many steps."""
 
 
-def with_databases(query: str, database: str) -> str:
-    """The same query, in which each table that names no database is of this one. Raises SqlSyntax."""
+def with_databases(query: str, database: str, tables: Iterable[Table] = ()) -> str:
+    """The same query, in which each table that names no database is of this one. Raises SqlSyntax.
+
+    In a subquery, a column of one of `tables` names its table. Else it would mean a column of the outer query once it
+    is renamed, or the other way round once the inner table gets one of that name.
+    """
     try:
         scopes = traverse_scope(normalize_identifiers(parse_one(query, dialect=_Queries), dialect=_Queries))
         shifts = any(_has_all_columns(one) for scope in scopes for one in scope.sources.values() if _is_renamed(one))
+        places = dict(_owners(scopes, {(table.database, table.name): table for table in tables}, database))
     except (SqlglotError, ValueError, RecursionError) as error:
         raise SqlSyntax(f"the query of the view cannot be read: {in_one_line(error)}") from error
     if shifts:
         raise Unsupported("a view cannot give names to all columns of a table by their places: name each one")
-    places = {
-        table.this.meta["start"]
+    places |= {
+        table.this.meta["start"]: database
         for scope in scopes
         for table in scope.sources.values()
         if isinstance(table, exp.Table) and not table.db and isinstance(table.this, exp.Identifier)
     }
     for place in sorted(places, reverse=True):
-        query = f"{query[:place]}{quoted(database)}.{query[place:]}"
+        query = f"{query[:place]}{quoted(places[place])}.{query[place:]}"
     return query
+
+
+def _owners(scopes: list[Scope], known: Known, database: str) -> Iterator[tuple[int, str]]:
+    """Where a column of a subquery stands alone, and what the query calls its table."""
+    for scope in filter(_is_in_a_subquery, scopes):
+        for column in scope.find_all(exp.Column):
+            is_plain = not column.table and isinstance(column.this, exp.Identifier) and "start" in column.this.meta
+            if is_plain and (source := _source_of(column.name, scope, known, database)):
+                yield column.this.meta["start"], source
+
+
+def _is_in_a_subquery(scope: Scope | None) -> bool:
+    return scope is not None and (scope.is_subquery or _is_in_a_subquery(scope.parent))
+
+
+def _source_of(name: str, scope: Scope | None, known: Known, database: str) -> str:
+    """What the query calls the table whose column that is; "" where it is not sure that it is one of a table."""
+    nearer = set[str]()
+    while scope is not None:
+        select, having = scope.expression, list[str]()
+        if not isinstance(select, exp.Select) or any(one.alias == name for one in select.selects):
+            return ""
+        for called, (_, source) in scope.selected_sources.items():
+            table = known.get((source.db or database, source.name)) if isinstance(source, exp.Table) else None
+            if table is None:
+                return ""
+            having += [called] if table.schema.column(name) else []
+        if having:
+            return having[0] if len(having) == 1 and having[0] not in nearer else ""
+        nearer.update(scope.selected_sources)
+        while scope.is_set_operation and scope.parent is not None:
+            scope = scope.parent
+        scope = scope.parent if scope.is_subquery else None
+    return ""
+
+
+def check_view(query: str, columns: Iterable[str]) -> None:
+    """Raises BadValue for one that cannot be kept."""
+    if len(query) > VIEW_CHARS_MAX:
+        raise BadValue(f"the query of the view has {len(query):,} characters, of at most {VIEW_CHARS_MAX:,}")
+    if twice := next((name for name, count in Counter(columns).items() if count > 1), None):
+        raise BadValue(f"the view would have two columns named {twice!r}: give one another name with AS")
 
 
 def _is_renamed(source: exp.Table | Scope) -> bool:

@@ -178,6 +178,8 @@ def test_the_end_of_a_series_of_prometheus_is_no_point() -> None:
     q = f"SELECT max({VALUE}), mean({VALUE}), count({VALUE}) FROM m GROUP BY time(1m)"
     assert ask(q, table, rows) == {"time": [0], "max": [9], "mean": [7], "count": [2]}
     assert ask(f"SELECT last({VALUE}) FROM m", table, rows)["last"] == [5]
+    renamed = Table(1, "m", Schema(1, (COLUMNS[0], Column("v", "float64", ColumnRole.FIELD, stored=VALUE))), (), 1)
+    assert ask("SELECT mean(v) FROM m", renamed, rows.rename_columns(["ts", "v"]))["mean"] == [7]
     sql = Selection(statements(q)[0].rest).select(table).sql
     _, split, _ = QueryEngine(1 << 26).plan(Query(sql, (table,), Session()))
     assert [bool(part.merge) for part in split.parts] == [True], split.why

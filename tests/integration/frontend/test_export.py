@@ -95,3 +95,11 @@ async def test_a_person_sees_how_far_it_is(tmp_path: Path, monkeypatch: pytest.M
         assert shown.endswith(b"\nnext\r\n"), "what comes next has a line of its own"
         piped = await asyncio.to_thread(CliRunner().invoke, export.export, [*typed, str(tmp_path / "piped")])
         assert re.fullmatch(r"2 files with [\d,]+ bytes in \S+\n", piped.output)
+
+
+async def test_a_frontend_that_gives_less_time_is_asked_for_less(tmp_path: Path) -> None:
+    """It had refused each query of the export."""
+    async with cluster(tmp_path, deadline_ms=20_000, deadline_ms_max=20_000) as c:
+        assert (await c.world.write("cpu v=1 1")).status_code == 204
+        arguments = ["cpu", str(tmp_path / "cpu"), f"--frontend={c.world.http.base_url}"]
+        assert "1 file with " in (await asyncio.to_thread(CliRunner().invoke, export.export, arguments)).output

@@ -127,3 +127,21 @@ async def test_subqueries_are_checked_once_all_is_known(tmp_path: Path) -> None:
         tables = """SELECT table_name FROM information_schema.tables WHERE table_schema = 'public'
                 AND table_name NOT IN (SELECT table_name FROM information_schema.views)"""
         assert await w.rows(tables) == [["cpu"]]
+
+
+async def test_a_column_in_a_subquery_stays_with_its_table(tmp_path: Path) -> None:
+    """Once it was renamed it meant that of the outer table. The view had all rows then, and a DELETE took them."""
+    async with cluster(tmp_path) as c:
+        w = c.world
+        assert (
+            await w.write("cpu,host=a v=1 1\ncpu,host=b v=1 1\nretired,host=a n=1 1\nspare,name=a n=1 1")
+        ).is_success
+        made = """CREATE VIEW old AS SELECT host FROM cpu c WHERE EXISTS (SELECT 1 FROM retired WHERE host = c.host);
+            CREATE VIEW used AS SELECT host FROM cpu WHERE NOT EXISTS (SELECT 1 FROM spare WHERE name = host)"""
+        assert (await w.sql(made)).status_code == 200
+        assert (await w.rows("SELECT * FROM old"), await w.rows("SELECT * FROM used")) == ([["a"]], [["b"]])
+        assert (await w.write("spare,name=x,host=y n=1 2")).is_success
+        assert await w.rows("SELECT * FROM used") == [["b"]]
+        assert (await w.sql("ALTER TABLE retired RENAME COLUMN host TO name")).status_code == 200
+        refused = await w.sql("DELETE FROM cpu WHERE host IN (SELECT host FROM old)")
+        assert (refused.status_code, "retired.host" in refused.text) == (400, True), refused.text

@@ -244,7 +244,7 @@ class Agent:
 
     async def _check_store(self) -> None:
         """Before a lane is opened: nobody else would ever read what it acknowledges in another store."""
-        await generations.check_begun(self._store, self._config.cluster_id)
+        await generations.check_begun(self._store, self._config.cluster_id, to_serve=True)
         if self._is_store_untried:
             await try_store(self._store, self._config.node_id)
             self._is_store_untried = False

@@ -1,11 +1,12 @@
 """Reading the copies of a backup again, and the copied log: the name of each says what is in it."""
 
 import hashlib
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Iterable
 from functools import partial
 from typing import NamedTuple
 
-from groundwork.core.errors import Damaged, NewerFormat, NotFound, Refused, StoreUnavailable
+from groundwork.core.errors import Damaged, Lost, NewerFormat, NotFound, Refused, StoreUnavailable
+from groundwork.core.manifest import sst_folder
 from groundwork.core.ports import Workers
 from groundwork.core.words import counted
 from groundwork.lanes.format import decode_segment
@@ -15,7 +16,7 @@ from metasrv_backup.core.documents import MOVES, Contents, File, Moves, decode
 from metasrv_backup.core.returning import returns, title
 from metasrv_backup.patience import Hangs, PatientStore
 from metasrv_backup.shelf import Shelf
-from metasrv_backup.traffic import Traffic, together
+from metasrv_backup.traffic import BODIES_MAX, Traffic, together
 
 PIECE_BYTES = 2 << 20
 LOG_READERS = 8  # each holds one piece of the log
@@ -186,3 +187,21 @@ def _is_whole(key: str, body: bytes) -> bool:
     except Damaged:
         return False
     return True
+
+
+async def copied_before(target: PatientStore, region_ids: Iterable[int]) -> set[str]:
+    """The files that an earlier attempt has brought back. Stores that began again since may have only their names."""
+    keys = [key for found in await together(target.list(sst_folder(one)) for one in region_ids) for key in found]
+    lost: list[str] = []
+
+    async def look(key: str) -> None:
+        try:
+            await target.get_part(key, 0, 1)
+        except (Lost, NotFound):
+            lost.append(key)
+
+    for start in range(0, len(keys), BODIES_MAX):
+        await together(map(look, keys[start : start + BODIES_MAX]))
+    if lost:
+        await target.delete(lost)
+    return set(keys).difference(lost)

@@ -29,7 +29,7 @@ from groundwork.core.manifest import (
 from groundwork.core.ports import Workers
 from groundwork.core.table import Table, title_of
 from groundwork.objects.manifests import newest_manifest
-from metasrv_backup.checking import bring_back, is_unreadable
+from metasrv_backup.checking import bring_back, copied_before, is_unreadable
 from metasrv_backup.core.documents import File, Record, record_key
 from metasrv_backup.core.ports import Catalog, Cluster, Logged, LogsBehind
 from metasrv_backup.core.returning import Return, first_manifest, new_key, title
@@ -232,8 +232,7 @@ class Restoring:
         newest_token = max([one.newest_token, *(manifest.epoch for manifest in behind)])
         taken = await self._cluster.reserve_table(newest_token)
         if table_id:
-            ids = region_ids(table_id, one.table.partitions)
-            there.update(*await together(self._target.list(sst_folder(region)) for region in ids))
+            there = await copied_before(self._target, region_ids(table_id, one.table.partitions))
         else:
             try:
                 table_id = int(await self._target.settle(mark, b"%d" % taken))

@@ -3,6 +3,8 @@
 from collections.abc import Sequence
 
 from groundwork.core.errors import AlreadyExists, BadInput, NotFound
+from groundwork.objects import generations
+from groundwork.owned.ended import has_metadata
 from groundwork.raft.again import NextGeneration
 from sitestore.config import SitestoreConfig
 from sitestore.core import commands
@@ -13,6 +15,10 @@ LOST = (
     "them, and no command can count those. A backup may have them: see `metactl restore --to`. Lost are also the "
     "files that this site still had to copy. `metactl stores` counts these, once all three stores are up. "
     "Rows, columns and tables that were deleted in that time may be back: delete them again."
+)
+THEN = (
+    "Unless a standalone lives in these stores, metasrv has to begin again, too. Once the stores are up, stop all "
+    "metasrv, and type `metasrv begin-again` on one host. No datanode serves until then."
 )
 
 
@@ -55,3 +61,11 @@ class LastStore:
             raise AlreadyExists(f"{key} exists")
         self._names.apply(self._names.revision + 1, commands.Create(key, body))
         self.created.append(commands.encode(commands.Create(key, body)))
+
+
+async def first_commands(generation: NextGeneration) -> list[bytes]:
+    """Of stores that begin again alone: metasrv has to follow, unless its metadata are here and go back with them."""
+    objects = LastStore(generation)
+    if not await has_metadata(objects):
+        await generations.note_set_back(objects)
+    return objects.created

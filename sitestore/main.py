@@ -11,7 +11,7 @@ import click
 import uvloop
 
 from groundwork.core.errors import BadInput, ForeignCluster, MetasrvError
-from groundwork.raft.again import begin_again
+from groundwork.raft.again import NextGeneration, begin_again
 from groundwork.raft.unused import clear_unused
 from groundwork.runtime.accounts import as_owner_of
 from groundwork.runtime.config import exit_with
@@ -21,7 +21,7 @@ from groundwork.runtime.folder import broken, denied
 from groundwork.runtime.host_audit import audited
 from groundwork.runtime.process import Serving, begin, run
 from groundwork.runtime.rpc import check_free
-from sitestore.again import LOST, check_may_begin
+from sitestore.again import LOST, THEN, check_may_begin, first_commands
 from sitestore.config import SitestoreConfig, data_folder, load
 from sitestore.environment import of_this_machine
 from sitestore.service import Service
@@ -49,15 +49,17 @@ def cli(context: click.Context, path: Path | None, rejoin: bool) -> None:
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
 def begin_again_command(path: Path | None, generation: int, incomplete: bool, yes: bool) -> None:
     """Two of three sites are lost for good: begin a new store from what this one has."""
-    plan = f"give up the two other sites for good. {LOST}"
+    plan = f"give up the two other sites for good. {LOST} {THEN}"
     with _opened(path, as_owner=True) as config, ExitStack() as act:
 
         def take() -> None:
             act.enter_context(audited(plan))
 
         check_may_begin(config)
-        print(begin_again(config, generation, take=take, incomplete=incomplete, ask=lambda: confirm(yes, plan)))
-    print(LOST)
+        following = NextGeneration(config, incomplete)
+        first = uvloop.run(first_commands(following)) if generation == following.number else []  # else it is refused
+        print(begin_again(config, generation, first, take, 0, incomplete, lambda: confirm(yes, plan)))
+    print(f"{THEN}\n{LOST}")
 
 
 @contextmanager

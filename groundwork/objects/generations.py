@@ -3,8 +3,13 @@
 `cluster/generations/{n:010d}` is a small JSON file that names the cluster. A bootstrap takes generation 1; who begins
 again from an older state takes the next one. Tokens of lower generations are refused everywhere (T20). A datanode opens
 no lane in a store that holds no marker of its cluster: nobody else would ever read what it acknowledged there.
+
+`cluster/generations/{n:010d}.set-back` says that the stores began again by themselves under generation n. Its metasrv
+may know of flushes that they lack, and would have the logs trimmed that are the only copy of those rows.
 """
 
+from collections.abc import Sequence
+from contextlib import suppress
 from typing import Protocol
 
 import msgspec
@@ -22,6 +27,7 @@ from groundwork.core.errors import (
 from groundwork.objects.manifests import Readable
 
 PREFIX = "cluster/generations/"
+SET_BACK = ".set-back"
 FORMAT = "metasrv-generation"
 VERSION = 1
 
@@ -59,8 +65,22 @@ def key_of(generation: int) -> str:
 
 async def newest(store: Readable, cluster_id: str) -> int:
     """The highest generation that has begun; 0 for none. Raises ForeignCluster where another cluster lives here."""
-    keys = [key for key in await store.list(PREFIX) if key.removeprefix(PREFIX).isdecimal()]  # not a person's copies
-    return (await _read(store, keys[-1], cluster_id)).generation if keys else 0
+    return await _newest_of(store, await store.list(PREFIX), cluster_id)
+
+
+def _markers(keys: Sequence[str]) -> list[str]:
+    return [key for key in keys if key.removeprefix(PREFIX).isdecimal()]  # not a person's copies
+
+
+async def _newest_of(store: Readable, keys: Sequence[str], cluster_id: str) -> int:
+    return (await _read(store, markers[-1], cluster_id)).generation if (markers := _markers(keys)) else 0
+
+
+async def note_set_back(store: Store) -> None:
+    """Let no datanode serve before the next generation."""
+    if markers := _markers(await store.list(PREFIX)):
+        with suppress(AlreadyExists):  # the stores begin again once more
+            await store.create(markers[-1] + SET_BACK, b"")
 
 
 async def begin(store: Store, cluster_id: str, generation: int, by: str = "", home: str = "") -> None:
@@ -127,12 +147,20 @@ def check_not_over(begun: int, generation: int) -> None:
         )
 
 
-async def check_begun(store: Readable, cluster_id: str) -> None:
+async def check_begun(store: Readable, cluster_id: str, to_serve: bool = False) -> None:
     """Raise BadInput where the cluster, which has begun, has not begun in this store; ForeignCluster where another has.
 
-    StoreUnavailable: not known, ask again.
+    `to_serve`: also where the store was set back since. StoreUnavailable: not known, ask again.
     """
-    if await newest(store, cluster_id) == 0:
+    keys = await store.list(PREFIX)
+    begun = await _newest_of(store, keys, cluster_id)
+    if to_serve and key_of(begun) + SET_BACK in keys:
+        raise BadInput(
+            "object_store",
+            "its stores have begun again, and metasrv has not. It would have logs deleted whose rows are nowhere else: "
+            "stop all metasrv, and type `metasrv begin-again` on one host",
+        )
+    if begun == 0:
         raise BadInput(
             "object_store",
             f"it holds no {PREFIX} of cluster {cluster_id}: name the same store in all files of the cluster",

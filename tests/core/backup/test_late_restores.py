@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from groundwork.core.database import Database, View
 from groundwork.core.errors import Damaged, Refused
+from groundwork.core.table import Table
 from metasrv_backup.core.documents import Record
 from metasrv_backup.restoring import MARKS
 from tests.core.backup.test_restoring import Target
@@ -93,5 +94,28 @@ def test_a_mark_that_another_restore_deletes_at_once() -> None:
         target = Target(world, gate=gate)
         with pytest.raises(Refused, match="another restore has brought table"):
             await target.restore(record, await world.shelf().contents(record))
+
+    run_sim(main())
+
+
+def test_p1_a_file_of_which_the_stores_have_only_the_name_is_copied_again() -> None:
+    """P1: they began again between two attempts. The second one said "done", and the table could not be read."""
+
+    class Interrupted(Target):
+        async def restore_table(self, table: Table) -> None:
+            if not self.bucket.lost:
+                raise TimeoutError
+            await super().restore_table(table)
+
+    async def main() -> None:
+        world, record = await _backed_up()
+        contents, target = await world.shelf().contents(record), Interrupted(world)
+        with pytest.raises(TimeoutError):
+            await target.restore(record, contents)
+        key = next(key for key in target.bucket.objects if "/sst/" in key)
+        body, target.bucket.objects[key] = target.bucket.objects[key], b""
+        target.bucket.lost.add(key)
+        await target.restore(record, contents)
+        assert target.bucket.objects[key] == body
 
     run_sim(main())

@@ -2,6 +2,7 @@
 
 import random
 import shutil
+import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import replace
@@ -26,7 +27,7 @@ from metactl.local.layout import Layout, LocalTiming, plan_layout, ports_needed
 from metactl.local.ports import PortHolder
 from metactl.stores import statuses
 from metasrv.core.stores import told
-from tests.integration.cluster.metactl_runner import in_process, metactl
+from tests.integration.cluster.metactl_runner import METACTL, in_process, metactl
 
 LEFT = 2  # the site that is left
 
@@ -172,11 +173,8 @@ def test_a_region_whose_move_the_last_store_has_missed_serves_again(tmp_path: Pa
         run_sql(now.frontend, "CREATE TABLE notes (k STRING, ts TIMESTAMP TIME INDEX, PRIMARY KEY (k))")
         run_sql(now.frontend, "INSERT INTO notes VALUES ('before', 1)")
 
-        def revisions() -> list[int]:
-            return [status.revision if status else 0 for status in statuses(now.stores, None).values()]
-
-        written = max(revisions())
-        until("all stores have that row", lambda: min(revisions()) >= written)
+        written = max(_revisions(now))
+        until("all stores have that row", lambda: min(_revisions(now)) >= written)
         now.cluster.kill([f"store-{LEFT}"])
         run_sql(now.frontend, "INSERT INTO notes VALUES ('missed', 1)")
         _ask(now, "migrate", "notes.0", "--yes", "--wait")
@@ -199,13 +197,10 @@ def test_backups_and_events_that_were_ahead_of_the_last_site_go_on(tmp_path: Pat
             run_sql(now.frontend, f"INSERT INTO notes VALUES ('{key}', 1)")
             run_sql(now.frontend, "ADMIN flush_table('notes')")
 
-        def revisions() -> list[int]:
-            return [status.revision if status else 0 for status in statuses(now.stores, None).values()]
-
         run_sql(now.frontend, "CREATE TABLE notes (k STRING, ts TIMESTAMP TIME INDEX, PRIMARY KEY (k))")
         flushed("before")
-        written, decided = max(revisions()), now.client.status().revision
-        until("all stores have that row", lambda: min(revisions()) >= written)
+        written, decided = max(_revisions(now)), now.client.status().revision
+        until("all stores have that row", lambda: min(_revisions(now)) >= written)
         until("all know the table", lambda: min(r.applied_revision for r in now.client.status().replicas) >= decided)
         now.cluster.kill([f"store-{LEFT}", f"metasrv-{LEFT}"])
         for n in range(6):
@@ -223,6 +218,52 @@ def test_backups_and_events_that_were_ahead_of_the_last_site_go_on(tmp_path: Pat
         _ask(now, "backup", "create", *store)
         _ask(now, "restore", *store, "--table=notes", "--as=back", "--yes")
         assert run_sql(now.frontend, "SELECT k FROM back ORDER BY k") == [["after"], ["before"]]
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_p1_the_log_stays_where_only_the_disks_of_two_stores_are_lost(tmp_path: Path) -> None:
+    """P1: metasrv knew of a flush that the last store had missed, and had datanodes delete the log that it had."""
+    with _three_sites(tmp_path) as now:
+        cluster, datanodes = now.cluster, ["dn-1", f"dn-{LEFT}"]
+        run_sql(now.frontend, "CREATE TABLE notes (k STRING, ts TIMESTAMP TIME INDEX, PRIMARY KEY (k))")
+        run_sql(now.frontend, "INSERT INTO notes VALUES ('before', 1)")
+        written = max(_revisions(now))
+        until("all stores have that row", lambda: min(_revisions(now)) >= written)
+        cluster.kill([f"store-{LEFT}"])
+        _ask(now, "migrate", "notes.0", "--yes", "--wait")
+        logs = [cluster.layout.log_path(name) for name in datanodes]
+        until("the log is trimmed", lambda: any("lane_trimmed" in log.read_text() for log in logs))
+        cluster.kill(datanodes)
+
+        _one_begins_again(cluster, "store", "sitestore")
+        cluster.spawn("dn-1")
+        until("the datanode ends", lambda: not cluster.running("dn-1"))
+        assert "type `metasrv begin-again`" in logs[0].read_text()
+        _one_begins_again(cluster, "metasrv", "metasrv")
+        for name in datanodes:
+            cluster.spawn(name)
+        until("the region serves again", lambda: serving(now.client.routes("notes")))
+        assert run_sql(now.frontend, "SELECT k FROM notes") == [["before"]]
+
+
+def _revisions(now: Running) -> list[int]:
+    return [status.revision if status else 0 for status in statuses(now.stores, None).values()]
+
+
+def _one_begins_again(cluster: Cluster, kind: str, program: str) -> None:
+    """By the command of that program, from what it has in the site that is left."""
+    folder, names, left = cluster.layout.folder, [m.name for m in cluster.layout.of(kind)], f"{kind}-{LEFT}"
+    cluster.kill([name for name in names if cluster.running(name)])
+    typed = ["begin-again", f"--config={cluster.layout.config_path(left)}", "--generation=2", "--yes"]
+    subprocess.run([METACTL.with_name(program), *typed], check=True)
+    for name in set(names) - {left}:
+        shutil.rmtree(folder / name)
+        shutil.copytree(folder / left / "generation-2" / name, folder / name)
+    cluster.layout = _told(cluster.layout, names)
+    for name in names:
+        cluster.spawn(name)
+    cluster.wait_ready(names)
 
 
 def _begin_again(cluster: Cluster) -> None:

@@ -25,10 +25,13 @@ from groundwork.core.errors import BadInput
 from groundwork.core.ids import first_token
 from groundwork.objects import generations
 from groundwork.objects.directory import DirectoryStore
+from groundwork.owned.format import Kind, Record, encode
+from groundwork.owned.log import FIRST
 from groundwork.raft import RaftConfig, again
 from groundwork.runtime.folder import LockedFolder
 from groundwork.runtime.workers import ThreadWorkers
 from metactl.local.layout import LocalTiming, plan_layout, ports_needed
+from metasrv.again import take_generation
 from metasrv.api.folder import DataFolder
 from metasrv.config import load as load_metasrv
 from metasrv.core import commands
@@ -270,6 +273,20 @@ def test_a_store_that_begins_again_records_it(tmp_path: Path, host_acts: list[An
     for act in host_acts:
         assert act["what"].endswith(" begin-again") and act["plan"].startswith("give up the two other sites")
         assert act["arguments"] == {"path": config, "generation": 2, "incomplete": False, "yes": True}
+
+
+@pytest.mark.parametrize("of_a_standalone", [False, True])
+def test_p1_no_datanode_serves_where_only_the_stores_have_begun_again(tmp_path: Path, of_a_standalone: bool) -> None:
+    """P1: metasrv knew of a flush that they lacked, and had the log trimmed. A standalone's metadata go back, too."""
+    left = Left(tmp_path, *[Create(FIRST, encode(Record(Kind.BEGIN, CLUSTER)))] * of_a_standalone)
+    config = f"{tmp_path}/files/sitestore.toml"
+    store_cli(["begin-again", "--config", config, "--generation", "2", "--yes"], standalone_mode=False)
+    objects = LastStore(again.NextGeneration(msgspec.structs.replace(left.store, generation=2)))
+    if not of_a_standalone:
+        with pytest.raises(BadInput, match="type `metasrv begin-again`"):
+            asyncio.run(generations.check_begun(objects, CLUSTER, to_serve=True))
+        asyncio.run(take_generation(objects, left.metasrv, 2))
+    asyncio.run(generations.check_begun(objects, CLUSTER, to_serve=True))
 
 
 def test_metasrv_names_the_generation_above_its_tokens(tmp_path: Path) -> None:

@@ -12,19 +12,25 @@ from metasrv_backup.core.documents import KeptRegion
 from metasrv_backup.core.ports import Catalog, Cluster
 
 LOOK_AGAIN_MS, CATALOG_MS_MAX = 100, 60_000
-LOOKS_MAX = 5  # after drops: where these never end, a backup must
+LOOKS_MAX = 5  # where tables are made or dropped without an end, a backup must have one
 Look = Callable[[Mapping[int, Table]], Awaitable[Mapping[int, KeptRegion]]]
 
 
-async def catalog_after_drops(
+async def final_catalog(
     cluster: Cluster, clock: Clock, before: Catalog, regions: dict[int, KeptRegion], look: Look
 ) -> Catalog:
-    """As catalog_behind(). The values of a dropped table or column may be in any other, so `regions` are renewed."""
+    """As catalog_behind(), and `regions` get those of new tables: one may have taken the name of another.
+
+    The values of a dropped table or column may be in any other, so all `regions` are renewed then.
+    """
     catalog = await catalog_behind(cluster, clock, regions)
     for _ in range(LOOKS_MAX):
+        tables = catalog.tables
         if _columns(before) <= _columns(catalog):
+            tables = {table_id: table for table_id, table in tables.items() if table_id not in before.tables}
+        if not tables:
             break
-        for region_id, found in (await look(catalog.tables)).items():
+        for region_id, found in (await look(tables)).items():
             had = regions.get(region_id, found)
             has_less = found.lacks and had.manifest.highest > found.manifest.highest
             regions[region_id] = replace(had, lacks=found.lacks) if has_less else found

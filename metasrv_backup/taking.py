@@ -27,7 +27,7 @@ from groundwork.core.table import Table
 from groundwork.objects.checksums import seems_whole
 from groundwork.objects.copying import fetch
 from groundwork.objects.manifests import newest_manifest
-from metasrv_backup.catalog import catalog_after_drops
+from metasrv_backup.catalog import final_catalog
 from metasrv_backup.core.behind import log_starts
 from metasrv_backup.core.documents import ORIGIN, Contents, Copy, File, KeptRegion, Record, Sum, copy_of, reusable
 from metasrv_backup.core.manifests import empty_manifest, with_epoch
@@ -103,7 +103,7 @@ class Taking:
         self._progress = Progress(0, len(region_ids), 0, 0)
         self._held = await self._cluster.held(region_ids)
         regions = await self._all(region_ids, before.tables)
-        catalog = await catalog_after_drops(self._cluster, self._clock, before, regions, self._all_again)
+        catalog = await final_catalog(self._cluster, self._clock, before, regions, self._all_again)
         contents = catalog.contents(regions)
         record = self._record(contents, began_ms)
         if turn is not None:

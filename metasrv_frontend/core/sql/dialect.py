@@ -278,6 +278,9 @@ class StatementParser(PartsParser):
 
     def added_column(self) -> tuple[exp.Expr, bool] | None:
         """ADD COLUMN, the column, and whether it says IF NOT EXISTS."""
+        is_bare = self._curr.token_type is not TokenType.IDENTIFIER  # in quotes, it is the name of a column
+        if is_bare and self._curr.text.upper() in ("DROP", "RENAME", "MODIFY", "ALTER", "SET", "UNSET"):
+            self.unsupported("more than one kind of change in an ALTER TABLE")
         self._match_text_seq("ADD")
         self._match(TokenType.COLUMN)
         if_not_exists = bool(self._parse_exists(not_=True))

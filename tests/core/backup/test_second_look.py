@@ -1,4 +1,4 @@
-"""A table or a column was dropped under a backup, so that it looks at all regions once more."""
+"""Tables and columns come and go under a backup, so that it looks once more."""
 
 import pytest
 from msgspec.structs import replace
@@ -57,6 +57,29 @@ def test_p1_a_column_is_copied_and_dropped_under_a_backup(monkeypatch: pytest.Mo
         monkeypatch.setattr(world, "catalog", catalog)
         record = await world.taking(world.shelf()).run()
         assert (record.rows, record.incomplete) == (1, 0)
+
+    run_sim(main())
+
+
+def test_a_table_that_is_made_under_a_backup_is_in_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It had taken the name of another, so the backup had no table of that name. The others are not looked at again."""
+
+    async def main() -> None:
+        world, looks = World(1, regions=1), iter(range(100))
+        new = world.regions[region_id(3, 0)] = Region(world, region_id(3, 0), table(3, "new", 1))
+        for region in world.regions.values():
+            await region.move()
+
+        async def catalog() -> Catalog:
+            if next(looks) == 1:
+                world.tables[3] = new.table
+                for region in world.regions.values():
+                    region.write()
+            return Catalog(dict(world.tables), {})
+
+        monkeypatch.setattr(world, "catalog", catalog)
+        record = await world.taking(world.shelf()).run()
+        assert (record.tables, record.rows, record.incomplete) == (3, 1, 0)
 
     run_sim(main())
 

@@ -147,6 +147,7 @@ def test_statements(sql: str, expected: Parsed) -> None:
         ("UPDATE t SET v = 1", "UPDATE is not supported"),
         ("DELETE t", "expected FROM, found 't'"),
         ("DELETE FROM t LIMIT 5", "expected WHERE, found 'LIMIT'"),
+        ("ALTER TABLE t ADD COLUMN day DATE, DROP date", "more than one kind of change"),
         ("ALTER TABLE t ADD COLUMN a", "expected a type behind column 'a'"),
         ("ALTER TABLE t ADD COLUMN a INT NOT NULL DEFAULT 6", "leave out NOT NULL"),
         ("ALTER TABLE t SET 'merge_mode' = 'last_row'", "no option 'merge_mode'; there are ttl"),

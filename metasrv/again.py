@@ -146,7 +146,8 @@ async def take_generation(store: generations.Store, config: MetasrvConfig, gener
             "see `metactl meta import`. Where two stores of the sites are lost, first type `sitestore begin-again`",
         )
     begun = min(generation, await generations.newest(store, config.cluster_id))
-    for number in range(max(begun, config.generation + 1), generation + 1):
+    may_lack_markers = generations.key_of(begun) + generations.SET_BACK in await store.list(generations.PREFIX)
+    for number in range(begun + 1 if may_lack_markers else max(begun, config.generation + 1), generation + 1):
         await generations.begin(store, config.cluster_id, number, config.node_id)
 
 

@@ -1,5 +1,6 @@
 """The catalog that goes with the files of a backup. The replica that is asked for it may lag."""
 
+from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 
 from msgspec.structs import replace
@@ -24,18 +25,19 @@ async def final_catalog(
     The values of a dropped table or column may be in any other, so all `regions` are renewed then.
     """
     catalog = await catalog_behind(cluster, clock, regions)
-    for _ in range(LOOKS_MAX):
-        tables = catalog.tables
-        if _columns(before) <= _columns(catalog):
+    looks = Counter[bool]()  # each kind by itself: new tables must not use up those after a drop
+    while True:
+        tables, after_a_drop = catalog.tables, not _columns(before) <= _columns(catalog)
+        if not after_a_drop:
             tables = {table_id: table for table_id, table in tables.items() if table_id not in before.tables}
-        if not tables:
-            break
+        looks[after_a_drop] += 1
+        if not tables or looks[after_a_drop] > LOOKS_MAX:
+            return catalog
         for region_id, found in (await look(tables)).items():
             had = regions.get(region_id, found)
             has_less = found.lacks and had.manifest.highest > found.manifest.highest
             regions[region_id] = replace(had, lacks=found.lacks) if has_less else found
         before, catalog = catalog, await catalog_behind(cluster, clock, regions)
-    return catalog
 
 
 def _columns(catalog: Catalog) -> set[tuple[int, int]]:

@@ -17,8 +17,8 @@ LOST = (
     "Rows, columns and tables that were deleted in that time may be back: delete them again."
 )
 THEN = (
-    "Unless a standalone lives in these stores, metasrv has to begin again, too. Once the stores are up, stop all "
-    "metasrv, and type `metasrv begin-again` on one host. No datanode serves until then."
+    "metasrv has to begin again, too, unless its metadata are in these stores, as those of a standalone are. Once the "
+    "stores are up, stop all metasrv, and type `metasrv begin-again` on one host. No datanode serves until then."
 )
 
 

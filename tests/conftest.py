@@ -137,7 +137,7 @@ def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.Tes
 
 @pytest.fixture(scope="session", autouse=True)
 def own_context(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """No test finds the cluster of whoever runs it, by his environment or by what his `metactl dev up` wrote down."""
+    """No test finds the cluster of whoever runs it, by the environment or by what `metactl dev up` wrote down."""
     for name in [name for name in os.environ if name.startswith(OF_A_REAL_CLUSTER)]:
         del os.environ[name]
     context = tmp_path_factory.getbasetemp() / "context.json"

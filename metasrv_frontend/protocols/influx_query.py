@@ -4,7 +4,7 @@ import asyncio
 import copy
 import functools
 from collections.abc import AsyncIterator, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from itertools import groupby
 from operator import itemgetter
 from typing import Any
@@ -17,7 +17,7 @@ from starlette.routing import Route
 
 from groundwork.client.routes import RouteClient
 from groundwork.core.database import Database
-from groundwork.core.errors import BadInput, MetasrvError
+from groundwork.core.errors import BadInput, MetasrvError, Unknown
 from groundwork.core.ports import Clock
 from groundwork.core.table import Column, ColumnRole, Table
 from metasrv_frontend.config import FrontendConfig
@@ -47,6 +47,7 @@ from metasrv_frontend.selects import Asker, Gone, Result
 from metasrv_frontend.still_wanted import check_still_wanted
 
 QUERY_BYTES_MAX = 1 << 20
+ASK_MS = 1_000  # for metasrv to say whether there is a measurement that the frontend has not heard of
 TAGS_IN_QUERY_MAX = 32  # whose values one query reads side by side: there may be thousands of tables
 PARTS_BYTES_MAX = 32 << 10  # such a query takes no further part: each repeats the condition, which may be long
 TYPES = {"float64": "float", "float32": "float", "string": "string", "bool": "boolean"}
@@ -213,13 +214,15 @@ class QueryApi:
     async def _table(self, measurement: list[str], database: str, asker: Asker) -> Table | None:
         """InfluxDB finds nothing in a measurement that there is not, so metasrv is asked for one that is not known.
 
-        Raises BadInput for a view, and where its database is not. Raises Unknown.
+        Raises BadInput for a view, and where its database is not.
         """
         *before, name = measurement
         database = before[0] if len(before) == 2 else database
         table = self._routes.table(name, database)
         if table is None and name:
-            table = await self._routes.refresh(name, deadline_ms=self._left_ms(asker), database=database)
+            with suppress(Unknown):  # else one empty measurement would fail all of a dashboard's statements
+                within_ms = min(ASK_MS, self._left_ms(asker))
+                table = await self._routes.refresh(name, deadline_ms=within_ms, database=database)
         if table is None and self._database(database).view(name):
             raise BadInput("q", f"{name} is a view, and InfluxQL reads only tables: ask in SQL")
         return table

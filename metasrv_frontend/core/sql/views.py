@@ -6,7 +6,7 @@ from typing import ClassVar
 
 from sqlglot import exp, parse_one
 from sqlglot.dialects.postgres import Postgres
-from sqlglot.errors import SqlglotError
+from sqlglot.errors import OptimizeError, SqlglotError
 from sqlglot.optimizer.normalize_identifiers import normalize_identifiers
 from sqlglot.optimizer.scope import Scope, traverse_scope
 from sqlglot.parsers.postgres import PostgresParser
@@ -45,22 +45,23 @@ def with_databases(query: str, database: str, tables: Iterable[Table] = ()) -> s
     if shifts:
         raise Unsupported("a view cannot give names to all columns of a table by their places: name each one")
     places |= {
-        table.this.meta["start"]: database
+        table.this.meta["start"]: quoted(database)
         for scope in scopes
         for table in scope.sources.values()
         if isinstance(table, exp.Table) and not table.db and isinstance(table.this, exp.Identifier)
     }
     for place in sorted(places, reverse=True):
-        query = f"{query[:place]}{quoted(places[place])}.{query[place:]}"
+        query = f"{query[:place]}{places[place]}.{query[place:]}"
     return query
 
 
 def _owners(scopes: list[Scope], known: Known, database: str) -> Iterator[tuple[int, str]]:
-    """Where a column of a subquery stands alone, and what the query calls its table."""
+    """Where a column of a subquery stands alone, and the name of its table, in quotes."""
     for scope in filter(_is_in_a_subquery, scopes):
         for column in scope.find_all(exp.Column):
-            is_plain = not column.table and isinstance(column.this, exp.Identifier) and "start" in column.this.meta
-            if is_plain and (source := _source_of(column.name, scope, known, database)):
+            if column.table or isinstance(column.parent, exp.Star) or "start" not in column.this.meta:
+                continue
+            if source := _source_of(column.name, scope, known, database):
                 yield column.this.meta["start"], source
 
 
@@ -68,25 +69,47 @@ def _is_in_a_subquery(scope: Scope | None) -> bool:
     return scope is not None and (scope.is_subquery or _is_in_a_subquery(scope.parent))
 
 
-def _source_of(name: str, scope: Scope | None, known: Known, database: str) -> str:
+def _source_of(name: str, inner: Scope, known: Known, database: str) -> str:
     """What the query calls the table whose column that is; "" where it is not sure that it is one of a table."""
-    nearer = set[str]()
-    while scope is not None:
-        select, having = scope.expression, list[str]()
-        if not isinstance(select, exp.Select) or any(one.alias == name for one in select.selects):
+    scopes, nearer = list(_outwards(inner)), set[str]()
+    for depth, scope in enumerate(scopes, start=1):
+        sources = _tables_of(scope)
+        if sources is None or any(one.alias == name for one in scope.expression.expressions):
             return ""
-        for called, (_, source) in scope.selected_sources.items():
-            table = known.get((source.db or database, source.name)) if isinstance(source, exp.Table) else None
-            if table is None:
-                return ""
-            having += [called] if table.schema.column(name) else []
+        tables = [known.get((source.db or database, source.name)) for source in sources]
+        if None in tables:
+            return ""
+        having = [one for one, table in zip(sources, tables, strict=True) if table and table.schema.column(name)]
         if having:
-            return having[0] if len(having) == 1 and having[0] not in nearer else ""
-        nearer.update(scope.selected_sources)
+            source, called = having[0], having[0].alias_or_name
+            if len(having) > 1 or called in nearer:
+                return ""
+            is_twice = not source.alias and any(called in outer.sources for outer in scopes[depth:])
+            return f"{quoted(source.db or database)}.{quoted(called)}" if is_twice else quoted(called)
+        nearer.update(scope.sources)
+    return ""
+
+
+def _outwards(scope: Scope | None) -> Iterator[Scope]:
+    """Those in which a column is looked for, one after the other."""
+    while scope is not None:
+        yield scope
         while scope.is_set_operation and scope.parent is not None:
             scope = scope.parent
         scope = scope.parent if scope.is_subquery else None
-    return ""
+
+
+def _tables_of(scope: Scope) -> list[exp.Table] | None:
+    """What it reads; None unless these are only tables, each under a name of its own, and with all of its columns."""
+    select = scope.expression
+    if not isinstance(select, exp.Select) or any(join.is_semi_or_anti_join for join in select.args.get("joins", ())):
+        return None
+    try:
+        sources = [source for _, source in scope.selected_sources.values()]
+    except OptimizeError:  # two have one name
+        return None
+    tables = [source for source in sources if isinstance(source, exp.Table)]
+    return tables if len(tables) == len(sources) else None
 
 
 def check_view(query: str, columns: Iterable[str]) -> None:

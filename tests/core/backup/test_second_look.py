@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from groundwork.core.ids import region_id
 from groundwork.core.table import Column, ColumnRole
+from metasrv_backup.catalog import LOOKS_MAX
 from metasrv_backup.core.ports import Catalog
 from tests.core.backup.world import Region, World, table
 from tests.sim.clock import run_sim
@@ -80,6 +81,31 @@ def test_a_table_that_is_made_under_a_backup_is_in_it(monkeypatch: pytest.Monkey
         monkeypatch.setattr(world, "catalog", catalog)
         record = await world.taking(world.shelf()).run()
         assert (record.tables, record.rows, record.incomplete) == (3, 1, 0)
+
+    run_sim(main())
+
+
+def test_new_tables_do_not_use_up_the_look_after_a_drop(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Prometheus makes one for each new metric. The backup ends although they never do."""
+
+    async def main() -> None:
+        world, looks = World(1, regions=1), iter(range(100))
+        for region in world.regions.values():
+            await region.move()
+
+        async def catalog() -> Catalog:
+            number = 3 + (look := next(looks))
+            new = Region(world, region_id(number, 0), table(number, f"t{number}", 1))
+            world.regions[new.region], world.tables[number] = new, new.table
+            await new.move()
+            if look == LOOKS_MAX + 1:
+                world.regions[region_id(1, 0)].write()  # the copy
+                del world.tables[2]
+            return Catalog(dict(world.tables), {})
+
+        monkeypatch.setattr(world, "catalog", catalog)
+        record = await world.taking(world.shelf()).run()
+        assert (record.rows, record.incomplete) == (1, 0)
 
     run_sim(main())
 

@@ -21,6 +21,11 @@ TABLES = [
         ("SELECT y AS k FROM b ORDER BY k", 'SELECT "b".y AS k FROM b ORDER BY k'),
         ("SELECT k FROM b JOIN a o USING (k)", "SELECT k FROM b JOIN a o USING (k)"),
         ("SELECT x FROM b a", "SELECT x FROM b a"),
+        ("SELECT x FROM a", 'SELECT "a".x FROM a'),
+        ("SELECT * EXCEPT (y) FROM b", "SELECT * EXCEPT (y) FROM b"),
+        ("SELECT k FROM b RIGHT SEMI JOIN a o ON y = x", "SELECT k FROM b RIGHT SEMI JOIN a o ON y = x"),
+        ("SELECT y FROM (SELECT 1), (SELECT 2)", "SELECT y FROM (SELECT 1), (SELECT 2)"),
+        ("SELECT y FROM b, other.b", "SELECT y FROM b, other.b"),
         ("SELECT x FROM unknown", "SELECT x FROM unknown"),
     ],
 )

@@ -145,3 +145,9 @@ async def test_a_column_in_a_subquery_stays_with_its_table(tmp_path: Path) -> No
         assert (await w.sql("ALTER TABLE retired RENAME COLUMN host TO name")).status_code == 200
         refused = await w.sql("DELETE FROM cpu WHERE host IN (SELECT host FROM old)")
         assert (refused.status_code, "retired.host" in refused.text) == (400, True), refused.text
+
+        assert (await w.write("cpu,host=a v=1 1", params={"db": "archive"})).is_success
+        made = "SELECT host FROM cpu WHERE EXISTS (SELECT 1 FROM archive.cpu WHERE host = public.cpu.host)"
+        assert await w.rows(f"CREATE VIEW kept AS {made}; SELECT * FROM kept") == [["a"]]
+        assert (await w.sql("ALTER TABLE archive.cpu RENAME COLUMN host TO name")).status_code == 200
+        assert (await w.sql("SELECT * FROM kept")).status_code == 400

@@ -275,17 +275,20 @@ def test_a_store_that_begins_again_records_it(tmp_path: Path, host_acts: list[An
         assert act["arguments"] == {"path": config, "generation": 2, "incomplete": False, "yes": True}
 
 
-@pytest.mark.parametrize("of_a_standalone", [False, True])
-def test_p1_no_datanode_serves_where_only_the_stores_have_begun_again(tmp_path: Path, of_a_standalone: bool) -> None:
-    """P1: metasrv knew of a flush that they lacked, and had the log trimmed. A standalone's metadata go back, too."""
-    left = Left(tmp_path, *[Create(FIRST, encode(Record(Kind.BEGIN, CLUSTER)))] * of_a_standalone)
+@pytest.mark.parametrize("metasrv", [1, 2, "standalone"])
+def test_p1_no_datanode_serves_where_only_the_stores_have_begun_again(tmp_path: Path, metasrv: int | str) -> None:
+    """P1: metasrv knew of a flush that they lacked, and had the log trimmed. A standalone's metadata go back, too.
+
+    The last store may have missed that metasrv is of generation 2.
+    """
+    left = Left(tmp_path, *[Create(FIRST, encode(Record(Kind.BEGIN, CLUSTER)))] * (metasrv == "standalone"))
     config = f"{tmp_path}/files/sitestore.toml"
     store_cli(["begin-again", "--config", config, "--generation", "2", "--yes"], standalone_mode=False)
     objects = LastStore(again.NextGeneration(msgspec.structs.replace(left.store, generation=2)))
-    if not of_a_standalone:
+    if isinstance(metasrv, int):
         with pytest.raises(BadInput, match="type `metasrv begin-again`"):
             asyncio.run(generations.check_begun(objects, CLUSTER, to_serve=True))
-        asyncio.run(take_generation(objects, left.metasrv, 2))
+        asyncio.run(take_generation(objects, msgspec.structs.replace(left.metasrv, generation=metasrv), metasrv + 1))
     asyncio.run(generations.check_begun(objects, CLUSTER, to_serve=True))
 
 

@@ -9,7 +9,7 @@ from groundwork.core.errors import AlreadyExists, BadInput, NotFound, StoreUnava
 from groundwork.core.ports import Clock, LogStore, ObjectStore, Workers
 from groundwork.lanes.objects import ObjectsLog
 from groundwork.lanes.places import SITES_LIMITS, LaneLimits
-from groundwork.objects import generations, open_object_store
+from groundwork.objects import connected, generations, open_object_store
 from groundwork.runtime.config import KafkaConfig
 from groundwork.runtime.extras import brought_by
 from groundwork.runtime.workers import ThreadWorkers
@@ -69,10 +69,10 @@ def plan_of_note(config: DatanodeConfig) -> str:
 async def note_log(config: DatanodeConfig) -> str:
     """Replace the note with the settings of this datanode; what it says now. Raises BadInput, StoreError."""
     with contextlib.closing(ThreadWorkers("object-store", 1)) as workers:
-        store = open_object_store(config.object_store, workers, config.tls)
-        await generations.check_begun(store, config.cluster_id)
-        await store.delete([LOG_NOTE])
-        await store.create(LOG_NOTE, _said(config).encode())
+        async with connected(open_object_store(config.object_store, workers, config.tls)) as store:
+            await generations.check_begun(store, config.cluster_id)
+            await store.delete([LOG_NOTE])
+            await store.create(LOG_NOTE, _said(config).encode())
     return f"only datanodes with {_said(config)} start from now on"
 
 

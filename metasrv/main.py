@@ -6,9 +6,11 @@ Bad input is one line on stderr and exit code 2.
 import gc
 import os
 import platform
+from collections.abc import Awaitable, Callable
 from contextlib import closing
 from functools import partial
 from pathlib import Path
+from typing import TypeVar
 
 import click
 
@@ -22,8 +24,9 @@ with quick_imports():
     from prometheus_client import CollectorRegistry
 
     from groundwork.core.consensus import Consensus, StateMachine
+    from groundwork.core.ports import ObjectStore
     from groundwork.core.routes import Phase
-    from groundwork.objects import open_object_store
+    from groundwork.objects import connected, open_object_store
     from groundwork.objects.counted import CountedStore
     from groundwork.owned import OwnedLog, StoreConsensus
     from groundwork.raft import RaftConfig
@@ -45,6 +48,7 @@ with quick_imports():
     from metasrv.growth import GrownRaft
     from metasrv.service import Service
 
+T = TypeVar("T")
 STORE_THREADS = 4
 # Garbage is collected when there are so many objects more than before. With Python's 700, what a thousand connections
 # hold for a second counts as old, and the leader stands still every few seconds for a look at all that it knows.
@@ -181,18 +185,17 @@ def _begin_again_in_etcd(config: MetasrvConfig, generation: int, yes: bool) -> s
     def ask() -> None:
         confirm(yes, f"begin again from what etcd has. {in_etcd.LOST}")
 
-    with closing(ThreadWorkers("object-store", STORE_THREADS)) as workers:
-        store = open_object_store(config.object_store, workers, config.tls)
-        return uvloop.run(in_etcd.begin_again(store, config, generation, ask))
+    return uvloop.run(_with_store(config, lambda store: in_etcd.begin_again(store, config, generation, ask)))
 
 
 def _take(config: MetasrvConfig, generation: int) -> None:
-    workers = ThreadWorkers("object-store", STORE_THREADS)
-    try:
-        store = open_object_store(config.object_store, workers, config.tls)
-        uvloop.run(take_generation(store, config, generation))
-    finally:
-        workers.close()
+    uvloop.run(_with_store(config, lambda store: take_generation(store, config, generation)))
+
+
+async def _with_store(config: MetasrvConfig, work: Callable[[ObjectStore], Awaitable[T]]) -> T:
+    with closing(ThreadWorkers("object-store", STORE_THREADS)) as workers:
+        async with connected(open_object_store(config.object_store, workers, config.tls)) as store:
+            return await work(store)
 
 
 def _configured(path: Path | None) -> MetasrvConfig:

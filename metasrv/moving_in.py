@@ -14,7 +14,7 @@ from groundwork.core.errors import BadInput, ForeignCluster, StoreUnavailable
 from groundwork.core.ports import Clock, ObjectStore
 from groundwork.etcd.beginning import answering
 from groundwork.etcd.beginning import begin_with as begin_in_etcd
-from groundwork.objects import generations, open_object_store
+from groundwork.objects import connected, generations, open_object_store
 from groundwork.owned import OwnedLog, has_log
 from groundwork.raft import RaftConfig
 from groundwork.raft.again import group_id
@@ -47,11 +47,15 @@ def move_in(config: MetasrvConfig) -> str:
     folder = DataFolder(Path(config.data_dir), config.cluster_id, config.node_id)
     folder.open()  # no metasrv runs here
     with closing(folder), closing(ThreadWorkers("object-store", STORE_THREADS)) as workers:
-        store = open_object_store(config.object_store, workers, config.tls)
-        uvloop.run(Import(config, store, SystemClock()).run())
+        uvloop.run(_import(config, open_object_store(config.object_store, workers, config.tls)))
     if config.state == ETCD:
         return "the metadata are in etcd: start all metasrv"
     return "this replica has the metadata: do the same on the hosts of the others, and start all metasrv"
+
+
+async def _import(config: MetasrvConfig, store: ObjectStore) -> None:
+    async with connected(store):
+        await Import(config, store, SystemClock()).run()
 
 
 class Import:

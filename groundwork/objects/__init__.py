@@ -1,12 +1,20 @@
 """Object stores: three sites that share nothing, a directory, or S3."""
 
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from functools import partial
 from pathlib import Path
 
-from groundwork.core.errors import BadInput
+from groundwork.core.errors import BadInput, StoreUnavailable
 from groundwork.core.ports import ObjectStore, Workers
+from groundwork.objects import generations
 from groundwork.objects.directory import DirectoryStore
 from groundwork.objects.sites import SitesStore
+from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.config import ObjectStoreConfig, TlsConfig
+from groundwork.runtime.retry import while_unavailable
+
+REACH_MS, PAUSE_MS, PAUSE_MS_MAX = 3_000, 20, 500
 
 
 def open_object_store(
@@ -28,3 +36,23 @@ def open_object_store(
     from groundwork.objects.s3 import open_s3  # its library takes memory from those who do not use it
 
     return open_s3(config, slowness)
+
+
+@asynccontextmanager
+async def connected(store: ObjectStore) -> AsyncIterator[ObjectStore]:
+    """For a command that repeats no request. The first ones go to the first of the sites, and that may be lost.
+
+    So the stores of the sites are asked until one answers, and hung up on in the end. Raises StoreUnavailable.
+    """
+    if not isinstance(store, SitesStore):
+        yield store
+        return
+    try:
+        clock, ask = SystemClock(), partial(store.list, generations.PREFIX)
+        try:
+            await ask()
+        except StoreUnavailable:  # that may have taken long, where a site drops all packets
+            await while_unavailable(clock, PAUSE_MS, PAUSE_MS_MAX, ask, lambda _: None, clock.now_ms() + REACH_MS)
+        yield store
+    finally:
+        await store.close()

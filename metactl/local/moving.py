@@ -33,7 +33,7 @@ from groundwork.core.manifest import COPIES_FOLDER
 from groundwork.core.ports import ObjectStore, Workers
 from groundwork.lanes.objects import ObjectsLog
 from groundwork.lanes.places import LaneStore
-from groundwork.objects import open_object_store
+from groundwork.objects import connected, open_object_store
 from groundwork.objects.copying import fetch
 from groundwork.owned import OwnedLog, cluster_of
 from groundwork.owned.ended import went_into
@@ -77,7 +77,8 @@ def move(files: Sequence[Path], replica: MetasrvConfig, objects: ObjectStoreConf
     async def work() -> None:
         with contextlib.closing(ThreadWorkers("object-store", 2 * AT_ONCE)) as workers:
             source, target = open_object_store(replica.object_store, workers), open_object_store(objects, workers)
-            await Move(replica, Path(load_datanode(files[1]).data_dir), source, target, workers, say).run()
+            async with connected(source):
+                await Move(replica, Path(load_datanode(files[1]).data_dir), source, target, workers, say).run()
 
     to = objects.directory or f"s3://{objects.s3_bucket}/{objects.s3_prefix}"
     plan = f"move the data of the standalone in {files[0].parent} to {to}. Then it cannot start on its old store"

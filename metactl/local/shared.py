@@ -16,9 +16,8 @@ from groundwork.core.ids import Lane, numbered, region_id
 from groundwork.core.ports import ObjectStore
 from groundwork.lanes.format import ObjectKind, decode_object
 from groundwork.lanes.places import LaneStore
-from groundwork.objects import generations, open_object_store
+from groundwork.objects import connected, generations, open_object_store
 from groundwork.objects.manifests import newest_manifest
-from groundwork.objects.sites import SitesStore
 from groundwork.owned import cluster_of
 from groundwork.owned.ended import is_elsewhere
 from groundwork.owned.log import FIRST
@@ -141,12 +140,8 @@ def users_in(objects: ObjectStoreConfig, new: str = "") -> str:
 def _ask(objects: ObjectStoreConfig, question: Callable[[ObjectStore], Awaitable[T]]) -> T:
     async def ask() -> T:
         with contextlib.closing(ThreadWorkers("object-store", 1)) as workers:
-            store = open_object_store(objects, workers)
-            try:
+            async with connected(open_object_store(objects, workers)) as store:
                 return await question(store)
-            finally:
-                if isinstance(store, SitesStore):
-                    await store.close()
 
     try:
         return uvloop.run(ask())

@@ -101,7 +101,7 @@ def begin_again(files: Path, folder: Path, ask: Callable[[str], None], incomplet
             with store.as_its_account():
                 # Whoever begins metasrv's generation is written down in the store, which has no other site to ask.
                 objects = of_stores.LastStore(store.generation)
-                asyncio.run(of_metasrv.take_generation(objects, told, number))
+                asyncio.run(of_metasrv.take_generation(objects, told, number, old=True))
                 store.generation.prepare(objects.created)
         elif not metasrv.generation.has_begun:
             raise BadInput("data_dir", "the store has begun again alone: start it, then type `metasrv begin-again`")

@@ -134,10 +134,11 @@ def generation_after(config: MetasrvConfig, machine: Machine) -> int:
     return max(config.generation, generation_of(machine.state.next_token)) + 1
 
 
-async def take_generation(store: generations.Store, config: MetasrvConfig, generation: int) -> None:
+async def take_generation(store: generations.Store, config: MetasrvConfig, generation: int, old: bool = False) -> None:
     """Have the object store say that this replica begins it, and no other. Raises BadInput, StoreUnavailable.
 
     It takes those that it leaves out, too: another replica may know of no restore, and begin one of them.
+    `old`: the store begins again, too, and may have missed the markers of some generations.
     """
     if await has_metadata(store):  # else two would give out the same regions
         raise BadInput(
@@ -146,8 +147,9 @@ async def take_generation(store: generations.Store, config: MetasrvConfig, gener
             "see `metactl meta import`. Where two stores of the sites are lost, first type `sitestore begin-again`",
         )
     begun = min(generation, await generations.newest(store, config.cluster_id))
-    may_lack_markers = generations.key_of(begun) + generations.SET_BACK in await store.list(generations.PREFIX)
-    for number in range(begun + 1 if may_lack_markers else max(begun, config.generation + 1), generation + 1):
+    old = old or generations.key_of(begun) + generations.SET_BACK in await store.list(generations.PREFIX)
+    first = begun + 1 if old and 0 < begun < config.generation else max(begun, config.generation + 1)
+    for number in range(first, generation + 1):
         await generations.begin(store, config.cluster_id, number, config.node_id)
 
 

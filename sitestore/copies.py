@@ -16,6 +16,7 @@ import structlog
 from groundwork.core.consensus import Consensus
 from groundwork.core.errors import NotFound, Refused, StoreUnavailable
 from groundwork.core.ports import Workers
+from groundwork.objects.keys import METADATA
 from groundwork.objects.link import Link
 from groundwork.objects.sites import NO_BODY
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
@@ -381,8 +382,10 @@ class Copies:
 
         if missing := self.retries.missing.pop(body, 0):
             await fetch(missing)  # else all pieces before it would be written in vain again
-        if body.file and body in self._damaged:
-            await self.keep(body.file, pieces(), gently=True)  # it takes the place of the damaged one
+        # A standalone deletes its older snapshot here, too, and cannot start without the new one.
+        is_vital = key.startswith(METADATA) and 2 * body.size < self._bodies.free_bytes()
+        if body.file and (is_vital or body in self._damaged):
+            await self.keep(body.file, pieces(), gently=True)  # it takes the place of another one
         elif body.file:
             await self.keep_if_room(body.file, pieces(), body.size, gently=True)
         else:

@@ -292,6 +292,16 @@ def test_p1_no_datanode_serves_where_only_the_stores_have_begun_again(tmp_path: 
     asyncio.run(generations.check_begun(objects, CLUSTER, to_serve=True))
 
 
+def test_a_last_store_that_missed_a_generation_of_metasrv(tmp_path: Path) -> None:
+    """It was away at the disaster before. The command refused to go on, though this site had all rows."""
+    left = Left(tmp_path)
+    again.begin_again(left.metasrv, 2)
+    settings = tmp_path / "files/metasrv.toml"
+    settings.write_text(f"generation = 2\n{settings.read_text()}")
+    done = in_process(tmp_path, *BEGIN, "--yes")
+    assert "`generation = 3` into every metasrv.toml" in " ".join(done.stdout.split()), done
+
+
 def test_metasrv_names_the_generation_above_its_tokens(tmp_path: Path) -> None:
     """P2: those of a backup of generation 2 came back, so the lost replicas gave tokens of that one."""
     Left(tmp_path, restored=2)

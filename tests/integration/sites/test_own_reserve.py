@@ -8,6 +8,8 @@ from msgspec.structs import replace
 
 from groundwork.core.errors import StoreUnavailable
 from groundwork.objects.sites import SitesStore
+from groundwork.owned.log import SNAPSHOTS
+from sitestore.core.body import LOGGED_BYTES
 from sitestore.service import Service
 from tests.integration.raft.cluster import until
 from tests.integration.sites.test_healing import BODIES, damage, filled, gauges, is_whole
@@ -101,3 +103,19 @@ async def test_a_new_disk_that_is_too_small_counts_for_the_majority(tmp_path: Pa
         await _puts_off(stores.running["store-3"], 1)
         await stores.stop("store-2")
         assert await insist(lambda: stores.client("store-3").get_many(list(BODIES))) == list(BODIES.values())
+
+
+async def test_p1_a_full_site_still_copies_the_snapshot_of_a_standalone(tmp_path: Path) -> None:
+    """P1: it had deleted the one before. When the two other sites were lost, so were all tables."""
+    stores = Stores(tmp_path)
+    await stores.start()
+    try:
+        stores.leave_room("store-3", -1)
+        client, full = stores.client(), stores.running["store-3"]
+        await client.create("regions/file", bytes(LOGGED_BYTES + 1))
+        await client.create(f"{SNAPSHOTS}1", bytes(LOGGED_BYTES + 2))
+        wanted = (2, LOGGED_BYTES + 1)
+        await until(lambda: (full.status().objects, full.status().lacking_bytes) == wanted, "it lacks only the file")
+    finally:
+        await stores.hang_up()
+        await stores.stop()

@@ -4,6 +4,7 @@ import asyncio
 
 from groundwork.core.errors import AlreadyExists, Lost, NotFound, StoreError
 from groundwork.core.ports import Clock, ObjectStore
+from groundwork.objects import reach
 from metasrv_frontend.core.copying import key_of
 from metasrv_frontend.core.results import Code, QueryFailed
 from metasrv_frontend.core.sql.errors import BadValue
@@ -22,6 +23,7 @@ class Copies:
         key, store = key_of(place), self._there()
         try:
             async with self._until(until_ms):
+                await reach(store)
                 await store.create(key, body)
         except AlreadyExists as error:
             raise BadValue(f"there is a file {key} already: COPY replaces none") from error
@@ -33,6 +35,7 @@ class Copies:
         key, store = key_of(place), self._there()
         try:
             async with self._until(until_ms):
+                await reach(store)
                 body = await store.get_part(key, 0, self.bytes_max + 1)
         except (NotFound, Lost) as error:
             raise BadValue(f"there is no file {key} in the object store") from error

@@ -6,8 +6,8 @@ from functools import partial
 from pathlib import Path
 
 from groundwork.core.errors import BadInput, StoreUnavailable
+from groundwork.core.manifest import COPIES_FOLDER
 from groundwork.core.ports import ObjectStore, Workers
-from groundwork.objects import generations
 from groundwork.objects.directory import DirectoryStore
 from groundwork.objects.sites import SitesStore
 from groundwork.runtime.clock import SystemClock
@@ -15,6 +15,7 @@ from groundwork.runtime.config import ObjectStoreConfig, TlsConfig
 from groundwork.runtime.retry import while_unavailable
 
 REACH_MS, PAUSE_MS, PAUSE_MS_MAX = 3_000, 20, 500
+NOTHING = f"{COPIES_FOLDER}no-such-file"  # frontends may read only in that folder
 
 
 def open_object_store(
@@ -38,21 +39,26 @@ def open_object_store(
     return open_s3(config, slowness)
 
 
-@asynccontextmanager
-async def connected(store: ObjectStore) -> AsyncIterator[ObjectStore]:
-    """For a command that repeats no request. The first ones go to the first of the sites, and that may be lost.
+async def reach(store: ObjectStore) -> None:
+    """Before requests that are not repeated: the first ones go to the first of the sites, and that may be lost.
 
-    So the stores of the sites are asked until one answers, and hung up on in the end. Raises StoreUnavailable.
+    So the stores of the sites are asked until one answers. Raises StoreUnavailable.
     """
     if not isinstance(store, SitesStore):
-        yield store
         return
+    clock, ask = SystemClock(), partial(store.get_many, [NOTHING])
     try:
-        clock, ask = SystemClock(), partial(store.list, generations.PREFIX)
-        try:
-            await ask()
-        except StoreUnavailable:  # that may have taken long, where a site drops all packets
-            await while_unavailable(clock, PAUSE_MS, PAUSE_MS_MAX, ask, lambda _: None, clock.now_ms() + REACH_MS)
+        await ask()
+    except StoreUnavailable:  # that may have taken long, where a site drops all packets
+        await while_unavailable(clock, PAUSE_MS, PAUSE_MS_MAX, ask, lambda _: None, clock.now_ms() + REACH_MS)
+
+
+@asynccontextmanager
+async def connected(store: ObjectStore) -> AsyncIterator[ObjectStore]:
+    """For a command: the store once it was reached, and hung up on in the end. Raises StoreUnavailable."""
+    try:
+        await reach(store)
         yield store
     finally:
-        await store.close()
+        if isinstance(store, SitesStore):
+            await store.close()

@@ -149,11 +149,13 @@ def _described(frontend: Frontend, name: str) -> tuple[list[list[Any]], list[lis
 
 
 def _started_here(metasrv: str) -> str:
-    """The frontend of the cluster that was started here last. Raises BadInput where another one is meant, or none."""
+    """A frontend of the cluster that was started here last. Raises BadInput where another one is meant, or none."""
     listens = [one["http_listen"] for one in started_here() if "postgres_listen" in one]
     if metasrv or not listens:
         raise BadInput("--frontend", "name a frontend of the cluster, such as http://127.0.0.1:4000")
-    return f"http://{listens[0]}"
+    from metactl.local.cluster import is_ready  # which other commands do without
+
+    return f"http://{next(filter(is_ready, listens), listens[0])}"
 
 
 @click.command()

@@ -81,8 +81,9 @@ def _lose_two_sites(now: Running, spoil: Callable[[Path], None] = lambda _: None
     _begin_again(cluster)
     if still_runs:  # it must not append behind what the new stores lack; systemd starts it again
         until("the datanode ends", lambda: not cluster.running(datanode))
-        # Its witness may write a line behind that one.
-        assert f"error: {BEGUN_AGAIN}" in cluster.layout.log_path(datanode).read_text().splitlines()
+        lines = cluster.layout.log_path(datanode).read_text().splitlines()
+        its_own = [line for line in lines if not line.startswith(f"{datanode} died, and its witness")]
+        assert its_own[-1] == f"error: {BEGUN_AGAIN}"
         cluster.spawn(datanode)
     for name in ("dn-1", "fe-1"):
         cluster.spawn(name)

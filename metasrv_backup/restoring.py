@@ -28,6 +28,7 @@ from groundwork.core.manifest import (
 )
 from groundwork.core.ports import Workers
 from groundwork.core.table import Table, title_of
+from groundwork.objects import generations
 from groundwork.objects.manifests import newest_manifest
 from metasrv_backup.checking import bring_back, copied_before, is_unreadable
 from metasrv_backup.core.documents import File, Record, record_key
@@ -49,6 +50,10 @@ NARROW_REGIONS_MAX, WIDE_AT_ONCE = 8, 8
 WAITING_BYTES_MAX = 4 << 20  # of one table: files that were made of the log, and are not on their way yet
 NAMES_MAX = 20
 MAKE_WAY = "stop whoever writes there, rename or drop what he has made, and type the same again: it goes on"
+BEGUN_AGAIN = (
+    "the cluster has begun again during this restore, so tables that had come back may be lost, or lack files. Drop"
+    " those that are there, and type the same again"
+)
 CAME_EARLIER = (
     "it came back before the interruption, when more or less of the log could be read, so it may have other rows than"
     " this plan. To compare, restore it by --table and --as"
@@ -143,6 +148,7 @@ class Restoring:
         Raises Damaged at the end where files were altered: the tables that need them are left out, the others are back.
         """
         self._progress = Restored(0, len(wanted), 0, sum(one.bytes for one in wanted))
+        begun = await self._target.list(generations.PREFIX)
         catalog = await self._cluster.catalog()
         self._found = catalog.tables
         filled = {table.database for table in catalog.tables.values()}
@@ -188,6 +194,8 @@ class Restoring:
         for database in databases:
             for view in database.views:
                 await self._cluster.add_view(database.name, view)
+        if begun and set(await self._target.list(generations.PREFIX)) - set(begun):
+            raise Refused("conflict", BEGUN_AGAIN)
         marks = set(map(self._mark, wanted))
         await self._target.delete(sorted(marks))
         await self._target.delete([key for key in await self._target.list(self._folder) if key.split(".")[0] in marks])

@@ -3,6 +3,7 @@
 import json
 import time
 from collections.abc import Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import click
@@ -17,6 +18,7 @@ from metactl.requests import NoMetrics, hourly, metrics_page
 
 # Dollars for 1,000 requests: those of S3 Standard in us-east-1.
 PRICES: Mapping[str, float] = {"put": 0.005, "get": 0.0004, "list": 0.005, "delete": 0.0}
+ASKED_AT_ONCE = 32
 HOURS = 730  # in a month
 
 
@@ -66,9 +68,11 @@ def shown(found: Sequence[Cost], programs: int) -> Group:
 def _asked(addresses: Sequence[str]) -> list[str]:
     """What they say at /metrics. One that is away is named, and the others count. Raises BadInput where all are."""
     pages, away = list[str](), list[str]()
-    for address in addresses:
+    with ThreadPoolExecutor(ASKED_AT_ONCE) as threads:  # those of a site that hangs take their time together
+        asked = [threads.submit(metrics_page, address) for address in addresses]
+    for answer in asked:
         try:
-            pages.append(metrics_page(address))
+            pages.append(answer.result())
         except NoMetrics as error:
             away.append(str(error))
     if not pages:

@@ -11,6 +11,7 @@ import sys
 import threading
 import time
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import msgspec
@@ -318,8 +319,10 @@ def status(folder: Path, console: Console) -> None:
         console.print(f"the cluster in {folder} does not run; {then}")
         return
     layout = plan_layout(folder, state.ports, state.timing, cluster_id=state.cluster_id, stores=state.stores)
-    for member in layout.members:
-        word = "[green]ready[/green]" if is_ready(member.http) else "[red]not ready[/red]"
+    with ThreadPoolExecutor(len(layout.members)) as threads:  # those of a site that hangs take their time together
+        answers = list(threads.map(is_ready, (member.http for member in layout.members)))
+    for member, ready in zip(layout.members, answers, strict=True):
+        word = "[green]ready[/green]" if ready else "[red]not ready[/red]"
         console.print(f"{member.name:<10} site-{member.site}  http://{member.http}  {word}")
     tell(layout, console)
 

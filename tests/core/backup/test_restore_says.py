@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from groundwork.core.database import Database, View
 from groundwork.core.errors import BadInput, Damaged, Refused
+from groundwork.objects import generations
 from metasrv_backup.core.documents import Contents, Record
 from metasrv_backup.core.returning import expired, of_database, returns
 from metasrv_backup.restoring import CAME_EARLIER, LEFT, MARKS, Restoring
@@ -219,5 +220,29 @@ def test_another_view_of_the_same_name_is_in_the_way() -> None:
         await restoring.check([], [Database("public", views=(there,))], whole=False)
         with pytest.raises(Refused, match="there is a view v already, with another query"):
             await restoring.check([], [Database("public", views=(View("v", "SELECT 2"),))], whole=False)
+
+    run_sim(main())
+
+
+@pytest.mark.parametrize("sign", [generations.key_of(2), generations.key_of(1) + generations.SET_BACK])
+def test_it_is_not_done_where_the_cluster_began_again_meanwhile(sign: str) -> None:
+    """The last replica of metasrv, or the last store, may have missed the tables that had come back."""
+
+    async def main() -> None:
+        world = World(1)
+        record, target = await _backup(world), Target(world)
+        contents = await world.shelf().contents(record)
+        await target.store.put(generations.key_of(1), b"")
+
+        def begin_again() -> None:
+            target.tables.clear()
+            target.bucket.objects[sign] = b""
+
+        target.on_table = begin_again
+        with pytest.raises(Refused, match="has begun again during this restore"):
+            await target.restore(record, contents)
+        target.on_table = lambda: None
+        await target.restore(record, contents)
+        assert {table.name for table in target.tables.values()} == {table.name for table in contents.tables}
 
     run_sim(main())

@@ -326,6 +326,8 @@ class Agent:
             why = incarnation.failure or self._failure or "its lanes are not open yet"
         elif not incarnation.admitted:
             why = "no grant names its lanes yet"
+        elif left_ms <= 0 and (refusal := self._heartbeats.refusal()):
+            why = f"it has no lease: metasrv refuses its heartbeats: {refusal}"
         elif left_ms <= 0:
             why = "it has no lease: metasrv does not grant"
         elif self._stop.is_set():

@@ -15,7 +15,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from groundwork.core.errors import BadInput
-from groundwork.runtime.certificates import context, end_s
+from groundwork.runtime.certificate_ends import end_s
+from groundwork.runtime.certificates import context
 from groundwork.runtime.config import TlsConfig
 
 VARIABLE = "METASRV_ACCESS_TOKEN"

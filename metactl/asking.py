@@ -27,7 +27,7 @@ from groundwork.protos.metasrv.v1 import (
     routes_pb2_grpc,
     types_pb2,
 )
-from groundwork.runtime.certificates import end_s
+from groundwork.runtime.certificate_ends import end_s
 from groundwork.runtime.config import TlsConfig
 from metactl.access_token import VARIABLE, is_of_a_token
 from metasrv.core.cures import WHY_SILENT

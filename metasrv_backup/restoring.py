@@ -196,9 +196,7 @@ class Restoring:
                 await self._cluster.add_view(database.name, view)
         if begun and set(await self._target.list(generations.PREFIX)) - set(begun):
             raise Refused("conflict", BEGUN_AGAIN)
-        marks = set(map(self._mark, wanted))
-        await self._target.delete(sorted(marks))
-        await self._target.delete([key for key in await self._target.list(self._folder) if key.split(".")[0] in marks])
+        await self._delete_marks(set(map(self._mark, wanted)))
         if damaged:
             lacking = f". Incomplete: {'; '.join(self.lacking)}" if self.lacking else ""
             raise Damaged(
@@ -206,6 +204,10 @@ class Restoring:
                 f" others are back: {'; '.join(damaged)}. Another backup may have them: restore them by --table"
                 f"{lacking}"
             )
+
+    async def _delete_marks(self, marks: set[str]) -> None:
+        await self._target.delete(sorted(marks))
+        await self._target.delete([key for key in await self._target.list(self._folder) if key.split(".")[0] in marks])
 
     def _unfinished(self, why: str) -> StoreUnavailable:
         return StoreUnavailable(

@@ -87,6 +87,10 @@ class HeartbeatSender(Protocol):
         """Beat now."""
         ...
 
+    def refusal(self) -> str:
+        """Why a replica does not let this datanode in; "" where none has said so."""
+        ...
+
     def pause(self) -> None:
         """Send nothing until the next enrol()."""
         ...

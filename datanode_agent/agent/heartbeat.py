@@ -51,7 +51,8 @@ class _Link:
         self._stream: Stream | None = None
         self._backoff_s = BACKOFF_S_FIRST
         self._why = ""  # the replica hangs up
-        self._refusal = self._told = ""  # why it last refused this datanode; what was last logged
+        self._told = ""  # what was last logged
+        self.refusal = ""  # why it refused this datanode in its last answer
         self._is_away = False
         self.is_foreign = False  # another cluster answered, and nobody else since
 
@@ -74,7 +75,7 @@ class _Link:
                 await self._hold()
             except (OSError, MetasrvError) as error:
                 self._why = str(error) or "no answer"
-            if not self._is_away or self._told != self._why == self._refusal:  # a refusal may follow a restart
+            if not self._is_away or self._told != self._why == self.refusal:  # a refusal may follow a restart
                 self._is_away, self._told = True, self._why
                 log.warning("replica_away", replica=self._address, why=self._why)
             await asyncio.sleep(self._backoff_s)
@@ -102,8 +103,9 @@ class _Link:
             stream.abort()
 
     def _heard(self, reply: heartbeat_pb2.BeatReply) -> None:
+        self.refusal = reply.refused
         if reply.refused:
-            self._why = self._refusal = reply.refused
+            self._why = reply.refused
             return
         self.is_foreign = _is_foreign(reply)
         if self.is_foreign:
@@ -147,6 +149,10 @@ class Heartbeats:
     def nudge(self) -> None:
         """Beat now: there is something that metasrv should know at once, as a lane that was opened."""
         self._wake.set()
+
+    def refusal(self) -> str:
+        """Why a replica does not let this datanode in; "" where none has said so."""
+        return max((link.refusal for link in self._links), default="")
 
     def pause(self) -> None:
         """Send nothing until the next enrol()."""

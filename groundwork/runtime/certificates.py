@@ -8,7 +8,6 @@ import binascii
 import ssl
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from datetime import UTC, datetime
 from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any, NoReturn, Protocol, Self, get_args
@@ -17,6 +16,7 @@ import grpc
 import structlog
 
 from groundwork.core.errors import BadInput, PermissionDenied
+from groundwork.runtime.certificate_ends import end_s, first_in, parse
 from groundwork.runtime.clock import SystemClock, boottime_ms
 from groundwork.runtime.config import Access, Role, TlsConfig, role_name
 from groundwork.runtime.names import reach
@@ -26,7 +26,6 @@ LOOK_MS = 1_000  # a channel does not look before each call
 REFUSED_MS = 1_000  # nor does a caller whose connections break
 SHOWN_S, SHOWN_AT_ONCE = 2.0, 16  # how long somebody may take to show his certificate; so many are asked at a time
 _KINDS = frozenset({"unary_unary", "unary_stream", "stream_unary", "stream_stream"})
-_VERSION = 0xA0  # what a part begins with that certificates of the first version do not have
 _last_contexts: dict[TlsConfig, ssl.SSLContext] = {}  # of clients: a process has one or two
 _last_pems: dict[TlsConfig, list[bytes]] = {}  # the same for gRPC, whose channels are made at any time
 _used_ends_s: dict[str, float] = {}  # by the file of a certificate
@@ -133,7 +132,7 @@ def check_says_role(tls: TlsConfig | None, access: Access) -> None:
     if tls is None or access.nodes != Access().nodes:
         return
     try:
-        said = _own(Path(tls.certificate))
+        said = first_in(Path(tls.certificate).read_bytes())
     except OSError as error:
         raise BadInput("tls.certificate", f"cannot read {tls.certificate}: {error.strerror}") from error
     except binascii.Error as error:
@@ -145,27 +144,10 @@ def check_says_role(tls: TlsConfig | None, access: Access) -> None:
         )  # fmt: skip
 
 
-def _own(path: Path) -> bytes:
-    return _first(path.read_bytes())
-
-
-def _first(pem: bytes) -> bytes:
-    """The first certificate, as DER: a program's own comes before those that signed it."""
-    return binascii.a2b_base64(pem.partition(b"-----BEGIN CERTIFICATE-----")[2].partition(b"-----END")[0])
-
-
 def check_resumed(pem: bytes) -> None:
     """Raise PermissionDenied where this certificate has ended. gRPC lets TLS resume a session without a look at it."""
-    if not pem or 1_000 * _end_s(_first(pem)) < SystemClock().wall_ms():
+    if not pem or 1_000 * parse(first_in(pem)).end_s < SystemClock().wall_ms():
         raise PermissionDenied("the certificate of this session has ended: `metactl pki renew`, and connect anew")
-
-
-def end_s(path: Path) -> float:
-    """When the certificate in a PEM file ends, in seconds since 1970; 0, long ago, where it cannot be read."""
-    try:
-        return _end_s(_own(path))
-    except (OSError, ValueError, IndexError):
-        return 0.0
 
 
 def used_end_s(section: Certified) -> float:
@@ -213,25 +195,6 @@ async def shown_ends_s(addresses: Mapping[str, str], tls: TlsConfig) -> dict[str
 
     found = await asyncio.gather(*map(ask, addresses.values()))
     return {name: end_s for name, end_s in zip(addresses, found, strict=True) if end_s is not None}
-
-
-def _end_s(der: bytes) -> float:
-    """From its structure (RFC 5280, 4.1): [version,] serial, algorithm, issuer, validity, in what is signed."""
-    at, _ = _part(der, _part(der, 0)[0])
-    for _ in range(4 if der[at] == _VERSION else 3):
-        at = _part(der, at)[1]
-    at, until = _part(der, _part(der, _part(der, at)[0])[1])
-    century = "%y" if until - at == len("991231235959Z") else "%Y"
-    return datetime.strptime(der[at:until].decode(), f"{century}%m%d%H%M%SZ").replace(tzinfo=UTC).timestamp()
-
-
-def _part(der: bytes, at: int) -> tuple[int, int]:
-    """Where the content of the part at this place begins, and where it ends."""
-    size, at = der[at + 1], at + 2
-    if size >= 0x80:
-        after = at + size - 0x80
-        size, at = int.from_bytes(der[at:after]), after
-    return at, at + size
 
 
 def _paths(tls: TlsConfig) -> tuple[str, str, str]:

@@ -11,6 +11,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from groundwork.runtime.certificate_ends import authority_end_s
 from groundwork.runtime.certificates import Certified, Files, is_usable, server_context, used_end_s, why_refused
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.http import HttpListener, HttpServer
@@ -36,7 +37,8 @@ class ProcessMetrics:
         self.start.set_to_current_time()
         self.end = Gauge(
             "metasrv_certificate_end_timestamp_seconds",
-            "When a certificate of this process ends, in seconds since 1970; 0 where its file cannot be read",
+            "When a certificate of this process ends, in seconds since 1970; 0 where its file cannot be read. For the"
+            " `authority` of `[tls]`: when the first of those ends that signed it, directly or through others",
             ["file"],
             registry=registry,
         )
@@ -53,6 +55,8 @@ class ProcessMetrics:
             self.end.labels(section.certificate).set_function(partial(used_end_s, section))
         if own is not None:  # open connections hide a certificate that others refuse, also that of Prometheus
             self.usable.labels(own.certificate).set_function(lambda: is_usable(own) and not why_refused(own))
+            if own.authority and own.authority != own.certificate:
+                self.end.labels(own.authority).set_function(partial(authority_end_s, own))
 
 
 def pages(

@@ -10,11 +10,13 @@ import click
 import msgspec
 from rich.text import Text
 
-from groundwork.runtime.certificates import end_s, shown_ends_s
+from groundwork.runtime.certificate_ends import authority_end_s, end_s
+from groundwork.runtime.certificates import shown_ends_s
 from metactl.access_token import is_of_a_token
 from metactl.context import connected, console, settings
 from metactl.render import harmless
 from metactl.stores import statuses
+from metasrv.core.chores import AUTHORITY
 from metasrv.core.findings import findings, well
 from metasrv.core.stores import Risk, at_risk
 
@@ -34,6 +36,7 @@ def doctor(ctx: click.Context) -> None:
         addresses |= {node.node_id: node.address for node in status.nodes}
         addresses |= {f"the store {at}": at for at in status.stores}
         ends_s = asyncio.run(shown_ends_s(addresses, mine.tls))
+        ends_s[AUTHORITY] = authority_end_s(mine.tls)
         if not is_of_a_token(mine.tls):  # that one is meant to end soon
             ends_s[f"metactl ({mine.tls.certificate})"] = end_s(Path(mine.tls.certificate))
     found = findings(status, stores, ends_s, time.time())

@@ -16,7 +16,8 @@ from structlog.testing import capture_logs
 
 from groundwork.runtime import certificates
 from groundwork.runtime.calls import plain_calls
-from groundwork.runtime.certificates import Files, end_s, first_end_s, shown_ends_s, why_refused
+from groundwork.runtime.certificate_ends import end_s
+from groundwork.runtime.certificates import Files, first_end_s, shown_ends_s, why_refused
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.pages import ProcessMetrics
 from groundwork.runtime.rpc import aio_channel

@@ -10,7 +10,8 @@ from prometheus_client import CollectorRegistry
 from groundwork.core.errors import BadInput
 from groundwork.etcd.client import Client
 from groundwork.lanes.kafka.brokers import Brokers
-from groundwork.runtime.certificates import context, end_s
+from groundwork.runtime.certificate_ends import end_s
+from groundwork.runtime.certificates import context
 from groundwork.runtime.client_files import ClientFiles
 from groundwork.runtime.config import EtcdConfig, KafkaConfig, TlsConfig
 from groundwork.runtime.pages import ProcessMetrics

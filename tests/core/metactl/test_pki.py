@@ -12,7 +12,8 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.x509.verification import PolicyBuilder, Store
 
 from groundwork.core.errors import BadInput
-from groundwork.runtime.certificates import Files, end_s
+from groundwork.runtime.certificate_ends import end_s
+from groundwork.runtime.certificates import Files
 from groundwork.runtime.config import TlsConfig
 from metactl import pki as signing
 from metactl.commands.pki import pki

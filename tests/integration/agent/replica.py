@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 
 from groundwork.core.levels import FEATURE_LEVEL
 from groundwork.runtime.clock import SystemClock
-from groundwork.runtime.config import Access, ObjectStoreConfig
+from groundwork.runtime.config import Access, ObjectStoreConfig, TlsConfig
 from groundwork.runtime.rpc import listen
 from groundwork.runtime.shared_port import SharedServer, shared_server
 from metasrv.api.interceptor import Guard
@@ -40,7 +40,7 @@ class Replica:
         self._server: SharedServer | None = None
         self._faces: Services | None = None
 
-    async def start(self) -> None:
+    async def start(self, tls: TlsConfig | None = None) -> None:
         """Bootstrap on the first start, then serve on the one address."""
         await self.consensus.start()
         if not self.machine.state.cluster_id:
@@ -49,9 +49,9 @@ class Replica:
         peers = {"metasrv-1": self.address}
         self._faces = Services(self._parts, lambda: "")
         guard = Guard(self.cluster_id, peers, lambda _: None, Access(), lambda: self.machine.state)
-        self._server = server = shared_server([guard], None)
+        self._server = server = shared_server([guard], tls)
         self._faces.add_to(server, guard)
-        listen(server, self.address, None)
+        listen(server, self.address, tls)
         await server.start()
 
     async def stop(self) -> None:

@@ -1,7 +1,9 @@
 """Beats on their threads, against the real Heartbeat service of one replica and against addresses that are dead."""
 
 import asyncio
+import shutil
 import time
+from pathlib import Path
 
 from datanode_agent.agent.beating import HeartbeatResult, Lease
 from datanode_agent.agent.heartbeat import HeartbeatThread
@@ -9,6 +11,8 @@ from datanode_agent.core.lease import Registration
 from groundwork.core.errors import MetasrvError
 from groundwork.core.heartbeat import Heartbeat, LaneHealth, LeaseRefusal
 from groundwork.runtime.clock import SystemClock
+from groundwork.runtime.config import TlsConfig
+from tests.authority import Authority
 from tests.integration.agent.harness import CLUSTER_ID, hung_server
 from tests.integration.agent.replica import Replica, replica, until
 from tests.ports import free_ports
@@ -19,11 +23,11 @@ OPEN = (LaneHealth(0, True, 1), LaneHealth(1, True, 1))
 class _Agent:
     """Heartbeats of one node and what they brought to the loop."""
 
-    def __init__(self, *addresses: str, cluster_id: str = CLUSTER_ID) -> None:
+    def __init__(self, *addresses: str, cluster_id: str = CLUSTER_ID, tls: TlsConfig | None = None) -> None:
         self.heard: list[HeartbeatResult] = []
         self.crashes: list[BaseException] = []
         loop = asyncio.get_running_loop()
-        self.beats = HeartbeatThread(addresses, None, cluster_id, loop, self.heard.append, self.crashes.append)
+        self.beats = HeartbeatThread(addresses, tls, cluster_id, loop, self.heard.append, self.crashes.append)
         self.beats.start()
 
     def enrol(self, incarnation: int, lease_ms: float, beat_ms: float) -> Lease:
@@ -195,3 +199,24 @@ async def test_a_defect_on_the_thread_is_not_silent() -> None:
         await until(lambda: bool(agent.crashes), SystemClock(), "the crash")
     finally:
         await agent.stop()
+
+
+async def test_a_refusal_is_known_until_the_certificate_is_right(tmp_path: Path) -> None:
+    """`/ready` says it. A datanode may get another's files when certificates are renewed."""
+    authority = Authority(tmp_path)
+    wrong, right = authority.issue("dn-2"), authority.issue("dn-1")
+    async with replica(lease_ms=60_000) as one:
+        await one.stop()
+        await one.start(authority.issue("metasrv-1"))
+        agent = _Agent(one.address, tls=wrong)
+        try:
+            lease = agent.enrol(await one.register("dn-1"), 60_000, 50)
+            lease.applied(one.machine.state.revision)
+            await until(lambda: "dn-2" in agent.beats.refusal(), one.clock, "the refusal")
+            assert not lease.valid()
+            shutil.copy(right.key, wrong.key)
+            shutil.copy(right.certificate, wrong.certificate)
+            await until(lease.valid, one.clock, "the first grant")
+            assert not agent.beats.refusal()
+        finally:
+            await agent.stop()

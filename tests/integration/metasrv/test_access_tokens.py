@@ -17,7 +17,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from groundwork.client.replica_calls import ReplicaCalls
 from groundwork.core.errors import PermissionDenied
-from groundwork.runtime.certificates import end_s
+from groundwork.runtime.certificate_ends import end_s
 from groundwork.runtime.config import TlsConfig
 from metactl.access_token import PREFIX, VARIABLE, opened
 from metactl.asking import Metasrv, Unreachable

@@ -1,0 +1,68 @@
+"""When an authority ends, no new connection works. Other tools than `metactl pki` let certificates outlast it."""
+
+import math
+import subprocess
+import time
+from pathlib import Path
+
+import pytest
+from prometheus_client import CollectorRegistry
+
+from groundwork.runtime.certificate_ends import authority_end_s, end_s
+from groundwork.runtime.certificates import why_refused
+from groundwork.runtime.config import TlsConfig
+from groundwork.runtime.pages import ProcessMetrics
+from metasrv.core.chores import AUTHORITY, of_certificates
+
+
+def _sign(folder: Path, name: str, days: int, by: Path | None = None) -> Path:
+    """A certificate that may sign others. Without `by` it signs itself."""
+    folder.mkdir(exist_ok=True)
+    made = folder / f"{name}.pem"
+    signer = f"-CA {by} -CAkey {by.with_suffix('.key')}" if by else ""
+    key = f"-newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -keyout {made.with_suffix('.key')}"
+    typed = f"openssl req -x509 {key} -subj /CN={name} -days {days} {signer} -out {made}"
+    subprocess.run(typed.split(), check=True, capture_output=True)
+    return made
+
+
+def _tls(own: Path, behind_it: list[Path], trusted: list[Path]) -> TlsConfig:
+    chain, authority = own.with_name("chain.pem"), own.with_name("authority.pem")
+    chain.write_bytes(b"".join(path.read_bytes() for path in (own, *behind_it)))
+    authority.write_bytes(b"".join(path.read_bytes() for path in trusted))
+    return TlsConfig(str(chain), str(own.with_suffix(".key")), str(authority))
+
+
+@pytest.mark.parametrize("is_sent_along", [False, True])
+@pytest.mark.parametrize(("root_days", "middle_days"), [(10, 100), (100, 10)])
+def test_the_first_end_above_a_certificate_is_told(
+    tmp_path: Path, root_days: int, middle_days: int, is_sent_along: bool
+) -> None:
+    """An intermediate authority may stand in either file. One that signed nothing here does not count."""
+    root, former = _sign(tmp_path, "root", root_days), _sign(tmp_path, "former", 1)
+    middle = _sign(tmp_path, "middle", middle_days, root)
+    own = _sign(tmp_path, "dn-1", 365, middle)
+    tls = _tls(own, [middle], [former, root]) if is_sent_along else _tls(own, [], [former, middle, root])
+    assert not why_refused(tls)
+    registry = CollectorRegistry()
+    ProcessMetrics(registry, tls)
+    told_s = registry.get_sample_value("metasrv_certificate_end_timestamp_seconds", {"file": tls.authority})
+    assert told_s == min(end_s(root), end_s(middle))
+    (finding,) = of_certificates({AUTHORITY: authority_end_s(tls), "dn-1": end_s(own)}, time.time())
+    assert "the certificate of the authority ends in 10.0 days" in repr(finding)
+    assert "pki renew" not in repr(finding)
+
+
+def test_an_authority_that_was_renewed_counts_by_its_new_end(tmp_path: Path) -> None:
+    """Its former certificate may still be in the file."""
+    former, root = _sign(tmp_path / "former", "root", 1), _sign(tmp_path, "root", 100)
+    assert authority_end_s(_tls(_sign(tmp_path, "dn-1", 365, root), [], [former, root])) == end_s(root)
+
+
+def test_a_wrong_file_is_not_called_an_end(tmp_path: Path) -> None:
+    """`metasrv_certificate_usable` tells of it, with the right advice."""
+    root, other = _sign(tmp_path, "root", 100), _sign(tmp_path, "other", 1)
+    tls = _tls(_sign(tmp_path, "dn-1", 365, root), [], [other])
+    assert authority_end_s(tls) == math.inf
+    Path(tls.authority).write_bytes(root.read_bytes()[:100])
+    assert authority_end_s(tls) == math.inf

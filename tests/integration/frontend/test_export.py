@@ -14,7 +14,9 @@ from click.testing import CliRunner
 
 from groundwork.core.errors import Refused
 from metactl.commands import export
-from tests.integration.frontend.harness import cluster
+from metactl.context import SavedContext, write_context
+from tests.integration.frontend.harness import cluster, world
+from tests.ports import free_ports
 
 
 @pytest.mark.slow
@@ -103,3 +105,14 @@ async def test_a_frontend_that_gives_less_time_is_asked_for_less(tmp_path: Path)
         assert (await c.world.write("cpu v=1 1")).status_code == 204
         arguments = ["cpu", str(tmp_path / "cpu"), f"--frontend={c.world.http.base_url}"]
         assert "1 file with " in (await asyncio.to_thread(CliRunner().invoke, export.export, arguments)).output
+
+
+async def test_it_passes_over_a_lost_frontend_of_the_local_cluster(tmp_path: Path) -> None:
+    """It had asked only the first one."""
+    async with world() as w:
+        await w.frontend.routes.ready(20_000)
+        lost, living = f"127.0.0.1:{free_ports(1)[0]}", w.http.base_url.netloc.decode()
+        for name, address in (("fe-1", lost), ("fe-2", living)):
+            (tmp_path / f"{name}.toml").write_text(f'http_listen = "{address}"\npostgres_listen = ""\n')
+        write_context(SavedContext(metasrv=[w.replica.address], cluster_id="", folder=str(tmp_path)))
+        assert await asyncio.to_thread(export._started_here, "") == f"http://{living}"

@@ -18,6 +18,7 @@ from datanode_agent.engine.memtable import Frozen, Live, Memtable, Part, Replaye
 from datanode_agent.engine.waiting import Changed
 from groundwork.core.check import require
 from groundwork.core.entry import HAS_ROWS, Entry, EntryKind
+from groundwork.core.ids import generation_of
 from groundwork.core.manifest import Manifest, Stay, StayKey
 from groundwork.core.orders import Order
 from groundwork.core.reports import Covered, RegionFailed
@@ -281,5 +282,10 @@ class Region:
         The lane of a dead owner is trimmed to its end by these: nobody else ever says where that is.
         """
         assert self.manifest is not None
+        if any(generation_of(stay.epoch) < generation_of(self.manifest.epoch) for stay in self.manifest.stays):
+            # metasrv may not know that stay. It spares all lanes of former generations while it knows any stay in them,
+            # so it must forget none. A report of epoch 0 says nothing of the stays that it does not name.
+            self.context.report(Covered(*self.who, 0, (self.stay,)))
+            return
         left = [replace(stay, covered=stay.end) for stay in self.left]
         self.context.report(Covered(*self.who, self.manifest.epoch, (*self.manifest.stays, *left)))

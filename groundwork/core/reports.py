@@ -43,7 +43,10 @@ class Stopped(_OfRegion, frozen=True, tag=True):
 
 
 class Covered(_OfRegion, frozen=True, tag=True):
-    """It committed a manifest, of this epoch: the stays that it names, and those that it covered to their end."""
+    """It committed a manifest, of this epoch: the stays that it names, and those that it covered to their end.
+
+    The stays of that epoch or a lower one that are not among them are no longer needed.
+    """
 
     stays: tuple[Stay, ...] = ()
 

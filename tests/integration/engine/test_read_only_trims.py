@@ -6,7 +6,6 @@ import pytest
 from msgspec.structs import replace
 
 from groundwork.core.entry import Entry, EntryKind
-from groundwork.core.ids import region_id
 from groundwork.core.manifest import manifest_folder
 from metasrv.core import commands as c
 from tests.integration.engine import test_early_writes as early
@@ -16,8 +15,6 @@ from tests.integration.engine.test_accept_loss import World, damaged
 from tests.integration.engine.test_lost_files import R, files_after_acceptance, read_only, with_files
 from tests.integration.engine.test_what_is_accepted import next_owner, spoil
 from tests.sim.objects import Bucket
-
-HEALTHY = region_id(2, 0)
 
 
 async def _flush_what_is_due(node: Node) -> None:
@@ -31,12 +28,14 @@ async def _held_back(world: World, node: Node, writes: int = 2) -> int:
     """Another region is written, and all lanes are trimmed. How many positions are left in the lane of this node."""
     state = world.machine.state
     world.propose(c.CreateTable(name="mem", columns=V1.columns, lanes=(node.lane,), placement=(0,)))
-    await node.until(lambda: node.state(HEALTHY) == "serving")
+    healthy = max(dict(state.regions.items()))
+    await node.until(lambda: node.state(healthy) == "serving")
     for at in range(writes):
-        await node.put(node.info(HEALTHY).epoch, [("h1", at, 1.0)], HEALTHY)
+        await node.put(node.info(healthy).epoch, [("h1", at, 1.0)], healthy)
         await _flush_what_is_due(node)
     for lane in list(state.lanes):
-        await node.logs.trim(lane, state.trim_limit(lane))
+        if lane.incarnation >= state.lowest_trimmed_incarnation():
+            await node.logs.trim(lane, state.trim_limit(lane))
     assert node.state(R) == "read_only" and state.reads_only(R)
     return node.info(R).lane_end - state.trim_limit(node.lane)
 
@@ -125,3 +124,25 @@ async def test_p1_a_write_during_the_replay_of_a_damaged_log_stays_in_the_lane(b
     await _flush_what_is_due(b)
     assert b.info().manifest_version == version
     await b.kill()
+
+
+async def test_p1_a_damaged_log_stays_where_the_last_store_missed_the_acceptance(bucket: Bucket) -> None:
+    """P1: metasrv had forgotten that stay, and had it deleted once the region freed the lane of its owner."""
+    world, b, _ = await damaged(bucket)
+    state, before = world.machine.state, dict(bucket.objects)
+    lane = state.regions[R].stays[0].lane
+    await files_after_acceptance(world, b)
+    await b.engine.flush([R])
+    assert all(stay.lane != lane for stay in state.regions[R].stays)
+    await world.nodes.pop("b").kill()
+    bucket.objects = before
+    world.propose(c.Bootstrap(cluster_id="c1", generation=2))
+    d = await next_owner(world, b)
+    await d.until(lambda: d.state(R) == "read_only")
+    assert await _held_back(world, d) == 0
+    assert lane.incarnation < state.lowest_trimmed_incarnation()
+    await files_after_acceptance(world, d)
+    assert [at for _, at, _ in await d.rows(d.info(R).epoch, R)] == [0, 2]
+    await d.engine.flush([R])
+    assert state.lowest_trimmed_incarnation() == 0
+    await d.kill()

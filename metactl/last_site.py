@@ -90,6 +90,9 @@ def begin_again(files: Path, folder: Path, ask: Callable[[str], None], incomplet
     of_stores.check_may_begin(kept)
     if not told.object_store.sites:
         raise BadInput("object_store", "it is not in the sites, so nothing of it is lost: type `metasrv begin-again`")
+    if told.state == "etcd":
+        then = "type `sitestore begin-again`, start the stores, stop all metasrv, and type `metasrv begin-again`"
+        raise BadInput("state", f"it is in etcd, so the stores and metasrv begin again one after the other: {then}")
     store = _Last(kept, data_folder(kept), incomplete)
     metasrv = _Last(told, DataFolder(Path(told.data_dir), told.cluster_id, told.node_id), incomplete)
     of_metasrv.check_may_begin(told)

@@ -14,7 +14,7 @@ from typing import TypeVar
 
 import click
 
-from groundwork.core.errors import BadInput, ForeignCluster, MetasrvError
+from groundwork.core.errors import BadInput, ForeignCluster, MetasrvError, StoreUnavailable
 from groundwork.runtime.config import exit_with
 from groundwork.runtime.confirming import confirm
 from groundwork.runtime.extras import quick_imports
@@ -194,8 +194,15 @@ def _take(config: MetasrvConfig, generation: int) -> None:
 
 async def _with_store(config: MetasrvConfig, work: Callable[[ObjectStore], Awaitable[T]]) -> T:
     with closing(ThreadWorkers("object-store", STORE_THREADS)) as workers:
-        async with connected(open_object_store(config.object_store, workers, config.tls)) as store:
-            return await work(store)
+        try:
+            async with connected(open_object_store(config.object_store, workers, config.tls)) as store:
+                return await work(store)
+        except StoreUnavailable as error:
+            then = ". If two of its sites are lost for good, type `sitestore begin-again` first"
+            raise StoreUnavailable(
+                f"the object store must work for this, and does not ({error}). Start it, and type the same again"
+                f"{then if config.object_store.sites else ''}"
+            ) from error
 
 
 def _configured(path: Path | None) -> MetasrvConfig:

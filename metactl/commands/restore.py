@@ -98,7 +98,7 @@ def restore(ctx: click.Context, place: str, number: int | None, to_ms: int | Non
             behind = ", and the log behind them" if log else ""
             said = f"{_described(wanted)}{behind}, {_as_of(record, as_of_ms, newest_ms, to_ms)}"
             click.echo(f"plan: {said}, into cluster {there.cluster_id}", err=in_json)
-            if log:
+            if log or as_of_ms > record.ended_ms:
                 click.echo(_catalog_of(record), err=in_json)
             if goes_on:  # a trial would copy what is there already once more, and room may be what it ran out of
                 click.echo("it goes on where it was interrupted", err=in_json)

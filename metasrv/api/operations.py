@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import contextmanager, nullcontext
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -149,20 +150,32 @@ class Admin(AdminServicer):
         return done
 
     async def _answer(self, request: admin_pb2.OperateRequest, asked: Request) -> admin_pb2.PlanReply:
-        """An operator who hears of a refusal, or that there is nothing to do, can rely on it."""
-        if request.dry_run or not asked.is_act or _by_program(request, asked):
-            return await self._carry_out(request, asked)
-        done = await self._proposer.answer_once(request.request_id, lambda: self._carry_out(request, asked))
-        if done.committed or await self._proposer.decline(request.request_id):
-            return done
-        return await self._carry_out(request, asked)
+        """An operator who hears of a refusal, or that there is nothing to do, can rely on it.
 
-    async def _carry_out(self, request: admin_pb2.OperateRequest, asked: Request) -> admin_pb2.PlanReply:
+        So can who reads the audit: a refusal is noted only when no other attempt can be carried out any more.
+        """
+        unrecorded = list[Refused]()  # what the log itself refuses is in the audit already
+        carry_out = partial(self._carry_out, request, asked, unrecorded)
+        try:
+            if request.dry_run or not asked.is_act or _by_program(request, asked):
+                return await carry_out()
+            done = await self._proposer.answer_once(request.request_id, carry_out)
+            if done.committed or await self._proposer.decline(request.request_id):
+                return done
+            return await carry_out()
+        except Refused as error:
+            if error in unrecorded and asked.is_act and not request.dry_run:
+                self._refusals.note(request, request.who, error)
+            raise
+
+    async def _carry_out(
+        self, request: admin_pb2.OperateRequest, asked: Request, unrecorded: list[Refused]
+    ) -> admin_pb2.PlanReply:
         levels = await self._status.levels() if asked.about_replicas else {}
         if done := self._repeated(request, asked):
             return done
         if self._veto is not None and _may_be_vetoed(request, asked):
-            with self._noting_refusal(request, asked):
+            with _refusal_into(unrecorded):
                 plan = self._plan(request, asked, levels)
                 shown = plan_to_wire(plan, committed=False)
                 if not (plan.command or plan.transfer_to):
@@ -173,7 +186,7 @@ class Admin(AdminServicer):
         async with self._turns.of(asked) if acts else nullcontext():
             if done := self._repeated(request, asked):
                 return done
-            with self._noting_refusal(request, asked):
+            with _refusal_into(unrecorded):
                 plan = self._plan(request, asked, levels)
             if request.dry_run or not (plan.command or plan.transfer_to):
                 return plan_to_wire(plan, committed=False)
@@ -201,11 +214,14 @@ class Admin(AdminServicer):
 
     def _repeated(self, request: admin_pb2.OperateRequest, asked: Request) -> admin_pb2.PlanReply | None:
         """The answer to a repeat of what was committed: what it planned may not be there any more."""
-        held = self._machine.state.done(request.request_id)
+        state = self._machine.state
+        held = state.done(request.request_id)
         if held is None:
             return None
+        act = next((act for act in reversed(state.acts) if act.revision <= held.revision), None)
+        summary = act.sentence if act and act.revision == held.revision else "Committed already."
         return admin_pb2.PlanReply(
-            committed=True, procedure_id=_begun(asked, held.value), revision=held.revision, summary="Committed already."
+            committed=True, procedure_id=_begun(asked, held.value), revision=held.revision, summary=summary
         )
 
     def _plan(self, request: admin_pb2.OperateRequest, asked: Request, levels: Mapping[str, int]) -> Plan:
@@ -221,15 +237,6 @@ class Admin(AdminServicer):
         if request.shown and request.shown != plan_to_wire(plan, committed=False).summary:
             raise Refused("conflict", f"the plan has changed, so nothing was done. Now it is: {plan.sentence}")
         return plan
-
-    @contextmanager
-    def _noting_refusal(self, request: admin_pb2.OperateRequest, asked: Request) -> Iterator[None]:
-        try:
-            yield
-        except Refused as error:
-            if asked.is_act and not request.dry_run:
-                self._refusals.note(request, request.who, error)
-            raise
 
     async def _commit(self, request: admin_pb2.OperateRequest, asked: Request, plan: Plan) -> admin_pb2.PlanReply:
         """What a datanode or a frontend asks for pushes no act of an operator out of the record."""
@@ -285,3 +292,12 @@ def _by_program(request: admin_pb2.OperateRequest, asked: Request) -> bool:
 def _begun(asked: Request, value: int) -> int:
     """The procedure that a command began. The value of a cancel counts regions; that of an acceptance is an epoch."""
     return 0 if isinstance(asked, (CancelRequest, AcceptLossRequest)) else value
+
+
+@contextmanager
+def _refusal_into(refusals: list[Refused]) -> Iterator[None]:
+    try:
+        yield
+    except Refused as error:
+        refusals.append(error)
+        raise

@@ -49,6 +49,7 @@ async function explain(name) {
 
 async function look() {
   clearTimeout(next);
+  const askedAt = performance.now();
   try {
     const [found, ageMs] = await ask("/v1/overview");
     seen = { ...found, acts: Boolean(key) };
@@ -58,7 +59,7 @@ async function look() {
     const name = named();
     if (name && (sentences.of !== name || performance.now() - sentences.at > EXPLAIN_MS)) await explain(name);
   } catch (error) {
-    failedAt ||= performance.now();
+    failedAt ||= askedAt;
     refused = error.refused ? error.message : "";
   }
   show();

@@ -71,6 +71,19 @@ def of_database(contents: Contents, name: str, new_name: str = "") -> Contents:
     return Contents(tables, (database,), regions)
 
 
+def _title_among(name: str, titles: Collection[str], contents: Contents) -> str:
+    """The title of the table that somebody means. Raises BadInput where the backup has none."""
+    meant = (name, title_of(DATABASE, name.removeprefix(f"{DATABASE}/")))
+    if found := [one for one in meant if one in titles]:
+        return found[0]
+    for database in contents.databases:
+        for view in database.views:
+            if title_of(database.name, view.name) in meant:
+                raise BadInput("--table", f"{name!r} is a view. Make it again by CREATE VIEW, with: {view.query}")
+    said = f"the backup has no table {name!r}; `metactl backup show` lists those that it has. {OLDER}"
+    raise BadInput("--table", said)
+
+
 def returns(contents: Contents, names: Sequence[str] = (), new_name: str = "") -> list[Return]:
     """What is to come back, the most wanted first: those tables, or all. Of one alone the name may be another.
 
@@ -79,11 +92,7 @@ def returns(contents: Contents, names: Sequence[str] = (), new_name: str = "") -
     regions = {region.manifest.region: region for region in contents.regions}
     found = [Return(table, tuple(regions[region] for region in table.region_ids)) for table in contents.tables]
     titles = {title(one.table) for one in found}
-    names = [name if name in titles else title_of(DATABASE, name.removeprefix(f"{DATABASE}/")) for name in names]
-    absent = sorted(set(names) - titles)
-    if absent:
-        said = f"the backup has no table {absent[0]!r}; `metactl backup show` lists those that it has. {OLDER}"
-        raise BadInput("--table", said)
+    names = [_title_among(name, titles, contents) for name in names]
     wanted = sorted(
         (one for one in found if not names or title(one.table) in names), key=lambda one: -one.table.priority
     )

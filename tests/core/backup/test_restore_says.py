@@ -246,3 +246,14 @@ def test_it_is_not_done_where_the_cluster_began_again_meanwhile(sign: str) -> No
         assert {table.name for table in target.tables.values()} == {table.name for table in contents.tables}
 
     run_sim(main())
+
+
+@pytest.mark.parametrize(
+    ("typed", "said"),
+    [("plant/hot", "is a view.*with: SELECT 1"), ("public/v", "is a view"), ("plant/cold", "no table 'plant/cold'")],
+)
+def test_a_view_is_not_taken_for_a_table_that_was_dropped(typed: str, said: str) -> None:
+    """The advice was to try an older backup, and the name was given back as `public/plant/hot`."""
+    databases = (Database("plant", views=(View("hot", "SELECT 1"),)), Database("public", views=(View("v", "q"),)))
+    with pytest.raises(BadInput, match=said):
+        returns(Contents((), databases, ()), [typed])

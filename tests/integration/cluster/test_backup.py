@@ -147,6 +147,21 @@ def test_the_copied_log_has_the_rows_of_a_file_that_was_lost_before_any_backup(t
             assert rows(address, f"SELECT count(*) FROM {name}") == [[2]], done
 
 
+@pytest.mark.long
+def test_the_plan_names_the_moment_of_its_views_where_no_row_came_behind_the_backup(tmp_path: Path) -> None:
+    """It had named only the moment up to which the log was copied. A view that was made before that was missing."""
+    with database(tmp_path, "first") as address:
+        write(address, 0, 1, 1)
+        settings = [f"{key}={value}" for key, value in environment(tmp_path).items()]
+        kept = tmp_path / "kept"
+        with running("/usr/bin/env", "-i", *settings, str(METACTL), "backup", "follow", str(kept), "--every", "1h"):
+            until("the log is copied", lambda: any(kept.glob("copied/**/*")))
+            first = set(kept.glob("copied/**/*"))
+            until("and once more", lambda: set(kept.glob("copied/**/*")) - first)
+        plan = in_process(tmp_path, "restore", "kept", "--table", "cpu", "--as", "again", "--dry-run").stdout
+        assert "and the log behind" not in plan and "names, columns and views are as they were at" in plan, plan
+
+
 @pytest.mark.timeout(300)
 def test_what_was_backed_up_comes_back(tmp_path: Path) -> None:
     """P1: every row acknowledged before a backup is in it, with writers at work; it comes back here and elsewhere."""

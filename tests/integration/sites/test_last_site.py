@@ -21,7 +21,7 @@ import grpc
 import msgspec
 import pytest
 
-from groundwork.core.errors import BadInput
+from groundwork.core.errors import BadInput, StoreUnavailable
 from groundwork.core.ids import first_token
 from groundwork.objects import generations
 from groundwork.objects.directory import DirectoryStore
@@ -333,3 +333,16 @@ def test_metasrv_alone(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> No
 
     with pytest.raises(BadInput, match="keep its data_dir, and type that again"):
         asyncio.run(start())
+
+
+@pytest.mark.slow
+def test_with_etcd_each_refusal_names_the_next_command(tmp_path: Path) -> None:
+    """The advice was to start metasrv, and `metasrv begin-again` had named only a key that it could not read."""
+    left, file = Left(tmp_path), tmp_path / "files/metasrv.toml"
+    before = left.logs()
+    file.write_text(f'state = "etcd"\n{file.read_text()}\n[etcd]\nendpoints = ["127.0.0.1:1"]\n')
+    refused = in_process(tmp_path, *BEGIN, "--yes")
+    assert (refused.returncode, "type `sitestore begin-again`" in refused.stderr) == (2, True), refused
+    with pytest.raises(StoreUnavailable, match="type `sitestore begin-again` first"):
+        cli(["begin-again", f"--config={file}", "--generation=2", "--yes"], standalone_mode=False)
+    assert left.logs() == before

@@ -16,6 +16,8 @@ from groundwork.raft.again import check_not_interrupted, group_id
 from groundwork.runtime.calls import plain_calls
 from groundwork.runtime.certificates import check_says_role
 from groundwork.runtime.clock import boottime_ms
+from groundwork.runtime.disk import exists
+from groundwork.runtime.mounts import check_mounted
 from groundwork.runtime.pages import ProcessMetrics, Readiness, pages
 from groundwork.runtime.rpc import listen
 from groundwork.runtime.shared_port import shared_server
@@ -51,6 +53,9 @@ class Service:
         self._process = secrets.token_hex(8)
         self._folder, self._disk, self._metrics = Path(config.data_dir), around.disk, Metrics()
         ProcessMetrics(self._metrics.registry, config.tls)
+        large = self._folder / "bodies" / "large"
+        if not exists(large):  # one that is in use is not locked out
+            check_mounted(large, "data_dir")
         self._bodies = Bodies(self._folder / "bodies", around.disk, around.writer, config.reserve_bytes)
         self._workers = around.readers
         self._machine = Machine(self._bodies, config.witness == config.node_id)
@@ -84,7 +89,7 @@ class Service:
         complete = self._neighbours.complete
         self._witness = Witness(self._machine, self._bodies, self._workers, sites, complete, self._group_id)
         self._sweeper = Sweeper(self._machine, self._bodies, self._workers, agreement, self._raft)
-        self._spot_check = SpotCheck(self._machine, self._bodies, self._workers)
+        self._spot_check = SpotCheck(self._machine, self._bodies, large, self._workers)
         self._verifier = Verifier(self._machine, self._copies)
         self._own_name = OwnName(config, self._process, operators.values())
         self._slow_leader = SlowLeader(config.node_id, self._raft, self._machine, agreement, operators)

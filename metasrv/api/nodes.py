@@ -9,7 +9,7 @@ import structlog
 from groundwork.client.same_store import PROBES
 from groundwork.core import reports
 from groundwork.core.errors import BadInput, Refused, StoreError, Unknown
-from groundwork.core.ids import Locality, check_node_id, generation_of, token_at
+from groundwork.core.ids import Locality, check_node_id, first_token, generation_of, token_at
 from groundwork.core.reports import Serving, Stopped
 from groundwork.objects import generations
 from groundwork.objects.keys import check_key
@@ -184,7 +184,9 @@ class Nodes(NodesServicer):
             log.warning("report_refused", node_id=request.sender.node_id, kind=answer.kind, why=answer.message)
         revision = self._machine.state.revision
         prompt = [item for item in items if isinstance(item, (Stopped, Serving))]
-        others = [item for item in items if not isinstance(item, (Stopped, Serving))]
+        # One of a former generation could make this one forget the stay for whose sake it spares the old lanes.
+        first = first_token(max(self._machine.state.generation, self._parts.config.generation))
+        others = [item for item in items if not isinstance(item, (Stopped, Serving)) and item.incarnation >= first]
         for batcher, some in ((self._prompt, prompt), (self._reports, others)):
             for start in range(0, len(some), REPORTS_MAX):
                 revision = await batcher.submit(some[start : start + REPORTS_MAX])

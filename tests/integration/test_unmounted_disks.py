@@ -19,6 +19,8 @@ from metactl.backups import World
 from metactl.local.layout import to_toml
 from metasrv.main import Replica
 from sitestore.config import data_folder
+from sitestore.environment import of_this_machine
+from sitestore.service import Service
 from tests.integration.cluster.metactl_runner import in_process, metactl
 from tests.integration.cluster.standalones import prepared
 from tests.integration.metasrv.world import configs
@@ -144,6 +146,15 @@ def test_p1_no_store_is_begun_there(tmp_path: Path, table: Table) -> None:
     (line,) = done.stderr.splitlines()
     assert (done.returncode, line.startswith("error: data_dir: "), SAID in line) == (2, True, True), line
     assert not list((tmp_path / "disk").iterdir())
+
+
+def test_p1_no_bodies_are_begun_there(tmp_path: Path, table: Table) -> None:
+    """They may have a disk of their own. The next mount would hide those that the store had taken meanwhile."""
+    table("UUID=1 HERE/disk/bodies ext4 nofail")
+    config = replace(Stores(tmp_path).configs["store-1"], data_dir=str(tmp_path / "disk"))
+    with pytest.raises(BadInput, match=SAID):
+        Service(config, False, of_this_machine())
+    assert not (tmp_path / "disk" / "bodies").exists()
 
 
 def test_p1_no_replica_is_begun_there(tmp_path: Path, table: Table) -> None:

@@ -9,7 +9,9 @@ from groundwork.core.errors import BadInput
 from groundwork.core.ids import Lane
 from groundwork.core.wire import lane_to_wire
 from groundwork.protos.metasrv.v1.nodes_pb2 import ReportRequest
-from tests.integration.metasrv.world import CPU, datanode, solo
+from metasrv.core.commands import Bootstrap, encode
+from tests.integration.metasrv.world import CLUSTER, CPU, datanode, solo
+from tests.integration.raft.cluster import until
 
 
 async def test_a_frontend_does_not_say_how_files_name_a_column(tmp_path: Path) -> None:
@@ -33,3 +35,19 @@ async def test_reports_that_are_too_large_take_no_other_with_them(tmp_path: Path
         reply = await one.nodes.Report(request, timeout=20)
         assert [refused.index for refused in reply.refused] == [1]
         assert service.machine.state.failures[region_id].kind == "honest"
+
+
+async def test_p1_a_late_report_of_a_former_generation_frees_no_lane(tmp_path: Path) -> None:
+    """P1: it names a stay that this generation never knew. The one that it knew was forgotten, and the lane trimmed."""
+    async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1") as one:
+        (region_id,) = (await routes.create_table("cpu", CPU, partitions=1)).region_ids
+        state = service.machine.state
+        before, late = state.regions[region_id], ReportRequest(sender=one.sender)
+        lost_epoch = before.epoch + 10
+        covered = late.regions.add(region_id=region_id, epoch=lost_epoch).covered
+        covered.stays.add(lane=lane_to_wire(before.lane), epoch=lost_epoch, start=1, covered=2)
+        await service.consensus.propose(encode(Bootstrap(cluster_id=CLUSTER, generation=2)), 20_000)
+        async with datanode(service.config.listen, "dn-2"):
+            await until(lambda: state.regions[region_id].lane.node_id == "dn-2", "it is failed over")
+            await one.nodes.Report(late, timeout=20)
+            assert before.lane.incarnation < state.lowest_trimmed_incarnation()

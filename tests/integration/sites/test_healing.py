@@ -294,3 +294,18 @@ async def test_p1_bodies_that_are_deleted_under_a_store_come_back(tmp_path: Path
         (shutil.rmtree if deleted == "large" else Path.unlink)(path)
         await store._spot_check.look()
         await until(lambda: is_whole(store) and not store.status().lacking, "it has them again")
+
+
+@pytest.mark.slow
+async def test_p1_bodies_that_a_late_mount_hides_come_back(tmp_path: Path) -> None:
+    """P1: that disk has the oldest bodies, so the store had not noticed, and said that any one site may be lost."""
+    async with filled(tmp_path) as stores:
+        store, folder = stores.running["store-1"], tmp_path / "store-1" / "bodies"
+        await store._spot_check.look()
+        older = shutil.copytree(folder, tmp_path / "older")
+        await stores.client("store-1").create("later", bytes(1 << 20))
+        await until(lambda: len(list(folder.glob("large/*"))) == 2 and not store.status().lacking, "it has both")
+        folder.rename(tmp_path / "hidden")
+        older.rename(folder)
+        await store._spot_check.look()
+        await until(lambda: len(list(folder.glob("large/*"))) == 2 and not store.status().lacking, "it has both again")

@@ -266,7 +266,7 @@ groups:
         labels: {severity: warning}
         annotations:
           means: A certificate ends within two weeks. Then nobody talks to this process any more, and it talks to nobody.
-          look: The label `file` says which one, on the host of this process. One for Kafka or etcd is renewed by whoever signed it. If it names the file of the authority, a renewal does not help. Change to a new authority, as `deploy/certificates.md` says.
+          look: The label `file` says which one, on the host of this process. One for Kafka or etcd is renewed by whoever signed it. If it names the file of the authority, that one ends, or an intermediate one. See `deploy/certificates.md` then.
           do: |-
             metactl doctor                        # all that end soon, except those for Kafka and etcd
             metactl pki renew                     # where the authority is; then copy the files to where the old ones are
@@ -276,7 +276,7 @@ groups:
         labels: {severity: critical}
         annotations:
           means: A certificate ends today, or has ended, or its file cannot be read.
-          look: The label `file` says which one. Nothing restarts for a new one. If it names the file of the authority, change to a new authority, as `deploy/certificates.md` says.
+          look: The label `file` says which one. Nothing restarts for a new one. If it names the file of the authority, that one ends, or an intermediate one. See `deploy/certificates.md` then.
           do: |-
             metactl pki renew                     # where the authority is; then copy the files to where the old ones are
           runbook_url: http://localhost:8000/docs/alerts.html#certificateends

@@ -52,7 +52,7 @@ class _Link:
         self._backoff_s = BACKOFF_S_FIRST
         self._why = ""  # the replica hangs up
         self._told = ""  # what was last logged
-        self.refusal = ""  # why it refused this datanode in its last answer
+        self.refusal = ""  # why it refuses this datanode; empty also while it is away
         self._is_away = False
         self.is_foreign = False  # another cluster answered, and nobody else since
 
@@ -74,7 +74,7 @@ class _Link:
             try:
                 await self._hold()
             except (OSError, MetasrvError) as error:
-                self._why = str(error) or "no answer"
+                self._why, self.refusal = str(error) or "no answer", ""
             if not self._is_away or self._told != self._why == self.refusal:  # a refusal may follow a restart
                 self._is_away, self._told = True, self._why
                 log.warning("replica_away", replica=self._address, why=self._why)

@@ -2,12 +2,17 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 
 import structlog
 
 from datanode_agent.engine.context import Context
+from groundwork.core.errors import StoreUnavailable, Unreadable
+from groundwork.objects import generations
+from groundwork.runtime.retry import while_unavailable
 
 log = structlog.get_logger()
+READ_MS_MAX = 1_000.0  # how long one file may fail while the store gives others: all merges of the datanode wait for it
 Patiently = Callable[[Callable[[], Awaitable[bytes]], Callable[[str], None]], Awaitable[bytes]]
 
 
@@ -22,21 +27,32 @@ class OldFiles:
         self._took_ms = 0.0
 
     async def get_part(self, key: str, start: int, end: int) -> bytes:
-        """As an ObjectStore does. Raises NotFound, StoreUnavailable."""
+        """As an ObjectStore does. Raises NotFound, StoreUnavailable; Unreadable where the store fails only for this."""
+        clock, config = self._context.clock, self._context.config
 
         async def get() -> bytes:
-            began_ms = self._context.clock.now_ms()
+            began_ms = clock.now_ms()
             body = await self._context.store.get_part(key, start, end)
-            self._took_ms += self._context.clock.now_ms() - began_ms
+            self._took_ms += clock.now_ms() - began_ms
             self._parts += 1
             self._bytes += len(body)
             return body
+
+        async def get_another() -> bytes:
+            return (await self._context.store.get_many([generations.key_of(1)]))[0] or b""
 
         def note(why: str) -> None:
             log.warning("sst_read_waits", key=key, why=why)
 
         async with self._turn:
-            return await self._patiently(get, note)
+            with suppress(StoreUnavailable):  # whether that is an outage shows next
+                until_ms = clock.now_ms() + READ_MS_MAX
+                return await while_unavailable(clock, config.retry_ms, config.retry_ms_max, get, note, until_ms)
+            await self._patiently(get_another, note)
+            try:
+                return await get()
+            except StoreUnavailable as error:
+                raise Unreadable(str(error)) from error
 
     def measured(self) -> None:
         """All have been read: a replay would be as fast."""

@@ -35,8 +35,8 @@ PAUSE_MS_MAX = 1_000  # heartbeats count at most this much of a pause between tw
 LATELY_MS = 10_000.0  # who used the object store so recently may do so again
 DEMANDED_MAX = 8  # files that flushes on demand may leave in a region before they are merged
 MERGE_AGAIN_MS = 600_000.0  # unless a flush or a clean-up comes first
-# A merge waits this long after a disk could not read one of its files. That is often enough to raise StoreRequestsFail.
-READ_AGAIN_MS = 180_000.0
+# A merge waits this long after the store did not give one file. That is often enough to raise StoreRequestsFail.
+READ_AGAIN_MS = 240_000.0
 Crashed = Callable[[BaseException], None]
 
 

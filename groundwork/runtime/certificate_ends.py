@@ -15,11 +15,12 @@ _UNREADABLE = (OSError, ValueError, IndexError)
 
 
 class Certificate(NamedTuple):
-    """Its end in seconds since 1970, and two names as it encodes them."""
+    """Its end in seconds since 1970, and two names and its public key as it encodes them."""
 
     end_s: float
     issuer: bytes
     subject: bytes
+    key: bytes
 
 
 def first_in(pem: bytes) -> bytes:
@@ -28,7 +29,7 @@ def first_in(pem: bytes) -> bytes:
 
 
 def parse(der: bytes) -> Certificate:
-    """What is signed has [version,] serial, algorithm, issuer, validity, subject. Raises ValueError, IndexError."""
+    """It has [version,] serial, algorithm, issuer, validity, subject, key. Raises ValueError, IndexError."""
     at, _ = _part(der, _part(der, 0)[0])
     for _ in range(3 if der[at] == _VERSION else 2):
         at = _part(der, at)[1]
@@ -37,7 +38,8 @@ def parse(der: bytes) -> Certificate:
     not_after = der[slice(*_part(der, _part(der, not_before)[1]))].decode()
     century = "%y" if len(not_after) == len("991231235959Z") else "%Y"
     ends = datetime.strptime(not_after, f"{century}%m%d%H%M%SZ").replace(tzinfo=UTC)
-    return Certificate(ends.timestamp(), der[at:validity], der[subject : _part(der, subject)[1]])
+    key = _part(der, subject)[1]
+    return Certificate(ends.timestamp(), der[at:validity], der[subject:key], der[key : _part(der, key)[1]])
 
 
 def end_s(path: Path) -> float:
@@ -51,7 +53,7 @@ def end_s(path: Path) -> float:
 def authority_end_s(tls: TlsConfig) -> float:
     """When a certificate stops working because the authority that signed it ends, or one above that.
 
-    Other authorities in the files do not count: an old one stays there for a while when a new one comes.
+    Authorities of other names do not count.
     It is infinite where the files cannot be read, or have no such authority. Other checks tell of both.
     """
     try:
@@ -62,10 +64,12 @@ def authority_end_s(tls: TlsConfig) -> float:
 
 
 def _signed_until_s(signed: Certificate, others: Sequence[Certificate]) -> float:
-    """Of several authorities with one name the one counts that lasts longest: it is the renewed one."""
-    above = [one for one in others if one.subject != signed.issuer]
-    signers = (one for one in others if one.subject == signed.issuer)
-    return max((min(one.end_s, _signed_until_s(one, above)) for one in signers), default=math.inf)
+    """A key lasts as long as its best certificate. Of several keys with the issuer's name, any may have signed."""
+    above, by_key = [one for one in others if one.subject != signed.issuer], dict[bytes, float]()
+    for one in others:
+        if one.subject == signed.issuer:
+            by_key[one.key] = max(by_key.get(one.key, 0.0), min(one.end_s, _signed_until_s(one, above)))
+    return min(by_key.values(), default=math.inf)
 
 
 def _all_in(path: str) -> list[Certificate]:

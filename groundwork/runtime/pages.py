@@ -38,7 +38,7 @@ class ProcessMetrics:
         self.end = Gauge(
             "metasrv_certificate_end_timestamp_seconds",
             "When a certificate of this process ends, in seconds since 1970; 0 where its file cannot be read. For the"
-            " `authority` of `[tls]`: when the first of those ends that signed it, directly or through others",
+            " `authority` of `[tls]`: the earliest end among the authorities above that certificate",
             ["file"],
             registry=registry,
         )

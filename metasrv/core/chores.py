@@ -14,7 +14,7 @@ DAY_S = 24 * 3600
 BACKUP_AGE_S, PROOF_AGE_S = 2 * DAY_S, 8 * DAY_S  # a nightly one that failed once, and a weekly one
 LOG_AGE_S = 600  # a follower copies it each second
 RENEW_S = 30 * DAY_S
-AUTHORITY = "the authority"  # among those whose certificates end
+AUTHORITY = "an authority"  # among those whose certificates end
 _RELEASE = re.compile(r"\d[\w.+]{0,39}", re.ASCII)  # whoever sends another name of one is not quoted
 
 
@@ -92,7 +92,10 @@ def of_certificates(shown: Mapping[str, float | str], now_s: float) -> Iterator[
             when = f"ends in {days:,.1f} days" if days > 0 else "has ended"
             cure = "`metactl pki renew`, then copy the files to where the old ones are"
             if whose == AUTHORITY:
-                cure = "no certificate that it signed works beyond that: change to a new one (deploy/certificates.md)"
+                cure = (
+                    "no certificate below it works beyond that: change to a new authority (deploy/certificates.md)."
+                    " If it is an intermediate one, have all certificates signed anew"
+                )
             yield Finding(f"the certificate of {whose} {when}", cure, "later" if days > 0 else "down")
 
 

@@ -91,8 +91,10 @@ def _judged(found: Found, cluster: StatusReply | None = None) -> tuple[Literal["
 
 def _for_the_last(answered: Sequence[pb.StatusReply]) -> str:
     """What to do where one store answers at most. It hears a leader for a second or two after the others are gone."""
+    if not answered:
+        return "; or they are only not reached from here: look at the network, and at the certificate"
     if not any(reply.leader_id for reply in answered):
-        return "" if not answered else ONLY_WITNESS if answered[0].witness else FOR_GOOD
+        return ONLY_WITNESS if answered[0].witness else FOR_GOOD
     return (
         f"; but {answered[0].node_id} still hears a leader. If that lasts, the stores work, and two are only not "
         "reached from here: look at their addresses and at the network"

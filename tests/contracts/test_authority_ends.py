@@ -15,12 +15,13 @@ from groundwork.runtime.pages import ProcessMetrics
 from metasrv.core.chores import AUTHORITY, of_certificates
 
 
-def _sign(folder: Path, name: str, days: int, by: Path | None = None) -> Path:
-    """A certificate that may sign others. Without `by` it signs itself."""
+def _sign(folder: Path, name: str, days: int, by: Path | None = None, renews: Path | None = None) -> Path:
+    """A certificate that may sign others. Without `by` it signs itself. It has the key of the one that it `renews`."""
     folder.mkdir(exist_ok=True)
     made = folder / f"{name}.pem"
     signer = f"-CA {by} -CAkey {by.with_suffix('.key')}" if by else ""
     key = f"-newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -keyout {made.with_suffix('.key')}"
+    key = f"-key {renews.with_suffix('.key')}" if renews else key
     typed = f"openssl req -x509 {key} -subj /CN={name} -days {days} {signer} -out {made}"
     subprocess.run(typed.split(), check=True, capture_output=True)
     return made
@@ -49,14 +50,17 @@ def test_the_first_end_above_a_certificate_is_told(
     told_s = registry.get_sample_value("metasrv_certificate_end_timestamp_seconds", {"file": tls.authority})
     assert told_s == min(end_s(root), end_s(middle))
     (finding,) = of_certificates({AUTHORITY: authority_end_s(tls), "dn-1": end_s(own)}, time.time())
-    assert "the certificate of the authority ends in 10.0 days" in repr(finding)
+    assert "the certificate of an authority ends in 10.0 days" in repr(finding)
     assert "pki renew" not in repr(finding)
 
 
-def test_an_authority_that_was_renewed_counts_by_its_new_end(tmp_path: Path) -> None:
-    """Its former certificate may still be in the file."""
-    former, root = _sign(tmp_path / "former", "root", 1), _sign(tmp_path, "root", 100)
-    assert authority_end_s(_tls(_sign(tmp_path, "dn-1", 365, root), [], [former, root])) == end_s(root)
+@pytest.mark.parametrize("same_key", [False, True])
+def test_a_new_authority_of_the_same_name_helps_only_with_the_same_key(tmp_path: Path, same_key: bool) -> None:
+    """Else the warning would end as soon as it is appended, though nobody was signed anew."""
+    root = _sign(tmp_path, "root", 10)
+    new = _sign(tmp_path / "new", "root", 100, renews=root if same_key else None)
+    tls = _tls(_sign(tmp_path, "dn-1", 365, root), [], [root, new])
+    assert authority_end_s(tls) == end_s(new if same_key else root)
 
 
 def test_a_wrong_file_is_not_called_an_end(tmp_path: Path) -> None:

@@ -234,3 +234,29 @@ async def test_a_merge_that_fails_in_an_unforeseen_way_is_counted_and_told(bucke
     assert a.engine._context.metrics.failures.labels("upkeep")._value.get() >= 1
     assert a.engine.heartbeat().hindrance == f"merge {R} failed: MemoryError()"
     await a.kill()
+
+
+async def test_a_file_that_is_not_given_holds_up_no_merge_of_another_region(bucket: Bucket) -> None:
+    """As one that may not be read. After each flush its merge took the only slot for a minute."""
+    a, other = await Node(bucket, "a", 1, TICKING).start(), region_id(table_of(R), 1)
+    a.tell(*(order(OrderKind.OPEN, 10, region) for region in (R, other)), regions=2)
+    await a.until(lambda: a.engine.serving() == 2)
+    await flushed(a, [("h", 0, 1.0)])
+    [bad] = files(a)
+
+    async def gate(operation: str, key: str, _moment: str) -> None:
+        if (operation, key) == ("get", bad.key):
+            refused.append(key)
+            raise StoreUnavailable("Permission denied")
+
+    refused, a.store.gate = list[str](), gate
+    for at in range(1, 40):
+        for region in (R, other):
+            await a.put(10, [("h", at, 1.0)], region)
+        await asyncio.sleep(2 * TICKING.flush_age_ms / 1000)
+        assert a.info(other).sst_files <= TICKING.files_max + 1
+    assert refused
+    a.store.gate = None
+    await asyncio.sleep(LONG_S)
+    assert a.info(R).sst_files <= TICKING.files_max
+    await a.kill()

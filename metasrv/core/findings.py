@@ -287,11 +287,7 @@ def _datanodes(status: admin_pb2.StatusReply) -> Iterator[Finding]:
         if node.node_id in told:
             continue
         if node.status in GONE:
-            again = (
-                dev_start([node.node_id])
-                if is_here(status)
-                else "read its log, and start it again"
-            )
+            again = dev_start([node.node_id]) if is_here(status) else "read its log, and start it again"
             yield Finding(
                 f"{node.node_id} is gone ({node.status if node.status == 'lost' else 'its process has ended'})",
                 f"{again}; if it never comes back, `metactl forget {node.node_id}`",

@@ -2,17 +2,15 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 
 import structlog
 
 from datanode_agent.engine.context import Context
 from groundwork.core.errors import StoreUnavailable, Unreadable
 from groundwork.objects import generations
-from groundwork.runtime.retry import while_unavailable
 
 log = structlog.get_logger()
-READ_MS_MAX = 1_000.0  # how long one file may fail while the store gives others: all merges of the datanode wait for it
+TRIES_MAX, AGAIN_MS = 6, 200.0  # for one part, while the store gives other objects: all other merges wait meanwhile
 Patiently = Callable[[Callable[[], Awaitable[bytes]], Callable[[str], None]], Awaitable[bytes]]
 
 
@@ -28,7 +26,7 @@ class OldFiles:
 
     async def get_part(self, key: str, start: int, end: int) -> bytes:
         """As an ObjectStore does. Raises NotFound, StoreUnavailable; Unreadable where the store fails only for this."""
-        clock, config = self._context.clock, self._context.config
+        clock = self._context.clock
 
         async def get() -> bytes:
             began_ms = clock.now_ms()
@@ -45,10 +43,13 @@ class OldFiles:
             log.warning("sst_read_waits", key=key, why=why)
 
         async with self._turn:
-            with suppress(StoreUnavailable):  # whether that is an outage shows next
-                until_ms = clock.now_ms() + READ_MS_MAX
-                return await while_unavailable(clock, config.retry_ms, config.retry_ms_max, get, note, until_ms)
-            await self._patiently(get_another, note)
+            for _ in range(TRIES_MAX - 1):
+                try:
+                    return await get()
+                except StoreUnavailable as error:
+                    note(str(error))
+                await clock.sleep(AGAIN_MS)
+                await self._patiently(get_another, note)  # an outage costs only one try
             try:
                 return await get()
             except StoreUnavailable as error:

@@ -6,7 +6,7 @@ MetasrvError
 │   ├── NotFound         no such object
 │   ├── AlreadyExists    put-if-absent met an object: read its body to learn whose
 │   └── StoreUnavailable slow, refused or broken; the outcome of a put is then NOT known
-│       ├── Unreadable   its disk fails for this object, as on a bad sector
+│       ├── Unreadable   it fails for this object alone, as on a bad sector
 │       └── StoreRefused it does not let this process in: credentials, rights, the bucket's name, or the clock
 ├── LaneError
 │   ├── Sealed           the lane is over for good: this writer is out
@@ -56,7 +56,7 @@ class StoreRefused(StoreUnavailable):
 
 
 class Unreadable(StoreUnavailable):
-    """The disk of the store fails to read this object, as on a bad sector. That may pass, and mostly does not."""
+    """The store works, and fails to read this object, as on a bad sector. That may pass, and mostly does not."""
 
 
 class LaneError(MetasrvError):

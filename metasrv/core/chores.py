@@ -93,8 +93,9 @@ def of_certificates(shown: Mapping[str, float | str], now_s: float) -> Iterator[
             cure = "`metactl pki renew`, then copy the files to where the old ones are"
             if whose == AUTHORITY:
                 cure = (
-                    "no certificate below it works beyond that: change to a new authority (deploy/certificates.md)."
-                    " If it is an intermediate one, have all certificates signed anew"
+                    "no certificate below it works beyond that: change to a new authority (deploy/certificates.md), and"
+                    " then take the old one out of all files. If it is an intermediate one, have all certificates"
+                    " signed anew"
                 )
             yield Finding(f"the certificate of {whose} {when}", cure, "later" if days > 0 else "down")
 

@@ -92,7 +92,7 @@ def _judged(found: Found, cluster: StatusReply | None = None) -> tuple[Literal["
 def _for_the_last(answered: Sequence[pb.StatusReply]) -> str:
     """What to do where one store answers at most. It hears a leader for a second or two after the others are gone."""
     if not answered:
-        return "; or they are only not reached from here: look at the network, and at the certificate"
+        return "; if they run, check the network to them, and under TLS the certificate of whoever asks them"
     if not any(reply.leader_id for reply in answered):
         return ONLY_WITNESS if answered[0].witness else FOR_GOOD
     return (

@@ -1,6 +1,7 @@
 """Room comes back, also where the work that makes it meets a full store, an outage, a drop or a deadline."""
 
 import asyncio
+from itertools import count
 
 import msgspec
 import pytest
@@ -259,4 +260,22 @@ async def test_a_file_that_is_not_given_holds_up_no_merge_of_another_region(buck
     a.store.gate = None
     await asyncio.sleep(LONG_S)
     assert a.info(R).sst_files <= TICKING.files_max
+    await a.kill()
+
+
+async def test_a_merge_outlasts_reads_that_time_out_now_and_then(bucket: Bucket) -> None:
+    """Its tries are counted, and not its seconds: one time-out would use those up."""
+    a, reads = await Node(bucket, "a", 1, CONFIG).start(), count()
+    await a.open(10)
+    for first in (0, ROWS - 1):
+        await flushed(a, rows("h", first))
+
+    async def gate(operation: str, key: str, moment: str) -> None:
+        if (operation, moment) == ("get", "before") and is_sst(key) and next(reads) % 4 < 3:
+            await asyncio.sleep(2)
+            raise StoreUnavailable("no answer in time")
+
+    a.store.gate = gate
+    assert await a.engine._upkeep._flusher.compact(a.engine._regions[R], 0)
+    assert next(reads) > 4
     await a.kill()

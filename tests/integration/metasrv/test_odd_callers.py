@@ -47,6 +47,7 @@ async def test_p1_a_late_report_of_a_former_generation_frees_no_lane(tmp_path: P
         covered = late.regions.add(region_id=region_id, epoch=lost_epoch).covered
         covered.stays.add(lane=lane_to_wire(before.lane), epoch=lost_epoch, start=1, covered=2)
         await service.consensus.propose(encode(Bootstrap(cluster_id=CLUSTER, generation=2)), 20_000)
+        await until(lambda: not service._proposer.waits_for_lost_changes, "the generation has begun")
         async with datanode(service.config.listen, "dn-2"):
             await until(lambda: state.regions[region_id].lane.node_id == "dn-2", "it is failed over")
             await one.nodes.Report(late, timeout=20)

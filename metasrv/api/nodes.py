@@ -184,7 +184,7 @@ class Nodes(NodesServicer):
             log.warning("report_refused", node_id=request.sender.node_id, kind=answer.kind, why=answer.message)
         revision = self._machine.state.revision
         prompt = [item for item in items if isinstance(item, (Stopped, Serving))]
-        # One of a former generation could make this one forget the stay for whose sake it spares the old lanes.
+        # Old lanes are kept while a stay in them is known. A late report of a former generation could end that stay.
         first = first_token(max(self._machine.state.generation, self._parts.config.generation))
         others = [item for item in items if not isinstance(item, (Stopped, Serving)) and item.incarnation >= first]
         for batcher, some in ((self._prompt, prompt), (self._reports, others)):

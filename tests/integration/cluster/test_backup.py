@@ -22,6 +22,14 @@ from tests.programs import running
 
 
 @contextmanager
+def _followed(folder: Path) -> Iterator[Path]:
+    """The place of a follower that takes one backup, and then only copies the log."""
+    settings, kept = [f"{key}={value}" for key, value in environment(folder).items()], folder / "kept"
+    with running("/usr/bin/env", "-i", *settings, str(METACTL), "backup", "follow", str(kept), "--every", "1h"):
+        yield kept
+
+
+@contextmanager
 def database(folder: Path, name: str) -> Iterator[str]:
     """A standalone that is ready; the address of its frontend. metactl finds it by itself."""
     standalone.write_settings(folder / name, standalone.PORT)
@@ -112,9 +120,7 @@ def test_the_log_has_a_column_that_only_the_catalog_of_the_backup_knows(tmp_path
         write(address, 0, 1, 1)
         http(address, "/v1/sql", "sql=ADMIN flush_table('cpu')")
         http(address, "/v1/sql", "sql=ALTER TABLE cpu ADD COLUMN more BIGINT")
-        settings = [f"{key}={value}" for key, value in environment(tmp_path).items()]
-        kept = tmp_path / "kept"
-        with running("/usr/bin/env", "-i", *settings, str(METACTL), "backup", "follow", str(kept), "--every", "1h"):
+        with _followed(tmp_path) as kept:
             until("there is a backup", lambda: any(kept.glob("backups/*")))
             http(address, "/v1/influxdb/write?db=public", "cpu,host=behind v=1i,more=7i 1")
             until("it is copied", lambda: any(b"behind" in path.read_bytes() for path in kept.glob("log/*/*/*/*")))
@@ -127,9 +133,7 @@ def test_the_copied_log_has_the_rows_of_a_file_that_was_lost_before_any_backup(t
     """P1: the next backup takes them from there, so they come back also after that log is gone."""
     with database(tmp_path, "first") as address:
         write(address, 0, 1, 1)
-        settings = [f"{key}={value}" for key, value in environment(tmp_path).items()]
-        kept = tmp_path / "kept"
-        with running("/usr/bin/env", "-i", *settings, str(METACTL), "backup", "follow", str(kept), "--every", "1h"):
+        with _followed(tmp_path) as kept:
             until("there is a backup", lambda: any(kept.glob("backups/*")))
             http(address, "/v1/influxdb/write?db=public", "cpu,host=behind v=1i 1")
             until("it is copied", lambda: any(b"behind" in path.read_bytes() for path in kept.glob("log/*/*/*/*")))
@@ -152,9 +156,7 @@ def test_the_plan_names_the_moment_of_its_views_where_no_row_came_behind_the_bac
     """It had named only the moment up to which the log was copied. A view that was made before that was missing."""
     with database(tmp_path, "first") as address:
         write(address, 0, 1, 1)
-        settings = [f"{key}={value}" for key, value in environment(tmp_path).items()]
-        kept = tmp_path / "kept"
-        with running("/usr/bin/env", "-i", *settings, str(METACTL), "backup", "follow", str(kept), "--every", "1h"):
+        with _followed(tmp_path) as kept:
             until("the log is copied", lambda: any(kept.glob("copied/**/*")))
             first = set(kept.glob("copied/**/*"))
             until("and once more", lambda: set(kept.glob("copied/**/*")) - first)

@@ -42,7 +42,9 @@ def opened(token: str) -> Iterator[TlsConfig]:
     if parts is None:
         raise BadInput(VARIABLE, _NOT_WHOLE)
     with ExitStack() as files:
-        key, certificate, authority = (files.enter_context(_in_memory(part)) for part in parts.groups())
+        # The authority is shown behind the certificate: it may be an intermediate one, which servers need not have.
+        pems = parts[1], parts[2] + parts[3], parts[3]
+        key, certificate, authority = (files.enter_context(_in_memory(pem)) for pem in pems)
         tls = TlsConfig(certificate, key, authority)
         try:
             context(tls, is_server=False)

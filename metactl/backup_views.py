@@ -4,9 +4,10 @@ from collections.abc import Sequence
 
 from rich.console import Group
 
+from groundwork.core.table import title_of
 from groundwork.core.words import counted
 from metactl.render import bytes_text, grid
-from metasrv_backup.core.documents import Record
+from metasrv_backup.core.documents import Contents, Record
 from metasrv_backup.core.returning import Return, moment, title
 
 
@@ -32,3 +33,9 @@ def tables_in(found: Sequence[Return]) -> Group:
          bytes_text(one.bytes)) for one in found
     ]  # fmt: skip
     return grid("", ["table", "regions", "rows", "size"], rows, ["regions", "rows", "size"])
+
+
+def views_in(contents: Contents) -> list[Group]:
+    """A line for each view of a backup; nothing where it has none."""
+    rows = [(title_of(database.name, view.name),) for database in contents.databases for view in database.views]
+    return [grid("", ["view"], rows)] if rows else []

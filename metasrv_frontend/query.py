@@ -82,6 +82,7 @@ from metasrv_frontend.still_wanted import check_still_wanted
 
 UNDO_MS = 5_000
 IN_PART = "the statement may be done in part. Repeat it only if it comes to the same rows, with the same times"
+UNDONE = "the new table is dropped again, unless somebody has renamed it. Repeat the statement"
 DESTRUCTIVE = (
     DropTable, DropDatabase, DropView, DropColumns, RenameTable, RenameColumn, ChangeType, SetTtl, SetDatabaseTtl,
 )  # fmt: skip
@@ -207,7 +208,7 @@ class Queries(Selects):
                 return 0  # made meanwhile
             raise
         try:
-            await self._write(table, found.num_rows, found.nbytes, lambda *_: batch, asker)
+            await self._write(table, found.num_rows, found.nbytes, lambda *_: batch, asker, UNDONE)
         except MetasrvError:
             await self._catalog.undo(table, self._clock.now_ms() + UNDO_MS)
             raise
@@ -335,13 +336,15 @@ class Queries(Selects):
         await self._catalog.heard(asker.until_ms)
         return self._catalog.known()
 
-    async def _write(self, to: TableName | Table, rows: int, size: int, batch: Batch, asker: Asker) -> None:
+    async def _write(
+        self, to: TableName | Table, rows: int, size: int, batch: Batch, asker: Asker, then: str = IN_PART
+    ) -> None:
         """Write so many rows, of about so many bytes, to a table."""
         table = to if isinstance(to, Table) else await self._catalog.table(to, asker.session, asker.until_ms)
         check_cells(table, rows)
         made = functools.partial(_pieces, table, batch, asker.session.zone, self._ingest.now_ns())
         pieces, replaced = await self.beside(size, made)
-        await self._ingest.write_pieces(pieces, dict.fromkeys(pieces, table.name), asker.until_ms, IN_PART)
+        await self._ingest.write_pieces(pieces, dict.fromkeys(pieces, table.name), asker.until_ms, then)
         if replaced:
             asker.session.replaced_rows += replaced
             self._ingest.note_replaced(table, replaced)

@@ -21,6 +21,18 @@ def without_role(folder: Path, name: str, more: str = "") -> TlsConfig:
     return TlsConfig(f"{folder}/{name}.pem", f"{folder}/{name}.key", f"{folder}/authority.pem")
 
 
+def signer(folder: Path, name: str, days: int, by: Path | None = None, renews: Path | None = None) -> Path:
+    """A certificate that may sign others. Without `by` it signs itself. It has the key of the one that it `renews`."""
+    folder.mkdir(exist_ok=True)
+    made = folder / f"{name}.pem"
+    signing = f"-CA {by} -CAkey {by.with_suffix('.key')}" if by else ""
+    key = f"-newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -keyout {made.with_suffix('.key')}"
+    key = f"-key {renews.with_suffix('.key')}" if renews else key
+    typed = f"openssl req -x509 {key} -subj /CN={name} -days {days} {signing} -out {made}"
+    subprocess.run(typed.split(), check=True, capture_output=True)
+    return made
+
+
 class Authority:
     """Signs certificates for this machine, good for a day."""
 

@@ -246,7 +246,7 @@ def show(ctx: click.Context, place: str, number: int | None, endpoint: str) -> N
     """What is in a backup: in that one, or in the last."""
 
     async def work(world: "World") -> None:
-        from metactl.backup_views import tables_in
+        from metactl.backup_views import tables_in, views_in
         from metasrv_backup.core.returning import incomplete, moment, returns
 
         shelf = await world.shelf(place, endpoint)
@@ -258,6 +258,7 @@ def show(ctx: click.Context, place: str, number: int | None, endpoint: str) -> N
         console().print(
             f"backup {record.number} of {moment(record.began_ms)} UTC, of cluster {record.cluster_id}: {_has(record)}",
             tables_in(returns(contents)),
+            *views_in(contents),
         )
         say_incomplete(incomplete(returns(contents)))
 

@@ -193,7 +193,9 @@ def overview(
         findings_all=len(found),
         findings=found[:FINDINGS_MAX],
         replicas=[
-            SeenReplica(r.node_id, r.address, site_of(r.locality), r.leader, r.reachable, cut_from(r))
+            SeenReplica(
+                r.node_id, r.address, site_of(r.locality), r.node_id == status.leader_id, r.reachable, cut_from(r)
+            )
             for r in status.replicas
         ],
         sites=_sites(status, state, decided),

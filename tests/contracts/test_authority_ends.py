@@ -1,7 +1,6 @@
 """When an authority ends, no new connection works. Other tools than `metactl pki` let certificates outlast it."""
 
 import math
-import subprocess
 import time
 from pathlib import Path
 
@@ -13,18 +12,7 @@ from groundwork.runtime.certificates import why_refused
 from groundwork.runtime.config import TlsConfig
 from groundwork.runtime.pages import ProcessMetrics
 from metasrv.core.chores import AUTHORITY, of_certificates
-
-
-def _sign(folder: Path, name: str, days: int, by: Path | None = None, renews: Path | None = None) -> Path:
-    """A certificate that may sign others. Without `by` it signs itself. It has the key of the one that it `renews`."""
-    folder.mkdir(exist_ok=True)
-    made = folder / f"{name}.pem"
-    signer = f"-CA {by} -CAkey {by.with_suffix('.key')}" if by else ""
-    key = f"-newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -keyout {made.with_suffix('.key')}"
-    key = f"-key {renews.with_suffix('.key')}" if renews else key
-    typed = f"openssl req -x509 {key} -subj /CN={name} -days {days} {signer} -out {made}"
-    subprocess.run(typed.split(), check=True, capture_output=True)
-    return made
+from tests.authority import signer
 
 
 def _tls(own: Path, behind_it: list[Path], trusted: list[Path]) -> TlsConfig:
@@ -40,9 +28,9 @@ def test_the_first_end_above_a_certificate_is_told(
     tmp_path: Path, root_days: int, middle_days: int, is_sent_along: bool
 ) -> None:
     """An intermediate authority may stand in either file. One that signed nothing here does not count."""
-    root, former = _sign(tmp_path, "root", root_days), _sign(tmp_path, "former", 1)
-    middle = _sign(tmp_path, "middle", middle_days, root)
-    own = _sign(tmp_path, "dn-1", 365, middle)
+    root, former = signer(tmp_path, "root", root_days), signer(tmp_path, "former", 1)
+    middle = signer(tmp_path, "middle", middle_days, root)
+    own = signer(tmp_path, "dn-1", 365, middle)
     tls = _tls(own, [middle], [former, root]) if is_sent_along else _tls(own, [], [former, middle, root])
     assert not why_refused(tls)
     registry = CollectorRegistry()
@@ -57,16 +45,16 @@ def test_the_first_end_above_a_certificate_is_told(
 @pytest.mark.parametrize("same_key", [False, True])
 def test_a_new_authority_of_the_same_name_helps_only_with_the_same_key(tmp_path: Path, same_key: bool) -> None:
     """Else the warning would end as soon as it is appended, though nobody was signed anew."""
-    root = _sign(tmp_path, "root", 10)
-    new = _sign(tmp_path / "new", "root", 100, renews=root if same_key else None)
-    tls = _tls(_sign(tmp_path, "dn-1", 365, root), [], [root, new])
+    root = signer(tmp_path, "root", 10)
+    new = signer(tmp_path / "new", "root", 100, renews=root if same_key else None)
+    tls = _tls(signer(tmp_path, "dn-1", 365, root), [], [root, new])
     assert authority_end_s(tls) == end_s(new if same_key else root)
 
 
 def test_a_wrong_file_is_not_called_an_end(tmp_path: Path) -> None:
     """`metasrv_certificate_usable` tells of it, with the right advice."""
-    root, other = _sign(tmp_path, "root", 100), _sign(tmp_path, "other", 1)
-    tls = _tls(_sign(tmp_path, "dn-1", 365, root), [], [other])
+    root, other = signer(tmp_path, "root", 100), signer(tmp_path, "other", 1)
+    tls = _tls(signer(tmp_path, "dn-1", 365, root), [], [other])
     assert authority_end_s(tls) == math.inf
     Path(tls.authority).write_bytes(root.read_bytes()[:100])
     assert authority_end_s(tls) == math.inf

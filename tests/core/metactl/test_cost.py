@@ -1,13 +1,17 @@
 """What the object store was asked, and what that costs."""
 
 import asyncio
+import threading
 import time
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
+from click.testing import CliRunner
 from prometheus_client import CollectorRegistry, generate_latest
 
 from groundwork.objects.counted import CountedStore
 from metactl.commands.cost import PRICES, costs
+from metactl.main import cli
 from metactl.requests import a_second, hourly
 from tests.sim.objects import Bucket, SimObjectStore
 
@@ -51,3 +55,20 @@ def test_an_idle_lane_costs_what_s3_charges() -> None:
     """14,400 puts an hour are $52.56 a month; a user may have other prices."""
     assert [cost.a_month for cost in costs({"put": 14_400.0}, PRICES)] == pytest.approx([52.56])
     assert [cost.a_month for cost in costs({"put": 14_400.0}, {"put": 0.01})] == pytest.approx([105.12])
+
+
+def test_all_programs_are_asked_at_once() -> None:
+    """Those of a site that hangs took their time one after the other. Here none answers before all were asked."""
+    all_asked = threading.Barrier(3, timeout=30)
+
+    class Program(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            all_asked.wait()
+            self.send_response(200)
+            self.end_headers()
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Program) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        told = CliRunner().invoke(cli, ["cost", *[f"127.0.0.1:{server.server_port}"] * all_asked.parties])
+        server.shutdown()
+    assert (told.exit_code, "not counted" in told.stderr) == (0, False), told.stderr

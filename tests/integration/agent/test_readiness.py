@@ -1,6 +1,7 @@
 """What `/ready` and `systemctl status` say of a datanode that waits: the thing to correct, not the one after it."""
 
 import asyncio
+import shutil
 from pathlib import Path
 
 import grpc.aio
@@ -14,6 +15,7 @@ from groundwork.lanes.objects import ObjectsLog
 from groundwork.objects import generations, s3
 from groundwork.runtime.clock import SystemClock
 from groundwork.runtime.workers import ThreadWorkers
+from tests.authority import Authority
 from tests.integration.agent.harness import CLUSTER_ID, hung_server, write_config
 from tests.integration.agent.replica import replica, until
 from tests.sim.objects import Bucket, Faults, SimObjectStore
@@ -78,6 +80,32 @@ async def test_it_says_why_the_registration_before_came_to_nothing(tmp_path: Pat
         await until(lambda: agent._readiness().ready, CLOCK, "it is ready")
         agent.stop()
         assert await life == 0
+        around.folder.close()
+    workers.close()
+
+
+async def test_it_says_that_its_heartbeats_are_refused(tmp_path: Path) -> None:
+    """It got the certificate of another datanode when all were renewed, and metasrv has restarted since."""
+    workers, store, authority = ThreadWorkers("test", 2), SimObjectStore(Bucket()), Authority(tmp_path)
+    mine, other = authority.issue("dn-1"), authority.issue("dn-2")
+    await generations.begin(store, CLUSTER_ID, 1)
+    async with replica(lease_ms=500) as one:
+        await one.stop()
+        await one.start(authority.issue("metasrv-1"))
+        config = replace(load(write_config(tmp_path, [one.address], stop="fast")), tls=mine)
+        around = of_this_machine(config)
+        around.folder.open()
+        agent = Agent(config, surroundings=around)
+        life = asyncio.create_task(agent.serve(store, ObjectsLog(store, CLOCK, workers), workers))
+        await until(lambda: agent._readiness().ready, CLOCK, "it is ready")
+        await one.stop()
+        shutil.copy(other.key, mine.key)
+        shutil.copy(other.certificate, mine.certificate)
+        await one.start(authority.issue("metasrv-1"))
+        await until(lambda: "metasrv refuses its heartbeats" in agent._readiness().why, CLOCK, "it says why")
+        assert "dn-2" in agent._readiness().why
+        life.cancel()
+        await asyncio.wait([life])
         around.folder.close()
     workers.close()
 

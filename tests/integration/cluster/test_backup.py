@@ -239,3 +239,12 @@ def test_a_backup_that_began_again_says_how_long_it_took_in_all(tmp_path: Path) 
         assert "another process finished backup 1 first, so this one begins again\n" in taken.stderr, taken
         took = re.search(r"backup 2 is done: .*; it took (\S+) s in 2 attempts, and the last (\S+) s", taken.stdout)
         assert took and float(took[1]) >= float(took[2]), taken
+
+
+@pytest.mark.slow
+def test_a_backup_shows_its_views(tmp_path: Path) -> None:
+    """Whoever misses one can find the last backup that has it."""
+    with database(tmp_path, "first") as address:
+        altered(address)
+        in_process(tmp_path, "backup", "create", "kept")
+    assert in_process(tmp_path, "backup", "show", "kept").stdout.split()[-2:] == ["view", "plant/v"]

@@ -53,3 +53,13 @@ async def test_p1_one_region_missing_is_no_success(tmp_path: Path) -> None:
         assert answer.json()["regions"][0]["table"] == "bad"
         assert await c.world.rows("SELECT count(*) FROM good") == [[2]]
         assert await c.world.rows("SELECT count(*) FROM bad") == [[1]]
+
+
+async def test_a_table_that_did_not_get_its_rows_is_not_called_done_in_part(tmp_path: Path) -> None:
+    """It is dropped again, so whoever repeats the statement risks nothing."""
+    async with cluster(tmp_path) as c:
+        making = "CREATE TABLE made AS SELECT now() AS ts, 1 AS v"
+        c.nodes["dn-1"].wire.refuse_writes = [datanode_pb2.RegionOutcome(outcome=datanode_pb2.READ_ONLY)]
+        assert "the new table is dropped again" in (await c.world.sql(making)).json()["error"]
+        assert (await c.world.sql(making)).status_code == 200
+        assert await c.world.rows("SELECT v FROM made") == [[1]]

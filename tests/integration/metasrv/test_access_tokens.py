@@ -6,6 +6,7 @@ import json
 import ssl
 import time
 from contextlib import closing
+from datetime import timedelta
 from pathlib import Path
 
 import httpx
@@ -19,16 +20,19 @@ from groundwork.client.replica_calls import ReplicaCalls
 from groundwork.core.errors import PermissionDenied
 from groundwork.runtime.certificate_ends import end_s
 from groundwork.runtime.config import TlsConfig
+from metactl import pki
 from metactl.access_token import PREFIX, VARIABLE, opened
 from metactl.asking import Metasrv, Unreachable
 from metactl.main import cli
+from metactl.stores import statuses
 from metasrv.config import MetasrvConfig
 from metasrv.core.commands import Note, encode
-from tests.authority import Authority, without_role
+from tests.authority import Authority, signer, without_role
 from tests.integration.cluster.metactl_runner import in_process
 from tests.integration.metasrv.world import CLUSTER, configs, replica
 from tests.integration.raft.cluster import until
 from tests.sim.admin import AdminClient
+from tests.stores import Stores
 
 
 async def test_a_token_has_its_role_and_its_name(tmp_path: Path) -> None:
@@ -58,6 +62,35 @@ async def test_a_token_has_its_role_and_its_name(tmp_path: Path) -> None:
         assert service.machine.state.pauses
         advice = (await typed(reader, "doctor")).stdout
         assert "the certificate of metasrv-1 ends" in advice and "the certificate of metactl" not in advice
+
+
+def _of_an_intermediate_authority(folder: Path) -> str:
+    """A token. Its authority ends in ten days, and is signed by that of the folder."""
+    above = folder / "authority.pem"
+    middle = signer(folder / "middle", "authority", 10, above)
+    middle.write_bytes(middle.read_bytes() + above.read_bytes())
+    return pki.Authority(middle.parent).token("job", "operator", timedelta(hours=1))[0]
+
+
+async def test_a_token_of_an_intermediate_authority_reaches_the_stores(tmp_path: Path) -> None:
+    """They know only the authority above it. `metactl doctor` called them down."""
+    stores = Stores(tmp_path, tls=Authority(tmp_path).issue)
+    await stores.start()
+    try:
+        with opened(_of_an_intermediate_authority(tmp_path)) as mine:
+            found = await asyncio.to_thread(statuses, [one.listen for one in stores.configs.values()], mine)
+        assert [reply is not None for reply in found.values()] == [True] * 3
+    finally:
+        await stores.stop()
+
+
+async def test_doctor_tells_of_the_end_of_the_authority_above_its_own_certificate(tmp_path: Path) -> None:
+    """No certificate that a program shows says so."""
+    config = msgspec.structs.replace(configs(tmp_path, 1)[0], tls=Authority(tmp_path).issue("metasrv-1", days=100))
+    async with replica(config):
+        runner = CliRunner(env={VARIABLE: _of_an_intermediate_authority(tmp_path)})
+        told = await asyncio.to_thread(runner.invoke, cli, [f"--metasrv={config.listen}", "doctor"])
+    assert "the certificate of an authority ends in 10.0 days" in told.stdout, told.stderr
 
 
 async def test_whoever_forgot_his_token_is_reminded(tmp_path: Path) -> None:

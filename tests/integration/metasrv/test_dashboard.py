@@ -176,6 +176,21 @@ async def test_a_follower_whose_leader_is_away_tells_what_it_knows(tmp_path: Pat
     assert [replica["answers"] for replica in seen["replicas"]] == [True, False, False]
 
 
+async def test_it_marks_no_leader_while_it_says_that_none_leads(tmp_path: Path) -> None:
+    """A replica that wakes from a stop knows of no leader, though another one answers that it leads."""
+    first, second = configs(tmp_path, 2)
+    machine = Machine()
+    consensus = SoloConsensus(machine, second.node_id)
+    consensus.set_leader(False)
+    parts = Parts(second, SystemClock(), machine, consensus, Metrics())
+    async with replica(first):
+        made, _ = await Summary(parts, StatusFace(parts)).latest()
+        await parts.peers.close()
+    seen = json.loads(made)
+    assert seen["findings"][0]["what"].startswith("no replica of metasrv leads")
+    assert [(replica["answers"], replica["leads"]) for replica in seen["replicas"]] == [(True, False)] * 2
+
+
 async def test_it_names_a_replica_that_answers_and_is_not_ready(tmp_path: Path) -> None:
     """That one is no part of a majority: nobody must read that there is nothing to mend."""
     first, second = configs(tmp_path, 2)

@@ -4,22 +4,25 @@ import base64
 import binascii
 import hmac
 import http.client
+import re
 import socket
 import threading
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from types import MappingProxyType
+from typing import cast
 from urllib.parse import urlsplit
 
 from groundwork.core.errors import BadInput
 
 SECRET_BYTES_MIN = 24
 SAID_BYTES_MAX = 500  # of an answer
+_URL = re.compile("https?://[!-~]+", re.IGNORECASE | re.ASCII)
 
 
 @contextmanager
-def _cut_after(connected: socket.socket, seconds: float) -> Iterator[None]:
+def _cut_after(connected: socket.socket, seconds: float) -> Iterator[Callable[[], bool]]:
     """Raises TimeoutError then. The time-out of a socket begins anew with each byte that comes."""
     late = threading.Event()
 
@@ -32,7 +35,7 @@ def _cut_after(connected: socket.socket, seconds: float) -> Iterator[None]:
         timer = threading.Timer(seconds, cut)
         timer.start()
         try:
-            yield
+            yield late.is_set
         finally:
             timer.cancel()
             timer.join()
@@ -47,9 +50,25 @@ class _Answer(http.client.HTTPResponse):
         version, status, reason = super()._read_status()  # type: ignore[misc]
         return version, http.client.CONTINUE if status in (102, 103) else status, reason
 
+    def _read_next_chunk_size(self) -> int:
+        """For a size of -1 Python reads all that comes, whatever limit it was given."""
+        size: int = super()._read_next_chunk_size()  # type: ignore[misc]
+        if size < 0:
+            raise ValueError("a chunk has a negative size")
+        return size
+
+    def beginning(self) -> str:
+        """Of its body. An answer of 2xx is not kept waiting for a body that may never end."""
+        if 200 <= self.status < 300 and self.length is None:
+            return ""
+        return self.read(SAID_BYTES_MAX).decode(errors="replace").strip()
+
 
 class Endpoint:
-    """Who is told, under one URL. Raises BadInput for one that cannot be used."""
+    """Who is told, under one URL. Raises BadInput for one that cannot be used, and never repeats it.
+
+    Its path or its query may be a secret.
+    """
 
     def __init__(self, url: str, within_s: float) -> None:
         try:
@@ -59,9 +78,9 @@ class Endpoint:
             self._secure, self.host, self._port = parts.scheme == "https", parts.hostname or "", parts.port
             self.host.encode("idna")
         except ValueError as error:
-            raise BadInput("url", f"{url!r} cannot be used: {error}") from error
-        if parts.scheme not in ("http", "https") or not self.host or not (url.isascii() and url.isprintable()):
-            raise BadInput("url", f"{url!r} is not https://HOST or http://HOST, with a port and a path in ASCII")
+            raise BadInput("url", f"its host or port cannot be used: {error}") from error
+        if not _URL.fullmatch(url) or not self.host:
+            raise BadInput("url", "it must begin with https://HOST or http://HOST, and be in ASCII without spaces")
         self._path = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
         self._within_s = within_s
 
@@ -69,15 +88,16 @@ class Endpoint:
         """Send JSON once, and wait; the status of the answer and how it begins, or 0 and why there is none."""
         kind = http.client.HTTPSConnection if self._secure else http.client.HTTPConnection
         connection = kind(self.host, self._port, timeout=self._within_s)
-        connection.response_class = _Answer
+        connection.response_class, status = _Answer, 0
         try:
             connection.connect()
-            with _cut_after(connection.sock, self._within_s):
+            with _cut_after(connection.sock, self._within_s) as is_late:
                 connection.request("POST", self._path, body, {"content-type": "application/json", **headers})
-                answer = connection.getresponse()
-                return answer.status, answer.read(SAID_BYTES_MAX).decode(errors="replace").strip()
+                answer = cast(_Answer, connection.getresponse())
+                status = 0 if is_late() else answer.status  # the head of a late one may be cut off
+                return status, answer.beginning()
         except (OSError, ValueError, RuntimeError, http.client.HTTPException) as error:  # RuntimeError: no thread
-            return 0, str(error)[:SAID_BYTES_MAX].strip() or type(error).__name__
+            return status, str(error)[:SAID_BYTES_MAX].strip() or type(error).__name__
         finally:
             connection.close()
 

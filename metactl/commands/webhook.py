@@ -97,8 +97,8 @@ def _since(
     client: Metasrv, done: Place, revision: int, follow: bool, acts: bool = False
 ) -> Iterator[tuple[Place, admin_pb2.Event]]:
     """The events after a revision that is before `done`, and a warning where those behind `done` may not be all."""
-    at, last, newest = Place(0, 0, 0), done.revision, client.status().revision
-    if last > newest:
+    at, last, status = Place(0, 0, 0), done.revision, client.status()
+    if status.leader_id and last > (newest := status.revision):  # without a leader a replica may have applied nothing
         said = f"--state has revision {last}, and this cluster is at {newest}: nothing is told until it gets there"
         said += ", unless it has begun a new generation"
         click.echo(f"{said}. If the cluster was restored, or is another one, delete that file", err=True)

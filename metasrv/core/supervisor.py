@@ -41,8 +41,8 @@ class Supervisor:
         self._keeping: set[tuple[str, str]] = set()  # unwell datanodes, each with a reason given to keep its regions
         self._waiting: set[str] = set()  # datanodes whose regions the last plan was about
         self._stuck: object = None  # what the last plan that changed nothing was made from
-        self._config = Config()
-        self._config_since_ms = float("inf")  # when this leader first saw it
+        self._leases_ms = (0, 0)  # the one that is granted, and the longer one of before
+        self._leases_since_ms = float("inf")  # when this leader first saw them
         self._standbys = standbys
         self._foresight = Foresight(standbys)
         self._shared_down_ms = float("-inf")  # when something that datanodes share was last down
@@ -98,9 +98,9 @@ class Supervisor:
 
     def _run_out(self, now_ms: float, config: Config) -> list[Decision]:
         """A longer lease of before: nobody has granted it since this leader first saw a shorter one."""
-        if config is not self._config:
-            self._config, self._config_since_ms = config, now_ms
-        if not config.lease_held_ms or now_ms - self._config_since_ms < config.lease_held_ms:
+        if (leases_ms := (config.lease_ms, config.lease_held_ms)) != self._leases_ms:
+            self._leases_ms, self._leases_since_ms = leases_ms, now_ms
+        if not config.lease_held_ms or now_ms - self._leases_since_ms < config.lease_held_ms:
             return []
         said = f"every lease of {config.lease_held_ms:,} ms has run out: silence is judged by {config.lease_ms:,} ms"
         command = SetConfig(config=replace(config, lease_held_ms=0), who=self._id)

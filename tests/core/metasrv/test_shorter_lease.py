@@ -57,6 +57,16 @@ def test_then_the_shorter_one_counts() -> None:
     assert "Failover" in (kind for _, kind in world.times)
 
 
+def test_p3_other_settings_do_not_put_that_off() -> None:
+    """P3: each change of any setting began the wait anew, and failovers took the longer lease meanwhile."""
+    world = three_nodes()
+    _shorten(world)
+    for moves_max in range(1, 5):
+        world.propose(SetConfig(config=replace(world.machine.state.config, moves_max=moves_max)))
+        world.run(LONG_MS // 4 + 50)
+    assert world.machine.state.config.lease_ms_max == SHORT_MS
+
+
 def test_a_longer_lease_counts_at_once() -> None:
     """The next beat may be granted it."""
     config = three_nodes().machine.state.config

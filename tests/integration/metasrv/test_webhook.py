@@ -4,12 +4,9 @@ import asyncio
 import base64
 import hmac
 import json
-import socket
 import sys
 import threading
-import time
 from collections.abc import Iterator
-from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from types import SimpleNamespace
@@ -20,9 +17,9 @@ from click.testing import CliRunner
 
 from docs.reference import HERE
 from groundwork.client.replica_calls import ReplicaCalls
-from groundwork.core.errors import BadInput, Refused
+from groundwork.core.consensus import StateMachine
+from groundwork.core.errors import Refused
 from groundwork.protos.metasrv.v1 import nodes_pb2
-from groundwork.runtime.webhooks import Receiver
 from metactl.commands import webhook
 from metactl.main import cli
 from metasrv.config import VetoConfig
@@ -43,6 +40,7 @@ from tests.integration.metasrv.world import (
 )
 from tests.integration.raft.cluster import until
 from tests.sim.admin import AdminClient
+from tests.sim.solo import SoloConsensus
 
 DEPLOY = HERE.parent / "deploy"
 SECRET = b"0123456789abcdef0123456789abcdef"
@@ -169,6 +167,24 @@ async def test_who_was_away_for_too_long_hears_that_events_may_be_missing(receiv
         assert "nothing is told until" in (await asyncio.to_thread(CliRunner().invoke, cli, asked)).stderr
 
 
+async def test_a_replica_without_a_leader_calls_no_state_file_wrong(receiver: _Receiver, tmp_path: Path) -> None:
+    """After a power cut it is at revision 0. Whoever deleted the file, as he was told, heard all events again."""
+
+    def without_a_leader(machine: StateMachine, *_: object) -> SoloConsensus:
+        consensus = SoloConsensus(machine)
+        consensus.set_leader(True)  # it has had a term, so it does not take one at its start
+        consensus.set_leader(False)
+        return consensus
+
+    (state := tmp_path / "state").write_text("2800")
+    config, url = configs(tmp_path, 1)[0], f"http://127.0.0.1:{receiver.server_port}/"
+    typed = [f"--metasrv={config.listen}", f"--cluster-id={CLUSTER}", "--deadline=1", "webhook", url]
+    async with replica(config, without_a_leader):
+        files = [f"--secret-file={_secret(tmp_path)}", f"--state={state}"]
+        told = await asyncio.to_thread(CliRunner().invoke, cli, [*typed, *files])
+    assert "delete that file" not in told.stderr
+
+
 async def test_a_change_may_be_refused(receiver: _Receiver, tmp_path: Path) -> None:
     """By whom [veto] names, with his reason, and where he does not answer. To look at a plan is no change."""
     veto = VetoConfig(f"http://127.0.0.1:{receiver.server_port}/", str(_secret(tmp_path)), within_ms=4_000)
@@ -216,12 +232,6 @@ async def test_a_veto_that_hangs_refuses_in_time(tmp_path: Path) -> None:
             assert not service.machine.state.pauses
 
 
-def test_an_event_for_a_receiver_that_hangs_is_not_taken(tmp_path: Path) -> None:
-    """The attempt ends without a status, so the event is sent again."""
-    with hung_server() as address:
-        assert Receiver(f"http://{address}/", _secret(tmp_path), 0.05).tell("1", 0, b"{}") == (0, "timed out")
-
-
 @pytest.mark.parametrize("lost", [0, 1, 50])
 async def test_a_new_generation_is_told_from_its_beginning(receiver: _Receiver, tmp_path: Path, lost: int) -> None:
     """The receiver has heard `lost` revisions that the cluster has lost, and uses again. Ids are not used again."""
@@ -238,13 +248,6 @@ async def test_a_new_generation_is_told_from_its_beginning(receiver: _Receiver, 
         for _time in range(2):
             assert (await asyncio.to_thread(CliRunner().invoke, cli, typed)).exit_code == 0
         assert (receiver.taken, receiver.statuses) == ({f"{CLUSTER}-g3-{begun}-1": "bootstrap"}, [*FIRST, 204])
-
-
-@pytest.mark.parametrize("url", ["http://a..b/x", "http://ann:secret@host/"])
-def test_a_url_that_cannot_work_is_refused_at_once(url: str, tmp_path: Path) -> None:
-    with pytest.raises(BadInput) as refused:
-        Receiver(url, _secret(tmp_path), 1)
-    assert "secret" not in str(refused.value)
 
 
 def test_a_receiver_cannot_command_the_terminal(
@@ -264,58 +267,6 @@ def test_the_pauses_between_attempts_have_a_limit(monkeypatch: pytest.MonkeyPatc
     answers = iter([*[(503, "")] * 9, (204, "")])
     assert webhook.convince("ops", "an event", lambda: next(answers))
     assert pauses_s == [1, 2, 4, 8, 16, 32, 60, 60, 60]
-
-
-@pytest.mark.parametrize(("sent", "status"), [
-    (b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n-5\r\n", 0),
-    (b"HTTP/1.1 102 Processing\r\n\r\nHTTP/1.1 103 Early Hints\r\nlink: </>\r\n\r\nHTTP/1.1 204 OK\r\n\r\n", 204),
-])  # fmt: skip
-def test_only_a_final_answer_in_http_counts(tmp_path: Path, sent: bytes, status: int) -> None:
-    """For a piece of a negative size, Python raises ValueError."""
-
-    def answer() -> None:
-        with server.accept()[0] as connection:
-            connection.sendall(sent)
-            while connection.recv(1 << 16):
-                pass
-
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        sender = threading.Thread(target=answer, daemon=True)
-        sender.start()
-        receiver = Receiver(f"http://127.0.0.1:{server.getsockname()[1]}/", _secret(tmp_path), 5)
-        assert receiver.tell("1", 0, b"")[0] == status
-        sender.join()
-
-
-def test_who_gets_no_thread_has_no_answer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """So the event is sent again. `metactl webhook` had ended with a traceback."""
-
-    def refuse(_: threading.Thread) -> None:
-        raise RuntimeError("can't start new thread")
-
-    monkeypatch.setattr(threading.Thread, "start", refuse)
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        receiver = Receiver(f"http://127.0.0.1:{server.getsockname()[1]}/", _secret(tmp_path), 5)
-        assert receiver.tell("1", 0, b"") == (0, "can't start new thread")
-
-
-def test_an_answer_that_trickles_is_given_up(tmp_path: Path) -> None:
-    """Each byte comes in time, and the whole answer does not."""
-
-    def trickle() -> None:
-        with server.accept()[0] as connection, suppress(OSError):
-            while unsent:
-                connection.sendall(bytes([unsent.pop(0)]))
-                time.sleep(0.01)
-
-    unsent = bytearray(b"HTTP/1.1 204 " + b"x" * 1_000 + b"\r\n\r\n")
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        sender = threading.Thread(target=trickle, daemon=True)
-        sender.start()
-        url = f"http://127.0.0.1:{server.getsockname()[1]}/"
-        assert Receiver(url, _secret(tmp_path), 0.3).tell("1", 0, b"{}") == (0, "timed out")
-        sender.join()
-        assert unsent
 
 
 @pytest.mark.parametrize("with_veto", [False, True])

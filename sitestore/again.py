@@ -14,7 +14,8 @@ LOST = (
     "Lost is what only the two other sites had. That is every row that they acknowledged since this site last heard "
     "them, and no command can count those. A backup may have them: see `metactl restore --to`. Lost are also the "
     "files that this site still had to copy. `metactl stores` counts these, once all three stores are up. "
-    "Rows, columns and tables that were deleted in that time may be back: delete them again."
+    "Rows, columns and tables that were deleted in that time may be back: delete them again. "
+    "With the log in Kafka, older writes and deletes that this site had in no file may be lost, too."
 )
 THEN = (
     "metasrv has to begin again, too, unless its metadata are in these stores, as those of a standalone are. Once the "

@@ -30,7 +30,7 @@ from datanode_agent.engine.warm import Warm
 from groundwork.core import probes as marks
 from groundwork.core.entry import Entry, EntryKind
 from groundwork.core.errors import Damaged, MetasrvError, Trimmed
-from groundwork.core.ids import Lane
+from groundwork.core.ids import Lane, generation_of
 from groundwork.core.manifest import Claim, Manifest, NeedSeal, Stay, StayKey, Stop, claim
 from groundwork.core.orders import Order
 from groundwork.core.table import Table
@@ -165,6 +165,8 @@ class Opener:
                 sealed[following.lane] = await self._replays.of(following.lane, region.region_id).seal()
                 seal_ms += self._context.clock.now_ms() - began_ms
                 continue
+            if current is not None and generation_of(current.epoch) < generation_of(order.epoch):
+                following = await self._before_lost_columns(region, current, following, warm)
             with Slot(self._context.clock, self._claims) as slot:
                 written = await self._manifests.put(following, slot)
                 counts = written is not None and await self._manifests.counts(written, slot)
@@ -176,6 +178,28 @@ class Opener:
             marks.mark("claim_overtaken")
             known = False
         raise OpenFailed("store_unavailable", f"the claim was overtaken {CLAIM_ATTEMPTS_MAX} times")
+
+    async def _before_lost_columns(
+        self, region: Region, current: Manifest, following: Manifest, warm: dict[StayKey, Warm]
+    ) -> Manifest:
+        """The first claim of a generation, whose stays end before the first entry with a schema that `current` lacks.
+
+        Such an entry was written after a manifest that the last store has missed, into a log that did not go back with
+        that store. This generation gives its version to other columns. Raises OpenFailed.
+        """
+        stays = []
+        for stay in following.stays:
+            found = Found() if stay.end is None else (await self._found(region, stay, warm, current.epoch))[0]
+            if found.digest.schema_version > current.schema.version:
+                end = next(row.position for row in found.rows if row.schema_version > current.schema.version)
+                log.warning(
+                    "lost_columns_in_log", region_id=region.region_id, lane=str(stay.lane), position=end,
+                    means="its later writes came after the last site had heard the others, and are lost",
+                )  # fmt: skip
+                stays.append(replace(stay, end=end))
+            else:
+                stays.append(stay)
+        return replace(following, stays=tuple(stays))
 
     async def _what_is_left(self, order: Order) -> Manifest | None:
         """Look again for manifests that seem to be gone. Raises OpenFailed unless they are there, or are given up."""
@@ -254,11 +278,8 @@ class Opener:
         try:
             for stay in manifest.stays:
                 if stay.end is not None:
-                    try:
-                        left = await self._entries(region, stay, warm)
-                    except Trimmed as error:
-                        left, gone = await self._remains(region, stay)
-                        gaps += (Gap(stay.lane, positions, str(error)) for positions in gone)
+                    left, gone = await self._found(region, stay, warm, manifest.epoch)
+                    gaps += gone
                     found += left
                     if left.damage:
                         places |= damaged_places(stay.lane, left)
@@ -281,6 +302,16 @@ class Opener:
         if self._watch is not None:
             self._watch.cancel()
 
+    async def _found(
+        self, region: Region, stay: Stay, warm: dict[StayKey, Warm], epoch: int
+    ) -> tuple[Found, list[Gap]]:
+        """What a closed stay has, and what is gone of it. `epoch` is that of the newest manifest. Raises OpenFailed."""
+        try:
+            return await self._entries(region, stay, warm), []
+        except Trimmed as error:
+            left, gone = await self._remains(region, stay, epoch)
+            return left, [Gap(stay.lane, positions, str(error)) for positions in gone]
+
     async def _entries(self, region: Region, stay: Stay, warm: dict[StayKey, Warm]) -> Found:
         assert stay.end is not None
         start = stay.covered
@@ -291,11 +322,11 @@ class Opener:
         found = await self._replays.of(stay.lane, region.region_id).collect(region.region_id, start, stay.end)
         return ahead + found
 
-    async def _remains(self, region: Region, stay: Stay) -> tuple[Found, list[range]]:
+    async def _remains(self, region: Region, stay: Stay, epoch: int) -> tuple[Found, list[range]]:
         """Read a stay once more, around what is gone. Raises OpenFailed."""
         assert stay.end is not None
         newest = await self._manifests.newest(region.region_id)
-        if newest is not None and newest.epoch != region.epoch:
+        if newest is not None and newest.epoch != epoch:
             raise OpenFailed("fenced", f"another owner claimed it during replay: version {newest.version}")
         try:
             return await self._replays.of(stay.lane, region.region_id).remains(region.region_id, stay.covered, stay.end)

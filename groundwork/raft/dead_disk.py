@@ -1,12 +1,15 @@
 """A replica at rest writes nothing. With a dead disk it would seem healthy, and end when an election needs it.
 
 So one byte is written into its lock file now and then. Nothing waits for that: a slow disk starts no election.
+The same holds for a folder that was moved, or that a disk was mounted over.
 """
 
 import asyncio
 import errno
+import os
 from pathlib import Path
 
+from groundwork.raft.moved import Moved, is_deleted
 from groundwork.runtime.disk import Disk
 from groundwork.runtime.folder import BROKEN
 from groundwork.runtime.workers import ThreadWorkers
@@ -16,13 +19,14 @@ HANGS_S = 5.0  # one byte may wait behind much that others write
 _DEAD = frozenset({*BROKEN, errno.EROFS})
 
 
-async def until_dead(folder: Path, disk: Disk, hangs: asyncio.Event) -> OSError:
-    """Wait until the disk is dead, and return its error. A full disk does not count, since it may get room again.
+async def until_dead(folder: Path, disk: Disk, hangs: asyncio.Event) -> str:
+    """Wait until the disk is dead or the folder is another one, and say so. A full disk may get room again.
 
     `hangs` is set for as long as an attempt is overdue.
     """
 
     def attempt() -> None:
+        is_deleted(first, folder / "lock")  # only for its Moved: a deleted journal is written anew from memory
         descriptor = disk.open(folder / "lock")  # one of its own, since an attempt that hangs outlives the replica
         try:
             disk.write(descriptor, b"\n", 0)
@@ -30,18 +34,21 @@ async def until_dead(folder: Path, disk: Disk, hangs: asyncio.Event) -> OSError:
         finally:
             disk.close(descriptor)
 
-    workers = ThreadWorkers("raft-disk", 1)
+    first, workers = os.open(folder / "lock", os.O_PATH), ThreadWorkers("raft-disk", 1)
     try:
         while True:
             await asyncio.sleep(TRY_S)
             overdue = asyncio.get_running_loop().call_later(HANGS_S, hangs.set)
             try:
                 await workers.run(attempt)
+            except Moved as error:
+                return str(error)
             except OSError as error:
                 if error.errno in _DEAD:
-                    return error
+                    return f"the disk failed: {error!r}"
             finally:
                 overdue.cancel()
                 hangs.clear()
     finally:
         workers.close(wait=False)
+        os.close(first)

@@ -111,9 +111,9 @@ class EmbeddedRaft:
             self._trying_disk = asyncio.create_task(self._end_with_disk())
 
     async def _end_with_disk(self) -> None:
-        error = await until_dead(self.config.data_dir, self._disk or Disk(), self._disk_hangs)
+        why = await until_dead(self.config.data_dir, self._disk or Disk(), self._disk_hangs)
         if self._replica is not None:
-            self._end(f"the disk failed: {error!r}")
+            self._end(why)
 
     async def stop(self) -> None:
         """Hand leadership over where there is a follower to take it, then leave."""

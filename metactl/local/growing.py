@@ -76,7 +76,7 @@ def grow(
     objects = ObjectStoreConfig(sites=(site.peers[site.node_id], *others), tls=(here or site).tls)
     with _as(owner):
         its_datanode = Path(load_datanode(files[1]).data_dir)
-    whole("--config", _move(replica, its_datanode, owner, site, objects, say, may_start, _kept_out(here)))
+    whole("--config", _move(replica, its_datanode, owner, site, objects, say, may_start, _kept_out(here, replica)))
     name_store(files, objects)
     say(
         f"delete {replica.object_store.directory} once `metactl stores` says that any one site may be lost: what the "
@@ -84,10 +84,12 @@ def grow(
     )
 
 
-def _kept_out(here: MetasrvConfig | None) -> set[str]:
+def _kept_out(here: MetasrvConfig | None, standalone: MetasrvConfig) -> set[str]:
     """The replica of this machine, where the standalone has its port: it cannot start before that has ended."""
-    taken = here is not None and not is_free(int(here.listen.rpartition(":")[2]))
-    return {here.node_id} if here is not None and taken else set()
+    port = standalone.listen.rpartition(":")[2]
+    if here is None or here.listen.rpartition(":")[2] != port or is_free(int(port)):
+        return set()
+    return {here.node_id}
 
 
 @contextlib.contextmanager

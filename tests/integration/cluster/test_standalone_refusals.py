@@ -21,13 +21,14 @@ from groundwork.objects import generations
 from groundwork.owned.waiting import MOVING
 from groundwork.runtime.config import KafkaConfig, ObjectStoreConfig, load_config
 from metactl.drill.waiting import until
-from metactl.local.growing import grow, settings_of
+from metactl.local.growing import _kept_out, grow, settings_of
 from metactl.local.layout import LocalTiming, plan_layout, ports_needed
 from metactl.local.shared import users_in
 from metactl.local.standalone import with_users
 from metasrv_frontend.config import FrontendConfig
 from sitestore.config import SitestoreConfig
 from sitestore.core.body import LOGGED_BYTES
+from tests.integration.agent.harness import hung_server
 from tests.integration.cluster.metactl_runner import in_process, metactl
 from tests.integration.cluster.standalones import prepared
 from tests.ports import free_ports
@@ -156,6 +157,16 @@ def test_it_grows_only_where_the_replicas_go_on_with_its_metadata(tmp_path: Path
     for command in (here, ("grow", "data", "--yes", "--config", "etc/store-1.toml")):
         assert "write `generation = 2` into every metasrv.toml" in in_process(tmp_path, *command).stderr
     assert "name the --data of the" in in_process(tmp_path, "grow", "etc", "--config", "etc/store-1.toml").stderr
+
+
+def test_only_a_replica_with_the_port_of_the_standalone_is_not_waited_for(tmp_path: Path) -> None:
+    """One with another port may hold it itself, since it was started too early. The cluster then never got a leader."""
+    prepared(tmp_path / "data")
+    its = settings_of(tmp_path / "data")
+    with hung_server() as taken:
+        here = msgspec.structs.replace(its, node_id="metasrv-1", listen=taken)
+        assert _kept_out(here, its) == set()
+        assert _kept_out(here, msgspec.structs.replace(its, listen=taken)) == {"metasrv-1"}
 
 
 def test_who_has_users_is_told_that_they_stay_behind(tmp_path: Path) -> None:

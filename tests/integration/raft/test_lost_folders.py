@@ -91,6 +91,27 @@ def test_a_replica_at_rest_finds_that_its_disk_is_dead(
     assert reason.startswith("the disk failed")
 
 
+@pytest.mark.parametrize("is_copied", [False, True])
+def test_a_replica_at_rest_finds_that_its_folder_is_another(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_copied: bool
+) -> None:
+    """It found out at the election after the loss of another site, and ended then: nobody led."""
+    monkeypatch.setattr(dead_disk, "TRY_S", 0.05)
+
+    async def story(cluster: Cluster) -> None:
+        folder = await _folder_of_a_follower(cluster)
+        monkeypatch.setattr(journal, "LOOK_S", 3_600.0)  # so that no late write of the journal finds it out
+        await cluster.propose(b"last")
+        await cluster.same_everywhere()
+        other = Path(shutil.copytree(folder, tmp_path / "other", ignore=lambda _, names: [] if is_copied else names))
+        folder.rename(tmp_path / "old")
+        other.rename(folder)
+        await until(lambda: cluster.fatal, "its end")
+
+    (reason,) = run(tmp_path, story).fatal
+    assert "its folder was moved, or a disk was mounted" in reason
+
+
 class _Troubled(Disk):
     """Its lock files are full or hang, and all else is well."""
 

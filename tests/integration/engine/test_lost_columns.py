@@ -1,0 +1,75 @@
+"""The stores begin again from a site that has missed a new column. A log in Kafka does not go back with them."""
+
+import asyncio
+
+import pytest
+from msgspec.structs import replace
+
+from groundwork.core.ids import first_token
+from groundwork.core.orders import OrderKind
+from groundwork.core.table import Column, ColumnRole
+from tests.integration.engine.cluster import V1, Node, order
+from tests.integration.engine.gates import Hold
+from tests.sim.objects import Bucket
+
+LOST, OTHER = (
+    replace(V1, version=2, columns=(*V1.columns, Column(name, "float64", ColumnRole.FIELD, 2)))
+    for name in ("temp", "fan")
+)
+BEFORE, WIDE, BEHIND = ("h", 1, 1.0), ("h", 2, 2.0, 77.0), ("h", 3, 3.0)
+NEXT = first_token(2)
+
+
+async def _owner(bucket: Bucket) -> Node:
+    a = await Node(bucket, "a", 1).start()
+    a.tell(order(OrderKind.OPEN, 10))
+    await a.until(lambda: a.state() == "serving")
+    return a
+
+
+async def _widened(a: Node) -> None:
+    a.tell(schema=LOST)
+    await a.put(10, [WIDE], schema=LOST)
+    await a.put(10, [BEHIND])
+
+
+@pytest.mark.parametrize("before", [[], [BEFORE]], ids=["no row before", "a row before"])
+@pytest.mark.parametrize("is_given_again", [False, True])
+async def test_p1_no_value_of_a_lost_column_shows_in_another(
+    bucket: Bucket, is_given_again: bool, before: list[tuple[str, int, float]]
+) -> None:
+    """P1: the region stayed closed, until a new column got the lost one's version, and with it its values."""
+    a = await _owner(bucket)
+    for row in before:
+        await a.put(10, [row])
+    of_last_site = {key: body for key, body in bucket.objects.items() if key.startswith("regions/")}
+    await _widened(a)
+    await a.kill()
+    bucket.objects = of_last_site | {key: body for key, body in bucket.objects.items() if key.startswith("lanes/")}
+
+    b = await Node(bucket, "b", NEXT).start()
+    b.tell(order(OrderKind.OPEN, NEXT + 1, over=(a.lane,)), schema=OTHER if is_given_again else V1)
+    await b.until(lambda: b.state() in ("serving", "failed"))
+    assert [row[:3] for row in await b.rows(NEXT + 1)] == before
+    await b.kill()  # before any flush
+
+    c = await Node(bucket, "c", NEXT + 2).start()
+    c.tell(order(OrderKind.OPEN, NEXT + 3, over=(b.lane,)), schema=OTHER)
+    await c.until(lambda: c.state() in ("serving", "failed"))
+    assert await c.rows(NEXT + 3) == [(*row, None) for row in before]
+    await c.kill()
+
+
+async def test_p1_a_column_that_comes_just_before_the_seal_is_not_lost(bucket: Bucket) -> None:
+    """P1: the store has missed nothing here. The old owner goes on after the new one has read the manifest."""
+    a, hold = await _owner(bucket), Hold("lanes/a/")
+    b = await Node(bucket, "b", NEXT, gate=hold).start()
+    b.tell(order(OrderKind.OPEN, NEXT + 1, over=(a.lane,)))
+    await hold.reached.wait()
+    await asyncio.sleep(1)
+    await _widened(a)
+    hold.open.set()
+    await b.until(lambda: b.state() in ("serving", "failed"))
+    assert await b.rows(NEXT + 1) == [WIDE, (*BEHIND, None)]
+    await a.kill()
+    await b.kill()

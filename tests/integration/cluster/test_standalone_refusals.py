@@ -164,9 +164,9 @@ def test_only_a_replica_with_the_port_of_the_standalone_is_not_waited_for(tmp_pa
     prepared(tmp_path / "data")
     its = settings_of(tmp_path / "data")
     with hung_server() as taken:
-        here = msgspec.structs.replace(its, node_id="metasrv-1", listen=taken)
+        here = replace(its, node_id="metasrv-1", listen=taken)
         assert _kept_out(here, its) == set()
-        assert _kept_out(here, msgspec.structs.replace(its, listen=taken)) == {"metasrv-1"}
+        assert _kept_out(here, replace(its, listen=taken)) == {"metasrv-1"}
 
 
 def test_who_has_users_is_told_that_they_stay_behind(tmp_path: Path) -> None:

@@ -103,7 +103,7 @@ def test_a_replica_at_rest_finds_that_its_folder_is_another(
         monkeypatch.setattr(journal, "LOOK_S", 3_600.0)  # so that no late write of the journal finds it out
         await cluster.propose(b"last")
         await cluster.same_everywhere()
-        other = Path(shutil.copytree(folder, tmp_path / "other", ignore=lambda _, names: [] if is_copied else names))
+        other = shutil.copytree(folder, tmp_path / "other", ignore=lambda _, names: [] if is_copied else names)
         folder.rename(tmp_path / "old")
         other.rename(folder)
         await until(lambda: cluster.fatal, "its end")

@@ -12,6 +12,7 @@ from groundwork.core.ports import Workers
 from metasrv_frontend.core.budget import Share
 
 MEMBERS_MAX = 10_000  # of one gzip body: those who pack in parallel make one for 64 KiB or more
+UNPACKED_AT_ONCE = 4
 PART_BYTES = 64 << 10  # unpacked at a time: what follows a member is copied at its end
 
 
@@ -27,36 +28,42 @@ class UnknownEncoding(MetasrvError):
     """A body that is not packed as it says, or in a way that is not known."""
 
 
-async def read_body(request: Request, bytes_max: int, share: Share, within_ms: float, workers: Workers) -> bytes:
-    """The body, unpacked. Raises TooLarge, TooSlow, Overloaded, UnknownEncoding."""
-    try:
-        async with asyncio.timeout(max(0.0, within_ms) / 1000):
-            return await _read(request, bytes_max, share, workers)
-    except TimeoutError as error:
-        raise TooSlow(f"the body was not here within {within_ms:.0f} ms, the deadline of its request") from error
+class Bodies:
+    """Reads them. An unpacked one is counted only once it is there, so only a few are unpacked at a time."""
 
+    def __init__(self, workers: Workers) -> None:
+        self._workers, self._unpacking = workers, asyncio.Semaphore(UNPACKED_AT_ONCE)
 
-async def _read(request: Request, bytes_max: int, share: Share, workers: Workers) -> bytes:
-    encoding = request.headers.get("content-encoding", "identity").lower()
-    unpack = {"gzip": unzip, "snappy": unsnap}.get(encoding)
-    if unpack is None and encoding not in ("identity", ""):
-        raise UnknownEncoding(f"content-encoding {encoding!r} is not gzip or snappy")
-    announced = request.headers.get("content-length", "")
-    if announced.isdigit() and int(announced) > bytes_max:
-        raise TooLarge(f"the body has {announced} bytes, of at most {bytes_max}")
-    pieces = []
-    size = 0
-    async for piece in request.stream():
-        size += len(piece)
-        if size > bytes_max:
-            raise TooLarge(f"the body has more than {bytes_max} bytes")
-        share.take(len(piece))
-        pieces.append(piece)
-    body = b"".join(pieces)
-    if unpack is not None:
-        body = await workers.run(functools.partial(unpack, body, bytes_max))
-        share.cover(len(body))
-    return body
+    async def read(self, request: Request, bytes_max: int, share: Share, within_ms: float) -> bytes:
+        """The body, unpacked. Raises TooLarge, TooSlow, Overloaded, UnknownEncoding."""
+        try:
+            async with asyncio.timeout(max(0.0, within_ms) / 1000):
+                return await self._read(request, bytes_max, share)
+        except TimeoutError as error:
+            raise TooSlow(f"the body was not here within {within_ms:.0f} ms, the deadline of its request") from error
+
+    async def _read(self, request: Request, bytes_max: int, share: Share) -> bytes:
+        encoding = request.headers.get("content-encoding", "identity").lower()
+        unpack = {"gzip": unzip, "snappy": unsnap}.get(encoding)
+        if unpack is None and encoding not in ("identity", ""):
+            raise UnknownEncoding(f"content-encoding {encoding!r} is not gzip or snappy")
+        announced = request.headers.get("content-length", "")
+        if announced.isdigit() and int(announced) > bytes_max:
+            raise TooLarge(f"the body has {announced} bytes, of at most {bytes_max}")
+        pieces = []
+        size = 0
+        async for piece in request.stream():
+            size += len(piece)
+            if size > bytes_max:
+                raise TooLarge(f"the body has more than {bytes_max} bytes")
+            share.take(len(piece))
+            pieces.append(piece)
+        body = b"".join(pieces)
+        if unpack is not None:
+            async with self._unpacking:
+                body = await self._workers.run(functools.partial(unpack, body, bytes_max))
+                share.cover(len(body))
+        return body
 
 
 def unsnap(body: bytes, bytes_max: int) -> bytes:

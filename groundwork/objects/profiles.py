@@ -85,4 +85,6 @@ def _read(profile: str) -> dict[str, str]:
             raise BadInput(path, f"cannot be read: {str(error).splitlines()[0]}") from error
         if file.has_section(section):
             found |= file[section]
+            if odd := [name for name in _KEYS if not file[section].get(name, "").isprintable()]:
+                raise BadInput(path, f"{odd[0]} goes on in the next line, or has a control character: mend that")
     return found

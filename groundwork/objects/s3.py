@@ -199,13 +199,22 @@ def _endpoint(config: ObjectStoreConfig) -> str:
     setting, url = "object_store.s3_endpoint", config.s3_endpoint
     if first := os.environ.get(_FIRST_ENDPOINT):
         if url and url.rstrip("/") != first.rstrip("/"):
-            raise BadInput(_FIRST_ENDPOINT, f"{first} is not {url}, and objects would go there instead: unset it")
+            raise BadInput(
+                _FIRST_ENDPOINT, f"{_shown(first)} is not {_shown(url)}, and objects would go there instead: unset it"
+            )
         setting, url = _FIRST_ENDPOINT, first
     elif not url:
         setting, url = "AWS_ENDPOINT_URL", os.environ.get("AWS_ENDPOINT_URL", "")
+    if "@" in url and not _URL.fullmatch(url):
+        raise BadInput(setting, "it has keys in it: put them into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY instead")
     if url and not _URL.fullmatch(url):  # the client would fail at its first request, with a page of its own defects
         raise BadInput(setting, f"{url} is no URL: write it as http://localhost:9000 or https://objects.example.net")
     return url
+
+
+def _shown(url: str) -> str:
+    """Without the keys that somebody may have put before its host."""
+    return url.rpartition("@")[2]
 
 
 def _absent(error: Exception) -> bool:

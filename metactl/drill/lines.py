@@ -132,16 +132,22 @@ def _text(said: bytes) -> str:
 
 def at_url(url: str, table: str, timeout_s: float) -> LineProtocol:
     """What http://[USER:PASSWORD@]HOST:PORT[,HOST:PORT][/PATH][?...] means. Raises BadInput."""
-    parts = urlsplit(url)
+    wrong = BadInput("--target", "an HTTP address is http://HOST:PORT[,HOST:PORT], with ?db=NAME for InfluxDB 1, or "
+                     "?bucket=NAME&org=NAME&token=TOKEN for InfluxDB 2")  # fmt: skip
+    try:
+        parts = urlsplit(url)
+    except ValueError:
+        raise wrong from None  # that error may have a part of the password
     user, _, hosts = parts.netloc.rpartition("@")
     given = {name: values[-1] for name, values in parse_qs(parts.query).items()}
     unknown = given.keys() - {"db", "bucket", "org", "token"}
     if not all(map(_HOST.fullmatch, hosts.split(","))) or unknown or {"db", "bucket"} <= given.keys():
-        raise BadInput("--target", "an HTTP address is http://HOST:PORT[,HOST:PORT], with ?db=NAME for InfluxDB 1, or "
-                       "?bucket=NAME&org=NAME&token=TOKEN for InfluxDB 2")  # fmt: skip
+        raise wrong
+    if "@" in parts.path or not (token := given.get("token", "")).isprintable() or not token.isascii():
+        raise wrong
     headers = {}
     if "token" in given:
-        headers["Authorization"] = f"Token {given['token']}"
+        headers["Authorization"] = f"Token {token}"
     elif user:
         headers["Authorization"] = f"Basic {base64.b64encode(unquote(user).encode()).decode()}"
     base = parts.path.rstrip("/")

@@ -46,6 +46,7 @@ from metasrv_frontend.metrics import Metrics
 from metasrv_frontend.protocols.databases import database_of_call
 from metasrv_frontend.protocols.flight_changes import run_each
 from metasrv_frontend.protocols.flight_errors import TooManyCalls, counted, status_of, status_of_cancelled
+from metasrv_frontend.protocols.flight_memory import abort, received
 from metasrv_frontend.protocols.flight_sending import send_all
 from metasrv_frontend.protocols.guard import credentials
 from metasrv_frontend.query import Queries
@@ -198,8 +199,8 @@ class FlightServer(FlightServiceServicer):
 
     async def _only(self, requests: AsyncIterator[T], asker: Asker) -> T:
         """The request of a call that has one: taken in once it is known who sends it. Raises TooSlow, BadInput."""
-        async with self._in_time(asker):
-            async for request in requests:
+        async with self._in_time(asker), received(requests) as each:
+            async for request in each:
                 return request
         raise BadInput("request", "the call has none")
 
@@ -218,8 +219,8 @@ class FlightServer(FlightServiceServicer):
     ) -> tuple[Message | None, list[bytes]]:
         """The command that a client sends, and the messages of its rows. Raises TooSlow, Overloaded, BadInput."""
         command, messages = None, []
-        async with self._in_time(asker):
-            async for data in requests:
+        async with self._in_time(asker), received(requests) as each:
+            async for data in each:
                 command = command or flight_sql.unpacked(data.flight_descriptor.cmd)
                 if data.data_header:
                     messages.append(flight_values.framed(data.data_header, data.data_body))
@@ -256,7 +257,7 @@ class FlightServer(FlightServiceServicer):
             raise
         except MetasrvError as error:
             status = counted(error)
-            await context.abort(status_of(error), str(error))
+            await abort(context, status_of(error), str(error))
         except Exception:
             status = grpc.StatusCode.INTERNAL.name
             raise

@@ -15,7 +15,7 @@ from starlette.responses import Response
 from groundwork.core.errors import BadInput, ConsensusError, ForeignCluster, MetasrvError, Refused
 from groundwork.core.ports import Clock, Workers
 from groundwork.runtime.http import has_left
-from metasrv_frontend.bodies import TooLarge, TooSlow, UnknownEncoding, read_body
+from metasrv_frontend.bodies import Bodies, TooLarge, TooSlow, UnknownEncoding
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.budget import Overloaded
 from metasrv_frontend.core.refusals import Refusals, TooCostly
@@ -55,15 +55,15 @@ class Receiver:
         self._config = config
         self._ingest = ingest
         self._clock = clock
-        self._workers = workers
+        self._bodies = Bodies(workers)
         self._metrics = metrics
         self._traces = traces
         metrics.in_flight_bytes.set_function(lambda: float(ingest.memory.held))
 
     async def read(self, request: Request, bytes_max: int, until_ms: float) -> bytes:
-        """The small body of a question. Raises as read_body does."""
+        """The small body of a question. Raises as Bodies.read does."""
         with self._ingest.memory.share() as share:
-            return await read_body(request, bytes_max, share, until_ms - self._clock.now_ms(), self._workers)
+            return await self._bodies.read(request, bytes_max, share, until_ms - self._clock.now_ms())
 
     async def receive(self, request: Request, refusals: Refusals, write: Write, answer: Answer) -> Response:
         """Read the body, write it, answer."""
@@ -78,7 +78,7 @@ class Receiver:
             with self._ingest.memory.share() as share:
                 within_ms = until_ms - self._clock.now_ms()
                 with step("receive"):
-                    body = await read_body(request, self._config.request_bytes_max, share, within_ms, self._workers)
+                    body = await self._bodies.read(request, self._config.request_bytes_max, share, within_ms)
                 database = database_of(request, writes=True)
                 rows = await write(body, Intake(len(body), until_ms, share, refusals, database))
         except MetasrvError as error:

@@ -18,7 +18,7 @@ from groundwork.client.replica_calls import MAY_BE_DONE
 from groundwork.core.arrow import END_OF_STREAM
 from groundwork.core.errors import BadInput, ConsensusError, ForeignCluster, MetasrvError, Refused
 from groundwork.core.ports import Clock, Workers
-from metasrv_frontend.bodies import TooLarge, TooSlow, UnknownEncoding, read_body
+from metasrv_frontend.bodies import Bodies, TooLarge, TooSlow, UnknownEncoding
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.budget import Overloaded, TooMuchData
 from metasrv_frontend.core.flight_texts import change_something
@@ -59,7 +59,7 @@ class SqlApi:
         self._config = config
         self._queries = queries
         self._clock = clock
-        self._workers = workers
+        self._bodies = Bodies(workers)
         self._metrics = metrics
 
     def routes(self) -> list[Route]:
@@ -140,7 +140,7 @@ class SqlApi:
         if request.method == "POST":
             with self._queries.memory.share() as share:
                 within_ms = until_ms - self._clock.now_ms()
-                body = await read_body(request, 3 * SQL_BYTES_MAX, share, within_ms, self._workers)
+                body = await self._bodies.read(request, 3 * SQL_BYTES_MAX, share, within_ms)
             kind = request.headers.get("content-type", "application/x-www-form-urlencoded").split(";")[0].strip()
             if body and kind != "application/x-www-form-urlencoded":
                 raise BadInput("content-type", f"{kind!r}: send application/x-www-form-urlencoded with a field sql")

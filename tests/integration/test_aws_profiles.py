@@ -127,6 +127,13 @@ def test_a_key_with_the_end_of_its_line_is_refused(monkeypatch: pytest.MonkeyPat
         open_s3(ObjectStoreConfig(s3_bucket="b"))
 
 
+def test_a_key_that_goes_on_in_the_next_line_is_refused(home: Path) -> None:
+    """The client would panic."""
+    (home / "credentials").write_text(CREDENTIALS.replace("KEY-DEFAULT", "KEY-\n  DEFAULT"))
+    with pytest.raises(BadInput, match="credentials: aws_access_key_id goes on in the next line"):
+        open_s3(ObjectStoreConfig(s3_bucket="b"))
+
+
 def test_a_file_that_is_no_profile_is_named(home: Path) -> None:
     """One line with its path."""
     (home / "credentials").write_text("aws_access_key_id = KEY\n")

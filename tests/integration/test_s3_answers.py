@@ -157,6 +157,15 @@ def test_an_endpoint_that_is_no_url_is_refused(url: str, setting: str, monkeypat
     assert "\n" not in str(caught.value)
 
 
+@pytest.mark.parametrize("other", ["", "http://elsewhere"])
+def test_keys_in_an_endpoint_are_not_repeated(other: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The refusal is in the log of a service."""
+    monkeypatch.setenv("AWS_ENDPOINT_URL_S3", "http://key:hush/hush@host:9000")
+    with pytest.raises(BadInput, match=r"^AWS_ENDPOINT_URL_S3: ") as caught:
+        open_s3(ObjectStoreConfig(s3_bucket="b", s3_endpoint=other))
+    assert "hush" not in str(caught.value)
+
+
 @pytest.mark.parametrize("variable", ["AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"])
 async def test_the_environment_names_the_store_where_no_setting_does(
     variable: str, monkeypatch: pytest.MonkeyPatch

@@ -161,6 +161,9 @@ def test_every_loss_is_noticed(tmp_path: Path, store: Store) -> None:
         ("postgresql://127.0.0.1:x y/", "not a connection string of PostgreSQL"),
         ("postgresql://ann:s3cr%et@127.0.0.1/", "write %25 for %"),
         ("http://ann:s3cret/x@127.0.0.1:1", "an HTTP address is"),
+        ("http://ann:12/s3cret@127.0.0.1:1", "an HTTP address is"),
+        ("http://ann:x[s3cret]@127.0.0.1:1", "an HTTP address is"),
+        ("http://127.0.0.1:1?bucket=b&token=s3cret%0A", "an HTTP address is"),
     ],
 )
 def test_bad_targets(tmp_path: Path, target: str, said: str) -> None:

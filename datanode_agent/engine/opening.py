@@ -165,8 +165,8 @@ class Opener:
                 sealed[following.lane] = await self._replays.of(following.lane, region.region_id).seal()
                 seal_ms += self._context.clock.now_ms() - began_ms
                 continue
-            if current is not None and generation_of(current.epoch) < generation_of(order.epoch):
-                following = await self._before_lost_columns(region, current, following, warm)
+            if current is not None and self._log_may_be_ahead(current, order):
+                following = await self._without_lost_history(region, current, following, warm)
             with Slot(self._context.clock, self._claims) as slot:
                 written = await self._manifests.put(following, slot)
                 counts = written is not None and await self._manifests.counts(written, slot)
@@ -179,26 +179,27 @@ class Opener:
             known = False
         raise OpenFailed("store_unavailable", f"the claim was overtaken {CLAIM_ATTEMPTS_MAX} times")
 
-    async def _before_lost_columns(
+    def _log_may_be_ahead(self, current: Manifest, order: Order) -> bool:
+        """Whether the store may have gone back since that manifest. A log in Kafka does not go back with it."""
+        return self._context.log_may_be_ahead or generation_of(current.epoch) < generation_of(order.epoch)
+
+    async def _without_lost_history(
         self, region: Region, current: Manifest, following: Manifest, warm: dict[StayKey, Warm]
     ) -> Manifest:
-        """The first claim of a generation, whose stays end before the first entry with a schema that `current` lacks.
+        """That claim, with each stay ended before its first entry that came behind a manifest which is lost.
 
-        Such an entry was written after a manifest that the last store has missed, into a log that did not go back with
-        that store. This generation gives its version to other columns. Raises OpenFailed.
+        Such an entry has a schema that `current` lacks, or an epoch that is not below that of the claim. Both numbers
+        are given out again: its values would show in other columns, or hide later writes. Raises OpenFailed.
         """
-        stays = []
-        for stay in following.stays:
-            found = Found() if stay.end is None else (await self._found(region, stay, warm, current.epoch))[0]
-            if found.digest.schema_version > current.schema.version:
-                end = next(row.position for row in found.rows if row.schema_version > current.schema.version)
+        stays, version = list(following.stays), current.schema.version
+        for at, stay in enumerate(following.stays):
+            rows = [] if stay.end is None else (await self._found(region, stay, warm, current.epoch))[0].rows
+            if lost := next((r for r in rows if r.schema_version > version or r.epoch >= following.epoch), None):
                 log.warning(
-                    "lost_columns_in_log", region_id=region.region_id, lane=str(stay.lane), position=end,
-                    means="its later writes came after the last site had heard the others, and are lost",
+                    "log_ahead_of_store", region_id=region.region_id, lane=str(stay.lane), position=lost.position,
+                    means="the object store has gone back, and the writes from this position on are lost with it",
                 )  # fmt: skip
-                stays.append(replace(stay, end=end))
-            else:
-                stays.append(stay)
+                stays[at] = replace(stay, end=lost.position)
         return replace(following, stays=tuple(stays))
 
     async def _what_is_left(self, order: Order) -> Manifest | None:

@@ -10,8 +10,8 @@ def advice(found: str, configured: str) -> str:
     if held > told:
         return (
             f"{differs}. If both other hosts came back and work in generation {told} with the disks that they had "
-            f"last, and generation {held} has never served, move data_dir aside, and start with an empty one. "
-            f"Otherwise keep the folder, and write `generation = {held}` into the configuration"
+            f"last, and generation {held} has never served or used Kafka, move data_dir aside, and start with "
+            f"an empty one. Otherwise keep the folder, and write `generation = {held}` into the configuration"
         )
     return (
         f"{differs}. Do not delete it: it may be the only copy. If this is a metasrv whose metadata were just "

@@ -171,7 +171,8 @@ def _run(
         doors = (frontend.http_listen, frontend.postgres_listen, frontend.flight_listen)
         for address in filter(None, (replica.http_listen, datanode.listen, datanode.http_listen, *doors)):
             check_free(address)
-        agent = Agent(datanode, takeover=True)  # whoever has the metadata has all: the one before it has lost it
+        # Whoever has the metadata has all: the one before it has lost it.
+        agent = Agent(datanode, takeover=True, is_standalone=True)
         door = Serving(Frontend(frontend, lambda: _why_not_ready(whole, agent)))
         whole: Standalone = Standalone((metadata, agent, door), metadata.opening, say)
         return whole

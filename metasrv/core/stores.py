@@ -108,7 +108,7 @@ def _for_strangers(answered: Sequence[pb.StatusReply]) -> str:
         return (
             f"{' and '.join(reply.node_id for reply in led)} work together. If they have the newest rows, give the "
             "third their cluster_id and generation, move its data_dir aside, and start it with an empty one. If they "
-            "came back with older disks, or a later generation has taken rows, stop them"
+            "came back with older disks, or a later generation has taken rows or has used Kafka, stop them"
         )
     return "correct the stranger's sitestore.toml, delete no folder, and do what its log says then"
 

@@ -1,4 +1,4 @@
-"""The stores begin again from a site that has missed a new column. A log in Kafka does not go back with them."""
+"""The object store goes back, as when a last site begins again. A log in Kafka does not go back with it."""
 
 import asyncio
 
@@ -33,31 +33,62 @@ async def _widened(a: Node) -> None:
     await a.put(10, [BEHIND])
 
 
+def _manifests(bucket: Bucket) -> dict[str, bytes]:
+    return {key: body for key, body in bucket.objects.items() if key.startswith("regions/")}
+
+
+def _set_back(bucket: Bucket, manifests: dict[str, bytes]) -> None:
+    bucket.objects = manifests | {key: body for key, body in bucket.objects.items() if key.startswith("lanes/")}
+
+
+@pytest.mark.parametrize("is_standalone", [False, True])
 @pytest.mark.parametrize("before", [[], [BEFORE]], ids=["no row before", "a row before"])
 @pytest.mark.parametrize("is_given_again", [False, True])
 async def test_p1_no_value_of_a_lost_column_shows_in_another(
-    bucket: Bucket, is_given_again: bool, before: list[tuple[str, int, float]]
+    bucket: Bucket, is_given_again: bool, before: list[tuple[str, int, float]], is_standalone: bool
 ) -> None:
     """P1: the region stayed closed, until a new column got the lost one's version, and with it its values."""
     a = await _owner(bucket)
     for row in before:
         await a.put(10, [row])
-    of_last_site = {key: body for key, body in bucket.objects.items() if key.startswith("regions/")}
+    of_last_site, token = _manifests(bucket), 20 if is_standalone else NEXT
     await _widened(a)
     await a.kill()
-    bucket.objects = of_last_site | {key: body for key, body in bucket.objects.items() if key.startswith("lanes/")}
+    _set_back(bucket, of_last_site)
 
-    b = await Node(bucket, "b", NEXT).start()
-    b.tell(order(OrderKind.OPEN, NEXT + 1, over=(a.lane,)), schema=OTHER if is_given_again else V1)
+    b = await Node(bucket, "b", token).start()
+    b.engine._context.log_may_be_ahead = is_standalone
+    b.tell(order(OrderKind.OPEN, token + 1, over=(a.lane,)), schema=OTHER if is_given_again else V1)
     await b.until(lambda: b.state() in ("serving", "failed"))
-    assert [row[:3] for row in await b.rows(NEXT + 1)] == before
+    assert [row[:3] for row in await b.rows(token + 1)] == before
     await b.kill()  # before any flush
 
-    c = await Node(bucket, "c", NEXT + 2).start()
-    c.tell(order(OrderKind.OPEN, NEXT + 3, over=(b.lane,)), schema=OTHER)
+    c = await Node(bucket, "c", token + 2).start()
+    c.tell(order(OrderKind.OPEN, token + 3, over=(b.lane,)), schema=OTHER)
     await c.until(lambda: c.state() in ("serving", "failed"))
-    assert await c.rows(NEXT + 3) == [(*row, None) for row in before]
+    assert await c.rows(token + 3) == [(*row, None) for row in before]
     await c.kill()
+
+
+async def test_p1_no_entry_of_a_lost_epoch_hides_later_writes(bucket: Bucket) -> None:
+    """P1: the lost sites had taken tokens of the next generation, for a restore. Later writes did nothing."""
+    a = await _owner(bucket)
+    await a.put(10, [BEFORE])
+    of_last_site = _manifests(bucket)
+    a.tell(order(OrderKind.STOP, 11))
+    await a.until(lambda: a.state() == "stopped")
+    a.tell(order(OrderKind.RESUME, NEXT + 9))
+    await a.until(lambda: a.state() == "serving")
+    await a.put(NEXT + 9, [BEHIND])
+    await a.kill()
+    _set_back(bucket, of_last_site)
+
+    b = await Node(bucket, "b", NEXT).start()
+    b.tell(order(OrderKind.OPEN, NEXT + 1, over=(a.lane,)))
+    await b.until(lambda: b.state() == "serving")
+    await b.put(NEXT + 1, [later := (*BEHIND[:2], 4.0)])
+    assert await b.rows(NEXT + 1) == [BEFORE, later]
+    await b.kill()
 
 
 async def test_p1_a_column_that_comes_just_before_the_seal_is_not_lost(bucket: Bucket) -> None:

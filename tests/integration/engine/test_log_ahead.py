@@ -75,7 +75,7 @@ async def test_p1_no_entry_of_a_lost_epoch_hides_later_writes(bucket: Bucket) ->
     a = await _owner(bucket)
     await a.put(10, [BEFORE])
     of_last_site = _manifests(bucket)
-    a.tell(order(OrderKind.STOP, 11))
+    a.tell(order(OrderKind.STOP, 10, attempt=11))
     await a.until(lambda: a.state() == "stopped")
     a.tell(order(OrderKind.RESUME, NEXT + 9))
     await a.until(lambda: a.state() == "serving")
